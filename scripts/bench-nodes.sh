@@ -32,7 +32,9 @@ routes() {
 # Founds a cluster of three nodes in $WORK/NAME-*.
 #   start_drover BINARY NAME GROUPS KEYS
 start_drover() {
-    local binary="$1" name="$2" groups="$3" keys="$4" n g config
+    local binary="$1" name="$2" groups="$3" keys="$4" n g config found=()
+    # Builds from before the flag found a cluster without it.
+    ! "$binary" server --help | grep -q -- --found || found=(--found)
     for n in 1 2 3; do
         config="$WORK/$name-$n.toml"
         {
@@ -48,7 +50,7 @@ start_drover() {
             done
             routes "$groups" "$keys"
         } >"$config"
-        "$binary" server --config "$config" >"$WORK/$name-$n.log" 2>&1 &
+        "$binary" server "${found[@]}" --config "$config" >"$WORK/$name-$n.log" 2>&1 &
         PIDS+=("$!")
     done
 }

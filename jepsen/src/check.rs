@@ -80,7 +80,7 @@ pub fn workload(kind: Kind, events: &[Event], budget: Duration) -> Verdict {
     let mut outcome = match kind {
         Kind::Append | Kind::Wr => isolation::check(kind, &own, budget),
         Kind::Register | Kind::Delete | Kind::Stale => registers::check(&ops, budget),
-        Kind::Bank => bank::check(&ops).into(),
+        Kind::Bank => bank::check(&ops),
         Kind::Set => sets::check(&ops).into(),
         Kind::Counter => counter::check(&ops).into(),
         Kind::Monotonic => timestamps::lost(&ops).into(),
@@ -93,6 +93,9 @@ pub fn workload(kind: Kind, events: &[Event], budget: Duration) -> Verdict {
     };
     outcome.findings.extend(timestamps::check(&ops));
     outcome.findings.extend(strange_values(&ops));
+    if outcome.left_out > 0 {
+        counts.insert("changes left out".to_owned(), outcome.left_out);
+    }
     if !ops.iter().any(|op| op.ok().is_some()) {
         outcome.unknown.get_or_insert("no operation happened".to_owned());
     }
@@ -127,11 +130,13 @@ fn shorten(findings: &mut Vec<Finding>) {
 struct Outcome {
     findings: Vec<Finding>,
     unknown: Option<String>,
+    /// What could not be judged, as too little was known.
+    left_out: u64,
 }
 
 impl From<Vec<Finding>> for Outcome {
     fn from(findings: Vec<Finding>) -> Self {
-        Outcome { findings, unknown: None }
+        Outcome { findings, ..Outcome::default() }
     }
 }
 

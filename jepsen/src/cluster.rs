@@ -270,6 +270,9 @@ impl Cluster {
         let copy = log.try_clone()?;
         let mut command = self.net.command(node, &self.plan.binary)?;
         command.arg("server").arg("--config").arg(self.config_path(node)).args(arguments);
+        if self.process(node).starts == 0 {
+            command.arg("--found");
+        }
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("DROVER_")) {
             command.env_remove(name);
         }

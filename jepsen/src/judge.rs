@@ -74,7 +74,7 @@ pub struct Results {
     /// The longest time of that kind for each workload alone, and for the keys that begin so.
     #[serde(default)]
     pub longest_unavailable_ms: BTreeMap<String, [u64; 2]>,
-    /// For each move that was looked at then: transactions that were under way while the range changed hands.
+    /// For each move, if it is known well enough when that was: transactions that were under way while the range changed hands.
     pub in_flight_at_cutover: BTreeMap<u64, u64>,
     /// Milliseconds from healing until all nodes were ready, and until moves and locks had come to their end.
     pub recovery_ms: [Option<u64>; 2],
@@ -144,8 +144,9 @@ pub fn judge(test: &Test, facts: &Facts, history: &[Event]) -> Result<Results> {
     problems.extend(at_rest.map(|(line, times)| format!("log, {times} times when all was at rest: {line}")));
     let ended = facts.endings.iter().filter(|ending| !is_explained(ending, &test.nemeses));
     problems.extend(ended.map(|Ending { node, status, said }| format!("{ENDED} {node}, {status}: {said}")));
+    let handed_over = facts.ownership.as_ref().map(|found| found.handed_over.clone()).unwrap_or_default();
     let (in_flight_at_cutover, crashes_in_phase) =
-        (in_flight_at_cutover(history), crashes_in_phase(history, test.nodes));
+        (in_flight_at_cutover(history, &handed_over), crashes_in_phase(history, test.nodes));
     if test.covers_moves {
         problems.extend(not_covered(&in_flight_at_cutover, &crashes_in_phase));
     }

@@ -123,8 +123,8 @@ struct RunArgs {
     /// Is not valid unless a node was lost in each phase of moves, and a transaction was under way across each cutover.
     #[arg(long)]
     covers_moves: bool,
-    /// Whom kills and pauses may meet, with commas between: one, minority, majority, all, leader, default-leader, coordinator,
-    /// source, target. Without it, any of them.
+    /// Whom faults may meet that do not choose by themselves, with commas between: one, minority, majority, all, leader,
+    /// default-leader, coordinator, source, target. Without it, any of them.
     #[arg(long, value_delimiter = ',')]
     target: Vec<String>,
     /// Steps at which nodes crash or stand still (crash-txn, crash-move, late-request, late-txn, late-move), with commas between, as

@@ -38,7 +38,10 @@ const TOGETHER: [&[Kind]; 3] = [
 pub fn cells(tier: Tier, seed: u64, time_s: Option<u64>) -> Vec<Test> {
     let cell = |workloads: &[Kind], nemeses: &[Fault], seconds: u64| Test {
         workloads: workloads.iter().map(|kind| kind.name().to_owned()).collect(),
-        nemeses: nemeses.to_vec(),
+        nemeses: match workloads.contains(&Kind::Stale) {
+            true => Fault::with_stale_routes(nemeses.to_vec()),
+            false => nemeses.to_vec(),
+        },
         time_s: time_s.unwrap_or(seconds),
         rate: 100 * workloads.len().min(4) as u64,
         nodes: 5,
@@ -60,9 +63,13 @@ pub fn cells(tier: Tier, seed: u64, time_s: Option<u64>) -> Vec<Test> {
             of_kinds.map(|(kinds, faults)| cell(kinds, faults, 60)).collect()
         }
         Tier::Soak => {
-            let faults: Vec<Fault> = covered().filter(|fault| *fault != Fault::Snapshot).collect();
+            let faults: Vec<Fault> = covered().collect();
+            // Who was away for a moment is to get the log, and who was for longer a snapshot. Copies are of many chunks, which may
+            // overtake each other.
+            let settings = ["raft.log_retention_entries=20", "migration.streams=4", "migration.chunk_bytes=64KiB"];
+            let settings = settings.map(str::to_owned).to_vec();
             // All at once would leave nothing that works.
-            vec![Test { at_once: Some(3), covers_moves: true, ..cell(&Kind::ALL, &faults, 3600) }]
+            vec![Test { at_once: Some(3), covers_moves: true, settings, ..cell(&Kind::ALL, &faults, 3600) }]
         }
     };
     // Each draws something else: together the cells of one fault come to more of it.
@@ -231,8 +238,13 @@ mod tests {
         let nightly = cells(Tier::Nightly, 1, None);
         for kind in Kind::ALL {
             let with = |faults: &[Fault]| {
+                let expect = if TOGETHER[2].contains(&kind) {
+                    Fault::with_stale_routes(faults.to_vec())
+                } else {
+                    faults.to_vec()
+                };
                 let has =
-                    |test: &&Test| test.workloads.iter().any(|name| name == kind.name()) && test.nemeses == faults;
+                    |test: &&Test| test.workloads.iter().any(|name| name == kind.name()) && test.nemeses == expect;
                 nightly.iter().filter(has).count()
             };
             assert_eq!(with(&[]), 1, "{}", kind.name());

@@ -33,7 +33,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use crash::{phase, points};
 pub use fault::Fault;
-pub use jobs::{BOTH, SECOND, UNWATCHED, push_on};
+pub use jobs::{BOTH, LONGER_PAUSE, SECOND, UNWATCHED, push_on};
 pub use note::{Mended, Note};
 pub use probe::{Probe, WRONG};
 pub use target::Target;

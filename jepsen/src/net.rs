@@ -111,10 +111,11 @@ impl Net {
         }
     }
 
-    /// Whether what is wrong has met a packet since it was last changed. Proxies do it themselves.
-    pub fn has_met_packets(&self) -> bool {
+    /// Whether what one nemesis has broken has met a packet since anything was last changed. Proxies do it themselves.
+    pub fn has_met_packets(&self, owner: &str) -> bool {
+        let faults = self.faults.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone();
         match &self.kind {
-            Kind::Namespaces(namespaces) => namespaces.has_met_packets(),
+            Kind::Namespaces(namespaces) => namespaces.has_met_packets(&faults, &faults.only(owner)),
             Kind::Loopback(_) => true,
         }
     }

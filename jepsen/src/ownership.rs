@@ -54,6 +54,9 @@ pub struct Change {
     pub version: u64,
     /// Which arming of the source the sum belongs to.
     pub armed_at: u64,
+    /// Of a range that is taken over, the timestamp between what was written before and what is written since.
+    #[serde(default)]
+    pub floor: u64,
     /// Rows in the sum, modulo 2^64.
     pub rows: u64,
     /// The sum, modulo 2^128.
@@ -105,6 +108,9 @@ pub struct Ownership {
     pub writes_by_known_maps: u64,
     /// Writes that clients were told of, and that are in the logs.
     pub acknowledged: u64,
+    /// For each move whose range has changed hands, the timestamp that lies between what was written before and since.
+    #[serde(default)]
+    pub handed_over: BTreeMap<u64, u64>,
     /// What was not right.
     pub problems: Vec<String>,
 }
@@ -124,7 +130,9 @@ pub(crate) fn overlap(one: (&str, &str), other: (&str, &str)) -> bool {
 /// maps that were seen, by their versions.
 pub fn judge(logs: &Logs, maps: &BTreeMap<u64, Vec<Row>>, history: &[Event], clocks_agree: bool) -> Ownership {
     let entries = check_entries(&logs.changes, clocks_agree);
+    let taken = entries.changes.iter().filter(|change| change.step == "activate-range");
     let mut found = Ownership {
+        handed_over: taken.map(|change| (change.job, change.floor)).collect(),
         changes: entries.changes.len() as u64,
         moves_compared: entries.moves_compared,
         problems: entries.problems,

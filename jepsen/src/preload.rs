@@ -31,6 +31,7 @@ const FAIL: u64 = 4;
 const DELAYED: u64 = 8;
 const FAILED: u64 = 9;
 const FAILED_CALL: u64 = 10;
+const SUSPENDED_NS: u64 = 11;
 const FAILED_PATH: u64 = 64;
 const ONLY: u64 = 128;
 const PAGE_LEN: u64 = 512;
@@ -219,9 +220,19 @@ impl Steer {
     /// # Errors
     /// If the page cannot be written.
     pub fn run_clock(&self, rate: u64, ahead: Duration) -> Result<()> {
-        let now = clock_gettime(ClockId::Monotonic);
-        let now = nanos(Duration::new(now.tv_sec.unsigned_abs(), u32::try_from(now.tv_nsec).unwrap_or(0)) + AHEAD);
+        let now = nanos(monotonic() + AHEAD);
         self.change(Clock::Monotonic, |current| [now, own(current, now) + nanos(ahead), rate])
+    }
+
+    /// A node that stands still, and has for at least so long, was suspended for that time: its monotonic clock has not counted it, and its
+    /// other clocks have.
+    ///
+    /// # Errors
+    /// If the page cannot be written.
+    pub fn suspended(&self, time: Duration) -> Result<()> {
+        let (now, [before]) = (nanos(monotonic()), self.get::<1>(SUSPENDED_NS)?);
+        self.put(SUSPENDED_NS, &[before + nanos(time)])?;
+        self.change(Clock::Monotonic, |current| [now, own(current, now.saturating_sub(nanos(time))), current[2]])
     }
 
     /// From now on the time of day is wrong by so many milliseconds, and runs at this rate, in millionths.
@@ -256,6 +267,11 @@ impl Steer {
 fn own([real_from, own_from, rate]: [u64; 3], real: u64) -> u64 {
     let passed = u128::from(real.saturating_sub(real_from)) * u128::from(rate) / u128::from(RIGHT);
     own_from.saturating_add(u64::try_from(passed).unwrap_or(u64::MAX))
+}
+
+fn monotonic() -> Duration {
+    let now = clock_gettime(ClockId::Monotonic);
+    Duration::new(now.tv_sec.unsigned_abs(), u32::try_from(now.tv_nsec).unwrap_or(0))
 }
 
 fn micros(duration: Duration) -> u64 {

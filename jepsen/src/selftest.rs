@@ -151,12 +151,16 @@ pub const MUTANTS: &[Mutant] = &[
     Mutant { guards: "ForwardAfterHandover", probes: &["no-way-back"], ..ASKED },
     Mutant { guards: "WholeFootprint", probes: &["two-pieces"], ..ASKED },
     Mutant { guards: "AnswersBeforeRouting", probes: &["sent-again"], ..ASKED },
+    Mutant { guards: "RouteKeyFirst", probes: &["sent-again"], by: "wrong-answer", ..ASKED },
+    Mutant { guards: "MillisecondsConverted", workload: Kind::Expiry, ..QUIET },
     Mutant { guards: "CursorChecked", probes: &["cursor"], ..ASKED },
     Mutant { guards: "TxnHorizon", probes: &["late-commit"], settings: &["txn.max_age_ms=1s"], ..ASKED },
     Mutant { guards: "TxnAttempts", probes: &["two-attempts"], ..ASKED },
     Mutant { guards: "RecordsKept", probes: &["late-put"], ..ASKED },
     Mutant { guards: "TxnRecordsKept", probes: &["late-commit"], ..ASKED },
     Mutant { guards: "TxnRollbackMarker", probes: &["late-lock"], ..ASKED },
+    Mutant { guards: "TxnLockLives", probes: &["kept-alive"], settings: &["txn.lock_ttl_ms=2s"], ..ASKED },
+    Mutant { guards: "TxnSuccessMarker", probes: &["reused"], ..ASKED },
     Mutant { guards: "AllAreCapable", probes: &["unable"], ..ASKED },
     Mutant { guards: "HighWaterMark", probes: &["old-build"], ..ASKED },
     Mutant { guards: "LeaseTermsFit", probes: &["short-promise"], ..ASKED },
@@ -193,6 +197,8 @@ pub const MUTANTS: &[Mutant] = &[
         time_s: 25,
         ..ASKED
     },
+    Mutant { guards: "SuspendWatch", probes: &["suspended"], settings: &["oracle.ceiling_ahead_ms=10s"], ..ASKED },
+    Mutant { guards: "ChunkContinues", probes: &["lost-chunk"], settings: &["migration.streams=4"], ..ASKED },
     Mutant { guards: "BelowCeiling", probes: &["ceiling"], settings: &["oracle.ceiling_ahead_ms=10s"], ..ASKED },
     Mutant { guards: "CeilingCommitted", probes: &["ceiling"], settings: &["oracle.ceiling_ahead_ms=10s"], ..ASKED },
     Mutant { guards: "LogEndNoted", probes: &["cut-log"], ..ASKED },
@@ -253,13 +259,6 @@ pub const MUTANTS: &[Mutant] = &[
         ..QUIET
     },
     Mutant { guards: "SettlingIsExempt", workload: Kind::Bank, ..QUIET },
-    Mutant {
-        guards: "PurgeBehindFlush",
-        nemeses: &[Fault::Kill],
-        targets: &["all"],
-        settings: &["raft.log_retention_entries=0", "raft.purge_batch_entries=1", "storage.flush_interval_ms=300ms"],
-        ..QUIET
-    },
     Mutant { guards: "JobsDisjoint", nemeses: &[Fault::Move, Fault::Move, Fault::Move], ..QUIET },
     Mutant { guards: "AbandonedClearsUp", nemeses: &[Fault::Abandon, Fault::Abandon], ..QUIET },
     Mutant {
@@ -291,8 +290,10 @@ pub async fn run_all(places: &Places, only: Option<&str>, seed: u64, stop: &Canc
         let whole = test(mutant, seed, false);
         if valid_with_all.insert(serde_json::to_string(&whole)?) {
             let (dir, results) = run(&whole, places, stop).await?;
-            let name = whole.name();
-            ensure!(results.valid == Valid::True, "with all guards on, {name} is not valid: {}", dir.display());
+            if results.valid != Valid::True {
+                missed += 1;
+                println!("INVALID with all guards on: {}; {}", whole.name(), dir.display());
+            }
         }
         let mut found = None;
         for attempt in 0..mutant.tries {

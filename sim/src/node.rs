@@ -114,7 +114,7 @@ impl Machine {
     /// Whatever the node ends with.
     pub async fn run(self: Arc<Self>) -> Result<()> {
         let config = self.config()?;
-        let data = DataDir::open(&config.node.data_dir, config.cluster.id, config.node.id)?;
+        let data = DataDir::open(&config.node.data_dir, config.cluster.id, config.node.id, true)?;
         let machine = Arc::clone(&self);
         let shown = Arc::clone(&self);
         let surroundings = Surroundings {

@@ -13,7 +13,7 @@ use drover_wire::proto::v1::settle_response::Verdict;
 use tokio::time::Instant;
 
 use crate::drive::{Attempted, Inner, malformed};
-use crate::node::{Node, normalize};
+use crate::node::{Meant, Node, normalize};
 use crate::range_delete::{self, RangeProgress};
 use crate::request::{read_options, write_call};
 use crate::topology::Topology;
@@ -114,28 +114,29 @@ impl Client {
 
     pub(crate) async fn start(settings: ClientBuilder) -> Result<Client, Error> {
         let mut nodes: Vec<Arc<Node>> = Vec::with_capacity(settings.endpoints.len());
+        let meant = Meant::default();
         for address in &settings.endpoints {
             if !nodes.iter().any(|node| node.address() == normalize(address)) {
-                nodes.push(Node::new(address, None, settings.connect_timeout)?);
+                nodes.push(Node::new(address, None, settings.connect_timeout, &meant)?);
             }
         }
         if nodes.is_empty() {
             return Err(Error::definite(Reason::InvalidArgument, "no endpoint is given; name at least one node"));
         }
-        let learned = refresh::learn_at_once(&nodes, &settings);
+        let learned = refresh::learn_at_once(&nodes, &settings, &meant);
         let (topology, complete) = tokio::time::timeout(settings.connect_timeout, learned).await.map_err(|_| {
             Error::definite(Reason::Unavailable, "no endpoint answered in time; nothing was sent or changed")
         })??;
-        let client = Self::over(settings, topology);
+        let client = Self::over(settings, topology, meant);
         if !complete {
             client.inner.refresh.notify_one();
         }
         Ok(client)
     }
 
-    fn over(settings: ClientBuilder, topology: Topology) -> Client {
+    fn over(settings: ClientBuilder, topology: Topology, meant: Meant) -> Client {
         let deadline = settings.deadline.min(LONGEST_DEADLINE);
-        let inner = Arc::new(Inner::new(settings, topology));
+        let inner = Arc::new(Inner::new(settings, topology, meant));
         tokio::spawn(refresh::keep_learning(Arc::downgrade(&inner), inner.refresh.clone()));
         Client { inner, deadline }
     }
@@ -196,8 +197,7 @@ impl Client {
     /// # Errors
     /// As [`get_at`](Self::get_at). Definite.
     pub async fn batch_get(&self, keys: Vec<Bytes>, at: Option<Timestamp>) -> Result<BatchGot, Error> {
-        keys.iter().try_for_each(|key| self.check_key(key))?;
-        self.check(|limits| limits.check_batch(keys.iter().map(Bytes::len).sum()))?;
+        self.check(|limits| limits.check_read_keys(&keys))?;
         let first = keys.first().cloned().unwrap_or_default();
         let expected = keys.len();
         let call = Call::BatchGet(v1::BatchGetRequest { keys, options: read_options(at)? });
@@ -271,21 +271,37 @@ impl Client {
     pub async fn write(&self, kind: WriteKind, options: WriteOptions) -> Result<WriteAnswer, Error> {
         self.check(|limits| limits.check_write(&kind))?;
         let foreign_key = options.idempotency.is_some();
-        let idempotency = options.idempotency.or_else(|| self.inner.names_writes().then(|| self.new_idempotency()));
+        let mut idempotency = options.idempotency.or_else(|| self.inner.names_writes().then(|| self.new_idempotency()));
         let class = match idempotency {
             Some(_) => Class::NamedWrite,
             None => Class::BlindWrite,
         };
-        let key = if options.cursor.is_empty() { kind.record_key().clone() } else { options.cursor.clone() };
-        let call = write_call(&kind, options.cursor, idempotency.as_ref());
-        let answer = self.inner.drive(Attempted { call, key, class, foreign_key, sent: None }, self.due()).await?;
-        self.decode_written(answer)
+        let key = if options.cursor.is_empty() { kind.record_key() } else { &options.cursor };
+        let (due, mut renamed) = (self.due(), foreign_key);
+        loop {
+            let call = write_call(&kind, options.cursor.clone(), idempotency.as_ref());
+            let attempted = Attempted { call, key: key.clone(), class, foreign_key, sent: None };
+            let error = match self.inner.drive(attempted, due).await {
+                Ok(answer) => return self.decode_written(answer, !foreign_key),
+                Err(error) if error.reason == Reason::IdempotencyExpired => error,
+                Err(error) => return Err(error),
+            };
+            // It was named by a clock that is behind the cluster's, as are all names to come.
+            let learned = self.with_deadline(due.saturating_duration_since(Instant::now())).begin_timestamp().await;
+            if error.is_unknown() || renamed || learned.is_err() {
+                return Err(error);
+            }
+            (renamed, idempotency) = (true, Some(self.new_idempotency()));
+        }
     }
 
-    fn decode_written(&self, answer: Answer) -> Result<WriteAnswer, Error> {
+    /// `is_new`: nobody has asked for it before this call, so that it happened now.
+    fn decode_written(&self, answer: Answer, is_new: bool) -> Result<WriteAnswer, Error> {
         let seen = |raw: u64| {
             let timestamp = Timestamp::from_raw(raw);
-            self.inner.saw(timestamp);
+            if is_new {
+                self.inner.saw(timestamp);
+            }
             timestamp
         };
         Ok(match answer {
@@ -312,6 +328,15 @@ impl Client {
                 return Err(malformed(Class::NamedWrite, "an answer to something else than the write"));
             }
         })
+    }
+
+    /// Asks for the cluster's time. Of use before [`new_idempotency`](Self::new_idempotency) where this machine's clock may be wrong, or
+    /// nothing was asked for a long time: a write is refused whose name has expired for the cluster.
+    ///
+    /// # Errors
+    /// Definite; nothing is changed.
+    pub async fn learn_time(&self) -> Result<(), Error> {
+        self.begin_timestamp().await.map(drop)
     }
 
     /// A new name for one intention, valid for the deadline and the settle window from now on.

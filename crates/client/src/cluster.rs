@@ -93,7 +93,7 @@ impl Client {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        self.ask(false, sticky, Error::is_transient, call).await
+        self.ask(false, sticky, is_this_nodes, call).await
     }
 
     /// As [`Client::ask_nodes`], for what changes nothing. So a node that hangs gets half of the time that is left, or [`LEAST`].
@@ -105,7 +105,7 @@ impl Client {
         F: Future<Output = Result<Response<T>, Status>>,
     {
         // What changes nothing may be asked of the next node also if the answer was lost.
-        let passes = |error: &Error| error.is_transient() || error.is_unknown() || error.reason == Reason::Timeout;
+        let passes = |error: &Error| is_this_nodes(error) || error.is_unknown() || error.reason == Reason::Timeout;
         self.ask(true, |_, error| error.of_a_read(), passes, call).await
     }
 
@@ -155,6 +155,11 @@ impl Client {
         nodes.sort_by_key(|node| node.is_resting());
         nodes
     }
+}
+
+/// Whether another node may say something else. One of another cluster has come to the address of one that there was.
+fn is_this_nodes(error: &Error) -> bool {
+    error.is_transient() || error.reason == Reason::WrongCluster
 }
 
 pub(crate) fn explain(node: &Node, status: &Status) -> Error {

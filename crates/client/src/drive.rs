@@ -14,11 +14,11 @@ use drover_wire::proto::v1::session_answer::Answer;
 use drover_wire::proto::v1::session_call::Call;
 use drover_wire::status_bytes_to_error;
 use futures::FutureExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, Either, select};
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
-use crate::node::Node;
+use crate::node::{LARGE_CALL_BYTES, Meant, Node};
 use crate::request::{set_attempt, set_timeout};
 use crate::retry::given_up;
 use crate::session::NoAnswer;
@@ -29,6 +29,12 @@ use crate::{Class, ClientBuilder, Decision, History, IdempotencyKeys, decide};
 /// still arrives: a sixteenth of what is left, and not more than this.
 const ANSWER_MARGIN: Duration = Duration::from_millis(50);
 
+/// After how long without an answer another node is asked as well, and without a connection instead.
+const HEDGE: Duration = Duration::from_secs(2);
+
+/// Calls that are asked of two nodes at the same time. When everything is slow, that makes it no slower.
+const HEDGED: usize = 16;
+
 /// The largest call that is sent, as it is encoded. The calls that stand in front of it in one message fit besides.
 const LARGEST_CALL: usize = drover_wire::MAX_MESSAGE_BYTES - (1 << 20);
 
@@ -37,11 +43,27 @@ const LARGEST_CALL: usize = drover_wire::MAX_MESSAGE_BYTES - (1 << 20);
 pub(crate) struct Inner {
     pub(crate) settings: ClientBuilder,
     pub(crate) topology: ArcSwap<Topology>,
+    /// The cluster that all of this is about.
+    pub(crate) meant: Meant,
     /// Wakes the task that learns the topology.
     pub(crate) refresh: Arc<Notify>,
     in_flight: Semaphore,
-    /// Latest timestamp that any answer carried.
-    seen: AtomicU64,
+    hedged: Semaphore,
+    began: Instant,
+    /// What time it was in the cluster when this client began, by the highest timestamp that an answer carried; zero: none did.
+    /// Milliseconds since 1970.
+    cluster_began_ms: AtomicU64,
+}
+
+/// What came of an attempt, and of others beside it.
+struct Tried {
+    /// Whose answer it is.
+    node: Arc<Node>,
+    result: Result<Answer, Error>,
+    /// How many others there were.
+    others: u32,
+    /// Whether nobody knows what one of these has done.
+    unknown: bool,
 }
 
 impl Drop for Inner {
@@ -95,10 +117,11 @@ impl Attempted {
 }
 
 impl Inner {
-    pub(crate) fn new(settings: ClientBuilder, topology: Topology) -> Self {
+    pub(crate) fn new(settings: ClientBuilder, topology: Topology, meant: Meant) -> Self {
         let in_flight = Semaphore::new(settings.max_in_flight);
         let (topology, refresh) = (ArcSwap::from_pointee(topology), Arc::new(Notify::new()));
-        Self { settings, topology, refresh, in_flight, seen: AtomicU64::new(0) }
+        let (hedged, began, cluster_began_ms) = (Semaphore::new(HEDGED), Instant::now(), AtomicU64::new(0));
+        Self { settings, topology, meant, refresh, in_flight, hedged, began, cluster_began_ms }
     }
 
     /// Whether a write of this client carries an idempotency key of its own accord.
@@ -109,24 +132,37 @@ impl Inner {
     /// A new name for one intention that is to be carried out within `deadline`.
     pub(crate) fn new_idempotency(&self, deadline: Duration) -> Idempotency {
         let key: [u8; 16] = rand::random();
-        let wall_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64);
-        let seen_ms = Timestamp::from_raw(self.seen.load(Ordering::Relaxed)).physical().unix_ms();
         let window = deadline.saturating_add(self.settings.settle_window);
         let window_ms = u64::try_from(window.as_millis()).unwrap_or(u64::MAX);
-        // By the later clock: if that one is wrong, a record is kept for too long. By an earlier one every write could be refused, for
-        // good, since no refusal tells the cluster's time.
-        let not_after = PhysicalMs::default().saturating_add_ms(wall_ms.max(seen_ms)).saturating_add_ms(window_ms);
+        // By the clock that it is judged by, if that is known. By one that is behind, every write would be refused; by one that is ahead,
+        // its record would be kept for too long.
+        let now_ms = match self.cluster_began_ms.load(Ordering::Relaxed) {
+            0 => SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64),
+            began_ms => began_ms.saturating_add(self.lives_ms()),
+        };
+        let not_after = PhysicalMs::default().saturating_add_ms(now_ms).saturating_add_ms(window_ms);
         Idempotency { key: Bytes::copy_from_slice(&key), not_after: Timestamp::new(not_after, 0) }
     }
 
-    /// Takes note of a timestamp from an answer: the cluster's time is at least this.
+    /// Takes note of a timestamp that was issued for what has just been answered: the cluster's time is at least this.
     pub(crate) fn saw(&self, timestamp: Timestamp) {
         // Whole seconds only: exactness is not needed, and a write per answer would be felt.
-        if timestamp.physical().unix_ms()
-            > Timestamp::from_raw(self.seen.load(Ordering::Relaxed)).physical().unix_ms() + 1_000
-        {
-            self.seen.fetch_max(timestamp.raw(), Ordering::Relaxed);
+        if self.cluster_began_by(timestamp) > self.cluster_began_ms.load(Ordering::Relaxed) + 1_000 {
+            self.now_is(timestamp);
         }
+    }
+
+    /// The same, to the millisecond.
+    pub(crate) fn now_is(&self, timestamp: Timestamp) {
+        self.cluster_began_ms.fetch_max(self.cluster_began_by(timestamp), Ordering::Relaxed);
+    }
+
+    fn cluster_began_by(&self, now: Timestamp) -> u64 {
+        now.physical().unix_ms().saturating_sub(self.lives_ms())
+    }
+
+    fn lives_ms(&self) -> u64 {
+        u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
     /// Makes the call, again if need be, until it has an answer or `deadline` has passed.
@@ -152,11 +188,28 @@ impl Inner {
                     set_attempt(&mut call, attempt);
                     sent.again(attempt);
                 }
-                let error = match self.attempt(&node, call.clone(), &key, class, deadline).await {
+                // Of a transaction a later attempt takes the place of the one before.
+                let may_be_hedged = class != Class::BlindWrite
+                    && sent.is_none()
+                    // It may be the way there that takes so long.
+                    && bytes <= LARGE_CALL_BYTES;
+                let most = self.settings.retry.max_attempts;
+                let most = most.map_or(u32::MAX, |max| max.saturating_sub(history.attempts + 1));
+                let Tried { node, result, others, unknown } = match may_be_hedged {
+                    true => self.hedged(node, &call, &key, class, most, deadline).await,
+                    false => Tried {
+                        result: self.attempt(&node, call.clone(), &key, class, deadline).await,
+                        node,
+                        others: 0,
+                        unknown: false,
+                    },
+                };
+                let error = match result {
                     Ok(answer) => return Ok(answer),
                     Err(error) => error,
                 };
-                history.attempts += 1;
+                history.attempts += 1 + others;
+                history.unknown |= unknown;
                 history.fresh_target = self.is_fresh(&error, &node, history.attempts);
                 let remaining = deadline.saturating_duration_since(Instant::now());
                 let was_unknown = error.is_unknown();
@@ -193,6 +246,74 @@ impl Inner {
         })
     }
 
+    /// One attempt. When it takes its time there is another one beside it, through another node, and the first answer counts: a hedged
+    /// request (Dean and Barroso, *The Tail at Scale*, 2013). A node that leads as far as it knows, and does not reach the others, uses up
+    /// all the time that it is given. There are at most `most` others.
+    async fn hedged(
+        &self,
+        node: Arc<Node>,
+        call: &Call,
+        key: &Bytes,
+        class: Class,
+        most: u32,
+        deadline: Instant,
+    ) -> Tried {
+        let asked = Arc::clone(&node);
+        let mut first = Box::pin(self.attempt(&asked, call.clone(), key, class, deadline));
+        let (began, mut others, mut unknown) = (Instant::now(), 0, false);
+        loop {
+            if others >= most {
+                return Tried { result: first.await, node, others, unknown };
+            }
+            let its_turn = async {
+                tokio::time::sleep(HEDGE).await;
+                self.hedged.acquire().await
+            };
+            let turn = tokio::select! {
+                biased;
+                result = &mut first => return Tried { node, result, others, unknown },
+                turn = its_turn => turn,
+            };
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            let other = self.topology.load().pick(key, Some(&node)).filter(|other| !Arc::ptr_eq(other, &node));
+            // What is sent too late can only end unknown.
+            let Some(other) = other.filter(|_| remaining > HEDGE / 4) else {
+                drop(turn);
+                return Tried { result: first.await, node, others, unknown };
+            };
+            others += 1;
+            let mut again = call.clone();
+            set_timeout(&mut again, server_timeout_ms(remaining));
+            let second = Box::pin(self.attempt(&other, again, key, class, deadline));
+            match select(first, second).await {
+                Either::Left((Err(error), second)) => {
+                    // The other one may be about to answer. If it says nothing, nobody knows what it has done.
+                    return match tokio::time::timeout(HEDGE, second).await {
+                        Ok(Ok(answer)) => Tried { node: Arc::clone(&other), result: Ok(answer), others, unknown },
+                        Ok(Err(second)) => {
+                            Tried { node, result: Err(error), others, unknown: unknown || second.is_unknown() }
+                        }
+                        Err(_) => Tried { node, result: Err(error), others, unknown: true },
+                    };
+                }
+                Either::Left((answer, _)) => return Tried { node, result: answer, others, unknown },
+                Either::Right((Ok(answer), _)) => {
+                    // It may lead all the same, and only this client does not reach it: others go on naming it.
+                    node.keep_away(began);
+                    return Tried { node: Arc::clone(&other), result: Ok(answer), others, unknown };
+                }
+                // It would be the same anywhere.
+                Either::Right((Err(error), _)) if is_for_good(&error) => {
+                    return Tried { node: Arc::clone(&other), result: Err(error), others, unknown: true };
+                }
+                Either::Right((Err(error), still)) => {
+                    unknown |= error.is_unknown();
+                    first = still;
+                }
+            }
+        }
+    }
+
     async fn attempt(
         &self,
         node: &Arc<Node>,
@@ -201,7 +322,9 @@ impl Inner {
         class: Class,
         deadline: Instant,
     ) -> Result<Answer, Error> {
-        let answer = match node.call(call, deadline).await {
+        // There has to be time left for another node.
+        let connected_by = Instant::now() + HEDGE.min(deadline.saturating_duration_since(Instant::now()) / 2);
+        let answer = match node.call(call, connected_by, deadline).await {
             Ok(answer) => answer,
             Err(none) => {
                 self.refresh.notify_one();
@@ -219,7 +342,7 @@ impl Inner {
                 Err(error)
             }
             Some(answer) => {
-                if leader_hint != 0 && node.id() != Some(NodeId(leader_hint)) {
+                if leader_hint != 0 {
                     self.learn_leader(key, NodeId(leader_hint));
                 }
                 Ok(answer)
@@ -267,6 +390,11 @@ impl Inner {
     }
 }
 
+/// Whether any node would refuse the call for this reason.
+fn is_for_good(error: &Error) -> bool {
+    !error.is_unknown() && !error.is_transient() && !matches!(error.reason, Reason::Timeout | Reason::DiskFull)
+}
+
 /// What is told to the server as its timeout.
 fn server_timeout_ms(remaining: Duration) -> u32 {
     let budget = remaining - ANSWER_MARGIN.min(remaining / 16);
@@ -284,9 +412,9 @@ fn without_answer(at: &str, class: Class, none: NoAnswer) -> Error {
             Reason::Unavailable,
             format!("the connection to {at} was lost before the answer ({why}); {effect}"),
         ),
-        NoAnswer::TimedOutUnsent => Error::definite(
+        NoAnswer::Unconnected | NoAnswer::TimedOutUnsent => Error::definite(
             Reason::Unavailable,
-            format!("there was no connection to {at} before the deadline; nothing was sent or changed"),
+            format!("there was no connection to {at} in time; nothing was sent or changed"),
         ),
         NoAnswer::TimedOutSent => {
             Error::unknown(Reason::Unavailable, format!("{at} did not answer before the deadline; {effect}"))
@@ -344,7 +472,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_turn_that_comes_at_the_deadline_comes_too_late() {
-        let inner = Inner::new(ClientBuilder::default(), Topology::default());
+        let inner = Inner::new(ClientBuilder::default(), Topology::default(), Meant::default());
         let late = inner.admit(Instant::now()).await.unwrap_err();
         assert_eq!((late.reason, late.certainty), (Reason::Timeout, drover_kv::Certainty::Definite));
         let _permit = inner.admit(Instant::now() + Duration::from_secs(60)).await.unwrap();
@@ -352,7 +480,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_call_that_is_not_sent_leaves_open_what_was_open_before() {
-        let inner = Inner::new(ClientBuilder::default(), Topology::default());
+        let inner = Inner::new(ClientBuilder::default(), Topology::default(), Meant::default());
         for was_sent in [false, true] {
             let sent = Sent::default();
             if was_sent {
@@ -367,16 +495,26 @@ mod tests {
     }
 
     #[test]
-    fn the_name_of_an_intention_outlives_its_deadline_by_the_margin_on_the_later_clock() {
+    fn the_name_of_an_intention_outlives_its_deadline_by_the_margin_on_the_clock_of_the_cluster() {
         let settings = ClientBuilder { settle_window: Duration::from_secs(60), ..ClientBuilder::default() };
-        let inner = Inner::new(settings, Topology::default());
-        let own_ms = inner.new_idempotency(Duration::from_secs(5)).not_after.physical().unix_ms();
+        let own_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64;
         let year_ms = 365 * 24 * 3_600_000;
-        let cluster = Timestamp::new(PhysicalMs::new(own_ms + year_ms).unwrap(), 9);
-        inner.saw(cluster);
-        let named = inner.new_idempotency(Duration::from_secs(5));
-        assert_eq!(named.not_after, Timestamp::new(PhysicalMs::new(own_ms + year_ms + 65_000).unwrap(), 0));
-        assert_eq!(named.key.len(), 16);
-        assert_ne!(named.key, inner.new_idempotency(Duration::ZERO).key);
+        for cluster_ms in [own_ms - year_ms, own_ms + year_ms] {
+            let mut inner = Inner::new(settings.clone(), Topology::default(), Meant::default());
+            let after = |inner: &Inner, now_ms: u64| {
+                let not_after = inner.new_idempotency(Duration::from_secs(5)).not_after.physical().unix_ms();
+                // The test takes its time as well.
+                (now_ms + 65_000..now_ms + 125_000).contains(&not_after)
+            };
+            assert!(after(&inner, own_ms));
+            inner.saw(Timestamp::new(PhysicalMs::new(cluster_ms).unwrap(), 9));
+            assert!(after(&inner, cluster_ms));
+            // For ten minutes no answer comes.
+            inner.began -= Duration::from_secs(600);
+            assert!(after(&inner, cluster_ms + 600_000));
+        }
+        let inner = Inner::new(settings, Topology::default(), Meant::default());
+        let (one, other) = (inner.new_idempotency(Duration::ZERO), inner.new_idempotency(Duration::ZERO));
+        assert!(one.key.len() == 16 && one.key != other.key);
     }
 }

@@ -34,10 +34,11 @@
 //! the key is left out where it buys nothing: with [`RetryPolicy::max_attempts`] of one, and with
 //! [`Idempotency::Off`](IdempotencyKeys::Off), where an attempt with an unknown outcome is final.
 //!
-//! The client does not know the cluster's time. It takes the later of its own wall clock and the latest timestamp any
-//! answer carried, and adds the deadline and a margin ([`ClientBuilder::settle_window`], two minutes by default). The
-//! margin is how far the local clock may lag behind the cluster's before writes are refused with
-//! `IDEMPOTENCY_EXPIRED`, and how long after the deadline an unknown outcome can still be settled.
+//! The client reckons the cluster's time from the latest timestamp any answer carried, and before the first one it takes its
+//! own wall clock. It adds the deadline and a margin ([`ClientBuilder::settle_window`], two minutes by default), which is how
+//! long after the deadline an unknown outcome can still be settled. A write that is refused with `IDEMPOTENCY_EXPIRED` all the
+//! same, as that clock was wrong, is sent again under a new key once the cluster has told its time. Who names writes himself
+//! calls [`Client::learn_time`] before.
 //!
 //! # Invariants
 //!
@@ -87,4 +88,7 @@ pub use range_delete::RangeProgress;
 pub use retry::{Class, Decision, History, RetryPolicy, decide};
 pub use routes::{RouteWatch, Routes};
 pub use scan::{Page, Scan, ScanQuery};
-pub use txn::{PreparedTransaction, Snapshot, Transaction, TransactionContents, TransactionOptions, TransactionStatus};
+pub use txn::{
+    PreparedPage, PreparedTransaction, Snapshot, Transaction, TransactionContents, TransactionOptions,
+    TransactionStatus,
+};

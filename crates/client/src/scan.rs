@@ -153,7 +153,9 @@ impl Scan {
 
     fn advance(&mut self, page: &Page, cursor: Bytes) {
         self.rows += page.count;
-        self.client.inner.saw(page.read_ts);
+        if self.query.at.is_none() {
+            self.client.inner.saw(page.read_ts);
+        }
         self.finished = cursor.is_empty() || (self.query.limit != 0 && self.rows >= self.query.limit);
         self.cursor = cursor;
     }

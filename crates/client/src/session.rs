@@ -21,8 +21,8 @@ use parking_lot::Mutex;
 use slab::Slab;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
-use tonic::transport::Channel;
 
+use crate::node::Link;
 use crate::request::payload_bytes;
 
 /// Calls in one message at most.
@@ -40,6 +40,8 @@ pub(crate) enum NoAnswer {
     Lost(Arc<str>),
     /// The server does not read messages as large as the one of this call.
     Refused(Box<Error>),
+    /// There was no connection for too long. The call was not handed to the network, and never will be.
+    Unconnected,
     /// The deadline passed before the call was handed to the network. It never will be.
     TimedOutUnsent,
     /// The deadline passed without an answer to a call that was handed to the network.
@@ -130,6 +132,15 @@ impl State {
         self.close(why);
     }
 
+    /// The server has read nothing at all, whatever was sent.
+    fn turn_away(&mut self, why: Arc<str>) {
+        for waiting in self.waiting.drain() {
+            // A caller that has given up meanwhile needs no answer.
+            let _ = waiting.reply.send(Err(NoAnswer::NotSent(why.clone())));
+        }
+        self.close(why);
+    }
+
     /// Ends the stream: whoever waits learns whether the call was sent.
     fn close(&mut self, why: Arc<str>) {
         self.queue.clear();
@@ -153,6 +164,8 @@ enum End {
     Lost(Arc<str>),
     /// A message was too large for the server.
     Refused(Error),
+    /// Somebody else is there, and reads nothing.
+    Stranger(Arc<str>),
 }
 
 impl From<&str> for End {
@@ -164,9 +177,10 @@ impl From<&str> for End {
 impl From<&tonic::Status> for End {
     fn from(status: &tonic::Status) -> Self {
         let error = status_to_error(status);
-        match error.reason == Reason::BatchTooLarge && !error.is_unknown() {
-            true => End::Refused(error),
-            false => End::Lost(describe(status).into()),
+        match error.reason {
+            Reason::BatchTooLarge if !error.is_unknown() => End::Refused(error),
+            Reason::WrongCluster if !error.is_unknown() => End::Stranger(error.message.into()),
+            _ => End::Lost(describe(status).into()),
         }
     }
 }
@@ -177,6 +191,8 @@ struct Shared {
     state: Mutex<State>,
     /// Whether the stream has ended: a glance at `state.closed` without the lock.
     ended: AtomicBool,
+    /// Whether the server has answered that it takes calls.
+    stands: AtomicBool,
 }
 
 impl Shared {
@@ -185,6 +201,7 @@ impl Shared {
         match end {
             End::Lost(why) => self.state.lock().close(why),
             End::Refused(error) => self.state.lock().refuse(error),
+            End::Stranger(why) => self.state.lock().turn_away(why),
         }
     }
 }
@@ -196,10 +213,10 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    /// Opens a stream over `channel` in the background. Calls may be made at once; they are sent when it stands.
-    pub(crate) fn open(channel: Channel) -> Session {
+    /// Opens a stream over `link` in the background. Calls may be made at once; they are sent when there is a connection.
+    pub(crate) fn open(link: Link) -> Session {
         let shared = Arc::new(Shared::default());
-        tokio::spawn(run(channel, shared.clone()));
+        tokio::spawn(run(link, shared.clone()));
         Session { shared }
     }
 
@@ -208,9 +225,9 @@ impl Session {
         !self.shared.ended.load(Ordering::Relaxed)
     }
 
-    /// Sends one call and waits for its answer until `deadline`.
-    pub(crate) async fn call(&self, call: Call, deadline: Instant) -> Reply {
-        let (reply, answer) = oneshot::channel();
+    /// Sends one call and waits for its answer until `deadline`. If there is no connection by `connected_by` it is withdrawn.
+    pub(crate) async fn call(&self, call: Call, connected_by: Instant, deadline: Instant) -> Reply {
+        let (reply, mut answer) = oneshot::channel();
         let (id, sender) = {
             let mut state = self.shared.state.lock();
             if let Some(why) = &state.closed {
@@ -222,7 +239,15 @@ impl Session {
             sender.wake();
         }
         let mut place = Place { state: &self.shared.state, id, held: true };
-        match tokio::time::timeout_at(deadline, answer).await {
+        let mut answered = tokio::time::timeout_at(connected_by.min(deadline), &mut answer).await;
+        if answered.is_err() && connected_by < deadline {
+            // One that stands takes calls as fast as the server reads them.
+            if !self.shared.stands.load(Ordering::Relaxed) && place.withdraw() {
+                return Err(NoAnswer::Unconnected);
+            }
+            answered = tokio::time::timeout_at(deadline, answer).await;
+        }
+        match answered {
             Ok(Ok(reply)) => {
                 place.held = false;
                 reply
@@ -248,6 +273,17 @@ struct Place<'a> {
 }
 
 impl Place<'_> {
+    /// Takes the call back unless it was sent. Whether it has.
+    fn withdraw(&mut self) -> bool {
+        let mut state = self.state.lock();
+        let unsent = state.find(self.id).is_some_and(|waiting| waiting.call.is_some());
+        if unsent {
+            state.take(self.id);
+            self.held = false;
+        }
+        unsent
+    }
+
     fn give_up(&mut self) -> NoAnswer {
         self.held = false;
         match self.state.lock().take(self.id) {
@@ -289,11 +325,14 @@ impl Stream for Outbound {
 }
 
 /// Runs the stream to its end and tells those who wait.
-async fn run(channel: Channel, shared: Arc<Shared>) {
-    let mut client = KvClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
+async fn run(link: Link, shared: Arc<Shared>) {
+    let mut client = KvClient::new(link).max_decoding_message_size(MAX_MESSAGE_BYTES);
     let outbound = Outbound { shared: shared.clone() };
     let end = match client.session(outbound).await {
-        Ok(response) => receive(response.into_inner(), &shared.state).await,
+        Ok(response) => {
+            shared.stands.store(true, Ordering::Relaxed);
+            receive(response.into_inner(), &shared.state).await
+        }
         Err(status) => End::from(&status),
     };
     shared.close(end);
@@ -392,6 +431,21 @@ mod tests {
         assert_eq!(sent.try_recv().unwrap(), Err(NoAnswer::Lost("gone".into())));
         assert_eq!(unsent.try_recv().unwrap(), Err(NoAnswer::NotSent("gone".into())));
         assert!(state.next_batch().is_none());
+    }
+
+    #[test]
+    fn a_stranger_has_read_nothing() {
+        let mut state = State::default();
+        let (_, mut sent) = queued(&mut state, get(1));
+        state.next_batch().unwrap();
+        let (_, mut unsent) = queued(&mut state, get(1));
+        let refusal = drover_wire::error_to_status(&Error::definite(Reason::WrongCluster, "another one"));
+        let End::Stranger(why) = End::from(&refusal) else { panic!("{refusal:?}") };
+        state.turn_away(why);
+        for answer in [&mut sent, &mut unsent] {
+            assert_eq!(answer.try_recv().unwrap(), Err(NoAnswer::NotSent("another one".into())));
+        }
+        assert!(state.closed.is_some());
     }
 
     #[test]

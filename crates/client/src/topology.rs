@@ -17,6 +17,13 @@ struct RouteEntry {
     group: usize,
 }
 
+/// The nodes by their ids. Of two addresses of one node that at which it was last heard counts, if it has not just failed there.
+fn by_id(nodes: &[Arc<Node>]) -> HashMap<NodeId, Arc<Node>> {
+    let mut named: Vec<_> = nodes.iter().filter_map(|node| Some((node.id()?, node.clone()))).collect();
+    named.sort_by_key(|(_, node)| (!node.is_resting(), node.last_answer()));
+    named.into_iter().collect()
+}
+
 /// An immutable snapshot of routes and nodes. Believed leaders change in place.
 #[derive(Debug, Default)]
 pub(crate) struct Topology {
@@ -46,14 +53,14 @@ impl Topology {
             })
             .collect();
         entries.sort_by(|a, b| a.start.cmp(&b.start));
-        let by_id = nodes.iter().filter_map(|node| Some((node.id()?, node.clone()))).collect();
+        let by_id = by_id(&nodes);
         Self { routes: entries, leaders, nodes, by_id, next: AtomicUsize::new(0) }
     }
 
     /// The same routes and believed leaders, and these nodes.
     pub(crate) fn with_nodes(&self, nodes: Vec<Arc<Node>>) -> Self {
         let leaders = self.leaders.iter().map(|leader| AtomicU64::new(leader.load(Ordering::Relaxed))).collect();
-        let by_id = nodes.iter().filter_map(|node| Some((node.id()?, node.clone()))).collect();
+        let by_id = by_id(&nodes);
         Self { routes: self.routes.clone(), leaders, nodes, by_id, next: AtomicUsize::new(0) }
     }
 
@@ -69,12 +76,13 @@ impl Topology {
 
     /// The node to ask about `key`: the believed leader unless it has just failed, else the nodes in turn.
     pub(crate) fn pick(&self, key: &[u8], avoid: Option<&Arc<Node>>) -> Option<Arc<Node>> {
-        let usable = |node: &Arc<Node>| !avoid.is_some_and(|avoid| Arc::ptr_eq(avoid, node)) && !node.is_resting();
+        let allowed = |node: &Arc<Node>| !avoid.is_some_and(|avoid| Arc::ptr_eq(avoid, node));
+        let usable = |node: &Arc<Node>| allowed(node) && !node.is_resting();
         let leader = self.leader_slot(key).map(|slot| NodeId(slot.load(Ordering::Relaxed)));
         if let Some(node) = leader.and_then(|id| self.by_id.get(&id)).filter(|node| usable(node)) {
             return Some(node.clone());
         }
-        self.in_turn(usable).or_else(|| self.in_turn(|_| true)).cloned()
+        self.in_turn(usable).or_else(|| self.in_turn(allowed)).or_else(|| self.in_turn(|_| true)).cloned()
     }
 
     fn in_turn(&self, usable: impl Fn(&Arc<Node>) -> bool) -> Option<&Arc<Node>> {
@@ -121,9 +129,14 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::node::Meant;
 
     fn node(id: u64) -> Arc<Node> {
-        Node::new(&format!("host{id}:1"), Some(NodeId(id)), Duration::from_secs(1)).unwrap()
+        at(&format!("host{id}:1"), id)
+    }
+
+    fn at(address: &str, id: u64) -> Arc<Node> {
+        Node::new(address, Some(NodeId(id)), Duration::from_secs(1), &Meant::default()).unwrap()
     }
 
     fn route(start: &str, group_id: u64, leader: u64) -> Route {
@@ -179,6 +192,15 @@ mod tests {
         assert_eq!((seen, picked(&topology, "m")), (vec![1, 2, 3], 2));
         assert!(topology.learn_leader(b"a", NodeId(3)));
         assert_eq!(picked(&topology, "a"), 3);
+    }
+
+    #[tokio::test]
+    async fn of_two_addresses_of_a_node_the_one_that_works_is_used() {
+        for (failed, works) in [(0, "new:1"), (1, "old:1")] {
+            let both = [at("old:1", 1), at("new:1", 1)];
+            both[failed].rest();
+            assert_eq!(by_id(&both)[&NodeId(1)].address(), works);
+        }
     }
 
     #[tokio::test]

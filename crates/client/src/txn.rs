@@ -17,5 +17,5 @@ mod transaction;
 
 pub use options::TransactionOptions;
 pub use snapshot::Snapshot;
-pub use status::{PreparedTransaction, TransactionStatus};
+pub use status::{PreparedPage, PreparedTransaction, TransactionStatus};
 pub use transaction::{Transaction, TransactionContents};

@@ -48,4 +48,4 @@ pub use job_board::JobBoard;
 pub use options::CoordinatorOptions;
 pub use parking::{Parking, ParkingEvent, ParkingLimits, ParkingObserver};
 pub use retry::{Failure, Repeat, is_misrouted};
-pub use route_cache::RouteCache;
+pub use route_cache::{RouteCache, Wanted};

@@ -64,10 +64,7 @@ impl Coordinator {
         read_ts: Timestamp,
         deadline: Instant,
     ) -> Result<Vec<Option<Versioned>>, Error> {
-        for key in &keys {
-            self.limits().check_key(key)?;
-        }
-        self.limits().check_batch(keys.iter().map(Bytes::len).sum())?;
+        self.limits().check_read_keys(&keys)?;
         let (mut versions, mut bytes) = (vec![None; keys.len()], 0);
         let mut patience = Patience::default();
         let mut attempts: BTreeMap<GroupId, Attempts> = BTreeMap::new();

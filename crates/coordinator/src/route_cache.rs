@@ -1,6 +1,6 @@
 //! What this node knows of the route catalog.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -23,8 +23,45 @@ pub struct RouteCache {
     /// Changes that lead to the present map, without a gap. Also keeps writers apart.
     recent: Mutex<VecDeque<Arc<RouteDelta>>>,
     version: watch::Sender<CatalogVersion>,
-    /// The highest version that somebody waits for.
-    wanted: watch::Sender<CatalogVersion>,
+    wanted: watch::Sender<Wanted>,
+}
+
+/// The versions that somebody waits for in this moment, and how many do.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Wanted(BTreeMap<CatalogVersion, usize>);
+
+impl Wanted {
+    /// Whether somebody waits for a newer version than this one.
+    pub fn is_above(&self, version: CatalogVersion) -> bool {
+        self.0.last_key_value().is_some_and(|(wanted, _)| *wanted > version)
+    }
+}
+
+/// Somebody who waits for a version.
+struct Waiting<'a> {
+    cache: &'a RouteCache,
+    version: CatalogVersion,
+}
+
+impl<'a> Waiting<'a> {
+    fn begin(cache: &'a RouteCache, version: CatalogVersion) -> Self {
+        cache.wanted.send_modify(|wanted| *wanted.0.entry(version).or_default() += 1);
+        Self { cache, version }
+    }
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.cache.wanted.send_modify(|wanted| {
+            let left = wanted.0.get_mut(&self.version).map(|waiting| {
+                *waiting -= 1;
+                *waiting
+            });
+            if left == Some(0) {
+                wanted.0.remove(&self.version);
+            }
+        });
+    }
 }
 
 impl RouteCache {
@@ -35,7 +72,7 @@ impl RouteCache {
             map: ArcSwap::from_pointee(map),
             recent: Mutex::default(),
             version: watch::Sender::new(version),
-            wanted: watch::Sender::new(version),
+            wanted: watch::Sender::default(),
         })
     }
 
@@ -79,8 +116,8 @@ impl RouteCache {
         self.version.subscribe()
     }
 
-    /// The highest version that somebody waits for, as it rises: whoever feeds the cache hurries then.
-    pub fn wanted(&self) -> watch::Receiver<CatalogVersion> {
+    /// What is waited for, as it changes: whoever feeds the cache hurries then.
+    pub fn wanted(&self) -> watch::Receiver<Wanted> {
         self.wanted.subscribe()
     }
 
@@ -147,13 +184,7 @@ impl RouteCache {
 
     /// Waits until the map is newer than `version`, or until `deadline`; whether it is.
     pub async fn newer_than(&self, version: CatalogVersion, deadline: Instant) -> bool {
-        self.wanted.send_if_modified(|wanted| {
-            let more = wanted.0 <= version.0;
-            if more {
-                *wanted = CatalogVersion(version.0.saturating_add(1));
-            }
-            more
-        });
+        let _waiting = Waiting::begin(self, CatalogVersion(version.0.saturating_add(1)));
         let mut versions = self.version.subscribe();
         tokio::time::timeout_at(deadline.into(), versions.wait_for(|known| *known > version)).await.is_ok()
     }
@@ -225,12 +256,16 @@ mod tests {
         let cache = RouteCache::new(first());
         let soon = Instant::now() + Duration::from_millis(20);
         assert!(!cache.newer_than(CatalogVersion(1), soon).await);
-        assert_eq!(*cache.wanted().borrow(), CatalogVersion(2));
+        let mut wanted = cache.wanted();
+        assert!(!wanted.borrow_and_update().is_above(CatalogVersion(0)), "nobody waits any more");
         let waiting = tokio::spawn({
             let cache = Arc::clone(&cache);
             async move { cache.newer_than(CatalogVersion(1), Instant::now() + Duration::from_secs(60)).await }
         });
+        let is_above = |version| move |wanted: &Wanted| wanted.is_above(CatalogVersion(version));
+        assert!(!is_above(2)(&wanted.wait_for(is_above(1)).await.unwrap()));
         cache.advance(&delta(2)).unwrap();
         assert!(waiting.await.unwrap());
+        assert_eq!(*wanted.borrow(), Wanted::default());
     }
 }

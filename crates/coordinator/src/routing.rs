@@ -94,21 +94,30 @@ impl Coordinator {
         attempts: &Attempts,
         deadline: Instant,
     ) -> Result<(), Error> {
-        let resolution = match &error.lock {
-            // Whoever comes upon the same attempt again may have thousands of its locks before him.
-            Some(lock) if patience.met == Some(lock.txn) => self.resolve_around(lock, deadline).await,
-            Some(lock) => self.resolve_held(Held::one(LockInfo::clone(lock)), false, deadline).await,
-            None => Err(error.clone()),
-        };
-        match resolution {
-            Ok(Resolution::Resolved(_)) => patience.met = error.lock.as_ref().map(|lock| lock.txn),
+        match self.see_to_lock(error, patience, deadline).await {
+            Ok(Resolution::Resolved(_)) if Instant::now() < deadline => Ok(()),
             // If nobody can tell now, somebody may soon.
-            Ok(Resolution::Pending(_)) | Err(_) => {
-                let wake = Instant::now() + patience.next();
-                tokio::time::sleep_until(wake.min(deadline).into()).await;
-            }
+            Ok(_) | Err(_) => patience.wait(attempts, deadline).await,
         }
-        if Instant::now() >= deadline { Err(attempts.at_deadline()) } else { Ok(()) }
+    }
+
+    /// Resolves the lock that `error` names, if its holder is no longer at work.
+    pub(crate) async fn see_to_lock(
+        &self,
+        error: &Error,
+        patience: &mut Patience,
+        deadline: Instant,
+    ) -> Result<Resolution, Error> {
+        let Some(lock) = &error.lock else { return Err(error.clone()) };
+        let resolution = match patience.met == Some(lock.txn) {
+            // Whoever comes upon the same attempt again may have thousands of its locks before him.
+            true => self.resolve_around(lock, deadline).await?,
+            false => self.resolve_held(Held::one(LockInfo::clone(lock)), false, deadline).await?,
+        };
+        if let Resolution::Resolved(_) = resolution {
+            patience.met = Some(lock.txn);
+        }
+        Ok(resolution)
     }
 
     /// Waits for a map newer than `version`, for a while: the refusal may have come from a replica that lags, so that the
@@ -173,6 +182,13 @@ impl Patience {
         let pause = self.pause.mul_f64(rand::rng().random_range(0.5..1.5));
         self.pause = (self.pause * 2).min(Self::LONGEST);
         pause
+    }
+
+    /// Pauses. When the deadline passes meanwhile, `attempts` know what the caller is told.
+    pub(crate) async fn wait(&mut self, attempts: &Attempts, deadline: Instant) -> Result<(), Error> {
+        let wake = Instant::now() + self.next();
+        tokio::time::sleep_until(wake.min(deadline).into()).await;
+        if Instant::now() >= deadline { Err(attempts.at_deadline()) } else { Ok(()) }
     }
 }
 

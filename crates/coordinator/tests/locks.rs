@@ -8,10 +8,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use drover_coordinator::txn::LockSweep;
+use drover_catalog::{Route, RouteDelta};
+use drover_coordinator::txn::{LockSweep, Prepared};
 use drover_fsm::UnsettledTxn;
 use drover_hlc::Timestamp;
-use drover_keys::{End, Interval};
+use drover_keys::{CatalogVersion, End, GroupId, Interval, NodeId, RouteId};
 use drover_kv::{
     Attempt, Error, Expectation, Mutation, Outcome, Reason, RollbackCause, TxnDecide, TxnId, TxnPrepare, TxnRef,
     TxnResolve, TxnRollback, TxnStatus, TxnWrite, Update, Verdict, WriteKind,
@@ -29,10 +30,10 @@ async fn readers_and_writers_settle_what_a_lost_coordinator_left_when_its_time_i
     let lost = fixture.prepare(7, start_ts, &["a", "z"]).await;
     // A read of a snapshot from before it does not care.
     assert_eq!(fixture.coordinator_value("z", start_ts).await, None);
-    let (listed, _) = fixture.coordinator.prepared(Bytes::new(), 1_000, soon()).await.unwrap();
-    assert_eq!(listed.len(), 1);
+    let Prepared { transactions: listed, away, .. } = fixture.coordinator.prepared(Bytes::new(), 1_000, soon()).await;
+    assert_eq!((listed.len(), away.len()), (1, 0));
     assert_eq!((listed[0].lock.txn, listed[0].keys.len()), (lost, 2));
-    assert!(matches!(listed[0].status, TxnStatus::Prepared { .. }));
+    assert!(matches!(listed[0].status, Some(TxnStatus::Prepared { .. })));
     // Others wait, and end when their own time is over. Nothing has happened then.
     let shortly = Instant::now() + Duration::from_millis(100);
     let put = drover_wire::Request::Write {
@@ -249,6 +250,58 @@ async fn transactions_whose_group_is_away_do_not_keep_others_from_being_looked_a
     let tended = fixture.coordinator.tend_locks(fixture.right(), &mut LockSweep::default(), deadline).await;
     assert!(tended.is_err(), "nobody knows what became of the others");
     assert_eq!(fixture.right().fsm().state().locks, 16);
+}
+
+/// What a transaction has locked is wanted by others: they do not wait for a group that only somebody else's transaction needs.
+#[tokio::test(flavor = "multi_thread")]
+async fn who_holds_locks_does_not_wait_for_a_group_that_is_away() {
+    let fixture = Fixture::new().await;
+    // From "zz" on keys are in a group of which no node can be reached.
+    let (away, routes) = (GroupId(9), fixture.coordinator.routes());
+    fixture.coordinator.dispatcher().directory().set_members(away, vec![NodeId(2)]);
+    let whole = routes.current().route_of(b"zz").clone();
+    let part = |id, start: &'static str, end, group| {
+        let interval = Interval::new(start, end).unwrap();
+        Route { id: RouteId(id), interval, group, ..whole.clone() }
+    };
+    let upserted = vec![part(20, "m", End::Key("zz".into()), RIGHT), part(21, "zz", End::Unbounded, away)];
+    let delta = RouteDelta { version: CatalogVersion(2), removed: vec![whole.id], upserted };
+    routes.advance(&Arc::new(delta)).unwrap();
+    let prepare = TxnPrepare {
+        txn: TxnRef { id: TxnId([7; 16]), attempt: Attempt { number: 1, coordinator: 1 } },
+        start_ts: fixture.now().await,
+        primary: "zz".into(),
+        fingerprint: 0,
+        ttl_ms: u64::try_from(TTL.as_millis()).unwrap(),
+        supersedes: false,
+        mutations: vec![set("y", "prepared")],
+    };
+    write(fixture.right(), WriteKind::Txn(Box::new(TxnWrite::Prepare(prepare)))).await.unwrap();
+    let commit = fixture.commit(request(8, fixture.now().await, vec![set("b", "1"), set("y", "1")], &[]));
+    let put = async {
+        let mut applied = fixture.left().fsm().applied_log_id();
+        while fixture.left().fsm().state().locks == 0 {
+            applied.changed().await.unwrap();
+        }
+        let kind = WriteKind::Put { key: "b".into(), value: "put".into(), ttl_ms: None };
+        let put = drover_wire::Request::Write { kind, options: drover_wire::WriteOptions::default() };
+        fixture.coordinator.handle(put, Instant::now() + Duration::from_secs(15)).await
+    };
+    let (committed, put) = tokio::join!(commit, put);
+    assert_eq!(committed.unwrap_err().reason, Reason::TxnConflict);
+    put.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_transaction_is_settled_by_hand_although_a_group_is_away() {
+    let fixture = Fixture::new().await;
+    fixture.prepare(7, fixture.now().await, &["a"]).await;
+    fixture.right().shutdown().await;
+    let deadline = Instant::now() + Duration::from_secs(8);
+    let settled = fixture.coordinator.resolve_txn(TxnId([7; 16]), true, deadline).await;
+    assert!(matches!(settled, Ok(TxnStatus::RolledBack { .. })), "{settled:?}");
+    fixture.prepare(8, fixture.now().await, &["a"]).await;
+    assert!(fixture.coordinator.resolve_txn(TxnId([9; 16]), true, deadline).await.is_err(), "it may lie there");
 }
 
 /// The answer to the first decision is lost, and the range of the primary changes hands before it is sent again: by the newer map other keys

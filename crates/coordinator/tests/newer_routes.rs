@@ -247,7 +247,7 @@ async fn a_newer_map_that_comes_another_way_is_waited_for_and_asked_for() {
         let feeding = async {
             // Whoever feeds the cache hurries when somebody wants more than there is.
             let mut wanted = routes.wanted();
-            tokio::time::timeout(PATIENCE, wanted.wait_for(|wanted| *wanted >= NEW)).await.unwrap().unwrap();
+            tokio::time::timeout(PATIENCE, wanted.wait_for(|wanted| wanted.is_above(OLD))).await.unwrap().unwrap();
             routes.advance(&delta()).unwrap();
         };
         let (answer, ()) = tokio::join!(world.handle(request.clone(), PATIENCE), feeding);

@@ -215,7 +215,7 @@ async fn reads_wait_out_the_cutover_and_see_what_was_acknowledged_before_it() {
     let mut wanted = fixture.coordinator.routes().wanted();
     let waiting: Vec<_> = reads.into_iter().map(|read| send(&fixture, read, soon())).collect();
     // They were turned away, and wait for a newer map.
-    wanted.wait_for(|wanted| *wanted > fenced).await.unwrap();
+    wanted.wait_for(|wanted| wanted.is_above(fenced)).await.unwrap();
     assert!(waiting.iter().all(|read| !read.is_finished()));
     let version = fixture.tell(LEFT, false);
     fixture.held(7).await;

@@ -128,7 +128,7 @@ fn prepare_nodes(dir: &Path, plan: &Plan, made: &mut Made) -> anyhow::Result<Vec
 
 fn launch_server(node: &NodeSpec) -> anyhow::Result<Command> {
     let mut command = Command::new(std::env::current_exe().context("cannot find this executable")?);
-    command.arg("server").arg("--config").arg(&node.config);
+    command.arg("server").arg("--found").arg("--config").arg(&node.config);
     command.arg("--exit-with-parent").arg(std::process::id().to_string());
     Ok(command)
 }

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use clap::{Arg, ArgMatches, Args, FromArgMatches, value_parser};
+use clap::{Arg, ArgAction, ArgMatches, Args, FromArgMatches, value_parser};
 use drover_server::config::{self, Config, Setting, Sources};
 use drover_server::datadir::DataDir;
 use drover_server::lifecycle::{Shutdown, abort_on_panic, init_logging, raise_open_files};
@@ -25,6 +25,7 @@ const CUT_OFF: u8 = 124;
 const FEW_OPEN_FILES: u64 = 4096;
 
 const CONFIG: &str = "config";
+const FOUND: &str = "found";
 const EXIT_WITH_PARENT: &str = "exit-with-parent";
 const SHIFT_CLOCK: &str = "shift-clock-ms";
 
@@ -32,6 +33,8 @@ const SHIFT_CLOCK: &str = "shift-clock-ms";
 #[derive(Debug)]
 pub struct ServerArgs {
     file: Option<PathBuf>,
+    /// Whether the node founds a new cluster, with others.
+    found: bool,
     /// Process whose end is the end of this one.
     parent: Option<u32>,
     /// By how much the clock of the node is wrong, for rehearsals.
@@ -47,6 +50,10 @@ impl Args for ServerArgs {
             .env("DROVER_CONFIG")
             .value_parser(value_parser!(PathBuf))
             .help("Configuration file (docs/drover.example.toml)");
+        let found = Arg::new(FOUND)
+            .long(FOUND)
+            .action(ArgAction::SetTrue)
+            .help("The cluster is new, and this node one of its first: for the first start only");
         let parent = Arg::new(EXIT_WITH_PARENT)
             .long(EXIT_WITH_PARENT)
             .value_name("PID")
@@ -62,7 +69,7 @@ impl Args for ServerArgs {
             .after_help(
                 "Each setting can also be given by the file or by an environment variable: docs/configuration.md.",
             )
-            .args([file, parent, shift])
+            .args([file, found, parent, shift])
             .args(config::all().map(setting_arg))
     }
 
@@ -78,6 +85,7 @@ impl FromArgMatches for ServerArgs {
         };
         Ok(Self {
             file: matches.get_one::<PathBuf>(CONFIG).cloned(),
+            found: matches.get_flag(FOUND),
             parent: matches.get_one::<u32>(EXIT_WITH_PARENT).copied(),
             shift_clock: matches.get_one::<i64>(SHIFT_CLOCK).copied(),
             flags: config::all().filter_map(given).collect(),
@@ -145,7 +153,8 @@ fn serve(args: ServerArgs) -> anyhow::Result<ExitCode> {
         tracing::warn!(ms, "the clock of this node is shifted: a rehearsal");
         node::shift_clock(ms);
     }
-    let data = DataDir::open(&config.node.data_dir, config.cluster.id, config.node.id)?;
+    let may_be_new = args.found || !node::founds(&config);
+    let data = DataDir::open(&config.node.data_dir, config.cluster.id, config.node.id, may_be_new)?;
     tracing::info!(
         version = env!("CARGO_PKG_VERSION"),
         cluster = %config.cluster.id,

@@ -175,9 +175,17 @@ fn scans_go_both_ways_over_all_pages_and_stop_at_the_limit() {
     let expect: String = (11..20).rev().map(|i| format!("k{i}\n")).collect();
     assert_eq!(out(&last), expect);
     assert_eq!(out(&run(server, &["kv", "count", "--start", "k05", "--end", "k10"])), "5\n");
-    let everything_and_a_range: [&[&str]; 4] =
-        [&["--all", "--prefix", "k"], &["--all", "--start", "k"], &["--all", "--end", "l"], &[]];
-    for range in everything_and_a_range {
+    // A variable that is not set leaves an empty argument.
+    let refused: [&[&str]; 7] = [
+        &["--all", "--prefix", "k"],
+        &["--all", "--start", "k"],
+        &["--all", "--end", "l"],
+        &["--prefix", ""],
+        &["--start", ""],
+        &["--start", "", "--end", "k05"],
+        &[],
+    ];
+    for range in refused {
         let refused = run(server, &[&["kv", "delete-range"], range].concat());
         assert_eq!(code(&refused), 2, "{range:?}: {}", err(&refused));
         assert!(err(&refused).contains("--all"), "{range:?}: {}", err(&refused));
@@ -250,7 +258,7 @@ fn a_write_that_a_signal_ends_is_unknown_and_says_how_to_settle_it() {
 fn whatever_else_changes_something_says_what_to_do_when_a_signal_ends_it() {
     let script = b"expect-absent other\nput silent v\n";
     let rows = b"a\t1\nsilent\t2\n";
-    let again = "to make sure of it: do the same again, which does no harm";
+    let again = "to make sure of it: do the same again; what was asked for before may still happen until ";
     let table: [(&[&str], &[u8], &str); 4] = [
         (&["txn", "run"], script, "to find out what became of it: drover txn status --hex "),
         (&["node", "remove", "4"], b"", "to find out what became of it: drover node list --endpoints "),

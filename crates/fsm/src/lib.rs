@@ -80,5 +80,6 @@ pub use ownership::OwnershipChange;
 pub use read::{
     At, Bounded, DeleteBounds, ExpiredRecords, ExpiredTxnRecords, MoveView, PAGE_BYTES, RangeLocks, ReadOutcome,
     SCAN_BUDGET_BYTES, SCAN_BUDGET_ROWS, UnsettledTxn, VERSION_BYTES, ValidationLimits, admit, may_become_visible,
+    still_kept,
 };
 pub use state::{GroupState, InvalidState, OracleCeiling, OwnedInterval};

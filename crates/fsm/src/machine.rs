@@ -72,6 +72,10 @@ impl FsmStateMachine {
         // Before anybody can see it, so that who acts on it tells of that later.
         prepared.changes.iter().for_each(|change| change.log(shared.group));
         log_writes(shared.group, &pending.entries, &prepared.replies);
+        if store.holds_writers_up() {
+            // Not with readers kept out, nor on a thread that others need: only this group waits.
+            drover_seams::blocking::here(|| store.wait_for_room())?;
+        }
         let committed = shared.cell.commit(prepared)?;
         if committed.state.owned != current.state.owned || !pinned(&committed.state).eq(pinned(&current.state)) {
             store.set_gc(gc_rules(&committed.state));

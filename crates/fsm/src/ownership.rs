@@ -40,6 +40,9 @@ pub struct OwnershipChange {
     pub version: CatalogVersion,
     /// Index of the entry of the source that armed its tracker; zero if it is no move.
     pub armed_at: u64,
+    /// Of a range that is taken over: everything that was written before lies at or below this timestamp, and all that the new owner writes
+    /// above it. Otherwise zero.
+    pub floor: Timestamp,
     /// Source: what the sum of the rows has changed by since then. Target: the sum of its copy. Catalog: the sum as of then.
     pub sum: RowSum,
 }
@@ -56,6 +59,7 @@ impl OwnershipChange {
             interval: grant.interval.clone(),
             version: grant.acquired_version,
             armed_at: 0,
+            floor: Timestamp::ZERO,
             sum: RowSum::default(),
         }
     }
@@ -72,11 +76,13 @@ impl OwnershipChange {
             interval: interval.clone(),
             version,
             armed_at,
+            floor: Timestamp::ZERO,
             sum,
         };
         if let MoveStep::Activate(activation) = step {
             let import = before.moves.import(*job)?;
-            return Some(told(&import.interval, activation.acquired_version, "", import.armed_at, import.sum));
+            let taken = told(&import.interval, activation.acquired_version, "", import.armed_at, import.sum);
+            return Some(Self { floor: activation.floor_ts, ..taken });
         }
         // Where it is given up, or all about it is forgotten, only the state before knows what it was.
         let source = after.moves.source(*job).or_else(|| before.moves.source(*job))?;
@@ -104,6 +110,7 @@ impl OwnershipChange {
             interval: known.interval.clone(),
             version: CatalogVersion(0),
             armed_at: base.armed_at,
+            floor: Timestamp::ZERO,
             sum: RowSum { hash: base.hash, rows: base.rows },
         })
     }
@@ -121,6 +128,7 @@ impl OwnershipChange {
             end = %self.interval.end().as_key().map(|end| escape(end)).unwrap_or_default(),
             version = %self.version,
             armed_at = self.armed_at,
+            floor = self.floor.raw(),
             rows = self.sum.rows,
             sum = %format_args!("{:032x}", self.sum.hash),
             "the ownership of a range changes"

@@ -208,6 +208,7 @@ fn disturbed(log: &[Entry], events: &[Event], expect: &[ApplyReply]) -> Digest {
             }
             Event::Copy => {
                 copies += 1;
+                replica.store.flush().unwrap();
                 replica.store.checkpoint(&path(copies)).unwrap();
                 drop(replica);
                 replica = Replica::open(&env, &path(copies));

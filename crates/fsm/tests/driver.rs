@@ -8,10 +8,14 @@ mod support;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use drover_fsm::{At, Command, FsmStateMachine, ReadOutcome};
 use drover_keys::GroupId;
-use drover_kv::{Reason, ScanLimits, ScanRequest};
+use drover_kv::{Reason, ScanLimits, ScanRequest, WriteKind};
+use drover_mvcc::{StoreEnv, StoreEnvOptions};
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 use support::*;
 
@@ -130,13 +134,79 @@ async fn a_store_that_cannot_be_flushed_is_no_store_to_go_on_with_although_nobod
     assert_eq!(*machine.handle.failure().borrow(), Some(error.to_string()), "whoever runs the replica is told why");
 }
 
+/// A flush may be put off for as long as compactions are behind, and meanwhile the leader would apply nothing.
+#[tokio::test]
+async fn a_snapshot_is_that_of_the_last_flush() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut machine = Machine::bootstrapped(&env(), dir.path()).await;
+    machine.write(10, put("k", "1")).await;
+    machine.handle.flush().await.unwrap();
+    machine.write(20, put("k", "2")).await;
+    let snapshot = machine.machine.get_current_snapshot().await.unwrap().unwrap();
+    assert_eq!(snapshot.meta.last_log_id, Some(log_id(1, 1)));
+    assert_eq!(*machine.handle.flushed_log_id().borrow(), Some(log_id(1, 1)));
+}
+
+/// On the one thread of this runtime.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn while_a_store_holds_its_writers_up_others_go_on() {
+    let dir = tempfile::tempdir().unwrap();
+    let slow = StoreEnvOptions { background_bytes_per_second: 16 << 20, ..StoreEnvOptions::default() };
+    let mut machine = Machine::bootstrapped(&StoreEnv::new(slow).unwrap(), dir.path()).await;
+    let handle = machine.handle.clone();
+    let mut applies = tokio::spawn(async move {
+        let mut noise = 1_u64;
+        for n in 1..=48 {
+            // What could be compressed would be written soon.
+            let value: Vec<u8> = std::iter::repeat_with(|| {
+                noise = noise.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+                noise.to_be_bytes()
+            })
+            .take(1 << 19)
+            .flatten()
+            .collect();
+            let put = WriteKind::Put { key: key("k"), value: value.into(), ttl_ms: None };
+            machine.write(n * 10, put).await;
+        }
+    });
+    let ticks = Arc::new(AtomicU64::new(0));
+    let ticker = tokio::spawn({
+        let ticks = Arc::clone(&ticks);
+        async move {
+            loop {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+                ticks.fetch_add(1, Ordering::Relaxed);
+            }
+        }
+    });
+    let goes_on = async {
+        let is_stopped = || handle.store().stats().write_stopped;
+        loop {
+            let before = ticks.load(Ordering::Relaxed);
+            while is_stopped() {
+                if ticks.load(Ordering::Relaxed) > before + 5 {
+                    return;
+                }
+                tokio::task::yield_now().await;
+            }
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::select! {
+        () = goes_on => {}
+        applied = &mut applies => panic!("nobody went on while writers were held up: {applied:?}"),
+    }
+    ticker.abort();
+    applies.await.unwrap();
+}
+
 #[tokio::test]
 async fn a_snapshot_replaces_an_empty_store_and_survives_a_restart() {
     let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let env = env();
     let mut source = Machine::bootstrapped(&env, dirs[0].path()).await;
     source.write(10, put("k", "1")).await;
-    let snapshot = source.machine.get_current_snapshot().await.unwrap().unwrap();
+    let snapshot = source.latest_snapshot().await;
     source.write(20, put("k", "2")).await;
 
     let mut target = Machine::open(&env, dirs[1].path());
@@ -164,7 +234,7 @@ async fn a_lagging_replica_jumps_and_its_old_store_goes_when_nobody_holds_it() {
     source.write(10, put("k", "old")).await;
     source.write(20, put("k", "new")).await;
     let held = target.handle.store();
-    let snapshot = source.machine.get_current_snapshot().await.unwrap().unwrap();
+    let snapshot = source.latest_snapshot().await;
     target.machine.install_snapshot(&snapshot.meta, snapshot.snapshot).await.unwrap();
     assert_eq!(value(&target, "k").as_deref(), Some("new"));
     let newest = held.snapshot().newest(drover_keys::ShardId(1), &drover_keys::LogicalKey::plain("k")).unwrap();
@@ -187,12 +257,12 @@ async fn a_snapshot_that_is_not_what_it_says_changes_nothing() {
     target.write(10, put("k", "target")).await;
     target.write(20, put("l", "target")).await;
 
-    let older = source.machine.get_current_snapshot().await.unwrap().unwrap();
+    let older = source.latest_snapshot().await;
     assert!(target.machine.install_snapshot(&older.meta, older.snapshot).await.is_err(), "it would go back");
 
     source.write(20, put("k", "source")).await;
     source.write(30, put("k", "source")).await;
-    let mut wrong = source.machine.get_current_snapshot().await.unwrap().unwrap();
+    let mut wrong = source.latest_snapshot().await;
     wrong.meta.last_log_id = Some(log_id(1, 9));
     assert!(target.machine.install_snapshot(&wrong.meta, wrong.snapshot).await.is_err(), "another log id");
 
@@ -203,7 +273,7 @@ async fn a_snapshot_that_is_not_what_it_says_changes_nothing() {
     let error = target.machine.install_snapshot(&foreign.meta, foreign.snapshot).await.unwrap_err();
     assert!(error.to_string().contains("belongs to group 99"), "{error}");
 
-    let damaged = source.machine.get_current_snapshot().await.unwrap().unwrap();
+    let damaged = source.latest_snapshot().await;
     let table = names(damaged.snapshot.path()).into_iter().find(|name| name.ends_with(".sst")).unwrap();
     let path = damaged.snapshot.path().join(table);
     let copy: Vec<u8> = fs::read(&path).unwrap().into_iter().map(|byte| byte ^ 0x40).collect();
@@ -243,7 +313,7 @@ async fn a_damaged_or_missing_note_of_the_live_store_costs_no_store() {
     let env = env();
     let mut source = Machine::bootstrapped(&env, dirs[0].path()).await;
     source.write(10, put("k", "1")).await;
-    let snapshot = source.machine.get_current_snapshot().await.unwrap().unwrap();
+    let snapshot = source.latest_snapshot().await;
     let mut target = Machine::open(&env, dirs[1].path());
     target.machine.install_snapshot(&snapshot.meta, snapshot.snapshot).await.unwrap();
     drop(target);
@@ -307,7 +377,7 @@ async fn readers_see_the_right_version_or_a_refusal_while_everything_moves() {
             let (handle, stop) = (m.handle.clone(), stop.clone());
             tokio::task::spawn_blocking(move || {
                 let mut answers = 0u64;
-                while answers == 0 || !stop.load(std::sync::atomic::Ordering::Relaxed) {
+                while answers == 0 || !stop.load(Ordering::Relaxed) {
                     let newest = handle.latest_commit_ts(&key("k"), V1).unwrap().unwrap().raw();
                     let read_ts = newest.saturating_sub(15);
                     let expect = read_ts / 10 * 10;
@@ -339,11 +409,11 @@ async fn readers_see_the_right_version_or_a_refusal_while_everything_moves() {
         if round % 20 == 0 {
             let store = machine.handle.store();
             tokio::task::spawn_blocking(move || store.compact()).await.unwrap().unwrap();
-            let snapshot = machine.machine.get_current_snapshot().await.unwrap().unwrap();
+            let snapshot = machine.latest_snapshot().await;
             follower.machine.install_snapshot(&snapshot.meta, snapshot.snapshot).await.unwrap();
         }
     }
-    stop.store(true, std::sync::atomic::Ordering::Relaxed);
+    stop.store(true, Ordering::Relaxed);
     for reader in readers {
         reader.await.unwrap();
     }

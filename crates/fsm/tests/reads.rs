@@ -69,6 +69,21 @@ async fn a_key_is_read_at_its_newest_version_or_as_of_a_timestamp() {
     assert_eq!(machine.handle.latest_commit_ts(&key("l"), V1), Ok(None));
 }
 
+/// One replica has removed it for good, another one has not.
+#[tokio::test]
+async fn the_timestamp_of_a_deletion_below_the_safe_point_is_told_by_no_replica() {
+    let rows = vec![at(10, put("k", "1")), at(11, put_ttl("t", "1", 0)), at(12, put("v", "1")), at(20, delete("k"))];
+    let (_dir, mut machine) = filled(rows).await;
+    // What was to live for no millisecond expires at the end of this one.
+    let table =
+        [(19, [Some(20), Some(11), Some(12)]), (20, [None, Some(11), Some(12)]), (1 << 16, [None, None, Some(12)])];
+    for (safe_point, expect) in table {
+        machine.command(Command::AdvanceSafePoint(ts(safe_point))).await;
+        let latest = |name: &str| machine.handle.latest_commit_ts(&key(name), V1).unwrap();
+        assert_eq!(["k", "t", "v"].map(latest), expect.map(|at| at.map(ts)), "safe point {safe_point}");
+    }
+}
+
 #[tokio::test]
 async fn a_latest_read_that_meets_an_expiry_asks_what_time_it_is() {
     let (_dir, machine) = filled(vec![at(10, put_ttl("k", "v", 0))]).await;
@@ -319,6 +334,25 @@ async fn records_that_may_go_are_named_up_to_a_limit() {
     }
     assert_eq!((seen, looks), (vec![name("k", "b"), name("n", "c"), name("n", "d")], 4));
     assert_eq!(look(None, 49, 9).names, []);
+}
+
+/// What a leader names is removed by one entry of the log, which every node has to take in one message.
+#[tokio::test]
+async fn records_and_locks_of_long_keys_are_named_in_small_portions() {
+    const KEY_BYTES: usize = 60_000;
+    let long = |n: usize| format!("k{n:0KEY_BYTES$}");
+    let (_dir, machine) = filled((0..40).map(|n| once(10 + n as u64, put(&long(n), ""), "id", 50)).collect()).await;
+    let (mut names, mut from) = (0, None);
+    loop {
+        let part = machine.handle.expired_records(from.as_ref(), ts(100), 1_000).unwrap();
+        assert!(part.names.len() * KEY_BYTES < 2 << 20, "{} at once", part.names.len());
+        names += part.names.len();
+        from = part.resume;
+        if from.is_none() {
+            break;
+        }
+    }
+    assert_eq!(names, 40);
 }
 
 proptest! {

@@ -118,7 +118,8 @@ guards! {
         "drover-fsm::apply" "a_refusal_before_the_conditions_is_no_outcome";
     /// H42: a write whose record was removed would be applied a second time.
     ForgottenRecords:
-        "drover-fsm::apply" "records_go_only_at_or_below_the_horizon_and_what_they_answered_is_refused_then";
+        "drover-fsm::apply" "records_go_only_at_or_below_the_horizon_and_what_they_answered_is_refused_then",
+        "drover-model::move_model" "a_move_under_garbage_collection_keeps_every_promise";
     /// H42: records would be removed while a retry may still ask for them.
     RecordsKept:
         "drover-fsm::apply" "records_go_only_at_or_below_the_horizon_and_what_they_answered_is_refused_then";
@@ -542,4 +543,22 @@ guards! {
         "drover-raftgroup" "throttle::tests::new_writes_and_prepares_of_the_range_take_turns_and_nothing_else_does",
         "drover-raftgroup::slow_writers" "only_writers_of_the_range_are_slowed_down_and_none_is_refused",
         "drover-migrator::moves" "h34_a_copy_that_its_writers_outrun_has_them_slowed_down_and_catches_up";
+
+    // How things are made. Without these, the mistake is made that a type, a format or an order of steps keeps away.
+
+    /// H4: milliseconds would be taken for a timestamp, at the one place where the types let them become one.
+    MillisecondsConverted:
+        "drover-hlc" "timestamp::tests::h4_milliseconds_are_not_taken_for_a_timestamp_nor_compared_with_one";
+    /// H7: what was written during a copy, which is the more the larger the range is, would be copied while writers wait.
+    CaughtUpBeforeFence:
+        "drover-migrator" "projection::tests::h7_what_is_left_is_copied_before_the_fence_while_that_makes_the_pause_shorter";
+    /// H10: records would be sorted by their kind, outside the interval of their key, and stay behind when that moves.
+    RouteKeyFirst:
+        "drover-mvcc::moving" "h10_an_interval_holds_the_rows_of_every_kind_of_its_route_keys_and_of_no_others";
+    /// H22: what users write would lie among the control state, under whatever key they choose.
+    ControlStateApart:
+        "drover-fsm::apply" "h22_user_keys_of_any_bytes_reach_no_control_state";
+    /// H32: no end would be read as the smallest key, and the last range would hold nothing.
+    UnboundedIsAbove:
+        "drover-keys" "interval::tests::h32_an_empty_end_key_is_not_an_unbounded_end";
 }

@@ -1,6 +1,8 @@
 use std::fmt;
 use std::str::FromStr;
 
+use drover_guards::{self as guards, Guard};
+
 const LOGICAL_BITS: u32 = 16;
 const PHYSICAL_BITS: u32 = 48;
 
@@ -78,7 +80,8 @@ impl Timestamp {
 
     /// The timestamp with these halves.
     pub fn new(physical: PhysicalMs, logical: u16) -> Self {
-        Self((physical.0 << LOGICAL_BITS) | u64::from(logical))
+        let shift = if guards::on(Guard::MillisecondsConverted) { LOGICAL_BITS } else { 0 };
+        Self((physical.0 << shift) | u64::from(logical))
     }
 
     /// The timestamp whose 64-bit form is `raw`.
@@ -190,6 +193,9 @@ mod tests {
         assert!(!ms.becomes_a_timestamp() && !ms.is_compared_with_a_timestamp());
         assert!(ms.becomes_milliseconds() && !timestamp.becomes_milliseconds());
         assert!(!raw.becomes_a_timestamp() && !raw.becomes_milliseconds(), "a number is neither of them");
+        // The one way from milliseconds to a timestamp leads behind all timestamps of the millisecond before.
+        let at = |ms, logical| Timestamp::new(PhysicalMs::new(ms).unwrap(), logical);
+        assert!(at(6, 0) > at(5, u16::MAX));
     }
 
     #[test]

@@ -4,6 +4,7 @@ use std::cmp::Ordering;
 use std::fmt;
 
 use bytes::Bytes;
+use drover_guards::{self as guards, Guard};
 
 use crate::text::escape;
 
@@ -21,7 +22,7 @@ impl End {
     pub fn is_above(&self, key: &[u8]) -> bool {
         match self {
             End::Key(end) => key < end.as_ref(),
-            End::Unbounded => true,
+            End::Unbounded => guards::on(Guard::UnboundedIsAbove),
         }
     }
 

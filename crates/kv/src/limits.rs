@@ -1,5 +1,6 @@
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
 use drover_keys::{Interval, escape};
 
 use crate::{Error, Expectation, Mutation, ReadSet, Reason, Update, WriteKind};
@@ -17,7 +18,7 @@ pub struct Limits {
     pub idempotency_key_bytes: usize,
     /// How many keys a transaction may write. A number, not bytes.
     pub txn_mutations: usize,
-    /// How many keys and intervals a transaction may have read. A number, not bytes.
+    /// How many keys and intervals a transaction may have read, and how many keys one request may read. A number, not bytes.
     pub txn_reads: usize,
 }
 
@@ -67,6 +68,20 @@ impl Limits {
             return Err(too_large(Reason::BatchTooLarge, "the request", bytes, self.batch_bytes));
         }
         Ok(())
+    }
+
+    /// Refuses to read too many keys at once, or such whose bytes are too many.
+    ///
+    /// # Errors
+    /// [`Reason::KeyEmpty`], [`Reason::KeyTooLarge`], [`Reason::BatchTooLarge`]; definite.
+    pub fn check_read_keys(&self, keys: &[Bytes]) -> Result<(), Error> {
+        if keys.len() > self.txn_reads {
+            let (count, most) = (keys.len(), self.txn_reads);
+            let message = format!("the request names {count} keys, the limit is {most}; ask for fewer keys at a time");
+            return Err(Error::definite(Reason::BatchTooLarge, message));
+        }
+        keys.iter().try_for_each(|key| self.check_key(key))?;
+        self.check_batch(keys.iter().map(Bytes::len).sum())
     }
 
     /// Refuses to answer with more than fits into one message.
@@ -169,12 +184,23 @@ fn too_large(reason: Reason, what: &str, size: usize, limit: usize) -> Error {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
-
     use super::*;
 
     fn put(key: usize, value: usize) -> WriteKind {
         WriteKind::Put { key: vec![1; key].into(), value: vec![2; value].into(), ttl_ms: None }
+    }
+
+    #[test]
+    fn a_request_names_so_many_keys_at_most_however_short_they_are() {
+        let limits = Limits { txn_reads: 2, batch_bytes: 9, ..Limits::default() };
+        let refused = |keys: &[&'static str]| {
+            let keys: Vec<Bytes> = keys.iter().map(|key| Bytes::from(*key)).collect();
+            limits.check_read_keys(&keys).err().map(|error| error.reason)
+        };
+        assert_eq!(refused(&["a", "b"]), None);
+        assert_eq!(refused(&["a", "b", "c"]), Some(Reason::BatchTooLarge));
+        assert_eq!(refused(&["a", "123456789"]), Some(Reason::BatchTooLarge));
+        assert_eq!(refused(&["a", ""]), Some(Reason::KeyEmpty));
     }
 
     #[test]

@@ -368,8 +368,8 @@ pub enum TxnStatus {
     Nothing,
     /// An attempt has locked the primary and is not decided.
     Prepared { attempt: Attempt, start_ts: Timestamp, expire_at: Timestamp },
-    /// Committed by this attempt. `remote`: keys elsewhere whose locks may not be resolved yet.
-    Committed { attempt: Attempt, commit_ts: Timestamp, remote: Vec<Bytes> },
+    /// Committed by this attempt.
+    Committed { attempt: Attempt, commit_ts: Timestamp },
     /// No attempt up to this one commits.
     RolledBack { through: Attempt },
 }

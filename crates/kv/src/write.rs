@@ -2,7 +2,7 @@ use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, Interval};
 
-use crate::TxnWrite;
+use crate::{TxnCommit, TxnPrepare, TxnWrite};
 
 /// Names one intention of a client, so that sending it twice cannot apply it twice.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -87,6 +87,21 @@ impl WriteKind {
             | WriteKind::CompareAndSet { key, .. }
             | WriteKind::Settle { key } => key,
             WriteKind::DeleteRange { interval, .. } => interval.start(),
+        }
+    }
+
+    /// Whether it makes room, in the end: it writes no value.
+    pub fn only_deletes(&self) -> bool {
+        match self {
+            WriteKind::Delete { .. } | WriteKind::DeleteRange { .. } => true,
+            // What a comparison expects may be as large as a value.
+            WriteKind::Put { .. } | WriteKind::CompareAndSet { .. } | WriteKind::Settle { .. } => false,
+            WriteKind::Txn(step) => match &**step {
+                TxnWrite::Commit(TxnCommit { mutations, .. }) | TxnWrite::Prepare(TxnPrepare { mutations, .. }) => {
+                    mutations.iter().all(|mutation| mutation.update == Update::Delete)
+                }
+                _ => false,
+            },
         }
     }
 

@@ -1,3 +1,4 @@
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -52,6 +53,9 @@ pub(crate) enum Prefer {
     /// The one that leads: it knows first.
     Leader,
 }
+
+/// Whose replicas had less than the leader, and when that was found.
+pub(crate) type Lag = BTreeMap<NodeId, Instant>;
 
 /// The groups and the catalog, as whoever drives a job reaches them.
 pub struct Cluster {
@@ -158,7 +162,7 @@ impl Cluster {
         deadline: Instant,
     ) -> Result<BaseSum, Error> {
         let mut last = no_replica(group);
-        for node in self.reachable_first(group, Prefer::Followers) {
+        for node in self.reachable_first(group, Prefer::Followers, &Lag::new()) {
             let op = GroupOp::SumRange { job, armed_at };
             let asked: BoxFuture<'_, _> =
                 Box::pin(self.parts.coordinator.dispatcher().call_one(node, group, op, deadline));
@@ -172,24 +176,28 @@ impl Cluster {
     }
 
     /// What a range that moves away holds, portion by portion, from the first replica that has what is asked for. One that takes its
-    /// time is not waited for alone: whoever answers first is read from.
+    /// time is not waited for alone: whoever answers first is read from. Who that is comes first; those that `lag` are asked last.
     pub(crate) async fn export(
         &self,
         request: &ExportRequest,
         prefer: Prefer,
-    ) -> Result<BoxStream<'static, Result<Exported, Error>>, Error> {
-        let mut others = self.reachable_first(request.group, prefer).into_iter();
+        lag: &Lag,
+    ) -> Result<(NodeId, BoxStream<'static, Result<Exported, Error>>), Error> {
+        let mut others = self.reachable_first(request.group, prefer, lag).into_iter();
         let mut asked = FuturesUnordered::new();
         let mut last = no_replica(request.group);
         loop {
             if let Some(node) = others.next() {
-                let opened: BoxFuture<'_, _> = Box::pin(self.open_in_time(node, request));
+                let opened: BoxFuture<'_, _> = Box::pin(async move {
+                    let portions = self.open_in_time(node, request).await?;
+                    Ok((node, portions))
+                });
                 asked.push(opened);
             }
             tokio::select! {
                 biased;
                 opened = asked.next() => match opened {
-                    Some(Ok(portions)) => return Ok(portions),
+                    Some(Ok(read)) => return Ok(read),
                     Some(Err(error)) => last = error,
                     None => return Err(last),
                 },
@@ -246,9 +254,11 @@ impl Cluster {
             let Some(node) = hint.take().or_else(|| replicas.get(asked % replicas.len().max(1)).copied()) else {
                 return Err(no_replica(group));
             };
+            let way = self.way_to(node, &replicas, asked);
             asked += 1;
+            let request = ImportRangeVersionsRequest { pass_on: way != node, ..request.clone() };
             let answer = tokio::select! {
-                answer = self.import_on(node, &request, deadline) => answer,
+                answer = self.import_on(way, request, deadline) => answer,
                 () = self.replaced(group, node) => {
                     let message = format!("another node leads group {group} before node {node} has answered");
                     return Err(Error::unknown(Reason::TimeoutIndefinite, message));
@@ -256,7 +266,9 @@ impl Cluster {
             };
             match answer {
                 Ok(import) => {
-                    self.parts.coordinator.dispatcher().answered_as_leader(group, node);
+                    if way == node {
+                        self.parts.coordinator.dispatcher().answered_as_leader(group, node);
+                    }
                     reached(crash.point(Moment::Answered)).await;
                     return decode_import_answer(import);
                 }
@@ -272,15 +284,25 @@ impl Cluster {
     async fn import_on(
         &self,
         node: NodeId,
-        request: &ImportRangeVersionsRequest,
+        request: ImportRangeVersionsRequest,
         deadline: Instant,
     ) -> Result<ImportRangeVersionsResponse, Error> {
         if node != self.parts.node {
-            return self.parts.peers.import_range_versions(node, request.clone(), deadline.into()).await;
+            return self.parts.peers.import_range_versions(node, request, deadline.into()).await;
         }
         let timeout_ms = deadline.saturating_duration_since(Instant::now()).as_millis();
         let timeout_ms = u32::try_from(timeout_ms).unwrap_or(u32::MAX);
-        self.parts.here.import(ImportRangeVersionsRequest { timeout_ms, ..request.clone() }).await
+        self.parts.here.import(ImportRangeVersionsRequest { timeout_ms, ..request }).await
+    }
+
+    /// Who is sent what is meant for `node`: one of the others that may reach it, each in its turn, while this node does not.
+    fn way_to(&self, node: NodeId, replicas: &[NodeId], turn: usize) -> NodeId {
+        let (me, peers) = (self.parts.node, &self.parts.peers);
+        if node == me || peers.is_connected(node) {
+            return node;
+        }
+        let others = replicas.iter().filter(|other| **other != me && peers.is_connected(**other));
+        others.clone().nth(turn % others.count().max(1)).copied().unwrap_or(node)
     }
 
     /// Returns when another node than this one has come to lead the group: what was sent to one that cannot be reached any more is
@@ -307,27 +329,29 @@ impl Cluster {
     fn replicas(&self, group: GroupId, prefer: Prefer) -> Vec<NodeId> {
         let dispatcher = self.parts.coordinator.dispatcher();
         let members = dispatcher.directory().members(group).to_vec();
-        in_order(members, prefer, self.parts.node, dispatcher.believed_leader(group), |_| true)
+        in_order(members, prefer, self.parts.node, dispatcher.believed_leader(group), |_| true, &Lag::new())
     }
 
-    /// As [`Cluster::replicas`], and those last of which it is known that they cannot be reached now, or will not be for long.
-    fn reachable_first(&self, group: GroupId, prefer: Prefer) -> Vec<NodeId> {
+    /// As [`Cluster::replicas`], and those last of which it is known that they cannot be reached now, or will not be for long. Still
+    /// behind them come those that `lag`.
+    fn reachable_first(&self, group: GroupId, prefer: Prefer, lag: &Lag) -> Vec<NodeId> {
         let dispatcher = self.parts.coordinator.dispatcher();
         let members = dispatcher.directory().members(group).to_vec();
         let (me, peers) = (self.parts.node, &self.parts.peers);
         let reachable = |node| node == me || peers.is_connected(node) && !peers.is_leaving(node);
-        in_order(members, prefer, me, dispatcher.believed_leader(group), reachable)
+        in_order(members, prefer, me, dispatcher.believed_leader(group), reachable, lag)
     }
 }
 
-/// The order in which to ask nodes: those that can be reached first, then by what is preferred, and what is here crosses no
-/// network.
+/// The order in which to ask nodes: those that do not lag first, then who was found to longest ago. Among the former those that can be
+/// reached come first, then what is preferred, and what is here crosses no network.
 fn in_order(
     mut nodes: Vec<NodeId>,
     prefer: Prefer,
     me: NodeId,
     leader: Option<NodeId>,
     reachable: impl Fn(NodeId) -> bool,
+    lag: &Lag,
 ) -> Vec<NodeId> {
     nodes.sort_by_key(|node| {
         let leads = Some(*node) == leader;
@@ -335,7 +359,7 @@ fn in_order(
             Prefer::Followers => leads,
             Prefer::Leader => !leads,
         };
-        (!reachable(*node), last, *node != me)
+        (lag.get(node), !reachable(*node), last, *node != me)
     });
     nodes
 }

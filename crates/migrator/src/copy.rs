@@ -1,17 +1,22 @@
 //! Rows on their way from source to target.
+//!
+//! They go in *flights*: portions that follow each other, one for each stream, which are sent at once. The leader of the target puts
+//! them in order. Pacing knows only flights, so the rate and the share of a copy are those of all its streams together.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use drover_catalog::job::SplitJob;
 use drover_fsm::MoveCommand;
-use drover_fsm::moving::{Chunk, ChunkRows, ExportRequest, ExportRows, ImportJob, MoveStep};
+use drover_fsm::moving::{Chunk, ChunkRows, ExportRequest, ExportRows, Exported, ImportJob, MoveStep};
+use drover_keys::NodeId;
 use drover_kv::{Error, Reason};
-use drover_mvcc::{CopyMark, CopyMarks, ExportBudget, RowKind, RowSum};
+use drover_mvcc::{CopyMark, CopyMarks, ExportBudget, RawRow, RowKind, RowSum};
 use drover_transport::RateLimit;
 use futures::StreamExt;
+use futures::stream::{BoxStream, FuturesOrdered};
 
-use crate::cluster::{Cluster, Prefer};
+use crate::cluster::{Cluster, Lag, Prefer};
 use crate::measure::Measures;
 use crate::options::MigratorOptions;
 use crate::portion::PortionSize;
@@ -35,6 +40,8 @@ pub(crate) struct Round<'a> {
     pub(crate) end: RoundEnd,
     /// Whom it reads.
     pub(crate) prefer: Prefer,
+    /// Who had less than the leader lately.
+    pub(crate) lag: &'a Lag,
 }
 
 /// How a round of a copy has ended.
@@ -42,8 +49,8 @@ pub(crate) struct Round<'a> {
 pub(crate) enum Came {
     /// As far as it was to go, or the job takes another course.
     Through,
-    /// The replica that was read had no more, although the leader has listed more.
-    ToWhereTheReplicaIs,
+    /// The replica of this node had no more, although the leader has listed more.
+    ToWhereTheReplicaIs(NodeId),
 }
 
 /// Where a round of a copy ends before nothing is left.
@@ -56,10 +63,10 @@ pub(crate) struct RoundEnd {
 }
 
 impl RoundEnd {
-    /// How a round has ended whose replica had no more behind these rows of the list.
-    fn came(self, tracked: u64) -> Came {
+    /// How a round has ended in which the replica of `node` had no more behind these rows of the list.
+    fn came(self, node: NodeId, tracked: u64) -> Came {
         match self.tracked.is_some_and(|end| tracked < end) {
-            true => Came::ToWhereTheReplicaIs,
+            true => Came::ToWhereTheReplicaIs(node),
             false => Came::Through,
         }
     }
@@ -106,7 +113,7 @@ impl Round<'_> {
             group: self.job.source,
             job: self.job.id,
             armed_at: self.armed_at,
-            rows: self.rows,
+            rows: self.rows.clone(),
             budget: ExportBudget { bytes, scanned_bytes: self.options.scanned_bytes },
         };
         tokio::pin!(off);
@@ -119,24 +126,23 @@ impl Round<'_> {
             }
         }
         let mut began = Instant::now();
-        let mut portions = self.cluster.export(&request, self.prefer).await?;
+        let (mut node, mut portions) = self.cluster.export(&request, self.prefer, self.lag).await?;
         loop {
-            let next = tokio::time::timeout(STALL, portions.next()).await;
-            let portion = match next {
-                Ok(Some(portion)) => portion?,
-                Ok(None) => return Ok(Came::Through),
-                Err(_) => return Err(Error::definite(Reason::Timeout, "a replica of the source gives no rows")),
-            };
-            let room = request.budget.bytes;
-            let bytes = portion.chunk.rows.rows().iter().map(|row| row.bytes()).sum::<usize>();
-            let got = began.elapsed();
-            if let ChunkRows::Tracked { from, to, .. } = portion.chunk.rows
+            let mut flight = self.read(&mut portions, request.budget.bytes).await?;
+            let Some(done) = flight.last().map(|portion| portion.done) else { return Ok(Came::Through) };
+            if let ChunkRows::Tracked { from, to, .. } = flight[flight.len() - 1].chunk.rows
                 && from == to
-                && portion.done
+                && done
                 && self.close.is_none()
             {
-                return Ok(self.end.came(to));
+                flight.pop();
+                if flight.is_empty() {
+                    return Ok(self.end.came(node, to));
+                }
             }
+            let (room, streams) = (request.budget.bytes, flight.len());
+            let bytes = flight.iter().flat_map(|portion| portion.chunk.rows.rows()).map(RawRow::bytes).sum::<usize>();
+            let got = began.elapsed();
             let may_go = async {
                 // Writers wait for the last portions.
                 if self.close.is_none() {
@@ -149,26 +155,9 @@ impl Round<'_> {
                 () = &mut off => return Ok(Came::Through),
                 () = may_go => {}
             }
-            let close = self.close.filter(|_| portion.done).map(|base| base.plus(portion.change));
-            let copied = match &portion.chunk.rows {
-                ChunkRows::Copied { kind, from, to, done, .. } => {
-                    let to = (!done).then(|| to.clone());
-                    Some((*kind, from.clone(), CopyMark { to, listed: portion.listed }))
-                }
-                ChunkRows::Tracked { from, to, .. } => {
-                    if portion.listed == 0 && from < to {
-                        // A node that knows no marks has sent all: maybe as it was before, and what puts that right has to come.
-                        *marks = Arc::default();
-                    }
-                    None
-                }
-            };
-            let step = MoveStep::ImportChunk(Chunk { close, ..portion.chunk });
-            let command = MoveCommand { job: self.job.id, epoch: self.job.epoch, step };
             let sent = Instant::now();
-            let import = self.cluster.import(self.job.target, &command, sent + STALL).await?;
-            if let Some((kind, from, mark)) = copied {
-                Arc::make_mut(marks).copied(kind, &from, mark);
+            let import = self.send(flight, marks).await?;
+            if matches!(request.rows, ExportRows::Copied { .. }) {
                 measures.backfilled(bytes as u64, began.elapsed());
             }
             let imported = sent.elapsed();
@@ -184,18 +173,72 @@ impl Round<'_> {
             if self.end.is_reached(&import, began) {
                 return Ok(Came::Through);
             }
-            if portion.done {
-                return Ok(self.end.came(import.tracked));
+            if done {
+                return Ok(self.end.came(node, import.tracked));
             }
-            if self.close.is_none() && size.took(bytes, worked) {
+            if self.close.is_none() && size.took(bytes / streams, worked) {
                 request.budget.bytes = size.bytes();
                 request.rows = match request.rows {
                     ExportRows::Copied { kind, .. } => rows_behind(&import, Some(kind), None, marks),
                     ExportRows::Tracked { sealed_at, .. } => rows_behind(&import, None, sealed_at, marks),
                 };
-                portions = self.cluster.export(&request, self.prefer).await?;
+                (node, portions) = self.cluster.export(&request, self.prefer, self.lag).await?;
             }
         }
+    }
+
+    /// The next flight, of portions that have `room` bytes at most; empty if the export has ended.
+    async fn read(
+        &self,
+        portions: &mut BoxStream<'static, Result<Exported, Error>>,
+        room: usize,
+    ) -> Result<Vec<Exported>, Error> {
+        let max = if self.close.is_some() { 0 } else { self.job.options.max_bytes_per_second };
+        let streams = self.options.streams_for(room, max);
+        let mut flight: Vec<Exported> = Vec::new();
+        while flight.last().is_none_or(|last| !last.done && flight.len() < streams) {
+            match tokio::time::timeout(STALL, portions.next()).await {
+                Ok(Some(portion)) => flight.push(portion?),
+                Ok(None) => break,
+                Err(_) => return Err(Error::definite(Reason::Timeout, "a replica of the source gives no rows")),
+            }
+        }
+        Ok(flight)
+    }
+
+    /// Has the target take in a flight that is not empty; how far the copy is then. `marks` learn of the portions in front of the
+    /// first one that fails.
+    async fn send(&self, flight: Vec<Exported>, marks: &mut Arc<CopyMarks>) -> Result<ImportJob, Error> {
+        // They share a link, and on a slow one all arrive at the end.
+        let deadline = Instant::now() + STALL * u32::try_from(flight.len()).unwrap_or(u32::MAX);
+        let mut answers = FuturesOrdered::new();
+        for portion in flight {
+            let copied = match &portion.chunk.rows {
+                ChunkRows::Copied { kind, from, to, done, .. } => {
+                    let to = (!done).then(|| to.clone());
+                    Some((*kind, from.clone(), CopyMark { to, listed: portion.listed }))
+                }
+                ChunkRows::Tracked { from, to, .. } => {
+                    if portion.listed == 0 && from < to {
+                        // A node that knows no marks has sent all: maybe as it was before, and what puts that right has to come.
+                        *marks = Arc::default();
+                    }
+                    None
+                }
+            };
+            let close = self.close.filter(|_| portion.done).map(|base| base.plus(portion.change));
+            let step = MoveStep::ImportChunk(Chunk { close, ..portion.chunk });
+            let command = MoveCommand { job: self.job.id, epoch: self.job.epoch, step };
+            answers.push_back(async move { (self.cluster.import(self.job.target, &command, deadline).await, copied) });
+        }
+        let mut import = None;
+        while let Some((answer, copied)) = answers.next().await {
+            import = Some(answer?);
+            if let Some((kind, from, mark)) = copied {
+                Arc::make_mut(marks).copied(kind, &from, mark);
+            }
+        }
+        Ok(import.expect("a flight has a portion"))
     }
 }
 
@@ -237,11 +280,11 @@ mod tests {
             (RoundEnd::default(), 0, Came::Through),
             (to(5), 5, Came::Through),
             (to(5), 6, Came::Through),
-            (to(5), 4, Came::ToWhereTheReplicaIs),
-            (to(5), 0, Came::ToWhereTheReplicaIs),
+            (to(5), 4, Came::ToWhereTheReplicaIs(NodeId(3))),
+            (to(5), 0, Came::ToWhereTheReplicaIs(NodeId(3))),
         ];
         for (end, tracked, expect) in table {
-            assert_eq!(end.came(tracked), expect, "{end:?}, {tracked}");
+            assert_eq!(end.came(NodeId(3), tracked), expect, "{end:?}, {tracked}");
         }
     }
 }

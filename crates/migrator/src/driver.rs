@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::brake::{Brake, Slowdown};
-use crate::cluster::{Cluster, Prefer};
+use crate::cluster::{Cluster, Lag, Prefer};
 use crate::convergence::writers_limit;
 use crate::copy::{Came, Rest, Round, RoundEnd, rows_behind};
 use crate::look::{Listed, Lists, Look};
@@ -49,6 +49,9 @@ const ROUND: Duration = Duration::from_secs(2);
 const FOLLOW: Duration = Duration::from_secs(1);
 /// How long it is known from a rehearsal how long commits take, and that the target takes rows.
 const REHEARSED: Duration = Duration::from_secs(1);
+/// How long a replica that had less than the leader of the source is read only if there is no other one. If its link to the leader is
+/// broken, it has no more later, either.
+const LAGS: Duration = Duration::from_secs(30);
 /// How long it is waited for people before it is looked again. The catalog's changes are noticed at once.
 const IDLE: Duration = Duration::from_secs(5);
 
@@ -72,8 +75,8 @@ struct Memory {
     round: Option<(Lists, Instant)>,
     /// Bytes of the source's list that were not copied when the last round of catching up began.
     left_before: Option<u64>,
-    /// The replica that was read in the last round lags behind the leader.
-    replica_lags: bool,
+    /// Whose replicas had less than the leader of the source lately.
+    lag: Lag,
     /// What pacing owes from the last portion.
     rest: Rest,
     /// How large portions are, once something was copied.
@@ -454,7 +457,10 @@ impl Driver {
         };
         let size = memory.size.unwrap_or(0);
         // Where nothing may change any more, the leader knows first; and where a follower lags, it knows more.
-        let prefer = if close.is_some() || memory.replica_lags { Prefer::Leader } else { Prefer::Followers };
+        memory.lag.retain(|_, found| found.elapsed() < LAGS);
+        // Who has no seal does not answer, and whoever lagged may lead by now.
+        let lag = &if close.is_some() { Lag::new() } else { memory.lag.clone() };
+        let prefer = if close.is_some() || !memory.lag.is_empty() { Prefer::Leader } else { Prefer::Followers };
         let Memory { measures, rate, limit: writers, rest, portion, marks: (_, marks), .. } = memory;
         let portion = portion.get_or_insert_with(|| PortionSize::new(self.options.chunk_bytes));
         let limit = Some(job.options.max_bytes_per_second).filter(|rate| *rate > 0);
@@ -473,7 +479,7 @@ impl Driver {
             fence_limit(max_pause).saturating_sub(measures.fenced_for(Instant::now().into()))
         });
         let (cluster, options) = (&self.cluster, &self.options);
-        let round = Round { cluster, options, job, armed_at, rows, close, rate, end, prefer };
+        let round = Round { cluster, options, job, armed_at, rows, close, rate, end, prefer, lag };
         let off = off_course(job, catalog.clone());
         let (listed, board) = (Mutex::new(Listed::of(&source.job)), self.cluster.directory().jobs());
         let note = |measures: &Measures, import: &ImportJob| {
@@ -503,8 +509,8 @@ impl Driver {
                 return if is_late { Err(Error::unknown(Reason::TimeoutIndefinite, message)) } else { Ok(()) };
             }
         };
-        memory.replica_lags = came == Came::ToWhereTheReplicaIs;
-        if memory.replica_lags {
+        if let Came::ToWhereTheReplicaIs(node) = came {
+            memory.lag.insert(node, Instant::now());
             // That it stood still is not the writers' doing.
             memory.round = None;
         }

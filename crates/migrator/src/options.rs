@@ -7,6 +7,8 @@ use crate::convergence::SLOWEST_WRITERS;
 pub struct MigratorOptions {
     /// Most bytes of rows in one portion of a copy, and so in one entry of the target's log.
     pub chunk_bytes: usize,
+    /// How many portions of one copy are on their way to the target at once; at least one.
+    pub streams: usize,
     /// Bytes of rows that a replica of the source looks at for one portion.
     pub scanned_bytes: usize,
     /// How much of its time a copy may work, in percent; for the rest it pauses. One that may be as fast as it goes does not.
@@ -27,6 +29,7 @@ impl Default for MigratorOptions {
     fn default() -> Self {
         Self {
             chunk_bytes: 1 << 20,
+            streams: 1,
             scanned_bytes: 8 << 20,
             share_percent: 50,
             jobs_at_once: 4,
@@ -42,6 +45,12 @@ impl MigratorOptions {
     /// How much of its time a copy works that is allowed `max` bytes a second, in percent; zero: it may be as fast as it goes.
     fn share(&self, max: u64) -> u32 {
         if max == 0 { 100 } else { self.share_percent.clamp(1, 100) }
+    }
+
+    /// How many portions of so many bytes go at once, if `max` bytes a second are allowed; zero: any. Not more than those of a second.
+    pub(crate) fn streams_for(&self, portion_bytes: usize, max: u64) -> usize {
+        let max = usize::try_from(max).ok().filter(|max| *max > 0).unwrap_or(usize::MAX);
+        self.streams.min(max / portion_bytes.max(1)).max(1)
     }
 
     /// How long a copy pauses after it has worked for so long, if `max` bytes a second are allowed; zero: any.
@@ -60,6 +69,12 @@ impl MigratorOptions {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_more_goes_at_once_than_is_allowed_in_a_second() {
+        let options = MigratorOptions { streams: 4, ..MigratorOptions::default() };
+        assert_eq!([0, 50, 100, 250, 400, 9_000].map(|max| options.streams_for(100, max)), [4, 1, 1, 2, 4, 4]);
+    }
 
     #[test]
     fn a_copy_rests_for_what_its_share_leaves() {

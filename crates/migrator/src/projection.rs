@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use drover_guards::{self as guards, Guard};
+
 /// Commits of the source and of the catalog that follow each other while writes are held back: the fence, the fence of reads, the
 /// catalog's naming of the target.
 const COMMITS: u32 = 3;
@@ -78,7 +80,7 @@ pub const CALM_COMES: Duration = Duration::from_secs(3);
 /// So what a range is written while it is copied, which grows with its size, is copied before the fence and not behind it.
 pub fn is_worth_a_round(left: &Estimate, before: Option<u64>) -> bool {
     let shrinks = before.is_none_or(|before| u128::from(left.remaining_bytes) * 4 < u128::from(before) * 3);
-    shrinks && copy_time(left) > left.commit
+    shrinks && copy_time(left) > left.commit && guards::on(Guard::CaughtUpBeforeFence)
 }
 
 /// What is known of how long a job will take.
@@ -103,10 +105,13 @@ pub fn eta(outlook: &Outlook) -> Option<Duration> {
     Duration::try_from_secs_f64(outlook.left_bytes as f64 / gained as f64).ok()?.checked_add(outlook.pause)
 }
 
+/// The longest time for which a range is left open on purpose.
+const LONGEST_OPEN: Duration = Duration::from_secs(60);
+
 /// How long a range stays open that was closed in vain, so many times by now and the last time for so long: clients have to come to
-/// something between two attempts.
+/// something between two attempts. No longer than [`LONGEST_OPEN`]: what closed it for minutes was no writer, but a group that was away.
 pub fn open_after(closed_for: Duration, lifted: u32) -> Duration {
-    closed_for * lifted
+    closed_for.saturating_mul(lifted).min(LONGEST_OPEN)
 }
 
 /// How long a fence may stand before it is lifted.
@@ -186,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_is_copied_before_the_fence_while_that_makes_the_pause_shorter() {
+    fn h7_what_is_left_is_copied_before_the_fence_while_that_makes_the_pause_shorter() {
         // Bytes that are left, what was left before the last round, whether there is another one. A commit takes 2 ms, and
         // 100 bytes are copied in a millisecond.
         let table = [
@@ -243,6 +248,7 @@ mod tests {
         for (lifted, open) in [(0, 0), (1, 1_200), (2, 2_400), (MOST_LIFTED, 12_000)] {
             assert_eq!(open_after(ms(1_200), lifted), ms(open));
         }
+        assert_eq!(open_after(ms(360_000), 2), ms(60_000), "a group was away meanwhile");
     }
 
     #[test]

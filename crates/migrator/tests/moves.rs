@@ -20,7 +20,7 @@ use drover_raftgroup::Group;
 use drover_rafttypes::Vote;
 use openraft::impls::leader_id_std::LeaderId;
 use openraft::raft::AppendEntriesRequest;
-use support::{Fixture, Held, LEFT, RIGHT, SPARE, range, soon};
+use support::{Fixture, Held, Here, LEFT, RIGHT, SPARE, range, soon};
 use tokio_util::sync::CancellationToken;
 
 /// A budget that a slow machine keeps as well.
@@ -123,6 +123,38 @@ async fn a_job_waits_for_its_turn_and_says_so() {
     for job in [first, second] {
         assert_eq!(fixture.job(job, ended).await.phase, JobPhase::Done);
     }
+}
+
+/// Moves 30 rows, one in each portion, in four streams, and holds the first portion back until `until` is so. How the job ends, and
+/// how many portions were refused.
+async fn overtaken(until: impl Fn(&Here) -> bool) -> (SplitJob, usize) {
+    let fixture = Fixture::new(Duration::ZERO).await;
+    for n in 0..30 {
+        fixture.put(format!("x{n}"), "value").await.unwrap();
+    }
+    fixture.here.held.send_replace(Held::First);
+    let _driven = fixture.drive(MigratorOptions { chunk_bytes: 1, streams: 4, ..MigratorOptions::default() });
+    let job = fixture.start(range("x", ""), LEFT, patient()).await;
+    let deadline = soon();
+    while !until(&fixture.here) {
+        assert!(std::time::Instant::now() < deadline, "{}", fixture.waits_for(job));
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    assert_eq!(fixture.here.came.load(Ordering::SeqCst), 4, "one for each stream");
+    fixture.here.held.send_replace(Held::Nothing);
+    (fixture.job(job, ended).await, fixture.here.refused.load(Ordering::SeqCst))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn portions_in_several_streams_overtake_each_other_and_none_is_sent_again() {
+    let (job, refused) = overtaken(|here| here.came.load(Ordering::SeqCst) >= 4).await;
+    assert_eq!((job.phase, job.starts, refused), (JobPhase::Done, 1, 0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn portions_behind_one_that_does_not_come_are_refused_and_the_copy_is_equal_all_the_same() {
+    let (job, refused) = overtaken(|here| here.refused.load(Ordering::SeqCst) >= 3).await;
+    assert_eq!((job.phase, job.starts, refused), (JobPhase::Done, 1, 3));
 }
 
 /// For a moment another node leads the group, if this one does.

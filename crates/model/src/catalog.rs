@@ -13,6 +13,8 @@ use drover_catalog::{
 use drover_hlc::PhysicalMs;
 use drover_keys::{CatalogVersion, End, GroupId, Interval, JobEpoch, JobId, NodeId, RouteId, ShardId, StoreId};
 
+use crate::scenario::Build;
+
 /// The two groups.
 pub const GROUPS: [GroupId; 2] = [GroupId(1), GroupId(2)];
 
@@ -40,6 +42,8 @@ fn all_jobs(catalog: &Catalog) -> impl Iterator<Item = &SplitJob> {
 #[derive(Debug, Clone)]
 pub struct ModelCatalog {
     catalog: Catalog,
+    /// What the node runs. It never changes.
+    pub build: Build,
     /// Who serves the moving range by each version of the map, from the first one on.
     owners: Vec<GroupId>,
     /// It has come to what must not be: an assertion of the product says so.
@@ -73,15 +77,9 @@ fn now() -> PhysicalMs {
     PhysicalMs::new(1_000).expect("it is a small number")
 }
 
-impl Default for ModelCatalog {
-    fn default() -> Self {
-        Self::new()
-    }
-}
-
 impl ModelCatalog {
     /// Two routes, each of a group of its own. The range that moves is within the first one.
-    pub fn new() -> Self {
+    pub fn new(build: Build) -> Self {
         let node = NodeId(1);
         let bound = || Bytes::from_static(b"m");
         let route = |id, start: Bytes, end, group| Route {
@@ -109,10 +107,10 @@ impl ModelCatalog {
             store: StoreId([1; 16]),
             address: "n1:1".to_owned(),
             admin_address: "n1:2".to_owned(),
-            version: Version::new(1, 0),
-            capabilities: BTreeSet::from([MOVES_RANGES.to_owned()]),
+            version: if build == Build::RolledBack { Version::new(0, 1) } else { Version::new(1, 0) },
+            capabilities: (build != Build::Unable).then(|| MOVES_RANGES.to_owned()).into_iter().collect(),
         };
-        let mut catalog = Self { catalog: Catalog::default(), owners: Vec::new(), broken: false };
+        let mut catalog = Self { catalog: Catalog::default(), build, owners: Vec::new(), broken: false };
         for kind in [CatalogCommandKind::Bootstrap(Box::new(bootstrap)), CatalogCommandKind::RegisterNode(register)] {
             assert!(catalog.run(kind), "the catalog of the model can be created");
         }

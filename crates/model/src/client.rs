@@ -7,7 +7,7 @@
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, GroupId};
 
-use crate::catalog::GROUPS;
+use crate::catalog::{GROUPS, beside, key};
 use crate::ghost::{Broken, stored};
 use crate::reach::{Reach, keys};
 use crate::scenario::Scenario;
@@ -24,8 +24,18 @@ pub enum Request {
     Scan { at: Timestamp },
     /// The rest of it, as of the same timestamp.
     ScanOn { route: Route },
-    /// The next attempt of the transaction locks the key.
-    Prepare { route: Route },
+    /// A compare-and-set that meets something else, at a timestamp.
+    Compare { route: Route, at: Timestamp },
+    /// The same of the key beside the range.
+    CompareBeside { at: Timestamp },
+    /// A transaction that has read the key commits in one entry, at a timestamp, and writes elsewhere.
+    Validate { route: Route, at: Timestamp },
+    /// A read of the first version passes the gates,
+    BeginRead { route: Route },
+    /// and looks at the rows of the group at any later time.
+    EndRead { group: GroupId },
+    /// The next attempt of the transaction, which reads the snapshot at `start_ts`, locks the key.
+    Prepare { route: Route, start_ts: Timestamp },
     /// A prepare of the latest attempt comes again.
     PrepareAgain { route: Route },
     /// The transaction commits, in another group: from here on it is acknowledged.
@@ -34,6 +44,10 @@ pub enum Request {
     Resolve { route: Route },
     /// The attempt is given up.
     RollBack { route: Route },
+    /// It is given up where its primary is. Its lock stays for now.
+    GiveUp,
+    /// The lock of an attempt that was given up like that goes, if it still stands.
+    Unlock { route: Route },
 }
 
 /// How a request is routed.
@@ -68,6 +82,8 @@ pub struct Txn {
     pub start_ts: Timestamp,
     /// Where it stands.
     pub stage: Stage,
+    /// The attempt that was given up and whose lock nobody has looked for; zero: there is none.
+    pub given_up: u8,
 }
 
 impl World {
@@ -96,6 +112,18 @@ impl World {
                 if scenario.low_timestamps && low <= now {
                     ask(Request::Write { route, reach, at: low });
                 }
+                // As an entry may that waited while others got past it.
+                let lowest = self.unused(self.served(route.group, reach));
+                if scenario.low_timestamps && lowest < low.min(fresh) {
+                    ask(Request::Write { route, reach, at: lowest });
+                }
+            }
+            if self.left.compares > 0 && reach == Reach::Key {
+                ask(Request::Compare { route, at: fresh });
+                ask(Request::Validate { route, at: fresh });
+            }
+            if self.left.slow_reads > 0 && reach == Reach::Key {
+                ask(Request::BeginRead { route });
             }
             if scenario.reads {
                 ask(Request::Read { route, reach, at: now });
@@ -103,6 +131,12 @@ impl World {
                     ask(Request::Read { route, reach, at: Timestamp::from_raw(1) });
                 }
             }
+        }
+        if self.left.compares > 0 && scenario.beside {
+            ask(Request::CompareBeside { at: fresh });
+        }
+        if self.left.slow_reads < scenario.slow_reads {
+            GROUPS.into_iter().for_each(|group| ask(Request::EndRead { group }));
         }
         if self.left.scans > 0 {
             ask(Request::Scan { at: now });
@@ -113,10 +147,18 @@ impl World {
         // The transaction's coordinator knows the present map, and one that it had before.
         for &route in routes.iter().filter(|route| route.observed.is_some()) {
             match self.txn.stage {
-                Stage::Idle if self.txn.attempt < scenario.attempts => ask(Request::Prepare { route }),
+                Stage::Idle if self.txn.attempt < scenario.attempts => {
+                    ask(Request::Prepare { route, start_ts: now });
+                    if scenario.old_snapshots {
+                        ask(Request::Prepare { route, start_ts: Timestamp::from_raw(1) });
+                    }
+                }
                 Stage::Prepared => ask(Request::RollBack { route }),
                 Stage::Committed(_) => ask(Request::Resolve { route }),
                 Stage::Idle | Stage::Resolved => {}
+            }
+            if self.txn.given_up > 0 {
+                ask(Request::Unlock { route });
             }
             if scenario.late_prepares && self.txn.attempt > 0 && self.txn.stage != Stage::Prepared {
                 ask(Request::PrepareAgain { route });
@@ -124,29 +166,36 @@ impl World {
         }
         if self.txn.stage == Stage::Prepared {
             ask(Request::Commit);
+            if scenario.late_rollbacks && self.txn.given_up == 0 {
+                ask(Request::GiveUp);
+            }
         }
     }
 
     /// The lowest timestamp at which a writer may hope to get through: above the newest version of each key where it goes, and
     /// above what the leader there has served.
     fn lowest(&self, group: GroupId, reach: Reach) -> Timestamp {
-        let place = place_of(group);
-        let group = &self.groups[place];
-        let newest = |key: usize| {
-            group
-                .state
-                .owned
-                .iter()
-                .filter_map(|owned| group.newest(owned.shard, &keys()[key]))
-                .max()
-                .unwrap_or_default()
-        };
-        let low = reach.places().iter().map(|key| newest(*key).max(self.ghost.read_at[place][*key])).max();
-        let mut low = low.unwrap_or_default().raw() + 1;
-        while self.ghost.truth.iter().flatten().any(|(at, _)| at.raw() == low) {
-            low += 1;
+        let there = &self.groups[place_of(group)];
+        let versions = reach
+            .places()
+            .iter()
+            .flat_map(|key| there.state.owned.iter().filter_map(|owned| there.newest(owned.shard, &keys()[*key])));
+        self.unused(versions.max().unwrap_or_default().max(self.served(group, reach)))
+    }
+
+    /// The highest timestamp at which the leader of a group has served a read of any of the keys. It accepts nothing below.
+    fn served(&self, group: GroupId, reach: Reach) -> Timestamp {
+        let read_at = &self.ghost.read_at[place_of(group)];
+        reach.places().iter().map(|key| read_at[*key]).max().unwrap_or_default()
+    }
+
+    /// The lowest timestamp above `above` at which nothing was written.
+    fn unused(&self, above: Timestamp) -> Timestamp {
+        let mut unused = above.raw() + 1;
+        while self.ghost.truth.iter().flatten().any(|(at, _)| at.raw() == unused) {
+            unused += 1;
         }
-        Timestamp::from_raw(low)
+        Timestamp::from_raw(unused)
     }
 
     /// Carries a request out; `None` if it is refused.
@@ -175,10 +224,34 @@ impl World {
                 self.judge_route(route);
                 self.scan = None;
             }
-            Request::Prepare { route } => {
-                let (number, start_ts) = (self.txn.attempt + 1, Timestamp::from_raw(self.clock));
+            Request::Compare { route, at } => {
+                let there = &mut self.groups[place_of(route.group)];
+                let met = there.update(|group| group.compare(&key(), route.observed, at)).ok()?;
+                self.judge_route(route);
+                self.compared(0, at, met);
+            }
+            Request::CompareBeside { at } => {
+                let observed = Some(self.catalog.version());
+                let met = self.groups[0].update(|group| group.compare(&beside(), observed, at)).ok()?;
+                self.compared(1, at, met);
+            }
+            Request::Validate { route, at } => {
+                let met = self.groups[place_of(route.group)].update(|group| group.validate(route.observed, at)).ok()?;
+                self.compared(0, at, met);
+            }
+            Request::BeginRead { route } => {
+                self.at_group(route, |group| group.begin_read(route.observed, Timestamp::from_raw(1)).is_ok())?;
+                self.left.slow_reads -= 1;
+            }
+            Request::EndRead { group } => {
+                let (at, seen) = self.groups[place_of(group)].update(crate::group::Group::end_read)?;
+                self.ghost.update(|ghost| ghost.served(place_of(group), 0, at, seen));
+            }
+            Request::Prepare { route, start_ts } => {
+                let number = self.txn.attempt + 1;
                 self.at_group(route, |group| group.prepare(route.observed, number, start_ts, &stored(true)).is_ok())?;
-                self.txn = Txn { attempt: number, start_ts, stage: Stage::Prepared };
+                self.txn = Txn { attempt: number, start_ts, stage: Stage::Prepared, ..self.txn };
+                self.ghost.update(|ghost| ghost.prepared(0, start_ts));
             }
             Request::PrepareAgain { route } => {
                 let Txn { attempt, start_ts, .. } = self.txn;
@@ -191,7 +264,7 @@ impl World {
                 self.ghost.update(|ghost| ghost.acknowledged(0, at, true));
             }
             Request::Resolve { route } => {
-                let Txn { attempt, start_ts, stage: Stage::Committed(at) } = self.txn else { return None };
+                let Txn { attempt, start_ts, stage: Stage::Committed(at), .. } = self.txn else { return None };
                 self.at_group(route, |group| group.resolve(route.observed, attempt, start_ts, Some(at)).is_ok())?;
                 self.txn.stage = Stage::Resolved;
             }
@@ -200,8 +273,21 @@ impl World {
                 self.at_group(route, |group| group.resolve(route.observed, attempt, start_ts, None).is_ok())?;
                 self.txn.stage = Stage::Idle;
             }
+            Request::GiveUp => (self.txn.given_up, self.txn.stage) = (self.txn.attempt, Stage::Idle),
+            Request::Unlock { route } => {
+                let Txn { given_up, start_ts, .. } = self.txn;
+                self.at_group(route, |group| group.resolve(route.observed, given_up, start_ts, None).is_ok())?;
+                self.txn.given_up = 0;
+            }
         }
         Some(())
+    }
+
+    /// An entry at `at` has met this of the key at a place.
+    fn compared(&mut self, key: usize, at: Timestamp, met: Option<Timestamp>) {
+        self.left.compares -= 1;
+        self.clock = self.clock.max(at.raw());
+        self.ghost.update(|ghost| ghost.compared(key, at, met));
     }
 
     /// Lets a group serve a read. `None` if it refuses.
@@ -239,6 +325,7 @@ impl World {
         let request = match self.txn.stage {
             Stage::Prepared => Request::RollBack { route },
             Stage::Committed(_) => Request::Resolve { route },
+            Stage::Idle if self.txn.given_up > 0 => Request::Unlock { route },
             Stage::Idle | Stage::Resolved => return,
         };
         // Refused: it is tried again.
@@ -248,6 +335,10 @@ impl World {
 impl World {
     /// Whether a transaction holds locks, or has just committed.
     pub(crate) fn has_open_txn(&self) -> bool {
-        matches!(self.txn.stage, Stage::Prepared | Stage::Committed(_))
+        match self.txn.stage {
+            Stage::Prepared | Stage::Committed(_) => true,
+            Stage::Idle => self.txn.given_up > 0,
+            Stage::Resolved => false,
+        }
     }
 }

@@ -10,6 +10,10 @@ pub enum Broken {
     StaleRead,
     /// A write was accepted at or below a timestamp at which the key had been read: the read cannot be repeated.
     WriteBelowRead,
+    /// A write was accepted below one that was acknowledged before: nobody ever sees it.
+    WriteBelowWrite,
+    /// A transaction got a key that had changed since the snapshot that it reads.
+    MissedConflict,
     /// A request was accepted that was routed by a map under which the group was not the owner, or by none.
     Composed,
 }
@@ -46,6 +50,9 @@ impl Ghost {
             self.breaks(Broken::WriteBelowRead);
         }
         let place = self.truth[key].partition_point(|(other, _)| *other < at);
+        if place < self.truth[key].len() {
+            self.breaks(Broken::WriteBelowWrite);
+        }
         self.truth[key].insert(place, (at, is_value));
     }
 
@@ -57,11 +64,23 @@ impl Ghost {
 
     /// A read of a key at `at` was served by the group at a place.
     pub fn served(&mut self, group: usize, key: usize, at: Timestamp, seen: Option<Timestamp>) {
+        self.compared(key, at, seen);
+        self.read_at[group][key] = self.read_at[group][key].max(at);
+    }
+
+    /// An entry has read a key at `at`. The leader does not know, and does not keep what it accepts above that.
+    pub fn compared(&mut self, key: usize, at: Timestamp, seen: Option<Timestamp>) {
         if seen != self.expected(key, at) {
             self.breaks(Broken::StaleRead);
         }
         self.read[key] = self.read[key].max(at);
-        self.read_at[group][key] = self.read_at[group][key].max(at);
+    }
+
+    /// A transaction that reads the snapshot at `start_ts` has got the key.
+    pub fn prepared(&mut self, key: usize, start_ts: Timestamp) {
+        if self.truth[key].last().is_some_and(|(at, _)| *at > start_ts) {
+            self.breaks(Broken::MissedConflict);
+        }
     }
 
     /// A promise was broken; the first one is remembered.

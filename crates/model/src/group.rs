@@ -9,7 +9,9 @@ use drover_fsm::gate::{composed, conditions, floor, idempotency, owner, txn};
 use drover_fsm::moving::{MoveRefusal, MoveStep, Stop, apply_step, note_tracked, tracked_ranges};
 use drover_fsm::{
     GroupState, MoveCommand, OwnedInterval, ReadError, admit, advance_safe_point, gc_rules, may_become_visible,
+    still_kept,
 };
+use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, GroupId, Interval, JobId, ShardId};
 use drover_kv::{Attempt, Idempotency, Refusal, TxnId, TxnRef, Update};
@@ -33,6 +35,7 @@ pub struct Group {
     pub rows: Rows,
     /// Counts the entries whose place in the log is ever asked for, not the others: what matters is which is which.
     index: u64,
+    reading: Option<SlowRead>,
 }
 
 /// An attempt of the transaction.
@@ -50,6 +53,20 @@ fn home(owned: &[OwnedInterval], key: &Bytes) -> (ShardId, Bytes) {
     (of.shard, key.clone())
 }
 
+/// When the value was written that a key has at `at`.
+fn written_at(rows: &Rows, shard: ShardId, key: &Bytes, at: Timestamp) -> Option<Timestamp> {
+    conditions::live(rows.visible(shard, key, at), at).map(|version| version.commit_ts)
+}
+
+/// A read of the key that has passed the gates, and has not looked at the rows yet.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+struct SlowRead {
+    shard: ShardId,
+    at: Timestamp,
+    /// The rows as they were then, but for what was collected since: compaction filters know of no snapshots.
+    snapshot: Rows,
+}
+
 impl Group {
     /// A group that was given what the catalog names it for.
     pub fn new(catalog: &ModelCatalog, id: GroupId) -> Self {
@@ -64,7 +81,7 @@ impl Group {
             txn_horizon: Timestamp::ZERO,
         });
         let state = GroupState { bootstrapped: true, owned: owned.collect(), ..GroupState::default() };
-        Self { state, rows: Rows::default(), index: 0 }
+        Self { state, rows: Rows::default(), index: 0, reading: None }
     }
 
     /// An entry with a step of a move.
@@ -106,7 +123,7 @@ impl Group {
 
     fn wrote(&mut self, shard: ShardId, key: &Bytes, at: Timestamp, value: &Stored) {
         self.rows.put_version(shard, key, at, value);
-        self.state.max_commit_ts = self.state.max_commit_ts.max(at);
+        floor::note_written(&mut self.state, at);
         self.track();
     }
 
@@ -121,7 +138,7 @@ impl Group {
         at: Timestamp,
         value: &Stored,
     ) -> Result<(), Refusal> {
-        let owned = self.route_gates(&reach.footprint(), observed, Class::New)?;
+        let owned = self.route_gates(&owner::written(&reach.footprint()), observed, Class::New)?;
         let homes: Vec<(ShardId, Bytes)> = reach.places().iter().map(|place| home(owned, &keys()[*place])).collect();
         let newest = match floor::needs_newest(&self.state, at) {
             true => homes.iter().filter_map(|(shard, key)| self.newest(*shard, key)).max(),
@@ -133,6 +150,46 @@ impl Group {
         }
         homes.iter().for_each(|(shard, key)| self.wrote(*shard, key, at, value));
         Ok(())
+    }
+
+    /// An entry with a compare-and-set that meets something else: when what it met was written.
+    ///
+    /// # Errors
+    /// Why it is refused.
+    pub fn compare(
+        &mut self,
+        key: &Bytes,
+        observed: Option<CatalogVersion>,
+        at: Timestamp,
+    ) -> Result<Option<Timestamp>, Refusal> {
+        let owned = self.route_gates(&Interval::point(key.clone()), observed, Class::New)?;
+        let met = self.meet(owned, key, at)?;
+        if guards::on(Guard::FailedCompareIsRead) {
+            self.state.read_floor = self.state.read_floor.max(at);
+        }
+        Ok(met)
+    }
+
+    /// An entry of a transaction that has read the key and writes elsewhere in this group, so that no write fence is in its way: when
+    /// what it finds of the key was written.
+    ///
+    /// # Errors
+    /// Why it is refused.
+    pub fn validate(&mut self, observed: Option<CatalogVersion>, at: Timestamp) -> Result<Option<Timestamp>, Refusal> {
+        let owned = owner::judge_validated(&self.state, &point())?;
+        composed::judge(owned, observed)?;
+        let met = self.meet(owned, &key(), at)?;
+        self.state.read_floor = self.state.read_floor.max(at);
+        Ok(met)
+    }
+
+    /// When the value was written that an entry at `at` finds of a key.
+    fn meet(&self, owned: &[OwnedInterval], key: &Bytes, at: Timestamp) -> Result<Option<Timestamp>, Refusal> {
+        let (shard, key) = home(owned, key);
+        let newest = self.newest(shard, &key).filter(|_| floor::needs_newest(&self.state, at));
+        floor::judge(&self.state, owned, newest, at)?;
+        conditions::unlocked(self.rows.lock(shard, &key).map(|lock| lock.info(key.clone())))?;
+        Ok(written_at(&self.rows, shard, &key, at))
     }
 
     /// When the newest version of a key was written.
@@ -189,9 +246,11 @@ impl Group {
         committed: Option<Timestamp>,
     ) -> Result<(), Refusal> {
         let this = attempt(number);
-        let (shard, _) = home(self.route_gates(&point(), observed, Class::Settling)?, &key());
+        let owned = self.route_gates(&point(), observed, Class::Settling)?;
+        committed.map_or(Ok(()), |at| floor::judge_settling(&self.state, owned, at))?;
+        let (shard, _) = home(owned, &key());
         let mut fingerprint = None;
-        if let Some(lock) = self.rows.lock(shard, &key()).filter(|lock| lock.txn == this).cloned() {
+        if let Some(lock) = self.rows.lock(shard, &key()).filter(|lock| txn::holds(lock, this)).cloned() {
             fingerprint = Some(lock.fingerprint);
             self.state.locks -= u64::from(self.rows.unlock(shard, &key()));
             if let Some(at) = committed {
@@ -202,11 +261,8 @@ impl Group {
                 self.wrote(shard, &key(), at, &value);
             }
         }
-        let kept = self.rows.marker(shard, &key(), TXN);
-        let stays =
-            kept.is_some_and(|kept| kept.commit_ts.is_some() || (committed.is_none() && kept.attempt >= this.attempt));
-        if !stays {
-            let marker = TxnMarker { start_ts, attempt: this.attempt, commit_ts: committed, fingerprint };
+        let marker = TxnMarker { start_ts, attempt: this.attempt, commit_ts: committed, fingerprint };
+        if txn::is_left(&marker, self.rows.marker(shard, &key(), TXN).as_ref()) {
             self.rows.put_marker(shard, &key(), TXN, &marker);
             self.track();
         }
@@ -228,9 +284,26 @@ impl Group {
             let (shard, key) = home(owned, &keys()[*place]);
             let blocking = self.rows.lock(shard, &key).filter(|lock| may_become_visible(lock, Some(at)));
             conditions::unlocked(blocking.map(|lock| lock.info(key.clone())))?;
-            Ok(conditions::live(self.rows.visible(shard, &key, at), at).map(|version| version.commit_ts))
+            Ok(written_at(&self.rows, shard, &key, at))
         };
         reach.places().iter().map(see).collect()
+    }
+
+    /// A read of the key passes the gates, and stands still.
+    ///
+    /// # Errors
+    /// Why it is refused.
+    pub fn begin_read(&mut self, observed: Option<CatalogVersion>, at: Timestamp) -> Result<(), ReadError> {
+        let (shard, _) = home(admit(&self.state, &point(), observed, Some(at))?, &key());
+        self.reading = Some(SlowRead { shard, at, snapshot: self.rows.clone() });
+        Ok(())
+    }
+
+    /// It goes on: its timestamp and what it sees, as for [`Group::read`]. `None` if there is none, or it is refused after all.
+    pub fn end_read(&mut self) -> Option<(Timestamp, Option<Timestamp>)> {
+        let SlowRead { shard, at, snapshot } = self.reading.take()?;
+        let rows = if guards::on(Guard::SnapshotsHeld) { &snapshot } else { &self.rows };
+        still_kept(&self.state, &point(), at).ok().map(|()| (at, written_at(rows, shard, &key(), at)))
     }
 
     /// Whether it would serve the key to somebody who knows the catalog at `version`.
@@ -238,16 +311,31 @@ impl Group {
         admit(&self.state, &point(), Some(version), None).is_ok_and(|owned| owned[0].interval.contains(&key()))
     }
 
-    /// Entries that raise the safe point and the horizon of records, and all the garbage collection that follows.
-    pub fn collect(&mut self, to: Timestamp) {
+    /// Entries that raise the safe point and the horizon of records.
+    pub fn advance(&mut self, to: Timestamp) {
         self.state.record_horizon = self.state.record_horizon.max(to);
         let rows = &self.rows;
         let oldest = |shard, interval: &Interval| {
             Ok::<_, std::convert::Infallible>(rows.oldest_lock(shard, interval).map_or(to, |lock| lock.min(to)))
         };
         let Ok(_) = advance_safe_point(&mut self.state, to, oldest);
+    }
+
+    /// All garbage is collected that may be.
+    pub fn collect(&mut self) {
         let rules = gc_rules(&self.state);
         self.rows.collect(&rules);
+        self.reading.iter_mut().for_each(|read| read.snapshot.collect(&rules));
+    }
+
+    /// Entries that raise the horizon of transactions, and remove what is recorded of those below it.
+    pub fn forget_txns(&mut self, to: Timestamp) {
+        for owned in &mut self.state.owned {
+            owned.txn_horizon = owned.txn_horizon.max(to);
+            if !self.state.moves.is_pinned(&owned.interval) {
+                self.rows.forget_markers(owned.shard, &owned.interval, owned.txn_horizon);
+            }
+        }
     }
 
     /// Whether records of the key may be removed up to the horizon.

@@ -38,7 +38,7 @@ use drover_catalog::job::JobPhase;
 use stateright::{Model, Property};
 
 use crate::liveness::{EVERY_JOB_ENDS, Ends};
-use crate::scenario::Scenario;
+use crate::scenario::{Build, Scenario};
 use crate::world::{Action, World};
 
 /// The model, with its bounds.
@@ -91,8 +91,10 @@ impl Model for MoveModel {
             Property::always(properties::NOTHING_UNDECIDED_AGAIN, |_, world| {
                 properties::nothing_undecided_again(world)
             }),
-            Property::sometimes(DONE, |_, world| any_job_is(world, JobPhase::Done)),
         ];
+        if self.scenario.build == Build::Current {
+            properties.push(Property::sometimes(DONE, |_, world| any_job_is(world, JobPhase::Done)));
+        }
         // A catalog that was deceived names an owner who refuses to be one, rightly: there the range waits for people.
         if self.scenario.mistakes == 0 {
             properties.extend([

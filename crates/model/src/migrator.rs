@@ -37,7 +37,7 @@ pub struct View<'a> {
     pub target: &'a Group,
     /// The oracle would issue this next.
     pub fresh: Timestamp,
-    /// Rows in a portion of the copy.
+    /// Entries of the source's list in a portion of the copy.
     pub chunk: usize,
 }
 
@@ -154,7 +154,7 @@ impl View<'_> {
             RowKind::Record => import.records.cursor.clone(),
         };
         let rows = &self.replica.rows;
-        let portion = rows.export(kind, source.shard, &source.interval, source.safe_point, &from, self.chunk);
+        let portion = rows.export(kind, source.shard, &source.interval, source.safe_point, &from);
         let (to, done, rows) = (portion.cursor, portion.done, portion.rows);
         self.chunk(source.armed_at, ChunkRows::Copied { kind, from, to, done, rows }, None)
     }

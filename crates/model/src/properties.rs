@@ -18,7 +18,8 @@ use crate::world::World;
 /// No acknowledged write is lost: whoever has the range by the catalog holds all that was acknowledged, as a version, or as
 /// the lock of a transaction that is committed; what garbage collection may take away aside.
 pub const NOTHING_LOST: &str = "no acknowledged write is lost";
-/// No read misses what was acknowledged, and none that was served is made wrong by a later write.
+/// No read misses what was acknowledged, and none that was served is made wrong by a later write. Nor does a transaction go on whose
+/// snapshot has changed.
 pub const NOTHING_STALE: &str = "no read is stale";
 /// No two groups serve a key.
 pub const ONE_SERVER: &str = "at most one group serves the key";
@@ -62,7 +63,8 @@ pub fn nothing_lost(world: &World) -> bool {
     let stays = world.group(GROUPS[0]);
     let beside_it = stays.state.owned.iter().find(|owned| owned.interval.contains(&beside()));
     let [of_key, of_beside] = &world.ghost.truth;
-    holds(group, shard, &key(), oldest, of_key, is_locked)
+    world.ghost.broken != Some(Broken::WriteBelowWrite)
+        && holds(group, shard, &key(), oldest, of_key, is_locked)
         && beside_it.is_some_and(|owned| holds(stays, owned.shard, &beside(), owned.safe_point, of_beside, |_| false))
 }
 
@@ -87,7 +89,7 @@ fn holds(
 
 /// [`NOTHING_STALE`].
 pub fn nothing_stale(world: &World) -> bool {
-    !matches!(world.ghost.broken, Some(Broken::StaleRead | Broken::WriteBelowRead))
+    !matches!(world.ghost.broken, Some(Broken::StaleRead | Broken::WriteBelowRead | Broken::MissedConflict))
 }
 
 /// [`ONE_SERVER`].
@@ -140,6 +142,6 @@ pub fn copy_equal(world: &World) -> bool {
 
 /// [`NO_DEAD_LOCK`].
 pub fn no_dead_lock(world: &World) -> bool {
-    let over = matches!(world.txn.stage, Stage::Idle | Stage::Resolved);
+    let over = !world.has_open_txn();
     !over || GROUPS.iter().all(|group| world.group(*group).state.locks == 0)
 }

@@ -6,10 +6,11 @@ use std::convert::Infallible;
 use bytes::Bytes;
 use drover_fsm::codec::txn::{Lock, TxnMarker};
 use drover_fsm::moving::MovedRows;
+use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_keys::{DataKey, Interval, JobId, LogicalKey, ShardId, shard_prefix};
 use drover_kv::TxnId;
-use drover_mvcc::{GcRules, RawRow, RowKind, RowSum, Stored, Tracking};
+use drover_mvcc::{ExportBudget, GcRules, Portion, RawRow, RowKind, RowSum, Stored, Tracking};
 
 /// Bytes of the shard in front of a physical key.
 const SHARD_BYTES: usize = 8;
@@ -28,16 +29,6 @@ pub struct Rows {
     lists: BTreeMap<(ShardId, JobId), Vec<RowName>>,
     /// What is listed at present.
     tracking: Vec<Tracking>,
-}
-
-/// A portion of a copy.
-pub struct Portion {
-    /// What it holds.
-    pub rows: Vec<RawRow>,
-    /// From where the next one goes on.
-    pub cursor: Bytes,
-    /// There is nothing behind it.
-    pub done: bool,
 }
 
 fn version_key(key: &Bytes, at: Timestamp) -> Bytes {
@@ -118,6 +109,16 @@ impl Rows {
         self.put(shard, key, (RowKind::Record, marker_key(key, id)), marker.encode());
     }
 
+    /// Removes what is remembered in an interval of transactions that read snapshots at or below `horizon`.
+    pub fn forget_markers(&mut self, shard: ShardId, interval: &Interval, horizon: Timestamp) {
+        self.rows.retain(|(of, (kind, key)), value| {
+            let marker = || TxnMarker::decode(value.clone()).expect("the model writes these records itself");
+            let row = || RawRow { kind: *kind, key: key.clone(), value: Some(value.clone()) };
+            let is_there = *of == shard && *kind == RowKind::Record && row().check(interval).is_ok();
+            !is_there || marker().start_ts > horizon
+        });
+    }
+
     /// Every row passes here, and is listed for every job in whose interval it lies: as `drover_mvcc::Batch` does it.
     fn put(&mut self, shard: ShardId, route_key: &Bytes, name: RowName, value: Bytes) {
         let old = self.rows.insert((shard, name.clone()), value.clone());
@@ -148,7 +149,7 @@ impl Rows {
     /// Garbage collection has done all that it may.
     pub fn collect(&mut self, rules: &GcRules) {
         for rule in rules.0.iter().filter(|rule| !rule.pinned) {
-            let mut kept: Option<Bytes> = None;
+            let (mut kept, mut is_dead) = (None::<Bytes>, false);
             self.rows.retain(|(shard, (kind, name)), value| {
                 if *shard != rule.shard || *kind != RowKind::Version {
                     return true;
@@ -157,14 +158,18 @@ impl Rows {
                 if at > rule.safe_point || !rule.interval.contains(&key) {
                     return true;
                 }
-                let is_newest = kept.replace(key.clone()).as_ref() != Some(&key);
-                is_newest && !is_absent(value, rule.safe_point)
+                if kept.replace(key.clone()).as_ref() != Some(&key) {
+                    is_dead = is_absent(value, rule.safe_point);
+                    return !is_dead;
+                }
+                // What a deletion hides goes together with it.
+                is_dead && !guards::on(Guard::TombstonesStay)
             });
         }
     }
 
     /// The rows of an interval that a copy holds: of each key all versions above the safe point, and the newest at or below it
-    /// unless that is a tombstone or has expired by then; all records.
+    /// unless that is a tombstone or has expired by then; all records. Written down apart from the product's export, so that the sum judges that.
     fn exported<'a>(
         &'a self,
         kind: RowKind,
@@ -186,7 +191,7 @@ impl Rows {
         })
     }
 
-    /// At most `limit` rows of one kind behind `after`.
+    /// The portion of one kind behind `after`, as the product cuts it where it may look at one row.
     pub fn export(
         &self,
         kind: RowKind,
@@ -194,16 +199,17 @@ impl Rows {
         interval: &Interval,
         safe_point: Timestamp,
         after: &Bytes,
-        limit: usize,
     ) -> Portion {
-        let mut rows: Vec<RawRow> = self
-            .exported(kind, shard, interval, safe_point)
-            .filter(|row| after.is_empty() || row.key > *after)
-            .collect();
-        let done = rows.len() <= limit;
-        rows.truncate(limit);
-        let cursor = rows.last().map_or(after.clone(), |row| row.key.clone());
-        Portion { rows, cursor, done }
+        let inside = self.rows.iter().filter_map(|((of, (row, key)), value)| {
+            let is_inside = || RawRow { kind, key: key.clone(), value: Some(value.clone()) }.check(interval).is_ok();
+            (*of == shard && *row == kind && is_inside()).then_some((key, value))
+        });
+        let budget = ExportBudget { bytes: 1, scanned_bytes: 1 };
+        let portion = Portion::of(inside.clone(), kind, safe_point, after, budget);
+        let portion = portion.expect("the model writes these keys itself");
+        // An empty one behind the last row would only make more states.
+        let done = portion.done || inside.into_iter().all(|(key, _)| *key <= portion.cursor);
+        Portion { done, ..portion }
     }
 
     /// The rows that a job's list names from entry `from` on, as they are now; how far that is.

@@ -1,6 +1,17 @@
 //! How much of everything there is in a run of the model. Each scenario opens some doors wide and keeps others shut: all at once
 //! would be more states than can be looked at.
 
+/// What the nodes run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Build {
+    /// One that moves ranges.
+    Current,
+    /// One that does not, and says so.
+    Unable,
+    /// One that did when it registered, and was rolled back since, as the version of the cluster allows.
+    RolledBack,
+}
+
 /// The bounds of a run.
 #[derive(Debug, Clone, Copy)]
 pub struct Scenario {
@@ -8,11 +19,11 @@ pub struct Scenario {
     pub name: &'static str,
     /// Versions that the key has at the start.
     pub versions: u8,
-    /// Rows in a portion of the copy.
+    /// Entries of the source's list in a portion of the copy.
     pub chunk: usize,
     /// Writes that clients make; the second one deletes.
     pub writes: u8,
-    /// A write may also come at an old timestamp, the lowest one that the writer may hope to get through with.
+    /// A write may also come at an old timestamp: the lowest one that the writer may hope to get through with, or a lower one.
     pub low_timestamps: bool,
     /// Requests may also be routed by old maps.
     pub old_maps: bool,
@@ -25,10 +36,16 @@ pub struct Scenario {
     pub beside: bool,
     /// Scans over both keys by coordinators that ask for each part apart.
     pub scans: u8,
+    /// Compare-and-sets that meet something else and write nothing, or commits that have read the key and write elsewhere.
+    pub compares: u8,
     /// How often the transaction is tried; zero: there is none.
     pub attempts: u8,
+    /// An attempt may also read the snapshot of the start.
+    pub old_snapshots: bool,
     /// A prepare may come again after its attempt is over.
     pub late_prepares: bool,
+    /// The lock of an attempt that is given up may stay until a later one has taken its place, or longer.
+    pub late_rollbacks: bool,
     /// Messages that may be under way and have not arrived.
     pub in_flight: usize,
     /// Each message may come again at any time.
@@ -51,6 +68,8 @@ pub struct Scenario {
     pub at_once: bool,
     /// How often the safe point advances, and garbage is collected.
     pub collections: u8,
+    /// What is recorded of transactions is forgotten with it.
+    pub forgets_txns: bool,
     /// Rows that a copy loses on its way.
     pub losses: u8,
     /// Portions of a copy that come also with a row too many.
@@ -61,6 +80,14 @@ pub struct Scenario {
     pub lagging: bool,
     /// Groups forget the marks of jobs that are over.
     pub horizons: bool,
+    /// Reads that stand still between the gates and the rows.
+    pub slow_reads: u8,
+    /// The safe point advances, and no compaction comes: the copy has to get past what it leaves out.
+    pub dead_rows: bool,
+    /// Groups are sent steps that no migrator should send.
+    pub missteps: bool,
+    /// What the nodes run.
+    pub build: Build,
 }
 
 /// One move, by one migrator at a time, and nobody writes.
@@ -75,8 +102,11 @@ pub const QUIET: Scenario = Scenario {
     reads: false,
     beside: false,
     scans: 0,
+    compares: 0,
     attempts: 0,
+    old_snapshots: false,
     late_prepares: false,
+    late_rollbacks: false,
     in_flight: 1,
     again: false,
     looks: 0,
@@ -88,11 +118,16 @@ pub const QUIET: Scenario = Scenario {
     jobs: 1,
     at_once: false,
     collections: 0,
+    forgets_txns: false,
     losses: 0,
     strays: 0,
     mistakes: 0,
     lagging: false,
     horizons: false,
+    slow_reads: 0,
+    dead_rows: false,
+    missteps: false,
+    build: Build::Current,
 };
 
 /// Everything that clients do, while a range moves once.
@@ -209,10 +244,83 @@ pub const SCANS: Scenario = Scenario {
     ..QUIET
 };
 
+/// Entries read as well, and others come late with old timestamps, also below what was collected.
+pub const COMPARES: Scenario = Scenario {
+    name: "compares",
+    versions: 2,
+    writes: 1,
+    low_timestamps: true,
+    old_maps: true,
+    compares: 1,
+    collections: 1,
+    ..QUIET
+};
+
+/// A transaction reads an old snapshot, while what changed since is collected.
+pub const SNAPSHOTS: Scenario =
+    Scenario { name: "snapshots", writes: 2, attempts: 1, old_snapshots: true, reads: true, collections: 1, ..QUIET };
+
+/// A prepare comes again after all is forgotten that was known of its attempt.
+pub const FORGOTTEN: Scenario = Scenario {
+    name: "forgotten",
+    attempts: 2,
+    late_prepares: true,
+    collections: 1,
+    forgets_txns: true,
+    rounds: true,
+    ..QUIET
+};
+
+/// An attempt takes the place of one whose lock nobody has looked for yet.
+pub const ATTEMPTS: Scenario = Scenario { name: "attempts", attempts: 2, late_rollbacks: true, rounds: true, ..QUIET };
+
+/// A lock becomes a version after the group has served something younger beside it.
+pub const SETTLING: Scenario = Scenario { name: "settling", attempts: 1, beside: true, compares: 1, ..QUIET };
+
+/// A read stands still behind the gates, while garbage is collected and the range moves away and back.
+pub const SLOW_READS: Scenario =
+    Scenario { name: "slow-reads", versions: 2, slow_reads: 1, collections: 1, jobs: 2, ..QUIET };
+
+/// Versions that are not copied are still there.
+pub const DEAD_ROWS: Scenario =
+    Scenario { name: "dead-rows", versions: 3, writes: 2, collections: 1, dead_rows: true, ..QUIET };
+
+/// Steps come that no migrator should send.
+pub const MISSTEPS: Scenario = Scenario { name: "missteps", writes: 1, missteps: true, ..QUIET };
+
+/// A move is asked for that a node cannot take part in.
+pub const UNABLE: Scenario = Scenario { name: "unable", writes: 1, build: Build::Unable, ..QUIET };
+
+/// A move is asked for in a cluster that may go back to builds which know of none, and does.
+pub const ROLLED_BACK: Scenario = Scenario { name: "rolled-back", build: Build::RolledBack, ..UNABLE };
+
 /// Those that the tests go through.
-pub const SMALL: [Scenario; 15] = [
-    QUIET, CLIENTS, COPY, COURSES, MIGRATORS, OVERTAKING, LAGGING, BACK, ANEW, AT_ONCE, GARBAGE, LOSSES, STRAYS,
-    MISTAKES, SCANS,
+pub const SMALL: [Scenario; 25] = [
+    QUIET,
+    CLIENTS,
+    COPY,
+    COURSES,
+    MIGRATORS,
+    OVERTAKING,
+    LAGGING,
+    BACK,
+    ANEW,
+    AT_ONCE,
+    GARBAGE,
+    LOSSES,
+    STRAYS,
+    MISTAKES,
+    SCANS,
+    COMPARES,
+    SNAPSHOTS,
+    FORGOTTEN,
+    ATTEMPTS,
+    SETTLING,
+    SLOW_READS,
+    DEAD_ROWS,
+    MISSTEPS,
+    UNABLE,
+    ROLLED_BACK,
 ];
 
 /// More than a test can afford, and still gone through to the end.

@@ -1,6 +1,7 @@
 //! The state of everything, and what may happen next.
 
 use drover_catalog::job::{JobEvent, JobPhase, SplitJob};
+use drover_fsm::MoveCommand;
 use drover_fsm::moving::{ChunkRows, MoveRefusal, MoveStep};
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, GroupId};
@@ -13,7 +14,7 @@ use crate::migrator::{FAIR, Feels, View};
 use crate::network::{Message, MessageId, Network};
 use crate::reach::Reach;
 use crate::rows::version_row;
-use crate::scenario::Scenario;
+use crate::scenario::{Build, Scenario};
 use crate::shared::Shared;
 
 /// Of what there is only so much.
@@ -37,6 +38,10 @@ pub struct Left {
     pub mistakes: u8,
     /// Scans in two parts.
     pub scans: u8,
+    /// Compare-and-sets.
+    pub compares: u8,
+    /// Reads that stand still behind the gates.
+    pub slow_reads: u8,
 }
 
 /// Everything.
@@ -81,6 +86,10 @@ pub enum Action {
     AddRow(MessageId),
     /// That the copy is closed was noted in an older course, and is taken for a note of the present one.
     Mistake(MessageId),
+    /// A migrator that errs tells the source to let go of a range that it still serves,
+    ReleaseEarly,
+    /// or the target to copy it into the shard of what it owns.
+    ReuseShard,
     /// A client asks for something.
     Ask(Request),
     /// People call the live job off,
@@ -107,7 +116,7 @@ pub fn place_of(group: GroupId) -> usize {
 impl World {
     /// Before the first step of the first job.
     pub fn new(scenario: &Scenario) -> Self {
-        let mut catalog = ModelCatalog::new();
+        let mut catalog = ModelCatalog::new(scenario.build);
         let mut groups = GROUPS.map(|id| Group::new(&catalog, id));
         let mut ghost = Ghost::default();
         let reach = if scenario.beside { Reach::Both } else { Reach::Key };
@@ -116,7 +125,7 @@ impl World {
             groups[0].write(reach, version, at, &stored(true)).expect("the first writes are accepted");
             reach.places().iter().for_each(|key| ghost.acknowledged(*key, at, true));
         }
-        assert!(catalog.start_job(), "the first job is accepted");
+        assert!(catalog.start_job() || scenario.build != Build::Current, "the first job is accepted");
         let [first, second] = groups.map(Shared::new);
         Self {
             catalog: Shared::new(catalog),
@@ -139,6 +148,8 @@ impl World {
                 strays: scenario.strays,
                 mistakes: scenario.mistakes,
                 scans: scenario.scans,
+                compares: scenario.compares,
+                slow_reads: scenario.slow_reads,
             },
         }
     }
@@ -175,6 +186,9 @@ impl World {
                 actions.push(Action::Look);
             }
             let may_turn = job.epoch.0 < scenario.courses;
+            if scenario.missteps {
+                actions.extend([Action::ReleaseEarly, Action::ReuseShard]);
+            }
             if scenario.abandons {
                 actions.push(Action::Abandon);
             }
@@ -284,6 +298,16 @@ impl World {
                 let current = self.catalog.job(*job)?.epoch;
                 next.catalog.update(|catalog| catalog.job_event(*job, Some(current), event.clone())).then_some(())?;
             }
+            Action::ReleaseEarly => {
+                let (job, version) = (self.catalog.live().next()?, self.catalog.version());
+                self.group(job.source).serves(version).then_some(())?;
+                next.misstep(job, job.source, MoveStep::Release { version })?;
+            }
+            Action::ReuseShard => {
+                let job = self.catalog.live().next()?;
+                let (interval, shard) = (job.interval.clone(), self.group(job.target).state.owned.first()?.shard);
+                next.misstep(job, job.target, MoveStep::PrepareImport { interval, shard, source: job.source })?;
+            }
             Action::Ask(request) => next.ask(request)?,
             Action::Abandon => next.asked(JobEvent::Abandon)?,
             Action::Retry => next.asked(JobEvent::Retry)?,
@@ -303,7 +327,15 @@ impl World {
                 if self.groups[place].forgets_records() {
                     next.ghost.update(|ghost| ghost.forgotten = now);
                 }
-                next.groups[place].update(|group| group.collect(now));
+                next.groups[place].update(|group| {
+                    group.advance(now);
+                    if !scenario.dead_rows {
+                        group.collect();
+                    }
+                    if scenario.forgets_txns {
+                        group.forget_txns(now);
+                    }
+                });
             }
             Action::CatchUp => next.lagging = Some(self.groups[0].clone()),
             Action::Forget(group) => {
@@ -312,6 +344,12 @@ impl World {
             }
         }
         (next != *self).then_some(next)
+    }
+
+    /// A step comes to a group at once; `None` if it is refused.
+    fn misstep(&mut self, job: &SplitJob, to: GroupId, step: MoveStep) -> Option<()> {
+        let command = MoveCommand { job: job.id, epoch: job.epoch, step };
+        self.groups[place_of(to)].update(|group| group.move_step(&command)).ok()
     }
 
     fn asked(&mut self, event: JobEvent) -> Option<()> {
@@ -346,6 +384,8 @@ impl World {
                     self.catalog = Shared::new(catalog);
                 }
             }
+            // An old build stops at an entry that it does not know.
+            Message::Group { .. } if self.catalog.build != Build::Current => {}
             Message::Group { to, command } => {
                 let place = place_of(*to);
                 let mut group = Group::clone(&self.groups[place]);

@@ -118,6 +118,56 @@ fn a_copy_that_is_wrongly_believed_to_be_closed_is_not_served() {
 }
 
 #[test]
+fn what_an_entry_has_read_stays_as_it_was_whatever_comes_late() {
+    check(scenario::COMPARES);
+}
+
+#[test]
+fn a_transaction_does_not_miss_what_was_collected_since_its_snapshot() {
+    check(scenario::SNAPSHOTS);
+}
+
+#[test]
+fn a_prepare_that_comes_again_when_its_attempt_is_forgotten_locks_nothing() {
+    check(scenario::FORGOTTEN);
+}
+
+#[test]
+fn an_attempt_that_takes_the_place_of_another_one_keeps_every_promise() {
+    check(scenario::ATTEMPTS);
+}
+
+#[test]
 fn scans_and_writes_over_the_bound_of_the_range_keep_every_promise() {
     check(scenario::SCANS);
+}
+
+#[test]
+fn what_was_committed_becomes_a_version_whatever_was_served_beside_it() {
+    check(scenario::SETTLING);
+}
+
+#[test]
+fn a_read_that_stands_still_behind_the_gates_is_right_or_refused() {
+    check(scenario::SLOW_READS);
+}
+
+#[test]
+fn a_copy_gets_past_versions_that_it_leaves_out() {
+    check(scenario::DEAD_ROWS);
+}
+
+#[test]
+fn steps_that_nobody_should_send_do_no_harm() {
+    check(scenario::MISSTEPS);
+}
+
+#[test]
+fn no_move_begins_that_a_node_cannot_take_part_in() {
+    check(scenario::UNABLE);
+}
+
+#[test]
+fn no_move_begins_in_a_cluster_that_may_go_back_to_builds_without_moves() {
+    check(scenario::ROLLED_BACK);
 }

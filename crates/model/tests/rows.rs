@@ -122,7 +122,7 @@ fn compare(store: &Arc<GroupStore>, rows: &Rows, shard: ShardId, safe_point: Tim
             (portion.rows, portion.cursor, portion.done)
         });
         let held = all_of(|kind, after| {
-            let portion = rows.export(kind, shard, &interval, safe_point, after, 1);
+            let portion = rows.export(kind, shard, &interval, safe_point, after);
             (portion.rows, portion.cursor, portion.done)
         });
         assert_eq!(stored, held, "{interval}");

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_keys::{Interval, JobId, LogicalKey, ShardId, key_prefix, split_versioned_key};
 use rocksdb::WriteBatch;
@@ -155,6 +156,9 @@ impl<'a> Batch<'a> {
                 false => self.stored(RowKind::Version, &row)?,
             };
             self.track(shard, &key.route_key, RowKind::Version, &row, old.as_deref(), Some(&stored));
+        }
+        if !guards::on(Guard::ControlStateApart) {
+            self.meta.insert(key.route_key.to_vec(), Some(stored.clone().into()));
         }
         self.put_data(row, stored);
         Ok(())

@@ -79,8 +79,8 @@ fn check_row(family: Family, key: &[u8], value: &[u8]) -> Result<(), StoreError>
 
 /// Makes a checkpoint in `dir` and returns the applied state inside.
 pub(crate) fn create(db: &Db, dir: &Path, resources: &EnvResources) -> Result<Option<Bytes>, StoreError> {
-    // Flushes whatever was written since the caller's flush, over all families at once.
-    Checkpoint::new(db)?.create_checkpoint(dir)?;
+    // Without a flush: what is in memory only is in the Raft log.
+    Checkpoint::new(db)?.create_checkpoint_with_log_size(dir, u64::MAX)?;
     format::write(dir)?;
     // From the copy, not from the store: commits may have gone on.
     open_closed(dir, resources, false).map(|(_, applied)| applied)

@@ -35,7 +35,7 @@ impl Default for StoreEnvOptions {
     fn default() -> Self {
         Self {
             block_cache_bytes: 256 << 20,
-            write_buffer_bytes: 128 << 20,
+            write_buffer_bytes: 96 << 20,
             background_threads: 2,
             background_bytes_per_second: u64::MAX,
             max_open_files: 256,

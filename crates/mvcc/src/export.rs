@@ -1,5 +1,6 @@
 //! What a moving interval holds, in portions: versions and records as they are stored, then what was written meanwhile.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
@@ -8,7 +9,7 @@ use drover_hlc::Timestamp;
 use drover_keys::{Interval, JobId, ShardId};
 
 use crate::bounds::PhysicalRange;
-use crate::cursor::Cursor;
+use crate::cursor::{Cursor, OverlayCursor};
 use crate::engine::Family;
 use crate::error::StoreError;
 use crate::marks::CopyMarks;
@@ -90,10 +91,42 @@ pub(crate) fn portion(
     budget: ExportBudget,
 ) -> Result<Portion, StoreError> {
     let range = PhysicalRange::new(shard, interval);
+    cut(view.rows(kind.family(), &range, Caching::Bypass), kind, shard, &range.lower, safe_point, after, budget)
+}
+
+impl Portion {
+    /// The portion that a store exports behind `after` whose interval holds just these `rows` of one kind, by their keys without a
+    /// shard. For models, which keep rows in memory.
+    ///
+    /// # Errors
+    /// For a key that is none of a version.
+    pub fn of<'a>(
+        rows: impl IntoIterator<Item = (&'a Bytes, &'a Bytes)>,
+        kind: RowKind,
+        safe_point: Timestamp,
+        after: &[u8],
+        budget: ExportBudget,
+    ) -> Result<Self, StoreError> {
+        let shard = ShardId(0);
+        let rows: BTreeMap<_, _> =
+            rows.into_iter().map(|(key, value)| (with_shard(shard, key), value.to_vec())).collect();
+        cut(OverlayCursor::new(&rows), kind, shard, &[], safe_point, after, budget)
+    }
+}
+
+/// A portion of `rows`, which begin at `lower` and end with their interval.
+fn cut(
+    mut rows: impl Cursor,
+    kind: RowKind,
+    shard: ShardId,
+    lower: &[u8],
+    safe_point: Timestamp,
+    after: &[u8],
+    budget: ExportBudget,
+) -> Result<Portion, StoreError> {
     let mut chooser = Chooser::new(safe_point);
-    let mut rows = view.rows(kind.family(), &range, Caching::Bypass);
     if after.is_empty() {
-        rows.seek(&range.lower);
+        rows.seek(lower);
     } else {
         let mut behind = with_shard(shard, after);
         if kind == RowKind::Version {
@@ -153,7 +186,7 @@ pub(crate) fn tracked(
         portion.next = number + 1;
         scanned += key.len() + entry.len();
         if !marks.cover(kind, row, number) && seen.insert((kind, Bytes::copy_from_slice(row))) {
-            let value = view.get(kind.family(), &with_shard(shard, row))?;
+            let value = view.get_once(kind.family(), &with_shard(shard, row))?;
             let row = RawRow { kind, key: Bytes::copy_from_slice(row), value };
             bytes += row.bytes();
             portion.rows.push(row);

@@ -8,6 +8,7 @@
 //! The name is last and there are no versions behind it, so it needs no escape.
 
 use bytes::Bytes;
+use drover_guards::{self as guards, Guard};
 use drover_keys::{DecodeError, ShardId, memcomparable, shard_prefix};
 
 const SHARD_BYTES: usize = 8;
@@ -77,7 +78,7 @@ pub struct RecordPlace {
 pub(crate) fn record_key(shard: ShardId, route_key: &[u8], kind: RecordKind, name: &[u8]) -> Vec<u8> {
     let mut out = shard_prefix(shard, route_key);
     out.reserve_exact(1 + name.len());
-    out.push(kind.tag());
+    out.insert(if guards::on(Guard::RouteKeyFirst) { out.len() } else { SHARD_BYTES }, kind.tag());
     out.extend_from_slice(name);
     out
 }

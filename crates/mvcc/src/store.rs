@@ -10,7 +10,7 @@ use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_keys::{Interval, ShardId};
 use parking_lot::Mutex;
-use rocksdb::{FlushOptions, WriteBatch};
+use rocksdb::{FlushOptions, WriteBatch, properties};
 
 use crate::batch::Batch;
 use crate::bounds::PhysicalRange;
@@ -178,13 +178,31 @@ impl GroupStore {
     }
 
     /// Makes a copy of the store in `dir`, which does not exist and whose parent does, on the same file system; files are
-    /// hard links. Returns the applied state inside, which is at or above that of the last flush. Blocks on the disk.
+    /// hard links. Returns the applied state inside, which is at or above that of the last flush: only a store of which nothing is on the
+    /// disk is flushed for it. RocksDB puts a flush off while compactions are behind, for as long as that takes.
     ///
     /// # Errors
     /// Those of the disk. `dir` is then not a store, if it exists.
     pub fn checkpoint(&self, dir: &Path) -> Result<Option<Bytes>, StoreError> {
-        self.flush()?;
+        if self.durable_applied_state().is_none() {
+            self.flush()?;
+        }
         checkpoint::create(&self.db, dir, &self.resources)
+    }
+
+    /// Whether RocksDB keeps writers waiting, as flushes or compactions do not keep up with them.
+    pub fn holds_writers_up(&self) -> bool {
+        let tells = |name| engine::property(&self.db, Family::Data, name) != 0;
+        tells(properties::IS_WRITE_STOPPED) || tells(properties::ACTUAL_DELAYED_WRITE_RATE)
+    }
+
+    /// Waits for as long as RocksDB has the next writer wait. Whoever writes then goes on at once.
+    ///
+    /// # Errors
+    /// Those of the disk, from a flush in the background.
+    pub fn wait_for_room(&self) -> Result<(), StoreError> {
+        // A writer waits for what the one before has written, which is nothing then.
+        Ok(self.db.write_opt(WriteBatch::default(), &engine::without_log())?)
     }
 
     /// Replaces the rules of garbage collection. They follow from what is committed, and act once a flush covers that;

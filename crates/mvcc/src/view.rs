@@ -60,6 +60,14 @@ impl<'a> View<'a> {
         Ok(found.map(|value| Bytes::copy_from_slice(&value)))
     }
 
+    /// One row as it is stored, for who reads many and none again: its block pushes nothing out of the cache.
+    pub fn get_once(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        let mut options = self.read_options();
+        options.fill_cache(false);
+        let found = self.db.get_pinned_cf_opt(handle(self.db, family), key, &options)?;
+        Ok(found.map(|value| Bytes::copy_from_slice(&value)))
+    }
+
     /// The newest version at or below `at` of the row whose versions start with `prefix`.
     pub fn version(&self, prefix: &[u8], at: Timestamp) -> Result<Option<(Timestamp, Stored)>, StoreError> {
         let kept = self.point.lock().take();

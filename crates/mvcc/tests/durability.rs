@@ -125,9 +125,10 @@ fn a_checkpoint_is_a_store_of_its_own_that_later_writes_do_not_touch() {
         apply(&fixture.store, n, 0);
     }
     let copy = fixture.path("copy");
-    assert_eq!(fixture.store.checkpoint(&copy).unwrap(), word(7));
-    assert_eq!(fixture.store.durable_applied_state(), word(7));
+    fixture.store.flush().unwrap();
     apply(&fixture.store, 8, 0);
+    assert_eq!(fixture.store.checkpoint(&copy).unwrap(), word(7), "nothing was flushed for it");
+    assert_eq!(fixture.store.durable_applied_state(), word(7));
     fixture.store.compact().unwrap();
 
     let before = names(&copy);

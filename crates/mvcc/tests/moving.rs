@@ -315,13 +315,15 @@ proptest! {
     /// to them: what is copied, and what is cleared up.
     #[test]
     fn h10_an_interval_holds_the_rows_of_every_kind_of_its_route_keys_and_of_no_others(
-        names in proptest::collection::btree_set(proptest::collection::vec(any::<u8>(), 0..4), 1..6),
+        mut names in proptest::collection::btree_set(proptest::collection::vec(any::<u8>(), 0..4), 1..6),
         (start, end) in (proptest::collection::vec(any::<u8>(), 0..3), proptest::collection::vec(any::<u8>(), 1..3)),
         family in 1u8..,
         suffix in proptest::collection::vec(any::<u8>(), 0..4),
         name in proptest::collection::vec(any::<u8>(), 0..4),
     ) {
         let end = if start < end { drover_keys::End::Key(end.into()) } else { drover_keys::End::Unbounded };
+        // Something lies inside, whatever was drawn.
+        names.insert(start.clone());
         let interval = Interval::new(start, end).unwrap();
         let fixture = Fixture::new();
         let mut batch = fixture.store.batch();

@@ -52,6 +52,17 @@ const RECORD_ENTRIES_PER_ROUND: usize = 200;
 struct Sweeps {
     idempotency: Option<RecordPlace>,
     transactions: Option<RecordPlace>,
+    /// Whether the last round has removed any.
+    removed: bool,
+}
+
+impl Sweeps {
+    /// How long a leader rests after a round that has taken so long. While there are records to be removed it is at work for half of the
+    /// time: at a fixed pace more might be written than it removes.
+    fn rest(&self, worked: Duration, interval: Duration) -> Duration {
+        let is_through = self.idempotency.is_none() && self.transactions.is_none();
+        if is_through || !self.removed { interval } else { worked.min(interval) }
+    }
 }
 
 impl Group {
@@ -126,6 +137,7 @@ impl Group {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let followers = followers(&metrics, distances, self.options.flush_interval, Instant::now());
         let too_long = self.log.followed_by(self.options.log_keep_bytes);
+        self.log.forget(retention::read_by_all(flushed, &followers));
         let purge = retention::decide(flushed, self.options.log_keep_entries, too_long, &followers);
         let purged = index(metrics.purged);
         // Where entries are large, a few of them are much.
@@ -169,14 +181,15 @@ impl Group {
         let mut sweeps = Sweeps::default();
         loop {
             let leadership = self.led().await;
-            let deadline = Instant::now() + DUTY_TIMEOUT;
+            let began = Instant::now();
+            let deadline = began + DUTY_TIMEOUT;
             if let Err(error) = self.lead(&leadership, grants, &mut sweeps, deadline).await {
                 tracing::debug!(group = %self.id, %error, "a duty of the leader is put off");
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;
             }
             tokio::select! {
-                () = tokio::time::sleep(self.options.housekeeping_interval) => {}
+                () = tokio::time::sleep(sweeps.rest(began.elapsed(), self.options.housekeeping_interval)) => {}
                 () = leadership.over.cancelled() => {}
             }
         }
@@ -215,52 +228,58 @@ impl Group {
         if mends_at.is_some() || state.owned.iter().any(|owned| owned.safe_point < safe_point) {
             self.command(leadership, &Command::AdvanceSafePoint(safe_point), deadline).await?;
         }
-        self.forget_records(leadership, now, &mut sweeps.idempotency, deadline).await?;
-        self.forget_transactions(leadership, now, &mut sweeps.transactions, deadline).await
+        sweeps.removed = false;
+        sweeps.removed |= self.forget_records(leadership, now, &mut sweeps.idempotency, deadline).await?;
+        sweeps.removed |= self.forget_transactions(leadership, now, &mut sweeps.transactions, deadline).await?;
+        Ok(())
     }
 
     /// Refuses transactions that are too old from now on, and removes what is recorded of them, going on at `sweep`, where the last
     /// round stopped. The horizon goes first, and rises whether there is anything to remove or not: the limit holds in a group
-    /// without transactions as well. Those whose locks elsewhere may not be resolved stay until that is settled.
+    /// without transactions as well. Those whose locks elsewhere may not be resolved stay until that is settled. Whether any was removed.
     async fn forget_transactions(
         &self,
         leadership: &Leadership,
         now: Timestamp,
         sweep: &mut Option<RecordPlace>,
         deadline: Instant,
-    ) -> Result<(), Error> {
+    ) -> Result<bool, Error> {
         let max_age_ms = u64::try_from(self.options.txn_max_age.as_millis()).unwrap_or(u64::MAX);
         let horizon = Timestamp::new(now.physical().saturating_sub_ms(max_age_ms), 0);
         if self.fsm.state().owned.iter().any(|owned| owned.txn_horizon < horizon) {
             self.command(leadership, &Command::AdvanceTxnHorizon(horizon), deadline).await?;
         }
+        let mut removed = false;
         for _ in 0..RECORD_ENTRIES_PER_ROUND {
             let look = || self.fsm.expired_txn_records(sweep.as_ref(), horizon, RECORDS_PER_ENTRY);
             let found = blocking::here(look).map_err(|error| self.judge(error))?;
             if !found.names.is_empty() {
+                removed = true;
                 self.command(leadership, &Command::RemoveTxnRecords(found.names), deadline).await?;
             }
             *sweep = found.resume;
             if sweep.is_none() {
-                return Ok(());
+                break;
             }
         }
-        Ok(())
+        Ok(removed)
     }
 
     /// Removes idempotency records whose time is over, going on at `sweep`, where the last round stopped. The horizon
-    /// goes first: from then on the operations they belong to are refused.
+    /// goes first: from then on the operations they belong to are refused. Whether any was removed.
     async fn forget_records(
         &self,
         leadership: &Leadership,
         now: Timestamp,
         sweep: &mut Option<RecordPlace>,
         deadline: Instant,
-    ) -> Result<(), Error> {
+    ) -> Result<bool, Error> {
+        let mut removed = false;
         for _ in 0..RECORD_ENTRIES_PER_ROUND {
             let look = || self.fsm.expired_records(sweep.as_ref(), now, RECORDS_PER_ENTRY);
             let found = blocking::here(look).map_err(|error| self.judge(error))?;
             if !found.names.is_empty() {
+                removed = true;
                 if self.fsm.state().record_horizon < now {
                     self.command(leadership, &Command::AdvanceRecordHorizon(now), deadline).await?;
                 }
@@ -268,10 +287,10 @@ impl Group {
             }
             *sweep = found.resume;
             if sweep.is_none() {
-                return Ok(());
+                break;
             }
         }
-        Ok(())
+        Ok(removed)
     }
 
     async fn command(
@@ -306,4 +325,30 @@ fn followers(
 
 fn index(log_id: Option<LogId>) -> u64 {
     log_id.map_or(0, |log_id| log_id.index)
+}
+
+#[cfg(test)]
+mod tests {
+    use drover_mvcc::RecordKind;
+
+    use super::*;
+
+    #[test]
+    fn a_leader_with_records_left_to_remove_rests_no_longer_than_it_works() {
+        let ms = Duration::from_millis;
+        let place = |kind| Some(RecordPlace { route_key: "k".into(), kind, name: "n".into() });
+        let (names, outcomes) = (|| place(RecordKind::Idempotency), || place(RecordKind::TxnOutcome));
+        // Where each removal goes on, whether there was any, milliseconds of the last round, of the rest.
+        let table = [
+            (None, None, true, 40, 10_000),
+            (names(), None, true, 40, 40),
+            (None, outcomes(), true, 40, 40),
+            (names(), outcomes(), true, 12_000, 10_000),
+            (names(), outcomes(), false, 40, 10_000),
+        ];
+        for (idempotency, transactions, removed, worked, expect) in table {
+            let sweeps = Sweeps { idempotency, transactions, removed };
+            assert_eq!(sweeps.rest(ms(worked), ms(10_000)), ms(expect));
+        }
+    }
 }

@@ -398,7 +398,7 @@ impl Group {
         command: CommandBytes,
         deadline: Instant,
     ) -> Result<ControlReply, Error> {
-        proposer::propose_control(&self.raft, leadership, command, deadline).await.map(|(_, reply)| reply)
+        proposer::propose_control(&self.raft, leadership, command, deadline, || ()).await.map(|(_, reply)| reply)
     }
 
     /// The digest of this replica at log index `index`, its rows included, waiting until it is taken. Index zero, on the
@@ -429,7 +429,7 @@ impl Group {
     async fn take_digest(&self, deadline: Instant) -> Result<u64, Error> {
         let leadership = self.leadership()?;
         let command = Command::TakeDigest { request_id: 0 }.encode(leadership.term)?;
-        let (index, _) = proposer::propose_control(&self.raft, &leadership, command, deadline).await?;
+        let (index, _) = proposer::propose_control(&self.raft, &leadership, command, deadline, || ()).await?;
         Ok(index)
     }
 
@@ -558,6 +558,9 @@ async fn history(log: &mut GroupLog) -> std::io::Result<Option<u64>> {
     Ok(vote.map(|vote| vote.leader_id.term).or_else(|| state.last_log_id.map(|log_id| *log_id.leader_id)))
 }
 
+/// How many notices of commits may wait to be applied.
+const APPLY_BACKLOG: u64 = 1 << 18;
+
 fn raft_config(group: GroupId, options: &GroupOptions) -> Result<openraft::Config, OpenError> {
     if options.lease_margin_ms >= options.election_max_ms {
         return Err(OpenError::Config("the lease margin must be shorter than the longest election timeout".to_owned()));
@@ -573,6 +576,9 @@ fn raft_config(group: GroupId, options: &GroupOptions) -> Result<openraft::Confi
         snapshot_policy: SnapshotPolicy::Never,
         // The log is purged by `Group::purge`.
         max_in_snapshot_log_to_keep: u64::MAX,
+        // Each notice of a commit takes a place until it is applied, and without one the replica answers nothing, not even heartbeats. So
+        // there is room for as long as RocksDB may hold writers up.
+        state_machine_channel_size: Some(APPLY_BACKLOG),
         install_snapshot_timeout: options.snapshot_timeout.as_millis() as u64,
         ..Default::default()
     }

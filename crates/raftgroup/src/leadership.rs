@@ -8,6 +8,7 @@ use openraft::impls::leader_id_std::LeaderId;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use crate::chunk_order::ChunkOrder;
 use crate::pending::PendingRegistry;
 use crate::throttle::Throttle;
 
@@ -22,6 +23,8 @@ pub struct Leadership {
     pub pending: PendingRegistry,
     /// Ranges whose writers are slowed down.
     pub(crate) throttle: Throttle,
+    /// Chunks of copies that are on their way.
+    pub(crate) chunks: ChunkOrder,
     /// Cancelled when the leadership is over; reads that wait fail then.
     pub over: CancellationToken,
     /// How many hand-overs are under way; nothing is admitted while there is one.
@@ -46,6 +49,7 @@ impl Leadership {
             leader_id,
             pending: PendingRegistry::default(),
             throttle: Throttle::default(),
+            chunks: ChunkOrder::default(),
             over: CancellationToken::new(),
             holds: watch::Sender::new(0),
         })

@@ -25,6 +25,7 @@
 
 mod arrival;
 mod catalog;
+mod chunk_order;
 mod duties;
 mod group;
 mod leadership;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use drover_catalog::job::BaseSum;
-use drover_fsm::moving::{ChunkRows, ExportRequest, ExportRows, Exported, ImportJob, MoveFacts};
+use drover_fsm::moving::{ChunkRows, ExportRequest, ExportRows, Exported, ImportJob, MoveFacts, MoveStep};
 use drover_fsm::{Command, MoveCommand, MoveCrash, MoveView, ReadError};
 use drover_guards::Moment;
 use drover_keys::JobId;
@@ -16,8 +16,10 @@ use futures::Stream;
 use futures::stream;
 use tokio_util::sync::CancellationToken;
 
+use crate::chunk_order::Turn;
 use crate::group::Group;
 use crate::leadership::Leadership;
+use crate::proposer::propose_control;
 use crate::step::reached;
 
 /// Bytes of rows in one portion, whatever is asked for: a portion becomes one entry of the log.
@@ -37,7 +39,16 @@ impl Group {
         let leadership = self.leadership()?;
         let crash = MoveCrash::of(&command.step);
         reached(crash.point(Moment::Unproposed)).await;
-        let changed = self.move_command(&leadership, &Command::Move(Box::new(command)), deadline).await?;
+        let turn = match &command.step {
+            MoveStep::ImportChunk(chunk) => {
+                let applied = || self.fsm.state().moves.import(command.job).cloned();
+                let turn =
+                    leadership.chunks.turn(command.job, &chunk.rows, applied, self.fsm.applied_log_id(), deadline);
+                Some(leadership.wait(deadline, turn).await?)
+            }
+            _ => None,
+        };
+        let changed = self.move_command(&leadership, &Command::Move(Box::new(command)), turn, deadline).await?;
         reached(crash.point(Moment::Applied)).await;
         Ok(changed)
     }
@@ -49,11 +60,19 @@ impl Group {
     /// As for [`Group::propose`].
     pub async fn forget_jobs(&self, below: JobId, deadline: Instant) -> Result<bool, Error> {
         let leadership = self.leadership()?;
-        self.move_command(&leadership, &Command::AdvanceJobHorizon(below), deadline).await
+        self.move_command(&leadership, &Command::AdvanceJobHorizon(below), None, deadline).await
     }
 
-    async fn move_command(&self, leadership: &Leadership, command: &Command, deadline: Instant) -> Result<bool, Error> {
-        match self.propose(leadership, command.encode(leadership.term)?, deadline).await? {
+    async fn move_command(
+        &self,
+        leadership: &Leadership,
+        command: &Command,
+        turn: Option<Turn<'_>>,
+        deadline: Instant,
+    ) -> Result<bool, Error> {
+        let (command, in_line) = (command.encode(leadership.term)?, || turn.iter().for_each(Turn::proposed));
+        let (_, reply) = propose_control(self.raft(), leadership, command, deadline, in_line).await?;
+        match reply {
             ControlReply::Done => Ok(true),
             ControlReply::AlreadyDone => Ok(false),
             ControlReply::Refused(why) => Err(Error::definite(Reason::FailedPrecondition, why)),

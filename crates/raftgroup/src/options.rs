@@ -18,6 +18,8 @@ pub struct GroupOptions {
     /// By how much the leader's own view of its lease is shorter than what the voters promised, and by how much a
     /// restarted voter waits longer, in milliseconds. Covers the drift of clock rates.
     pub lease_margin_ms: u64,
+    /// The longest `election_max_ms` by which this replica may have promised before it was started, if that was longer.
+    pub promised_ms: u64,
     /// Sizes above which answers are refused.
     pub limits: Limits,
     /// Bytes of writes under way before further ones wait.
@@ -74,7 +76,7 @@ pub struct GroupOptions {
 impl GroupOptions {
     /// For how long a replica that starts with a history keeps silent: it has forgotten the lease it may have given.
     pub fn silence_after_restart(&self) -> Duration {
-        Duration::from_millis(self.election_max_ms.saturating_add(self.lease_margin_ms))
+        Duration::from_millis(self.election_max_ms.max(self.promised_ms).saturating_add(self.lease_margin_ms))
     }
 }
 
@@ -85,6 +87,7 @@ impl Default for GroupOptions {
             election_min_ms: 300,
             election_max_ms: 600,
             lease_margin_ms: 100,
+            promised_ms: 0,
             limits: Limits::default(),
             max_inflight_bytes: 64 << 20,
             max_entry_bytes: 1 << 20,
@@ -133,6 +136,8 @@ mod tests {
     fn a_leader_trusts_less_than_the_voters_promised_and_nothing_after_a_suspension() {
         let options = GroupOptions { election_max_ms: 600, lease_margin_ms: 100, ..GroupOptions::default() };
         assert_eq!(options.lease(true), Duration::from_millis(500));
+        let silence = |promised_ms| GroupOptions { promised_ms, ..options.clone() }.silence_after_restart();
+        assert_eq!([0, 600, 3_000].map(silence), [700, 700, 3_100].map(Duration::from_millis));
         assert_eq!(options.lease(false), Duration::ZERO);
     }
 

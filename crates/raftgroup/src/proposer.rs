@@ -457,7 +457,8 @@ fn interpret(answer: Option<openraft::raft::ClientWriteResult<TypeConfig>>) -> A
     }
 }
 
-/// Proposes a command that needs no timestamp, and waits until it is applied; its log index and its answer.
+/// Proposes a command that needs no timestamp, and waits until it is applied; its log index and its answer. What is proposed
+/// after `in_line` was called comes behind it in the log.
 ///
 /// # Errors
 /// As for writes.
@@ -466,6 +467,7 @@ pub(crate) async fn propose_control(
     leadership: &Leadership,
     command: CommandBytes,
     deadline: Instant,
+    in_line: impl FnOnce(),
 ) -> Result<(u64, ControlReply), Error> {
     let (responder, answer) = ProgressResponder::complete_only();
     leadership.admission().await;
@@ -475,6 +477,7 @@ pub(crate) async fn propose_control(
         return Err(Error::definite(Reason::NotLeader, message));
     }
     bound(raft.write(command), leadership).responder(responder).await.map_err(|_| stopped())?;
+    in_line();
     let answer = tokio::select! {
         biased;
         answer = answer => interpret(answer.ok()),

@@ -52,6 +52,13 @@ pub struct Purge {
     pub left_behind: Vec<u64>,
 }
 
+/// Up to where nobody who is there is about to read the log: neither the state machine, which has everything up to `flushed` on disk, nor
+/// another replica.
+pub fn read_by_all(flushed: u64, followers: &BTreeMap<u64, Follower>) -> u64 {
+    let live = followers.values().filter(|follower| follower.lives);
+    live.map(|follower| follower.matched).fold(flushed, u64::min)
+}
+
 /// Decides. Everything up to `flushed` is on disk in the state machine, `keep_entries` of which stay in any case but one: what lies at
 /// or below `too_long` makes the log too long.
 pub fn decide(flushed: u64, keep_entries: u64, too_long: u64, followers: &BTreeMap<u64, Follower>) -> Purge {
@@ -87,6 +94,17 @@ mod tests {
             let now = began + Duration::from_secs(seconds);
             let nearer = distances.nearer(BTreeMap::from([(7, behind)]), Duration::from_secs(30), now);
             assert_eq!(nearer.contains(&7), expect, "after {seconds} s");
+        }
+    }
+
+    #[test]
+    fn memory_is_for_what_somebody_who_is_there_still_reads() {
+        let away = Follower { lives: false, ..at(100) };
+        let table: [(&[Follower], u64); 4] =
+            [(&[], 900), (&[at(950)], 900), (&[at(950), at(300)], 300), (&[away], 900)];
+        for (others, expect) in table {
+            let followers = (0..).zip(others.iter().copied()).collect();
+            assert_eq!(read_by_all(900, &followers), expect, "{others:?}");
         }
     }
 

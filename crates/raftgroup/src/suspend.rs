@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use nix::time::ClockId;
 use parking_lot::Mutex;
-use rustix::time::{ClockId, Timespec, clock_gettime};
 
 /// Difference between two readings that is taken for a suspension. Reading two clocks takes far less.
 const TOLERANCE: Duration = Duration::from_millis(5);
@@ -70,13 +70,14 @@ impl SuspendWatch {
 fn lead() -> Duration {
     // In this order a pause between the two readings makes the lead too small, which the next reading mends; the other
     // way round it would be too large for good, and hide a suspension.
-    let boottime = duration(clock_gettime(ClockId::Boottime));
-    let monotonic = duration(clock_gettime(ClockId::Monotonic));
+    let boottime = read(ClockId::CLOCK_BOOTTIME);
+    let monotonic = read(ClockId::CLOCK_MONOTONIC);
     boottime.saturating_sub(monotonic)
 }
 
-fn duration(time: Timespec) -> Duration {
-    Duration::new(u64::try_from(time.tv_sec).unwrap_or(0), u32::try_from(time.tv_nsec).unwrap_or(0))
+/// Through the C library, as [`Instant`] does: whatever stands in for the clock of leases there stands in for these as well.
+fn read(clock: ClockId) -> Duration {
+    clock.now().expect("Linux has had both clocks since 2.6.39").into()
 }
 
 #[cfg(test)]

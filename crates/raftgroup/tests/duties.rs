@@ -84,11 +84,12 @@ async fn what_was_deleted_is_removed_for_good_without_being_asked() {
         fsm.store().snapshot().newest(fsm.state().owned[0].shard, &key).unwrap()
     };
     let deadline = soon();
-    while versions("dead").is_some() {
+    // They are counted when all of a round are gone.
+    while fixture.group.stats().snapshot().swept_versions < 2 {
         assert!(Instant::now() < deadline, "{:?}", fixture.group.fsm().state().owned);
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    assert!(versions("alive").is_some());
+    assert!(versions("dead").is_none() && versions("alive").is_some());
     assert_eq!(fixture.group.stats().snapshot().swept_versions, 2);
     fixture.close().await;
 }

@@ -159,6 +159,32 @@ async fn h43_a_read_after_a_suspension_asks_a_quorum_although_the_lease_is_fresh
     cluster.close().await;
 }
 
+/// RocksDB holds writers up for many seconds when compactions are behind. Whoever waits for that has a log that takes entries, and is a
+/// part of every majority.
+#[tokio::test(flavor = "multi_thread", worker_threads = 8)]
+async fn a_replica_that_cannot_apply_takes_entries_all_the_same() {
+    const ENTRIES: u64 = 1_500;
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::found(dir.path(), 3, patient()).await;
+    let [leader, follower, away] = cluster.roles();
+    cluster.stop(away).await;
+    // Apply cannot tell how far it is while somebody looks there.
+    let (applied, (let_go, held)) = (cluster.group(follower).fsm().applied_log_id(), std::sync::mpsc::channel::<()>());
+    let holding = std::thread::spawn(move || {
+        let looking = applied.borrow();
+        let _ = held.recv();
+        drop(looking);
+    });
+    for n in 0..ENTRIES {
+        cluster.put(leader, "k", &n.to_string()).await.unwrap();
+    }
+    assert_eq!(cluster.get(leader, "k", ms(5_000)).await.unwrap(), Some((ENTRIES - 1).to_string()));
+    drop(let_go);
+    holding.join().unwrap();
+    cluster.caught_up(leader).await;
+    cluster.close().await;
+}
+
 fn assert_not_leader(error: &Error) {
     assert_eq!(reason(error), (Reason::NotLeader, false), "{error}");
     assert!(error.is_transient(), "{error}");

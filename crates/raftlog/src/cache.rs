@@ -4,6 +4,9 @@ use drover_rafttypes::Entry;
 
 use crate::record::weight;
 
+/// Entries for which room is kept in any case.
+const ROOM: usize = 256;
+
 #[derive(Debug)]
 struct Cached {
     entry: Entry,
@@ -68,6 +71,17 @@ impl EntryCache {
         }
     }
 
+    /// Drops what is durable up to `index`: nobody is about to read it.
+    pub fn forget(&mut self, index: u64) {
+        let durable = self.durable_write;
+        while self.entries.front().is_some_and(|c| c.entry.log_id.index <= index && c.write <= durable) {
+            self.pop_front();
+        }
+        if self.entries.capacity() > ROOM.max(4 * self.entries.len()) {
+            self.entries.shrink_to(ROOM.max(2 * self.entries.len()));
+        }
+    }
+
     /// Entries from `start`, which it holds, up to `end`, no more once they weigh `max_bytes`; at least one if
     /// `start < end`. Returns their weight.
     pub fn copy(&self, start: u64, end: u64, max_bytes: usize, into: &mut Vec<Entry>) -> usize {
@@ -118,6 +132,20 @@ mod tests {
         }
         cache.written(2);
         assert_eq!(held(&cache), [3, 4]);
+    }
+
+    #[test]
+    fn what_is_durable_and_read_by_nobody_takes_no_room() {
+        let mut cache = EntryCache::new(1 << 30);
+        for index in 1..=50_000 {
+            cache.push(blank(index), index);
+        }
+        cache.written(49_998);
+        cache.forget(49_997);
+        assert_eq!(held(&cache), [49_998, 49_999, 50_000]);
+        assert!(cache.entries.capacity() < 1_000, "{}", cache.entries.capacity());
+        cache.forget(50_000);
+        assert_eq!(held(&cache), [49_999, 50_000]);
     }
 
     #[test]

@@ -38,6 +38,11 @@ impl GroupLogReader {
         self.cell.state.lock().sizes.followed_by(bytes)
     }
 
+    /// Keeps entries up to `index` no longer in memory, if they are on disk. They can be read all the same.
+    pub fn forget(&self, index: u64) {
+        self.cell.state.lock().cache.forget(index);
+    }
+
     /// Entries of the log within `range`, no more once they weigh `max_bytes`, at least one if there are any. As of
     /// one moment: a purge or truncation while it reads makes it start again.
     pub(crate) async fn read(&self, range: Range<u64>, max_bytes: usize) -> Result<Vec<Entry>, LogError> {

@@ -25,11 +25,33 @@ pub struct DiskState {
     pub used_bytes: u64,
     /// Whether writes are to be refused.
     pub full: bool,
+    /// Whether deletes are to be refused as well: a quarter of the reserve is gone. They make room, and need some before.
+    pub tight: bool,
     /// Whether entries of leaders are to be refused as well: half of the reserve is gone.
     pub exhausted: bool,
 }
 
+/// What an operation does to the space of a disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Takes {
+    /// It takes next to none, and lets others go on.
+    Nothing,
+    /// It takes little, and makes room in the end.
+    Little,
+    /// It takes some for good.
+    Room,
+}
+
 impl DiskState {
+    /// Whether an operation is refused.
+    pub fn refuses(&self, takes: Takes) -> bool {
+        match takes {
+            Takes::Nothing => false,
+            Takes::Little => self.tight,
+            Takes::Room => self.full,
+        }
+    }
+
     /// Whether so many more bytes leave the reserve free.
     pub fn has_room(&self, bytes: u64) -> bool {
         !self.full && self.free_bytes >= self.reserve_bytes.saturating_add(bytes)
@@ -67,13 +89,14 @@ pub fn measure(path: &Path, before: Option<DiskState>, reserve_bytes: u64) -> io
             stat.f_bavail.saturating_mul(stat.f_frsize)
         }
     };
-    let (was_full, was_exhausted) = before.map_or((false, false), |before| (before.full, before.exhausted));
+    let was = |state: fn(&DiskState) -> bool| before.as_ref().is_some_and(state);
     Ok(DiskState {
         free_bytes,
         reserve_bytes,
         used_bytes: before.map_or(0, |before| before.used_bytes),
-        full: is_full(was_full, free_bytes, reserve_bytes),
-        exhausted: is_full(was_exhausted, free_bytes, reserve_bytes / 2),
+        full: is_full(was(|state| state.full), free_bytes, reserve_bytes),
+        tight: is_full(was(|state| state.tight), free_bytes, reserve_bytes / 4 * 3),
+        exhausted: is_full(was(|state| state.exhausted), free_bytes, reserve_bytes / 2),
     })
 }
 

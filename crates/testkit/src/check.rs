@@ -107,6 +107,11 @@ impl fmt::Display for Violation {
 /// Checks that each key of `history` alone is linearizable, which makes the whole history linearizable (Herlihy and
 /// Wing's locality). Keys are shared out over the machine's cores; all have to be done within `budget`.
 pub fn linearizable(history: &History, budget: Duration) -> Verdict {
+    worst(linearizable_keys(history, budget))
+}
+
+/// As [`linearizable`], with the verdict on each key.
+pub fn linearizable_keys(history: &History, budget: Duration) -> Vec<Verdict> {
     let deadline = Instant::now() + budget;
     let keys: Vec<(String, Vec<Operation>)> = history.by_key().into_iter().collect();
     let workers = std::thread::available_parallelism().map_or(1, usize::from).min(keys.len().max(1));
@@ -122,8 +127,7 @@ pub fn linearizable(history: &History, budget: Duration) -> Verdict {
             });
         }
     });
-    let verdicts = verdicts.into_inner().expect("no worker panics while it holds the lock");
-    worst(verdicts)
+    verdicts.into_inner().expect("no worker panics while it holds the lock")
 }
 
 /// A violation says more than a check that gave up, and both more than nothing.

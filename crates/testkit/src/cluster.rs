@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_client::{Client, ScanQuery};
+use drover_client::{Client, PreparedPage, ScanQuery};
 use drover_keys::{GroupId, Interval, NodeId};
 use drover_wire::proto::v1 as pb;
 use drover_wire::proto::v1::cluster_client::ClusterClient;
@@ -337,6 +337,12 @@ impl Cluster {
     /// # Errors
     /// If one does not become ready.
     pub async fn start_all(&self, bound: Duration) -> Result<(), ClusterError> {
+        if let Some(links) = self.links.as_ref().filter(|links| !links.are_served()) {
+            for node in &self.nodes {
+                let serving = links.serve(node.id(), &node.grpc_address(), node.grpc_listen()).await;
+                serving.map_err(ClusterError::io(format!("opening {}", node.grpc_address())))?;
+            }
+        }
         let down: Vec<&Node> = self.nodes.iter().filter(|node| node.state() == NodeState::Down).collect();
         for node in &down {
             node.start()?;
@@ -448,7 +454,8 @@ impl Cluster {
     pub async fn wait_unlocked(&self, bound: Duration) -> Result<(), ClusterError> {
         let client = self.client().await?;
         Ok(wait_until("all locks to be gone", bound, async || {
-            let (left, _) = client.prepared_transactions(None).await.map_err(|error| error.to_string())?;
+            let left = client.prepared_transactions(None).await.and_then(PreparedPage::whole);
+            let left = left.map_err(|error| error.to_string())?;
             if left.is_empty() { Ok(()) } else { Err(format!("{left:?}")) }
         })
         .await?)

@@ -107,13 +107,14 @@ impl Shuttle {
             .await
     }
 
-    /// Allows a job another pause, unless it is over by now.
+    /// Allows a job another pace, unless it is over by now.
     ///
     /// # Errors
     /// If that cannot be done for a minute.
-    pub async fn allow(&self, job: JobId, max_pause: Duration) -> Result<(), WaitError> {
-        let what = format!("job {job} to be allowed {max_pause:?}");
-        let allow = JobAction::Adjust { max_pause: Some(max_pause), max_bytes_per_second: None };
+    pub async fn allow(&self, job: JobId, pace: Pace) -> Result<(), WaitError> {
+        let what = format!("job {job} to be allowed {pace:?}");
+        let Pace { max_pause, max_bytes_per_second } = pace;
+        let allow = JobAction::Adjust { max_pause, max_bytes_per_second };
         wait_until(&what, BOUND, async || match self.client.change_job(job, allow, "shuttle").await {
             Ok(_) => Ok(()),
             Err(error) => match self.phase(job).await {

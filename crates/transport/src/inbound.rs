@@ -5,6 +5,7 @@
 //! end the link for all that is on it: its call is told so instead.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use drover_keys::{GroupId, NodeId, ReplicaId};
 use drover_kv::{Error, Reason};
@@ -39,6 +40,7 @@ pub(crate) struct Inbound {
     calls: Arc<Semaphore>,
     /// Votes and heartbeats at work: they never stand behind operations.
     raft_calls: Arc<Semaphore>,
+    raft_call: Duration,
     max_message_bytes: usize,
 }
 
@@ -59,6 +61,7 @@ impl Inbound {
             stats,
             calls: Arc::new(Semaphore::new(calls)),
             raft_calls: Arc::new(Semaphore::new(calls)),
+            raft_call: Duration::from_millis(tuning.raft_call_ms),
             max_message_bytes: tuning.max_message_bytes,
         }
     }
@@ -171,7 +174,7 @@ impl Inbound {
             return self.answer(id, raft_error(why)).await;
         };
         match Arc::clone(&self.raft_calls).try_acquire_owned() {
-            Ok(permit) => self.spawn(id, permit, raft_call(raft, request)),
+            Ok(permit) => self.spawn(id, permit, raft_call(raft, request, self.raft_call)),
             Err(_) => self.answer(id, raft_error("too many Raft calls at a time")).await,
         }
     }
@@ -234,10 +237,11 @@ fn raft_error(error: impl ToString) -> Answer {
     Answer::RaftResponse(v1::RaftResponse { body: Some(v1::raft_response::Body::Error(error.to_string())) })
 }
 
-async fn raft_call(raft: Arc<dyn RaftEndpoint>, request: v1::RaftRequest) -> Answer {
-    match try_raft_call(&*raft, request).await {
-        Ok(body) => Answer::RaftResponse(v1::RaftResponse { body: Some(body) }),
-        Err(error) => raft_error(error),
+async fn raft_call(raft: Arc<dyn RaftEndpoint>, request: v1::RaftRequest, limit: Duration) -> Answer {
+    match tokio::time::timeout(limit, try_raft_call(&*raft, request)).await {
+        Ok(Ok(body)) => Answer::RaftResponse(v1::RaftResponse { body: Some(body) }),
+        Ok(Err(error)) => raft_error(error),
+        Err(_) => raft_error("the replica has not answered in time"),
     }
 }
 

@@ -88,6 +88,9 @@ pub struct Tuning {
     /// Group operations and timestamp requests of one link that a server works on at a time; above it, it answers
     /// `OVERLOADED`.
     pub inbound_calls: usize,
+    /// How long a replica may take to answer a call of another one, which has long given up by then. A replica that installs a snapshot
+    /// answers nothing, and must not take the places of those of all other groups.
+    pub raft_call_ms: u64,
     /// Replication streams that one link may have open.
     pub inbound_streams: usize,
     /// Bytes of snapshot content in one message.
@@ -118,6 +121,7 @@ impl Default for Tuning {
             append_window_bytes: 64 << 20,
             append_stall_ms: 10_000,
             inbound_calls: 16_384,
+            raft_call_ms: 10_000,
             inbound_streams: 8_192,
             snapshot_chunk_bytes: 1 << 20,
             snapshot_bytes_per_second: None,

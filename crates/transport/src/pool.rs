@@ -97,6 +97,8 @@ impl PeerPool {
         if let Some(peer) = self.peers.write().remove(&node) {
             peer.stop();
         }
+        // Figures of one that is gone would look like those of one that is away.
+        self.stats.lock().remove(&node);
     }
 
     /// Ends all connections that this node has made, for good.

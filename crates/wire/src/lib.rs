@@ -63,6 +63,9 @@ pub use version::{decode_version, encode_version};
 /// Largest message that a client sends and reads, and that a server reads whatever its limits on requests are. They lie far below;
 /// what breaks them is refused with the limit in the message, and what breaks this does not leave the client.
 pub const MAX_MESSAGE_BYTES: usize = 256 << 20;
+
+/// Metadata of a call: the cluster that it is meant for. Every other one refuses it before it has looked at anything.
+pub const CLUSTER_HEADER: &str = "drover-cluster";
 /// Keys and values of one request, or of one answer, to which a limit may be raised. What stands around them in a message
 /// takes less than as much again.
 pub const MAX_PAYLOAD_BYTES: usize = MAX_MESSAGE_BYTES / 2;

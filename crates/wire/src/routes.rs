@@ -1,5 +1,6 @@
 //! Routes and their changes as messages of `drover.v1`.
 
+use bytes::Bytes;
 use drover_catalog::{Route, RouteDelta, RouteState};
 use drover_keys::{CatalogVersion, GroupId, JobId, NodeId, RouteId, ShardId};
 
@@ -27,7 +28,7 @@ pub fn encode_route(route: &Route, leader: Option<NodeId>) -> v1::Route {
     }
 }
 
-/// A route from its message.
+/// A route from its message. It is kept, and so holds nothing of the message in memory.
 ///
 /// # Errors
 /// If it has no state that this build knows, or bounds that are none.
@@ -39,7 +40,7 @@ pub fn decode_route(route: v1::Route) -> Result<Route, WireError> {
     };
     Ok(Route {
         id: RouteId(route.route_id),
-        interval: interval(route.start, route.end)?,
+        interval: interval(Bytes::copy_from_slice(&route.start), route.end.map(|end| Bytes::copy_from_slice(&end)))?,
         group: GroupId(route.group_id),
         shard: ShardId(route.shard_id),
         state,

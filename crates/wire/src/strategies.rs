@@ -142,8 +142,7 @@ fn txn_status() -> impl Strategy<Value = TxnStatus> {
             start_ts,
             expire_at
         }),
-        (attempt(), any_ts(), prop::collection::vec(bytes(), 0..3))
-            .prop_map(|(attempt, commit_ts, remote)| TxnStatus::Committed { attempt, commit_ts, remote }),
+        (attempt(), any_ts()).prop_map(|(attempt, commit_ts)| TxnStatus::Committed { attempt, commit_ts }),
         attempt().prop_map(|through| TxnStatus::RolledBack { through }),
     ]
 }

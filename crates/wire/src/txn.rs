@@ -250,11 +250,12 @@ pub(crate) fn encode_known(status: TxnStatus) -> v1::GroupTxnKnown {
             start_ts: start_ts.raw(),
             expire_at: expire_at.raw(),
         }),
-        TxnStatus::Committed { attempt, commit_ts, remote } => State::Committed(pb::TxnCommittedState {
+        TxnStatus::Committed { attempt, commit_ts } => State::Committed(pb::TxnCommittedState {
             attempt: Some(encode_attempt(attempt)),
             commit_ts: commit_ts.raw(),
+            // That is for the group itself, and may be much.
             fingerprint: 0,
-            remote,
+            remote: Vec::new(),
         }),
         TxnStatus::RolledBack { through } => State::RolledBack(encode_attempt(through)),
     };
@@ -270,11 +271,9 @@ pub(crate) fn decode_known(known: v1::GroupTxnKnown) -> Result<TxnStatus, WireEr
             start_ts: ts(prepared.start_ts),
             expire_at: ts(prepared.expire_at),
         },
-        State::Committed(committed) => TxnStatus::Committed {
-            attempt: decode_attempt(committed.attempt)?,
-            commit_ts: ts(committed.commit_ts),
-            remote: committed.remote,
-        },
+        State::Committed(committed) => {
+            TxnStatus::Committed { attempt: decode_attempt(committed.attempt)?, commit_ts: ts(committed.commit_ts) }
+        }
         State::RolledBack(through) => TxnStatus::RolledBack { through: decode_attempt(Some(through))? },
     })
 }

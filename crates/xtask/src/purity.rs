@@ -7,8 +7,8 @@ use crate::root;
 
 /// No I/O, no clock, no randomness, no runtime: what these compute depends on their arguments alone.
 const PURE: &[(&str, &[&str])] = &[
-    ("drover-hlc", &["thiserror"]),
-    ("drover-keys", &["bytes", "serde", "thiserror"]),
+    ("drover-hlc", &["drover-guards", "thiserror"]),
+    ("drover-keys", &["bytes", "drover-guards", "serde", "thiserror"]),
     ("drover-kv", &["bytes", "drover-hlc", "drover-keys", "thiserror"]),
     ("drover-catalog", &["bytes", "drover-guards", "drover-hlc", "drover-keys", "thiserror", "xxhash-rust"]),
 ];

@@ -1,14 +1,14 @@
 //! The total stays, nobody owes, and from one snapshot to the next the accounts change by the transfers that were committed in between.
 //!
 //! Of a transfer without an answer nobody knows whether it was one of these. It may have been as long as somebody can be at work on it,
-//! and what changed otherwise has to be the work of such ones.
+//! and what changed otherwise has to be the work of such ones, each of them once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included};
 
 use serde_json::Value;
 
-use super::{Finding, indices, may_have_happened};
+use super::{Finding, Outcome, indices, may_have_happened};
 use crate::event::{Event, Op};
 use crate::workload::{ACCOUNTS, EACH};
 
@@ -28,18 +28,19 @@ struct Snapshot<'a> {
     held: Accounts,
 }
 
-pub fn check(ops: &[Op<'_>]) -> Vec<Finding> {
-    let (mut found, mut snapshots) = (Vec::new(), Vec::new());
+pub fn check(ops: &[Op<'_>]) -> Outcome {
+    let (mut findings, mut snapshots) = (Vec::new(), Vec::new());
     for op in ops.iter().filter(|op| op.invoke.f != "transfer") {
         let Some(end) = op.ok() else { continue };
         match snapshot(op, end) {
             Ok(snapshot) => snapshots.push(snapshot),
-            Err(finding) => found.push(finding),
+            Err(finding) => findings.push(finding),
         }
     }
     snapshots.sort_by_key(|snapshot| snapshot.at);
-    found.extend(changes(ops, &snapshots));
-    found
+    let (wrong, left_out) = changes(ops, &snapshots);
+    findings.extend(wrong);
+    Outcome { findings, unknown: None, left_out }
 }
 
 /// What a read has seen, unless that can never have been.
@@ -67,8 +68,9 @@ fn snapshot<'a>(op: &'a Op<'a>, end: &'a Event) -> Result<Snapshot<'a>, Finding>
     Ok(Snapshot { op, end, at, held })
 }
 
-/// What has changed from one snapshot to the next, in the order of their timestamps, and by no transfer.
-fn changes(ops: &[Op<'_>], snapshots: &[Snapshot<'_>]) -> Vec<Finding> {
+/// What has changed from one snapshot to the next, in the order of their timestamps, and by no transfer; and how many changes were not
+/// judged, as too many transfers without an answer may have made them.
+fn changes(ops: &[Op<'_>], snapshots: &[Snapshot<'_>]) -> (Vec<Finding>, u64) {
     let mut committed: BTreeMap<u64, Accounts> = BTreeMap::new();
     let mut unclear: Vec<(&Op<'_>, Accounts)> = Vec::new();
     for op in ops.iter().filter(|op| op.invoke.f == "transfer" && may_have_happened(op)) {
@@ -78,7 +80,7 @@ fn changes(ops: &[Op<'_>], snapshots: &[Snapshot<'_>]) -> Vec<Finding> {
             None => unclear.push((op, change)),
         }
     }
-    let mut found = Vec::new();
+    let (mut found, mut left_out) = (Vec::new(), 0);
     let mut before: Option<&Snapshot<'_>> = None;
     for snapshot in snapshots {
         let (since, held) = before.map_or((0, [EACH; ACCOUNTS as usize]), |before| (before.at, before.held));
@@ -89,8 +91,13 @@ fn changes(ops: &[Op<'_>], snapshots: &[Snapshot<'_>]) -> Vec<Finding> {
             let began = before.map_or(0, |before| before.op.invoke.time);
             op.invoke.index < snapshot.end.index && op.end.is_none_or(|end| end.time + GIVEN_UP_NS >= began)
         };
-        let may: Vec<Accounts> = unclear.iter().filter(may_lie_between).map(|(_, change)| *change).collect();
-        if !may_come_to(minus(snapshot.held, expected), &may) {
+        let (of, may): (Vec<u64>, Vec<Accounts>) =
+            unclear.iter().filter(may_lie_between).map(|(op, change)| (op.invoke.index, *change)).unzip();
+        let changed = minus(snapshot.held, expected);
+        let made = needed(changed, &may);
+        unclear.retain(|(op, _)| !made.iter().any(|n| of[*n] == op.invoke.index));
+        left_out += u64::from(changed != Accounts::default() && may.len() > MOST);
+        if !may_come_to(changed, &may) {
             let what = format!(
                 "all accounts together held {:?} at {}; by the transfers since {since} it is {expected:?}, and {} without an answer \
                  do not explain that",
@@ -103,7 +110,7 @@ fn changes(ops: &[Op<'_>], snapshots: &[Snapshot<'_>]) -> Vec<Finding> {
         }
         before = Some(snapshot);
     }
-    found
+    (found, left_out)
 }
 
 /// What a transfer changes.
@@ -115,6 +122,15 @@ fn transfer(asked: &Value) -> Accounts {
         account.into_iter().for_each(|account| *account += gets);
     }
     change
+}
+
+/// Those of these changes without which the others do not come to that: they were made, and are not made again.
+fn needed(wanted: Accounts, changes: &[Accounts]) -> Vec<usize> {
+    if wanted == Accounts::default() || changes.len() > MOST || !may_come_to(wanted, changes) {
+        return Vec::new();
+    }
+    let without = |n: &usize| [&changes[..*n], &changes[n + 1..]].concat();
+    (0..changes.len()).filter(|n| !may_come_to(wanted, &without(n))).collect()
 }
 
 /// Whether some of these changes, each at most once, come to that together.
@@ -207,6 +223,9 @@ mod tests {
             (vec![moved(Info, 0), moved(Info, 0), read(9, &[90, 110])], 0),
             (vec![moved(Info, 0), read(9, &[90, 110])], 1),
             (vec![moved(Info, 0), moved(Ok, 3), read(9, &[])], 1),
+            // It was made twice.
+            (vec![moved(Info, 0), read(5, &[95, 105]), read(9, &[90, 110])], 1),
+            (vec![moved(Info, 0), moved(Info, 0), read(5, &[95, 105]), read(9, &[90, 110])], 0),
             // It was asked for when everything had been read.
             (vec![read(9, &[95, 105]), moved(Info, 0)], 1),
         ];
@@ -247,5 +266,22 @@ mod tests {
         assert!(may_come_to(both, &[change(3, 4), change(1, 2), change(0, 1)]) && may_come_to(both, &[change(0, 2)]));
         assert!(!may_come_to(both, &[change(0, 1)]) && !may_come_to(change(1, 0), &[change(0, 1), change(2, 0)]));
         assert!(may_come_to(change(1, 0), &[change(0, 1); MOST + 1]), "nobody can tell");
+        // One of two that are equal is not needed; and what comes to nothing may be nothing.
+        let three = [change(0, 1), change(1, 2), change(0, 1)];
+        assert_eq!(
+            [needed(both, &three), needed(both, &three[1..]), needed(Accounts::default(), &three)],
+            [vec![1], vec![0, 1], vec![]]
+        );
+    }
+
+    #[test]
+    fn changes_that_too_many_transfers_may_have_made_are_counted() {
+        let read = |at, first: &[i64]| (Ok, "read", json!(null), seen(at, first), 0);
+        for (unclear, expect) in [(MOST, None), (MOST + 1, Some(&1))] {
+            let mut ops = vec![moved(Info, 0); unclear];
+            ops.extend([read(5, &[95, 105]), read(9, &[95, 105])]);
+            let verdict = workload(Kind::Bank, &sequence("bank", &ops), BUDGET);
+            assert_eq!((verdict.findings.len(), verdict.counts.get("changes left out")), (0, expect));
+        }
     }
 }

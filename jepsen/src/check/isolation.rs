@@ -13,7 +13,7 @@ pub fn check(kind: Kind, events: &[Event], budget: Duration) -> Outcome {
         events.iter().filter_map(|event| serde_json::to_string(event).ok()).map(|line| line + "\n").collect();
     let history = match History::from_json(&text) {
         Ok(history) => history,
-        Err(error) => return Outcome { findings: Vec::new(), unknown: Some(error.to_string()) },
+        Err(error) => return Outcome { unknown: Some(error.to_string()), ..Outcome::default() },
     };
     let is_register = kind == Kind::Wr;
     let opts = Opts {
@@ -35,7 +35,7 @@ pub fn check(kind: Kind, events: &[Event], budget: Duration) -> Outcome {
         }
         Valid::False => findings.into(),
         Valid::Unknown => {
-            Outcome { findings: Vec::new(), unknown: Some(format!("not judged: {}", report.anomaly_types.join(", "))) }
+            Outcome { unknown: Some(format!("not judged: {}", report.anomaly_types.join(", "))), ..Outcome::default() }
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use drover_testkit::check::{Verdict, linearizable};
+use drover_testkit::check::{Verdict, linearizable_keys};
 use drover_testkit::history::{Action, Answer, Ending, History, Operation};
 use serde_json::Value;
 
@@ -12,19 +12,23 @@ use crate::event::{Event, Op, Type};
 pub fn check(ops: &[Op<'_>], budget: Duration) -> Outcome {
     let operations: Option<Vec<Operation>> = ops.iter().map(operation).collect();
     let Some(operations) = operations else {
-        return Outcome { findings: Vec::new(), unknown: Some("the history is none of registers".to_owned()) };
+        return Outcome { unknown: Some("the history is none of registers".to_owned()), ..Outcome::default() };
     };
-    match linearizable(&History { operations }, budget) {
-        Verdict::Correct => Outcome::default(),
-        Verdict::Unknown { key } => {
-            Outcome { findings: Vec::new(), unknown: Some(format!("the time was over at key {key}")) }
-        }
-        Verdict::Violation(violation) => {
-            let events = violation.worked.iter().chain(&violation.stuck);
-            let events = events.flat_map(|op| std::iter::once(op.called).chain(op.returned)).collect();
-            vec![Finding::new("not-linearizable", violation.to_string(), events)].into()
+    let mut outcome = Outcome::default();
+    for verdict in linearizable_keys(&History { operations }, budget) {
+        match verdict {
+            Verdict::Correct => {}
+            Verdict::Unknown { key } => outcome.unknown = Some(format!("the time was over at key {key}")),
+            Verdict::Violation(violation) => {
+                let events = violation.worked.iter().chain(&violation.stuck);
+                let events = events.flat_map(|op| std::iter::once(op.called).chain(op.returned)).collect();
+                outcome.findings.push(Finding::new("not-linearizable", violation.to_string(), events));
+            }
         }
     }
+    // Keys are judged side by side.
+    outcome.findings.sort_by(|one, other| one.explanation.cmp(&other.explanation));
+    outcome
 }
 
 fn operation(op: &Op<'_>) -> Option<Operation> {

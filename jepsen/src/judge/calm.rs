@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use drover_client::Reason;
 
 use crate::event::{Event, Op, Type};
-use crate::nemesis::Fault;
+use crate::nemesis::{Fault, LONGER_PAUSE};
 use crate::run::Facts;
 
 /// For so long nothing may succeed that clients ask for, on a machine that has other things to do.
@@ -18,6 +18,9 @@ const LATE: usize = 20;
 const HASTY: [&str; 3] = ["settle", "counter", "once"];
 /// Of so many comparisons of replicas one has to come about.
 const OFTEN: u64 = 3;
+
+/// Of so many moves one has to come to its end within the pause that moves are allowed by themselves.
+const SOME_MOVES: usize = 4;
 
 /// Refusals that tell of a fault, or that nodes and clients keep to themselves and try again.
 const HIDDEN: [Reason; 13] = [
@@ -64,11 +67,21 @@ pub(super) fn noticed(
     problems.extend(
         (late > 0).then(|| format!("nothing broke, and failed moves were tried again {late} times at the end")),
     );
+    problems.extend(slow_moves(history));
     let compared = facts.comparisons;
     let in_vain = compared.asked >= OFTEN && compared.answered == 0;
     let told = || format!("replicas were to be compared {} times while clients wrote, always in vain", compared.asked);
     problems.extend(in_vain.then(told));
     problems
+}
+
+/// Whether no move came to its end as moves are by themselves. Now and then commits take too long for that on a machine that has other
+/// things to do.
+fn slow_moves(history: &[Event]) -> Option<String> {
+    let moves = history.iter().filter(|event| event.f == "start-move").map(|event| &event.value["what"]);
+    let ended: Vec<_> = moves.filter(|what| what["ended"] == "done").collect();
+    let all_slow = ended.len() >= SOME_MOVES && ended.iter().all(|what| what[LONGER_PAUSE] == true);
+    all_slow.then(|| format!("nothing broke, and all of {} moves had to be allowed a longer pause", ended.len()))
 }
 
 /// Whether too many operations ran out of time.
@@ -139,6 +152,19 @@ mod tests {
         for (facts, history, pauses, longest, expect) in table {
             let found = noticed(&facts, history, &[], &pauses, &longest);
             assert_eq!(found.len(), expect, "{found:?}");
+        }
+    }
+
+    #[test]
+    fn one_move_at_least_needs_no_longer_pause() {
+        let table = [(&[true; 4][..], true), (&[true, true, false, true], false), (&[true; 3], false), (&[], false)];
+        for (longer, expect) in table {
+            let recorder = Recorder::new();
+            for longer in longer {
+                let what = json!({"job": 1, "ended": "done", LONGER_PAUSE: longer});
+                recorder.nemesis("start-move", json!({"outcome": "installed", "what": what}));
+            }
+            assert_eq!(slow_moves(&recorder.history()).is_some(), expect, "{longer:?}");
         }
     }
 

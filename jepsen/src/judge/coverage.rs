@@ -6,12 +6,13 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::replicas::Replicas;
-use crate::event::{Event, is_transaction, operations};
+use crate::event::{Event, Op, is_transaction, operations};
 use crate::nemesis::{UNWATCHED, phase};
 
 /// The phases of a move that take time.
 const PHASES: [&str; 5] = ["backfill", "fence", "delta_copy", "cutover", "cleanup"];
-/// For how long a look at a move tells where it stands, once the copy is made: no fence stands for longer. In nanoseconds.
+/// For how long a look at a move tells where it stands, once the copy is made: no fence stands for longer. How exactly it has to be known
+/// when a range changed hands. In nanoseconds.
 const FRESH_NS: u64 = 1_000_000_000;
 
 /// A phase in which a move was seen first. While it cannot be asked for, nobody sees the next one.
@@ -32,24 +33,24 @@ fn looks(history: &[Event]) -> BTreeMap<u64, Vec<Look<'_>>> {
     moves
 }
 
-/// Transactions that were under way while a range changed hands: between the last look before it has and the first one after.
-/// A move that nobody looked at then is left out.
-pub(super) fn in_flight_at_cutover(history: &[Event]) -> BTreeMap<u64, u64> {
-    let mut ops = operations(history);
-    ops.retain(|op| is_transaction(&op.invoke.f));
-    let mut found = BTreeMap::new();
-    for (job, looks) in looks(history) {
-        let is_over = |look: &Look<'_>| matches!(look.phase, "cleanup" | "done");
-        let Some(after) = looks.iter().position(is_over).filter(|after| *after > 0) else { continue };
-        let (before, after) = (&looks[after - 1], &looks[after]);
-        if before.phase == UNWATCHED || after.time - before.time > FRESH_NS {
-            continue;
-        }
-        let under_way =
-            ops.iter().filter(|op| op.invoke.index < after.index && op.end.is_none_or(|end| end.index > before.index));
-        found.insert(job, under_way.count() as u64);
-    }
-    found
+/// Transactions that were under way while a range changed hands. When that was nobody has seen, but what its timestamp is: it was issued
+/// after every operation had begun that has a lower one, and before any had ended that has a higher one. Where that leaves more than a
+/// second, as while nobody is served, the move is left out.
+pub(super) fn in_flight_at_cutover(history: &[Event], handed_over: &BTreeMap<u64, u64>) -> BTreeMap<u64, u64> {
+    let ops = operations(history);
+    let written = ops.iter().filter_map(|op| op.ok().and_then(|end| Some((end.ts?, op.invoke.time, end.time))));
+    let written: Vec<(u64, u64, u64)> = written.collect();
+    let transactions: Vec<_> = ops.iter().filter(|op| is_transaction(&op.invoke.f)).collect();
+    let around = |at: u64| {
+        let after = written.iter().filter(|(ts, ..)| *ts < at).map(|(_, began, _)| *began).max()?;
+        let before = written.iter().filter(|(ts, ..)| *ts > at).map(|(.., ended)| *ended).min()?;
+        (before.saturating_sub(after) <= FRESH_NS).then_some((after, before))
+    };
+    let under_way = |(after, before): (u64, u64)| {
+        let meets = |op: &&&Op<'_>| op.invoke.time <= before && op.end.is_none_or(|end| end.time >= after);
+        transactions.iter().filter(meets).count() as u64
+    };
+    handed_over.iter().filter_map(|(job, at)| Some((*job, under_way(around(*at)?)))).collect()
 }
 
 /// What moves did not have to bear that they should: transactions under way while a range changed hands, and the loss of a node in
@@ -155,32 +156,24 @@ mod tests {
     #[test]
     fn transactions_under_way_while_a_range_changes_hands_are_counted() {
         let recorder = Recorder::new();
-        let phase = |phase: &str| recorder.nemesis("move-phase", json!({"job": 4, "phase": phase}));
         let who = |process| Who { process, workload: "set", node: None };
-        phase("backfill");
-        phase("fence");
-        recorder.invoke(&who(1), "txn", json!(1));
-        recorder.end(&who(1), "txn", Ended::ok(json!(1)));
-        recorder.invoke(&who(2), "transfer", json!(2));
-        recorder.invoke(&who(4), "read", json!(2));
-        phase("done");
-        recorder.invoke(&who(3), "txn", json!(3));
-        assert_eq!(in_flight_at_cutover(&every(10, &recorder)), BTreeMap::from([(4, 2)]));
-        assert_eq!(in_flight_at_cutover(&every(300, &recorder)), BTreeMap::new(), "nobody looked for 1.5 seconds");
-    }
-
-    #[test]
-    fn a_move_that_nobody_watches_tells_nothing_of_its_cutover() {
-        let counted = |phases: &[&str]| {
-            let recorder = Recorder::new();
-            recorder.invoke(&Who { process: 1, workload: "set", node: None }, "txn", json!(1));
-            phases.iter().for_each(|phase| recorder.nemesis("move-phase", json!({"job": 4, "phase": phase})));
-            in_flight_at_cutover(&every(10, &recorder)).get(&4).copied()
-        };
-        assert_eq!(counted(&["backfill", "cutover", "cleanup", "done"]), Some(1));
-        assert_eq!(counted(&["cutover", UNWATCHED, "done"]), None);
-        assert_eq!(counted(&["done"]), None);
-        assert_eq!(counted(&["backfill", "abandoned"]), None);
+        let begin = |process, f: &str| recorder.invoke(&who(process), f, json!(process));
+        let end = |process, f: &str, ts: u64| recorder.end(&who(process), f, Ended::ok(json!(process)).at(ts));
+        begin(1, "txn");
+        end(1, "txn", 10);
+        begin(2, "transfer");
+        begin(3, "add");
+        begin(4, "txn");
+        end(3, "add", 20);
+        end(2, "transfer", 40);
+        begin(5, "txn");
+        end(5, "txn", 50);
+        // The fourth one never ends.
+        let counted = |ms, at| in_flight_at_cutover(&every(ms, &recorder), &BTreeMap::from([(7, at)])).get(&7).copied();
+        for (at, expect) in [(30, Some(2)), (45, Some(3)), (15, Some(3)), (5, None), (60, None)] {
+            assert_eq!(counted(10, at), expect, "the range changes hands at {at}");
+        }
+        assert_eq!(counted(400, 30), None, "it may have been at any time in 1.2 seconds");
     }
 
     #[test]

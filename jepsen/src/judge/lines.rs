@@ -45,7 +45,7 @@ const EXPECTED: [(&str, &[Fault]); 11] = [
     ),
     // Its record was taken away.
     ("a replica is lost", &[Fault::Probe]),
-    ("the machine was suspended", &[Fault::Pause]),
+    ("the machine was suspended", &[Fault::Pause, Fault::Probe]),
     ("clock", &[Fault::Clock]),
     // The leader was itself removed, or is not it any more.
     ("has to forward request to", &[Fault::Membership, Fault::Replace, Fault::Damage]),
@@ -73,7 +73,7 @@ const HARMED: [(&str, &[Fault]); 10] = [
 
 /// The same of what may come up late: how a log ends that was written then, and what the parts of a node say of each other when one of
 /// them has ended. That tells no reason.
-const LATE: [(&str, &[Fault]); 8] = [
+const LATE: [(&str, &[Fault]); 9] = [
     (TORN, &[]),
     ("Truncating log file due to broken header", &[Fault::Power, Fault::SyncError]),
     // Raft stops in every group of a node whose log cannot be written, and each of its parts says so.
@@ -82,6 +82,7 @@ const LATE: [(&str, &[Fault]); 8] = [
     ("failed to receive from RaftCore", &[]),
     ("failed to send RaftMsg to RaftCore", &[]),
     ("stream_append: RaftCore stopped", &[]),
+    ("sm::Worker may have shutdown", &[]),
     // Whatever the heartbeats have to tell it.
     ("to RaftCore; when:(", &[]),
 ];

@@ -51,7 +51,7 @@ impl Nemesis {
                 Ok(Broken::installed(what, Mend::Resume(paused)))
             }
             Fault::Loss | Fault::Reset | Fault::Delay => {
-                let nodes = self.cluster.nodes();
+                let Some(nodes) = self.choose_several(rng).await else { return Ok(Broken::skipped("no such node")) };
                 let (kind, permille) = match fault {
                     Fault::Loss => (NoiseKind::Loss, [50, 150, 300][rng.random_range(0..3)]),
                     Fault::Reset => (NoiseKind::Reset, [2, 10, 50][rng.random_range(0..3)]),
@@ -59,7 +59,8 @@ impl Nemesis {
                 };
                 let noise: Vec<Noise> = nodes.iter().map(|node| Noise { node: *node, kind, permille }).collect();
                 self.cluster.net.change(|faults| faults.disturb(owner, noise))?;
-                Ok(self.disturbed(json!({"kind": format!("{kind:?}"), "permille": permille})).await)
+                let what = json!({"kind": format!("{kind:?}"), "permille": permille, "nodes": nodes});
+                Ok(self.disturbed(owner, what).await)
             }
             Fault::Lag => {
                 let group = GroupId(1 + rng.random_range(0..=DATA_GROUPS));
@@ -69,7 +70,7 @@ impl Nemesis {
                 let ms = rng.random_range(500..2_500);
                 let noise = vec![Noise { node: leader, kind: NoiseKind::Lag { ms }, permille: 1000 }];
                 self.cluster.net.change(|faults| faults.disturb(owner, noise))?;
-                Ok(self.disturbed(json!({"leader": leader, "group": group.0, "ms": ms})).await)
+                Ok(self.disturbed(owner, json!({"leader": leader, "group": group.0, "ms": ms})).await)
             }
             Fault::Leader => self.transfer(rng).await,
             Fault::Split => self.split(rng).await,

@@ -49,6 +49,8 @@ faults! {
     PartitionLeader: "partition-leader";
     /// The leader of the source of a move and that of its target do not hear each other.
     PartitionMigration: "partition-migration";
+    /// Two nodes that lead groups do not hear each other. All others hear both, so that nobody takes their place.
+    PartitionLink: "partition-link";
     /// A node does not hear those that hold the default group.
     PartitionDefault: "partition-default";
     /// Packets are lost.
@@ -138,11 +140,18 @@ impl Fault {
     pub fn parse_beside(workloads: &[String], text: Option<&str>) -> Result<Vec<Fault>> {
         let mut faults = Fault::parse_all(text.unwrap_or_default())?;
         let is_stale = workloads.iter().any(|name| name == Kind::Stale.name());
-        let comes_along = text.is_none() || faults.contains(&Fault::Move);
-        if is_stale && comes_along && !faults.contains(&Fault::StaleRoutes) {
+        if is_stale && text.is_none() {
             faults.push(Fault::StaleRoutes);
         }
-        Ok(faults)
+        Ok(if is_stale { Fault::with_stale_routes(faults) } else { faults })
+    }
+
+    /// These, and beside moves that routes become stale.
+    pub fn with_stale_routes(mut faults: Vec<Fault>) -> Vec<Fault> {
+        if faults.contains(&Fault::Move) && !faults.contains(&Fault::StaleRoutes) {
+            faults.push(Fault::StaleRoutes);
+        }
+        faults
     }
 
     /// Whether what clients are promised holds under it.
@@ -154,7 +163,10 @@ impl Fault {
     pub fn takes_targets(self) -> bool {
         use Fault::*;
         let of_disks = matches!(self, DiskFull | SlowDisk | WriteError | SyncError | ReadError | Replace | Damage);
-        of_disks || matches!(self, Kill | Pause | Power | Snapshot | Clock | PartitionOne | PartitionOneway)
+        let of_networks = matches!(self, PartitionOne | PartitionOneway | Loss | Reset | Delay);
+        of_disks
+            || of_networks
+            || matches!(self, Kill | Pause | Power | Snapshot | Clock | LeaseClock | LeaseClockBeyond)
     }
 
     /// Whether each node stores on a disk of its own for it.

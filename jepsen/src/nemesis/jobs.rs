@@ -31,6 +31,8 @@ pub const SECOND: &str = "second";
 pub const UNWATCHED: &str = "unwatched";
 /// It says that both were under way.
 pub const BOTH: &str = "both were under way";
+/// What is said of a move that was allowed to hold writes back for longer than moves are by themselves.
+pub const LONGER_PAUSE: &str = "longer_pause";
 
 impl Nemesis {
     /// One move; one that was called off is asked for again.
@@ -82,7 +84,9 @@ impl Nemesis {
                 let outcome = if meant { Outcome::Installed } else { Outcome::Unclear };
                 return Ok(Broken { outcome, what, mend: Mend::Nothing });
             }
-            push_on(&self.client, &job, began.elapsed()).await;
+            if push_on(&self.client, &job, began.elapsed()).await {
+                what[LONGER_PAUSE] = true.into();
+            }
             if !acted && Instant::now() >= after {
                 acted = match fault {
                     Fault::Abandon => self.client.change_job(id, JobAction::Abandon, ACTOR).await.is_ok(),
@@ -191,17 +195,18 @@ impl Nemesis {
 }
 
 /// Does what whoever watches over a job does, so that it comes to its end: one that has failed is tried again, and one that does not
-/// come to hold writes back, as commits take too long on this machine, may do so for longer. `watched`: for how long it was looked at.
-pub async fn push_on(client: &Client, job: &SplitJob, watched: Duration) {
+/// come to hold writes back, as commits take too long on this machine, may do so for longer: whether it got that. `watched`: for how long
+/// it was looked at.
+pub async fn push_on(client: &Client, job: &SplitJob, watched: Duration) -> bool {
     let action = match job.phase() {
         JobPhase::Failed => JobAction::Retry,
         JobPhase::Backfill if watched > PATIENCE && u128::from(job.max_pause_ms) < LONGER.as_millis() => {
             JobAction::Adjust { max_pause: Some(LONGER), max_bytes_per_second: None }
         }
-        _ => return,
+        _ => return false,
     };
     // Whoever watches looks again.
-    let _ = client.change_job(JobId(job.job_id), action, ACTOR).await;
+    client.change_job(JobId(job.job_id), action, ACTOR).await.is_ok() && job.phase() == JobPhase::Backfill
 }
 
 pub(super) fn route_of<'a>(map: &'a Routes, key: &[u8]) -> Result<&'a Route> {

@@ -6,12 +6,12 @@ use anyhow::{Result, anyhow};
 use drover_client::GroupId;
 use rand::Rng;
 use rand::rngs::StdRng;
-use rand::seq::SliceRandom;
+use rand::seq::{IndexedRandom, SliceRandom};
 use serde_json::{Value, json};
 
 use super::act::ACTOR;
 use super::{Broken, Fault, Mend, Nemesis, Outcome};
-use crate::cluster::DATA_GROUPS;
+use crate::cluster::{Cluster, DATA_GROUPS};
 use crate::net::{halves, ring};
 
 /// How long it may take until the first packet meets what is wrong with the network.
@@ -48,6 +48,18 @@ impl Nemesis {
                 Some(leader) => (halves(&[leader], &others(leader)), json!({"leader": leader, "group": group.0})),
                 None => return Ok(nobody()),
             },
+            Fault::PartitionLink => {
+                let mut leaders = Vec::new();
+                for group in Cluster::groups() {
+                    leaders.extend(self.cluster.leader(&self.client, group).await);
+                }
+                leaders.sort_unstable();
+                leaders.dedup();
+                match leaders.choose_multiple(rng, 2).copied().collect::<Vec<u64>>()[..] {
+                    [one, other] => (halves(&[one], &[other]), json!([one, other])),
+                    _ => return Ok(Broken::skipped("one node leads all groups")),
+                }
+            }
             Fault::PartitionMigration => match self.ends_of_some_move(rng).await? {
                 Some((source, target)) if source != target => {
                     (halves(&[source], &[target]), json!({"source": source, "target": target}))
@@ -73,16 +85,16 @@ impl Nemesis {
             return Ok(Broken::skipped("there are too few nodes for it"));
         }
         self.cluster.net.change(|faults| faults.cut(owner, cut.clone()))?;
-        Ok(self.disturbed(json!({"kind": fault.name(), "who": who, "pairs": cut.len()})).await)
+        Ok(self.disturbed(owner, json!({"kind": fault.name(), "who": who, "pairs": cut.len()})).await)
     }
 
-    /// What came of a change of the network: nothing is broken until a packet has met it.
-    pub(super) async fn disturbed(&self, what: Value) -> Broken {
+    /// What came of a change of the network that `owner` has made: nothing is broken until a packet has met it.
+    pub(super) async fn disturbed(&self, owner: &str, what: Value) -> Broken {
         let until = Instant::now() + MEETS;
-        let mut has_met = self.cluster.net.has_met_packets();
+        let mut has_met = self.cluster.net.has_met_packets(owner);
         while !has_met && Instant::now() < until {
             tokio::time::sleep(LOOK).await;
-            has_met = self.cluster.net.has_met_packets();
+            has_met = self.cluster.net.has_met_packets(owner);
         }
         let outcome = if has_met { Outcome::Installed } else { Outcome::Unclear };
         Broken { outcome, what, mend: Mend::Network }

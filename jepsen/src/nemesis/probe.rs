@@ -76,6 +76,8 @@ probes! {
     SentAgain: "sent-again";
     /// Old versions that are not copied lie in front of others: more of them than a portion looks at.
     DeadRows: "dead-rows";
+    /// The first chunk of a copy in several streams is lost with who drives it, and those behind it arrive.
+    LostChunk: "lost-chunk";
     /// One move more than may be under way.
     TooMany: "too-many";
     /// A scan goes on at a snapshot that is still to come.
@@ -88,6 +90,10 @@ probes! {
     LatePut: "late-put";
     /// A transaction is sent twice, and rolled back, and a lock is asked for that belongs to the first time.
     LateLock: "late-lock";
+    /// The time of a lock is over, and it is kept alive when somebody is about to roll its transaction back.
+    KeptAlive: "kept-alive";
+    /// Another transaction comes under the name of one that was committed, and begins with a key that this one has locked.
+    Reused: "reused";
     /// A move, while a node belongs to the cluster that cannot take part in it.
     Unable: "unable";
     /// A node joins whose build is older than what stands in the logs.
@@ -100,6 +106,8 @@ probes! {
     LateAnswers: "late-answers";
     /// The same while its clock is slow and those of the others are fast, as far as a long `raft.lease_margin_ms` allows.
     DriftingClocks: "drifting-clocks";
+    /// The same when its machine was suspended meanwhile, so that its lease is young by its clock.
+    Suspended: "suspended";
     /// Timestamps, of a leader that has no ceiling for them yet, and then of another one.
     Ceiling: "ceiling";
     /// A node comes back whose log has lost its end.
@@ -146,7 +154,7 @@ impl Probe {
 
     /// Whether a library lies in front of the nodes' C library for it.
     pub fn needs_preload(self) -> bool {
-        self == Probe::DriftingClocks
+        matches!(self, Probe::DriftingClocks | Probe::Suspended)
     }
 }
 
@@ -238,17 +246,21 @@ impl Nemesis {
                 Probe::TwoPieces => self.two_pieces(rng, stop).await,
                 Probe::SentAgain => self.sent_again(rng, stop).await,
                 Probe::DeadRows => self.dead_rows(rng, stop).await,
+                Probe::LostChunk => self.lost_chunk(rng, stop).await,
                 Probe::TooMany => self.too_many(rng, stop).await,
                 Probe::Cursor => self.cursor(rng).await,
                 Probe::LateCommit => self.late_commit(rng).await,
                 Probe::TwoAttempts => self.two_attempts(rng).await,
                 Probe::LatePut => self.late_put(rng).await,
                 Probe::LateLock => self.late_lock(rng).await,
+                Probe::KeptAlive => self.kept_alive(rng).await,
+                Probe::Reused => self.reused(rng).await,
                 Probe::Unable => self.unable(rng).await,
                 Probe::OldBuild => self.old_build(rng).await,
                 Probe::OldLeader => self.old_leader().await,
                 Probe::LateAnswers => self.late_answers().await,
                 Probe::DriftingClocks => self.drifting_clocks().await,
+                Probe::Suspended => self.suspended().await,
                 Probe::Ceiling => self.ceiling().await,
                 Probe::CutLog => self.cut_log(rng).await,
                 Probe::LostLog => self.lost_log(rng).await,
@@ -270,7 +282,7 @@ impl Nemesis {
             }
         };
         let told = tokio::time::timeout(TAKES, asked).await.context("it took too long").and_then(|told| told);
-        let cuts = matches!(probe, Probe::OldLeader | Probe::LateAnswers | Probe::DriftingClocks);
+        let cuts = matches!(probe, Probe::OldLeader | Probe::LateAnswers | Probe::DriftingClocks | Probe::Suspended);
         if cuts || matches!(probe, Probe::LateDigest | Probe::TurnedAway) {
             self.cluster.net.change(|faults| faults.heal(replicas::OWNER))?;
         }

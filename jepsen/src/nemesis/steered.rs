@@ -231,19 +231,20 @@ impl Nemesis {
 
     /// The clocks by which leases are measured run at rates of their own: within what the guarantees allow for, or beyond.
     pub(super) async fn drift(&self, fault: Fault, rng: &mut StdRng) -> Result<Broken> {
+        let Some(nodes) = self.choose_several(rng).await else { return Ok(Broken::skipped("no such node")) };
         // Sometimes a rate stays for a moment only.
         let changes = [1, 20][usize::from(rng.random_ratio(1, 4))];
         for _ in 1..changes {
-            self.change_rates(fault, rng)?;
+            self.change_rates(fault, &nodes, rng)?;
             tokio::time::sleep(STROBE).await;
         }
-        let last = self.change_rates(fault, rng)?;
-        self.read_wrong(Clock::Monotonic, json!({"changes": changes, "last": last}), self.cluster.nodes()).await
+        let last = self.change_rates(fault, &nodes, rng)?;
+        self.read_wrong(Clock::Monotonic, json!({"changes": changes, "last": last}), nodes).await
     }
 
-    fn change_rates(&self, fault: Fault, rng: &mut StdRng) -> Result<Vec<Value>> {
+    fn change_rates(&self, fault: Fault, nodes: &[u64], rng: &mut StdRng) -> Result<Vec<Value>> {
         let mut what: Vec<Value> = Vec::new();
-        for node in self.cluster.nodes() {
+        for node in nodes.iter().copied() {
             let (rate, ahead) = match fault {
                 Fault::LeaseClock => (WITHIN[rng.random_range(0..WITHIN.len())], Duration::ZERO),
                 _ => (BEYOND[rng.random_range(0..BEYOND.len())], Duration::from_millis(rng.random_range(0..1_000))),

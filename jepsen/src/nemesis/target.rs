@@ -99,6 +99,14 @@ impl Nemesis {
         named.get(turn.checked_rem(named.len())?).copied()
     }
 
+    /// Nodes for what may meet all of them: those that are meant, or if nobody said whom it may meet, sometimes all.
+    pub(super) async fn choose_several(&self, rng: &mut StdRng) -> Option<Vec<u64>> {
+        match self.targets.is_empty() && rng.random_bool(0.5) {
+            true => Some(self.cluster.nodes()),
+            false => Some(self.choose(rng).await?.1),
+        }
+    }
+
     /// One node, for what meets no more: of those that are meant, or any if nobody said whom it may meet.
     pub(super) async fn choose_one(&self, rng: &mut StdRng) -> Option<u64> {
         let nodes = match self.targets.is_empty() {

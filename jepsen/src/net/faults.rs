@@ -60,6 +60,16 @@ impl Faults {
         self.noise.remove(owner);
     }
 
+    /// What one nemesis did.
+    pub fn only(&self, owner: &str) -> Faults {
+        let cuts = self.cuts.iter().filter(|(name, _)| *name == owner);
+        let noise = self.noise.iter().filter(|(name, _)| *name == owner);
+        Faults {
+            cuts: cuts.map(|(name, cut)| (name.clone(), cut.clone())).collect(),
+            noise: noise.map(|(name, noise)| (name.clone(), noise.clone())).collect(),
+        }
+    }
+
     /// Takes back everything.
     pub fn heal_all(&mut self) {
         *self = Self::default();

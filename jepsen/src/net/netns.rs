@@ -121,12 +121,13 @@ impl Namespaces {
         Ok(())
     }
 
-    /// Whether a packet has met a rule since the rules were last replaced. Where they cannot be read, none is known to have.
-    pub fn has_met_packets(&self) -> bool {
+    /// Whether a packet has met a rule for `own` since those for `all` were put in place. Where they cannot be read, none is known to have.
+    pub fn has_met_packets(&self, all: &Faults, own: &Faults) -> bool {
         let program = self.iptables.replace("restore", "save");
         let counted = |node| -> Result<bool> {
             let listed = self.command(node, Path::new(&program))?.args(["-c", "-t", "filter"]).output()?;
-            Ok(has_packets(&String::from_utf8_lossy(&listed.stdout)))
+            let [all, own] = [all, own].map(|faults| rules(faults, node, |other| self.address(other), self.subnet));
+            Ok(has_packets(&String::from_utf8_lossy(&listed.stdout), &all, &own))
         };
         (1..=self.nodes).any(|node| counted(node).unwrap_or(false))
     }
@@ -161,9 +162,16 @@ fn rules(faults: &Faults, node: u64, address: impl Fn(u64) -> String, subnet: u8
     text
 }
 
-/// Whether a packet has met a rule, by what `iptables-save` says with counters.
-fn has_packets(saved: &str) -> bool {
-    saved.lines().any(|line| line.starts_with('[') && !line.starts_with("[0:"))
+/// Whether a packet has met one of the rules that `own` has, by what `iptables-save` says with counters of `all`: it writes them in
+/// another way, but those of one chain in their order.
+fn has_packets(saved: &str, all: &str, own: &str) -> bool {
+    let own: Vec<&str> = own.lines().collect();
+    ["-A INPUT ", "-A OUTPUT "].into_iter().any(|chain| {
+        let of_chain = |text: &'static str| move |line: &&str| line.contains(text);
+        let rules = all.lines().filter(of_chain(chain));
+        let mut counted = saved.lines().filter(of_chain(chain)).zip(rules);
+        counted.any(|(line, rule)| line.starts_with('[') && !line.starts_with("[0:") && own.contains(&rule))
+    })
 }
 
 /// One that no interface has.
@@ -269,15 +277,31 @@ mod tests {
     }
 
     #[test]
-    fn only_packets_that_meet_a_rule_count() {
-        let saved = |first: &str| {
+    fn only_packets_that_meet_a_rule_of_the_same_nemesis_count() {
+        let saved = |[cut, input, output]: [&str; 3]| {
             format!(
-                "*filter\n:INPUT ACCEPT [7:420]\n{first} -A INPUT -s 10.213.9.2/32 -j DROP\n\
-                 [0:0] -A OUTPUT -d 10.213.9.0/25 -j NFQUEUE --queue-num 0 --queue-bypass\nCOMMIT\n"
+                "*filter\n:INPUT ACCEPT [7:420]\n{cut} -A INPUT -s 10.213.9.2/32 -j DROP\n\
+                 {input} -A INPUT -s 10.213.9.0/25 -j NFQUEUE --queue-num 0 --queue-bypass\n\
+                 {output} -A OUTPUT -d 10.213.9.0/25 -j NFQUEUE --queue-num 0 --queue-bypass\nCOMMIT\n"
             )
         };
-        assert!(has_packets(&saved("[12:720]")));
-        assert!(!has_packets(&saved("[0:0]")) && !has_packets(""));
+        let mut faults = Faults::default();
+        faults.disturb("lag", vec![Noise { node: 1, kind: NoiseKind::Lag { ms: 700 }, permille: 1000 }]);
+        faults.cut("partition", halves(&[1], &[2]));
+        let of = |faults: &Faults| rules(faults, 1, |n| format!("10.213.9.{n}"), 9);
+        // What was counted, whether the partition has met a packet, whether the lag has.
+        let table = [
+            (["[12:720]", "[0:0]", "[0:0]"], true, false),
+            (["[0:0]", "[1:60]", "[0:0]"], false, true),
+            (["[0:0]", "[0:0]", "[1:60]"], false, true),
+            (["[0:0]", "[0:0]", "[0:0]"], false, false),
+        ];
+        for (counts, cut, lag) in table {
+            let met = ["partition", "lag", "loss"]
+                .map(|owner| has_packets(&saved(counts), &of(&faults), &of(&faults.only(owner))));
+            assert_eq!(met, [cut, lag, false], "{counts:?}");
+        }
+        assert!(!has_packets("", &of(&faults), &of(&faults)));
     }
 
     #[test]

@@ -172,6 +172,7 @@ pub(super) mod tests {
             end: end.to_owned(),
             version,
             armed_at: 5,
+            floor: if step == "activate-range" { 70 } else { 0 },
             rows: 1,
             sum: 100,
             at: format!("2026-01-01T00:00:{:02}.000000Z", index),

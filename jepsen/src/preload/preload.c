@@ -35,6 +35,7 @@ enum place {
     DELAYED = 8,            /* how many were delayed */
     FAILED = 9,             /* how many have failed */
     FAILED_CALL = 10,       /* of which kind the first was, counted from one */
+    SUSPENDED_NS = 11,      /* by how much the clock that counts suspended time is ahead of the monotonic one */
     CLOCK = 16,             /* the monotonic clock */
     DAY = 24,               /* the time of day */
     FAILED_PATH = 64,       /* the file that the first failed for */
@@ -289,8 +290,10 @@ int clock_gettime(clockid_t clock, struct timespec *time) {
     if (!real_clock_gettime) resolve();
     int done = real_clock_gettime(clock, time);
     uint64_t place = place_of(clock);
-    if (done == 0 && place) *time = from_ns(own_of_real(place, to_ns(time)));
-    return done;
+    if (done != 0 || !place) return done;
+    int64_t suspended = clock == CLOCK_BOOTTIME ? (int64_t)page[SUSPENDED_NS] : 0;
+    *time = from_ns(own_of_real(place, to_ns(time)) + suspended);
+    return 0;
 }
 
 int gettimeofday(struct timeval *restrict time, void *restrict zone) {

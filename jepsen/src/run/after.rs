@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
-use drover_client::{Client, JobAction, JobFilter, JobId, JobPhase, SplitJob};
+use drover_client::{Client, JobAction, JobFilter, JobId, JobPhase, PreparedPage, SplitJob};
 use drover_testkit::cluster::leftover_lines;
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
@@ -93,9 +93,9 @@ pub(super) async fn settle(client: &Client, healed: Instant, facts: &mut Facts) 
         say(&format!("after healing {retries} failed moves were tried again, and {longer_pauses} got a longer pause"));
     }
     loop {
-        let left = match client.prepared_transactions(None).await {
-            Ok((left, _)) if left.is_empty() => break,
-            Ok((left, _)) => format!("{left:?}"),
+        let left = match client.prepared_transactions(None).await.and_then(PreparedPage::whole) {
+            Ok(left) if left.is_empty() => break,
+            Ok(left) => format!("{left:?}"),
             Err(error) => error.to_string(),
         };
         if Instant::now() > until {

@@ -206,18 +206,26 @@ pub(crate) fn set_prefix(set: u64) -> String {
     if set == 0 { "set/".to_owned() } else { format!("set{set:04}/") }
 }
 
+/// What an element of a set holds: most hold nothing, some more than a portion of a scan.
+fn held(element: u64) -> Bytes {
+    if element % 500 == 250 { format!("{element:012} ").repeat(8_000).into() } else { Bytes::new() }
+}
+
 /// Values are pairs of a set and what is done with it, as Jepsen's independent histories have them.
 async fn set(client: &Client, ask: &Ask) -> Result<Ended, Error> {
     let set = ask.value[0].as_u64().unwrap_or(0);
     let prefix = set_prefix(set);
     if ask.f == "read" {
         let rows = rows(client, &prefix).await?;
-        let found = rows.iter().map(|(key, _)| number(key.get(prefix.len() + 1..).unwrap_or_default()));
+        let found = rows.iter().map(|(key, value)| {
+            let element = number(key.get(prefix.len() + 1..).unwrap_or_default())?;
+            if *value == held(element) { Ok(element) } else { Err(strange(key)) }
+        });
         return Ok(Ended::ok(json!([set, found.collect::<Result<Vec<u64>, Error>>()?])));
     }
     let value = ask.value[1].as_u64().unwrap_or(0);
     let letter = char::from(b'a' + u8::try_from(value % 26).unwrap_or(0));
-    let ts = client.put(format!("{prefix}{letter}{value:012}"), "").await?;
+    let ts = client.put(format!("{prefix}{letter}{value:012}"), held(value)).await?;
     Ok(Ended::ok(ask.value.clone()).at(ts.raw()))
 }
 

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use drover_client::{GroupId, GroupReplica, JobAction, JobFilter, JobId, ReplicaState, has_ended};
+use drover_client::{GroupId, GroupReplica, JobAction, JobFilter, JobId, PreparedPage, ReplicaState, has_ended};
 
 use super::numbers::{WRITERS, keys, number};
 use super::{PATIENCE, Worker};
@@ -41,9 +41,9 @@ impl Worker {
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
         loop {
-            let left = match self.client.prepared_transactions(None).await {
-                Ok((left, _)) if left.is_empty() => break,
-                Ok((left, _)) => format!("{left:?}"),
+            let left = match self.client.prepared_transactions(None).await.and_then(PreparedPage::whole) {
+                Ok(left) if left.is_empty() => break,
+                Ok(left) => format!("{left:?}"),
                 Err(error) => error.to_string(),
             };
             if now() > until {

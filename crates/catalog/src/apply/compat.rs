@@ -1,13 +1,17 @@
 //! Versions of the software.
 //!
 //! The cluster version is the lowest version of the live nodes, and rises only when all of them have served for the
-//! settle time. A new cluster has no older build to go back to: its first version is known as soon as all its nodes are there.
+//! settle time, and they are most of the nodes. Others hold it up until they have been silent for much longer: when the catalog has had
+//! no leader for a while, nearly all seem to be. A new cluster has no older build to go back to: its first version is known as soon as all its nodes are there.
 //! The high-water mark follows; nodes below the mark are refused, so neither ever falls: what the cluster version allowed may
 //! stand in a log.
 
 use super::{Answer, Decision, Judge, Note};
 use crate::catalog::Contents;
 use crate::{CatalogRefusal, CompatOutcome, Freeze, NodeEntry, Version};
+
+/// A node holds the version up until it has been silent for so many times its time to live.
+const SILENT_FOR_GOOD: u64 = 4;
 
 impl Contents {
     /// Raises cluster version and high-water mark as far as the nodes allow. Whether they rose.
@@ -29,14 +33,20 @@ impl Contents {
         versions?.into_iter().min()
     }
 
-    /// The lowest version of the live nodes, if all of them have served for the settle time.
+    /// The lowest version of the nodes that were heard of lately, if the live ones are most of those that ever were, and all of them have
+    /// served for the settle time.
     fn settled_version(&self) -> Option<Version> {
         let (now, settle_ms) = (self.meta.clock, self.meta.settings.settle_ms);
         let settled = |since: drover_hlc::PhysicalMs| since.saturating_add_ms(settle_ms) <= now;
         if !self.live(now).all(|(_, presence)| presence.serving_since.is_some_and(settled)) {
             return None;
         }
-        self.live(now).map(|(_, presence)| presence.version).min()
+        let heard_of = self.nodes.values().filter(|node| node.presence.is_some()).count();
+        let are_most = 2 * self.live(now).count() > heard_of;
+        let lately = self.meta.settings.node_ttl_ms.saturating_mul(SILENT_FOR_GOOD);
+        let presences = self.nodes.values().filter_map(|node| node.presence.as_ref());
+        let heard = presences.filter(|presence| now < presence.renewed.saturating_add_ms(lately));
+        heard.map(|presence| presence.version).min().filter(|_| are_most)
     }
 }
 

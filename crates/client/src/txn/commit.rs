@@ -125,11 +125,14 @@ fn is_conflict(reason: Reason) -> bool {
 }
 
 impl Client {
-    async fn begin_timestamp(&self) -> Result<Timestamp, Error> {
+    /// A new timestamp.
+    pub(crate) async fn begin_timestamp(&self) -> Result<Timestamp, Error> {
         let asked = self.read_nodes(|node, timeout_ms| {
             let mut txn = node.txn();
             async move { txn.begin(TxnBeginRequest { timeout_ms }).await }
         });
-        asked.await.map(|begun| Timestamp::from_raw(begun.start_ts))
+        let begun = Timestamp::from_raw(asked.await?.start_ts);
+        self.inner.now_is(begun);
+        Ok(begun)
     }
 }

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use drover_hlc::Timestamp;
-use drover_kv::{Error, TxnId};
+use drover_keys::GroupId;
+use drover_kv::{Error, Reason, TxnId};
 use drover_wire::proto::v1::txn_state::Kind;
 use drover_wire::proto::v1::{
     self, ListPreparedRequest, TxnAbortRequest, TxnHeartbeatRequest, TxnResolveRequest, TxnState, TxnStatusRequest,
@@ -36,8 +37,35 @@ pub struct PreparedTransaction {
     pub primary: Bytes,
     /// Keys that it has locked.
     pub keys: Vec<Bytes>,
-    /// What is known of its outcome.
-    pub status: TransactionStatus,
+    /// What is known of its outcome; `None` if the group that knows did not answer.
+    pub status: Option<TransactionStatus>,
+}
+
+/// A page of the transactions that hold locks.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct PreparedPage {
+    /// The transactions.
+    pub transactions: Vec<PreparedTransaction>,
+    /// Where the next page begins, if there may be one.
+    pub cursor: Option<Bytes>,
+    /// Groups that did not answer: the locks that they hold are left out.
+    pub away: Vec<GroupId>,
+}
+
+impl PreparedPage {
+    /// The transactions, if no group is left out.
+    ///
+    /// # Errors
+    /// Which groups are.
+    pub fn whole(self) -> Result<Vec<PreparedTransaction>, Error> {
+        if self.away.is_empty() {
+            return Ok(self.transactions);
+        }
+        let groups = self.away.iter().map(GroupId::to_string).collect::<Vec<_>>().join(", ");
+        let message =
+            format!("the leader of group {groups} does not answer: the locks that are held there are not shown");
+        Err(Error::definite(Reason::Unavailable, message))
+    }
 }
 
 impl Client {
@@ -47,7 +75,7 @@ impl Client {
     /// Definite; nothing is changed.
     pub async fn transaction_status(&self, id: TxnId, primary: impl Into<Bytes>) -> Result<TransactionStatus, Error> {
         let primary = primary.into();
-        let asked = self.ask_nodes(|node, timeout_ms| {
+        let asked = self.read_nodes(|node, timeout_ms| {
             let request = TxnStatusRequest { txn_id: encode_txn_id(id), primary: primary.clone(), timeout_ms };
             let mut txn = node.txn();
             async move { txn.status(request).await }
@@ -93,32 +121,33 @@ impl Client {
         asked.await.and_then(|state| decode_status(Class::NamedWrite, &state))
     }
 
-    /// One page of the transactions that hold locks, and the cursor of the next page if there may be one.
+    /// One page of the transactions that hold locks, from the cursor of the one before on.
     ///
     /// # Errors
     /// Definite; nothing is changed.
-    pub async fn prepared_transactions(
-        &self,
-        cursor: Option<Bytes>,
-    ) -> Result<(Vec<PreparedTransaction>, Option<Bytes>), Error> {
+    pub async fn prepared_transactions(&self, cursor: Option<Bytes>) -> Result<PreparedPage, Error> {
         let cursor = cursor.unwrap_or_default();
-        let asked = self.ask_nodes(|node, timeout_ms| {
+        let asked = self.read_nodes(|node, timeout_ms| {
             let request = ListPreparedRequest { limit_locks: 0, cursor: cursor.clone(), timeout_ms };
             let mut txn = node.txn();
             async move { txn.list_prepared(request).await }
         });
-        let page = asked.await.map_err(Error::of_a_read)?;
+        let page = asked.await?;
         let decode = |txn: v1::PreparedTxn| {
             Ok(PreparedTransaction {
                 id: decode_txn_id(&txn.txn_id).map_err(|_| malformed(Class::Read, "a transaction without id"))?,
                 start_ts: Timestamp::from_raw(txn.start_ts),
                 primary: txn.primary,
                 keys: txn.keys,
-                status: decode_status(Class::Read, &txn.state.unwrap_or_default())?,
+                status: txn.state.map(|state| decode_status(Class::Read, &state)).transpose()?,
             })
         };
         let transactions = page.transactions.into_iter().map(decode).collect::<Result<_, Error>>();
-        Ok((transactions.map_err(Error::of_a_read)?, (!page.cursor.is_empty()).then_some(page.cursor)))
+        Ok(PreparedPage {
+            transactions: transactions.map_err(Error::of_a_read)?,
+            cursor: (!page.cursor.is_empty()).then_some(page.cursor),
+            away: page.away.into_iter().map(GroupId).collect(),
+        })
     }
 
     /// Settles a transaction that holds locks: what became of it. `force`: rolls it back although its time is not over.

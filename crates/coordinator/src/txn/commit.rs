@@ -35,8 +35,21 @@ use crate::txn::held::Held;
 use crate::txn::plan::{Plan, divide_keys, divide_reads};
 use crate::txn::resolve::Resolution;
 
+/// How long one who holds locks may look after those of others: whoever needs his waits for that.
+const BRIEFLY: Duration = Duration::from_secs(1);
+
 /// How long the end of a commit may take when nobody waits for it any more.
 const AFTERWARDS: Duration = Duration::from_secs(10);
+
+/// What a transaction is told that does not wait for another one.
+fn in_the_way(lock: &LockInfo) -> Error {
+    let message = format!(
+        "transaction {} is about to write {}; nothing was changed; run the transaction again",
+        lock.txn.id,
+        drover_keys::escape(&lock.key)
+    );
+    Error::definite(Reason::TxnConflict, message)
+}
 
 /// How long it is tried to find out what became of an attempt whose outcome is unknown at its deadline.
 const SETTLING: Duration = Duration::from_secs(60);
@@ -403,16 +416,10 @@ impl Try<'_> {
     /// another attempt may come through.
     async fn blocked(&self, error: Error) -> Ended {
         let Some(lock) = &error.lock else { return error.into() };
-        match self.coordinator.resolve_held(Held::one(LockInfo::clone(lock)), false, self.deadline).await {
+        let until = self.deadline.min(Instant::now() + BRIEFLY);
+        match self.coordinator.resolve_held(Held::one(LockInfo::clone(lock)), false, until).await {
             Ok(Resolution::Resolved(_)) => Ended::Again,
-            Ok(Resolution::Pending(_)) | Err(_) => {
-                let message = format!(
-                    "transaction {} is about to write {}; nothing was changed; run the transaction again",
-                    lock.txn.id,
-                    drover_keys::escape(&lock.key)
-                );
-                Error::definite(Reason::TxnConflict, message).into()
-            }
+            Ok(Resolution::Pending(_)) | Err(_) => in_the_way(lock).into(),
         }
     }
 
@@ -456,7 +463,13 @@ impl Try<'_> {
             }
             if let Some(error) = blocked {
                 self.may_wait_for(&error)?;
-                self.coordinator.unblock(&error, &mut patience, &attempts, self.deadline).await?;
+                let until = self.deadline.min(Instant::now() + BRIEFLY);
+                match self.coordinator.see_to_lock(&error, &mut patience, until).await {
+                    Ok(Resolution::Resolved(_)) => {}
+                    Ok(Resolution::Pending(_)) => patience.wait(&attempts, self.deadline).await?,
+                    // The group that knows what becomes of it is away.
+                    Err(error_of_look) => return Err(error.lock.as_deref().map_or(error_of_look, in_the_way).into()),
+                }
             } else if misrouted {
                 self.coordinator.newer_routes(version, &mut patience, &attempts, self.deadline).await?;
             }
@@ -559,7 +572,7 @@ impl Try<'_> {
     fn settle_in_the_background(&self, plan: &Plan) {
         let coordinator = Arc::clone(self.coordinator);
         let (txn, start_ts, primary) = (self.txn, self.request.start_ts, self.primary().clone());
-        let (rollback, steps) = (self.rollback(), self.undo(plan));
+        let (rollback, steps, keys) = (self.rollback(), self.undo(plan), self.keys());
         tokio::spawn(async move {
             let deadline = Instant::now() + SETTLING;
             let Some(_room) = coordinator.room_to_settle(deadline).await else {
@@ -573,8 +586,8 @@ impl Try<'_> {
                         futures::future::try_join_all(resolved).await.map(|_| ())
                     }
                     _ => match coordinator.txn_status(txn.id, &primary, deadline).await? {
-                        TxnStatus::Committed { attempt, commit_ts, remote } if attempt == txn.attempt => {
-                            let committed = UnsettledTxn { txn, start_ts, commit_ts, primary, remote };
+                        TxnStatus::Committed { attempt, commit_ts } if attempt == txn.attempt => {
+                            let committed = UnsettledTxn { txn, start_ts, commit_ts, primary, remote: keys };
                             coordinator.finish_txn(&committed, deadline).await
                         }
                         _ => Ok(()),

@@ -1,6 +1,6 @@
 //! What is asked about transactions from outside, and what the leader of a group does about locks without being asked.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -31,8 +31,19 @@ pub struct PreparedTxn {
     pub lock: LockInfo,
     /// Keys that it has locked.
     pub keys: Vec<Bytes>,
-    /// What its primary's group knows.
-    pub status: TxnStatus,
+    /// What its primary's group knows; `None` if that one is away.
+    pub status: Option<TxnStatus>,
+}
+
+/// Transactions that hold locks, as far as they could be found.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Prepared {
+    /// The transactions.
+    pub transactions: Vec<PreparedTxn>,
+    /// Where the rest starts.
+    pub rest: Option<Bytes>,
+    /// Groups that did not answer: the locks that they hold are left out.
+    pub away: BTreeSet<GroupId>,
 }
 
 /// Tells transactions apart, and their attempts.
@@ -75,35 +86,43 @@ impl Coordinator {
         }
     }
 
-    /// Transactions that hold locks from the route key `from` on, over at most `limit` (at least 1) locks, and where the rest
-    /// starts.
-    ///
-    /// # Errors
-    /// Definite.
-    pub async fn prepared(
-        &self,
-        from: Bytes,
-        limit: u32,
-        deadline: Instant,
-    ) -> Result<(Vec<PreparedTxn>, Option<Bytes>), Error> {
+    /// Transactions that hold locks from the route key `from` on, over at most `limit` (at least 1) locks. A group that is away keeps
+    /// nobody from seeing those elsewhere.
+    pub async fn prepared(&self, from: Bytes, limit: u32, deadline: Instant) -> Prepared {
         let mut found: BTreeMap<TxnName, PreparedTxn> = BTreeMap::new();
-        let (mut rest, mut left) = (Some(from), limit.clamp(1, LOCKS_PER_READ));
-        while let Some(start) = rest.clone().filter(|_| left > 0) {
-            let (locks, next) = self.locks(start, left, deadline).await?;
+        let (mut rest, mut left, mut away) = (Some(from), limit.clamp(1, LOCKS_PER_READ), BTreeSet::new());
+        // Each group that is away takes its time, and the caller shall still be there to hear of it.
+        let (began, due) = (Instant::now(), deadline.saturating_duration_since(Instant::now()) / 2);
+        while let Some(start) = rest.clone().filter(|_| left > 0 && (away.is_empty() || began.elapsed() < due)) {
+            let route = self.routes().current().route_of(&start).clone();
+            let behind = route.interval.end().as_key().cloned();
+            let soon = deadline.min(Instant::now() + EACH);
+            let looked = if away.contains(&route.group) { None } else { self.locks(start, left, soon).await.ok() };
+            let (locks, next) = looked.unwrap_or_else(|| {
+                away.insert(route.group);
+                (Vec::new(), behind)
+            });
             left -= u32::try_from(locks.len()).unwrap_or(left).min(left);
             for lock in locks {
                 let name = (lock.txn.id, lock.txn.attempt);
-                match found.get_mut(&name) {
-                    Some(known) => known.keys.push(lock.key),
-                    None => {
-                        let status = self.txn_status(lock.txn.id, &lock.primary, deadline).await?;
-                        found.insert(name, PreparedTxn { keys: vec![lock.key.clone()], status, lock });
-                    }
+                if let Some(known) = found.get_mut(&name) {
+                    known.keys.push(lock.key);
+                    continue;
                 }
+                let decides = self.routes().current().route_of(&lock.primary).group;
+                let soon = deadline.min(Instant::now() + EACH);
+                let status = match away.contains(&decides) {
+                    true => None,
+                    false => self.txn_status(lock.txn.id, &lock.primary, soon).await.ok(),
+                };
+                if status.is_none() {
+                    away.insert(decides);
+                }
+                found.insert(name, PreparedTxn { keys: vec![lock.key.clone()], status, lock });
             }
             rest = next;
         }
-        Ok((found.into_values().collect(), rest))
+        Prepared { transactions: found.into_values().collect(), rest, away }
     }
 
     /// As [`Coordinator::resolve_held`], for `lock` and others near it that belong to the same attempt.
@@ -181,23 +200,48 @@ impl Coordinator {
     /// [`Reason::FailedPrecondition`] if it holds no lock, or if its time is not over; otherwise as for writes.
     pub async fn resolve_txn(&self, id: TxnId, force: bool, deadline: Instant) -> Result<TxnStatus, Error> {
         let (mut from, mut last) = (Some(Bytes::new()), None);
+        // A group that is away keeps nobody from resolving the locks elsewhere.
+        let mut away: BTreeMap<GroupId, Error> = BTreeMap::new();
         while let Some(start) = from {
-            let (locks, next) = self.locks(start, LOCKS_PER_READ, deadline).await?;
+            let route = self.routes().current().route_of(&start).clone();
+            let behind = route.interval.end().as_key().cloned();
+            if away.contains_key(&route.group) {
+                from = behind;
+                continue;
+            }
+            let looked = self.locks(start, LOCKS_PER_READ, deadline.min(Instant::now() + EACH)).await;
+            let (locks, next) = looked.unwrap_or_else(|error| {
+                away.insert(route.group, error);
+                (Vec::new(), behind)
+            });
             for held in Held::by_attempt(locks.into_iter().filter(|lock| lock.txn.id == id)) {
                 let lock = held.lock.clone();
-                if let Resolution::Pending(until) = self.resolve_held(held, force, deadline).await? {
-                    let message = format!(
-                        "transaction {id} may still be at work until {until}; nothing was changed; wait, or force it"
-                    );
-                    return Err(Error::definite(Reason::FailedPrecondition, message));
+                match self.resolve_held(held, force, deadline).await {
+                    Ok(Resolution::Resolved(_)) => last = Some(lock),
+                    Ok(Resolution::Pending(until)) => {
+                        let message = format!(
+                            "transaction {id} may still be at work until {until}; nothing was changed; wait, or force it"
+                        );
+                        return Err(Error::definite(Reason::FailedPrecondition, message));
+                    }
+                    Err(error) => {
+                        let message =
+                            format!("transaction {id} may have been rolled back, ask for its status: {error}");
+                        return Err(Error::unknown(Reason::TimeoutIndefinite, message));
+                    }
                 }
-                last = Some(lock);
             }
             from = next;
         }
-        match last {
-            Some(lock) => self.txn_status(id, &lock.primary, deadline).await,
-            None => {
+        match (last, away.pop_first()) {
+            (Some(lock), _) => {
+                self.txn_status(id, &lock.primary, deadline.max(Instant::now() + EACH)).await.map_err(|error| {
+                    let message = format!("transaction {id} was settled, ask for its status: {error}");
+                    Error::unknown(Reason::TimeoutIndefinite, message)
+                })
+            }
+            (None, Some((_, error))) => Err(error),
+            (None, None) => {
                 let message = format!("transaction {id} holds no lock; nothing was changed");
                 Err(Error::definite(Reason::FailedPrecondition, message))
             }

@@ -7,5 +7,5 @@ mod plan;
 mod resolve;
 
 pub use held::Held;
-pub use inspect::{LockSweep, PreparedTxn};
+pub use inspect::{LockSweep, Prepared, PreparedTxn};
 pub use resolve::{LockStep, Resolution};

@@ -190,8 +190,7 @@ mod tests {
             start_ts: ts(5),
             expire_at: ts(20),
         };
-        let committed =
-            |number| TxnStatus::Committed { attempt: attempt(number), commit_ts: ts(9), remote: Vec::new() };
+        let committed = |number| TxnStatus::Committed { attempt: attempt(number), commit_ts: ts(9) };
         let prepared = |number| TxnStatus::Prepared { attempt: attempt(number), start_ts: ts(5), expire_at: ts(30) };
         let rolled_back = |number| TxnStatus::RolledBack { through: attempt(number) };
         let undo = LockStep::Resolve(Verdict::RolledBack);

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use drover_client::{ScanQuery, Timestamp};
+use drover_client::{Error, Reason, ScanQuery, Timestamp};
 use indicatif::ProgressBar;
 
 use super::exit::{End, UsageError};
@@ -88,7 +88,7 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
     let mut writer = Writer::new(format, global.notation(), file.as_mut().unwrap_or(output));
     let spinner = ProgressBar::new_spinner();
     let (mut rows, mut read_ts) = (0, args.at);
-    while let Some(page) = scan.next_page().await? {
+    while let Some(page) = scan.next_page().await.map_err(|error| explain(error, rows))? {
         page.entries.iter().try_for_each(|row| writer.row(row))?;
         rows += page.count;
         read_ts = Some(page.read_ts);
@@ -102,6 +102,17 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
     let as_of = read_ts.map_or_else(String::new, |ts| format!(" as of {ts}"));
     notice(&format!("{rows} rows{as_of}"));
     Ok(End::Done)
+}
+
+/// Adds what to do if the snapshot is gone before all of it was read: to begin again would end in the same way.
+fn explain(error: Error, rows: u64) -> anyhow::Error {
+    match error.reason == Reason::SnapshotTooOld && rows > 0 {
+        true => anyhow::Error::from(error).context(format!(
+            "the dump took longer than old versions are kept, and {rows} rows were read by then: raise storage.gc_retention_ms on all \
+             nodes, or dump part by part"
+        )),
+        false => error.into(),
+    }
 }
 
 #[cfg(test)]

@@ -108,7 +108,7 @@ fn retry(error: &Error, settle: Option<&Settle>) -> &'static str {
         return match settle {
             Some(Settle::Write { .. } | Settle::Txn { .. }) => "settle",
             Some(Settle::Look(_)) | None => "look",
-            Some(Settle::Again) => "now",
+            Some(Settle::Again | Settle::AgainUntil(_)) => "now",
         };
     }
     match error.reason {
@@ -215,6 +215,7 @@ mod tests {
                 None,
             ),
             (Settle::Again, "now", Value::Null, None),
+            (Settle::AgainUntil(Timestamp::from_raw(65_537)), "now", Value::Null, None),
         ];
         for (settle, retry, object, line) in table {
             assert_eq!(settle.shell_command(Notation::Escaped), line);

@@ -179,7 +179,8 @@ fn headline(job: &SplitJob) -> String {
 /// How far it is.
 fn details(progress: &SplitJobProgress) -> Vec<String> {
     let mut parts = Vec::new();
-    if progress.bytes_total != 0 || progress.bytes_copied != 0 {
+    // Before a copy begins nothing of this is known; of an empty range, the pause is.
+    if progress.bytes_total != 0 || progress.bytes_copied != 0 || progress.projected_pause_ms != 0 {
         let left = progress.bytes_total.saturating_sub(progress.bytes_copied);
         parts.push(format!("{} left", ByteSize(left)));
         // Too little was copied yet to tell.

@@ -8,14 +8,14 @@ use anyhow::Context;
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use drover_client::{
-    Client, CompareAndSet, Entry, Expectation, Idempotency, ScanQuery, Settled, Timestamp, Update, Versioned,
+    Client, CompareAndSet, Entry, Expectation, Idempotency, Interval, ScanQuery, Settled, Timestamp, Update, Versioned,
     WriteAnswer, WriteKind, WriteOptions,
 };
 use indicatif::ProgressBar;
 use serde_json::{Map, Value, json};
 
 use super::exit::{End, UsageError};
-use super::interrupt::change;
+use super::interrupt::{change, unless_interrupted};
 use super::notation::{Notation, RangeArgs, format_hex, parse_duration, parse_hex};
 use super::output::Output;
 use super::settle::Settle;
@@ -266,9 +266,15 @@ fn print_found(global: &Global, output: &mut Output, key: &[u8], found: Option<V
     Ok(End::Done)
 }
 
+/// Lets names be made by the clock of the cluster. If it says nothing at once, the one of this machine has to do.
+pub async fn learn_time(client: &Client) {
+    let _ = client.with_deadline(client.deadline().min(Duration::from_secs(1))).learn_time().await;
+}
+
 /// Sends one write under a name of its own, so that an unknown outcome can be settled by a later command.
 async fn write(global: &Global, kind: WriteKind, output: &mut Output) -> anyhow::Result<End> {
     let client = global.connect().await?;
+    learn_time(&client).await;
     let name = client.new_idempotency();
     let key = kind.record_key().clone();
     let options = WriteOptions { idempotency: Some(name.clone()), ..WriteOptions::default() };
@@ -351,20 +357,31 @@ async fn scan(global: &Global, args: &ScanArgs, output: &mut Output) -> anyhow::
 }
 
 async fn delete_range(global: &Global, range: &RangeArgs, all: bool, output: &mut Output) -> anyhow::Result<End> {
-    if range.is_unbounded() && !all {
-        return Err(UsageError("give --start, --end or --prefix, or --all to delete everything".to_owned()).into());
-    }
     if all && !range.is_unbounded() {
         return Err(
             UsageError("--all deletes everything and goes with no range; nothing was deleted".to_owned()).into()
         );
     }
     let interval = range.interval(global.notation())?;
+    // An empty bound is none: in a script it may be a variable that nobody has set.
+    let why = match () {
+        () if all => None,
+        () if interval == Interval::all() => {
+            Some("that would delete everything: give --start, --end or --prefix a key, or say --all if it is meant")
+        }
+        () if range.start.as_deref() == Some("") => {
+            Some("--start is empty: give it a key, or leave it out; --all deletes everything")
+        }
+        () => None,
+    };
+    if let Some(why) = why {
+        return Err(UsageError(why.to_owned()).into());
+    }
     let client: Client = global.connect().await?;
     let spinner = ProgressBar::new_spinner();
     let deleted =
         client.delete_range(interval, |progress| spinner.set_message(format!("{} keys deleted", progress.deleted)));
-    let done = change(Settle::Again, deleted).await?;
+    let done = unless_interrupted(deleted).await?.map_err(|error| Settle::many(&client).add_to(error))?;
     spinner.finish_and_clear();
     match global.json {
         true => output.json(&json!({ "deleted": done.deleted, "batches": done.batches }))?,

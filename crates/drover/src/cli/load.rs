@@ -175,7 +175,7 @@ async fn write_all(
         failure.map_or(Ok((read, malformed)), Err)
     };
     flight.take_off();
-    let done = signals.unless(all).await.unwrap_or_else(|| Err(Settle::Again.add_to(unanswered())));
+    let done = signals.unless(all).await.unwrap_or_else(|| Err(Settle::many(client).add_to(unanswered())));
     flight.land();
     let written = written.load(Ordering::Relaxed);
     match done {
@@ -226,7 +226,7 @@ async fn write_lane(client: Client, mut rows: mpsc::Receiver<Row>, written: Arc<
     while let Some(Row { line, key, value }) = rows.recv().await {
         match client.put(key, value).await {
             Ok(_) => drop(written.fetch_add(1, Ordering::Relaxed)),
-            Err(error) => return Some(Settle::Again.add_to(error).context(format!("line {line}"))),
+            Err(error) => return Some(Settle::many(&client).add_to(error).context(format!("line {line}"))),
         }
     }
     None

@@ -6,7 +6,7 @@ use bytesize::ByteSize;
 use clap::Subcommand;
 use drover_client::{
     CatalogVersion, Client, End as KeyEnd, Error, GetRouteOwnershipResponse, GroupId, Interval, JobId, MoveRequest,
-    MoveWhat, Ownership, Reason, Route, RouteEvent, RouteEventKind, RouteId, RouteState, Timestamp,
+    MoveWhat, Ownership, Reason, Route, RouteEvent, RouteEventKind, RouteId, RouteState, Routes, Timestamp,
 };
 use serde_json::{Map, Value, json};
 
@@ -103,7 +103,22 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
         }
         Command::Show { key } => {
             let key = shown.notation.parse(&key)?;
-            shown.ownership(output, &global.connect().await?.route_ownership(key).await?)?;
+            let client = global.connect().await?;
+            match client.route_ownership(key.clone()).await {
+                Ok(found) => shown.ownership(output, &found)?,
+                // The group does not answer. Who is to serve a key is wanted most when nobody does.
+                Err(error) => {
+                    if !global.json
+                        && let Ok(Routes { version, routes }) = client.routes().await
+                    {
+                        let holds =
+                            |route: &Route| route.start <= key && route.end.as_ref().is_none_or(|end| key < *end);
+                        let route: Vec<Route> = routes.into_iter().filter(holds).collect();
+                        shown.list(output, version, &route)?;
+                    }
+                    return Err(error.into());
+                }
+            }
         }
         Command::Split { route, key, expect_version, to_group: Some(group), how } => {
             let key = shown.notation.parse(&key)?;

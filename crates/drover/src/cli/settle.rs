@@ -1,9 +1,10 @@
 //! How to find out what became of something with an unknown outcome.
 
 use bytes::Bytes;
-use drover_client::{Error, Idempotency, TxnId};
+use drover_client::{Client, Error, Idempotency, Timestamp, TxnId};
 use serde_json::{Map, Value, json};
 
+use super::compat::shown_time;
 use super::notation::{Notation, format_hex};
 use super::shell::words::word;
 
@@ -18,6 +19,8 @@ pub enum Settle {
     Look(String),
     /// Nothing: to do it again does no harm.
     Again,
+    /// Nothing: it is done again. Until then what was asked for may still happen, also to what others write meanwhile.
+    AgainUntil(Timestamp),
 }
 
 /// An error with an unknown outcome, and what to do about it.
@@ -30,6 +33,11 @@ pub struct Unsettled {
 }
 
 impl Settle {
+    /// For many writes that are made from now on, each with a name of its own that nobody keeps.
+    pub fn many(client: &Client) -> Self {
+        Settle::AgainUntil(client.new_idempotency().not_after)
+    }
+
     /// The error with this as advice, if its outcome is unknown.
     pub fn add_to(self, error: Error) -> anyhow::Error {
         if error.is_unknown() { Unsettled { error, settle: self }.into() } else { error.into() }
@@ -41,7 +49,7 @@ impl Settle {
             Settle::Write { key, name } => format!("kv settle --hex {} {}", format_hex(key), name_flags(name)),
             Settle::Txn { id, primary } => format!("txn status --hex {id} {}", format_hex(primary)),
             Settle::Look(words) => words.clone(),
-            Settle::Again => return None,
+            Settle::Again | Settle::AgainUntil(_) => return None,
         };
         Some(format!("drover {words} --endpoints {}", endpoints.join(",")))
     }
@@ -51,7 +59,7 @@ impl Settle {
         match self {
             Settle::Write { key, name } => Some(format!("settle {} {}", word(notation, key), name_flags(name))),
             Settle::Txn { id, primary } => Some(format!("txn status {id} {}", word(notation, primary))),
-            Settle::Look(_) | Settle::Again => None,
+            Settle::Look(_) | Settle::Again | Settle::AgainUntil(_) => None,
         }
     }
 
@@ -71,7 +79,7 @@ impl Settle {
                 .into_iter()
                 .collect(),
             Settle::Look(_) => Map::new(),
-            Settle::Again => return None,
+            Settle::Again | Settle::AgainUntil(_) => return None,
         };
         object.insert("command".to_owned(), json!(command?));
         Some(object.into())
@@ -85,6 +93,13 @@ impl Settle {
             }
             (Settle::Look(_), Some(command)) => {
                 format!("to find out what became of it: {command}; repeat it if it is not there")
+            }
+            (Settle::AgainUntil(until), _) => {
+                let until = shown_time(until.physical().unix_ms());
+                format!(
+                    "to make sure of it: do the same again; what was asked for before may still happen until {until}, \
+                     also to what is written meanwhile"
+                )
             }
             (Settle::Again, _) | (_, None) => "to make sure of it: do the same again, which does no harm".to_owned(),
         }

@@ -8,7 +8,8 @@ use anyhow::Context;
 use bytes::Bytes;
 use clap::Subcommand;
 use drover_client::{
-    Client, End as Bound, Error, Expectation, Interval, PreparedTransaction, Transaction, TransactionStatus, TxnId,
+    Client, End as Bound, Error, Expectation, Interval, PreparedPage, PreparedTransaction, Transaction,
+    TransactionStatus, TxnId,
 };
 use serde_json::{Map, Value, json};
 
@@ -242,21 +243,25 @@ fn print(global: &Global, output: &mut Output, key: &[u8], value: Option<&Bytes>
 async fn list(global: &Global, output: &mut Output) -> anyhow::Result<End> {
     let (found, notation) = (prepared(&global.connect().await?).await?, global.notation());
     if global.json {
-        found.iter().try_for_each(|txn| output.json(&prepared_json(notation, txn)))?;
+        found.transactions.iter().try_for_each(|txn| output.json(&prepared_json(notation, txn)))?;
     } else {
-        prepared_table(notation, output, &found)?;
+        prepared_table(notation, output, &found.transactions)?;
     }
+    found.whole()?;
     Ok(End::Done)
 }
 
-/// All transactions that hold locks.
-pub async fn prepared(client: &Client) -> Result<Vec<PreparedTransaction>, Error> {
-    let (mut found, mut cursor) = (Vec::new(), None);
+/// All transactions that hold locks, as one page.
+pub async fn prepared(client: &Client) -> Result<PreparedPage, Error> {
+    let mut found = PreparedPage::default();
     loop {
-        let (page, next) = client.prepared_transactions(cursor).await?;
-        join_pages(&mut found, page);
-        cursor = next;
-        if cursor.is_none() {
+        let page = client.prepared_transactions(found.cursor.take()).await?;
+        join_pages(&mut found.transactions, page.transactions);
+        found.away.extend(page.away);
+        found.away.sort_unstable();
+        found.away.dedup();
+        found.cursor = page.cursor;
+        if found.cursor.is_none() {
             return Ok(found);
         }
     }
@@ -283,7 +288,7 @@ pub fn prepared_json(notation: Notation, txn: &PreparedTransaction) -> Value {
     notation.add_json(&mut row, "primary", &txn.primary);
     let keys = txn.keys.iter().map(|key| notation.format(key));
     row.insert("keys".to_owned(), keys.collect::<Vec<_>>().into());
-    row.insert("status".to_owned(), status_json(txn.status));
+    row.insert("status".to_owned(), txn.status.map_or(Value::Null, status_json));
     row.insert("waits_for".to_owned(), waits_for(txn.status).into());
     row.into()
 }
@@ -303,7 +308,8 @@ pub fn prepared_table(notation: Notation, output: &mut Output, found: &[Prepared
 }
 
 /// What the locks of a transaction in this state wait for.
-fn waits_for(status: TransactionStatus) -> String {
+fn waits_for(status: Option<TransactionStatus>) -> String {
+    let Some(status) = status else { return "not known: the group of its primary does not answer".to_owned() };
     match status {
         TransactionStatus::Nothing => "its primary to be prepared, or its locks to expire".to_owned(),
         TransactionStatus::Prepared { expire_at } => {
@@ -356,7 +362,7 @@ mod tests {
             start_ts: drover_client::Timestamp::from_raw(9),
             primary: "p".into(),
             keys: vec![key.into()],
-            status: TransactionStatus::Nothing,
+            status: Some(TransactionStatus::Nothing),
         };
         let mut found = Vec::new();
         join_pages(&mut found, vec![txn(1, "a"), txn(2, "b")]);

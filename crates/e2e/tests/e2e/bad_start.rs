@@ -257,6 +257,27 @@ async fn a_node_of_another_cluster_is_turned_away_and_the_cluster_serves_on() {
     client.put("k", "w").await.unwrap();
 }
 
+/// The others are gone, or know nothing either: nobody is left who could object.
+#[tokio::test]
+async fn a_node_whose_disk_is_not_mounted_founds_no_second_cluster() {
+    let cluster = single();
+    let node = cluster.node(NodeId(1));
+    node.founds(false);
+    assert_refuses_to_start(node, &["--found", "mount its disk"]).await;
+    node.founds(true);
+    node.start().unwrap();
+    node.wait_ready(PATIENCE).await.unwrap();
+    node.kill().unwrap();
+    node.founds(false);
+    let elsewhere = node.data_dir().with_extension("elsewhere");
+    std::fs::rename(node.data_dir(), &elsewhere).unwrap();
+    assert_refuses_to_start(node, &["--found", "mount its disk"]).await;
+    std::fs::remove_dir_all(node.data_dir()).unwrap();
+    std::fs::rename(&elsewhere, node.data_dir()).unwrap();
+    node.start().unwrap();
+    node.wait_ready(PATIENCE).await.unwrap();
+}
+
 #[tokio::test]
 async fn a_node_whose_disk_was_wiped_is_recognised_and_may_not_vote() {
     let cluster = Cluster::builder().data_groups(1).start().await.unwrap();

@@ -92,6 +92,18 @@ fn numbers(value: &Value, name: &str) -> Vec<u64> {
     value.as_array().unwrap().iter().map(|item| item[name].as_u64().unwrap()).collect()
 }
 
+/// The first command of a script: nothing has told it what time it is in the cluster. Its own clock is right.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_is_taken_by_a_cluster_whose_clocks_are_an_hour_ahead() {
+    let cluster = Cluster::builder().data_groups(1).set("oracle.max_clock_step_ms", "6h").prepare().unwrap();
+    cluster.nodes().iter().for_each(|node| node.shift_clock(3_600_000));
+    cluster.start_all(PATIENCE).await.unwrap();
+    cluster.client().await.unwrap().put("library", "v").await.unwrap();
+    let cli = Cli::of(&cluster);
+    assert!(cli.text("kv put command v").await.starts_with("done at "));
+    assert_eq!(cli.text("kv get library").await.trim(), "v");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn routes_are_listed_shown_and_divided() {
     let mut cluster = Cluster::builder().data_groups(2).start().await.unwrap();

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use drover_client::{Client, Interval, Reason};
 use drover_keys::NodeId;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{Node, PATIENCE, http_get};
@@ -23,7 +24,17 @@ async fn nodes_that_all_come_back_at_other_addresses_find_each_other_by_their_co
     let ends = futures::future::join_all(cluster.nodes().iter().map(|node| node.terminate(PATIENCE))).await;
     assert!(ends.into_iter().all(|end| end.unwrap().success()));
 
-    // The same nodes with their data, and with other ports everywhere.
+    let moved = elsewhere(&cluster);
+    moved.start_all(PATIENCE).await.unwrap();
+
+    let client = moved.client_of(NodeId(1)).await.unwrap().with_deadline(PATIENCE);
+    assert_eq!(client.get("k").await.unwrap().unwrap().value, "v");
+    client.put("k", "w").await.unwrap();
+    wait_addresses(&client, &moved.endpoints()).await;
+}
+
+/// The same nodes at other ports, which nobody listens on yet.
+fn elsewhere(cluster: &Cluster) -> Cluster {
     let moved = Cluster::builder().data_groups(1).prepare().unwrap();
     for node in moved.nodes() {
         let before = cluster.node(node.id());
@@ -33,18 +44,64 @@ async fn nodes_that_all_come_back_at_other_addresses_find_each_other_by_their_co
         table["node"].as_table_mut().unwrap().insert("data_dir".to_owned(), data_dir.into());
         std::fs::write(node.config_path(), table.to_string()).unwrap();
     }
-    moved.start_all(PATIENCE).await.unwrap();
+    moved
+}
 
-    let client = moved.client_of(NodeId(1)).await.unwrap().with_deadline(PATIENCE);
-    assert_eq!(client.get("k").await.unwrap().unwrap().value, "v");
-    client.put("k", "w").await.unwrap();
+async fn wait_addresses(client: &Client, expect: &[String]) {
     wait_until("the catalog to know the new addresses", PATIENCE, async || {
         let nodes = client.nodes().await.map_err(|error| error.to_string())?;
         let known: Vec<String> = nodes.into_iter().map(|node| node.grpc_address).collect();
-        if known == moved.endpoints() { Ok(()) } else { Err(format!("{known:?}")) }
+        if known == expect { Ok(()) } else { Err(format!("{known:?}")) }
     })
     .await
     .unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_that_runs_follows_nodes_that_move_one_after_the_other() {
+    let cluster = Cluster::builder().data_groups(1).start().await.unwrap();
+    let (client, moved) = (cluster.client().await.unwrap().with_deadline(PATIENCE), elsewhere(&cluster));
+    let mut addresses = cluster.endpoints();
+    for (at, node) in moved.nodes().iter().enumerate() {
+        client.put("k", node.id().to_string()).await.unwrap();
+        assert!(cluster.node(node.id()).terminate(PATIENCE).await.unwrap().success());
+        node.start().unwrap();
+        node.wait_ready(PATIENCE).await.unwrap();
+        addresses[at] = node.grpc_address();
+        wait_addresses(&client, &addresses).await;
+    }
+    client.put("k", "w").await.unwrap();
+    assert_eq!(client.get("k").await.unwrap().unwrap().value, "w");
+}
+
+/// Its node has the number of the one that was there before, and leads all that it has.
+#[tokio::test(flavor = "multi_thread")]
+async fn another_cluster_that_has_come_to_an_address_is_neither_written_to_nor_read() {
+    let cluster = Cluster::builder().data_groups(1).start().await.unwrap();
+    let (client, gone) = (cluster.client().await.unwrap().with_deadline(PATIENCE), cluster.node(NodeId(1)));
+    for group in cluster.groups() {
+        cluster.lead(group, gone.id(), PATIENCE).await.unwrap();
+    }
+    client.put("k", "v").await.unwrap();
+    gone.kill().unwrap();
+
+    let address = gone.grpc_address();
+    let other = Cluster::builder().nodes(1).data_groups(1).prepare().unwrap();
+    let stranger = &other.nodes()[0];
+    let text = std::fs::read_to_string(stranger.config_path()).unwrap();
+    std::fs::write(stranger.config_path(), text.replace(&stranger.grpc_address(), &address)).unwrap();
+    stranger.start().unwrap();
+    stranger.wait_ready(PATIENCE).await.unwrap();
+
+    for n in 0..20 {
+        assert_eq!(client.get("k").await.unwrap().unwrap().value, "v");
+        client.put(format!("k/{n}"), "v").await.unwrap();
+    }
+    let its_own = Client::connect([address.clone()]).await.unwrap();
+    assert_eq!(its_own.count(Interval::all(), None).await.unwrap(), 0, "it was written to");
+    let both = [cluster.node(NodeId(2)).grpc_address(), address];
+    let refused = Client::connect(both).await.unwrap_err();
+    assert_eq!(refused.reason, Reason::WrongCluster, "{refused}");
 }
 
 /// Waits until a node remembers another one by some data directory.

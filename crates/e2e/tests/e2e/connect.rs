@@ -19,7 +19,8 @@ async fn a_node_that_hangs_does_not_hold_up_who_connects() {
     }
     cluster.client_of(NodeId(1)).await.unwrap().put("k", "v").await.unwrap();
     cluster.node(NodeId(3)).stop().unwrap();
-    for endpoints in [vec![cluster.node(NodeId(1)).grpc_address()], cluster.endpoints()] {
+    let of = |nodes: &[u64]| nodes.iter().map(|node| cluster.node(NodeId(*node)).grpc_address()).collect::<Vec<_>>();
+    for endpoints in [of(&[1]), of(&[1, 3]), of(&[1, 2, 3])] {
         let connecting = Client::builder().endpoints(endpoints).connect_timeout(SHORT).deadline(PATIENCE).connect();
         let client = connecting.await.unwrap();
         assert_eq!(client.get("k").await.unwrap().unwrap().value, "v");

@@ -105,7 +105,7 @@ async fn a_full_disk_refuses_writes_serves_reads_and_recovers_when_space_returns
     let client = Client::builder().endpoints(cluster.endpoints()).retry(RetryPolicy::never()).connect().await.unwrap();
     client.put("before", "full").await.unwrap();
 
-    let ballast = disk.leave_free(24);
+    let ballast = disk.leave_free(28);
     let refused = wait_until("writes to be refused", PATIENCE, async || match client.put("k", "v").await {
         Ok(_) => Err("a write was taken".to_owned()),
         Err(error) if error.reason == Reason::DiskFull => Ok(error),
@@ -115,7 +115,18 @@ async fn a_full_disk_refuses_writes_serves_reads_and_recovers_when_space_returns
     assert!(!error.is_unknown(), "{error}");
     assert_eq!(client.get("before").await.unwrap().unwrap().value, "full");
     assert!(cluster.node_status(node.id()).await.unwrap().disk_full);
+    // What makes room is taken, in the end.
+    client.delete("before").await.unwrap();
+    client.delete_range(Interval::all(), |_| {}).await.unwrap();
 
+    std::fs::remove_file(&ballast).unwrap();
+    // It takes a little first, which must be there.
+    let ballast = disk.leave_free(20);
+    let refused = wait_until("deletes to be refused", PATIENCE, async || match client.delete("k").await {
+        Err(error) if error.reason == Reason::DiskFull => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
+    refused.await.unwrap();
     std::fs::remove_file(&ballast).unwrap();
     wait_until("writes to be taken again", PATIENCE, async || client.put("after", "full").await).await.unwrap();
     assert!(!cluster.node_status(node.id()).await.unwrap().disk_full);
@@ -130,7 +141,7 @@ const RESERVE_MEGABYTES: u64 = 64;
 /// A cluster of three nodes, with a small disk for each of `small`. Everything is in place when the disks fill up.
 async fn three(small: &[NodeId]) -> (Cluster, Vec<SmallDisk>) {
     let reserve = i64::try_from(RESERVE_MEGABYTES << 20).unwrap();
-    let builder = Cluster::builder().data_groups(1).set("disk.reserve_bytes", reserve);
+    let builder = Cluster::builder().cuttable().data_groups(1).set("disk.reserve_bytes", reserve);
     let builder = builder.set("disk.check_interval_ms", 50).set("storage.raftlog_file_bytes", 4 << 20);
     let cluster = builder.set("storage.raftlog_max_bytes", 16 << 20).prepare().unwrap();
     let disks = small.iter().map(|node| SmallDisk::mount(cluster.node(*node).data_dir(), 320)).collect();
@@ -237,6 +248,31 @@ async fn a_node_whose_disk_is_full_hands_its_leaderships_to_nodes_that_have_spac
     std::fs::remove_file(&ballast).unwrap();
     wait_full(&cluster, full, false).await;
     once(&cluster, full).await.put("k", "v").await.unwrap();
+    drop(cluster);
+    drop(disks);
+}
+
+/// A majority has space, but who leads hears only one of the others.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_whose_disk_is_full_hands_its_leaderships_over_although_it_does_not_reach_all_that_have_space() {
+    if !may_mount() {
+        return;
+    }
+    let (full, unheard, heard) = (NodeId(1), NodeId(2), NodeId(3));
+    let (cluster, disks) = three(&[full]).await;
+    let admin = cluster.client().await.unwrap();
+    for group in cluster.groups() {
+        admin.transfer_leader(group, full).await.unwrap();
+    }
+    cluster.part(full, unheard);
+    let ballast = disks[0].leave_free(RESERVE_MEGABYTES * 3 / 4);
+    wait_full(&cluster, full, true).await;
+    let client = cluster.client_of(heard).await.unwrap();
+    wait_until("writes to be taken", PATIENCE, async || client.put("k", "v").await).await.unwrap();
+    assert_eq!(cluster.leader(cluster.data_groups()[0], PATIENCE).await.unwrap(), heard);
+    std::fs::remove_file(&ballast).unwrap();
+    cluster.mend();
+    cluster.assert_replicas_equal().await.unwrap();
     drop(cluster);
     drop(disks);
 }

@@ -116,6 +116,8 @@ impl Scene {
     pub async fn start(seed: u64, catch_up: Duration, builder: ClusterBuilder) -> Self {
         let catch_up_ms = i64::try_from(catch_up.as_millis()).unwrap();
         let builder = builder.data_groups(2).set("txn.lock_ttl_ms", 1_000).set("migration.catch_up_ms", catch_up_ms);
+        // In the end it is asked what became of each transaction.
+        let builder = builder.set("txn.max_age_ms", 86_400_000);
         let cluster = builder.start().await.unwrap();
         let client = cluster.client().await.unwrap();
         let load = Mixed::new(seed);
@@ -211,7 +213,7 @@ impl Scene {
     /// people want another attempt.
     pub async fn finish(&self, job: JobId, course: Course) -> JobPhase {
         if course.is_tight() {
-            self.shuttle.allow(job, PAUSE).await.unwrap();
+            self.shuttle.allow(job, Course::Forward.pace()).await.unwrap();
         }
         let until = Instant::now() + 2 * PATIENCE;
         loop {

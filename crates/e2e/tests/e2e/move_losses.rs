@@ -5,13 +5,18 @@
 use std::time::{Duration, Instant};
 
 use drover_client::{Client, GroupId, JobId, JobPhase, NodeId};
-use drover_guards::{CrashPoint, Moment};
+use drover_guards::{CrashPoint, Moment, MoveEntry};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::PATIENCE;
 use drover_testkit::share;
 use drover_testkit::shuttle::Shuttle;
+use drover_testkit::wait::wait_until;
+use futures::{StreamExt, TryStreamExt};
 
 use crate::move_courses::{Course, HASTY, PATIENT, Role, Scene, is_asked};
+
+/// Many more rows than the load writes while a round of the copy is made.
+const WRITTEN_SINCE: usize = 20_000;
 
 /// How the others lose a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -157,6 +162,42 @@ async fn a_leader_of_the_source_is_cut_off_at_each_step_and_the_move_comes_to_it
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_of_the_source_and_who_drives_the_move_lose_each_other_at_each_step_and_it_comes_to_its_end() {
     do_without_at_steps(48, Loss::Parted, &[Role::Source], false).await;
+}
+
+/// Who drives the move has a replica of the source, too, and that one has heard nothing since the link broke.
+#[tokio::test(flavor = "multi_thread")]
+async fn what_is_written_after_the_driver_has_lost_the_leader_of_the_source_is_copied_from_a_third_node() {
+    let scene = Scene::start(50, PATIENT, Cluster::builder().cuttable()).await;
+    let point = CrashPoint::Move(MoveEntry::ListedChunk, Moment::Unsent);
+    scene
+        .under_load(async || {
+            let (_, _, job) = scene.come_to_loss(point, Role::Source, Loss::Parted).await;
+            let put = |n: usize| {
+                let client = scene.shuttle.client.clone();
+                async move { client.put(format!("e/since/{n}"), "s").await.map(drop) }
+            };
+            let written = futures::stream::iter((0..WRITTEN_SINCE).map(put)).buffer_unordered(256);
+            written.try_collect::<()>().await.unwrap();
+            wait_until("most of it to be copied", PATIENCE, async || {
+                let status = scene.shuttle.status(job).await.map_err(|error| error.to_string())?;
+                match status.progress.as_ref().map(|progress| progress.tracked_left) {
+                    Some(left) if left < WRITTEN_SINCE as u64 / 4 => Ok(()),
+                    // On a quick machine even that pause comes to fit.
+                    _ if status.job.as_ref().is_some_and(|job| job.phase() == JobPhase::Done) => Ok(()),
+                    _ => Err(format!("{status:?}")),
+                }
+            })
+            .await
+            .unwrap();
+            scene.cluster.mend();
+            assert_eq!(scene.finish(job, Course::to(point)).await, JobPhase::Done);
+        })
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_of_the_target_and_who_drives_the_move_lose_each_other_at_each_step_and_it_comes_to_its_end() {
+    do_without_at_steps(49, Loss::Parted, &[Role::Target], false).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -23,6 +23,9 @@ use tokio_util::sync::CancellationToken;
 const ME: &str = "test";
 /// So slow that something can happen meanwhile.
 const SLOWLY: Pace = Pace { max_bytes_per_second: Some(1 << 20), ..Pace::FREELY };
+/// So slowly that it waits for whatever is done meanwhile, and as fast as it goes.
+const CREEPING: Pace = Pace { max_bytes_per_second: Some(64 << 10), ..Pace::FREELY };
+const UNBOUNDED: Pace = Pace { max_bytes_per_second: Some(0), ..Pace::FREELY };
 
 fn interval(start: &'static str, end: &'static str) -> Interval {
     Interval::new(start, End::Key(end.into())).unwrap()
@@ -132,6 +135,26 @@ async fn two_ranges_change_places_at_once() {
     stage.assert_nothing_left().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_range_moves_in_several_streams_and_no_copy_differs() {
+    let stage = Stage::of(Cluster::builder().set("migration.streams", 8).set("migration.chunk_bytes", 16 << 10)).await;
+    let shuttle = stage.shuttle(interval("c", "k"));
+    stage.put_all((0..200).map(|n| (format!("d/much/{n}"), Bytes::from(vec![b'm'; 10 << 10])))).await;
+    under_writes(&stage, async || {
+        for _ in 0..4 {
+            // Chunks cross the network.
+            let (source, target) = shuttle.ends().await.unwrap();
+            stage.cluster.spread([GroupId::DEFAULT, source, target]).await.unwrap();
+            let job = shuttle.begin(SLOWLY).await.unwrap();
+            assert_eq!(shuttle.ended(job, PATIENCE).await.unwrap(), JobPhase::Done);
+            assert_eq!(shuttle.status(job).await.unwrap().job.unwrap().starts, 1);
+        }
+    })
+    .await;
+    stage.assert_nothing_left().await;
+    assert_eq!(stage.client.count(interval("d/much/", "d/much0"), None).await.unwrap(), 200);
+}
+
 /// The nodes whose replicas vote, once no change of the group is under way.
 async fn settled(client: &Client, group: GroupId) -> Vec<u64> {
     wait_until(&format!("the change of group {group} to end"), PATIENCE, async || {
@@ -147,7 +170,7 @@ async fn settled(client: &Client, group: GroupId) -> Vec<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_range_moves_while_a_node_of_its_source_and_of_its_target_is_replaced() {
+async fn a_range_moves_while_a_node_of_its_source_and_of_its_target_and_who_drives_the_move_are_replaced() {
     let mut stage = Stage::new().await;
     let new = stage.cluster.join().await.unwrap();
     stage.client = stage.cluster.client().await.unwrap();
@@ -157,10 +180,14 @@ async fn a_range_moves_while_a_node_of_its_source_and_of_its_target_is_replaced(
     }
     under_writes(&stage, async || {
         // The source's replacement while the range goes, the target's while it comes back: the same group.
-        for (at, source_changes) in [(0, true), (1, true), (2, false), (3, false)] {
+        for at in 0..5 {
             let (source, target) = shuttle.ends().await.unwrap();
-            let group = if source_changes { source } else { target };
-            let job = shuttle.begin(SLOWLY).await.unwrap();
+            let group = match at {
+                0 | 1 => source,
+                2 | 3 => target,
+                _ => GroupId::DEFAULT,
+            };
+            let job = shuttle.begin(CREEPING).await.unwrap();
             let members = settled(&stage.client, group).await;
             let leader = stage.cluster.leader(group, PATIENCE).await.unwrap();
             // First the new node takes the place of the leader, later whoever left comes back.
@@ -170,6 +197,8 @@ async fn a_range_moves_while_a_node_of_its_source_and_of_its_target_is_replaced(
             assert_eq!(settled(&stage.client, group).await.len(), 4);
             stage.client.remove_replicas(group, &[leader], ME).await.unwrap();
             assert!(!settled(&stage.client, group).await.contains(&leader.0));
+            assert_eq!(shuttle.phase(job).await.unwrap(), JobPhase::Backfill, "it did not last for the replacement");
+            shuttle.allow(job, UNBOUNDED).await.unwrap();
             assert_eq!(shuttle.ended(job, PATIENCE).await.unwrap(), JobPhase::Done, "{source} to {target}");
         }
     })

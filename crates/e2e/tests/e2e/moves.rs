@@ -100,7 +100,8 @@ impl Traffic {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_range_moves_back_and_forth_under_writes_without_an_error_or_a_loss() {
-    const MOVES: usize = 20;
+    // Twenty times there and back.
+    const MOVES: usize = 40;
     let traffic = Traffic::new().await;
     let moving = async {
         for _ in 0..MOVES {

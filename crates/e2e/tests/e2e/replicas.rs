@@ -238,7 +238,7 @@ async fn a_node_that_joins_under_a_number_that_is_taken_or_into_another_cluster_
     // What this cluster knows is not told to nodes of another: they would give up what they shall keep.
     let address = format!("http://{}", cluster.node(NodeId(1)).grpc_address());
     let mut client = ClusterClient::connect(address).await.unwrap();
-    let request = WatchTopologyRequest { known_revision: 0, cluster_id: ours.clone() };
+    let request = WatchTopologyRequest { cluster_id: ours.clone(), ..Default::default() };
     let refused = client.watch_topology(request).await.unwrap_err();
     assert_eq!(status_to_error(&refused).reason, Reason::WrongCluster);
     // The directory is one of its own cluster now.

@@ -125,6 +125,30 @@ async fn a_large_map_is_read_as_a_whole_while_routes_are_divided_without_a_pause
     assert!(last > first.version, "nothing was divided meanwhile");
 }
 
+/// Who is to serve what is wanted most when nobody does.
+#[tokio::test(flavor = "multi_thread")]
+async fn routes_are_listed_although_no_group_has_a_leader() {
+    let cluster = Cluster::builder().data_groups(2).start().await.unwrap();
+    let [first, others @ ..] = cluster.nodes() else { panic!("there are no nodes") };
+    let client = Client::builder().endpoints([first.grpc_address()]).only_these_endpoints();
+    let client = client.deadline(std::time::Duration::from_secs(4)).connect().await.unwrap();
+    let before = client.list_routes(true).await.unwrap();
+    assert!(before.routes.iter().all(|route| route.approximate_bytes.is_some()), "{before:?}");
+    others.iter().for_each(|node| node.kill().unwrap());
+    // Until then a leader may count on the others.
+    let routes = wait_until("the groups to be silent", PATIENCE, async || {
+        let routes = client.list_routes(true).await.unwrap();
+        match routes.routes.iter().all(|route| route.approximate_bytes.is_none()) {
+            true => Ok(routes),
+            false => Err(format!("{routes:?}")),
+        }
+    });
+    let routes = routes.await.unwrap();
+    assert_tiled(&routes);
+    let named = |routes: &Routes| routes.routes.iter().map(|route| route.group_id).collect::<Vec<_>>();
+    assert_eq!((routes.version, named(&routes)), (before.version, named(&before)));
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn routes_outlive_every_process_and_the_configuration_is_not_read_again() {
     let cluster = Cluster::builder().start().await.unwrap();

@@ -4,11 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use drover_client::{Client, End, Error, Interval, Reason};
+use drover_client::{Client, End, Error, Interval, JobPhase, Reason};
 use drover_testkit::Cluster;
 use drover_testkit::check::strictly_serializable;
 use drover_testkit::cluster::PATIENCE;
 use drover_testkit::nemesis::{Fault, strike};
+use drover_testkit::shuttle::{Pace, Shuttle};
+use drover_testkit::wait::wait_until;
 use drover_testkit::workload::{Bank, BankReport, Kind, Transactions, TxnRecorder};
 use tokio_util::sync::CancellationToken;
 
@@ -107,16 +109,44 @@ async fn write_unless(client: &Client, own: &str, other: &str, scans: bool) -> R
     txn.commit().await.map(|_| true)
 }
 
-/// Of two transactions that each look for the other's write before they write their own, at most one comes through.
 #[tokio::test(flavor = "multi_thread")]
 async fn neither_write_skew_nor_phantoms_come_through() {
+    one_of_two_comes_through(async |cluster, through| {
+        strike(cluster, &cluster.groups(), &FAULTS, 11, 10, || through.load(Ordering::Relaxed)).await.unwrap();
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn neither_write_skew_nor_phantoms_come_through_while_ranges_move() {
+    one_of_two_comes_through(async |cluster, through| {
+        let (client, groups) = (cluster.client().await.unwrap(), cluster.data_groups());
+        // One of the two keys in half of the rounds, both of them in the others.
+        let interval = Interval::new("b/", End::Key("c".into())).unwrap();
+        let shuttle = Shuttle { client, interval, groups: [groups[0], groups[2]] };
+        for _ in 0..8 {
+            let before = through.load(Ordering::Relaxed);
+            let job = shuttle.begin(Pace::FREELY).await.unwrap();
+            assert_eq!(shuttle.ended(job, PATIENCE).await.unwrap(), JobPhase::Done);
+            let more = async || match through.load(Ordering::Relaxed) - before {
+                more if more >= 10 => Ok(()),
+                more => Err(format!("{more} did")),
+            };
+            wait_until("ten to come through", PATIENCE, more).await.unwrap();
+        }
+    })
+    .await;
+}
+
+/// Of two transactions that each look for the other's write before they write their own, at most one comes through, whatever
+/// happens meanwhile to the cluster. That is told how many have.
+async fn one_of_two_comes_through(happens: impl AsyncFnOnce(&Cluster, &AtomicUsize)) {
     let cluster = Cluster::builder().data_groups(3).set("txn.lock_ttl_ms", 1_000).start().await.unwrap();
     let clients = clients(&cluster).await;
     let (through, stop) = (AtomicUsize::new(0), CancellationToken::new());
     let nemesis = async {
-        let struck = strike(&cluster, &cluster.groups(), &FAULTS, 11, 10, || through.load(Ordering::Relaxed)).await;
+        happens(&cluster, &through).await;
         stop.cancel();
-        struck.unwrap();
     };
     let rounds = async {
         let mut rounds = Vec::new();

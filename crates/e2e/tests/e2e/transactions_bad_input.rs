@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::Bytes;
-use drover_client::{Client, NodeId};
+use drover_client::{Client, NodeId, PreparedPage};
 use drover_hlc::Timestamp;
 use drover_keys::GroupId;
 use drover_kv::{Certainty, Error, Reason, TxnId};
@@ -76,7 +76,8 @@ impl Fixture {
     /// Waits until no lock is left: those of a commit that failed go after it was answered.
     async fn unlocked(&self) {
         wait_until("all locks to be gone", PATIENCE, || async {
-            let (left, _) = self.client.prepared_transactions(None).await.map_err(|error| error.to_string())?;
+            let left = self.client.prepared_transactions(None).await.and_then(PreparedPage::whole);
+            let left = left.map_err(|error| error.to_string())?;
             if left.is_empty() { Ok(()) } else { Err(format!("{left:?}")) }
         })
         .await
@@ -545,7 +546,7 @@ async fn so_it_is_if_the_decision_of_a_commit_over_several_groups_reaches_nobody
     let mut txn = this.txn.clone();
     let committing = tokio::spawn(async move { txn.commit(commit).await.map_err(|status| status_to_error(&status)) });
     wait_until("everything to be locked", PATIENCE, || async {
-        let (prepared, _) = this.client.prepared_transactions(None).await.map_err(|error| error.to_string())?;
+        let prepared = this.client.prepared_transactions(None).await.map_err(|error| error.to_string())?.transactions;
         let keys = prepared.iter().find(|txn| txn.id == TxnId([1; 16])).map_or(0, |txn| txn.keys.len());
         if keys == 2 { Ok(()) } else { Err(format!("{prepared:?}")) }
     })

@@ -12,7 +12,7 @@ use drover_client::{Client, GroupId};
 use drover_guards::{CrashPoint, Moment, Place, TxnEntry};
 use drover_testkit::Cluster;
 use drover_testkit::check::{Spread, strictly_serializable, whole_or_absent};
-use drover_testkit::cluster::{Node, PATIENCE};
+use drover_testkit::cluster::{Node, NodeState, PATIENCE};
 use drover_testkit::wait::wait_until;
 use drover_testkit::workload::{Bank, BankReport, Kind, Transactions, TxnRecorder, Wide};
 use tokio_util::sync::CancellationToken;
@@ -125,14 +125,28 @@ impl Scene {
         let stop = CancellationToken::new();
         let crash = async {
             if let CrashPoint::Txn(TxnEntry::Heartbeat, _) = point {
-                // A group that does not answer makes transactions wait that hold locks in others.
-                self.cluster.lead(group(1), stalled.id(), PATIENCE).await.unwrap();
-                self.cluster.lead(GroupId::DEFAULT, steady.id(), PATIENCE).await.unwrap();
-                load.advance(3).await;
-                stalled.stop().unwrap();
-                let crashed = victim.wait_crash(point, PATIENCE).await;
-                stalled.resume().unwrap();
-                crashed.unwrap();
+                // A group that does not answer makes transactions wait that hold locks in others. It soon has another leader: who
+                // has waited by then may have had its primary elsewhere, so it happens again until one had it here.
+                let stalls = async {
+                    loop {
+                        let leaders =
+                            [(group(0), victim), (group(1), stalled), (group(2), steady), (GroupId::DEFAULT, steady)];
+                        for (group, leader) in leaders {
+                            self.cluster.lead(group, leader.id(), PATIENCE).await.unwrap();
+                        }
+                        load.advance(3).await;
+                        stalled.stop().unwrap();
+                        tokio::time::sleep(Duration::from_secs(2)).await;
+                        stalled.resume().unwrap();
+                    }
+                };
+                tokio::select! {
+                    crashed = victim.wait_crash(point, PATIENCE) => crashed.unwrap(),
+                    () = stalls => {}
+                }
+                if stalled.state() == NodeState::Stopped {
+                    stalled.resume().unwrap();
+                }
             } else {
                 victim.wait_crash(point, PATIENCE).await.unwrap();
             }

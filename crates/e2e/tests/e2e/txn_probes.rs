@@ -12,9 +12,7 @@ use drover_testkit::cluster::PATIENCE;
 use drover_testkit::ledger::Fate;
 use drover_testkit::nemesis::{Fault, strike};
 use drover_testkit::workload::{AdditionReport, Additions, Door, PairCount, Pairs, Sessions};
-use drover_wire::proto::v1::txn_client::TxnClient;
 use tokio_util::sync::CancellationToken;
-use tonic::transport::Endpoint;
 
 const FAULTS: [Fault; 6] = [
     Fault::KillLeader,
@@ -112,11 +110,8 @@ async fn who_wrote_through_one_node_reads_that_through_every_other() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_commit_that_is_sent_again_and_again_through_any_node_counts_once() {
     let cluster = cluster().await;
-    let doors = clients(&cluster, DEADLINE).await.into_iter().map(|(node, client)| {
-        let address = format!("http://{}", cluster.node(node).grpc_address());
-        let endpoint = Endpoint::from_shared(address).unwrap().connect_timeout(Duration::from_secs(1));
-        Door { client, txn: TxnClient::new(endpoint.connect_lazy()) }
-    });
+    let doors = clients(&cluster, DEADLINE).await.into_iter();
+    let doors = doors.map(|(node, client)| Door::new(client, &cluster.node(node).grpc_address()));
     let (report, stop) = (Arc::new(AdditionReport::default()), CancellationToken::new());
     let additions = Additions { tasks: 6, seed: 23 };
     let running = additions.run(doors.collect(), &report, &stop);

@@ -67,11 +67,7 @@ impl<'a> Footprint<'a> {
         let key = |key: &Bytes| owner::judge(state, &Interval::point(key.clone())).map(|owned| &owned[0]);
         static NOTHING: ReadSet = ReadSet { keys: Vec::new(), intervals: Vec::new() };
         let reads = step.reads().unwrap_or(&NOTHING);
-        // What was given up, or is about to be, cannot be validated here: others write to it.
-        let read = |read: &Interval| match guards::on(Guard::ReadsInFootprint) {
-            true => owner::judge(state, read),
-            false => state.owner_of(read).ok_or(Refusal::RouteMoved { hint: None }),
-        };
+        let read = |read: &Interval| owner::judge_validated(state, read);
         let read_key = |key: &Bytes| read(&Interval::point(key.clone())).map(|owned| &owned[0]);
         Ok(Self {
             keys: step.keys().map(key).collect::<Result<_, _>>()?,
@@ -291,21 +287,19 @@ impl Work<'_, '_> {
         let mut fingerprint = None;
         for (key, owned) in keys.iter().zip(&footprint.keys) {
             let lock = self.lock(owned.shard, key)?;
-            let Some(lock) = lock.filter(|lock| lock.txn == *txn || is_any_attempt(lock, txn.id)) else { continue };
+            let Some(lock) = lock.filter(|lock| gate::holds(lock, *txn)) else { continue };
             fingerprint = Some(lock.fingerprint);
             match verdict {
                 Verdict::Committed { commit_ts } => self.settle(owned, key.clone(), &lock, *commit_ts)?,
                 Verdict::RolledBack => self.unlock(owned.shard, key.clone())?,
             }
         }
-        let (guard, commit_ts) = match verdict {
-            Verdict::Committed { commit_ts } => (Guard::TxnSuccessMarker, Some(*commit_ts)),
-            Verdict::RolledBack => (Guard::TxnRollbackMarker, None),
+        let commit_ts = match verdict {
+            Verdict::Committed { commit_ts } => Some(*commit_ts),
+            Verdict::RolledBack => None,
         };
-        if guards::on(guard) {
-            let marker = TxnMarker { start_ts: *start_ts, attempt: txn.attempt, commit_ts, fingerprint };
-            self.put_marker(footprint.shard(), &keys[0], txn.id, marker)?;
-        }
+        let marker = TxnMarker { start_ts: *start_ts, attempt: txn.attempt, commit_ts, fingerprint };
+        self.put_marker(footprint.shard(), &keys[0], txn.id, marker)?;
         Ok(Outcome::TxnResolved)
     }
 
@@ -360,11 +354,9 @@ impl Work<'_, '_> {
         Ok(Outcome::TxnResolved)
     }
 
-    /// Makes a lock a version. No floor refuses that: it was decided before.
+    /// Makes a lock a version.
     fn settle(&mut self, owned: &OwnedInterval, key: Bytes, lock: &Lock, commit_ts: Timestamp) -> Result<(), Stop> {
-        if !guards::on(Guard::SettlingIsExempt) {
-            floor::judge(self.state, std::slice::from_ref(owned), None, commit_ts)?;
-        }
+        floor::judge_settling(self.state, std::slice::from_ref(owned), commit_ts)?;
         let shard = owned.shard;
         let version = stored(&lock.update, commit_ts);
         self.batch.put_version(shard, &LogicalKey::plain(key.clone()), commit_ts, &version)?;
@@ -403,22 +395,12 @@ impl Work<'_, '_> {
         self.batch.record(shard, key, RecordKind::TxnMarker, &id.0)?.map(TxnMarker::decode).transpose()
     }
 
-    /// Success is kept for good, and of two rollbacks the higher.
     fn put_marker(&mut self, shard: ShardId, key: &Bytes, id: TxnId, marker: TxnMarker) -> Result<(), ApplyError> {
-        let kept = self.marker(shard, key, id)?;
-        let stays = kept.is_some_and(|kept| {
-            kept.commit_ts.is_some() || (marker.commit_ts.is_none() && kept.attempt >= marker.attempt)
-        });
-        if !stays {
+        if gate::is_left(&marker, self.marker(shard, key, id)?.as_ref()) {
             self.batch.put_record(shard, key, RecordKind::TxnMarker, &id.0, marker.encode())?;
         }
         Ok(())
     }
-}
-
-/// Without the guard a resolution takes the locks of every attempt for its own.
-fn is_any_attempt(lock: &Lock, id: TxnId) -> bool {
-    lock.txn.id == id && !guards::on(Guard::TxnAttempts)
 }
 
 /// `ttl_ms` milliseconds after `now`.

@@ -69,9 +69,7 @@ impl Prepared<'_> {
         match judged {
             Ok((outcome, marks)) => {
                 let state = &mut self.state;
-                if guards::on(Guard::MaxCommitTs) {
-                    state.max_commit_ts = state.max_commit_ts.max(marks.wrote.unwrap_or_default());
-                }
+                floor::note_written(state, marks.wrote.unwrap_or_default());
                 state.read_floor = state.read_floor.max(marks.read.unwrap_or_default());
                 state.locks = state.locks.saturating_add_signed(marks.locks);
                 Ok(Ok(outcome))
@@ -87,8 +85,7 @@ fn run(batch: &mut Batch<'_>, state: &GroupState, write: &TimedWrite) -> Result<
     let WriteOp { kind, observed_version, idempotency } = &write.op;
     let commit_ts = write.commit_ts;
     let footprint = kind.footprint();
-    let first_key = (!guards::on(Guard::WholeFootprint)).then(|| Interval::point(kind.record_key().clone()));
-    let judged = first_key.as_ref().unwrap_or(&footprint);
+    let judged = &*owner::written(&footprint);
 
     let owned = owner::judge(state, judged)?;
     let recorder = idempotency.as_ref().map(|idempotency| Recorder::new(&owned[0], kind, idempotency));

@@ -111,7 +111,7 @@ pub fn decode_exported(message: v1::ExportRangeVersionsResponse) -> Result<Expor
 /// A step that brings rows to `group`, as a message. Who sends it says how long it may take.
 pub fn encode_import_request(group: GroupId, command: &MoveCommand) -> v1::ImportRangeVersionsRequest {
     let command = Some(super::moving::encode(command));
-    v1::ImportRangeVersionsRequest { group_id: group.0, timeout_ms: 0, command }
+    v1::ImportRangeVersionsRequest { group_id: group.0, timeout_ms: 0, command, pass_on: false }
 }
 
 /// A step that brings rows, from its message.

@@ -113,7 +113,8 @@ impl Lock {
         LockInfo {
             key,
             txn: self.txn,
-            primary: self.primary.clone(),
+            // Not as a part of the row: whoever waits would keep the value in memory.
+            primary: Bytes::copy_from_slice(&self.primary),
             start_ts: self.start_ts,
             expire_at: self.expire_at,
         }
@@ -202,6 +203,16 @@ mod tests {
     const ATTEMPT: Attempt = Attempt { number: 2, coordinator: 3 };
     /// An attempt as a message, with its length.
     const GOLDEN_ATTEMPT: [u8; 12] = [11, 8, 2, 17, 3, 0, 0, 0, 0, 0, 0, 0];
+
+    #[test]
+    fn who_waits_for_a_lock_keeps_nothing_of_its_value_in_memory() {
+        let txn = TxnRef { id: TxnId([7; 16]), attempt: ATTEMPT };
+        let update = Update::Put { value: vec![0; 1 << 20].into(), ttl_ms: None };
+        let lock = Lock { txn, primary: "p".into(), start_ts: ts(5), expire_at: ts(6), fingerprint: 9, update };
+        let row = lock.encode();
+        let told = Lock::decode(row.clone()).unwrap().info("k".into());
+        assert!(row.is_unique(), "{told:?}");
+    }
 
     #[test]
     fn golden_bytes() {

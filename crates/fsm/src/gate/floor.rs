@@ -12,6 +12,13 @@ pub fn needs_newest(state: &GroupState, commit_ts: Timestamp) -> bool {
     commit_ts <= state.max_commit_ts
 }
 
+/// Takes note of a version, for [`needs_newest`].
+pub fn note_written(state: &mut GroupState, commit_ts: Timestamp) {
+    if guards::on(Guard::MaxCommitTs) {
+        state.max_commit_ts = state.max_commit_ts.max(commit_ts);
+    }
+}
+
 /// Lets a commit timestamp pass that is above `read_floor`, above floor and safe point of each of `owned`, and above
 /// `newest`, the newest version of the keys (`None`: there is none, or none can be in the way).
 ///
@@ -35,6 +42,14 @@ pub fn judge(
     let floor = floors.into_iter().filter(|(guard, _)| guards::on(*guard)).filter_map(|(_, floor)| floor).max();
     let floor = floor.unwrap_or_default();
     if commit_ts > floor { Ok(()) } else { Err(Refusal::TimestampTooLow { floor }) }
+}
+
+/// Lets a lock become a version below every floor: that was decided before.
+///
+/// # Errors
+/// Only without the guard, as for [`judge`].
+pub fn judge_settling(state: &GroupState, owned: &[OwnedInterval], commit_ts: Timestamp) -> Result<(), Refusal> {
+    if guards::on(Guard::SettlingIsExempt) { Ok(()) } else { judge(state, owned, None, commit_ts) }
 }
 
 #[cfg(test)]

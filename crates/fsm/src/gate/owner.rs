@@ -1,5 +1,7 @@
 //! Refuses what this group does not own now, in part or in whole, and what it is giving up.
 
+use std::borrow::Cow;
+
 use drover_guards::{self as guards, Guard};
 use drover_keys::Interval;
 use drover_kv::{Refusal, RouteHint};
@@ -25,6 +27,25 @@ pub fn judge<'a>(state: &'a GroupState, footprint: &Interval) -> Result<&'a [Own
             let hint = state.moves.gone(footprint).map(|gone| RouteHint { group: gone.group, version: gone.version });
             Err(Refusal::RouteMoved { hint })
         }
+    }
+}
+
+/// What the gates judge of a write with this footprint: all of it, not just the key by which it was routed.
+pub fn written(footprint: &Interval) -> Cow<'_, Interval> {
+    match guards::on(Guard::WholeFootprint) {
+        true => Cow::Borrowed(footprint),
+        false => Cow::Owned(Interval::point(footprint.start().clone())),
+    }
+}
+
+/// As [`judge`], of what an entry validates. What was given up, or is about to be, cannot be validated here: others write to it.
+///
+/// # Errors
+/// As for [`judge`].
+pub fn judge_validated<'a>(state: &'a GroupState, read: &Interval) -> Result<&'a [OwnedInterval], Refusal> {
+    match guards::on(Guard::ReadsInFootprint) {
+        true => judge(state, read),
+        false => state.owner_of(read).ok_or(Refusal::RouteMoved { hint: None }),
     }
 }
 

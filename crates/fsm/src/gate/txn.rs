@@ -115,6 +115,11 @@ pub fn lock(key: &bytes::Bytes, lock: Option<&Lock>, who: Who) -> Result<Standin
     }
 }
 
+/// Whether a lock is that of this attempt, whose resolution it goes with.
+pub fn holds(lock: &Lock, txn: TxnRef) -> bool {
+    lock.txn == txn || (lock.txn.id == txn.id && !guards::on(Guard::TxnAttempts))
+}
+
 /// When a key that was read at `start_ts` has changed since, as of `commit_ts`: its newest version by then, `newest`, is
 /// younger, or it has expired in between.
 pub fn changed(newest: Option<&(Timestamp, Stored)>, start_ts: Timestamp, commit_ts: Timestamp) -> Option<Timestamp> {
@@ -141,6 +146,13 @@ pub fn may_roll_back(cause: RollbackCause, lock: Option<Timestamp>, now: Timesta
     let RollbackCause::Expired { seen } = cause else { return Ok(()) };
     let expire_at = lock.unwrap_or(seen);
     if expire_at <= now || !guards::on(Guard::TxnLockLives) { Ok(()) } else { Err(Refusal::NotExpired { expire_at }) }
+}
+
+/// Whether a participant leaves `marker`, where it has `kept` one: that of a commit stays, and so does that of a later attempt.
+pub fn is_left(marker: &TxnMarker, kept: Option<&TxnMarker>) -> bool {
+    let committed = marker.commit_ts.is_some();
+    let stays = kept.is_some_and(|kept| kept.commit_ts.is_some() || (!committed && kept.attempt >= marker.attempt));
+    !stays && guards::on(if committed { Guard::TxnSuccessMarker } else { Guard::TxnRollbackMarker })
 }
 
 #[cfg(test)]

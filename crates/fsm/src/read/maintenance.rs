@@ -9,8 +9,8 @@ use drover_keys::{CatalogVersion, End, Interval, LogicalKey};
 use drover_kv::{Mutation, TxnCommit, TxnId, TxnRef, WriteKind};
 use drover_mvcc::{RecordKind, RecordPlace, RecordRow};
 
-use super::Admitted;
 use super::page::value_bytes;
+use super::{Admitted, NAMED_BYTES};
 use crate::ApplyError;
 use crate::codec::command::{RecordName, TxnRecordName};
 use crate::codec::record::OutcomeRecord;
@@ -260,7 +260,8 @@ impl FsmHandle {
         Ok(ExpiredTxnRecords { resume, ..found })
     }
 
-    /// Shows up to `max_scanned` (at least 1) records from `from` on, or from the first; where to go on, if there are more. However
+    /// Shows up to `max_scanned` records (at least 1), whose names have no more than [`NAMED_BYTES`] together, from `from` on, or from the
+    /// first; where to go on, if there are more. However
     /// many lie under one route key, it shows no more than that. With each, whether its range moves away: nothing is removed
     /// there.
     fn each_record(
@@ -274,17 +275,18 @@ impl FsmHandle {
             Some(from) => Interval::new(from.route_key.clone(), End::Unbounded).expect("nothing lies above unbounded"),
             None => Interval::all(),
         };
-        let (mut resume, mut damaged, mut scanned) = (None, Ok(()), 0);
+        let (mut resume, mut damaged, mut scanned, mut named) = (None, Ok(()), 0, 0);
         for owned in &view.state.owned {
             let Some(part) = owned.interval.intersection(&rest) else { continue };
             let pinned = view.state.moves.is_pinned(&owned.interval);
             let from = from.filter(|from| part.contains(&from.route_key));
             view.snapshot.scan_records(owned.shard, &part, from, &mut |row| {
-                if scanned >= max_scanned.max(1) {
+                if scanned >= max_scanned.max(1) || named >= NAMED_BYTES {
                     resume = Some(row.place());
                     return ControlFlow::Break(());
                 }
                 scanned += 1;
+                named += row.route_key.len() + row.name.len();
                 damaged = visit(row, pinned);
                 if damaged.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             })?;

@@ -29,6 +29,10 @@ use crate::gate::{composed, conditions, owner};
 use crate::handle::FsmHandle;
 use crate::state::{GroupState, OwnedInterval};
 
+/// Bytes of keys after which a list of records or locks ends: what is done about them is named in one entry of the log, and each node has
+/// to take that in one message, however long the keys are.
+const NAMED_BYTES: usize = 1 << 20;
+
 /// A read that passed the gates on its whole interval.
 struct Admitted<'a> {
     view: &'a View,
@@ -122,17 +126,23 @@ impl FsmHandle {
         self.shared.cell.view()
     }
 
-    /// Judges a snapshot read at `at` again after it has read: compaction filters do not respect snapshots, and the
-    /// safe point may have passed `at` meanwhile. What the group gave up meanwhile may have been collected before that.
     fn still_kept(&self, interval: &Interval, at: Timestamp) -> Result<(), ReadError> {
-        let state = self.state();
-        if guards::on(Guard::OwnerAfterRead) {
-            owner::judge(&state, interval)?;
-        }
-        match guards::on(Guard::SafePointAfterRead) {
-            true => not_too_old(at, safe_point_of(&state, interval)),
-            false => Ok(()),
-        }
+        still_kept(&self.state(), interval, at)
+    }
+}
+
+/// Judges a snapshot read at `at` again after it has read, by the `state` of then: compaction filters do not respect snapshots, and
+/// the safe point may have passed `at` meanwhile. What the group gave up meanwhile may have been collected before that.
+///
+/// # Errors
+/// Why what was read must not be answered.
+pub fn still_kept(state: &GroupState, interval: &Interval, at: Timestamp) -> Result<(), ReadError> {
+    if guards::on(Guard::OwnerAfterRead) {
+        owner::judge(state, interval)?;
+    }
+    match guards::on(Guard::SafePointAfterRead) {
+        true => not_too_old(at, safe_point_of(state, interval)),
+        false => Ok(()),
     }
 }
 

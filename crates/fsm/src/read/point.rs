@@ -107,8 +107,8 @@ impl FsmHandle {
         Ok(versions)
     }
 
-    /// The commit timestamp of the newest version of a key, a deletion included. `None` if no version is known: a
-    /// deletion or an expiry that lies below the safe point may have been forgotten, with the version.
+    /// The commit timestamp of the newest version of a key, a deletion included. `None` if there is none, and for a deletion or an expiry
+    /// that lies below the safe point: some replicas have forgotten it.
     ///
     /// # Errors
     /// As [`FsmHandle::get`].
@@ -122,7 +122,10 @@ impl FsmHandle {
         let admitted = Admitted::judge(&view, &interval, observed, None)?;
         let logical = LogicalKey::plain(key.clone());
         admitted.key_unlocked(&logical, None)?;
-        Ok(view.snapshot.newest(admitted.owned[0].shard, &logical)?.map(|(commit_ts, _)| commit_ts))
+        let (shard, safe_point) = (admitted.owned[0].shard, admitted.owned[0].safe_point);
+        let is_kept =
+            |(commit_ts, stored): &(Timestamp, Stored)| *commit_ts > safe_point || !stored.is_absent_at(safe_point);
+        Ok(view.snapshot.newest(shard, &logical)?.filter(is_kept).map(|(commit_ts, _)| commit_ts))
     }
 }
 

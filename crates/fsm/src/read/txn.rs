@@ -7,7 +7,7 @@ use drover_keys::{CatalogVersion, Interval, LogicalKey};
 use drover_kv::{LockInfo, RefreshRequest, Refusal, TxnId, TxnStatus};
 use drover_mvcc::RecordKind;
 
-use super::Admitted;
+use super::{Admitted, NAMED_BYTES};
 use crate::cell::View;
 use crate::codec::txn::{Lock, TxnRecord, TxnState};
 use crate::error::ReadError;
@@ -56,8 +56,8 @@ impl FsmHandle {
         let shard = Admitted::judge(&view, &interval, observed, None)?.owned[0].shard;
         let record = view.snapshot.record(shard, primary, RecordKind::TxnOutcome, &id.0)?;
         let record = record.map(TxnRecord::decode).transpose()?.map(|record| record.state);
-        if let Some(TxnState::Committed { attempt, commit_ts, remote, .. }) = record {
-            return Ok(TxnStatus::Committed { attempt, commit_ts, remote });
+        if let Some(TxnState::Committed { attempt, commit_ts, .. }) = record {
+            return Ok(TxnStatus::Committed { attempt, commit_ts });
         }
         let lock = view.snapshot.lock(shard, &LogicalKey::plain(primary.clone()))?.map(Lock::decode).transpose()?;
         Ok(match (lock.filter(|lock| lock.txn.id == id), record) {
@@ -81,16 +81,19 @@ impl FsmHandle {
     ) -> Result<(Vec<LockInfo>, Option<Bytes>), ReadError> {
         let view = self.view();
         let admitted = Admitted::judge(&view, interval, observed, None)?;
-        let (mut locks, mut resume) = (Vec::new(), None);
+        let (mut locks, mut resume, mut named) = (Vec::new(), None, 0);
         for (owned, part) in admitted.parts() {
             let mut damaged = Ok(());
             view.snapshot.scan_locks(owned.shard, &part, &mut |key, lock| {
-                if locks.len() >= limit.max(1) as usize {
+                if locks.len() >= limit.max(1) as usize || named >= NAMED_BYTES {
                     resume = Some(key);
                     return ControlFlow::Break(());
                 }
                 match Lock::decode(lock) {
-                    Ok(lock) => locks.push(lock.info(key)),
+                    Ok(lock) => {
+                        named += key.len() + lock.primary.len();
+                        locks.push(lock.info(key));
+                    }
                     Err(error) => damaged = Err(error),
                 }
                 if damaged.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }

@@ -18,9 +18,12 @@ use drover_kv::{
     TxnHeartbeat, TxnId, TxnPrepare, TxnRef, TxnResolve, TxnRollback, TxnWrite, Update, Verdict, WriteKind, WriteOp,
 };
 use drover_mvcc::{Digest, DigestScope, GcRule, GcRules, GroupStore, MetaKey, StoreEnv, StoreEnvOptions};
-use drover_rafttypes::{ApplyReply, CommandBytes, ControlReply, Entry, LogId, Payload, decode_log_id};
+use drover_rafttypes::{
+    ApplyReply, CommandBytes, ControlReply, Entry, LogId, Payload, SnapshotDir, TypeConfig, decode_log_id,
+};
 use drover_wire::proto::storage::v1 as pb;
 use openraft::storage::RaftStateMachine;
+use openraft::type_config::alias::SnapshotOf;
 
 pub const GROUP: GroupId = GroupId(3);
 pub const V1: Option<CatalogVersion> = Some(CatalogVersion(1));
@@ -255,6 +258,12 @@ impl Machine {
     pub async fn command(&mut self, command: Command) {
         let entry = entry(self.term, self.next_index(), &command);
         self.apply(vec![entry]).await.unwrap();
+    }
+
+    /// A snapshot of all that was applied.
+    pub async fn latest_snapshot(&mut self) -> SnapshotOf<TypeConfig, SnapshotDir> {
+        self.handle.flush().await.unwrap();
+        self.machine.get_current_snapshot().await.unwrap().unwrap()
     }
 
     pub async fn write(&mut self, commit_ts: u64, kind: WriteKind) {

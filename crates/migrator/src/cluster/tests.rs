@@ -32,6 +32,8 @@ struct Nodes {
     /// Whether the others know who that is.
     known: bool,
     asked: Mutex<Vec<u64>>,
+    /// Who was to pass a portion on.
+    passes_on: Mutex<Vec<u64>>,
     /// Somebody else than the first one was asked for rows.
     hedged: Notify,
 }
@@ -90,9 +92,13 @@ impl NodeService for Peer {
         stream::once(once_hedged).boxed()
     }
 
-    async fn import(&self, _: v1::ImportRangeVersionsRequest) -> Result<v1::ImportRangeVersionsResponse, Error> {
-        let import = ImportJob::begun(JOB, JobEpoch(1), Interval::all(), ShardId(9), GroupId(2));
-        self.answer(encode_import_answer(&import))
+    async fn import(&self, request: v1::ImportRangeVersionsRequest) -> Result<v1::ImportRangeVersionsResponse, Error> {
+        let import = encode_import_answer(&ImportJob::begun(JOB, JobEpoch(1), Interval::all(), ShardId(9), GroupId(2)));
+        if request.pass_on {
+            self.nodes.passes_on.lock().unwrap().push(self.node.0);
+            return Ok(import);
+        }
+        self.answer(import)
     }
 
     fn snapshot_staging_dir(&self, group: GroupId) -> PathBuf {
@@ -125,8 +131,13 @@ impl Fixture {
             };
             PeerPool::new(options, PeerIdentities::open(dir.path().join(format!("peers-{node}"))).unwrap())
         };
-        let nodes =
-            Arc::new(Nodes { leader: Mutex::new(PEERS[0]), known, asked: Mutex::default(), hedged: Notify::new() });
+        let nodes = Arc::new(Nodes {
+            leader: Mutex::new(PEERS[0]),
+            known,
+            asked: Mutex::default(),
+            passes_on: Mutex::default(),
+            hedged: Notify::new(),
+        });
         let peer = |node| Arc::new(Peer { node, nodes: Arc::clone(&nodes) });
         let (peers, stop) = (pool(ME), CancellationToken::new());
         for node in PEERS {
@@ -135,6 +146,12 @@ impl Fixture {
             let server = server_builder(&Tuning::default()).add_service(InternalServer::new(pool(node), peer(node)));
             let stopped = stop.clone().cancelled_owned();
             tokio::spawn(server.serve_with_incoming_shutdown(TcpListenerStream::new(listener), stopped));
+        }
+        let until = Instant::now() + Duration::from_secs(30);
+        // Who has no connection is asked last, or by way of another node.
+        while !PEERS.iter().all(|node| peers.is_connected(*node)) {
+            assert!(Instant::now() < until, "the nodes are not connected");
+            tokio::time::sleep(Duration::from_millis(5)).await;
         }
         let directory = Arc::new(GroupDirectory::default());
         directory.set_members(GROUP, PEERS.into());
@@ -196,19 +213,23 @@ async fn a_leader_that_was_found_without_a_hint_is_asked_first_and_a_former_one_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_portion_for_a_leader_that_cannot_be_reached_goes_by_way_of_another_node() {
+    let fixture = Fixture::new(true).await;
+    assert_eq!(fixture.asked(true).await, [2]);
+    fixture.cluster.parts.peers.remove(PEERS[0]);
+    assert_eq!(fixture.asked(true).await, [0; 0], "who leads was asked without a connection");
+    let passes_on = std::mem::take(&mut *fixture.nodes.passes_on.lock().unwrap());
+    assert!(matches!(passes_on[..], [3 | 4]), "{passes_on:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_second_replica_is_asked_for_rows_while_the_first_one_takes_its_time_and_whoever_answers_is_read_from() {
     let fixture = Fixture::new(true).await;
-    let peers = &fixture.cluster.parts.peers;
-    let until = Instant::now() + Duration::from_secs(30);
-    // Who has no connection is asked last.
-    while !PEERS.iter().all(|node| peers.is_connected(*node)) {
-        assert!(Instant::now() < until, "the nodes are not connected");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
     let rows = ExportRows::Tracked { from: 0, sealed_at: None, marks: Arc::default() };
     let budget = ExportBudget { bytes: 1, scanned_bytes: 1 };
     let request = ExportRequest { group: GROUP, job: JOB, armed_at: 1, rows, budget };
-    let portions = fixture.cluster.export(&request, Prefer::Followers).await.unwrap();
+    let (node, portions) = fixture.cluster.export(&request, Prefer::Followers, &Lag::new()).await.unwrap();
+    assert_eq!(node, PEERS[0]);
     let from: Vec<u64> = portions.map(|portion| portion.unwrap().chunk.armed_at).collect().await;
     assert_eq!(from, [2]);
     assert_eq!(*fixture.nodes.asked.lock().unwrap(), [2, 3]);
@@ -231,8 +252,29 @@ fn nodes_are_asked_in_the_order_of_what_is_known_of_them() {
     for (leader, lost, followers, leaders) in table {
         for (prefer, expect) in [(Prefer::Followers, followers), (Prefer::Leader, leaders)] {
             let reachable = |node: NodeId| !lost.contains(&node.0);
-            let order = in_order(nodes(&[1, 2, 3]), prefer, NodeId(3), leader.map(NodeId), reachable);
+            let order = in_order(nodes(&[1, 2, 3]), prefer, NodeId(3), leader.map(NodeId), reachable, &Lag::new());
             assert_eq!(order, nodes(expect), "{leader:?} {lost:?} {prefer:?}");
         }
+    }
+}
+
+#[test]
+fn a_replica_that_had_less_than_the_leader_is_not_read_again_while_there_are_others() {
+    let nodes = |ids: &[u64]| ids.iter().copied().map(NodeId).collect::<Vec<_>>();
+    // Out of reach, who lags, in the order in which that was found, and the order; this node is node 3, and node 1 leads.
+    let table: [(&[u64], &[u64], &[u64]); 6] = [
+        (&[], &[3], &[1, 2, 3]),
+        (&[1], &[], &[3, 2, 1]),
+        (&[1], &[3], &[2, 1, 3]),
+        (&[1], &[2, 3], &[1, 2, 3]),
+        (&[1], &[3, 2], &[1, 3, 2]),
+        (&[1], &[3, 2, 1], &[3, 2, 1]),
+    ];
+    let began = Instant::now();
+    for (lost, lag, expect) in table {
+        let found = (0..).map(|n| began + Duration::from_secs(n));
+        let (reachable, lag) = (|node: NodeId| !lost.contains(&node.0), nodes(lag).into_iter().zip(found).collect());
+        let order = in_order(nodes(&[1, 2, 3]), Prefer::Leader, NodeId(3), Some(NodeId(1)), reachable, &lag);
+        assert_eq!(order, nodes(expect), "{lost:?} {lag:?}");
     }
 }

@@ -77,6 +77,8 @@ pub struct Here {
     pub held: watch::Sender<Held>,
     /// How many portions came here.
     pub came: AtomicUsize,
+    /// How many of them the target has refused.
+    pub refused: AtomicUsize,
 }
 
 /// Which portions of a copy are held back.
@@ -86,6 +88,8 @@ pub enum Held {
     /// The one that closes the import.
     Last,
     All,
+    /// The first one that comes.
+    First,
     /// Those of what was written meanwhile are refused, as by a disk that is full by then.
     Refused,
 }
@@ -114,7 +118,7 @@ impl NodeService for Here {
     }
 
     async fn import(&self, request: v1::ImportRangeVersionsRequest) -> Result<v1::ImportRangeVersionsResponse, Error> {
-        self.came.fetch_add(1, Ordering::SeqCst);
+        let first = self.came.fetch_add(1, Ordering::SeqCst) == 0;
         let group = self.directory.serving(GroupId(request.group_id))?;
         let command = decode_import_request(request)?;
         let MoveStep::ImportChunk(chunk) = &command.step else { unreachable!("{:?}", command.step) };
@@ -122,15 +126,19 @@ impl NodeService for Here {
         let passes = |held: &Held| match held {
             Held::Nothing | Held::Refused => true,
             Held::Last => !last,
+            Held::First => !first,
             Held::All => false,
         };
         let held = *self.held.subscribe().wait_for(passes).await.unwrap();
         if held == Held::Refused && listed {
             return Err(Error::definite(Reason::DiskFull, "there is no room"));
         }
-        tokio::time::sleep(self.import_takes).await;
-        let import = group.import(command, soon()).await?;
-        Ok(encode_import_answer(&import))
+        if !self.import_takes.is_zero() {
+            tokio::time::sleep(self.import_takes).await;
+        }
+        let import = group.import(command, soon()).await;
+        self.refused.fetch_add(import.is_err().into(), Ordering::SeqCst);
+        Ok(encode_import_answer(&import?))
     }
 
     fn snapshot_staging_dir(&self, group: GroupId) -> PathBuf {
@@ -227,6 +235,7 @@ impl Fixture {
             import_takes,
             held: watch::Sender::new(Held::Nothing),
             came: AtomicUsize::new(0),
+            refused: AtomicUsize::new(0),
         });
         let cluster = Cluster::new(ClusterParts {
             node: ME,

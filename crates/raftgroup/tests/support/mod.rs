@@ -99,6 +99,8 @@ pub struct Fixture {
     pub group: Arc<Group>,
     pub script: Arc<Script>,
     stop: CancellationToken,
+    /// Holds the group for a moment when it is to stop.
+    duties: tokio::task::JoinHandle<()>,
     log: NodeLog,
 }
 
@@ -171,18 +173,19 @@ impl Fixture {
             shard: ShardId(1),
             acquired_version: CatalogVersion::FIRST,
         };
-        tokio::spawn(Arc::clone(&group).run_duties(drover_raftgroup::granted(vec![grant]), stop.clone()));
+        let duties = tokio::spawn(Arc::clone(&group).run_duties(drover_raftgroup::granted(vec![grant]), stop.clone()));
         let mut applied = group.fsm().applied_log_id();
         while !group.fsm().state().bootstrapped || !group.is_leader() {
             // Leadership follows the entries of an election, so some entry is applied after each step.
             let _ = tokio::time::timeout(Duration::from_millis(20), applied.changed()).await;
         }
-        Ok(Self { group, script, stop, log })
+        Ok(Self { group, script, stop, duties, log })
     }
 
     pub async fn close(self) {
         self.stop.cancel();
         self.group.shutdown().await;
+        self.duties.await.unwrap();
         drop(self.group);
         self.log.close().unwrap();
     }

@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | `/healthz` | the process is alive and can answer | no answer |
 //! | `/readyz` | the node can serve; the body says what was checked | 503, the body says what is missing |
+//! | `/readyz/traffic` | the node takes requests, whatever its replicas do | as above |
 //! | `/metrics` | Prometheus text | 500 |
 //!
 //! The server is up before the storage is open, so that a long recovery can be told from a dead process. Knows nothing of
@@ -71,6 +72,7 @@ impl AdminServer {
         let router = Router::new()
             .route("/healthz", get(|| async { "alive\n" }))
             .route("/readyz", get(ready))
+            .route("/readyz/traffic", get(ready_for_traffic))
             .route("/metrics", get(render))
             .with_state(Shared { readiness, metrics });
         axum::serve(self.listener, router).with_graceful_shutdown(stop).await
@@ -78,7 +80,14 @@ impl AdminServer {
 }
 
 async fn ready(State(shared): State<Shared>) -> Response {
-    let report = shared.readiness.report();
+    answer(shared.readiness.report())
+}
+
+async fn ready_for_traffic(State(shared): State<Shared>) -> Response {
+    answer(shared.readiness.report().for_traffic())
+}
+
+fn answer(report: ReadinessReport) -> Response {
     let status = if report.is_ready() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     (status, Json(report)).into_response()
 }

@@ -41,6 +41,15 @@ impl ReadinessReport {
         Self { ready: !checks.is_empty() && checks.iter().all(|check| check.ok), checks }
     }
 
+    /// Only what a node needs to take requests: it passes them on to groups of which it has no replica, or none that works. One that is
+    /// in touch with no group at all reaches nobody.
+    #[must_use]
+    pub fn for_traffic(self) -> Self {
+        let is_group = |check: &Check| check.what.starts_with("group ");
+        let reaches_some = self.checks.iter().any(|check| is_group(check) && check.ok);
+        Self::new(self.checks.into_iter().filter(|check| !(reaches_some && is_group(check))).collect())
+    }
+
     /// Whether the node can serve.
     pub fn is_ready(&self) -> bool {
         self.ready
@@ -81,6 +90,21 @@ impl ReadinessSlot {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_replica_that_has_stopped_does_not_keep_others_from_being_served() {
+        let check = |what: &str, ok| Check::new(what, ok, "");
+        let table = [
+            (vec![check("serving", true), check("group 2", false), check("group 3", true)], true),
+            (vec![check("serving", true), check("group 2", false), check("group 3", false)], false),
+            (vec![check("serving", true)], true),
+            (vec![check("serving", false), check("group 2", true)], false),
+            (vec![check("start", false)], false),
+        ];
+        for (checks, expect) in table {
+            assert_eq!(ReadinessReport::new(checks.clone()).for_traffic().is_ready(), expect, "{checks:?}");
+        }
+    }
 
     #[test]
     fn ready_means_that_something_was_checked_and_all_of_it_holds() {

@@ -122,6 +122,7 @@ impl Config {
         drover_migrator::MigratorOptions {
             chunk_bytes: usize::try_from(migration.chunk_bytes.0).unwrap_or(usize::MAX),
             share_percent: u32::try_from(migration.share_percent).unwrap_or(u32::MAX),
+            streams: usize::try_from(migration.streams).unwrap_or(usize::MAX),
             jobs_at_once: usize::try_from(migration.jobs_at_once).unwrap_or(usize::MAX),
             slowest_writers: migration.slowest_writers_bytes_per_second.0,
             failed_copy_kept: migration.failed_copy_kept,

@@ -274,7 +274,7 @@ group = 3
         /// are not in files yet.
         "block_cache_bytes" => block_cache_bytes: ByteSize, default "256MiB", range MIB..=u64::MAX;
         /// The part of `block_cache_bytes` that writes may take which are not in files yet; at most half of it.
-        "write_buffer_bytes" => write_buffer_bytes: ByteSize, default "128MiB", range MIB..=u64::MAX;
+        "write_buffer_bytes" => write_buffer_bytes: ByteSize, default "96MiB", range MIB..=u64::MAX;
         /// Threads that flush and compact, shared by all replicas of the node.
         "background_threads" => background_threads: u64, default "2", range 1..=1024;
         /// Bytes that they write per second, over all replicas of the node: about two thirds of what the disk takes, and of that its share for each
@@ -334,7 +334,7 @@ group = 3
         "max_deadline_ms" => max_deadline: Duration, default "1m", range 100..=DAY;
         /// Most keys that a transaction may write.
         "max_mutations" => max_mutations: u64, default "100000", range 1..=10_000_000;
-        /// Most keys and ranges that a transaction may have read.
+        /// Most keys and ranges that a transaction may have read, and most keys that are read together.
         "max_reads" => max_reads: u64, default "100000", range 1..=10_000_000;
         /// Most rows that the ranges which a transaction has read may hold in one group: those that it can have seen. All of them
         /// are looked at again when it commits.
@@ -356,6 +356,9 @@ group = 3
         /// How much of its time a copy may be at work, in percent. For the rest it leaves the machines to clients. Once writes are
         /// held back it does not rest, nor does one that may be as fast as it goes.
         "share_percent" => share_percent: u64, default "50", range 1..=100;
+        /// Parallel streams of one copy: so many chunks are on their way to the target at once. More of them help where nodes are far
+        /// from each other; who commits behind them waits for all. The rate and the share are those of all streams together.
+        "streams" => streams: u64, default "1", range 1..=16;
         /// Ranges that are copied at once. Further jobs wait for their turn, in the order in which they were started.
         "jobs_at_once" => jobs_at_once: u64, default "4", range 1..=64;
         /// If the copy of a range does not catch up with what is written into it, the writers of that range are slowed down, to no

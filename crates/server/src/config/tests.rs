@@ -228,7 +228,7 @@ fn relations_between_settings_are_checked_and_name_the_setting_to_change() {
         (&[("storage.raftlog_queue_bytes", "1MiB")], "storage.raftlog_queue_bytes: 1.0 MiB is below"),
         (
             &[("storage.block_cache_bytes", "100MiB")],
-            "storage.write_buffer_bytes: 128.0 MiB is more than half of storage.block_cache_bytes (100.0 MiB)",
+            "storage.write_buffer_bytes: 96.0 MiB is more than half of storage.block_cache_bytes (100.0 MiB)",
         ),
         (&[("storage.raftlog_max_bytes", "100MiB")], "storage.raftlog_max_bytes: 100.0 MiB is below two files"),
         (&[("raft.snapshot_entries", "100")], "raft.purge_batch_entries: 256 is above raft.snapshot_entries (100)"),
@@ -263,6 +263,8 @@ fn what_makes_no_sense_for_a_move_is_refused_with_line_and_field() {
         ("bytes_per_second", "1"),
         ("share_percent", "0"),
         ("share_percent", "101"),
+        ("streams", "0"),
+        ("streams", "17"),
         ("jobs_at_once", "0"),
         ("jobs_at_once", "65"),
         ("slowest_writers_bytes_per_second", "fast"),
@@ -280,6 +282,8 @@ fn what_makes_no_sense_for_a_move_is_refused_with_line_and_field() {
         assert_eq!(error.problems()[0].field, path);
         assert!(error.to_string().contains(&format!("node.toml:{line}:")), "{field} = {value}: {error}");
     }
+    let parallel = parse(&render::example(), &[], &[("migration.streams", "16")]).unwrap();
+    assert_eq!(parallel.migrator_options().streams, 16);
     let unlimited = parse(&render::example(), &[], &[("migration.bytes_per_second", "0")]).unwrap();
     assert_eq!(unlimited.job_options().max_bytes_per_second, 0);
 }

@@ -47,6 +47,17 @@ pub enum DataDirError {
         /// The directory.
         root: PathBuf,
     },
+    /// It is empty, and nobody has said that the cluster is new.
+    #[error(
+        "the data directory {} is empty, and by [bootstrap] this node is one of those that found the cluster. If the cluster is new, start \
+         each of them with --found this once. If it is not, this is not the directory of the node: mount its disk, or replace the node by a \
+         new one; no group was founded",
+        root.display()
+    )]
+    NothingToGoOnWith {
+        /// The directory.
+        root: PathBuf,
+    },
     /// Something stands where only stores of groups may.
     #[error("{} is not the store of a group; move it away; nothing was changed", path.display())]
     Foreign {

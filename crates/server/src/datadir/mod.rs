@@ -9,6 +9,7 @@
 //! snapshots/      snapshots on their way in or out
 //! peers           what this node remembers of the others
 //! nodes           where the nodes of the cluster were when that last changed, one address in a line
+//! promise         by which longest election timeout voters here may have made promises, in milliseconds
 //! replicas        which replicas this node holds (see `replicas.rs` for its format)
 //! ```
 //!
@@ -46,6 +47,7 @@ const SNAPSHOTS: &str = "snapshots";
 const PEERS: &str = "peers";
 const REPLICAS: &str = "replicas";
 const NODES: &str = "nodes";
+const PROMISE: &str = "promise";
 
 /// An empty directory that is to become the data directory of a node whose number is not known yet.
 #[derive(Debug)]
@@ -94,28 +96,36 @@ pub struct DataDir {
     root: PathBuf,
     identity: Identity,
     created: bool,
+    may_be_new: bool,
     _lock: DirLock,
 }
 
 impl DataDir {
-    /// Opens the data directory of a node, or makes one if `root` is absent or empty.
+    /// Opens the data directory of a node, or makes one if `root` is absent or empty, and `may_be_new`. Of a node that founds a cluster
+    /// with others nobody can tell the first start from one without its disk, or with one that is not mounted: somebody has to say so.
     ///
     /// # Errors
     /// See [`DataDirError`]; nothing that was there before has been changed.
-    pub fn open(root: &Path, cluster: ClusterId, node: NodeId) -> Result<Self, DataDirError> {
+    pub fn open(root: &Path, cluster: ClusterId, node: NodeId, may_be_new: bool) -> Result<Self, DataDirError> {
         let failed =
             |doing: &'static str| move |source: io::Error| DataDirError::Io { doing, path: root.to_owned(), source };
         durable::create_dir_all(root).map_err(failed("create"))?;
         let lock = DirLock::acquire(root)?;
         let (identity, created) = match read_identity(root)? {
             Some(identity) => (identity, false),
-            None => (create_identity(root, cluster, node)?, true),
+            None => {
+                refuse_foreign(root)?;
+                if !may_be_new {
+                    return Err(DataDirError::NothingToGoOnWith { root: root.to_owned() });
+                }
+                (create_identity(root, cluster, node)?, true)
+            }
         };
         identity.check_owner(cluster, node).map_err(|error| DataDirError::identity(root, error))?;
         for dir in [RAFTLOG, GROUPS, SNAPSHOTS] {
             durable::create_dir_all(&root.join(dir)).map_err(failed("create folders in"))?;
         }
-        Ok(Self { root: root.to_owned(), identity, created, _lock: lock })
+        Ok(Self { root: root.to_owned(), identity, created, may_be_new, _lock: lock })
     }
 
     /// The directory.
@@ -189,7 +199,7 @@ impl DataDir {
     /// how the log was found before it was opened.
     ///
     /// # Errors
-    /// If the file is damaged or missing, or cannot be read or written.
+    /// If the file is damaged or missing, or cannot be read or written; [`DataDirError::NothingToGoOnWith`].
     pub fn replicas(
         &self,
         founding: impl IntoIterator<Item = (GroupId, ReplicaId)>,
@@ -197,7 +207,15 @@ impl DataDir {
     ) -> Result<ReplicaRecords, DataDirError> {
         let has_settled = self.has_settled()?;
         let used = has_settled || log == LogDir::Used || !self.groups()?.is_empty();
-        let records = ReplicaRecords::open(self.root.join(REPLICAS), founding, used)?;
+        let path = self.root.join(REPLICAS);
+        let mut founding = founding.into_iter().peekable();
+        if !self.may_be_new && !used && founding.peek().is_some() {
+            let noted = path.try_exists();
+            if !noted.map_err(|source| DataDirError::Io { doing: "look for", path: path.clone(), source })? {
+                return Err(DataDirError::NothingToGoOnWith { root: self.root.clone() });
+            }
+        }
+        let records = ReplicaRecords::open(path, founding, used)?;
         if !has_settled {
             let path = self.root.join(IDENTITY);
             fs::rename(self.root.join(NEW_IDENTITY), &path)
@@ -225,6 +243,40 @@ impl DataDir {
     pub fn note_nodes(&self, addresses: &[String]) -> Result<(), DataDirError> {
         let path = self.root.join(NODES);
         durable::write(&path, render_nodes(addresses).as_bytes()).map_err(|source| DataDirError::Io {
+            doing: "write",
+            path,
+            source,
+        })
+    }
+
+    /// The longest election timeout, in milliseconds, by which voters here may have promised a leader not to vote for another one. From
+    /// now on they promise by `present_ms`, which is noted before.
+    ///
+    /// # Errors
+    /// If the file cannot be read or written.
+    pub fn promised_ms(&self, present_ms: u64) -> Result<u64, DataDirError> {
+        let path = self.root.join(PROMISE);
+        let unreadable = |source| DataDirError::Io { doing: "read", path: path.clone(), source };
+        let noted = match fs::read_to_string(&path) {
+            Ok(text) => {
+                text.trim().parse().map_err(|error| unreadable(io::Error::new(io::ErrorKind::InvalidData, error)))?
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => 0,
+            Err(error) => return Err(unreadable(error)),
+        };
+        if noted < present_ms {
+            self.note_promise(present_ms)?;
+        }
+        Ok(present_ms.max(noted))
+    }
+
+    /// Notes that all promises that are not over were made by this election timeout, or a shorter one.
+    ///
+    /// # Errors
+    /// If the file cannot be written; then the longer one is left.
+    pub fn note_promise(&self, election_max_ms: u64) -> Result<(), DataDirError> {
+        let path = self.root.join(PROMISE);
+        durable::write(&path, format!("{election_max_ms}\n").as_bytes()).map_err(|source| DataDirError::Io {
             doing: "write",
             path,
             source,
@@ -320,7 +372,7 @@ mod tests {
     const NODE: NodeId = NodeId(3);
 
     fn open(root: &Path) -> Result<DataDir, DataDirError> {
-        DataDir::open(root, CLUSTER, NODE)
+        DataDir::open(root, CLUSTER, NODE, true)
     }
 
     fn listing(root: &Path) -> Vec<(String, Vec<u8>)> {
@@ -359,6 +411,17 @@ mod tests {
         assert_eq!(dir.known_nodes(), ["a:1", "b:2"]);
         fs::write(temp.path().join(NODES), [0xff, 0xfe]).unwrap();
         assert_eq!(dir.known_nodes(), [""; 0]);
+    }
+
+    #[test]
+    fn a_longer_promise_is_known_until_it_is_said_to_be_over() {
+        let temp = tempfile::tempdir().unwrap();
+        let promised = |present_ms| open(temp.path()).unwrap().promised_ms(present_ms).unwrap();
+        assert_eq!([600, 3_000, 600, 600].map(promised), [600, 3_000, 3_000, 3_000]);
+        open(temp.path()).unwrap().note_promise(600).unwrap();
+        assert_eq!(promised(500), 600);
+        fs::write(temp.path().join(PROMISE), "soon").unwrap();
+        assert!(matches!(open(temp.path()).unwrap().promised_ms(600), Err(DataDirError::Io { .. })));
     }
 
     proptest! {
@@ -415,9 +478,9 @@ mod tests {
         let temp = tempfile::tempdir().unwrap();
         drop(open(temp.path()).unwrap());
         let before = listing(temp.path());
-        let error = DataDir::open(temp.path(), CLUSTER, NodeId(4)).unwrap_err().to_string();
+        let error = DataDir::open(temp.path(), CLUSTER, NodeId(4), true).unwrap_err().to_string();
         assert!(error.contains("node 3") && error.contains("node 4"), "{error}");
-        let error = DataDir::open(temp.path(), ClusterId([8; 16]), NODE).unwrap_err().to_string();
+        let error = DataDir::open(temp.path(), ClusterId([8; 16]), NODE, true).unwrap_err().to_string();
         assert!(error.contains(&CLUSTER.to_string()) && error.contains("cluster"), "{error}");
         assert_eq!(listing(temp.path()), before);
     }
@@ -472,6 +535,22 @@ mod tests {
         dir.replicas([], LogDir::Unused).unwrap();
         assert_eq!(all.map(|log| dir.expect_log(log).is_ok()), [false, true, true]);
         assert_eq!(all.map(|log| dir.replicas([], log).is_ok()), [true; 3]);
+    }
+
+    #[test]
+    fn an_empty_directory_founds_a_cluster_only_if_somebody_says_so() {
+        let temp = tempfile::tempdir().unwrap();
+        let founding = [(GroupId(1), ReplicaId(1))];
+        let reopen = |may_be_new| DataDir::open(temp.path(), CLUSTER, NODE, may_be_new);
+        assert!(matches!(reopen(false), Err(DataDirError::NothingToGoOnWith { .. })));
+        // Another node may be given the place.
+        assert!(!temp.path().join(NEW_IDENTITY).exists());
+        // A first start that ended before the replicas were noted.
+        drop(reopen(true).unwrap());
+        let refused = reopen(false).unwrap().replicas(founding, LogDir::Unused);
+        assert!(matches!(refused, Err(DataDirError::NothingToGoOnWith { .. })), "{refused:?}");
+        reopen(true).unwrap().replicas(founding, LogDir::Unused).unwrap();
+        reopen(false).unwrap().replicas(founding, LogDir::Used).unwrap();
     }
 
     #[test]

@@ -14,6 +14,7 @@ mod process;
 mod replica;
 mod requests;
 
+use drover_keys::NodeId;
 use parking_lot::Mutex;
 use prometheus::core::Collector;
 use prometheus::{
@@ -87,6 +88,20 @@ pub struct LinkMetrics {
     pub messages: IntCounterVec,
     /// Bytes; label `direction` is `in` or `out`.
     pub bytes: IntCounterVec,
+}
+
+impl LinkMetrics {
+    /// Shows nothing any more of a node that was removed.
+    pub fn forget(&self, node: NodeId) {
+        let peer = node.to_string();
+        // Each fails if it showed nothing.
+        let _ = self.connected.remove_label_values(&[&peer]);
+        let _ = self.connects.remove_label_values(&[&peer]);
+        for direction in ["in", "out"] {
+            let _ = self.messages.remove_label_values(&[peer.as_str(), direction]);
+            let _ = self.bytes.remove_label_values(&[peer.as_str(), direction]);
+        }
+    }
 }
 
 /// The node's hybrid logical clock.
@@ -315,6 +330,7 @@ mod tests {
             reserve_bytes: 9,
             used_bytes: u64::MAX,
             full: true,
+            tight: false,
             exhausted: false,
         });
         let text = metrics.render().unwrap();

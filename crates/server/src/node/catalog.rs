@@ -38,6 +38,8 @@ const IN_TOUCH: Duration = Duration::from_secs(3);
 const FIRST_WORD: Duration = Duration::from_secs(1);
 /// How long one node is followed before another one is.
 const FOLLOW_ONE: Duration = Duration::from_secs(30);
+/// How long a node may take at first to tell routes that somebody waits for. Twice as long each time that another one tells no more.
+const PATIENCE: Duration = Duration::from_secs(1);
 /// Pause before another node, or the same one again, is asked for its routes.
 const PAUSE: Duration = Duration::from_millis(200);
 
@@ -87,7 +89,7 @@ fn tells_all(catalog: &Catalog, known: &Topology, node: NodeId, last_contact: Op
 /// of the cluster are known.
 pub async fn follow_nodes(me: String, seeds: Vec<String>, followed: Followed, stop: CancellationToken) {
     let mut by_replica = followed.by_replica.subscribe();
-    let mut next = 0;
+    let (mut next, mut patience) = (0, PATIENCE);
     while !stop.is_cancelled() {
         let known = followed.topology.current();
         // Those that hold the catalog: others may follow this node.
@@ -105,6 +107,7 @@ pub async fn follow_nodes(me: String, seeds: Vec<String>, followed: Followed, st
             () = stop.cancelled() => return,
             told = by_replica.wait_for(|told| !*told) => if told.is_err() { return },
         }
+        let before = followed.routes.current().version();
         let following = async {
             match source {
                 Some(address) => follow_node(address, &followed).await,
@@ -116,11 +119,35 @@ pub async fn follow_nodes(me: String, seeds: Vec<String>, followed: Followed, st
             _ = by_replica.wait_for(|told| *told) => continue,
             // A source that hears of nothing any more looks like a catalog in which nothing happens.
             () = tokio::time::sleep(FOLLOW_ONE) => continue,
+            () = is_behind(&followed.routes, patience) => patience = (2 * patience).min(FOLLOW_ONE),
             ended = following => if let Err(error) = ended {
                 tracing::debug!(?source, %error, "what a node knows cannot be followed any further");
             },
         }
+        if followed.routes.current().version() > before {
+            patience = PATIENCE;
+        }
         tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// Returns when somebody has waited for newer routes for as long as `patience`, and none came: whoever tells them may be behind.
+async fn is_behind(routes: &RouteCache, patience: Duration) {
+    let (mut wanted, mut versions) = (routes.wanted(), routes.versions());
+    loop {
+        let known = *versions.borrow_and_update();
+        // The senders live as long as `routes`.
+        let _ = wanted.wait_for(|wanted| wanted.is_above(known)).await;
+        tokio::select! {
+            _ = versions.changed() => {}
+            () = tokio::time::sleep(patience) => {
+                // Whoever waits asks the group again in between.
+                let still = wanted.wait_for(|wanted| wanted.is_above(known));
+                if tokio::time::timeout(patience, still).await.is_ok() {
+                    return;
+                }
+            }
+        }
     }
 }
 
@@ -129,7 +156,7 @@ pub async fn exists_elsewhere(addresses: &[String], cluster: ClusterId) -> bool 
     let asked = addresses.iter().map(|address| async move {
         let known = async {
             let mut client = ClusterClient::new(net::connect_to(address).await.ok()?);
-            let request = v1::WatchTopologyRequest { known_revision: 0, cluster_id: cluster.to_string() };
+            let request = v1::WatchTopologyRequest { cluster_id: cluster.to_string(), ..Default::default() };
             client.watch_topology(request).await.ok()?.into_inner().message().await.ok()?
         };
         tokio::time::timeout(FIRST_WORD, known).await.ok().flatten().is_some()
@@ -155,7 +182,7 @@ async fn follow_node(address: &str, followed: &Followed) -> Result<(), FollowErr
 async fn follow_topology(channel: Channel, followed: &Followed) -> Result<(), FollowError> {
     let topology = &followed.topology;
     let (known_revision, cluster_id) = (topology.current().revision, followed.cluster.to_string());
-    let request = v1::WatchTopologyRequest { known_revision, cluster_id };
+    let request = v1::WatchTopologyRequest { known_revision, cluster_id, only_nodes: false };
     let mut told = ClusterClient::new(channel).watch_topology(request).await?.into_inner();
     if known_revision == 0 {
         // One that knows nothing itself says nothing; another one may know.
@@ -295,6 +322,26 @@ pub async fn create(group: Arc<Group>, command: CatalogCommand, stop: Cancellati
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_source_is_behind_when_somebody_waits_for_what_it_does_not_tell() {
+        let routes = RouteCache::unknown();
+        let version = routes.current().version();
+        let patience = Duration::from_millis(50);
+        routes.newer_than(version, std::time::Instant::now()).await;
+        let calm = tokio::time::timeout(4 * patience, is_behind(&routes, patience)).await;
+        assert!(calm.is_err(), "nobody waits any more");
+        let waiting = async {
+            for _ in 0..3_000 {
+                routes.newer_than(version, std::time::Instant::now() + Duration::from_millis(20)).await;
+                tokio::time::sleep(Duration::from_millis(2)).await;
+            }
+        };
+        tokio::select! {
+            () = is_behind(&routes, patience) => {}
+            () = waiting => panic!("nobody has noticed"),
+        }
+    }
 
     #[test]
     fn a_replica_is_asked_alone_only_while_it_must_know_everything() {

@@ -37,14 +37,14 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 
-use crate::admin::{AdminServer, ReadinessSlot};
+use crate::admin::{AdminServer, ReadinessReport, ReadinessSlot};
 use crate::config::Config;
 use crate::datadir::{DataDir, DataDirError};
 use crate::disk::DiskWatch;
 use crate::lifecycle::{Drain, Ended, Shutdown};
 use crate::listen::{ListenError, listen_for_nodes};
 use crate::metrics::Metrics;
-use crate::services::{Front, FrontParts};
+use crate::services::{Front, FrontParts, Nodes};
 
 pub use build::version as build_version;
 pub use clock::{NodeClock, SystemClock, shift_clock};
@@ -105,6 +105,11 @@ pub enum Stopped {
     Drained,
     /// The time for the drain was over, or it was asked a second time.
     CutOff,
+}
+
+/// Whether a node founds its cluster with others, by its configuration.
+pub fn founds(config: &Config) -> bool {
+    replicas::founding(config).next().is_some()
 }
 
 /// How long the parts of a node may take to end after the drain.
@@ -241,7 +246,10 @@ async fn live(
         known,
         stop.clone(),
     );
-    let (server, health) = serve::start(&config, grpc, view, Arc::clone(&service), Arc::clone(&peers), stop.clone())?;
+    let configured = config.bootstrap.nodes.iter().map(|node| (node.id, node.grpc.as_str().to_owned()));
+    let nodes = Nodes::new(config.cluster.id, view, configured);
+    let (server, health) =
+        serve::start(&config, grpc, Arc::clone(&nodes), Arc::clone(&service), Arc::clone(&peers), stop.clone())?;
 
     let parts = ReplicaParts {
         data: Arc::clone(&data),
@@ -266,7 +274,7 @@ async fn live(
     replicas.start(&stop).await;
     tokio::spawn(Arc::clone(&replicas).host(stop.clone()));
     tokio::spawn(locks::tend(Arc::clone(front.coordinator()), config.txn.lock_ttl, stop.clone()));
-    tokio::spawn(relief::relieve(Arc::clone(&replicas), watch.subscribe(), stop.clone()));
+    tokio::spawn(relief::relieve(Arc::clone(&replicas), nodes, watch.subscribe(), stop.clone()));
     let leaving = CancellationToken::new();
     tokio::spawn(tell_health(health.clone(), readiness_view, leaving.clone()));
     let node = Node { front, service, replicas: Arc::clone(&replicas), peers: pool, health, leaving };
@@ -416,11 +424,11 @@ async fn set_health(health: &tonic_health::server::HealthReporter, ready: bool) 
     }
 }
 
-/// Lets the standard health service say what `/readyz` says, until the node begins to stop.
+/// Lets the standard health service say what `/readyz/traffic` says, until the node begins to stop.
 async fn tell_health(health: tonic_health::server::HealthReporter, view: NodeView, leaving: CancellationToken) {
     let mut told = None;
     loop {
-        let ready = crate::admin::Readiness::checks(&view).iter().all(|check| check.ok);
+        let ready = ReadinessReport::new(crate::admin::Readiness::checks(&view)).for_traffic().is_ready();
         if told != Some(ready) {
             set_health(&health, ready).await;
             told = Some(ready);

@@ -22,7 +22,7 @@ use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 
 use super::NodeClock;
-use crate::disk::DiskState;
+use crate::disk::{DiskState, Takes};
 use crate::services::disk_full;
 
 /// How long the oracle here may take for a request from a peer.
@@ -137,7 +137,7 @@ impl NodeService for PeerService {
         let is_sum = call.as_ref().is_ok_and(|call| matches!(call.op, GroupOp::SumRange { .. }));
         let _at_work = (!is_sum).then(|| self.calls.token());
         let answer = match call {
-            Ok(call) if self.disk.borrow().full && needs_space(&call.op) => Err(disk_full()),
+            Ok(call) if self.disk.borrow().refuses(takes(&call.op)) => Err(disk_full()),
             Ok(call) => {
                 let deadline = Instant::now() + Duration::from_millis(u64::from(call.timeout_ms));
                 self.directory.serve(call, deadline).await
@@ -185,11 +185,16 @@ impl NodeService for PeerService {
     }
 
     async fn import(&self, request: v1::ImportRangeVersionsRequest) -> Result<v1::ImportRangeVersionsResponse, Error> {
+        let deadline = Instant::now() + Duration::from_millis(u64::from(request.timeout_ms));
+        let passed_on = request.pass_on && !self.calls.is_closed();
         let _at_work = self.calls.token();
+        if passed_on && let Some(leader) = self.leads_elsewhere(GroupId(request.group_id)) {
+            let request = v1::ImportRangeVersionsRequest { pass_on: false, ..request };
+            return self.peers.import_range_versions(leader, request, deadline.into()).await;
+        }
         if self.disk.borrow().full {
             return Err(disk_full());
         }
-        let deadline = Instant::now() + Duration::from_millis(u64::from(request.timeout_ms));
         let group = self.directory.serving(GroupId(request.group_id))?;
         let import = group.import(decode_import_request(request)?, deadline).await?;
         Ok(encode_import_answer(&import))
@@ -200,14 +205,20 @@ impl NodeService for PeerService {
     }
 }
 
-/// Whether a request is refused while there is no space. One that does not decode is refused for that, elsewhere.
-fn needs_space(op: &GroupOp) -> bool {
+/// What a request does to the space of this node. One that does not decode is refused for that, elsewhere.
+fn takes(op: &GroupOp) -> Takes {
     match op {
-        // Locks that stay hold others up for as long as disks are full.
-        GroupOp::Write(op) => !matches!(&op.kind, WriteKind::Txn(step) if step.ends_a_transaction()),
-        GroupOp::Catalog { command } => {
-            decode_catalog_command(command.clone()).is_ok_and(|command| !command.kind.is_upkeep())
-        }
+        GroupOp::Write(op) => match &op.kind {
+            // Locks that stay hold others up for as long as disks are full.
+            WriteKind::Txn(step) if step.ends_a_transaction() => Takes::Nothing,
+            WriteKind::Settle { .. } => Takes::Little,
+            kind if kind.only_deletes() => Takes::Little,
+            _ => Takes::Room,
+        },
+        GroupOp::Catalog { command } => match decode_catalog_command(command.clone()) {
+            Ok(command) if !command.kind.is_upkeep() => Takes::Room,
+            Ok(_) | Err(_) => Takes::Nothing,
+        },
         // What was begun is finished: the steps themselves need next to nothing, and free more.
         GroupOp::MoveStep { .. }
         | GroupOp::ObserveMove { .. }
@@ -219,7 +230,7 @@ fn needs_space(op: &GroupOp) -> bool {
         | GroupOp::Describe { .. }
         | GroupOp::ReadCatalog { .. }
         | GroupOp::JudgeCatalog { .. }
-        | GroupOp::JobProgress { .. } => false,
+        | GroupOp::JobProgress { .. } => Takes::Nothing,
     }
 }
 

@@ -71,6 +71,8 @@ impl Announcement {
     /// Registers as a client would, with whichever node answers first.
     async fn register_by_seed(&self, id: RequestId, actor: &str) -> Result<(), Error> {
         let mut last = Error::definite(Reason::Unavailable, "no other node is configured");
+        // An address may have come to a node of another cluster. That is a reason to stop only if nobody else can be asked.
+        let (mut foreign, mut others) = (None, 0);
         for seed in &self.seeds {
             let request = v1::RegisterNodeRequest {
                 store_id: Bytes::copy_from_slice(&self.store.0),
@@ -93,12 +95,24 @@ impl Announcement {
             };
             match tokio::time::timeout(SEED, asked).await {
                 Ok(Some(Ok(()))) => return Ok(()),
+                Ok(Some(Err(error))) if error.reason == Reason::WrongCluster => {
+                    foreign = Some(error);
+                    others += 1;
+                }
                 Ok(Some(Err(error))) if judge(false, Some(&error)) == Next::Stop => return Err(error),
                 Ok(Some(Err(error))) => last = error,
                 Ok(None) | Err(_) => {}
             }
         }
-        Err(last)
+        match foreign {
+            Some(error) if others == self.seeds.len() => Err(error),
+            Some(error) => {
+                let message =
+                    format!("no node of this cluster answers, and one of another cluster does: {}", error.message);
+                Err(Error::definite(Reason::Unavailable, message))
+            }
+            None => Err(last),
+        }
     }
 
     fn heartbeat(&self, serving: bool) -> CatalogCommandKind {

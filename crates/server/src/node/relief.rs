@@ -7,31 +7,32 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_catalog::Topology;
-use drover_keys::{ClusterId, NodeId};
-use drover_seams::net;
+use drover_keys::NodeId;
 use drover_wire::proto::v1;
-use drover_wire::proto::v1::cluster_client::ClusterClient;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::replicas::{Replicas, Successors};
 use crate::disk::DiskState;
+use crate::services::Nodes;
 
 /// Between two attempts. One may fail, and a full node may win an election.
 const PAUSE: Duration = Duration::from_secs(2);
-/// How long the others may take to say how they are.
-const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long handing over may take.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Hands leaderships over for as long as the disk is full, until `stop`.
-pub async fn relieve(replicas: Arc<Replicas>, mut disk: watch::Receiver<DiskState>, stop: CancellationToken) {
+pub async fn relieve(
+    replicas: Arc<Replicas>,
+    nodes: Arc<Nodes>,
+    mut disk: watch::Receiver<DiskState>,
+    stop: CancellationToken,
+) {
     let relieving = async {
         while disk.wait_for(|state| state.full).await.is_ok() {
             if replicas.leads() {
-                let followed = replicas.followed();
-                let roomy = with_space(&followed.topology.current(), followed.cluster).await;
+                let others: Vec<NodeId> = nodes.others().into_keys().collect();
+                let roomy = with_space(&nodes.heard_of(&others).await);
                 replicas.hand_over(Successors::WithSpace(&roomy), HAND_OVER_TIMEOUT).await;
             }
             tokio::time::sleep(PAUSE).await;
@@ -43,24 +44,10 @@ pub async fn relieve(replicas: Arc<Replicas>, mut disk: watch::Receiver<DiskStat
     }
 }
 
-/// The nodes that say that they have space.
-async fn with_space(topology: &Topology, cluster: ClusterId) -> BTreeSet<NodeId> {
-    let asked = topology.nodes.iter().map(|(node, addresses)| async move {
-        let asking = async {
-            let mut client = ClusterClient::new(net::connect_to(&addresses.address).await.ok()?);
-            client.get_node_status(v1::GetNodeStatusRequest {}).await.ok()
-        };
-        let answer = tokio::time::timeout(ASK_TIMEOUT, asking).await.ok().flatten()?.into_inner();
-        takes_writes(&answer, *node, cluster).then_some(*node)
-    });
-    futures::future::join_all(asked).await.into_iter().flatten().collect()
-}
-
-/// Whether what was asked is this node of this cluster, and would take writes.
-fn takes_writes(answer: &v1::GetNodeStatusResponse, node: NodeId, cluster: ClusterId) -> bool {
-    let status = answer.node.as_ref();
-    answer.cluster_id == cluster.to_string()
-        && status.is_some_and(|status| status.node_id == node.0 && !status.disk_full && !status.draining)
+/// The nodes that say that they would take writes.
+fn with_space(told: &[v1::NodeStatus]) -> BTreeSet<NodeId> {
+    let takes_writes = |status: &&v1::NodeStatus| status.error.is_empty() && !status.disk_full && !status.draining;
+    told.iter().filter(takes_writes).map(|status| NodeId(status.node_id)).collect()
 }
 
 #[cfg(test)]
@@ -68,20 +55,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_node_that_is_the_one_asked_and_not_full_itself_takes_writes() {
-        let (node, cluster) = (NodeId(2), ClusterId([7; 16]));
-        let status = v1::NodeStatus { node_id: 2, ..Default::default() };
-        let answer = |cluster: ClusterId, node| v1::GetNodeStatusResponse { cluster_id: cluster.to_string(), node };
-        let table = [
-            (answer(cluster, Some(status.clone())), true),
-            (answer(cluster, Some(v1::NodeStatus { disk_full: true, ..status.clone() })), false),
-            (answer(cluster, Some(v1::NodeStatus { draining: true, ..status.clone() })), false),
-            (answer(cluster, Some(v1::NodeStatus { node_id: 3, ..status.clone() })), false),
-            (answer(ClusterId([8; 16]), Some(status)), false),
-            (answer(cluster, None), false),
+    fn only_a_node_that_answers_and_is_not_full_itself_takes_writes() {
+        let status = |node_id| v1::NodeStatus { node_id, ..Default::default() };
+        let told = [
+            status(1),
+            v1::NodeStatus { disk_full: true, ..status(2) },
+            v1::NodeStatus { draining: true, ..status(3) },
+            v1::NodeStatus { error: "no answer within 1 s".to_owned(), ..status(4) },
         ];
-        for (answer, expect) in table {
-            assert_eq!(takes_writes(&answer, node, cluster), expect, "{answer:?}");
-        }
+        assert_eq!(with_space(&told), BTreeSet::from([NodeId(1)]));
     }
 }

@@ -160,7 +160,7 @@ impl Replicas {
         Ok(Self {
             node: config.node.id,
             env,
-            options: group_options(config),
+            options: group_options(config, parts.data.promised_ms(millis(config.raft.election_max))?),
             oracle: OracleOptions {
                 ceiling_ahead_ms: millis(config.oracle.ceiling_ahead),
                 max_clock_step_ms: millis(config.oracle.max_clock_step),
@@ -192,6 +192,16 @@ impl Replicas {
             }
         });
         futures::future::join_all(opened).await;
+        let (data, options) = (Arc::clone(&self.parts.data), self.options.clone());
+        if options.promised_ms > options.election_max_ms {
+            tokio::spawn(async move {
+                // What was promised by the longer timeout is over then.
+                tokio::time::sleep(options.silence_after_restart()).await;
+                if let Err(error) = data.note_promise(options.election_max_ms) {
+                    tracing::warn!(%error, "the next start will wait for longer than it has to");
+                }
+            });
+        }
     }
 
     async fn open(
@@ -516,11 +526,6 @@ impl Replicas {
         self.led().next().is_some()
     }
 
-    /// What this node knows of the catalog.
-    pub fn followed(&self) -> &Followed {
-        &self.parts.followed
-    }
-
     /// Hands the leadership of every group that this node leads to the follower that is least behind, of those that are
     /// wanted and not being stopped themselves. One that goes meanwhile is not waited for; the next one is asked. Returns at once where
     /// there is none: then the voters elect a leader, or the group stands still, once this node is gone.
@@ -600,13 +605,14 @@ fn voters(config: &Config, group: &BootstrapGroup) -> BTreeMap<u64, Node> {
     created.replicas.iter().map(member).collect()
 }
 
-fn group_options(config: &Config) -> GroupOptions {
+fn group_options(config: &Config, promised_ms: u64) -> GroupOptions {
     let raft = &config.raft;
     GroupOptions {
         heartbeat_ms: millis(raft.heartbeat),
         election_min_ms: millis(raft.election_min),
         election_max_ms: millis(raft.election_max),
         lease_margin_ms: millis(raft.lease_margin),
+        promised_ms,
         limits: config.request_limits(),
         max_inflight_bytes: u32::try_from(raft.max_inflight_bytes.0).unwrap_or(u32::MAX),
         flush_interval: config.storage.flush_interval,

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use drover_coordinator::{GroupDirectory, Replica};
-use drover_keys::GroupId;
+use drover_keys::{GroupId, NodeId};
 use drover_raftlog::NodeLog;
 use drover_transport::{InternalServer, PeerPool, server_builder};
 use drover_wire::proto;
@@ -13,22 +13,26 @@ use drover_wire::proto::v1::compat_server::CompatServer;
 use drover_wire::proto::v1::distribution_server::DistributionServer;
 use drover_wire::proto::v1::kv_server::KvServer;
 use drover_wire::proto::v1::txn_server::TxnServer;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
+use tonic::service::InterceptorLayer;
 use tonic::transport::server::TcpIncoming;
 use tonic_health::server::HealthReporter;
 use tower::util::MapResponseLayer;
 
 use super::peers::PeerService;
-use super::status::{NodeView, sample};
+use super::status::sample;
 use super::strays::Strays;
 use super::{NodeClock, NodeError};
 use crate::config::Config;
 use crate::disk::DiskState;
 use crate::listen::Incoming;
 use crate::metrics::{Metrics, follow_total};
-use crate::services::{ClusterService, CompatService, DistributionService, KvService, Nodes, TxnService, unread};
+use crate::services::{
+    ClusterService, CompatService, DistributionService, KvService, Nodes, TxnService, only_meant_for, unread,
+};
 
 /// Starts to answer what comes in, until `stop`.
 ///
@@ -37,21 +41,18 @@ use crate::services::{ClusterService, CompatService, DistributionService, KvServ
 pub fn start(
     config: &Config,
     incoming: Incoming,
-    view: NodeView,
+    nodes: Arc<Nodes>,
     peer_service: Arc<PeerService>,
     peers: Arc<PeerPool>,
     stop: CancellationToken,
 ) -> Result<(JoinHandle<Result<(), tonic::transport::Error>>, HealthReporter), NodeError> {
-    let front = Arc::clone(&view.front);
-    let view_front = Arc::clone(&view.front);
-    let txn_front = Arc::clone(&view.front);
+    let front = Arc::clone(&nodes.view().front);
+    let view_front = Arc::clone(&front);
+    let txn_front = Arc::clone(&front);
     let message_bytes = config.message_bytes();
     let kv = KvServer::new(KvService::new(Arc::clone(&front)))
         .max_decoding_message_size(message_bytes)
         .max_encoding_message_size(usize::MAX);
-    let nodes = config.bootstrap.nodes.iter();
-    let configured = nodes.map(|node| (node.id, node.grpc.as_str().to_owned()));
-    let nodes = Nodes::new(config.cluster.id, view, configured);
     let cluster = ClusterService::new(config.cluster.id, Arc::clone(&nodes), front, Arc::clone(&peers));
     let cluster = ClusterServer::new(cluster).max_decoding_message_size(message_bytes);
     let distribution =
@@ -74,6 +75,7 @@ pub fn start(
     let window = u32::try_from(config.server.http2_connection_window_bytes.0).unwrap_or(u32::MAX);
     let tuning = &peers.options().tuning;
     let router = server_builder(tuning)
+        .layer(InterceptorLayer::new(only_meant_for(config.cluster.id)))
         .layer(MapResponseLayer::new(unread::told))
         .max_concurrent_streams(Some(streams))
         .initial_connection_window_size(window.max(tuning.stream_window_bytes.saturating_mul(4)))
@@ -142,9 +144,14 @@ pub fn export(
         follow_total(&metrics.raftlog.bytes, stats.written_bytes);
         follow_total(&metrics.raftlog.write_micros, stats.write_micros);
     });
-    let peers = Arc::clone(peers);
+    let (peers, shown) = (Arc::clone(peers), Mutex::new(BTreeSet::new()));
     metrics.on_scrape(move |metrics| {
-        for (node, stats) in peers.stats() {
+        let known = peers.stats();
+        let now: BTreeSet<NodeId> = known.iter().map(|(node, _)| *node).collect();
+        // Of one that was removed nothing is connected, nor lost.
+        let before = std::mem::replace(&mut *shown.lock(), now.clone());
+        before.difference(&now).for_each(|gone| metrics.links.forget(*gone));
+        for (node, stats) in known {
             let peer = node.to_string();
             metrics.links.connected.with_label_values(&[&peer]).set(i64::from(peers.is_connected(node)));
             follow_total(&metrics.links.connects.with_label_values(&[&peer]), stats.connects);

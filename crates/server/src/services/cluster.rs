@@ -1,6 +1,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use drover_catalog::Topology;
 use drover_coordinator::{Failure, GroupDirectory};
 use drover_keys::{ClusterId, GroupId, NodeId};
 use drover_kv::{Error, Reason};
@@ -69,10 +70,10 @@ impl ClusterService {
         let timeout = timeout(request.timeout_ms);
         if let Some(mut leader) = self.leader(group)? {
             let forwarded = tonic::Request::new(request);
-            let answer = tokio::time::timeout(timeout, leader.transfer_leader(forwarded)).await;
-            let late = || {
-                Error::unknown(Reason::TimeoutIndefinite, "the leader did not answer in time; it may still hand over")
-            };
+            // Whoever asks may have to ask another node, as this one does not reach the leader.
+            let answer = tokio::time::timeout(timeout / 2, leader.transfer_leader(forwarded)).await;
+            let late =
+                || Error::unknown(Reason::Unavailable, "the leader did not answer in time; it may still hand over");
             let answer = answer.map_err(|_| late())?;
             return answer.map(Response::into_inner).map_err(|status| status_to_error(&status));
         }
@@ -89,6 +90,8 @@ impl ClusterService {
         let dispatcher = self.front.coordinator().dispatcher();
         let first = dispatcher.digest(group, deadline).await?;
         let members = self.directory.members(group);
+        // Of a replica that does not come there, because it does not hear the leader, the answer has to say so in time.
+        let deadline = deadline - deadline.saturating_duration_since(Instant::now()) / 8;
         let asked = members.iter().map(|node| async move {
             let op = GroupOp::Digest { index: first.index };
             (*node, dispatcher.call_one(*node, group, op, deadline).await)
@@ -210,16 +213,24 @@ impl Cluster for ClusterService {
     ) -> Result<Response<Self::WatchTopologyStream>, Status> {
         let request = request.into_inner();
         check_cluster(self.cluster, &request.cluster_id).map_err(|error| error_to_status(&error))?;
-        let known = request.known_revision;
+        let (known, only_nodes) = (request.known_revision, request.only_nodes);
         let (newest, drained) = (self.nodes.view().topology.subscribe(), self.front.drained());
-        let told = futures::stream::unfold((newest, known), move |(mut newest, known)| {
+        let told = futures::stream::unfold((newest, known, None), move |(mut newest, known, told)| {
             let drained = drained.clone();
             async move {
+                let is_news = |topology: &Arc<Topology>| {
+                    let same = |told: &Arc<Topology>| only_nodes && told.nodes == topology.nodes;
+                    topology.revision > known && !told.as_ref().is_some_and(same)
+                };
                 let next = tokio::select! {
                     () = drained.cancelled() => return None,
-                    next = newest.wait_for(|topology| topology.revision > known) => Arc::clone(&*next.ok()?),
+                    next = newest.wait_for(is_news) => Arc::clone(&*next.ok()?),
                 };
-                Some((Ok(encode_topology(&next)), (newest, next.revision)))
+                let mut message = encode_topology(&next);
+                if only_nodes {
+                    message.groups.clear();
+                }
+                Some((Ok(message), (newest, next.revision, Some(next))))
             }
         });
         Ok(Response::new(Box::pin(told)))

@@ -28,6 +28,8 @@ use super::{Front, Nodes};
 const PAGE: usize = 1_000;
 /// Changes that are taken from the cache at a time.
 const DELTAS: usize = 256;
+/// How long a group may take to describe its ranges. Whoever lists routes asks page by page.
+const DESCRIBES: Duration = Duration::from_secs(1);
 /// How long a call may take if the caller does not say.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -72,35 +74,41 @@ impl DistributionService {
         let page: Vec<&Route> = found.by_ref().take(limit).collect();
         let next = found.next().map(|route| route.interval.start().clone());
         let facts = match request.with_sizes {
-            true => self.facts(&page, deadline).await?,
+            true => self.facts(&page, deadline).await,
             false => Vec::new(),
         };
         // Whoever was asked for facts is known to lead now.
         let mut routes: Vec<v1::Route> = page.iter().map(|route| self.shown(route)).collect();
         for (route, facts) in routes.iter_mut().zip(facts) {
-            route.approximate_bytes = Some(facts.approximate_bytes);
-            route.acquired_version = facts.owned.iter().map(|owned| owned.acquired_version.0).max();
+            route.approximate_bytes = facts.as_ref().map(|facts| facts.approximate_bytes);
+            route.acquired_version =
+                facts.and_then(|facts| facts.owned.iter().map(|owned| owned.acquired_version.0).max());
         }
         Ok(v1::ListRoutesResponse { version: map.version().0, routes, next })
     }
 
-    /// What the groups say of the routes, each asked of its group's leader, all groups at once.
-    async fn facts(&self, routes: &[&Route], deadline: Instant) -> Result<Vec<RangeFacts>, Error> {
+    /// What the groups say of the routes, each asked of its group's leader, all groups at once. A group that does not answer within a
+    /// second says nothing: who is to serve a range is wanted most when nobody does.
+    async fn facts(&self, routes: &[&Route], deadline: Instant) -> Vec<Option<RangeFacts>> {
+        let until = deadline.min(Instant::now() + DESCRIBES);
         let mut by_group: BTreeMap<GroupId, Vec<usize>> = BTreeMap::new();
         for (place, route) in routes.iter().enumerate() {
             by_group.entry(route.group).or_default().push(place);
         }
         let asked = by_group.into_iter().map(|(group, places)| async move {
             let intervals = places.iter().map(|place| routes[*place].interval.clone()).collect();
-            Ok::<_, Error>((places, describe(&self.front, group, intervals, deadline).await?))
+            let facts = describe(&self.front, group, intervals, until).await;
+            let facts =
+                facts.inspect_err(|error| tracing::debug!(%group, %error, "a group does not describe its ranges"));
+            (places, facts.unwrap_or_default())
         });
-        let mut found = vec![RangeFacts::default(); routes.len()];
-        for (places, facts) in futures::future::try_join_all(asked).await? {
+        let mut found = vec![None; routes.len()];
+        for (places, facts) in futures::future::join_all(asked).await {
             for (place, facts) in places.into_iter().zip(facts) {
-                found[place] = facts;
+                found[place] = Some(facts);
             }
         }
-        Ok(found)
+        found
     }
 
     async fn ownership(&self, request: v1::GetRouteOwnershipRequest) -> Result<v1::GetRouteOwnershipResponse, Error> {
@@ -180,6 +188,19 @@ pub(super) fn check_cluster(cluster: ClusterId, asked: &str) -> Result<(), Error
     }
     let message = format!("this is cluster {cluster}, not {asked}; nothing was changed");
     Err(Error::definite(Reason::WrongCluster, message))
+}
+
+/// Refuses all that names another cluster in its metadata, whatever it is, and before anything of it was read.
+pub fn only_meant_for(cluster: ClusterId) -> impl Fn(tonic::Request<()>) -> Result<tonic::Request<()>, Status> + Clone {
+    let id: Arc<str> = cluster.to_string().into();
+    move |request| match request.metadata().get(drover_wire::CLUSTER_HEADER) {
+        Some(meant) if meant.as_encoded_bytes() != id.as_bytes() => {
+            let meant = String::from_utf8_lossy(meant.as_encoded_bytes());
+            check_cluster(cluster, &meant).map_err(|error| error_to_status(&error))?;
+            Ok(request)
+        }
+        Some(_) | None => Ok(request),
+    }
 }
 
 /// Who asks, for the audit log.

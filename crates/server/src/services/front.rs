@@ -8,12 +8,12 @@ use bytes::Bytes;
 use drover_catalog::{CatalogCommandKind, CatalogReply, RequestId};
 use drover_coordinator::{Answer, Coordinator};
 use drover_keys::NodeId;
-use drover_kv::{Error, Reason};
+use drover_kv::{Error, Reason, Update};
 use drover_wire::{Request, WireError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::disk::DiskState;
+use crate::disk::{DiskState, Takes};
 use crate::metrics::Metrics;
 
 /// What a [`Front`] is made of.
@@ -126,7 +126,7 @@ impl Front {
         if self.is_draining() {
             return Err(stopping());
         }
-        if writes(request) && self.parts.disk.borrow().full {
+        if self.parts.disk.borrow().refuses(takes(request)) {
             return Err(disk_full());
         }
         Arc::clone(&self.room).try_acquire_owned().map_err(|_| {
@@ -205,11 +205,16 @@ pub fn disk_full() -> Error {
     )
 }
 
-fn writes(request: &Request) -> bool {
+fn takes(request: &Request) -> Takes {
     match request {
-        Request::Write { .. } | Request::DeleteRange { .. } | Request::Settle { .. } => true,
-        Request::Commit(commit) => !commit.mutations.is_empty(),
-        Request::Get { .. } | Request::BatchGet { .. } | Request::Scan(_) | Request::LatestCommitTs { .. } => false,
+        Request::Write { kind, .. } if !kind.only_deletes() => Takes::Room,
+        Request::Write { .. } | Request::DeleteRange { .. } | Request::Settle { .. } => Takes::Little,
+        Request::Commit(commit) if commit.mutations.is_empty() => Takes::Nothing,
+        Request::Commit(commit) if commit.mutations.iter().all(|one| one.update == Update::Delete) => Takes::Little,
+        Request::Commit(_) => Takes::Room,
+        Request::Get { .. } | Request::BatchGet { .. } | Request::Scan(_) | Request::LatestCommitTs { .. } => {
+            Takes::Nothing
+        }
     }
 }
 

@@ -260,7 +260,8 @@ pub(crate) fn unary_requests() -> Vec<Vec<u8>> {
         }
         .encode_to_vec(),
         v1::CompatRequest { request_id: id(), actor: actor(), timeout_ms: 50 }.encode_to_vec(),
-        v1::WatchTopologyRequest { known_revision: 3, cluster_id: cluster_id.clone() }.encode_to_vec(),
+        v1::WatchTopologyRequest { known_revision: 3, cluster_id: cluster_id.clone(), only_nodes: true }
+            .encode_to_vec(),
         v1::WatchRoutesRequest { known_version: 3, cluster_id }.encode_to_vec(),
         v1::ListRoutesRequest { start: key(), limit: 7, version: 2, with_sizes: true, timeout_ms: 50 }.encode_to_vec(),
         v1::GetIntersectingRoutesRequest { start: "a".into(), end: Some("b".into()), version: 2, timeout_ms: 50 }

@@ -18,7 +18,7 @@ pub mod unread;
 
 pub use cluster::ClusterService;
 pub use compat::CompatService;
-pub use distribution::DistributionService;
+pub use distribution::{DistributionService, only_meant_for};
 pub use front::{Front, FrontParts, disk_full};
 pub use kv::KvService;
 pub use nodes::Nodes;

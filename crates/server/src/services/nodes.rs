@@ -1,4 +1,4 @@
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +14,10 @@ use crate::node::NodeView;
 
 /// How long another node may take to say how it is.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a connection may be silent while an answer is waited for, and then without an answer to a ping.
+const KEEP_ALIVE: Duration = Duration::from_secs(2);
+/// Of how many nodes is asked what they hear of one that does not answer here.
+const WITNESSES: usize = 3;
 
 /// The nodes of the cluster as clients see them: where they are, and how each says it is.
 pub struct Nodes {
@@ -63,7 +67,9 @@ impl Nodes {
             return Ok(client.clone());
         }
         let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|error| error.to_string())?;
-        let client = ClusterClient::new(net::connect_lazy(endpoint.connect_timeout(STATUS_TIMEOUT)));
+        let endpoint = endpoint.connect_timeout(STATUS_TIMEOUT);
+        let endpoint = endpoint.http2_keep_alive_interval(KEEP_ALIVE).keep_alive_timeout(KEEP_ALIVE);
+        let client = ClusterClient::new(net::connect_lazy(endpoint));
         clients.insert(address.to_owned(), client.clone());
         Ok(client)
     }
@@ -76,6 +82,39 @@ impl Nodes {
         nodes.push(self.view.status());
         nodes.sort_by_key(|node| node.node_id);
         nodes
+    }
+
+    /// As [`Nodes::some`]. One that does not answer this node may answer others, as a link may be broken: they are asked as well.
+    pub async fn heard_of(&self, nodes: &[NodeId]) -> Vec<v1::NodeStatus> {
+        let mut told = self.some(nodes).await;
+        let silent: BTreeSet<u64> =
+            told.iter().filter(|status| !status.error.is_empty()).map(|status| status.node_id).collect();
+        if !silent.is_empty() {
+            let mut heard = self.heard_by_others(&silent).await;
+            for status in &mut told {
+                if let Some(known) = heard.remove(&status.node_id) {
+                    *status = known;
+                }
+            }
+        }
+        told
+    }
+
+    /// What others hear of nodes that do not answer this one.
+    async fn heard_by_others(&self, silent: &BTreeSet<u64>) -> BTreeMap<u64, v1::NodeStatus> {
+        let others = self.others();
+        let witnesses = others.iter().filter(|(node, _)| !silent.contains(&node.0)).take(WITNESSES);
+        let asked = witnesses.map(|(_, address)| async {
+            let mut client = self.client(address).ok()?;
+            // It waits for those that do not answer it, either.
+            let answer = tokio::time::timeout(2 * STATUS_TIMEOUT, client.get_status(v1::GetStatusRequest {})).await;
+            answer.ok()?.ok().map(Response::into_inner)
+        });
+        let answers = futures::future::join_all(asked).await.into_iter().flatten();
+        let answers = answers.filter(|answer| answer.cluster_id == self.cluster.to_string());
+        let heard = answers.flat_map(|answer| answer.nodes);
+        let heard = heard.filter(|status| status.error.is_empty() && silent.contains(&status.node_id));
+        heard.map(|status| (status.node_id, status)).collect()
     }
 
     /// How these nodes are, in their order.
@@ -104,7 +143,11 @@ impl Nodes {
             Ok(Ok(v1::GetNodeStatusResponse { cluster_id, .. })) if cluster_id != self.cluster.to_string() => {
                 unknown(node, address, format!("it belongs to another cluster ({cluster_id})"))
             }
-            Ok(Ok(answer)) => answer.node.unwrap_or_else(|| unknown(node, address, "the answer is empty".to_owned())),
+            Ok(Ok(answer)) => match answer.node {
+                Some(status) if status.node_id == node.0 => status,
+                Some(other) => unknown(node, address, format!("node {} is there now", other.node_id)),
+                None => unknown(node, address, "the answer is empty".to_owned()),
+            },
             Ok(Err(status)) => unknown(node, address, status.message().to_owned()),
             Err(_) => unknown(node, address, format!("no answer within {} s", STATUS_TIMEOUT.as_secs())),
         }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use drover_coordinator::txn::PreparedTxn;
+use drover_coordinator::txn::{Prepared, PreparedTxn};
 use drover_hlc::Timestamp;
 use drover_kv::{Attempt, Error, Reason, TxnId, TxnStatus};
 use drover_wire::proto::v1;
@@ -47,7 +47,7 @@ fn prepared(txn: PreparedTxn) -> v1::PreparedTxn {
         start_ts: txn.lock.start_ts.raw(),
         primary: txn.lock.primary,
         keys: txn.keys,
-        state: Some(state(&txn.status)),
+        state: txn.status.as_ref().map(state),
     }
 }
 
@@ -122,10 +122,11 @@ impl Txn for TxnService {
         let deadline = self.front.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
         let v1::ListPreparedRequest { limit_locks, cursor, .. } = request.into_inner();
         let limit = if limit_locks == 0 { LOCKS_PER_PAGE } else { limit_locks };
-        let listed = self.front.coordinator().prepared(cursor, limit, deadline).await;
-        answer(listed.map(|(transactions, cursor)| v1::ListPreparedResponse {
+        let Prepared { transactions, rest, away } = self.front.coordinator().prepared(cursor, limit, deadline).await;
+        Ok(Response::new(v1::ListPreparedResponse {
             transactions: transactions.into_iter().map(prepared).collect(),
-            cursor: cursor.unwrap_or_default(),
+            cursor: rest.unwrap_or_default(),
+            away: away.into_iter().map(|group| group.0).collect(),
         }))
     }
 

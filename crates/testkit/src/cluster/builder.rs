@@ -90,12 +90,6 @@ impl ClusterBuilder {
     /// If one of them does not become ready.
     pub async fn start(self) -> Result<Cluster, ClusterError> {
         let cluster = self.prepare()?;
-        if let Some(links) = &cluster.links {
-            for node in &cluster.nodes {
-                let serving = links.serve(node.id(), &node.grpc_address(), node.grpc_listen()).await;
-                serving.map_err(ClusterError::io(format!("opening {}", node.grpc_address())))?;
-            }
-        }
         match cluster.start_all(PATIENCE).await {
             Ok(()) => Ok(cluster),
             Err(error) => {

@@ -45,6 +45,11 @@ impl Links {
         Self { cuts: watch::Sender::new(Cuts::new()), pids: Arc::default(), tasks: Mutex::default() }
     }
 
+    /// Whether nodes can be reached.
+    pub fn are_served(&self) -> bool {
+        !self.tasks.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
+    }
+
     /// From now on whoever connects to `outer` is connected to the node, which listens at `inner`.
     pub async fn serve(&self, node: NodeId, outer: &str, inner: String) -> io::Result<()> {
         let listener = TcpListener::bind(outer).await?;

@@ -1,7 +1,7 @@
 use std::fs::OpenOptions;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -37,6 +37,8 @@ pub struct Node {
     log_path: PathBuf,
     /// The build to start; `None`: the one that the tests were built with.
     binary: Mutex<Option<PathBuf>>,
+    /// Whether it may found a cluster from the next start on.
+    founds: AtomicBool,
     /// By how much its clock is wrong from the next start on, in milliseconds.
     clock_shift: AtomicI64,
     /// Where it is to crash from the next start on.
@@ -68,6 +70,7 @@ impl Node {
             data_dir: dir.join(format!("node-{id}")),
             log_path: dir.join(format!("node-{id}.log")),
             binary: Mutex::new(None),
+            founds: AtomicBool::new(true),
             clock_shift: AtomicI64::new(0),
             crash_point: Mutex::default(),
             points_path: dir.join(format!("node-{id}.points")),
@@ -141,6 +144,11 @@ impl Node {
         *self.binary.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = path;
     }
 
+    /// From the next start on the node is told that the cluster is new, or no longer.
+    pub fn founds(&self, founds: bool) {
+        self.founds.store(founds, Ordering::Relaxed);
+    }
+
     /// From the next start on the node's clock is wrong by this many milliseconds.
     pub fn shift_clock(&self, ms: i64) {
         self.clock_shift.store(ms, Ordering::Relaxed);
@@ -182,6 +190,9 @@ impl Node {
         let chosen = self.binary.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone();
         let mut command = Command::new(chosen.map_or_else(drover_binary, Ok)?);
         command.arg("server").arg("--config").arg(&self.config_path);
+        if self.founds.load(Ordering::Relaxed) {
+            command.arg("--found");
+        }
         match self.clock_shift.load(Ordering::Relaxed) {
             0 => {}
             ms => drop(command.arg(format!("--shift-clock-ms={ms}"))),

@@ -16,7 +16,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
-use tonic::transport::Channel;
+use tonic::transport::{Channel, Endpoint};
 
 use crate::check::Addition;
 use crate::ledger::Fate;
@@ -34,6 +34,17 @@ pub struct Door {
     pub client: Client,
     /// The service.
     pub txn: TxnClient<Channel>,
+}
+
+impl Door {
+    /// `client` has to send everything to the node at `address`.
+    ///
+    /// # Panics
+    /// If that is no address.
+    pub fn new(client: Client, address: &str) -> Self {
+        let endpoint = Endpoint::from_shared(format!("http://{address}")).expect("nodes have addresses");
+        Self { client, txn: TxnClient::new(endpoint.connect_timeout(Duration::from_secs(1)).connect_lazy()) }
+    }
 }
 
 /// What was done so far.

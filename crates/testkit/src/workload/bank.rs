@@ -69,10 +69,14 @@ impl Bank {
     /// # Errors
     /// If they cannot be read.
     pub async fn totals(&self, client: &Client) -> Result<[i64; 2], Error> {
+        self.look(client, false).await
+    }
+
+    async fn look(&self, client: &Client, reverse: bool) -> Result<[i64; 2], Error> {
         let accounts = (0..self.accounts).map(|n| self.account(n).into()).collect();
         let got = client.batch_get(accounts, None).await?;
         let read = got.versions.iter().flatten().map(|version| number(&version.value)).sum();
-        let rows = client.snapshot(None).scan(Interval::all(), false, 0).await?;
+        let rows = client.snapshot(None).scan(Interval::all(), reverse, 0).await?;
         let accounts =
             rows.iter().filter(|(key, _)| key.get(1..).is_some_and(|rest| rest.starts_with(MARK.as_bytes())));
         Ok([read, accounts.map(|(_, value)| number(value)).sum()])
@@ -106,9 +110,9 @@ impl Bank {
         for client in lookers {
             let (report, stop) = (Arc::clone(report), stop.clone());
             tasks.spawn(async move {
-                while !stop.is_cancelled() {
+                for reverse in [false, true].into_iter().cycle().take_while(|_| !stop.is_cancelled()) {
                     // A look that ends without an answer shows nothing.
-                    if let Ok(totals) = self.totals(&client).await {
+                    if let Ok(totals) = self.look(&client, reverse).await {
                         assert_eq!(totals, [self.total(); 2], "money was made or lost");
                         report.looks.fetch_add(1, Ordering::SeqCst);
                     }

@@ -8,11 +8,14 @@ use std::time::Duration;
 use drover_client::{Client, End, Interval};
 use tokio_util::sync::CancellationToken;
 
-use super::{Bank, BankReport, Kind, Mix, Registers, Sessions, Transactions, TxnRecorder, Wide};
+use super::{
+    AdditionReport, Additions, Bank, BankReport, Door, Kind, Mix, PairCount, PairReport, Pairs, Registers, Sessions,
+    Transactions, Tried, TxnRecorder, Wide,
+};
 use crate::Recorder;
 use crate::check::{
-    SessionEvent, Spread, linearizable, own_writes_are_read, strictly_serializable, timestamps_follow_real_time,
-    whole_or_absent,
+    SessionEvent, Spread, counted_once, linearizable, no_long_fork, own_writes_are_read, strictly_serializable,
+    timestamps_follow_real_time, whole_or_absent,
 };
 use crate::cluster::{Cluster, ClusterError, PATIENCE};
 use crate::wait::{WaitError, wait_until};
@@ -22,15 +25,19 @@ const CHECK_BUDGET: Duration = Duration::from_secs(60);
 /// How long clients of one node wait for it, and others for whoever is there.
 const PATIENT: Duration = Duration::from_secs(2);
 const HASTY: Duration = Duration::from_millis(500);
+/// How many kinds of clients are counted. The last one needs all nodes.
+const KINDS: usize = 9;
 
-/// Appends to lists, writes of registers in transactions, writes and deletes of single keys, transfers, wide transactions, and
-/// sessions that read what they wrote, by scans as well. Each kind touches [`Mixed::range`] and what lies outside.
+/// Appends to lists, writes of registers in transactions, writes and deletes of single keys, transfers, scans of everything in
+/// both directions, wide transactions, pairs of writes that all have to see in one order, additions whose commits are sent again
+/// and again, and sessions that read what they wrote. Each kind touches [`Mixed::range`] and what lies outside.
 pub struct Mixed {
     lists: Transactions,
     registers: Transactions,
     singles: Registers,
     bank: Bank,
     wide: Wide,
+    additions: Additions,
     sessions: Sessions,
     seen: Seen,
 }
@@ -43,12 +50,16 @@ struct Seen {
     singles: Arc<Recorder>,
     bank: Arc<BankReport>,
     wide: Arc<AtomicUsize>,
+    pairs: Arc<PairCount>,
+    additions: Arc<AdditionReport>,
     session_reads: Arc<AtomicUsize>,
 }
 
 /// What the clients came to when they were stopped.
 pub struct CameTo {
     wide: Vec<Spread>,
+    pairs: PairReport,
+    additions: Vec<Tried>,
     sessions: Vec<Vec<SessionEvent>>,
 }
 
@@ -63,6 +74,7 @@ impl Mixed {
             singles: Registers { keys: named(["b", "f", "j", "v"], "single"), mix: Mix::default(), seed },
             bank: Bank { accounts: 9, each: 100 },
             wide: Wide { letters: vec!['c', 'g', 'w'], name: seed.to_string() },
+            additions: Additions { tasks: 1, seed },
             sessions: Sessions { sessions: 1, seed },
             seen: Seen::default(),
         }
@@ -89,27 +101,32 @@ impl Mixed {
     /// # Panics
     /// If a client sees what cannot be.
     pub async fn run(&self, cluster: &Cluster, stop: &CancellationToken) -> Result<CameTo, ClusterError> {
-        let (mut doors, mut hasty) = (Vec::new(), Vec::new());
+        let anywhere = |deadline| Client::builder().endpoints(cluster.endpoints()).deadline(deadline).connect();
+        let (mut doors, mut hasty, whoever) = (Vec::new(), Vec::new(), anywhere(PATIENT).await?);
         for node in cluster.nodes() {
             let only = Client::builder().endpoints([node.grpc_address()]).only_these_endpoints();
             doors.push((node.id(), only.deadline(PATIENT).connect().await?));
-            let anywhere = Client::builder().endpoints(cluster.endpoints()).deadline(HASTY);
-            hasty.push(anywhere.connect().await?);
+            hasty.push(anywhere(HASTY).await?);
         }
         let patient: Vec<Client> = doors.iter().map(|(_, client)| client.clone()).collect();
         let of = |clients: &[Client], some: &[usize]| some.iter().map(|at| clients[*at].clone()).collect::<Vec<_>>();
-        let (_, _, _, (), wide, sessions) = tokio::join!(
+        let lanes = vec![([hasty[0].clone(), hasty[1].clone()], of(&hasty, &[2, 0]))];
+        let commits = cluster.nodes().iter().zip(&patient);
+        let commits = commits.map(|(node, client)| Door::new(client.clone(), &node.grpc_address())).collect();
+        let (_, _, _, (), wide, pairs, additions, sessions) = tokio::join!(
             self.lists.run(of(&patient, &[0, 1]), &self.seen.lists, stop),
             self.registers.run(vec![patient[2].clone(), hasty[0].clone()], &self.seen.registers, stop),
             self.singles.run(vec![patient[1].clone(), hasty[1].clone()], &self.seen.singles, stop),
-            self.bank.run(of(&patient, &[0, 1]), of(&hasty, &[2]), &self.seen.bank, stop),
+            self.bank.run(of(&patient, &[0, 1]), vec![whoever], &self.seen.bank, stop),
             self.wide.run(of(&patient, &[2, 0]), &self.seen.wide, stop),
+            Pairs.run(lanes, &self.seen.pairs, stop),
+            self.additions.run(commits, &self.seen.additions, stop),
             self.sessions.run(doors, &self.seen.session_reads, stop),
         );
-        Ok(CameTo { wide, sessions })
+        Ok(CameTo { wide, pairs, additions, sessions })
     }
 
-    fn done(&self) -> [usize; 6] {
+    fn done(&self) -> [usize; KINDS] {
         let seen = &self.seen;
         [
             seen.lists.committed(),
@@ -117,6 +134,9 @@ impl Mixed {
             seen.singles.answered(),
             seen.bank.moved(),
             seen.wide.load(Ordering::SeqCst),
+            seen.bank.looks(),
+            seen.pairs.done(),
+            seen.additions.acknowledged(),
             seen.session_reads.load(Ordering::SeqCst),
         ]
     }
@@ -126,7 +146,7 @@ impl Mixed {
     /// # Errors
     /// If it is not.
     pub async fn advance(&self, more: usize) -> Result<(), WaitError> {
-        self.advance_of(6, more).await
+        self.advance_of(KINDS, more).await
     }
 
     /// As [`Mixed::advance`] while clients cannot do anything through one node. Sessions read through all of them, so they wait.
@@ -134,7 +154,7 @@ impl Mixed {
     /// # Errors
     /// If it is not.
     pub async fn advance_elsewhere(&self, more: usize) -> Result<(), WaitError> {
-        self.advance_of(5, more).await
+        self.advance_of(KINDS - 1, more).await
     }
 
     /// Of the first so many kinds.
@@ -158,13 +178,19 @@ impl Mixed {
     /// # Panics
     /// With what is wrong.
     pub async fn check(&self, cluster: &Cluster, came_to: CameTo) -> Result<(), ClusterError> {
-        let CameTo { wide, mut sessions } = came_to;
+        let CameTo { wide, mut pairs, additions, mut sessions } = came_to;
         let client = cluster.client().await?;
         cluster.wait_unlocked(PATIENCE).await?;
         self.lists.final_read(&client, &self.seen.lists).await?;
         self.registers.final_read(&client, &self.seen.registers).await?;
         self.singles.final_read(&client, &self.seen.singles).await?;
         self.sessions.final_read(&client, &mut sessions).await?;
+        Pairs.final_read(&client, &mut pairs).await?;
+        no_long_fork(&pairs.looks).unwrap_or_else(|found| panic!("{found}"));
+        let additions = self.additions.settle(&client, additions).await?;
+        cluster.wait_unlocked(PATIENCE).await?;
+        let (counters, marks) = self.additions.final_read(&client).await?;
+        counted_once(&additions, &counters, &marks).unwrap_or_else(|found| panic!("{found}"));
         for (kind, recorder) in [(Kind::List, &self.seen.lists), (Kind::Register, &self.seen.registers)] {
             let history = recorder.history();
             let path = cluster.dir().join(format!("{kind:?}.jsonl"));
@@ -191,8 +217,9 @@ impl Mixed {
 
 impl fmt::Display for Mixed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let [lists, registers, singles, moved, wide, reads] = self.done();
+        let [lists, registers, singles, moved, wide, looks, pairs, additions, reads] = self.done();
         write!(f, "{lists} list and {registers} register transactions, {singles} single operations, ")?;
-        write!(f, "{moved} transfers, {wide} wide transactions, {reads} reads of sessions")
+        write!(f, "{moved} transfers, {looks} looks at their total, {wide} wide transactions, {pairs} pairs, ")?;
+        write!(f, "{additions} additions, {reads} reads of sessions")
     }
 }

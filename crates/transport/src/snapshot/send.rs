@@ -14,7 +14,7 @@ use drover_wire::proto::v1;
 use drover_wire::status_to_error;
 use openraft::raft::SnapshotResponse;
 use parking_lot::Mutex;
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -26,10 +26,28 @@ use crate::pool::PeerPool;
 use crate::service::Snapshot;
 use crate::stats::PeerStats;
 
-/// Lets one snapshot of a group at a time go to a peer.
-#[derive(Debug, Default)]
+/// How long a round of chunks may take, of which each transfer sends one. A receiver waits for longer than that.
+const ROUND_S: u64 = 1;
+/// Chunks are not made smaller than this.
+const LEAST_CHUNK: usize = 4 << 10;
+
+/// Large snapshots of which the files are read at the same time, to be listed: each is read as fast as leaves the disk to others.
+const LISTED_AT_ONCE: usize = 2;
+/// From how many bytes on a snapshot is large. Others do not wait.
+const LARGE: u64 = 64 << 20;
+
+/// Lets one snapshot of a group at a time go to a peer, and knows how many go at all.
+#[derive(Debug)]
 pub(crate) struct TransferLocks {
     locks: Mutex<HashMap<(NodeId, GroupId), TransferLock>>,
+    listing: Semaphore,
+    sending: Arc<()>,
+}
+
+impl Default for TransferLocks {
+    fn default() -> Self {
+        Self { locks: Mutex::default(), listing: Semaphore::new(LISTED_AT_ONCE), sending: Arc::default() }
+    }
 }
 
 type TransferLock = Arc<tokio::sync::Mutex<()>>;
@@ -75,6 +93,12 @@ pub(crate) async fn send(
     let dir = snapshot.snapshot.path().to_owned();
     let files = {
         let dir = dir.clone();
+        let measured = dir.clone();
+        let bytes = blocking::aside(move || folder_bytes(&measured)).await.unwrap_or(u64::MAX);
+        let _turn = match bytes > LARGE {
+            true => Some(pool.transfers.listing.acquire().await),
+            false => None,
+        };
         let listed = blocking::aside(move || manifest::read(&dir)).await;
         let unreadable = |error: io::Error| {
             CallError::not_sent(node, Reason::Internal, format!("the snapshot cannot be read: {error}"))
@@ -87,6 +111,19 @@ pub(crate) async fn send(
     let response = transfer.install(vote).await?;
     PeerStats::inc(&peer.stats.snapshots_sent);
     Ok(response)
+}
+
+/// Bytes of the files that lie in a folder; what cannot be read is found out later.
+fn folder_bytes(dir: &Path) -> u64 {
+    let files = std::fs::read_dir(dir).into_iter().flatten().flatten();
+    files.filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum()
+}
+
+/// How large a chunk is while so many transfers share a rate, in bytes a second.
+fn chunk_bytes(most: usize, rate: Option<u64>, transfers: usize) -> usize {
+    let share = rate.map(|rate| rate.saturating_mul(ROUND_S) / (transfers.max(1) as u64));
+    let share = share.and_then(|share| usize::try_from(share).ok()).unwrap_or(usize::MAX);
+    most.min(share.max(LEAST_CHUNK)).max(1)
 }
 
 /// What is left to be read of one file.
@@ -148,7 +185,9 @@ impl Transfer<'_> {
         }
         let tuning = &self.pool.options().tuning;
         let stall = Duration::from_millis(tuning.snapshot_stall_ms);
-        let chunk_bytes = tuning.snapshot_chunk_bytes.max(1);
+        let (most, rate) = (tuning.snapshot_chunk_bytes, self.pool.snapshot_rate.bytes_per_second());
+        let counted = Arc::clone(&self.pool.transfers.sending);
+        let chunk_bytes = move || chunk_bytes(most, rate, Arc::strong_count(&counted) - 1);
         let (read, mut pieces) = mpsc::channel::<io::Result<(u32, u64, Bytes)>>(2);
         // Ends by itself when the other end is dropped.
         tokio::spawn(read_files(dir, rests, chunk_bytes, read));
@@ -228,7 +267,7 @@ impl Transfer<'_> {
 async fn read_files(
     dir: PathBuf,
     rests: Vec<Rest>,
-    chunk_bytes: usize,
+    chunk_bytes: impl Fn() -> usize + Send + 'static,
     out: mpsc::Sender<io::Result<(u32, u64, Bytes)>>,
 ) {
     for rest in rests {
@@ -236,7 +275,7 @@ async fn read_files(
         let mut file = pooled(move || open_at(&path, from)).await;
         let mut offset = from;
         while offset < rest.bytes {
-            let length = (rest.bytes - offset).min(chunk_bytes as u64);
+            let length = (rest.bytes - offset).min(chunk_bytes() as u64);
             let read = match file {
                 Ok(open) => pooled(move || read_piece(open, length as usize)).await,
                 Err(error) => Err(error),
@@ -290,6 +329,22 @@ mod tests {
         assert_eq!(missing(&files, &[11, 10, 0, 10, 4]), [], "a receiver that claims too much gets nothing");
     }
 
+    #[test]
+    fn of_many_transfers_each_sends_something_every_few_seconds() {
+        const MIB: usize = 1 << 20;
+        let table = [
+            (None, 9_000, MIB),
+            (Some(32 << 20), 1, MIB),
+            (Some(32 << 20), 32, MIB),
+            (Some(32 << 20), 320, MIB / 10),
+            (Some(64 << 10), 1, 64 << 10),
+            (Some(64 << 10), 1_000, LEAST_CHUNK),
+        ];
+        for (rate, transfers, expect) in table {
+            assert_eq!(chunk_bytes(MIB, rate, transfers), expect, "{rate:?}, {transfers}");
+        }
+    }
+
     proptest! {
         #[test]
         fn the_pieces_of_a_file_are_the_file(
@@ -301,7 +356,7 @@ mod tests {
             let rest = Rest { file: 3, name: "f".into(), from: from as u64, bytes: content.len() as u64 };
             let (out, mut pieces) = mpsc::channel(200);
             let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-            runtime.block_on(read_files(dir.path().to_owned(), vec![rest], chunk_bytes, out));
+            runtime.block_on(read_files(dir.path().to_owned(), vec![rest], move || chunk_bytes, out));
             let mut read = Vec::new();
             while let Some(piece) = pieces.blocking_recv() {
                 let (file, offset, data) = piece.unwrap();

@@ -20,6 +20,9 @@ pub fn leader_vote(term: u64) -> Vote {
     Vote { leader_id: LeaderId { term, voted_for: 1 }, committed: true }
 }
 
+/// A vote in this term is never answered.
+pub const UNANSWERED: u64 = 99;
+
 /// How requests of a replication stream are answered.
 #[derive(Clone, Copy)]
 pub enum Appends {
@@ -99,6 +102,9 @@ impl RaftEndpoint for Recorder {
 
     async fn vote(&self, request: VoteRequest<TypeConfig>) -> Result<VoteResponse<TypeConfig>, EndpointError> {
         self.note(format!("vote {} {}", request.vote.leader_id.term, request.leadership_transfer));
+        if request.vote.leader_id.term == UNANSWERED {
+            std::future::pending::<()>().await;
+        }
         Ok(VoteResponse::new(request.vote, None, true))
     }
 

@@ -112,6 +112,17 @@ fn small_chunks() -> Tuning {
     Tuning { snapshot_chunk_bytes: 64 << 10, ..tuning() }
 }
 
+/// The second of two large chunks would come when the receiver has given up.
+#[tokio::test]
+async fn at_a_low_rate_a_snapshot_comes_in_small_chunks() {
+    let slow = Tuning { snapshot_bytes_per_second: Some(2 << 20), snapshot_chunk_bytes: 8 << 20, ..tuning() };
+    let (a, b, recorder) = pair(Tuning { snapshot_stall_ms: 3_000, ..slow }).await;
+    let large = Files::from([1, 2].map(|n| (format!("{n}.sst"), vec![n; 8 << 20])));
+    let mut network = network(&a, &b.address).await;
+    send(&mut network, snapshot(a.dir.path(), "s", &large)).await.unwrap();
+    assert_eq!(*recorder.installed.lock().unwrap(), [large]);
+}
+
 #[tokio::test]
 async fn a_broken_transfer_goes_on_where_it_was_even_with_a_newer_snapshot() {
     let (a, b, recorder) = pair(small_chunks()).await;

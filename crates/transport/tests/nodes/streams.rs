@@ -10,7 +10,7 @@ use openraft::errors::RPCError;
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::*;
 
-use crate::endpoint::{Appends, Recorder, leader_vote, log_id};
+use crate::endpoint::{Appends, Recorder, UNANSWERED, leader_vote, log_id};
 use crate::node::{GROUP, REPLICA, TestNode, eventually, options, tuning};
 use crate::proxy::Proxy;
 
@@ -195,6 +195,24 @@ async fn votes_pre_votes_and_transfers_are_asked_and_answered_as_such() {
     let stopped = network.transfer_leader(transfer, option()).await.unwrap_err();
     assert!(matches!(&stopped, RPCError::Unreachable(error) if error.to_string().contains("stopped")), "{stopped}");
     assert_eq!(*recorder.asked.lock().unwrap(), ["pre-vote 4", "vote 4 true", "transfer to 2"]);
+}
+
+/// One that installs a snapshot answers nothing for as long as that takes.
+#[tokio::test]
+async fn a_replica_that_does_not_answer_leaves_room_for_the_calls_of_others() {
+    let a = TestNode::start(1).await;
+    let b = TestNode::start_with(options(2, 1, 2, Tuning { inbound_calls: 2, raft_call_ms: 100, ..tuning() })).await;
+    b.set_group(GROUP, Arc::new(Recorder::new(Appends::Never)));
+    let mut network = network(&a, &b.address).await;
+    let ask = |term| {
+        let candidate = drover_rafttypes::Vote { committed: false, ..leader_vote(term) };
+        VoteRequest::new(candidate, None)
+    };
+    for _ in 0..3 {
+        let error = network.vote(ask(UNANSWERED), option()).await.unwrap_err();
+        assert!(error.to_string().contains("has not answered in time"), "{error}");
+    }
+    assert!(network.vote(ask(9), option()).await.unwrap().vote_granted);
 }
 
 #[tokio::test]

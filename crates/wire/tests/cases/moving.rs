@@ -46,7 +46,14 @@ pub fn cases() -> Vec<Case> {
         case("ExportRangeVersionsRequest/marked", export(marked)),
         case("ExportRangeVersionsResponse/portion", portion),
         case("ExportRangeVersionsResponse/listed", listed),
-        case("ImportRangeVersionsRequest/chunk", ImportRangeVersionsRequest { group_id: 3, timeout_ms: 300, command }),
+        case(
+            "ImportRangeVersionsRequest/chunk",
+            ImportRangeVersionsRequest { group_id: 3, timeout_ms: 300, command, pass_on: false },
+        ),
+        case(
+            "ImportRangeVersionsRequest/pass_on",
+            ImportRangeVersionsRequest { group_id: 3, timeout_ms: 300, command: None, pass_on: true },
+        ),
         case("ImportRangeVersionsResponse/import", ImportRangeVersionsResponse { import: import.clone() }),
         case("MoveFacts/retired", MoveFacts { retired: true, ..Default::default() }),
         case("MoveFacts/source", MoveFacts { source: Some(source), ..Default::default() }),

@@ -34,7 +34,10 @@ pub fn cases() -> Vec<Case> {
         cluster_id: "0f".into(),
     };
     vec![
-        case("WatchTopologyRequest/known", WatchTopologyRequest { known_revision: 4, cluster_id: "0f".into() }),
+        case(
+            "WatchTopologyRequest/known",
+            WatchTopologyRequest { known_revision: 4, cluster_id: "0f".into(), only_nodes: true },
+        ),
         case("Topology/all_states", topology),
         case("RegisterNodeRequest/named", register),
         case("RegisterNodeResponse/both", RegisterNodeResponse { node_id: 3, cluster_id: "0f".into() }),

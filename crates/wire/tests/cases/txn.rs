@@ -95,7 +95,7 @@ fn answers() -> Vec<Case> {
     let written = |name, outcome| answer(name, Ok(GroupAnswer::Written(outcome)));
     let read = |name, found| answer(name, Ok(GroupAnswer::Read(found)));
     let status = |name, status| read(name, ReadAnswer::TxnStatus(status));
-    let committed = TxnStatus::Committed { attempt: ATTEMPT, commit_ts: ts(6), remote: keys() };
+    let committed = TxnStatus::Committed { attempt: ATTEMPT, commit_ts: ts(6) };
     let prepared = TxnStatus::Prepared { attempt: ATTEMPT, start_ts: ts(5), expire_at: ts(6) };
     let locked = Error { lock: Some(Box::new(lock())), ..Error::definite(Reason::Locked, "no") };
     vec![
@@ -188,7 +188,7 @@ fn asked() -> Vec<Case> {
         ),
         case(
             "ListPreparedResponse/plain",
-            v1::ListPreparedResponse { transactions: vec![prepared], cursor: "c".into() },
+            v1::ListPreparedResponse { transactions: vec![prepared], cursor: "c".into(), away: vec![3, 300] },
         ),
         case("TxnResolveRequest/plain", v1::TxnResolveRequest { txn_id: id(), force: true, timeout_ms: 8 }),
     ]

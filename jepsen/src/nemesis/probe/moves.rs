@@ -170,6 +170,34 @@ impl Nemesis {
         }
     }
 
+    pub(super) async fn lost_chunk(&self, rng: &mut StdRng, stop: &CancellationToken) -> Told {
+        let ground = self.ground(rng).await?;
+        // A chunk each.
+        let keys = [0, 1, 2].map(|n| format!("{}{n}", ground.moves));
+        for key in &keys {
+            told(self.client.put(key.clone(), vec![b'v'; LARGE]).await)?;
+        }
+        let driver = self.cluster.leader(&self.client, GroupId::DEFAULT).await.context("nobody leads")?;
+        let first = Held::at(self, "move.first_chunk.unsent", &[driver])?;
+        let later = Held::at(self, "move.later_chunk.unproposed", &self.cluster.nodes())?;
+        let id = self.begin_move(&ground.asked).await?;
+        first.comes().await?;
+        later.comes().await.context("it takes `migration.streams` of two or more")?;
+        drop(later);
+        // Longer than the target lets them wait for the first one.
+        tokio::time::sleep(SOON).await;
+        self.lead_anew(GroupId::DEFAULT, &[]).await?;
+        self.over(id, stop).await?;
+        drop(first);
+        for key in keys {
+            if told(self.client.get(key.clone()).await)?.is_none() {
+                return Ok(Some(format!("{key} was put, and is gone since job {id}")));
+            }
+        }
+        let job = told(self.client.job(id).await)?.job.context("the job is not known")?;
+        Ok((job.starts > 1).then(|| format!("the copy of job {id} had a gap, and was begun anew")))
+    }
+
     pub(super) async fn too_many(&self, rng: &mut StdRng, stop: &CancellationToken) -> Told {
         let prepare = Held::at(self, "move.prepare_import.unsent", &drivers(&self.cluster))?;
         let (mut begun, mut refused) = (Vec::new(), false);

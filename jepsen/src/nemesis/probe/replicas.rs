@@ -190,6 +190,27 @@ impl Nemesis {
         told
     }
 
+    pub(super) async fn suspended(&self) -> Told {
+        let reign = self.reign().await?;
+        let steer = self.cluster.steer(reign.leader)?;
+        ensure!(self.cluster.pause(reign.leader)?, "node {} does not run", reign.leader);
+        let replaced = async {
+            // Until all of its threads stand: none may see its clock go back.
+            tokio::time::sleep(ARRIVES).await;
+            let since = Instant::now();
+            self.cluster.net.change(|faults| faults.cut(OWNER, halves(&[reign.leader], &reign.others)))?;
+            let door = reign.new.first().context("there is no other node")?;
+            while stamp(door).await.is_none() {
+                ensure!(since.elapsed() < COMES, "nobody has replaced node {}", reign.leader);
+            }
+            steer.suspended(since.elapsed())
+        };
+        let replaced = replaced.await;
+        self.cluster.resume(reign.leader)?;
+        replaced?;
+        reign.is_over().await
+    }
+
     /// Starts a node again when `change` was made to what it stores. Whether it says `accepted`, or among its figures; it says one of
     /// `refused` otherwise, and gets back what it had.
     async fn goes_on_with(

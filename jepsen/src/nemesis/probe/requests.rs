@@ -4,17 +4,19 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
-use drover_client::{Interval, Reason, Timestamp, TxnId, WriteKind, WriteOptions};
+use drover_client::{Interval, Reason, Timestamp, TransactionStatus, TxnId, WriteKind, WriteOptions};
 use drover_wire::proto::v1::kv_client::KvClient;
 use drover_wire::proto::v1::txn_client::TxnClient;
 use drover_wire::proto::v1::{self, ScanRequest, TxnCommitRequest};
 use drover_wire::{encode_key_range, encode_txn_id, status_to_error};
 use rand::Rng;
 use rand::rngs::StdRng;
+use tokio::task::JoinSet;
 
 use super::history::GOES_ON;
-use super::{BANDS, Held, SOON, Told, told};
+use super::{BANDS, COMES, Held, LOOK, SOON, Told, told};
 use crate::nemesis::Nemesis;
+use crate::nemesis::jobs::route_of;
 
 /// Where a token of a scan has its snapshot: behind a version and a hash.
 const SNAPSHOT: std::ops::Range<usize> = 9..17;
@@ -130,12 +132,7 @@ impl Nemesis {
             unsent.comes().await?;
             let refused = second.commit(request(2)).await.err().map(|status| status_to_error(&status).reason);
             ensure!(refused == Some(Reason::TxnConflict), "it was not refused for what has changed: {refused:?}");
-            // It does not wait until its locks are gone.
-            let until = Instant::now() + UNLOCKED;
-            while !self.locked_by(id).await?.is_empty() {
-                ensure!(Instant::now() < until, "the locks of transaction {id} stay after it was refused");
-                tokio::time::sleep(GOES_ON).await;
-            }
+            self.unlocked(id).await?;
             let prepared = Held::at(self, "txn.prepared", &[late])?;
             drop(unsent);
             tokio::time::sleep(GOES_ON * 2).await;
@@ -148,16 +145,83 @@ impl Nemesis {
         Ok((!locked.is_empty()).then(|| format!("transaction {id} was rolled back, and has locked {locked:?} since")))
     }
 
+    /// Waits until the locks of a transaction are gone. Its answer does not.
+    async fn unlocked(&self, id: TxnId) -> Result<()> {
+        let until = Instant::now() + UNLOCKED;
+        while !self.locked_by(id).await?.is_empty() {
+            ensure!(Instant::now() < until, "the locks of transaction {id} stay after it was answered");
+            tokio::time::sleep(GOES_ON).await;
+        }
+        Ok(())
+    }
+
     /// The keys that a transaction has locked.
     async fn locked_by(&self, id: TxnId) -> Result<Vec<Bytes>> {
         let (mut locked, mut cursor) = (Vec::new(), None);
         loop {
-            let (page, next) = told(self.client.prepared_transactions(cursor).await)?;
-            locked.extend(page.into_iter().filter(|txn| txn.id == id).flat_map(|txn| txn.keys));
+            let page = told(self.client.prepared_transactions(cursor).await)?;
+            let next = page.cursor.clone();
+            locked.extend(told(page.whole())?.into_iter().filter(|txn| txn.id == id).flat_map(|txn| txn.keys));
             if next.is_none() {
                 return Ok(locked);
             }
             cursor = next;
+        }
+    }
+
+    /// Its coordinator stands still, and so does whoever has met its lock, before he rolls it back.
+    pub(super) async fn kept_alive(&self, rng: &mut StdRng) -> Told {
+        let (late, other) = self.two_nodes(rng)?;
+        let (mut txns, door) =
+            (TxnClient::connect(self.url(late)).await?, self.cluster.plain_client(other, COMES).await?);
+        let (id, name) = (TxnId(rng.random()), rng.random::<u32>());
+        let [primary, _, second] = BANDS.map(|band| Bytes::from(format!("{band}{name:08x}")));
+        let now = told(self.client.batch_get(Vec::new(), None).await)?.read_ts;
+        let request = TxnCommitRequest { timeout_ms: 0, ..puts(id, 1, now, &[primary.clone(), second]) };
+        let heartbeat = Held::at(self, "txn.heartbeat.unsent", &[late])?;
+        let prepared = Held::at(self, "txn.prepared", &[late])?;
+        let alive = self.cluster.plain_client(other, SOON).await?;
+        let rollback = Held::at(self, "txn.rollback.unsent", &self.cluster.nodes())?;
+        let is_kept = async {
+            prepared.comes().await?;
+            let (mut readers, key) = (JoinSet::new(), primary.clone());
+            // It waits for the lock, and looks after it when its time is over. Whoever does that goes on with it only as long as it waits.
+            readers.spawn(async move { door.get(key).await.is_ok() });
+            rollback.comes().await?;
+            let mut status = told(alive.keep_transaction_alive(id, primary.clone()).await)?;
+            drop(rollback);
+            let until = Instant::now() + GOES_ON * 2;
+            while Instant::now() < until && matches!(status, TransactionStatus::Prepared { .. }) {
+                tokio::time::sleep(LOOK).await;
+                status = told(alive.keep_transaction_alive(id, primary.clone()).await)?;
+            }
+            drop((prepared, heartbeat));
+            anyhow::Ok(status)
+        };
+        let (_, status) = tokio::join!(txns.commit(request), is_kept);
+        let status = status?;
+        let lives = matches!(status, TransactionStatus::Prepared { .. });
+        Ok((!lives).then(|| format!("transaction {id} was kept alive, and is {status:?}")))
+    }
+
+    pub(super) async fn reused(&self, rng: &mut StdRng) -> Told {
+        let (node, _) = self.two_nodes(rng)?;
+        let mut txns = TxnClient::connect(self.url(node)).await?;
+        let (id, name) = (TxnId(rng.random()), rng.random::<u32>());
+        let [first, second, third] = BANDS.map(|band| Bytes::from(format!("{band}{name:08x}")));
+        // Otherwise nothing is left of the first one where the other one begins.
+        let map = told(self.client.routes().await)?;
+        let group = |key: &Bytes| anyhow::Ok(route_of(&map, key)?.group_id);
+        let [one, other, last] = [group(&first)?, group(&second)?, group(&third)?];
+        ensure!(one != other && other != last, "one group has two of the keys");
+        let now = told(self.client.batch_get(Vec::new(), None).await)?.read_ts;
+        txns.commit(puts(id, 1, now, &[first, second.clone()])).await?;
+        self.unlocked(id).await?;
+        let now = told(self.client.batch_get(Vec::new(), None).await)?.read_ts;
+        match txns.commit(puts(id, 2, now, &[second, third])).await.map_err(|status| status_to_error(&status)) {
+            Ok(_) => Ok(Some(format!("two transactions were committed as {id}"))),
+            Err(error) if error.reason == Reason::TxnReused => Ok(None),
+            Err(error) => bail!("{error}"),
         }
     }
 

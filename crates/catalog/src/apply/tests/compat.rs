@@ -67,7 +67,8 @@ fn the_version_rises_with_the_last_node_and_stays_when_one_restarts() {
 fn a_node_that_is_not_heard_holds_nobody_up_and_is_refused_when_it_comes_back_too_old() {
     let mut world = World::settled();
     (1..=3).for_each(|n| drop(world.run(register(n, V2)).unwrap()));
-    for _ in 0..7 {
+    for silent_ms in (5_000..=120_000).step_by(5_000) {
+        assert_eq!(versions(&world), (Some(V1), V1), "after {silent_ms} ms");
         world.now += 5_000;
         (1..=3).for_each(|n| drop(world.run(heartbeat(n, V2)).unwrap()));
     }
@@ -78,6 +79,22 @@ fn a_node_that_is_not_heard_holds_nobody_up_and_is_refused_when_it_comes_back_to
         assert!(refusal.to_string().contains("Upgrade the node to 1.1 or later"));
     }
     assert!(world.run(register(4, V2)).is_ok());
+}
+
+/// The catalog had no leader for a while, and those that were upgraded are the last that were heard of before.
+#[test]
+fn the_version_does_not_rise_past_nodes_that_were_silent_together() {
+    for (upgraded, silent_ms) in [(1, 28_500), (3, 28_500), (1, 600_000)] {
+        let mut world = World::settled();
+        (1..=upgraded).for_each(|n| drop(world.run(register(n, V2)).unwrap()));
+        world.settle();
+        world.now += 2_000;
+        (1..=upgraded).for_each(|n| drop(world.run(heartbeat(n, V2)).unwrap()));
+        world.now += silent_ms;
+        world.run(heartbeat(1, V2)).unwrap();
+        assert_eq!(versions(&world), (Some(V1), V1), "{upgraded} nodes, {silent_ms} ms");
+        assert!(world.run(heartbeat(4, V1)).is_ok());
+    }
 }
 
 #[test]

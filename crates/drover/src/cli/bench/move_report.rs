@@ -1,4 +1,4 @@
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use drover_bench::{Flaws, Latencies, Moved, Seen, at_rank};
 use hdrhistogram::Histogram;
@@ -19,6 +19,8 @@ pub struct Loaded {
 #[derive(Debug)]
 pub struct MoveReport {
     pub loaded: Loaded,
+    /// When the nodes were last left alone, with the range loaded.
+    pub idle_until: SystemTime,
     /// How long was measured without a move, in seconds.
     pub baseline_s: u64,
     pub moves: Vec<Moved>,
@@ -61,8 +63,9 @@ impl MoveReport {
         moved.bytes.max(self.loaded.bytes)
     }
 
+    /// Counts what loading counts: the values, each once.
     fn copy_rate(&self, moved: &Moved) -> f64 {
-        megabytes_per_second(self.copied(moved), moved.backfill)
+        megabytes_per_second(self.loaded.bytes, moved.backfill)
     }
 
     /// The rate of the copy in the middle one of the moves.
@@ -194,6 +197,7 @@ impl MoveReport {
         add("load_bytes", self.loaded.bytes.into());
         add("load_ms", millis(self.loaded.took).into());
         add("load_mb_per_second", self.load_rate().into());
+        add("idle_until_unix_ms", millis(self.idle_until.duration_since(UNIX_EPOCH).unwrap_or_default()).into());
         add("copy_mb_per_second", self.middle_copy_rate().into());
         add("copy_to_load", self.middle_copy_rate().map(|rate| rate / self.load_rate()).into());
         let took = self.took_ms();
@@ -252,8 +256,6 @@ fn millis(duration: Duration) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use std::time::SystemTime;
-
     use drover_client::{GroupId, JobId};
 
     use super::*;
@@ -273,6 +275,7 @@ mod tests {
         };
         MoveReport {
             loaded: Loaded { bytes: 10 * MEGABYTE, took: Duration::from_millis(200) },
+            idle_until: UNIX_EPOCH,
             baseline_s: 10,
             // Of the first move nothing was heard of its last bytes.
             moves: vec![moved(1, 9 * MEGABYTE, 400), moved(2, 12 * MEGABYTE, 100), moved(3, 12 * MEGABYTE, 200)],
@@ -284,12 +287,12 @@ mod tests {
     }
 
     #[test]
-    fn the_rate_of_the_copy_is_that_of_the_middle_move_and_each_row_counts() {
+    fn the_rate_of_the_copy_is_that_of_the_middle_move_and_each_row_counts_once() {
         let report = report();
-        assert_eq!(report.middle_copy_rate(), Some(60.0));
+        assert_eq!(report.middle_copy_rate(), Some(50.0));
         assert_eq!(report.copy_rate(&report.moves[0]), 25.0);
         let json = report.json(&json!({ "megabytes": 10 }));
-        assert_eq!((&json["megabytes"], &json["copy_to_load"]), (&10.into(), &json!(1.2)));
+        assert_eq!((&json["megabytes"], &json["copy_to_load"]), (&10.into(), &json!(1.0)));
         assert_eq!((&json["each"][0]["bytes_copied"], &json["total_p50_ms"]), (&10_000_000.into(), &250.into()));
         assert_eq!((&json["write_pause_p99_us"], &json["write_p99_during_to_before"]), (&Value::Null, &Value::Null));
         assert_eq!((&json["write_handover_p50_us"], &json["write_handover_max_us"]), (&3_000.into(), &9_000.into()));
@@ -330,7 +333,7 @@ mod tests {
             ),
             "{text}"
         );
-        assert!(text.contains("copied 60.0 MB a second, 1.20 times what loading reached"), "{text}");
+        assert!(text.contains("copied 50.0 MB a second, 1.00 times what loading reached"), "{text}");
         assert!(text.ends_with("7 acknowledged writes, 100 rows read back: 0 missing, 0 wrong; 0 errors\n"), "{text}");
     }
 }

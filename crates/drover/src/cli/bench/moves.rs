@@ -1,7 +1,7 @@
 //! `drover bench move`: a range moves back and forth between two groups while clients write and read it.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, anyhow};
 use bytes::Bytes;
@@ -42,6 +42,9 @@ pub struct Args {
     /// How long the clients run before that
     #[arg(long, default_value = "2s", value_parser = parse_duration, value_name = "DURATION")]
     warm_up: Duration,
+    /// How long the nodes are left alone when the range is loaded
+    #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
+    idle: Option<Duration>,
     /// How long a request of a client may take before it counts as failed
     #[arg(long, default_value = "5s", value_parser = parse_duration, value_name = "DURATION")]
     deadline: Duration,
@@ -70,6 +73,8 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
     let (rows, interval) = new_rows(&args)?;
     let place = Place { groups: groups(&client, &interval, args.to_group).await?, interval };
     let loaded = fill(&client, &rows).await?;
+    tokio::time::sleep(args.idle.unwrap_or_default()).await;
+    let idle_until = SystemTime::now();
     let stage = Stage::default();
     let clients = Clients { writers: args.clients, readers: args.clients, keys: args.keys.into() };
     let traffic = Traffic::start(&client.with_deadline(args.deadline), &rows, clients, &stage);
@@ -86,7 +91,7 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
     let closed = |moved: &Moved| [&seen.writes, &seen.reads].map(|kind| kind.longest_within_us(&stage, &moved.closed));
     let handovers = moves.0.iter().map(closed).collect();
     let (baseline_s, rows) = (args.seconds, rows.count());
-    let report = MoveReport { loaded, baseline_s, moves: moves.0, handovers, seen, flaws, rows };
+    let report = MoveReport { loaded, idle_until, baseline_s, moves: moves.0, handovers, seen, flaws, rows };
     report.print(global.json, &args.shown(), output)?;
     output.flush()?;
     if !args.keep {

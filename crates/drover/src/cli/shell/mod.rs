@@ -40,6 +40,7 @@ use std::path::PathBuf;
 
 use action::Action;
 use complete::Completion;
+use drover_client::Client;
 use editor::{Editor, Typed};
 use interrupt::{Interrupted, Interrupts};
 use script::Script;
@@ -48,7 +49,7 @@ use session::Session;
 use super::exit::{End, UsageError, end_of};
 use super::failure::{Asked, complain, told};
 use super::output::Output;
-use super::{Global, notice};
+use super::{Global, kv, notice};
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
@@ -73,11 +74,18 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
     if attended {
         // Before anything is sent: a history that cannot be kept is a mistake of whoever named the file.
         let editor = open_editor(&args)?;
-        let session = Session::new(global.connect().await?, global, Interrupts::listen(attended)?, attended);
+        let session = Session::new(connect(global).await?, global, Interrupts::listen(attended)?, attended);
         return converse(global, editor, session, output).await;
     }
-    let session = Session::new(global.connect().await?, global, Interrupts::listen(attended)?, attended);
+    let session = Session::new(connect(global).await?, global, Interrupts::listen(attended)?, attended);
     follow(global, Script::read(BufReader::new(std::io::stdin())), session, output).await
+}
+
+/// What is written in a shell has a name, so it has to know what time it is in the cluster.
+async fn connect(global: &Global) -> anyhow::Result<Client> {
+    let client = global.connect().await?;
+    kv::learn_time(&client).await;
+    Ok(client)
 }
 
 /// Without a history file if the default one cannot be used.

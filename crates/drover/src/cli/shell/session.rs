@@ -196,18 +196,19 @@ impl<'a> Session<'a> {
 
     async fn txn_list(&mut self, output: &mut Output) -> anyhow::Result<End> {
         let found = self.interrupts.unless(txn::prepared(&self.client)).await.ok_or(Interrupted)??;
-        for txn in &found {
+        for txn in &found.transactions {
             self.known.txn(txn.id, txn.primary.clone());
         }
         let notation = self.global.notation();
         if self.global.json {
-            let all: Vec<Value> = found.iter().map(|txn| txn::prepared_json(notation, txn)).collect();
+            let all: Vec<Value> = found.transactions.iter().map(|txn| txn::prepared_json(notation, txn)).collect();
             output.json(&json!({ "transactions": all }))?;
-        } else if found.is_empty() {
+        } else if found.transactions.is_empty() && found.away.is_empty() {
             output.line("no transaction holds a lock")?;
         } else {
-            txn::prepared_table(notation, output, &found)?;
+            txn::prepared_table(notation, output, &found.transactions)?;
         }
+        found.whole()?;
         Ok(End::Done)
     }
 

@@ -3,8 +3,10 @@
 #![allow(clippy::unwrap_used, reason = "helpers of tests are tests")]
 
 mod common;
+mod transactions;
 
 use std::collections::HashSet;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -20,6 +22,7 @@ use drover_wire::proto::v1::session_answer::Answer;
 use drover_wire::proto::v1::session_call::Call;
 use drover_wire::proto::v1::*;
 use parking_lot::Mutex;
+use tokio::net::{TcpSocket, TcpStream};
 
 fn script(act: impl Fn(&Call) -> Act + Send + Sync + 'static) -> Script {
     Arc::new(act)
@@ -92,6 +95,28 @@ async fn a_write_that_is_lost_is_sent_again_under_the_same_name_until_it_is_answ
     let names: HashSet<_> = seen.iter().map(|o| (o.idempotency_key.clone(), o.not_after)).collect();
     assert_eq!((seen.len(), names.len()), (3, 1));
     assert_eq!(seen[0].idempotency_key.len(), 16);
+}
+
+/// As on a machine whose clock is behind, or where a server's is far ahead.
+#[tokio::test]
+async fn a_write_whose_name_has_expired_before_it_arrives_is_sent_under_a_new_one_once() {
+    let expired = || failed(&Error::unknown(Reason::IdempotencyExpired, "too late"));
+    for (refusals, expect) in
+        [(1, Ok(Timestamp::from_raw(42))), (9, Err((Reason::IdempotencyExpired, Certainty::Definite)))]
+    {
+        let names = Arc::new(Mutex::new(Vec::new()));
+        let log = names.clone();
+        let server = lone(script(move |call| {
+            let mut log = log.lock();
+            log.push(options(call).idempotency_key);
+            if log.len() <= refusals { expired() } else { written(42) }
+        }))
+        .await;
+        let client = Client::connect([server.endpoint()]).await.unwrap();
+        assert_eq!(client.put("k", "v").await.map_err(|error| certainty(&error)), expect);
+        let names = names.lock();
+        assert!(names.len() == 2 && names[0] != names[1], "{names:?}");
+    }
 }
 
 #[tokio::test]
@@ -295,6 +320,103 @@ async fn after_a_leader_has_answered_too_late_the_others_are_asked_as_well() {
         let answers = [client.put("k", "v").await, client.put("k", "v").await];
         assert!(answers.iter().any(Result::is_ok), "{answers:?}");
     }
+}
+
+#[tokio::test]
+async fn another_node_is_asked_as_well_while_the_one_that_is_believed_to_lead_says_nothing() {
+    let (first, second) = pair(1, script(|_| Act::Silence), script(|_| written(2))).await;
+    let endpoints = [first.endpoint(), second.endpoint()];
+    let client = Client::connect(endpoints.clone()).await.unwrap();
+    let blind = Client::builder().endpoints(endpoints).idempotency_keys(IdempotencyKeys::Off);
+    let blind = blind.deadline(Duration::from_secs(3)).connect().await.unwrap();
+    let (named, blind) = tokio::join!(client.put("k", "v"), blind.put("k", "v"));
+    assert_eq!(named, Ok(Timestamp::from_raw(2)));
+    // What has no name may be written twice.
+    assert!(blind.unwrap_err().is_unknown());
+    assert_eq!((first.calls.load(Ordering::SeqCst), second.calls.load(Ordering::SeqCst)), (2, 1));
+    assert_eq!(client.put("k", "v").await, Ok(Timestamp::from_raw(2)));
+    assert_eq!(first.calls.load(Ordering::SeqCst), 2, "who says nothing is asked no more");
+}
+
+/// A port at which nobody ever gets a connection, and what keeps it so.
+async fn unreachable() -> (SocketAddr, Vec<Box<dyn std::any::Any>>) {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    // Nobody accepts, and soon there is no room for those who wait for that.
+    let listener = socket.listen(0).unwrap();
+    let address = listener.local_addr().unwrap();
+    let mut held: Vec<Box<dyn std::any::Any>> = vec![Box::new(listener)];
+    while let Ok(connected) = tokio::time::timeout(Duration::from_millis(100), TcpStream::connect(address)).await {
+        held.push(Box::new(connected.unwrap()));
+    }
+    (address, held)
+}
+
+/// What may not be done twice is not asked of two nodes. While it was not sent it may still go to another one.
+#[tokio::test]
+async fn whatever_was_not_sent_goes_elsewhere_when_there_is_no_connection_to_the_leader() {
+    let (address, _held) = unreachable().await;
+    let nodes = vec![NodeStatus { node_id: 2, grpc_address: address.to_string(), ..NodeStatus::default() }];
+    let first = Server::start(1, one_route(2), nodes, script(|_| written(1))).await;
+    let patient = Duration::from_secs(20);
+    let client = Client::builder().endpoints([first.endpoint()]).deadline(patient).connect_timeout(patient);
+    let blind = client.clone().idempotency_keys(IdempotencyKeys::Off).connect().await.unwrap();
+    let client = client.connect().await.unwrap();
+    let (large, blind) = tokio::join!(client.put("k", vec![0; 2 << 20]), blind.put("k", "v"));
+    assert_eq!((large, blind), (Ok(Timestamp::from_raw(1)), Ok(Timestamp::from_raw(1))));
+}
+
+/// A node at an endpoint of the user's has moved, and is found where it advertises itself to be.
+#[tokio::test]
+async fn a_node_that_has_moved_is_found_where_the_others_say_that_it_is() {
+    // Its connections end with it.
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+    let before = Server::start(2, one_route(2), Vec::new(), script(|_| written(1)));
+    let before = runtime.spawn(before).await.unwrap();
+    let after = Server::start(2, one_route(2), Vec::new(), script(|_| written(2))).await;
+    let nodes = vec![NodeStatus { node_id: 2, grpc_address: after.endpoint(), ..NodeStatus::default() }];
+    let follows = Error::definite(Reason::NotLeader, "node 2 leads").leader_hint(Some(NodeId(2)));
+    let first = Server::start(1, one_route(2), nodes, script(move |_| failed(&follows))).await;
+    let client = Client::connect([first.endpoint(), before.endpoint()]).await.unwrap();
+    assert_eq!(client.put("k", "v").await, Ok(Timestamp::from_raw(1)));
+    runtime.shutdown_background();
+    assert_eq!(client.put("k", "v").await, Ok(Timestamp::from_raw(2)));
+}
+
+#[tokio::test]
+async fn a_third_node_is_asked_when_the_second_one_has_refused() {
+    let full = || script(|_| failed(&Error::definite(Reason::DiskFull, "no room")));
+    let silent = Server::start(1, one_route(1), Vec::new(), script(|_| Act::Silence)).await;
+    let refuses = Server::start(2, one_route(1), Vec::new(), full()).await;
+    let answers = Server::start(3, one_route(1), Vec::new(), script(|_| written(3))).await;
+    let endpoints = [silent.endpoint(), refuses.endpoint(), answers.endpoint()];
+    let client = Client::builder().endpoints(endpoints).deadline(Duration::from_secs(60)).connect().await.unwrap();
+    assert_eq!(client.put("k", "v").await, Ok(Timestamp::from_raw(3)));
+    assert_eq!(silent.calls.load(Ordering::SeqCst), 1);
+}
+
+/// A server that does not read a call, as it is too large, ends the session.
+#[tokio::test]
+async fn the_session_of_a_large_call_ends_without_the_others() {
+    let (gets, puts) = (Arc::new(AtomicUsize::new(0)), AtomicUsize::new(0));
+    let came = gets.clone();
+    let server = lone(script(move |call| match call {
+        Call::Get(_) => {
+            came.fetch_add(1, Ordering::SeqCst);
+            Act::Silence
+        }
+        _ if puts.fetch_add(1, Ordering::SeqCst) == 0 => Act::HangUp,
+        _ => written(1),
+    }));
+    let server = server.await;
+    let client = Client::connect([server.endpoint()]).await.unwrap();
+    let mut waits = Box::pin(client.get("k"));
+    assert!(futures::poll!(&mut waits).is_pending());
+    client.put("k", vec![0; 2 << 20]).await.unwrap();
+    // It comes behind the read.
+    client.put("k", "v").await.unwrap();
+    assert!(futures::poll!(&mut waits).is_pending());
+    assert_eq!(gets.load(Ordering::SeqCst), 1, "the read was lost, and sent again");
 }
 
 #[tokio::test]
@@ -539,200 +661,4 @@ async fn an_answer_of_another_kind_is_an_error_and_not_a_panic() {
     let kind = WriteKind::Put { key: "k".into(), value: "v".into(), ttl_ms: None };
     let answer = client.write(kind, WriteOptions::default()).await.unwrap();
     assert!(matches!(answer, WriteAnswer::Written { .. }));
-}
-
-#[tokio::test]
-async fn a_snapshot_remembers_nothing_of_what_it_has_read_and_a_transaction_all_of_it() {
-    let server = lone(script(|call| match call {
-        Call::BatchGet(get) => {
-            let versions = get.keys.iter().map(|_| MaybeVersion::default()).collect();
-            Act::Answer(Answer::BatchGet(BatchGetResponse { versions, read_ts: 7 }), 1)
-        }
-        Call::Scan(_) => Act::Answer(Answer::Scan(ScanResponse { read_ts: 7, ..ScanResponse::default() }), 1),
-        other => panic!("{other:?} is not expected"),
-    }))
-    .await;
-    let client = Client::connect([server.endpoint()]).await.unwrap();
-    let range = Interval::new("first-of-range", End::Key("last-of-range".into())).unwrap();
-    let transaction = client.begin();
-    transaction.get("lone-key").await.unwrap();
-    transaction.scan(range.clone(), false, 0).await.unwrap();
-    let contents = transaction.contents();
-    assert_eq!((contents.read_keys, contents.read_intervals), (vec!["lone-key".into()], vec![range.clone()]));
-    let snapshot = client.snapshot(None);
-    snapshot.get("lone-key").await.unwrap();
-    snapshot.scan(range, false, 0).await.unwrap();
-    assert_eq!(snapshot.read_ts(), transaction.start_ts(), "it has read");
-    // What is shown for debugging is all that either has.
-    for (shown, remembers) in [(format!("{transaction:?}"), true), (format!("{snapshot:?}"), false)] {
-        for part in ["lone-key", "first-of-range"] {
-            assert_eq!(shown.contains(part), remembers, "{part}: {shown}");
-        }
-    }
-}
-
-#[tokio::test]
-async fn the_snapshot_of_a_transaction_that_did_nothing_is_not_taken_for_the_latest_one() {
-    let server = lone(script(|call| panic!("{call:?} may not be sent"))).await;
-    let client = short(&server).connect().await.unwrap();
-    let zero = client.begin().commit().await.unwrap();
-    let reads = [
-        client.get_at("k", zero).await.map(|_| ()),
-        client.batch_get(vec!["k".into()], Some(zero)).await.map(|_| ()),
-        client.count(Interval::all(), Some(zero)).await.map(|_| ()),
-        client.snapshot(Some(zero)).get("k").await.map(|_| ()),
-        client.begin_at(zero).scan(Interval::all(), false, 0).await.map(|_| ()),
-    ];
-    for read in reads {
-        assert_eq!(certainty(&read.unwrap_err()), (Reason::SnapshotTooOld, Certainty::Definite));
-    }
-    let transaction = client.begin_at(zero);
-    transaction.put("k", "v");
-    assert_eq!(certainty(&transaction.commit().await.unwrap_err()), (Reason::TxnTooOld, Certainty::Definite));
-}
-
-/// Snapshot and number of each commit that has come in.
-type Commits = Arc<Mutex<Vec<(u64, u32)>>>;
-
-/// Answers the first commit like this, and all others like that.
-async fn committing(first: fn() -> Act, others: fn() -> Act) -> (Server, Commits) {
-    let commits = Commits::default();
-    let log = commits.clone();
-    let server = lone(script(move |call| {
-        let Call::Commit(commit) = call else { return written(1) };
-        let mut log = log.lock();
-        log.push((commit.start_ts, commit.attempt));
-        if log.len() == 1 { first() } else { others() }
-    }));
-    (server.await, commits)
-}
-
-fn committed() -> Act {
-    Act::Answer(Answer::Commit(TxnCommitResponse { commit_ts: 9 }), 0)
-}
-
-fn lost() -> Act {
-    failed(&Error::unknown(Reason::TimeoutIndefinite, "the answer was lost"))
-}
-
-fn full() -> Act {
-    failed(&Error::definite(Reason::DiskFull, "no room"))
-}
-
-/// A client that waits for as long as it takes, and sends each commit once.
-async fn patient(server: &Server) -> Client {
-    let builder = Client::builder().endpoints([server.endpoint()]).deadline(Duration::from_secs(600));
-    builder.retry(RetryPolicy::never()).connect().await.unwrap()
-}
-
-#[tokio::test]
-async fn who_commits_a_transaction_again_sends_the_same_under_a_higher_number() {
-    let (server, commits) = committing(lost, committed).await;
-    let transaction = patient(&server).await.begin();
-    transaction.put("k", "v");
-    assert!(transaction.clone().commit().await.unwrap_err().is_unknown());
-    assert_eq!(transaction.commit().await, Ok(Timestamp::from_raw(9)));
-    assert_eq!(*commits.lock(), [(1, 1), (1, 2)]);
-}
-
-#[tokio::test]
-async fn what_has_failed_since_a_commit_says_nothing_of_what_became_of_it() {
-    let commits = Arc::new(AtomicUsize::new(0));
-    let sent = commits.clone();
-    let server = lone(script(move |call| match call {
-        Call::Commit(_) if sent.fetch_add(1, Ordering::SeqCst) == 0 => lost(),
-        Call::Commit(_) => committed(),
-        _ => failed(&Error::definite(Reason::SnapshotTooOld, "what it would have to show is gone")),
-    }));
-    let server = server.await;
-    let transaction = patient(&server).await.begin();
-    transaction.put("k", "v");
-    assert!(transaction.clone().commit().await.unwrap_err().is_unknown());
-    assert_eq!(transaction.get("other").await.unwrap_err().reason, Reason::SnapshotTooOld);
-    assert_eq!(transaction.commit().await, Ok(Timestamp::from_raw(9)));
-    assert_eq!(commits.load(Ordering::SeqCst), 2);
-}
-
-#[tokio::test]
-async fn a_transaction_gets_its_snapshot_although_a_node_hangs() {
-    let hangs = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let server = lone(script(|call| if matches!(call, Call::Commit(_)) { committed() } else { written(1) })).await;
-    let endpoints = [hangs.local_addr().unwrap().to_string(), server.endpoint()];
-    let client = Client::builder().endpoints(endpoints).deadline(Duration::from_secs(8)).connect().await.unwrap();
-    let transaction = client.begin();
-    transaction.put("k", "v");
-    assert_eq!(transaction.commit().await, Ok(Timestamp::from_raw(9)));
-}
-
-#[tokio::test]
-async fn clones_of_a_transaction_are_committed_one_after_the_other() {
-    let (server, commits) = committing(|| Act::Silence, committed).await;
-    let client = patient(&server).await;
-    let transaction = client.begin();
-    transaction.put("k", "v");
-    let mut first = Box::pin(transaction.clone().commit());
-    let sent = async {
-        while commits.lock().is_empty() {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-    };
-    tokio::select! {
-        ended = &mut first => panic!("{ended:?} was never answered"),
-        () = sent => {}
-    }
-    let mut second = Box::pin(transaction.commit());
-    assert!(futures::poll!(&mut second).is_pending());
-    // Whatever was sent before this has come in as well.
-    client.put("other", "v").await.unwrap();
-    assert_eq!(commits.lock().len(), 1);
-    drop(first);
-    assert_eq!(second.await, Ok(Timestamp::from_raw(9)));
-    assert_eq!(*commits.lock(), [(1, 1), (1, 2)]);
-}
-
-#[tokio::test]
-async fn a_commit_that_waits_for_the_first_read_of_a_clone_names_what_that_has_read() {
-    let (reads, puts, commits) = (AtomicUsize::new(0), AtomicUsize::new(0), Arc::new(Mutex::new(Vec::new())));
-    let log = commits.clone();
-    let server = lone(script(move |call| match call {
-        Call::BatchGet(_) if reads.fetch_add(1, Ordering::SeqCst) == 0 => Act::Silence,
-        Call::BatchGet(_) => {
-            let versions = vec![MaybeVersion::default()];
-            Act::Answer(Answer::BatchGet(BatchGetResponse { versions, read_ts: 7 }), 0)
-        }
-        // The read is lost with the connection, and is sent again.
-        Call::Put(_) if puts.fetch_add(1, Ordering::SeqCst) == 0 => Act::HangUp,
-        Call::Commit(commit) => {
-            log.lock().push((commit.start_ts, commit.read_keys.clone()));
-            committed()
-        }
-        _ => written(1),
-    }));
-    let server = server.await;
-    let client = Client::connect([server.endpoint()]).await.unwrap();
-    let transaction = client.begin();
-    transaction.put("k", "v");
-    let clone = transaction.clone();
-    let mut read = Box::pin(clone.get("read"));
-    assert!(futures::poll!(&mut read).is_pending());
-    let mut commit = Box::pin(transaction.commit());
-    assert!(futures::poll!(&mut commit).is_pending());
-    let (read, committed, put) = tokio::join!(read, commit, client.put("other", "v"));
-    assert_eq!((read, committed), (Ok(None), Ok(Timestamp::from_raw(9))));
-    put.unwrap();
-    assert_eq!(*commits.lock(), [(7, vec![Bytes::from("read")])]);
-}
-
-#[tokio::test]
-async fn a_commit_that_fails_is_unknown_only_if_an_earlier_one_of_the_transaction_was() {
-    let table: [(fn() -> Act, Certainty); 2] = [(lost, Certainty::Unknown), (full, Certainty::Definite)];
-    for (first, expect) in table {
-        let (server, _) = committing(first, full).await;
-        let transaction = patient(&server).await.begin();
-        transaction.put("k", "v");
-        for _ in 0..2 {
-            let error = transaction.clone().commit().await.unwrap_err();
-            assert_eq!(error.certainty, expect, "{error}");
-        }
-    }
 }

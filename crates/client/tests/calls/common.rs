@@ -330,13 +330,19 @@ impl Cluster for Told {
         Err(self.commands.refusal.clone())
     }
 
-    type WatchTopologyStream = futures::stream::Pending<Result<Topology, Status>>;
+    type WatchTopologyStream = Pin<Box<dyn Stream<Item = Result<Topology, Status>> + Send>>;
 
     async fn watch_topology(
         &self,
         _: Request<WatchTopologyRequest>,
     ) -> Result<Response<Self::WatchTopologyStream>, Status> {
-        Ok(Response::new(futures::stream::pending()))
+        let nodes = self.nodes.iter().map(|node| NodeAddresses {
+            node_id: node.node_id,
+            grpc_address: node.grpc_address.clone(),
+            admin_address: String::new(),
+        });
+        let told = Topology { revision: 1, nodes: nodes.collect(), groups: Vec::new() };
+        Ok(Response::new(Box::pin(futures::stream::iter([Ok(told)]).chain(futures::stream::pending()))))
     }
 
     async fn list_groups(&self, _: Request<ListGroupsRequest>) -> Result<Response<ListGroupsResponse>, Status> {

@@ -1,0 +1,211 @@
+//! Transactions and snapshots of the client.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use drover_client::{Certainty, Client, End, Error, Interval, Reason, RetryPolicy, Timestamp};
+use drover_wire::proto::v1::session_answer::Answer;
+use drover_wire::proto::v1::session_call::Call;
+use drover_wire::proto::v1::*;
+use parking_lot::Mutex;
+
+use super::common::{Act, Server, failed, written};
+use super::{certainty, lone, script, short};
+
+#[tokio::test]
+async fn a_snapshot_remembers_nothing_of_what_it_has_read_and_a_transaction_all_of_it() {
+    let server = lone(script(|call| match call {
+        Call::BatchGet(get) => {
+            let versions = get.keys.iter().map(|_| MaybeVersion::default()).collect();
+            Act::Answer(Answer::BatchGet(BatchGetResponse { versions, read_ts: 7 }), 1)
+        }
+        Call::Scan(_) => Act::Answer(Answer::Scan(ScanResponse { read_ts: 7, ..ScanResponse::default() }), 1),
+        other => panic!("{other:?} is not expected"),
+    }))
+    .await;
+    let client = Client::connect([server.endpoint()]).await.unwrap();
+    let range = Interval::new("first-of-range", End::Key("last-of-range".into())).unwrap();
+    let transaction = client.begin();
+    transaction.get("lone-key").await.unwrap();
+    transaction.scan(range.clone(), false, 0).await.unwrap();
+    let contents = transaction.contents();
+    assert_eq!((contents.read_keys, contents.read_intervals), (vec!["lone-key".into()], vec![range.clone()]));
+    let snapshot = client.snapshot(None);
+    snapshot.get("lone-key").await.unwrap();
+    snapshot.scan(range, false, 0).await.unwrap();
+    assert_eq!(snapshot.read_ts(), transaction.start_ts(), "it has read");
+    // What is shown for debugging is all that either has.
+    for (shown, remembers) in [(format!("{transaction:?}"), true), (format!("{snapshot:?}"), false)] {
+        for part in ["lone-key", "first-of-range"] {
+            assert_eq!(shown.contains(part), remembers, "{part}: {shown}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_snapshot_of_a_transaction_that_did_nothing_is_not_taken_for_the_latest_one() {
+    let server = lone(script(|call| panic!("{call:?} may not be sent"))).await;
+    let client = short(&server).connect().await.unwrap();
+    let zero = client.begin().commit().await.unwrap();
+    let reads = [
+        client.get_at("k", zero).await.map(|_| ()),
+        client.batch_get(vec!["k".into()], Some(zero)).await.map(|_| ()),
+        client.count(Interval::all(), Some(zero)).await.map(|_| ()),
+        client.snapshot(Some(zero)).get("k").await.map(|_| ()),
+        client.begin_at(zero).scan(Interval::all(), false, 0).await.map(|_| ()),
+    ];
+    for read in reads {
+        assert_eq!(certainty(&read.unwrap_err()), (Reason::SnapshotTooOld, Certainty::Definite));
+    }
+    let transaction = client.begin_at(zero);
+    transaction.put("k", "v");
+    assert_eq!(certainty(&transaction.commit().await.unwrap_err()), (Reason::TxnTooOld, Certainty::Definite));
+}
+
+/// Snapshot and number of each commit that has come in.
+type Commits = Arc<Mutex<Vec<(u64, u32)>>>;
+
+/// Answers the first commit like this, and all others like that.
+async fn committing(first: fn() -> Act, others: fn() -> Act) -> (Server, Commits) {
+    let commits = Commits::default();
+    let log = commits.clone();
+    let server = lone(script(move |call| {
+        let Call::Commit(commit) = call else { return written(1) };
+        let mut log = log.lock();
+        log.push((commit.start_ts, commit.attempt));
+        if log.len() == 1 { first() } else { others() }
+    }));
+    (server.await, commits)
+}
+
+fn committed() -> Act {
+    Act::Answer(Answer::Commit(TxnCommitResponse { commit_ts: 9 }), 0)
+}
+
+fn lost() -> Act {
+    failed(&Error::unknown(Reason::TimeoutIndefinite, "the answer was lost"))
+}
+
+fn full() -> Act {
+    failed(&Error::definite(Reason::DiskFull, "no room"))
+}
+
+/// A client that waits for as long as it takes, and sends each commit once.
+async fn patient(server: &Server) -> Client {
+    let builder = Client::builder().endpoints([server.endpoint()]).deadline(Duration::from_secs(600));
+    builder.retry(RetryPolicy::never()).connect().await.unwrap()
+}
+
+#[tokio::test]
+async fn who_commits_a_transaction_again_sends_the_same_under_a_higher_number() {
+    let (server, commits) = committing(lost, committed).await;
+    let transaction = patient(&server).await.begin();
+    transaction.put("k", "v");
+    assert!(transaction.clone().commit().await.unwrap_err().is_unknown());
+    assert_eq!(transaction.commit().await, Ok(Timestamp::from_raw(9)));
+    assert_eq!(*commits.lock(), [(1, 1), (1, 2)]);
+}
+
+#[tokio::test]
+async fn what_has_failed_since_a_commit_says_nothing_of_what_became_of_it() {
+    let commits = Arc::new(AtomicUsize::new(0));
+    let sent = commits.clone();
+    let server = lone(script(move |call| match call {
+        Call::Commit(_) if sent.fetch_add(1, Ordering::SeqCst) == 0 => lost(),
+        Call::Commit(_) => committed(),
+        _ => failed(&Error::definite(Reason::SnapshotTooOld, "what it would have to show is gone")),
+    }));
+    let server = server.await;
+    let transaction = patient(&server).await.begin();
+    transaction.put("k", "v");
+    assert!(transaction.clone().commit().await.unwrap_err().is_unknown());
+    assert_eq!(transaction.get("other").await.unwrap_err().reason, Reason::SnapshotTooOld);
+    assert_eq!(transaction.commit().await, Ok(Timestamp::from_raw(9)));
+    assert_eq!(commits.load(Ordering::SeqCst), 2);
+}
+
+#[tokio::test]
+async fn a_transaction_gets_its_snapshot_although_a_node_hangs() {
+    let hangs = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let server = lone(script(|call| if matches!(call, Call::Commit(_)) { committed() } else { written(1) })).await;
+    let endpoints = [hangs.local_addr().unwrap().to_string(), server.endpoint()];
+    let client = Client::builder().endpoints(endpoints).deadline(Duration::from_secs(8)).connect().await.unwrap();
+    let transaction = client.begin();
+    transaction.put("k", "v");
+    assert_eq!(transaction.commit().await, Ok(Timestamp::from_raw(9)));
+}
+
+#[tokio::test]
+async fn clones_of_a_transaction_are_committed_one_after_the_other() {
+    let (server, commits) = committing(|| Act::Silence, committed).await;
+    let client = patient(&server).await;
+    let transaction = client.begin();
+    transaction.put("k", "v");
+    let mut first = Box::pin(transaction.clone().commit());
+    let sent = async {
+        while commits.lock().is_empty() {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    tokio::select! {
+        ended = &mut first => panic!("{ended:?} was never answered"),
+        () = sent => {}
+    }
+    let mut second = Box::pin(transaction.commit());
+    assert!(futures::poll!(&mut second).is_pending());
+    // Whatever was sent before this has come in as well.
+    client.put("other", "v").await.unwrap();
+    assert_eq!(commits.lock().len(), 1);
+    drop(first);
+    assert_eq!(second.await, Ok(Timestamp::from_raw(9)));
+    assert_eq!(*commits.lock(), [(1, 1), (1, 2)]);
+}
+
+#[tokio::test]
+async fn a_commit_that_waits_for_the_first_read_of_a_clone_names_what_that_has_read() {
+    let (reads, puts, commits) = (AtomicUsize::new(0), AtomicUsize::new(0), Arc::new(Mutex::new(Vec::new())));
+    let log = commits.clone();
+    let server = lone(script(move |call| match call {
+        Call::BatchGet(_) if reads.fetch_add(1, Ordering::SeqCst) == 0 => Act::Silence,
+        Call::BatchGet(_) => {
+            let versions = vec![MaybeVersion::default()];
+            Act::Answer(Answer::BatchGet(BatchGetResponse { versions, read_ts: 7 }), 0)
+        }
+        // The read is lost with the connection, and is sent again.
+        Call::Put(_) if puts.fetch_add(1, Ordering::SeqCst) == 0 => Act::HangUp,
+        Call::Commit(commit) => {
+            log.lock().push((commit.start_ts, commit.read_keys.clone()));
+            committed()
+        }
+        _ => written(1),
+    }));
+    let server = server.await;
+    let client = Client::connect([server.endpoint()]).await.unwrap();
+    let transaction = client.begin();
+    transaction.put("k", "v");
+    let clone = transaction.clone();
+    let mut read = Box::pin(clone.get("read"));
+    assert!(futures::poll!(&mut read).is_pending());
+    let mut commit = Box::pin(transaction.commit());
+    assert!(futures::poll!(&mut commit).is_pending());
+    let (read, committed, put) = tokio::join!(read, commit, client.put("other", "v"));
+    assert_eq!((read, committed), (Ok(None), Ok(Timestamp::from_raw(9))));
+    put.unwrap();
+    assert_eq!(*commits.lock(), [(7, vec![Bytes::from("read")])]);
+}
+
+#[tokio::test]
+async fn a_commit_that_fails_is_unknown_only_if_an_earlier_one_of_the_transaction_was() {
+    let table: [(fn() -> Act, Certainty); 2] = [(lost, Certainty::Unknown), (full, Certainty::Definite)];
+    for (first, expect) in table {
+        let (server, _) = committing(first, full).await;
+        let transaction = patient(&server).await.begin();
+        transaction.put("k", "v");
+        for _ in 0..2 {
+            let error = transaction.clone().commit().await.unwrap_err();
+            assert_eq!(error.certainty, expect, "{error}");
+        }
+    }
+}
