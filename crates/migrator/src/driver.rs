@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use drover_catalog::job::{
-    Handover, HandoverTerms, JobEvent, JobPhase, JobProgress, JobStep, SplitJob, WaitingFor, next_step,
+    Handover, HandoverTerms, JobEvent, JobPhase, JobProgress, JobStep, Observed, SplitJob, WaitingFor, next_step,
 };
 use drover_catalog::{Catalog, MOVES_RANGES};
 use drover_fsm::MoveCommand;
@@ -27,8 +27,9 @@ use crate::copy::{Came, Rest, Round, RoundEnd, rows_behind};
 use crate::look::{Listed, Lists, Look};
 use crate::measure::Measures;
 use crate::options::MigratorOptions;
+use crate::patience::{Signs, commits_are_slow, gives_up, stall};
 use crate::portion::PortionSize;
-use crate::projection::{CALM_COMES, MOST_LIFTED, Obstacle, fence_limit, is_calm};
+use crate::projection::{CALM_COMES, Obstacle, fence_limit, is_calm};
 use crate::report::Report;
 use crate::turn::may_begin;
 
@@ -102,6 +103,30 @@ struct Memory {
 impl Memory {
     fn report<'a>(&'a self, job: &'a SplitJob, options: &'a MigratorOptions) -> Report<'a> {
         Report { job, options, measures: &self.measures, size: self.size.unwrap_or(0), limit: self.limit }
+    }
+
+    /// Takes note of how the job gets on; why it fails now, if it does.
+    fn gives_up(
+        &mut self,
+        job: &SplitJob,
+        look: &Look,
+        step: &JobStep,
+        observed: &Observed,
+        options: &MigratorOptions,
+        now: Instant,
+    ) -> Option<String> {
+        let import = look.target.as_ref().and_then(|facts| facts.import.as_ref());
+        let signs = Signs {
+            gains: import.is_some() && import != self.taken_in.as_ref(),
+            failing: self.failing.as_deref(),
+            falls_behind: self.falls_behind && !observed.pause_fits,
+            obstacle: look.obstacle(job, &self.measures),
+        };
+        self.taken_in = import.cloned().or(self.taken_in.take());
+        let stall = stall(job, step, signs);
+        let stalled = self.measures.catching_up(stall.is_some(), now.into());
+        let cause = gives_up(job, stall, stalled, options.catch_up, self.measures.lifted())?;
+        Some(cause.explain(job, &self.measures, look.projected(&self.measures)))
     }
 }
 
@@ -183,15 +208,7 @@ impl Driver {
             (memory.left_before, memory.restless) = (None, None);
         }
         let observed = look.observed(job, &memory.measures, memory.left_before, &self.options, now.into());
-        let step = match next_step(job, &observed) {
-            JobStep::PrepareImport | JobStep::Arm
-                if !may_begin(job, known.jobs().map(|job| &**job), self.options.jobs_at_once) =>
-            {
-                self.waits(format!("its turn: no more than {} ranges are copied at once", self.options.jobs_at_once));
-                return Ok(Some(Taken::Waits(IDLE)));
-            }
-            step => step,
-        };
+        let step = next_step(job, &observed);
         tracing::debug!(job = %job.id, epoch = %job.epoch, phase = %job.phase, ?step, "a step of a job");
         self.judge_writers(job, &look, memory, brake, now);
         let import = look.target.as_ref().and_then(|facts| facts.import.as_ref());
@@ -201,52 +218,15 @@ impl Driver {
             memory.size = self.cluster.size(job.source, &job.interval, Instant::now() + LOOK).await.ok();
         }
         self.cluster.directory().jobs().set(memory.report(job, &self.options).before(&look, &step, now.into()));
-        let obstacle = look.obstacle(job, &memory.measures);
-        let commits_are_slow = step == (JobStep::CopyTracked { close: false }) && obstacle == Some(Obstacle::Commits);
-        let is_copied = matches!(job.phase, JobPhase::Planned | JobPhase::Backfill);
-        let gains = import.is_some() && import != memory.taken_in.as_ref();
-        memory.taken_in = import.cloned().or(memory.taken_in.take());
-        let comes_to_nothing = is_copied
-            && !gains
-            && (memory.failing.is_some()
-                || matches!(step, JobStep::Wait(WaitingFor::Source | WaitingFor::Target) | JobStep::ResolveLocks));
-        let stuck = step == JobStep::Wait(WaitingFor::Writers)
-            || (memory.falls_behind && !observed.pause_fits)
-            || commits_are_slow
-            || comes_to_nothing;
-        let catching_up = memory.measures.catching_up(stuck && !job.paused, now.into());
-        let closed_in_vain = is_copied && memory.measures.lifted() >= MOST_LIFTED;
-        if catching_up > self.options.catch_up || closed_in_vain {
-            let why = match (&memory.failing, &step) {
-                _ if closed_in_vain => closed_too_often(&memory.measures),
-                (Some(error), _) => {
-                    format!("for too long no step of the copy has worked: {error}; see to it, and retry")
-                }
-                (None, JobStep::Wait(WaitingFor::Source | WaitingFor::Target)) => {
-                    let group = if look.source.is_none() { job.source } else { job.target };
-                    format!("group {group} has had no leader for too long; see to it, and retry")
-                }
-                (None, JobStep::ResolveLocks) => look.why_stuck(job, &memory.measures, Some(Obstacle::Locks)),
-                (None, _) => look.why_stuck(job, &memory.measures, obstacle),
-            };
+        if let Some(why) = memory.gives_up(job, &look, &step, &observed, &self.options, now) {
             self.event(job, JobEvent::fail(&why)).await?;
             return Ok(Some(Taken::Next));
         }
         // With writers at work there is always something to copy, and so no other step that would tell how long a commit takes. And
         // writers are not held back for a target that takes nothing.
-        let is_due = commits_are_slow || step == JobStep::Fence;
+        let is_due = step == JobStep::Fence || commits_are_slow(&step, look.obstacle(job, &memory.measures));
         if is_due && memory.rehearsed.is_none_or(|at| now.saturating_duration_since(at) >= REHEARSED) {
-            self.rehearse(job, &look, &mut memory.measures).await?;
-            let (rehearsed, max_pause) = (Instant::now(), Duration::from_millis(job.options.max_pause_ms.into()));
-            if step == JobStep::Fence && !is_calm(rehearsed - now, max_pause) {
-                let since = *memory.restless.get_or_insert(now);
-                if rehearsed - since < CALM_COMES {
-                    self.waits("the disks of its groups are busy just now".to_owned());
-                    return Ok(Some(Taken::Waits(PAUSE)));
-                }
-            }
-            memory.rehearsed = Some(rehearsed);
-            return Ok(Some(Taken::Next));
+            return self.rehearse_for(job, &look, &step, memory, now).await.map(Some);
         }
         if step == (JobStep::CopyTracked { close: false }) {
             memory.left_before = Some(look.behind().1);
@@ -254,6 +234,28 @@ impl Driver {
         }
         let taken: BoxFuture<'_, _> = Box::pin(self.take(job, &look, step, memory, catalog));
         taken.await.map(Some)
+    }
+
+    /// Rehearses in the place of `step`. A fence is put off for a while if that shows the disks to be busy.
+    async fn rehearse_for(
+        &self,
+        job: &SplitJob,
+        look: &Look,
+        step: &JobStep,
+        memory: &mut Memory,
+        began: Instant,
+    ) -> Result<Taken, Error> {
+        self.rehearse(job, look, &mut memory.measures).await?;
+        let (rehearsed, max_pause) = (Instant::now(), Duration::from_millis(job.options.max_pause_ms.into()));
+        if *step == JobStep::Fence
+            && !is_calm(rehearsed - began, max_pause)
+            && rehearsed - *memory.restless.get_or_insert(began) < CALM_COMES
+        {
+            self.waits("the disks of its groups are busy just now".to_owned());
+            return Ok(Taken::Waits(PAUSE));
+        }
+        memory.rehearsed = Some(rehearsed);
+        Ok(Taken::Next)
     }
 
     /// Puts what a fence has cost into the record of the job, once it is no more; whether there was anything to be put there.
@@ -320,7 +322,8 @@ impl Driver {
             true => self.cluster.fresh(deadline).await.ok(),
             false => None,
         };
-        Look { source, target, now, incapable: !are_capable(job, catalog) }
+        let has_turn = may_begin(job, catalog.jobs().map(|job| &**job), self.options.jobs_at_once);
+        Look { source, target, now, incapable: !are_capable(job, catalog), has_turn }
     }
 
     async fn take(
@@ -416,7 +419,7 @@ impl Driver {
                 measures.released(Instant::now().into());
             }
             JobStep::RetireTarget => self.step(job, job.target, MoveStep::Retire).await?,
-            JobStep::Wait(WaitingFor::Resume | WaitingFor::Retry | WaitingFor::Nothing) => {
+            JobStep::Wait(WaitingFor::Resume | WaitingFor::Retry | WaitingFor::Turn | WaitingFor::Nothing) => {
                 return Ok(Taken::Waits(IDLE));
             }
             JobStep::Wait(WaitingFor::Writers) => {
@@ -591,14 +594,6 @@ impl Driver {
         let known = board.get(&[self.job]).pop();
         board.set(JobProgress { job: self.job, waits_for, ..known.unwrap_or_default() });
     }
-}
-
-fn closed_too_often(measures: &Measures) -> String {
-    let (times, ms) = (measures.lifted(), measures.last_pauses.map_or(0, |pauses| pauses.write.as_millis()));
-    format!(
-        "writes were held back {times} times in vain, the last time for {ms} ms: the range did not change hands in time; see why \
-         commits, locks or the target take so long, and retry"
-    )
 }
 
 /// Waits until the job takes another course than it is known to take, goes on in another way, or cannot go on.

@@ -11,7 +11,8 @@
 //! source, preferably one that does not lead, through this node to the leader of the target, no faster than the job allows.
 //!
 //! A copy that does not gain on the writers of its range has them slowed down ([`convergence`], [`brake`]), by a rate that is lent to
-//! the leader of the source for a moment at a time. Jobs beyond a number wait for their turn ([`turn`]).
+//! the leader of the source for a moment at a time. Jobs beyond a number wait for their turn ([`turn`]), and one that does not get
+//! on fails after a while ([`patience`]).
 //!
 //! # Invariants
 //!
@@ -30,6 +31,7 @@ mod look;
 mod measure;
 mod migrator;
 mod options;
+mod patience;
 mod portion;
 mod projection;
 mod report;

@@ -21,6 +21,8 @@ pub(crate) struct Look {
     pub(crate) now: Option<Timestamp>,
     /// A node that holds a replica of a group concerned cannot move ranges.
     pub(crate) incapable: bool,
+    /// It may begin beside the other jobs.
+    pub(crate) has_turn: bool,
 }
 
 /// What the source has listed.
@@ -121,32 +123,6 @@ impl Look {
         obstacle(&estimate(self.behind().1, measures), Duration::from_millis(job.options.max_pause_ms.into()))
     }
 
-    /// Why a job fails whose pause does not come to fit.
-    pub(crate) fn why_stuck(&self, job: &SplitJob, measures: &Measures, obstacle: Option<Obstacle>) -> String {
-        let allowed = job.options.max_pause_ms;
-        match obstacle {
-            Some(Obstacle::Commits) => {
-                let (projected, commit) = (self.projected(measures).as_millis(), measures.commit().as_millis());
-                let target = measures.target_commit().as_millis();
-                format!(
-                    "writes would be held back for {projected} ms, as a commit takes {commit} ms, one of the target {target}, and {allowed} ms are allowed: allow \
-                     a longer pause or make commits quicker, and retry"
-                )
-            }
-            Some(Obstacle::Locks) => {
-                let stood = measures.drain().as_millis();
-                format!(
-                    "transactions hold locks in the range, the oldest one for {stood} ms by now, and writes may be held back for \
-                     {allowed} ms: allow a longer pause or make these transactions shorter, and retry"
-                )
-            }
-            Some(Obstacle::Writers) | None => {
-                "the copy does not catch up with the writers: allow a longer pause or slow them down, and retry"
-                    .to_owned()
-            }
-        }
-    }
-
     /// The oldest snapshot of a transaction that holds a lock in the range.
     pub(crate) fn oldest_lock(&self) -> Option<Timestamp> {
         self.source.as_ref()?.source.as_ref()?.oldest_lock
@@ -174,6 +150,7 @@ impl Look {
             failed_for_long: job.phase == JobPhase::Failed
                 && job.failure.as_ref().is_some_and(|failure| self.is_past(failure.at, options.failed_copy_kept)),
             incapable: self.incapable,
+            has_turn: self.has_turn,
         }
     }
 

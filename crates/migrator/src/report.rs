@@ -9,7 +9,8 @@ use tokio::time::Instant;
 use crate::look::{Listed, Look, estimate};
 use crate::measure::Measures;
 use crate::options::MigratorOptions;
-use crate::projection::{Obstacle, Outlook, eta, projected_pause};
+use crate::patience::commits_are_slow;
+use crate::projection::{Outlook, eta, projected_pause};
 
 /// What it is told from, beside what source and target say.
 pub(crate) struct Report<'a> {
@@ -29,8 +30,7 @@ impl Report<'_> {
         let (tracked_left, behind_bytes) = look.behind();
         let (bytes_copied, bytes_total) = self.sizes(import, behind_bytes);
         let projected = look.projected(self.measures);
-        let commits_are_slow = *step == (JobStep::CopyTracked { close: false })
-            && look.obstacle(self.job, self.measures) == Some(Obstacle::Commits);
+        let commits_are_slow = commits_are_slow(step, look.obstacle(self.job, self.measures));
         let eta = match self.job.phase {
             JobPhase::Planned | JobPhase::Backfill if is_in_sight(step) && !commits_are_slow => {
                 self.eta(import, bytes_total - bytes_copied, projected)
@@ -116,6 +116,9 @@ impl Report<'_> {
         let what = match step {
             JobStep::Wait(WaitingFor::Resume) => "somebody to resume it",
             JobStep::Wait(WaitingFor::Retry) => "somebody to retry it or to abandon it",
+            JobStep::Wait(WaitingFor::Turn) => {
+                return format!("its turn: no more than {} ranges are copied at once", self.options.jobs_at_once);
+            }
             JobStep::Wait(WaitingFor::Writers) => return self.pause_that_fits(projected),
             JobStep::Wait(WaitingFor::Source) => "a leader of the source",
             JobStep::Wait(WaitingFor::Target) if self.job.range_is_free => {
@@ -132,8 +135,8 @@ impl Report<'_> {
 
 /// Whether the job comes to its end by itself, in a time that can be told. Nobody knows how long a sum takes.
 fn is_in_sight(step: &JobStep) -> bool {
-    use WaitingFor::{Nothing, Resume, Retry, Writers};
-    !matches!(step, JobStep::Scan | JobStep::Wait(Resume | Retry | Writers | Nothing))
+    use WaitingFor::{Nothing, Resume, Retry, Turn, Writers};
+    !matches!(step, JobStep::Scan | JobStep::Wait(Resume | Retry | Turn | Writers | Nothing))
 }
 
 fn ms(duration: Duration) -> u64 {

@@ -68,6 +68,7 @@ impl View<'_> {
             overrun: feels.overrun,
             failed_for_long: feels.failed_for_long,
             incapable: false,
+            has_turn: true,
         };
         let step = next_step(job, &seen);
         let mut decision = Decision { timestamped: step == JobStep::HandOver, ..Decision::default() };

@@ -100,6 +100,8 @@ pub struct Observed {
     pub failed_for_long: bool,
     /// A node with a replica of one of the groups concerned can no longer move ranges.
     pub incapable: bool,
+    /// Not so many other ranges are copied that this one has to wait before it begins.
+    pub has_turn: bool,
 }
 
 /// What a job waits for.
@@ -109,6 +111,8 @@ pub enum WaitingFor {
     Resume,
     /// Somebody to try it again or to call it off.
     Retry,
+    /// Other jobs to make room.
+    Turn,
     /// Writes to slow down: the copy does not catch up.
     Writers,
     /// The source to have a leader.
@@ -252,6 +256,7 @@ fn planned(job: &SplitJob, seen: &Observed) -> JobStep {
         (ImportView::Open { shard, .. }, SourceView::Armed { .. }) if shard == job.shard => {
             JobStep::Event(JobEvent::Begin)
         }
+        (_, _) if !seen.has_turn => JobStep::Wait(WaitingFor::Turn),
         (ImportView::Open { shard, .. }, _) if shard == job.shard => JobStep::Arm,
         (_, _) => JobStep::PrepareImport,
     }
@@ -400,6 +405,7 @@ mod tests {
             overrun: false,
             failed_for_long: false,
             incapable: false,
+            has_turn: true,
         }
     }
 
@@ -449,6 +455,12 @@ mod tests {
             "it learns of the new course before anything else"
         );
         assert!(is_failure(&step(Retired, open(false, false, 0))) && is_failure(&step(free, ImportView::Retired)));
+        // What is armed has begun, whoever else has meanwhile.
+        let behind_others = |source, target| next_step(&planned, &Observed { has_turn: false, ..seen(source, target) });
+        assert_eq!(behind_others(Unknown, ImportView::Unknown), JobStep::Wait(WaitingFor::Turn));
+        assert_eq!(behind_others(Unknown, open(false, false, 0)), JobStep::Wait(WaitingFor::Turn));
+        assert_eq!(behind_others(free, open(false, false, 0)), JobStep::Event(JobEvent::Begin));
+        assert_eq!(behind_others(armed(Closed::Writes, OLD), other_shard()), JobStep::ClearSource);
         let paused = SplitJob { paused: true, ..planned };
         let waits = next_step(&paused, &seen(Unknown, ImportView::Unknown));
         assert_eq!(waits, JobStep::Wait(WaitingFor::Resume));

@@ -89,6 +89,7 @@ impl Drive {
             overrun: self.overrun,
             failed_for_long: false,
             incapable: false,
+            has_turn: true,
         }
     }
 
