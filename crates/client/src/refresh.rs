@@ -79,9 +79,15 @@ async fn most_identified(known: &[Arc<Node>], connect_timeout: Duration) -> bool
 /// # Errors
 /// `WRONG_CLUSTER` if another endpoint belongs to another cluster: nobody can tell which one is meant.
 async fn settle_cluster(known: &[Arc<Node>], from: &Arc<Node>, meant: &Meant) -> Result<(), Error> {
-    identify(std::slice::from_ref(from)).await;
+    if meant.is_settled() {
+        return Ok(());
+    }
+    // Its number may be known all the same, from what the cluster advertises.
+    if from.cluster_id().is_none() {
+        ask_who(from).await;
+    }
     // A node that did not say it is asked again the next time.
-    let Some(cluster) = from.cluster_id().filter(|_| !meant.is_settled()) else { return Ok(()) };
+    let Some(cluster) = from.cluster_id() else { return Ok(()) };
     let mut strangers = known.iter().filter_map(|node| Some((node, node.cluster_id().filter(|id| *id != cluster)?)));
     if let Some((node, other)) = strangers.next() {
         let message = format!(
@@ -179,17 +185,18 @@ async fn first_routes(nodes: &[Arc<Node>]) -> Result<(Arc<Node>, Vec<Route>), Er
 /// Asks each node that has not said so yet who it is.
 async fn identify(nodes: &[Arc<Node>]) {
     let nameless = nodes.iter().filter(|node| node.id().is_none());
-    join_all(nameless.map(|node| async move {
-        let Ok(response) = bounded(node.cluster().get_node_status(GetNodeStatusRequest {})).await else { return };
-        let response = response.into_inner();
-        if !response.cluster_id.is_empty() {
-            node.set_cluster_id(response.cluster_id);
-        }
-        if let Some(status) = response.node {
-            node.set_id(NodeId(status.node_id));
-        }
-    }))
-    .await;
+    join_all(nameless.map(|node| ask_who(node))).await;
+}
+
+async fn ask_who(node: &Node) {
+    let Ok(response) = bounded(node.cluster().get_node_status(GetNodeStatusRequest {})).await else { return };
+    let response = response.into_inner();
+    if !response.cluster_id.is_empty() {
+        node.set_cluster_id(response.cluster_id);
+    }
+    if let Some(status) = response.node {
+        node.set_id(NodeId(status.node_id));
+    }
 }
 
 /// The nodes of the cluster at the addresses that they advertise, the user's endpoints, and who else still answers.

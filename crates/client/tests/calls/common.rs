@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::cluster_server::{Cluster, ClusterServer};
@@ -16,7 +16,7 @@ use drover_wire::proto::v1::txn_server::{Txn, TxnServer};
 use drover_wire::proto::v1::*;
 use futures::{Stream, StreamExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 use tonic::{Request, Response, Status, Streaming};
 
 /// What the server does with one call.
@@ -42,6 +42,15 @@ impl Default for Commands {
     fn default() -> Self {
         Self { refusal: Status::unimplemented("not in these tests"), outcome: None }
     }
+}
+
+/// The cluster of a server.
+#[derive(Default)]
+pub struct Belongs {
+    /// Its id; until it is set the server does not say who it is.
+    pub id: OnceLock<String>,
+    /// A client has named it.
+    pub named: Notify,
 }
 
 /// Decides about each call, in the order of arrival.
@@ -77,9 +86,19 @@ impl Server {
         Self::serve(Told::new(node_id, routes, Vec::new(), commands), Arc::new(|_| Act::Silence)).await
     }
 
-    async fn serve(cluster: Told, script: Script) -> Server {
+    /// One that advertises itself, and says which cluster it belongs to only when the test lets it.
+    pub async fn shy(routes: Vec<Route>, belongs: Arc<Belongs>) -> Server {
+        let itself = NodeStatus { node_id: 1, ..NodeStatus::default() };
+        let told = Told { belongs: Some(belongs), ..Told::new(1, routes, vec![itself], Commands::default()) };
+        Self::serve(told, Arc::new(|_| Act::Silence)).await
+    }
+
+    async fn serve(mut cluster: Told, script: Script) -> Server {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
+        if cluster.belongs.is_some() {
+            cluster.nodes[0].grpc_address = address.to_string();
+        }
         let (messages, calls, connections) = <(Arc<AtomicUsize>, Arc<AtomicUsize>, Arc<AtomicUsize>)>::default();
         let (stop, stopped) = oneshot::channel();
         let kv = Scripted { script, messages: messages.clone(), calls: calls.clone() };
@@ -212,11 +231,20 @@ struct Told {
     version: Arc<AtomicUsize>,
     /// Transactions that have begun.
     begun: Arc<AtomicUsize>,
+    belongs: Option<Arc<Belongs>>,
 }
 
 impl Told {
     fn new(node_id: u64, routes: Vec<Route>, nodes: Vec<NodeStatus>, commands: Commands) -> Self {
-        Self { node_id, routes, nodes, commands, version: Arc::new(AtomicUsize::new(1)), begun: Arc::default() }
+        Self {
+            node_id,
+            routes,
+            nodes,
+            commands,
+            version: Arc::new(AtomicUsize::new(1)),
+            begun: Arc::default(),
+            belongs: None,
+        }
     }
 
     fn compat(&self) -> Result<Response<CompatResponse>, Status> {
@@ -284,7 +312,11 @@ impl Cluster for Told {
         _: Request<GetNodeStatusRequest>,
     ) -> Result<Response<GetNodeStatusResponse>, Status> {
         let node = NodeStatus { node_id: self.node_id, ..NodeStatus::default() };
-        Ok(Response::new(GetNodeStatusResponse { node: Some(node), cluster_id: String::new() }))
+        let cluster_id = match &self.belongs {
+            Some(belongs) => belongs.id.get().cloned().ok_or_else(|| Status::unavailable("not just now"))?,
+            None => String::new(),
+        };
+        Ok(Response::new(GetNodeStatusResponse { node: Some(node), cluster_id }))
     }
 
     async fn transfer_leader(
@@ -334,8 +366,13 @@ impl Cluster for Told {
 
     async fn watch_topology(
         &self,
-        _: Request<WatchTopologyRequest>,
+        request: Request<WatchTopologyRequest>,
     ) -> Result<Response<Self::WatchTopologyStream>, Status> {
+        if let Some(belongs) = &self.belongs
+            && request.metadata().contains_key(drover_wire::CLUSTER_HEADER)
+        {
+            belongs.named.notify_one();
+        }
         let nodes = self.nodes.iter().map(|node| NodeAddresses {
             node_id: node.node_id,
             grpc_address: node.grpc_address.clone(),

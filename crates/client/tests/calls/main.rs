@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::{Act, Commands, Script, Server, failed, written};
+use common::{Act, Belongs, Commands, Script, Server, failed, written};
 use drover_client::{
     CatalogVersion, Certainty, Client, ClientBuilder, CompatAction, End, Error, GroupId, IdempotencyKeys, Interval,
     Limits, NodeId, NodeStatus, Reason, RetryPolicy, Route, RouteId, ScanQuery, Settled, Timestamp, WriteAnswer,
@@ -275,6 +275,16 @@ async fn jobs_are_read_page_by_page_up_to_the_limit() {
         let ids: Vec<u64> = found.into_iter().map(|status| status.job.unwrap().job_id).collect();
         assert_eq!(ids, [5, 4, 3, 2, 1][..expect], "{limit:?}");
     }
+}
+
+#[tokio::test]
+async fn a_client_names_its_cluster_although_nobody_said_which_it_is_at_first() {
+    let belongs = Arc::new(Belongs::default());
+    let server = Server::shy(one_route(1), Arc::clone(&belongs)).await;
+    let _client = Client::connect([server.endpoint()]).await.unwrap();
+    belongs.id.set("ours".to_owned()).unwrap();
+    // Longer than it is between two times at which a client learns everything again.
+    tokio::time::timeout(Duration::from_secs(60), belongs.named.notified()).await.expect("it never asks again");
 }
 
 #[tokio::test]
