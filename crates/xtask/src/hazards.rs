@@ -93,8 +93,9 @@ fn by_hazard(rows: &[Row]) -> BTreeMap<u32, BTreeSet<&str>> {
 }
 
 #[test]
-fn every_hazard_has_a_row_with_a_test_that_is_named_after_it() {
-    let rows = document();
+fn every_hazard_has_a_guard_with_a_test_that_is_named_after_it() {
+    let mut rows = document();
+    rows.retain(|row| row.guard.is_some());
     let tests = by_hazard(&rows);
     assert_eq!(tests.keys().copied().collect::<Vec<_>>(), (1..=HAZARDS).collect::<Vec<_>>());
     let nameless = |(hazard, tests): &(&u32, &BTreeSet<&str>)| {

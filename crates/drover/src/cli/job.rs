@@ -409,7 +409,7 @@ impl Shown {
                     format!(", about {} to copy, as fast as the last move", seconds(likely))
                 }
                 (_, Some(least)) => format!(", at least {} to copy", seconds(least)),
-                (_, None) => String::new(),
+                (_, None) => ", no time to tell: there is no limit to the rate, and no move to go by".to_owned(),
             };
             output.line(&format!("about {} on disk, {keys}{time}", ByteSize(bytes)))?;
         }
@@ -629,7 +629,7 @@ mod tests {
             (Some(40_200), None, ", about 41s to copy, as fast as the last move"),
             (Some(20_000), Some(20_000), ", at least 20s to copy"),
             (None, Some(20_000), ", at least 20s to copy"),
-            (None, None, ""),
+            (None, None, ", no time to tell: there is no limit to the rate, and no move to go by"),
         ];
         for (likely_copy_ms, copy_ms, expect) in table {
             let sized = MovePlan { approximate_bytes: Some(1 << 30), keys: Some(5), ..MovePlan::default() };

@@ -447,6 +447,8 @@ async fn ranges_are_moved_by_command_and_jobs_are_followed_and_steered() {
     assert_eq!((&plan["start"], &plan["end"], &plan["keys"]), (&"c".into(), &"n".into(), &3.into()));
     assert_eq!((&plan["source_group"], &plan["refusal"]), (&2.into(), &Value::Null));
     assert_eq!(numbers(&plan["nodes"], "node"), [1, 2, 3]);
+    let plan = cli.json(&format!("route move {route} --from c --to-key f --to-group 3 --dry-run")).await;
+    assert_eq!((&plan["start"], &plan["end"], &plan["keys"]), (&"c".into(), &"f".into(), &2.into()));
     let text = cli.text(&format!("route move {route} --to-group 3 --dry-run")).await;
     assert!(text.starts_with("would move [, n) from group 2 to group 3\n"), "{text}");
     assert!(text.ends_with("nothing stands against it\n"), "{text}");

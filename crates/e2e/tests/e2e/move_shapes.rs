@@ -122,9 +122,16 @@ async fn two_ranges_change_places_at_once() {
     under_writes(&stage, async || {
         for _ in 0..4 {
             let ends = (low.ends().await.unwrap(), high.ends().await.unwrap());
-            // Both copy for a while before either is done.
-            let (first, second) = (low.begin(SLOWLY).await.unwrap(), high.begin(SLOWLY).await.unwrap());
+            let (first, second) = (low.begin(CREEPING).await.unwrap(), high.begin(CREEPING).await.unwrap());
             assert_ne!(first, second);
+            wait_until("both are being copied", PATIENCE, async || {
+                let phases = (low.phase(first).await?, high.phase(second).await?);
+                (phases == (JobPhase::Backfill, JobPhase::Backfill)).then_some(()).ok_or(format!("{phases:?}"))
+            })
+            .await
+            .unwrap();
+            low.allow(first, SLOWLY).await.unwrap();
+            high.allow(second, SLOWLY).await.unwrap();
             let (first, second) = tokio::join!(low.ended(first, PATIENCE), high.ended(second, PATIENCE));
             assert_eq!((first.unwrap(), second.unwrap()), (JobPhase::Done, JobPhase::Done));
             let turned = |(source, target)| (target, source);
