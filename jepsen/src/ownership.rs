@@ -6,7 +6,7 @@
 //! wrote it, since no later than the version that its writer was routed by, and the map of that version named that group
 //! (Composed-1); what a client was told of is in some log.
 //!
-//! Keys are compared as the logs show them. That is their order as long as all of them are printable, as the harness's are.
+//! Keys are kept as text with one character for each byte, which is sorted as the bytes are; the escapes of the logs are not.
 
 mod entries;
 mod read;
@@ -46,8 +46,10 @@ pub struct Change {
     /// How far the range is closed then.
     pub fence: String,
     /// The first key.
+    #[serde(deserialize_with = "read::key")]
     pub start: String,
     /// The first one behind it; empty: there is none.
+    #[serde(deserialize_with = "read::key")]
     pub end: String,
     /// Since which version of the catalog the group owns it, or did.
     #[serde(deserialize_with = "read::number")]
@@ -78,9 +80,10 @@ pub struct Write {
     /// How.
     pub step: String,
     /// The key, or the first one of a range.
+    #[serde(deserialize_with = "read::key")]
     pub key: String,
     /// Of a range the first key behind it; empty: there is none.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "read::some_key")]
     pub end: Option<String>,
     /// The version of the map by which it was routed.
     pub observed: u64,
@@ -113,6 +116,11 @@ pub struct Ownership {
     pub handed_over: BTreeMap<u64, u64>,
     /// What was not right.
     pub problems: Vec<String>,
+}
+
+/// A key as it is kept here.
+pub(crate) fn key_text(key: &[u8]) -> String {
+    key.iter().copied().map(char::from).collect()
 }
 
 /// A range of keys.

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::ownership::contains;
+use crate::ownership::{contains, key_text};
 
 /// Between two questions to a node, and before a watch that broke off is begun again.
 const LOOK: Duration = Duration::from_millis(200);
@@ -135,7 +135,7 @@ impl Maps {
 
     /// Which group each of them names for which range.
     pub fn rows(&self) -> BTreeMap<u64, Vec<Row>> {
-        let text = |key: &Bytes| String::from_utf8_lossy(key).into_owned();
+        let text = |key: &Bytes| key_text(key);
         let row = |(_, start, end, group, _): &Known| Row {
             start: text(start),
             end: end.as_ref().map(text).unwrap_or_default(),

@@ -161,6 +161,16 @@ pub const MUTANTS: &[Mutant] = &[
     Mutant { guards: "TxnRollbackMarker", probes: &["late-lock"], ..ASKED },
     Mutant { guards: "TxnLockLives", probes: &["kept-alive"], settings: &["txn.lock_ttl_ms=2s"], ..ASKED },
     Mutant { guards: "TxnSuccessMarker", probes: &["reused"], ..ASKED },
+    Mutant { guards: "HolderNeverParks", probes: &["lock-at-fence"], by: "wrong-answer", ..ASKED },
+    Mutant { guards: "SafePointBehindLocks", probes: &["long-lock"], settings: COLLECTING, time_s: 25, ..ASKED },
+    Mutant { guards: "CaughtUpBeforeFence", probes: &["left-behind"], by: "wrong-answer", ..ASKED },
+    Mutant {
+        guards: "ControlStateApart",
+        probes: &["odd-keys"],
+        settings: &["storage.flush_interval_ms=300ms"],
+        by: "wrong-answer",
+        ..ASKED
+    },
     Mutant { guards: "AllAreCapable", probes: &["unable"], ..ASKED },
     Mutant { guards: "HighWaterMark", probes: &["old-build"], ..ASKED },
     Mutant { guards: "LeaseTermsFit", probes: &["short-promise"], ..ASKED },

@@ -3,6 +3,7 @@
 //! The keys lie between those of the workloads, and nobody else uses them.
 
 mod history;
+mod locks;
 mod members;
 mod moves;
 mod replicas;
@@ -78,6 +79,8 @@ probes! {
     DeadRows: "dead-rows";
     /// The first chunk of a copy in several streams is lost with who drives it, and those behind it arrive.
     LostChunk: "lost-chunk";
+    /// Much is written into a range while it is copied, and so much of a pause is allowed that all of it would fit.
+    LeftBehind: "left-behind";
     /// One move more than may be under way.
     TooMany: "too-many";
     /// A scan goes on at a snapshot that is still to come.
@@ -94,6 +97,12 @@ probes! {
     KeptAlive: "kept-alive";
     /// Another transaction comes under the name of one that was committed, and begins with a key that this one has locked.
     Reused: "reused";
+    /// A transaction that holds a lock meets a fence with its next one.
+    LockAtFence: "lock-at-fence";
+    /// A transaction holds its locks for longer than old versions are kept.
+    LongLock: "long-lock";
+    /// Keys are written that are no text, and a node that has them is started again.
+    OddKeys: "odd-keys";
     /// A move, while a node belongs to the cluster that cannot take part in it.
     Unable: "unable";
     /// A node joins whose build is older than what stands in the logs.
@@ -247,6 +256,7 @@ impl Nemesis {
                 Probe::SentAgain => self.sent_again(rng, stop).await,
                 Probe::DeadRows => self.dead_rows(rng, stop).await,
                 Probe::LostChunk => self.lost_chunk(rng, stop).await,
+                Probe::LeftBehind => self.left_behind(rng, stop).await,
                 Probe::TooMany => self.too_many(rng, stop).await,
                 Probe::Cursor => self.cursor(rng).await,
                 Probe::LateCommit => self.late_commit(rng).await,
@@ -255,6 +265,9 @@ impl Nemesis {
                 Probe::LateLock => self.late_lock(rng).await,
                 Probe::KeptAlive => self.kept_alive(rng).await,
                 Probe::Reused => self.reused(rng).await,
+                Probe::LockAtFence => self.lock_at_fence(rng, stop).await,
+                Probe::LongLock => self.long_lock(rng).await,
+                Probe::OddKeys => self.odd_keys(rng).await,
                 Probe::Unable => self.unable(rng).await,
                 Probe::OldBuild => self.old_build(rng).await,
                 Probe::OldLeader => self.old_leader().await,

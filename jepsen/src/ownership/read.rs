@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Deserializer, de};
 
-use super::{Change, Write};
+use super::{Change, Write, key_text};
 
 /// What the server says of a change.
 const CHANGE: &str = "the ownership of a range changes";
@@ -39,6 +39,16 @@ pub(super) fn number<'de, D: Deserializer<'de>>(source: D) -> Result<u64, D::Err
     String::deserialize(source)?.parse().map_err(de::Error::custom)
 }
 
+/// A key, in which what is not printable is escaped.
+pub(super) fn key<'de, D: Deserializer<'de>>(source: D) -> Result<String, D::Error> {
+    Ok(key_text(&drover_keys::unescape(&String::deserialize(source)?).map_err(de::Error::custom)?))
+}
+
+/// The same where there need not be one.
+pub(super) fn some_key<'de, D: Deserializer<'de>>(source: D) -> Result<Option<String>, D::Error> {
+    key(source).map(Some)
+}
+
 /// A hexadecimal number.
 pub(super) fn hex<'de, D: Deserializer<'de>>(source: D) -> Result<u128, D::Error> {
     u128::from_str_radix(&String::deserialize(source)?, 16).map_err(de::Error::custom)
@@ -62,5 +72,19 @@ mod tests {
         let [write, second] = &logs.writes[..] else { panic!("{logs:?}") };
         assert_eq!(second.ts, 78);
         assert_eq!((write.key.as_str(), write.observed, write.ts, write.is_new()), ("c/x", 9, 77, true));
+    }
+
+    #[test]
+    fn keys_that_are_no_text_are_sorted_by_their_bytes() {
+        let mut logs = Logs::default();
+        for (index, key) in [&b"\0"[..], b"A", b"\\", b"z", b"\x7f", b"\xc3", b"\xff"].into_iter().enumerate() {
+            let key = drover_keys::escape(key);
+            let line = serde_json::json!({
+                "message": WRITE, "group": "2", "index": index, "step": "put", "key": key, "observed": 1, "ts": 1,
+            });
+            parse(&line.to_string(), 1, &mut logs);
+        }
+        assert_eq!(logs.writes.len(), 7);
+        assert!(logs.writes.is_sorted_by_key(|write| &write.key), "{logs:?}");
     }
 }

@@ -84,7 +84,7 @@ impl Nemesis {
     }
 
     /// Has a group collect what nobody may read any more. A new leader says at once up to where that is.
-    async fn collect(&self, group: GroupId) -> Result<()> {
+    pub(super) async fn collect(&self, group: GroupId) -> Result<()> {
         tokio::time::sleep(EXPIRES).await;
         self.lead_anew(group, &[]).await?;
         tokio::time::sleep(COLLECTED).await;

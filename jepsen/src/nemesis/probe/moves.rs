@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use drover_client::{
-    GroupId, Idempotency, Interval, JobAction, JobFilter, JobId, MoveWhat, Reason, Settled, Timestamp, WriteAnswer,
-    WriteKind, WriteOptions,
+    GroupId, Idempotency, Interval, JobAction, JobFilter, JobId, MoveRequest, MoveWhat, Reason, Settled, Timestamp,
+    WriteAnswer, WriteKind, WriteOptions,
 };
 use drover_testkit::cluster::leftover_lines;
 use rand::rngs::StdRng;
@@ -19,6 +19,10 @@ use crate::nemesis::act::ACTOR;
 const MOST_MOVES: usize = 64;
 /// Bytes of a value, of which a portion looks at some.
 const LARGE: usize = 512 << 10;
+/// So many of them take much longer to copy than a commit takes.
+const WRITTEN: u64 = 16;
+/// A pause into which they fit all the same.
+const LONG_PAUSE: Duration = Duration::from_secs(10);
 
 fn put(key: &str, value: &'static str) -> WriteKind {
     WriteKind::Put { key: key.to_owned().into(), value: value.into(), ttl_ms: None }
@@ -196,6 +200,31 @@ impl Nemesis {
         }
         let job = told(self.client.job(id).await)?.job.context("the job is not known")?;
         Ok((job.starts > 1).then(|| format!("the copy of job {id} had a gap, and was begun anew")))
+    }
+
+    pub(super) async fn left_behind(&self, rng: &mut StdRng, stop: &CancellationToken) -> Told {
+        let ground = self.ground(rng).await?;
+        let write = async |name: &str| {
+            for n in 0..WRITTEN {
+                told(self.client.put(format!("{}{name}{n}", ground.moves), vec![b'v'; LARGE]).await)?;
+            }
+            anyhow::Ok(())
+        };
+        // By these it is known how fast the copy is.
+        write("before").await?;
+        let drivers = drivers(&self.cluster);
+        let copied = Held::at(self, "job.carve.unsent", &drivers)?;
+        let id = self.begin_move(&MoveRequest { max_pause: Some(LONG_PAUSE), ..ground.asked.clone() }).await?;
+        copied.comes().await?;
+        write("meanwhile").await?;
+        let fence = Held::at(self, "move.fence_writes.unsent", &drivers)?;
+        drop(copied);
+        fence.comes().await?;
+        let left = told(self.client.job(id).await)?.progress.context("nobody says how far the job is")?.tracked_left;
+        drop(fence);
+        self.over(id, stop).await?;
+        ensure!(left < WRITTEN || self.is_alone, "commits may take longer than the copy while other things break");
+        Ok((left >= WRITTEN).then(|| format!("job {id} holds writes back with {left} large rows left to be copied")))
     }
 
     pub(super) async fn too_many(&self, rng: &mut StdRng, stop: &CancellationToken) -> Told {

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use bytes::Bytes;
 use drover_client::{Client, CompatAction, GroupId, NodeId, Reason};
+use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
@@ -46,6 +48,9 @@ const COMES_HERE: &str = "a replica of a group comes here";
 /// The file that says which replicas there are: its head, and each of them, begin with so many bytes (crates/server/src/datadir/replicas.rs).
 const HEAD: usize = 9;
 const RECORD: usize = 17;
+
+/// Until what was written is in the files of the stores, by a short `storage.flush_interval_ms`.
+const FLUSHED: Duration = Duration::from_secs(1);
 
 /// How long a replica may take to vote whose node is down.
 const VOTES: Duration = Duration::from_secs(4);
@@ -283,6 +288,32 @@ impl Nemesis {
         };
         let goes_on = self.goes_on_with(node, forget, &[GONE], COMES_HERE).await?;
         Ok(goes_on.then(|| format!("node {node} has opened an empty replica of group {group}, where it has voted")))
+    }
+
+    /// Keys of one byte are like those of a store's own rows, and keys of nine are longer than what it encodes at once.
+    pub(super) async fn odd_keys(&self, rng: &mut StdRng) -> Told {
+        let bytes = (u8::MIN..=u8::MAX).filter(|byte| !byte.is_ascii_graphic());
+        let keys: Vec<Bytes> = bytes.flat_map(|byte| [vec![byte].into(), vec![byte; 9].into()]).collect();
+        let value = Bytes::from(rng.random::<u64>().to_string());
+        let txn = self.client.begin();
+        keys.iter().for_each(|key| txn.put(key.clone(), value.clone()));
+        told(txn.commit().await)?;
+        tokio::time::sleep(FLUSHED).await;
+        let (node, _) = self.two_nodes(rng)?;
+        let since = self.cluster.has_said(node);
+        self.cluster.kill(node)?;
+        self.cluster.start_node(node)?;
+        let is_lost = || NO_LOG.iter().any(|words| self.cluster.said_since(node, since).contains(words));
+        let ready = self.cluster.wait_ready(FINDS_OUT).await;
+        if is_lost() && self.is_alone {
+            return Ok(Some(format!(
+                "node {node} does not open what it stores since keys were written that are no text"
+            )));
+        }
+        ready?;
+        let found = told(self.client.batch_get(keys.clone(), None).await)?.versions;
+        let mut wrong = keys.iter().zip(found).filter(|(_, found)| found.as_ref().is_none_or(|is| is.value != value));
+        Ok(wrong.next().map(|(key, found)| format!("{key:?} was put, and holds {found:?}")))
     }
 
     pub(super) async fn early_vote(&self, rng: &mut StdRng) -> Told {

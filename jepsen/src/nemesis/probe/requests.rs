@@ -1,22 +1,19 @@
 //! Questions about requests that a careful client would not send, or not again.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, bail};
 use bytes::Bytes;
-use drover_client::{Interval, Reason, Timestamp, TransactionStatus, TxnId, WriteKind, WriteOptions};
+use drover_client::{Interval, Timestamp, TxnId, WriteKind, WriteOptions};
 use drover_wire::proto::v1::kv_client::KvClient;
 use drover_wire::proto::v1::txn_client::TxnClient;
 use drover_wire::proto::v1::{self, ScanRequest, TxnCommitRequest};
-use drover_wire::{encode_key_range, encode_txn_id, status_to_error};
+use drover_wire::{encode_key_range, encode_txn_id};
 use rand::Rng;
 use rand::rngs::StdRng;
-use tokio::task::JoinSet;
 
-use super::history::GOES_ON;
-use super::{BANDS, COMES, Held, LOOK, SOON, Told, told};
+use super::{BANDS, SOON, Told, told};
 use crate::nemesis::Nemesis;
-use crate::nemesis::jobs::route_of;
 
 /// Where a token of a scan has its snapshot: behind a version and a hash.
 const SNAPSHOT: std::ops::Range<usize> = 9..17;
@@ -26,8 +23,6 @@ const AHEAD: u64 = 10_000 << 16;
 const TWICE: usize = 20;
 /// Until a new leader has looked for records that may be removed, which it does at once.
 const SWEPT: Duration = Duration::from_millis(500);
-/// How long a refused transaction may keep its locks: they are rolled back behind its answer.
-const UNLOCKED: Duration = Duration::from_secs(15);
 
 /// The same token for a snapshot that is still to come.
 fn ahead(token: &[u8]) -> Result<Bytes> {
@@ -42,7 +37,7 @@ fn ahead(token: &[u8]) -> Result<Bytes> {
 }
 
 /// The commit of a transaction that puts these keys.
-fn puts(id: TxnId, attempt: u32, start_ts: Timestamp, keys: &[Bytes]) -> TxnCommitRequest {
+pub(super) fn puts(id: TxnId, attempt: u32, start_ts: Timestamp, keys: &[Bytes]) -> TxnCommitRequest {
     let put = |key: &Bytes| v1::Mutation {
         key: key.clone(),
         update: Some(v1::mutation::Update::Put(v1::PutUpdate { value: "1".into(), ttl_ms: 0 })),
@@ -58,7 +53,7 @@ fn puts(id: TxnId, attempt: u32, start_ts: Timestamp, keys: &[Bytes]) -> TxnComm
 }
 
 impl Nemesis {
-    fn url(&self, node: u64) -> String {
+    pub(super) fn url(&self, node: u64) -> String {
         format!("http://{}", self.cluster.endpoint(node))
     }
 
@@ -108,121 +103,6 @@ impl Nemesis {
         let again = self.client.write(put, options).await;
         let holds = told(self.client.get(key.clone()).await)?.map(|version| version.value);
         Ok((holds.as_deref() != Some(b"2")).then(|| format!("{key} holds {holds:?} after a late put: {again:?}")))
-    }
-
-    /// The first time it stands still before it locks the second key. The other time it locks both, and is rolled back.
-    pub(super) async fn late_lock(&self, rng: &mut StdRng) -> Told {
-        let (late, other) = self.two_nodes(rng)?;
-        let (mut first, mut second) =
-            (TxnClient::connect(self.url(late)).await?, TxnClient::connect(self.url(other)).await?);
-        let (id, name) = (TxnId(rng.random()), rng.random::<u32>());
-        let [from, read, to] = BANDS.map(|band| Bytes::from(format!("{band}{name:08x}")));
-        let keys = [from, to];
-        let now = told(self.client.batch_get(Vec::new(), None).await)?.read_ts;
-        // What it has read has changed: it cannot be committed.
-        told(self.client.put(read.clone(), "1").await)?;
-        let request = |attempt| TxnCommitRequest {
-            read_keys: vec![read.clone()],
-            // As long as the server allows by itself.
-            timeout_ms: 0,
-            ..puts(id, attempt, now, &keys)
-        };
-        let unsent = Held::at(self, "txn.prepare_secondary.unsent", &[late])?;
-        let rolled_back = async {
-            unsent.comes().await?;
-            let refused = second.commit(request(2)).await.err().map(|status| status_to_error(&status).reason);
-            ensure!(refused == Some(Reason::TxnConflict), "it was not refused for what has changed: {refused:?}");
-            self.unlocked(id).await?;
-            let prepared = Held::at(self, "txn.prepared", &[late])?;
-            drop(unsent);
-            tokio::time::sleep(GOES_ON * 2).await;
-            let locked = self.locked_by(id).await;
-            drop(prepared);
-            locked
-        };
-        let (_, locked) = tokio::join!(first.commit(request(1)), rolled_back);
-        let locked = locked?;
-        Ok((!locked.is_empty()).then(|| format!("transaction {id} was rolled back, and has locked {locked:?} since")))
-    }
-
-    /// Waits until the locks of a transaction are gone. Its answer does not.
-    async fn unlocked(&self, id: TxnId) -> Result<()> {
-        let until = Instant::now() + UNLOCKED;
-        while !self.locked_by(id).await?.is_empty() {
-            ensure!(Instant::now() < until, "the locks of transaction {id} stay after it was answered");
-            tokio::time::sleep(GOES_ON).await;
-        }
-        Ok(())
-    }
-
-    /// The keys that a transaction has locked.
-    async fn locked_by(&self, id: TxnId) -> Result<Vec<Bytes>> {
-        let (mut locked, mut cursor) = (Vec::new(), None);
-        loop {
-            let page = told(self.client.prepared_transactions(cursor).await)?;
-            let next = page.cursor.clone();
-            locked.extend(told(page.whole())?.into_iter().filter(|txn| txn.id == id).flat_map(|txn| txn.keys));
-            if next.is_none() {
-                return Ok(locked);
-            }
-            cursor = next;
-        }
-    }
-
-    /// Its coordinator stands still, and so does whoever has met its lock, before he rolls it back.
-    pub(super) async fn kept_alive(&self, rng: &mut StdRng) -> Told {
-        let (late, other) = self.two_nodes(rng)?;
-        let (mut txns, door) =
-            (TxnClient::connect(self.url(late)).await?, self.cluster.plain_client(other, COMES).await?);
-        let (id, name) = (TxnId(rng.random()), rng.random::<u32>());
-        let [primary, _, second] = BANDS.map(|band| Bytes::from(format!("{band}{name:08x}")));
-        let now = told(self.client.batch_get(Vec::new(), None).await)?.read_ts;
-        let request = TxnCommitRequest { timeout_ms: 0, ..puts(id, 1, now, &[primary.clone(), second]) };
-        let heartbeat = Held::at(self, "txn.heartbeat.unsent", &[late])?;
-        let prepared = Held::at(self, "txn.prepared", &[late])?;
-        let alive = self.cluster.plain_client(other, SOON).await?;
-        let rollback = Held::at(self, "txn.rollback.unsent", &self.cluster.nodes())?;
-        let is_kept = async {
-            prepared.comes().await?;
-            let (mut readers, key) = (JoinSet::new(), primary.clone());
-            // It waits for the lock, and looks after it when its time is over. Whoever does that goes on with it only as long as it waits.
-            readers.spawn(async move { door.get(key).await.is_ok() });
-            rollback.comes().await?;
-            let mut status = told(alive.keep_transaction_alive(id, primary.clone()).await)?;
-            drop(rollback);
-            let until = Instant::now() + GOES_ON * 2;
-            while Instant::now() < until && matches!(status, TransactionStatus::Prepared { .. }) {
-                tokio::time::sleep(LOOK).await;
-                status = told(alive.keep_transaction_alive(id, primary.clone()).await)?;
-            }
-            drop((prepared, heartbeat));
-            anyhow::Ok(status)
-        };
-        let (_, status) = tokio::join!(txns.commit(request), is_kept);
-        let status = status?;
-        let lives = matches!(status, TransactionStatus::Prepared { .. });
-        Ok((!lives).then(|| format!("transaction {id} was kept alive, and is {status:?}")))
-    }
-
-    pub(super) async fn reused(&self, rng: &mut StdRng) -> Told {
-        let (node, _) = self.two_nodes(rng)?;
-        let mut txns = TxnClient::connect(self.url(node)).await?;
-        let (id, name) = (TxnId(rng.random()), rng.random::<u32>());
-        let [first, second, third] = BANDS.map(|band| Bytes::from(format!("{band}{name:08x}")));
-        // Otherwise nothing is left of the first one where the other one begins.
-        let map = told(self.client.routes().await)?;
-        let group = |key: &Bytes| anyhow::Ok(route_of(&map, key)?.group_id);
-        let [one, other, last] = [group(&first)?, group(&second)?, group(&third)?];
-        ensure!(one != other && other != last, "one group has two of the keys");
-        let now = told(self.client.batch_get(Vec::new(), None).await)?.read_ts;
-        txns.commit(puts(id, 1, now, &[first, second.clone()])).await?;
-        self.unlocked(id).await?;
-        let now = told(self.client.batch_get(Vec::new(), None).await)?.read_ts;
-        match txns.commit(puts(id, 2, now, &[second, third])).await.map_err(|status| status_to_error(&status)) {
-            Ok(_) => Ok(Some(format!("two transactions were committed as {id}"))),
-            Err(error) if error.reason == Reason::TxnReused => Ok(None),
-            Err(error) => bail!("{error}"),
-        }
     }
 
     pub(super) async fn two_attempts(&self, rng: &mut StdRng) -> Told {
