@@ -4,12 +4,13 @@
 //! a move only if the group that had it has closed it, by the same move and the same course of it, and does not open it again;
 //! both hold the same rows then; nothing new is written behind a fence; each key that is written was owned by the group that
 //! wrote it, since no later than the version that its writer was routed by, and the map of that version named that group
-//! (Composed-1); what a client was told of is in some log.
+//! (Composed-1); what a client was told of is in some log; a term of a group is led once, by one process.
 //!
 //! Keys are kept as text with one character for each byte, which is sorted as the bytes are; the escapes of the logs are not.
 
 mod entries;
 mod read;
+mod terms;
 mod writes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 pub use entries::check_entries;
 pub use read::{Logs, parse};
+pub use terms::{LED_TWICE, Lead};
 pub use writes::{BELOW_COMPARED, HIDDEN, LOG_ORDER, check_writes};
 
 use crate::event::{Event, Type};
@@ -146,6 +148,7 @@ pub fn judge(logs: &Logs, maps: &BTreeMap<u64, Vec<Row>>, history: &[Event], clo
         problems: entries.problems,
         ..Ownership::default()
     };
+    found.problems.extend(terms::check_terms(&logs.leads));
     if found.changes == 0 {
         found.problems.push("the logs say nothing of who owns what".to_owned());
     }

@@ -113,6 +113,8 @@ impl Test {
 
 /// Begins the problem that a move stands still.
 pub const STUCK: &str = "a move does not end within";
+/// Begins the problem that a key is served by nobody before anything has broken.
+pub const UNSERVED: &str = "the cluster does not serve";
 /// Begins the problem that keys could not be read in the end.
 pub const UNREAD: &str = "the last reads of";
 

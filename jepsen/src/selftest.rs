@@ -11,8 +11,8 @@ use tokio_util::sync::CancellationToken;
 use crate::check::Valid;
 use crate::judge::{ANSWERED_WRONGLY, ENDED, Results, TWO_MOVES, UNNOTICED};
 use crate::nemesis::Fault;
-use crate::ownership::{BELOW_COMPARED, HIDDEN, LOG_ORDER};
-use crate::run::{DIFFER, LEFT, Places, STUCK, Test, UNREAD, run};
+use crate::ownership::{BELOW_COMPARED, HIDDEN, LED_TWICE, LOG_ORDER};
+use crate::run::{DIFFER, LEFT, Places, STUCK, Test, UNREAD, UNSERVED, run};
 use crate::workload::Kind;
 
 /// A guard, and the run that must notice that it is missing.
@@ -36,6 +36,8 @@ pub struct Mutant {
     pub net: Option<&'static str>,
     /// Seconds of a run.
     pub time_s: u64,
+    /// Operations a second.
+    pub rate: u64,
     /// Runs with other seeds before it counts as not found.
     pub tries: u64,
     /// What has to be found; empty: anything. Where another guard is out that would be found by itself.
@@ -53,12 +55,15 @@ const QUIET: Mutant = Mutant {
     settings: &[],
     net: None,
     time_s: 15,
+    rate: 300,
     tries: 2,
     by: "",
 };
 
 /// One question, again and again, beside clients of registers.
 const ASKED: Mutant = Mutant { workload: Kind::Register, nemeses: &[Fault::Probe], ..QUIET };
+/// A question about a put that stands still, beside clients that seldom stand in front of it.
+const LATE: Mutant = Mutant { workload: Kind::Set, rate: 10, by: "wrong-answer", ..ASKED };
 /// Old versions are gone from the files soon.
 const COLLECTING: &[&str] =
     &["storage.gc_retention_ms=1s", "limits.default_deadline_ms=1s", "storage.flush_interval_ms=300ms"];
@@ -163,6 +168,21 @@ pub const MUTANTS: &[Mutant] = &[
     Mutant { guards: "TxnSuccessMarker", probes: &["reused"], ..ASKED },
     Mutant { guards: "HolderNeverParks", probes: &["lock-at-fence"], by: "wrong-answer", ..ASKED },
     Mutant { guards: "SafePointBehindLocks", probes: &["long-lock"], settings: COLLECTING, time_s: 25, ..ASKED },
+    Mutant { guards: "WriteFenceGate,SealAfterDrain", probes: &["lock-at-seal"], by: "wrong-answer", ..ASKED },
+    Mutant { guards: "FloorOfSafePoint", probes: &["under-safe-point"], settings: COLLECTING, time_s: 25, ..LATE },
+    Mutant { guards: "ComposedGate,FloorOfOwnership", probes: &["under-owner"], ..LATE },
+    Mutant { guards: "MarksRise", probes: &["longer-retention"], settings: COLLECTING, time_s: 30, ..ASKED },
+    Mutant { guards: "DestroyOnlyDropped", probes: &["just-come"], by: "wrong-answer", tries: 3, ..ASKED },
+    Mutant { guards: "GoneStaysGone", probes: &["just-gone"], by: "wrong-answer", tries: 3, ..ASKED },
+    Mutant {
+        guards: "StoredVoteLeadsNothing",
+        workload: Kind::Register,
+        nemeses: &[Fault::Kill],
+        targets: &["all"],
+        by: "led-twice",
+        ..QUIET
+    },
+    Mutant { guards: "UnboundedIsAbove", by: "unserved", ..QUIET },
     Mutant { guards: "CaughtUpBeforeFence", probes: &["left-behind"], by: "wrong-answer", ..ASKED },
     Mutant {
         guards: "ControlStateApart",
@@ -225,13 +245,7 @@ pub const MUTANTS: &[Mutant] = &[
     Mutant { guards: "TxnSnapshotKept", probes: &["old-snapshot"], settings: COLLECTING, time_s: 25, ..ASKED },
     Mutant { guards: "MovingIsPinned", probes: &["collected"], settings: COLLECTING, time_s: 25, ..ASKED },
     Mutant { guards: "TombstonesStay", probes: &["buried"], settings: COLLECTING, time_s: 25, ..ASKED },
-    Mutant {
-        guards: "BoundToLeadership,AdmittedTerm,FailedCompareIsRead",
-        workload: Kind::Set,
-        probes: &["failed-compare"],
-        by: "wrong-answer",
-        ..ASKED
-    },
+    Mutant { guards: "BoundToLeadership,AdmittedTerm,FailedCompareIsRead", probes: &["failed-compare"], ..LATE },
     Mutant {
         guards: "UnknownSticks",
         probes: &["turned-away"],
@@ -370,7 +384,8 @@ async fn run_apart(test: &Test, guards: &str, places: &Places) -> Result<(PathBu
 }
 
 /// Problems that show that a guard is missing, by how they begin, and what they are called here.
-const TELLING: [(&str, &str); 8] = [
+const TELLING: [(&str, &str); 9] = [
+    (UNSERVED, "unserved"),
     (UNREAD, "unreadable"),
     (TWO_MOVES, "two-moves"),
     (UNNOTICED, "unnoticed"),
@@ -381,9 +396,13 @@ const TELLING: [(&str, &str); 8] = [
     (DIFFER, "replicas-differ"),
 ];
 
-/// The same for what the logs say of each key that was written. Whatever else they say is called `ownership`.
-const OF_LOGS: [(&str, &str); 3] =
-    [(LOG_ORDER, "log-order"), (HIDDEN, "hidden-version"), (BELOW_COMPARED, "below-compared")];
+/// The same for what the logs say of terms, and of each key that was written. Whatever else they say is called `ownership`.
+const OF_LOGS: [(&str, &str); 4] = [
+    (LED_TWICE, "led-twice"),
+    (LOG_ORDER, "log-order"),
+    (HIDDEN, "hidden-version"),
+    (BELOW_COMPARED, "below-compared"),
+];
 
 /// The kinds of what was found in the history, in the logs of who owns what, and among the problems that tell; `None`: nothing.
 /// That the cluster did not come back, or said something else in its logs, does not count: the checkers must see it.
@@ -410,7 +429,7 @@ fn test(mutant: &Mutant, seed: u64, is_out: bool) -> Test {
         workloads: vec![mutant.workload.name().to_owned()],
         nemeses: mutant.nemeses.to_vec(),
         time_s: mutant.time_s,
-        rate: 300,
+        rate: mutant.rate,
         nodes: 3,
         clients: 12,
         seed,

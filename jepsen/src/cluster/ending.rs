@@ -31,10 +31,10 @@ impl Cluster {
         self.endings.lock().unwrap_or_else(PoisonError::into_inner).push(ending);
     }
 
-    /// A node had to end for what was done to a file, and names it: that is no ending by itself.
-    pub fn had_to_end(&self, node: u64, file: &str) {
+    /// A node had to end for what was done to it, and says so in these words: that is no ending by itself.
+    pub fn had_to_end(&self, node: u64, words: &str) {
         let mut endings = self.endings.lock().unwrap_or_else(PoisonError::into_inner);
-        endings.retain(|ending| ending.node != node || !ending.said.contains(file));
+        endings.retain(|ending| ending.node != node || !ending.said.contains(words));
     }
 
     /// The processes that have ended by themselves.

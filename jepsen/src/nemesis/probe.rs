@@ -2,7 +2,9 @@
 //!
 //! The keys lie between those of the workloads, and nobody else uses them.
 
+mod floors;
 mod history;
+mod hosting;
 mod locks;
 mod members;
 mod moves;
@@ -12,7 +14,7 @@ mod requests;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail};
-use drover_client::{End, Error, GroupId, Interval, JobId, MoveRequest, MoveWhat, NodeId, RouteId};
+use drover_client::{End, Error, GroupId, Interval, JobId, MoveRequest, MoveWhat, NodeId, RouteId, Timestamp};
 use drover_guards::CrashPoint;
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -101,6 +103,18 @@ probes! {
     LockAtFence: "lock-at-fence";
     /// A transaction holds its locks for longer than old versions are kept.
     LongLock: "long-lock";
+    /// A transaction asks for a lock when the last one of a fenced range is gone, and the range is about to be sealed.
+    LockAtSeal: "lock-at-seal";
+    /// A put stands still with its timestamp for longer than old versions are kept.
+    UnderSafePoint: "under-safe-point";
+    /// The same while its range moves away, is read there, and comes back.
+    UnderOwner: "under-owner";
+    /// A node takes the lead that keeps old versions for longer than they were kept before.
+    LongerRetention: "longer-retention";
+    /// A node comes back, cut off, that has opened a replica and has not noted the catalog that wants it.
+    JustCome: "just-come";
+    /// The same when it has removed one.
+    JustGone: "just-gone";
     /// Keys are written that are no text, and a node that has them is started again.
     OddKeys: "odd-keys";
     /// A move, while a node belongs to the cluster that cannot take part in it.
@@ -267,6 +281,12 @@ impl Nemesis {
                 Probe::Reused => self.reused(rng).await,
                 Probe::LockAtFence => self.lock_at_fence(rng, stop).await,
                 Probe::LongLock => self.long_lock(rng).await,
+                Probe::LockAtSeal => self.lock_at_seal(rng, stop).await,
+                Probe::UnderSafePoint => self.under_safe_point(rng, stop).await,
+                Probe::UnderOwner => self.under_owner(rng, stop).await,
+                Probe::LongerRetention => self.longer_retention(rng, stop).await,
+                Probe::JustCome => self.with_members(self.just_come(rng)).await,
+                Probe::JustGone => self.with_members(self.just_gone(rng)).await,
                 Probe::OddKeys => self.odd_keys(rng).await,
                 Probe::Unable => self.unable(rng).await,
                 Probe::OldBuild => self.old_build(rng).await,
@@ -278,7 +298,7 @@ impl Nemesis {
                 Probe::CutLog => self.cut_log(rng).await,
                 Probe::LostLog => self.lost_log(rng).await,
                 Probe::LostReplica => self.lost_replica(rng).await,
-                Probe::EarlyVote => self.early_vote(rng).await,
+                Probe::EarlyVote => self.with_members(self.early_vote(rng)).await,
                 Probe::OldCluster => self.old_cluster(rng).await,
                 Probe::ShortPromise => self.short_promise(rng).await,
                 Probe::LastMajority => self.last_majority(rng, stop).await,
@@ -296,7 +316,7 @@ impl Nemesis {
         };
         let told = tokio::time::timeout(TAKES, asked).await.context("it took too long").and_then(|told| told);
         let cuts = matches!(probe, Probe::OldLeader | Probe::LateAnswers | Probe::DriftingClocks | Probe::Suspended);
-        if cuts || matches!(probe, Probe::LateDigest | Probe::TurnedAway) {
+        if cuts || matches!(probe, Probe::LateDigest | Probe::TurnedAway | Probe::JustCome | Probe::JustGone) {
             self.cluster.net.change(|faults| faults.heal(replicas::OWNER))?;
         }
         let (outcome, mut what) = match told {
@@ -306,6 +326,15 @@ impl Nemesis {
         };
         what["probe"] = probe.name().into();
         Ok(Broken { outcome, what, mend: Mend::Nothing })
+    }
+
+    /// A timestamp above all that were issued before.
+    async fn now(&self) -> Result<Timestamp> {
+        Ok(told(self.client.batch_get(Vec::new(), None).await)?.read_ts)
+    }
+
+    async fn leads(&self, group: GroupId) -> Result<u64> {
+        self.cluster.leader(&self.client, group).await.context("nobody leads")
     }
 
     /// A range of its own, somewhere.

@@ -2,18 +2,22 @@
 
 use serde::{Deserialize, Deserializer, de};
 
-use super::{Change, Write, key_text};
+use super::{Change, Lead, Write, key_text};
 
 /// What the server says of a change.
 const CHANGE: &str = "the ownership of a range changes";
 /// What it says of a key.
 const WRITE: &str = "a key is written";
+/// What it says when it has won an election.
+const LEADS: &str = "this replica leads the group";
 
 /// What the nodes said.
 #[derive(Debug, Default)]
 pub struct Logs {
     /// With the node.
     pub changes: Vec<(u64, Change)>,
+    /// With the node.
+    pub leads: Vec<(u64, Lead)>,
     /// Each once.
     pub writes: Vec<Write>,
     /// An entry may write a key twice, so its timestamp belongs to its name.
@@ -25,6 +29,8 @@ pub fn parse(log: &str, node: u64, logs: &mut Logs) {
     for line in log.lines() {
         if line.contains(CHANGE) {
             logs.changes.extend(serde_json::from_str(line).ok().map(|change| (node, change)));
+        } else if line.contains(LEADS) {
+            logs.leads.extend(serde_json::from_str(line).ok().map(|lead| (node, lead)));
         } else if line.contains(WRITE)
             && let Ok(write) = serde_json::from_str::<Write>(line)
             && logs.seen.insert((write.group, write.index, write.ts, write.key.clone()))

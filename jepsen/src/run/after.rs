@@ -9,7 +9,7 @@ use drover_testkit::cluster::leftover_lines;
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
-use super::{Facts, STUCK};
+use super::{Facts, STUCK, UNSERVED};
 use crate::cluster::{Cluster, PATIENCE};
 use crate::nemesis::push_on;
 use crate::say;
@@ -38,7 +38,7 @@ pub(super) async fn wait_for_owners(client: &Client) -> Result<()> {
     for key in ["a", "d", "k", "p", "set/k", "z"] {
         while let Err(error) = client.get(format!("{key}/ready")).await {
             if Instant::now() > until {
-                bail!("the cluster does not serve {key}: {error}");
+                bail!("{UNSERVED} {key}: {error}");
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }

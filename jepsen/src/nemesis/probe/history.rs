@@ -22,7 +22,7 @@ use crate::nemesis::act::ACTOR;
 use crate::net::halves;
 
 /// How long a request may take to come to the leader of its group, or an entry from there to others.
-const ARRIVES: Duration = Duration::from_millis(150);
+pub(super) const ARRIVES: Duration = Duration::from_millis(150);
 /// How long it may take until somebody goes on who was let go: he looks for that twice a second.
 pub(super) const GOES_ON: Duration = Duration::from_millis(700);
 
@@ -79,10 +79,6 @@ impl Drop for Kept<'_> {
 }
 
 impl Nemesis {
-    async fn leads(&self, group: GroupId) -> Result<u64> {
-        self.cluster.leader(&self.client, group).await.context("nobody leads")
-    }
-
     /// Has a group collect what nobody may read any more. A new leader says at once up to where that is.
     pub(super) async fn collect(&self, group: GroupId) -> Result<()> {
         tokio::time::sleep(EXPIRES).await;
@@ -146,7 +142,7 @@ impl Nemesis {
         }
         held.comes().await?;
         tokio::time::sleep(ARRIVES).await;
-        let then = told(self.client.batch_get(Vec::new(), None).await)?.read_ts;
+        let then = self.now().await?;
         self.lead_anew(ground.source, &[]).await?;
         let mut absent = Vec::new();
         for key in keys {

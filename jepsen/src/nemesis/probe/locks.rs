@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
-use drover_client::{Reason, TransactionStatus, TxnId};
+use drover_client::{MoveRequest, Reason, TransactionStatus, TxnId};
 use drover_wire::proto::v1::TxnCommitRequest;
 use drover_wire::proto::v1::txn_client::TxnClient;
 use drover_wire::status_to_error;
@@ -14,6 +14,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::history::GOES_ON;
+use super::moves::LONG_PAUSE;
 use super::requests::puts;
 use super::{BANDS, COMES, Ground, Held, LOOK, SOON, Told, drivers, told};
 use crate::nemesis::Nemesis;
@@ -33,7 +34,7 @@ impl Nemesis {
         let (id, name) = (TxnId(rng.random()), rng.random::<u32>());
         let [from, read, to] = BANDS.map(|band| Bytes::from(format!("{band}{name:08x}")));
         let keys = [from, to];
-        let now = told(self.client.batch_get(Vec::new(), None).await)?.read_ts;
+        let now = self.now().await?;
         // What it has read has changed: it cannot be committed.
         told(self.client.put(read.clone(), "1").await)?;
         let request = |attempt| TxnCommitRequest {
@@ -99,7 +100,7 @@ impl Nemesis {
             (TxnClient::connect(self.url(late)).await?, self.cluster.plain_client(other, COMES).await?);
         let (id, name) = (TxnId(rng.random()), rng.random::<u32>());
         let [primary, _, second] = BANDS.map(|band| Bytes::from(format!("{band}{name:08x}")));
-        let now = told(self.client.batch_get(Vec::new(), None).await)?.read_ts;
+        let now = self.now().await?;
         let request = TxnCommitRequest { timeout_ms: 0, ..puts(id, 1, now, &[primary.clone(), second]) };
         let heartbeat = Held::at(self, "txn.heartbeat.unsent", &[late])?;
         let prepared = Held::at(self, "txn.prepared", &[late])?;
@@ -137,10 +138,10 @@ impl Nemesis {
         let group = |key: &Bytes| anyhow::Ok(route_of(&map, key)?.group_id);
         let [one, other, last] = [group(&first)?, group(&second)?, group(&third)?];
         ensure!(one != other && other != last, "one group has two of the keys");
-        let now = told(self.client.batch_get(Vec::new(), None).await)?.read_ts;
+        let now = self.now().await?;
         txns.commit(puts(id, 1, now, &[first, second.clone()])).await?;
         self.unlocked(id).await?;
-        let now = told(self.client.batch_get(Vec::new(), None).await)?.read_ts;
+        let now = self.now().await?;
         match txns.commit(puts(id, 2, now, &[second, third])).await.map_err(|status| status_to_error(&status)) {
             Ok(_) => Ok(Some(format!("two transactions were committed as {id}"))),
             Err(error) if error.reason == Reason::TxnReused => Ok(None),
@@ -162,7 +163,7 @@ impl Nemesis {
         let (node, _) = self.two_nodes(rng)?;
         let mut txns = TxnClient::connect(self.url(node)).await?;
         let (id, keys) = (TxnId(rng.random()), [self.elsewhere(&ground, rng).await?, ground.moves.clone().into()]);
-        let now = told(self.client.batch_get(Vec::new(), None).await)?.read_ts;
+        let now = self.now().await?;
         let request = TxnCommitRequest { timeout_ms: PATIENT_MS, ..puts(id, 1, now, &keys) };
         let second = Held::at(self, "txn.prepare_secondary.unsent", &[node])?;
         let meets_fence = async {
@@ -184,13 +185,60 @@ impl Nemesis {
         }
     }
 
+    /// The lock of one transaction keeps the fence from sealing the range at once, and another one comes when that is gone. Their
+    /// coordinator goes by an old map, in which nothing is fenced.
+    pub(super) async fn lock_at_seal(&self, rng: &mut StdRng, stop: &CancellationToken) -> Told {
+        let ground = self.ground(rng).await?;
+        let (node, _) = self.two_nodes(rng)?;
+        let keys = [self.elsewhere(&ground, rng).await?, ground.moves.clone().into()];
+        let mut txns = TxnClient::connect(self.url(node)).await?;
+        let mut commit = async |id| {
+            let request = TxnCommitRequest { timeout_ms: PATIENT_MS, ..puts(id, 1, self.now().await?, &keys) };
+            anyhow::Ok(txns.commit(request).await?)
+        };
+        let (first, second, drivers) = (TxnId(rng.random()), TxnId(rng.random()), drivers(&self.cluster));
+        let stale = Held::at(self, "routes.heard", &[node])?;
+        let fence = Held::at(self, "move.fence_writes.unsent", &drivers)?;
+        let seal = Held::at(self, "move.seal.unsent", &drivers)?;
+        let job = self.begin_move(&MoveRequest { max_pause: Some(LONG_PAUSE), ..ground.asked.clone() }).await?;
+        fence.comes().await?;
+        let prepared = Held::at(self, "txn.prepared", &[node])?;
+        let drains = async {
+            prepared.comes().await?;
+            let fenced = Held::at(self, "move.fence_writes.answered", &drivers)?;
+            drop(fence);
+            fenced.comes().await?;
+            drop((prepared, fenced));
+            seal.comes().await
+        };
+        let (committed, drained) = tokio::join!(commit(first), drains);
+        committed.and(drained)?;
+        let prepared = Held::at(self, "txn.prepared", &[node])?;
+        let is_sealed = async {
+            // It gets no such lock, unless the fence is no obstacle.
+            let is_locked = self.comes_to(second, keys.len(), GOES_ON).await;
+            drop((seal, stale));
+            self.follow(job, Instant::now() + SOON, stop, || false).await;
+            let job = told(self.client.job(job).await)?.job.context("the job is not known")?;
+            drop(prepared);
+            anyhow::Ok(is_locked? && job.handed_over_version != 0)
+        };
+        let (_, is_left_behind) = tokio::join!(commit(second), is_sealed);
+        if is_left_behind? {
+            return Ok(Some(format!(
+                "job {job} has handed its range over, in which transaction {second} holds a lock"
+            )));
+        }
+        self.over(job, stop).await.map(|()| None)
+    }
+
     /// It has read a key beside one that it has locked, and stands still while old versions are collected.
     pub(super) async fn long_lock(&self, rng: &mut StdRng) -> Told {
         let ground = self.ground(rng).await?;
         let (node, _) = self.two_nodes(rng)?;
         let mut txns = TxnClient::connect(self.url(node)).await?;
         let (id, keys) = (TxnId(rng.random()), [self.elsewhere(&ground, rng).await?, ground.stays.clone().into()]);
-        let now = told(self.client.batch_get(Vec::new(), None).await)?.read_ts;
+        let now = self.now().await?;
         let read_keys = vec![ground.moves.clone().into()];
         let request = TxnCommitRequest { read_keys, timeout_ms: PATIENT_MS, ..puts(id, 1, now, &keys) };
         let prepared = Held::at(self, "txn.prepared", &[node])?;

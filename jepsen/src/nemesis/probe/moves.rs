@@ -22,7 +22,7 @@ const LARGE: usize = 512 << 10;
 /// So many of them take much longer to copy than a commit takes.
 const WRITTEN: u64 = 16;
 /// A pause into which they fit all the same.
-const LONG_PAUSE: Duration = Duration::from_secs(10);
+pub(super) const LONG_PAUSE: Duration = Duration::from_secs(10);
 
 fn put(key: &str, value: &'static str) -> WriteKind {
     WriteKind::Put { key: key.to_owned().into(), value: value.into(), ttl_ms: None }
@@ -52,7 +52,7 @@ impl Nemesis {
 
     pub(super) async fn forgotten(&self, rng: &mut StdRng, stop: &CancellationToken) -> Told {
         let ground = self.ground(rng).await?;
-        let now = told(self.client.batch_get(Vec::new(), None).await)?.read_ts;
+        let now = self.now().await?;
         let name =
             Idempotency { key: ground.moves.clone().into(), not_after: Timestamp::from_raw(now.raw() + (500 << 16)) };
         let options = WriteOptions { idempotency: Some(name.clone()), ..WriteOptions::default() };
@@ -77,8 +77,7 @@ impl Nemesis {
 
     pub(super) async fn late_step(&self, rng: &mut StdRng, stop: &CancellationToken) -> Told {
         let ground = self.ground(rng).await?;
-        let leads = async |group| self.cluster.leader(&self.client, group).await.context("nobody leads");
-        let (late, driver) = (leads(ground.source).await?, leads(GroupId::DEFAULT).await?);
+        let (late, driver) = (self.leads(ground.source).await?, self.leads(GroupId::DEFAULT).await?);
         if late == driver {
             self.lead_anew(GroupId::DEFAULT, &[]).await?;
         }
@@ -181,7 +180,7 @@ impl Nemesis {
         for key in &keys {
             told(self.client.put(key.clone(), vec![b'v'; LARGE]).await)?;
         }
-        let driver = self.cluster.leader(&self.client, GroupId::DEFAULT).await.context("nobody leads")?;
+        let driver = self.leads(GroupId::DEFAULT).await?;
         let first = Held::at(self, "move.first_chunk.unsent", &[driver])?;
         let later = Held::at(self, "move.later_chunk.unproposed", &self.cluster.nodes())?;
         let id = self.begin_move(&ground.asked).await?;

@@ -15,7 +15,7 @@ use rand::seq::IndexedRandom;
 use super::{BANDS, COMES, Held, LOOK, SOON, Told, drivers, told};
 use crate::cluster::State;
 use crate::nemesis::Nemesis;
-use crate::nemesis::act::{ACTOR, other_voters};
+use crate::nemesis::act::ACTOR;
 use crate::nemesis::damage::files;
 use crate::net::{halves, sh};
 use crate::preload::Clock;
@@ -43,17 +43,14 @@ const RUNS: &str = "drover_replica_applied_index{";
 /// How it refuses a log that has lost something, or a replica that has lost its log.
 const NO_LOG: [&str; 2] = ["the Raft log cannot be opened", "the replica cannot be opened"];
 /// How it says that a replica is gone that votes, and how that one comes which the catalog wants.
-const GONE: &str = "its data is gone";
-const COMES_HERE: &str = "a replica of a group comes here";
+pub(super) const GONE: &str = "its data is gone";
+pub(super) const COMES_HERE: &str = "a replica of a group comes here";
 /// The file that says which replicas there are: its head, and each of them, begin with so many bytes (crates/server/src/datadir/replicas.rs).
 const HEAD: usize = 9;
 const RECORD: usize = 17;
 
 /// Until what was written is in the files of the stores, by a short `storage.flush_interval_ms`.
 const FLUSHED: Duration = Duration::from_secs(1);
-
-/// How long a replica may take to vote whose node is down.
-const VOTES: Duration = Duration::from_secs(4);
 
 /// A timestamp above all that were issued before, if it comes at once.
 async fn stamp(door: &Client) -> Option<u64> {
@@ -117,7 +114,7 @@ fn without(group: GroupId, bytes: &[u8]) -> Result<Vec<u8>> {
 impl Nemesis {
     /// Who leads the default group, and doors to all.
     pub(super) async fn reign(&self) -> Result<Reign> {
-        let leader = self.cluster.leader(&self.client, GroupId::DEFAULT).await.context("nobody leads")?;
+        let leader = self.leads(GroupId::DEFAULT).await?;
         let others: Vec<u64> = self.cluster.nodes().into_iter().filter(|node| *node != leader).collect();
         let old = self.cluster.client(Some(leader), AT_ONCE).await?;
         let mut new = Vec::new();
@@ -134,7 +131,7 @@ impl Nemesis {
     }
 
     pub(super) async fn ceiling(&self) -> Told {
-        let leader = self.cluster.leader(&self.client, GroupId::DEFAULT).await.context("nobody leads")?;
+        let leader = self.leads(GroupId::DEFAULT).await?;
         let [one, other] = self.successors(leader)?;
         let first = self.cluster.client(Some(one), SOON).await?;
         let second = self.cluster.client(Some(other), SOON).await?;
@@ -314,35 +311,6 @@ impl Nemesis {
         let found = told(self.client.batch_get(keys.clone(), None).await)?.versions;
         let mut wrong = keys.iter().zip(found).filter(|(_, found)| found.as_ref().is_none_or(|is| is.value != value));
         Ok(wrong.next().map(|(key, found)| format!("{key:?} was put, and holds {found:?}")))
-    }
-
-    pub(super) async fn early_vote(&self, rng: &mut StdRng) -> Told {
-        ensure!(self.cluster.reserve_members(), "the members of groups change already");
-        let told = self.vote_without_a_log(rng).await;
-        self.cluster.release_members();
-        told
-    }
-
-    /// A replica is to come to a node that is down, so that it has nothing of the log.
-    async fn vote_without_a_log(&self, rng: &mut StdRng) -> Told {
-        let mut groups = told(self.client.groups().await)?;
-        groups.retain(|group| group.group_id != GroupId::DEFAULT.0);
-        let group = groups.choose(rng).context("there are no groups")?;
-        let (id, follower) = (GroupId(group.group_id), *other_voters(group).choose(rng).context("nobody else votes")?);
-        let mut nodes = self.cluster.nodes().into_iter();
-        let node = nodes.find(|node| self.cluster.id(*node) == follower).context("that node is none of ours")?;
-        told(self.client.remove_replicas(id, &[NodeId(follower)], ACTOR).await)?;
-        self.wait_members(id, |members| members.iter().all(|(node, _)| *node != follower)).await?;
-        self.cluster.kill(node)?;
-        let added = self.client.add_replica(id, NodeId(follower), ACTOR).await;
-        let votes = |members: &[(u64, bool)]| members.iter().any(|(node, votes)| *node == follower && *votes);
-        let early = tokio::time::timeout(VOTES, self.wait_members(id, votes)).await;
-        self.cluster.start_node(node)?;
-        told(added)?;
-        if matches!(early, Ok(Ok(()))) {
-            return Ok(Some(format!("node {follower} votes in group {id}, and has nothing of its log")));
-        }
-        self.wait_members(id, votes).await.map(|()| None)
     }
 
     pub(super) async fn old_cluster(&self, rng: &mut StdRng) -> Told {

@@ -77,7 +77,7 @@ impl Nemesis {
     pub(super) async fn late_commit(&self, rng: &mut StdRng) -> Told {
         let ground = self.ground(rng).await?;
         let key = ground.stays;
-        let now = told(self.client.batch_get(Vec::new(), None).await)?.read_ts;
+        let now = self.now().await?;
         let txn = self.client.begin_at(now);
         txn.put(key.clone(), "1");
         told(txn.clone().commit().await)?;
@@ -113,7 +113,7 @@ impl Nemesis {
             let name: u32 = rng.random();
             let [from, _, to] = BANDS;
             let keys = [from, to].map(|band| Bytes::from(format!("{band}{name:08x}")));
-            let now = told(self.client.batch_get(Vec::new(), None).await)?.read_ts;
+            let now = self.now().await?;
             let id = TxnId((u128::from(name) << 64 | u128::from(now.raw())).to_be_bytes());
             let request = |attempt| puts(id, attempt, now, &keys);
             let later = Duration::from_millis(rng.random_range(0..6));
