@@ -240,6 +240,29 @@ async fn the_routes_of_a_range_are_told_at_exactly_the_version_that_was_asked_fo
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_has_heard_of_no_routes_tells_none() {
+    use drover_wire::proto::v1::distribution_client::DistributionClient;
+    use drover_wire::proto::v1::{GetIntersectingRoutesRequest, GetRouteOwnershipRequest, ListRoutesRequest};
+    // One of three founders is no quorum, so there is no catalog.
+    let cluster = Cluster::builder().prepare().unwrap();
+    let node = &cluster.nodes()[0];
+    node.start().unwrap();
+    let connect = async || {
+        DistributionClient::connect(format!("http://{}", node.grpc_address())).await.map_err(|error| error.to_string())
+    };
+    let mut raw = wait_until("the node listens", PATIENCE, connect).await.unwrap();
+    let told = [
+        raw.list_routes(ListRoutesRequest::default()).await.map(|told| format!("{told:?}")),
+        raw.get_route_ownership(GetRouteOwnershipRequest::default()).await.map(|told| format!("{told:?}")),
+        raw.get_intersecting_routes(GetIntersectingRoutesRequest::default()).await.map(|told| format!("{told:?}")),
+    ];
+    for told in told {
+        let error = drover_wire::status_to_error(&told.unwrap_err());
+        assert!(error.is_transient() && error.message.contains("does not know the routes yet"), "{error}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn sizes_follow_what_was_written_to_each_route() {
     use drover_wire::proto::v1::ListRoutesRequest;
     // Sizes are those of files, so what was written shows when it was flushed.

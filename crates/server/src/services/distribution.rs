@@ -30,6 +30,8 @@ const PAGE: usize = 1_000;
 const DELTAS: usize = 256;
 /// How long a group may take to describe its ranges. Whoever lists routes asks page by page.
 const DESCRIBES: Duration = Duration::from_secs(1);
+/// How long a node that has just started may take to hear of the routes, before another one had better be asked.
+const HEARS: Duration = Duration::from_secs(1);
 /// How long a call may take if the caller does not say.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -53,13 +55,23 @@ impl DistributionService {
         self.front.coordinator().routes()
     }
 
+    /// The map that this node knows. What it routes by until it has heard of one is none of the catalog's, and is told to nobody.
+    async fn map(&self, deadline: Instant) -> Result<Arc<RouteMap>, Error> {
+        let cache = self.routes();
+        if cache.is_known() || cache.newer_than(CatalogVersion(0), deadline.min(Instant::now() + HEARS)).await {
+            return Ok(cache.current());
+        }
+        let message = "this node does not know the routes yet; nothing happened, try again or ask another node";
+        Err(Error::definite(Reason::Unavailable, message))
+    }
+
     fn shown(&self, route: &Route) -> v1::Route {
         shown(&self.front, route)
     }
 
     async fn list(&self, request: v1::ListRoutesRequest) -> Result<v1::ListRoutesResponse, Error> {
         let deadline = deadline(request.timeout_ms);
-        let map = self.routes().current();
+        let map = self.map(deadline).await?;
         if request.version != 0 && map.version().0 != request.version {
             return Err(other_version(CatalogVersion(request.version), &map));
         }
@@ -113,7 +125,7 @@ impl DistributionService {
 
     async fn ownership(&self, request: v1::GetRouteOwnershipRequest) -> Result<v1::GetRouteOwnershipResponse, Error> {
         let deadline = deadline(request.timeout_ms);
-        let map = self.routes().current();
+        let map = self.map(deadline).await?;
         let route = map.route_of(&request.key);
         let facts = describe(&self.front, route.group, vec![Interval::point(request.key)], deadline).await?;
         let ownership = facts.into_iter().flat_map(|facts| facts.owned).next().map(|owned| ownership(&owned));
@@ -125,11 +137,11 @@ impl DistributionService {
         request: v1::GetIntersectingRoutesRequest,
     ) -> Result<v1::GetIntersectingRoutesResponse, Error> {
         let interval = decode_key_range(Some(v1::KeyRange { start: request.start, end: request.end }))?;
-        let version = CatalogVersion(request.version);
+        let (version, deadline) = (CatalogVersion(request.version), deadline(request.timeout_ms));
         if let Some(before) = version.0.checked_sub(1) {
-            self.routes().newer_than(CatalogVersion(before), deadline(request.timeout_ms)).await;
+            self.routes().newer_than(CatalogVersion(before), deadline).await;
         }
-        let map = self.routes().current();
+        let map = self.map(deadline).await?;
         if map.version() != version {
             return Err(other_version(version, &map));
         }
