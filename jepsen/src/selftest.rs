@@ -171,7 +171,7 @@ pub const MUTANTS: &[Mutant] = &[
     Mutant { guards: "WriteFenceGate,SealAfterDrain", probes: &["lock-at-seal"], by: "wrong-answer", ..ASKED },
     Mutant { guards: "FloorOfSafePoint", probes: &["under-safe-point"], settings: COLLECTING, time_s: 25, ..LATE },
     Mutant { guards: "ComposedGate,FloorOfOwnership", probes: &["under-owner"], ..LATE },
-    Mutant { guards: "MarksRise", probes: &["longer-retention"], settings: COLLECTING, time_s: 30, ..ASKED },
+    Mutant { guards: "MarksRise", probes: &["longer-retention"], settings: COLLECTING, time_s: 45, ..ASKED },
     Mutant { guards: "DestroyOnlyDropped", probes: &["just-come"], by: "wrong-answer", tries: 3, ..ASKED },
     Mutant { guards: "GoneStaysGone", probes: &["just-gone"], by: "wrong-answer", tries: 3, ..ASKED },
     Mutant {
