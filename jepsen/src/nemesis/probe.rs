@@ -11,6 +11,7 @@ mod moves;
 mod replicas;
 mod requests;
 
+use std::fmt;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail};
@@ -199,6 +200,34 @@ const QUICK: [Probe; 11] = [
 /// What was wrong with an answer, if anything was. An error: it did not come to the question.
 type Told = Result<Option<String>>;
 
+/// An answer on the way to the question that is wrong itself: a finding, where any other error is none.
+#[derive(Debug)]
+struct WrongOnTheWay(String);
+
+impl fmt::Display for WrongOnTheWay {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// What is noted of a question.
+fn noted(told: Told) -> (Outcome, serde_json::Value) {
+    match told {
+        Ok(None) => (Outcome::Installed, json!({})),
+        Ok(Some(wrong)) => (Outcome::Installed, json!({WRONG: wrong})),
+        Err(why) if why.is::<WrongOnTheWay>() => (Outcome::Installed, json!({WRONG: format!("{why:#}")})),
+        Err(why) => (Outcome::Unclear, json!({"why": format!("{why:#}")})),
+    }
+}
+
+/// The group with data that comes `steps` behind the one that a map names for a key.
+fn behind(owner: GroupId, steps: u64) -> Result<GroupId> {
+    match owner.0.checked_sub(2).filter(|place| *place < DATA_GROUPS) {
+        Some(place) => Ok(GroupId(2 + (place + steps) % DATA_GROUPS)),
+        None => bail!(WrongOnTheWay(format!("a map of routes names group {owner}, to which no key was ever given"))),
+    }
+}
+
 /// A range that nobody else uses, and what is to be done with it.
 struct Ground {
     /// Who serves it.
@@ -319,11 +348,7 @@ impl Nemesis {
         if cuts || matches!(probe, Probe::LateDigest | Probe::TurnedAway | Probe::JustCome | Probe::JustGone) {
             self.cluster.net.change(|faults| faults.heal(replicas::OWNER))?;
         }
-        let (outcome, mut what) = match told {
-            Ok(None) => (Outcome::Installed, json!({})),
-            Ok(Some(wrong)) => (Outcome::Installed, json!({WRONG: wrong})),
-            Err(why) => (Outcome::Unclear, json!({"why": format!("{why:#}")})),
-        };
+        let (outcome, mut what) = noted(told);
         what["probe"] = probe.name().into();
         Ok(Broken { outcome, what, mend: Mend::Nothing })
     }
@@ -345,12 +370,11 @@ impl Nemesis {
         let range = Interval::new(format!("{name}m"), End::Key(format!("{name}n").into()))?;
         let route = route_of(&map, range.start())?;
         let source = GroupId(route.group_id);
-        let target = 2 + (source.0 - 2 + rng.random_range(1..DATA_GROUPS)) % DATA_GROUPS;
         let asked = MoveRequest {
             expected: map.version,
             route: RouteId(route.route_id),
             what: MoveWhat::Range(range),
-            target: GroupId(target),
+            target: behind(source, rng.random_range(1..DATA_GROUPS))?,
             // What it is asked for is not how long that takes.
             max_pause: Some(Duration::from_secs(1)),
             max_bytes_per_second: None,
@@ -405,5 +429,15 @@ mod tests {
             assert_eq!(Probe::by_name(probe.name()), Some(*probe));
         }
         assert_eq!(Probe::by_name("why"), None);
+    }
+
+    #[test]
+    fn a_map_that_names_a_group_without_data_is_a_finding() {
+        assert_eq!([1, 2].map(|steps| behind(GroupId(3), steps).unwrap()), [GroupId(4), GroupId(2)]);
+        for owner in [0, 1, 2 + DATA_GROUPS] {
+            let (outcome, what) = noted(behind(GroupId(owner), 1).map(|_| None).context("on the way"));
+            assert_eq!((outcome, what[WRONG].is_string()), (Outcome::Installed, true), "{owner}");
+        }
+        assert_eq!(noted(Err(anyhow!("nobody leads"))).0, Outcome::Unclear);
     }
 }
