@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use drover_catalog::Route;
-use drover_guards::Place;
+use drover_guards::{Place, Slip, slips};
 use drover_keys::CatalogVersion;
 use drover_kv::{Error, LockInfo, Reason, TxnRef, WriteKind};
 use drover_raftgroup::reached;
@@ -31,7 +31,12 @@ impl Coordinator {
         loop {
             let routes = self.routes().current();
             let (route, version) = (routes.route_of(key), routes.version());
-            let op = operation(version, route);
+            let mut op = operation(version, route);
+            if let GroupOp::Write(write) = &mut op
+                && slips(Slip::NoVersion)
+            {
+                write.observed_version = None;
+            }
             let parks = new_write_bytes(&op);
             let interest = || Interest::new([key], &routes);
             if let Some(bytes) = parks

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use drover_catalog::Catalog;
-use drover_guards::{self as guards, Guard};
+use drover_guards::{self as guards, Guard, Place};
 use drover_mvcc::{StoreError, StoreSnapshot};
 use parking_lot::RwLock;
 
@@ -87,6 +87,9 @@ impl StateCell {
     ) -> Result<Committed, ApplyError> {
         let guard = (differs && guards::on(Guard::OneView)).then(|| self.0.write());
         let committed = write()?;
+        if differs {
+            drover_seams::blocking::reached(Place::ApplyWritten);
+        }
         let mut current = guard.unwrap_or_else(|| self.0.write());
         current.state = Arc::clone(&committed.state);
         current.catalog = Arc::clone(&committed.catalog);

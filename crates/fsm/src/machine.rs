@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use drover_catalog::Catalog;
-use drover_guards::{self as guards, Guard, Moment};
+use drover_guards::{self as guards, Guard, Moment, Place};
 use drover_keys::{GroupId, JobId};
 use drover_mvcc::{CheckpointInfo, GroupStore, MetaKey, StoreEnv, inspect_checkpoint};
 use drover_rafttypes::{Entry, LogId, Responder, SnapshotDir, SnapshotMeta, StoredMembership, TypeConfig};
@@ -64,6 +64,7 @@ impl FsmStateMachine {
 
     /// Applies the entries of one batch and answers their proposers.
     fn apply_entries(&mut self, pending: Pending) -> Result<(), ApplyError> {
+        drover_seams::blocking::reached(Place::ApplyBegun);
         let shared = &self.shared;
         let current = shared.cell.load();
         let store = current.home.store();

@@ -33,11 +33,14 @@ macro_rules! named {
 #[cfg(debug_assertions)]
 mod armed;
 mod moving;
+mod slip;
 
 use std::fmt;
 use std::str::FromStr;
+use std::time::Duration;
 
 pub use moving::{JobMark, MoveEntry};
+pub use slip::{SLIP, SLIP_WORDS, Slip, slips};
 
 /// The environment variable that names the point to crash at, alone or with the number of times that it is passed before:
 /// `replica.add.recorded` or `txn.prepared:2`.
@@ -181,6 +184,34 @@ named! {
         /// The node hears of newer routes than it knows. While a test wants it to wait here, it hears of none, and goes on with
         /// those that it has.
         RoutesHeard: "routes.heard";
+        /// The same of where nodes and replicas are.
+        TopologyHeard: "topology.heard";
+        /// A leader has seen that the members of its group are not those that are wanted, and has not asked the catalog.
+        MembersDiffer: "members.differ";
+        /// Raft has another leader, and this replica has not ended its own leadership.
+        LeadershipLost: "leadership.lost";
+        /// The leader has proved that it leads, and has not looked for writes that a read has to wait for.
+        ReadProven: "read.proven";
+        /// A scan has passed the gates, and has not looked at a row.
+        ScanAdmitted: "scan.admitted";
+        /// Entries are committed, and not applied.
+        ApplyBegun: "apply.begun";
+        /// Entries that change what readers judge by are written to the store, and readers have not been told.
+        ApplyWritten: "apply.written";
+        /// It is time for a replica to flush its store.
+        StoreFlush: "store.flush";
+        /// It is time for a replica to remove what was deleted.
+        StoreSweep: "store.sweep";
+        /// The writer of the log has taken requests for a batch, and has not made it.
+        LogTaken: "log.taken";
+        /// A batch of the log is durable, and nobody has been told.
+        LogWritten: "log.written";
+        /// The same of a vote.
+        LogVoted: "log.voted";
+        /// The same of the removal of a log's end.
+        LogTruncated: "log.truncated";
+        /// The files of a snapshot have come and were found intact, and it is not installed.
+        SnapshotReceived: "snapshot.received";
     }
 }
 
@@ -252,16 +283,34 @@ pub fn crash_point(point: impl Into<CrashPoint>) {
     if let point = point.into()
         && armed::is_due(point)
     {
-        use std::io::Write;
         // Whoever else comes to a point in that moment waits for the end and says nothing.
         static END: std::sync::Once = std::sync::Once::new();
         END.call_once(|| {
-            // A test takes it for the proof that the process came here; without a reader there is nothing to prove. One piece, so
-            // that nothing comes in between.
-            let _ = std::io::stderr().write_all(format!("{LAST_WORDS}{point}\n").as_bytes());
+            say(LAST_WORDS, point);
             std::process::abort();
         });
     }
+}
+
+/// Tells a test that the process came somewhere; without a reader there is nothing to tell. In one piece, so that nothing comes in between.
+fn say(words: &str, name: impl fmt::Display) {
+    let _ = std::io::Write::write_all(&mut std::io::stderr(), format!("{words}{name}\n").as_bytes());
+}
+
+/// Somebody has come to `point`: ends the process if a test has armed it. If one wants him to wait, says so, and returns the pauses
+/// that he has to make, which come to an end when he is let go.
+#[inline]
+pub fn pauses_at(point: CrashPoint) -> Option<impl Iterator<Item = Duration> + Send> {
+    /// Between the first two looks at whether a test lets go on who waits; then twice as long each time.
+    const FIRST: Duration = Duration::from_millis(2);
+    /// Thousands may wait at one point.
+    const LAST: Duration = Duration::from_millis(512);
+    crash_point(point);
+    is_held_at(point).then(|| {
+        say(HELD_WORDS, point);
+        let pauses = std::iter::successors(Some(FIRST), |pause| Some((*pause * 2).min(LAST)));
+        pauses.take_while(move |_| is_kept_at(point))
+    })
 }
 
 /// Whether a test wants whoever comes to `point` to wait there.
@@ -277,7 +326,7 @@ pub fn is_held_at(point: CrashPoint) -> bool {
 /// Whether a test wants whoever waits at `point` already to go on waiting.
 #[inline]
 #[cfg_attr(not(debug_assertions), expect(unused_variables, reason = "nothing can be armed"))]
-pub fn is_kept_at(point: CrashPoint) -> bool {
+fn is_kept_at(point: CrashPoint) -> bool {
     #[cfg(debug_assertions)]
     return armed::is_kept(point);
     #[cfg(not(debug_assertions))]
@@ -365,9 +414,12 @@ mod tests {
                 ["crash_point", "reached"].map(|call| text.matches(&format!("{call}(Place::{place:?})")).count());
             assert_eq!(calls.iter().sum::<usize>(), 1, "{place:?}");
         }
-        // The other calls are those of `TxnCrash`, `MoveCrash` and `reached`, which take every entry and moment.
+        for slip in Slip::ALL {
+            assert_eq!(text.matches(&format!("slips(Slip::{slip:?})")).count(), 1, "{slip:?}");
+        }
+        // The other calls are those of `TxnCrash` and `MoveCrash`, which take every entry and moment.
         let of_places = text.matches("crash_point(Place::").count();
-        assert_eq!(text.matches("crash_point(").count(), of_places + 3);
+        assert_eq!(text.matches("crash_point(").count(), of_places + 2);
         for moment in Moment::ALL {
             assert!(text.contains(&format!("Moment::{moment:?})")), "{moment:?}");
         }

@@ -13,8 +13,8 @@ mod crash;
 mod guard;
 
 pub use crash::{
-    CRASH_AT, CRASH_FILE, CrashPoint, HELD_WORDS, HOLD, JobMark, KEEP, LAST_WORDS, Moment, MoveEntry, Place, TxnEntry,
-    crash_point, crashes_are_possible, is_held_at, is_kept_at,
+    CRASH_AT, CRASH_FILE, CrashPoint, HELD_WORDS, HOLD, JobMark, KEEP, LAST_WORDS, Moment, MoveEntry, Place, SLIP,
+    SLIP_WORDS, Slip, TxnEntry, crash_point, crashes_are_possible, is_held_at, pauses_at, slips,
 };
 pub use guard::{Guard, Witness};
 

@@ -1,5 +1,7 @@
 //! Drives one job.
 
+mod slips;
+
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -231,6 +233,12 @@ impl Driver {
         if step == (JobStep::CopyTracked { close: false }) {
             memory.left_before = Some(look.behind().1);
             memory.round = look.lists().map(|lists| (lists, now));
+        }
+        if drover_guards::crashes_are_possible() {
+            let slipped: BoxFuture<'_, _> = Box::pin(self.slip(job, &look, &step, &known));
+            if let Err(error) = slipped.await {
+                tracing::debug!(job = %job.id, %error, "a mistake was refused");
+            }
         }
         let taken: BoxFuture<'_, _> = Box::pin(self.take(job, &look, step, memory, catalog));
         taken.await.map(Some)

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use drover_fsm::{Command, Grant, RecordPlace};
+use drover_guards::{Place, Slip, slips};
 use drover_hlc::Timestamp;
 use drover_kv::{Error, Reason};
 use drover_rafttypes::{ControlReply, LogId, TypeConfig};
@@ -21,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 use crate::group::Group;
 use crate::leadership::Leadership;
 use crate::retention::{self, Distances, Follower};
+use crate::step::reached;
 
 /// Asks who is in charge what a new group owns from the start. `None`: nothing is known of the group, and nothing may be
 /// granted to it.
@@ -101,12 +103,14 @@ impl Group {
             if index(*applied.borrow()) <= durable {
                 continue;
             }
-            if let Err(error) = self.fsm.flush().await {
+            reached(Place::StoreFlush).await;
+            let is_skipped = slips(Slip::PurgeUnflushed);
+            if !is_skipped && let Err(error) = self.fsm.flush().await {
                 tracing::warn!(group = %self.id, %error, "the state machine could not be flushed; the log is kept");
                 tokio::time::sleep(Duration::from_secs(1)).await;
                 continue;
             }
-            let durable = index(*flushed.borrow());
+            let durable = index(if is_skipped { *applied.borrow() } else { *flushed.borrow() });
             if self.purge(durable, &mut distances).await.is_err() {
                 return;
             }
@@ -158,6 +162,7 @@ impl Group {
             // A safe point acts behind a flush, so there is nothing new before.
             tokio::time::sleep(self.options.flush_interval).await;
             loop {
+                reached(Place::StoreSweep).await;
                 let _turn = self.options.sweeping.lock().await;
                 match self.fsm.sweep(SWEPT_BYTES).await {
                     Ok(swept) => {
@@ -204,7 +209,7 @@ impl Group {
         deadline: Instant,
     ) -> Result<(), Error> {
         self.prove_leadership(leadership, deadline).await?;
-        if !self.fsm.state().bootstrapped {
+        if !self.fsm.state().bootstrapped || slips(Slip::GrantAgain) {
             let Some(grants) = grants().await? else {
                 return Err(Error::definite(
                     Reason::FailedPrecondition,

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
 use drover_fsm::{Command, FsmHandle, FsmStateMachine};
-use drover_guards::{self as guards, Guard};
+use drover_guards::{self as guards, Guard, Place};
 use drover_hlc::Timestamp;
 use drover_keys::{GroupId, JobId, NodeId};
 use drover_kv::{Error, Outcome, Reason, TxnWrite, WriteKind, WriteOp};
@@ -28,6 +28,7 @@ use crate::options::GroupOptions;
 use crate::proposer::{self, Proposer, ProposerParts};
 use crate::read::look;
 use crate::stats::GroupStats;
+use crate::step::reached;
 use crate::suspend::{ClockLead, SuspendWatch};
 use crate::timestamps::SharedTimestamps;
 
@@ -163,27 +164,34 @@ impl Group {
         // A leader that restarts finds its old vote, which says that it leads; it does not, until it wins a new term.
         let before_start = self.history;
         self.raft.run();
+        // Raft awaits the end of one leadership before the begin of the next, so neither does anything before it is awaited.
         let watch = self.raft.on_leader_change(
             move |leader| {
-                if before_start.is_some_and(|term| leader.term <= term) && guards::on(Guard::StoredVoteLeadsNothing) {
-                    return std::future::ready(());
+                let (began, led) = (Arc::clone(&began), led.clone());
+                async move {
+                    let is_stored = before_start.is_some_and(|term| leader.term <= term);
+                    if is_stored && guards::on(Guard::StoredVoteLeadsNothing) {
+                        return;
+                    }
+                    tracing::info!(%group, term = leader.term, "this replica leads the group");
+                    // What was admitted before must find its leadership over before it can find another one.
+                    if let Some(before) = began.swap(None) {
+                        before.over.cancel();
+                    }
+                    began.store(Some(Leadership::begin(leader)));
+                    led.send_replace(Some(leader.term));
                 }
-                tracing::info!(%group, term = leader.term, "this replica leads the group");
-                // What was admitted before must find its leadership over before it can find another one.
-                if let Some(before) = began.swap(None) {
-                    before.over.cancel();
-                }
-                began.store(Some(Leadership::begin(leader)));
-                led.send_replace(Some(leader.term));
-                std::future::ready(())
             },
             move |leader| {
-                tracing::info!(%group, term = leader.term, "this replica no longer leads the group");
-                if let Some(before) = ended.swap(None) {
-                    before.over.cancel();
+                let (ended, left) = (Arc::clone(&ended), left.clone());
+                async move {
+                    reached(Place::LeadershipLost).await;
+                    tracing::info!(%group, term = leader.term, "this replica no longer leads the group");
+                    if let Some(before) = ended.swap(None) {
+                        before.over.cancel();
+                    }
+                    left.send_replace(None);
                 }
-                left.send_replace(None);
-                std::future::ready(())
             },
         );
         *self.watch.lock() = Some(watch);

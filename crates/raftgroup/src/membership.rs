@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use drover_catalog::{
     CatalogCommandKind, GroupDescriptor, MembershipStep, RaftMembership, Topology, next_membership_step,
 };
-use drover_guards::{self as guards, Guard};
+use drover_guards::{self as guards, Guard, Place};
 use drover_keys::NodeId;
 use drover_kv::{Error, Reason};
 use drover_rafttypes::{LogId, Node, StoredMembership, TypeConfig};
@@ -26,6 +26,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::group::Group;
 use crate::leadership::Leadership;
+use crate::step::reached;
 
 /// How the driver hears of the catalog, and tells it what was done.
 pub trait ReplicaPlan: Send + Sync + 'static {
@@ -84,6 +85,7 @@ impl Group {
                 }
                 continue;
             }
+            reached(Place::MembersDiffer).await;
             match self.advance(leadership, plan).await {
                 Ok(true) => {}
                 Ok(false) => tokio::time::sleep(PAUSE).await,

@@ -181,6 +181,7 @@ impl Group {
     async fn enter(&self, scope: &Scope<'_>, at: Option<Timestamp>, deadline: Instant) -> Result<bool, Error> {
         let leadership = self.leadership()?;
         self.prove_leadership(&leadership, deadline).await?;
+        reached(Place::ReadProven).await;
         let blocking = blocking(&leadership, scope, at);
         let waits = !blocking.is_empty() && guards::on(Guard::ReadsWait);
         if waits {

@@ -1,5 +1,6 @@
 use std::io;
 
+use drover_guards::{Place, crash_point};
 use drover_keys::GroupId;
 use drover_rafttypes::{Entry, LogId, TypeConfig, Vote};
 use openraft::OptionalSend;
@@ -104,6 +105,9 @@ impl RaftLogStorage<TypeConfig> for GroupLog {
         })?;
         if changed {
             self.reader.shared.outcome(truncated).await?;
+            let (group, last_index) = (self.reader.cell.id, last.map_or(0, |last| last.index));
+            tracing::info!(%group, last_index, "entries that were never committed are removed from the log");
+            crash_point(Place::LogTruncated);
         }
         Ok(())
     }

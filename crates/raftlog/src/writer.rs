@@ -4,9 +4,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drover_guards::{self as guards, Guard};
+use drover_guards::{self as guards, Guard, Place, crash_point};
 use drover_keys::GroupId;
 use drover_rafttypes::{LogId, TypeConfig, Vote};
+use drover_seams::blocking::reached;
 use openraft::storage::IOFlushed;
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -67,8 +68,10 @@ impl Writer {
     /// Writes until the queue is closed and empty, or a write fails.
     pub fn run(mut self) {
         while let Some(requests) = self.shared.queue.take(self.shared.options.batch_bytes) {
+            reached(Place::LogTaken);
             let mut batch = self.gather(requests);
             let Ok(written_bytes) = self.store(&mut batch) else { return };
+            crash_point(Place::LogWritten);
             self.complete(batch.then);
             let gone_bytes = self.take_out(batch.gone);
             self.shared.wake_reclaimer(written_bytes, gone_bytes);
@@ -205,6 +208,7 @@ impl Writer {
                     flushed.io_completed(Ok(()));
                 }
                 Then::Voted { vote, done } => {
+                    crash_point(Place::LogVoted);
                     group.state.lock().vote = Some(vote);
                     add(&counters.votes, 1);
                     // A caller that went away does not care.

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use drover_fsm::TxnCrash;
-use drover_guards::Moment;
+use drover_guards::{Moment, Slip, slips};
 use drover_hlc::Timestamp;
 use drover_kv::{
     Error, LockInfo, Outcome, ReadAnswer, ReadOp, Reason, RollbackCause, TxnFinish, TxnResolve, TxnRollback, TxnStatus,
@@ -123,6 +123,12 @@ impl Coordinator {
     /// # Errors
     /// If a group concerned cannot be reached in time; then it is done again later.
     pub async fn finish_txn(&self, committed: &drover_fsm::UnsettledTxn, deadline: Instant) -> Result<(), Error> {
+        let finish = |txn| TxnWrite::Finish(TxnFinish { txn, primary: committed.primary.clone() });
+        if committed.txn.attempt.number > 1 && slips(Slip::EarlierAttempt) {
+            let mut earlier = committed.txn;
+            earlier.attempt.number -= 1;
+            self.txn_step(finish(earlier), deadline).await?;
+        }
         let verdict = Verdict::Committed { commit_ts: committed.commit_ts };
         let parts = divide_keys(&self.routes().current(), &committed.remote);
         let resolved = parts.into_values().map(|keys| async move {
@@ -130,8 +136,7 @@ impl Coordinator {
             self.resolve_keys(resolve, deadline).await
         });
         futures::future::try_join_all(resolved).await?;
-        let finish = TxnFinish { txn: committed.txn, primary: committed.primary.clone() };
-        self.txn_step(TxnWrite::Finish(finish), deadline).await.map(|_| ())
+        self.txn_step(finish(committed.txn), deadline).await.map(|_| ())
     }
 
     /// Resolves keys that one group held when they were divided; one by one if they are no longer together.

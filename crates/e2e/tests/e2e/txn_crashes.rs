@@ -33,22 +33,7 @@ enum Role {
 fn role(point: CrashPoint) -> Role {
     match point {
         CrashPoint::At(Place::TxnPrepared | Place::TxnTimestamped | Place::TxnRefreshed) => Role::Coordinator,
-        CrashPoint::At(
-            Place::ReplicaAddCleared
-            | Place::ReplicaAddRecorded
-            | Place::ReplicaAddOpened
-            | Place::ReplicaRemoveRecorded
-            | Place::ReplicaRemoveCleared
-            | Place::ReplicaClearStore
-            | Place::RequestRouted
-            | Place::WriteTimestamped
-            | Place::ReadAdmitted
-            | Place::OracleProven
-            | Place::OracleCeiling
-            | Place::RoutesHeard,
-        )
-        | CrashPoint::Move(..)
-        | CrashPoint::Job(..) => Role::Other,
+        CrashPoint::At(_) | CrashPoint::Move(..) | CrashPoint::Job(..) => Role::Other,
         CrashPoint::Txn(_, Moment::Unsent | Moment::Answered) => Role::Coordinator,
         CrashPoint::Txn(entry, Moment::Unproposed | Moment::Committed | Moment::Applied) => match entry {
             TxnEntry::Commit

@@ -1,5 +1,6 @@
 //! Scans.
 
+use drover_guards::Place;
 use drover_keys::CatalogVersion;
 use drover_kv::{ScanPage, ScanRequest};
 
@@ -27,6 +28,7 @@ impl FsmHandle {
     ) -> Result<ScanPage, ReadError> {
         let admitted = Admitted::judge(view, &request.interval, observed, Some(request.read_ts))?;
         admitted.interval_unlocked(request.read_ts)?;
+        drover_seams::blocking::reached(Place::ScanAdmitted);
         let mut parts: Vec<_> = admitted.parts().collect();
         if request.reverse {
             parts.reverse();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Mutex, OnceLock, PoisonError};
 
-use super::{CRASH_AT, CRASH_FILE, CrashPoint, HOLD, KEEP};
+use super::{CRASH_AT, CRASH_FILE, CrashPoint, HOLD, KEEP, SLIP, Slip};
 
 /// Lines by which points are armed, and how often each is passed before. A line that goes and comes back counts anew.
 #[derive(Debug, Default)]
@@ -18,6 +18,8 @@ enum Line {
     Hold(CrashPoint),
     /// Whoever waits there already goes on waiting.
     Keep(CrashPoint),
+    /// Whoever can makes this mistake.
+    Slip(Slip),
 }
 
 static ARMED: Mutex<Armed> = Mutex::new(Armed(BTreeMap::new()));
@@ -43,6 +45,10 @@ pub fn is_held(point: CrashPoint) -> bool {
 pub fn is_kept(point: CrashPoint) -> bool {
     let keeps = |line: &Line| [Line::Hold(point), Line::Keep(point)].contains(line);
     is_possible() && with_present_lines(|armed| armed.0.values().any(keeps))
+}
+
+pub fn is_slipping(slip: Slip) -> bool {
+    is_possible() && with_present_lines(|armed| armed.0.values().any(|line| *line == Line::Slip(slip)))
 }
 
 fn with_present_lines<T>(look: impl FnOnce(&mut Armed) -> T) -> T {
@@ -75,13 +81,13 @@ impl Armed {
                 *left -= 1;
                 false
             }
-            Some(Line::Hold(_) | Line::Keep(_)) | None => false,
+            Some(Line::Hold(_) | Line::Keep(_) | Line::Slip(_)) | None => false,
         }
     }
 }
 
 /// # Panics
-/// If it is not a name, or a name, a colon and a number, or the name of a point to wait at.
+/// If it is not a name, or a name, a colon and a number, or the name of a point to wait at, or that of a mistake.
 fn parse(line: &str) -> Line {
     let point = |name: &str| name.parse().unwrap_or_else(|why| panic!("{line}: {why}"));
     if let Some(name) = line.strip_prefix(HOLD) {
@@ -89,6 +95,10 @@ fn parse(line: &str) -> Line {
     }
     if let Some(name) = line.strip_prefix(KEEP) {
         return Line::Keep(point(name));
+    }
+    if let Some(name) = line.strip_prefix(SLIP) {
+        let slip = Slip::ALL.iter().find(|slip| slip.name() == name);
+        return Line::Slip(*slip.unwrap_or_else(|| panic!("{line}: there is no such mistake")));
     }
     let (name, passes) = line.split_once(':').unwrap_or((line, "0"));
     let left = passes.parse().unwrap_or_else(|_| panic!("{line}: {passes} is not a number"));

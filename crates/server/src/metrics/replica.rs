@@ -13,6 +13,8 @@ pub struct ReplicaSample {
     pub is_leader: bool,
     /// Raft term.
     pub term: u64,
+    /// Highest index in the log, durable or not.
+    pub last_log_index: u64,
     /// Highest log index known to be committed.
     pub committed_index: u64,
     /// Highest log index applied.
@@ -61,6 +63,7 @@ pub struct ReplicaSample {
 pub struct ReplicaMetrics {
     is_leader: IntGaugeVec,
     term: IntGaugeVec,
+    last_log_index: IntGaugeVec,
     committed_index: IntGaugeVec,
     applied_index: IntGaugeVec,
     flushed_index: IntGaugeVec,
@@ -104,6 +107,7 @@ impl ReplicaMetrics {
         Self {
             is_leader: gauge("drover_replica_is_leader", "1 if the replica leads its group"),
             term: gauge("drover_replica_term", "Raft term"),
+            last_log_index: gauge("drover_replica_last_log_index", "Highest index in the log, durable or not"),
             committed_index: gauge("drover_replica_committed_index", "Highest log index known to be committed"),
             applied_index: gauge("drover_replica_applied_index", "Highest log index applied"),
             flushed_index: gauge(
@@ -184,6 +188,7 @@ impl ReplicaMetrics {
         for (gauge, value) in [
             (&self.is_leader, u64::from(sample.is_leader)),
             (&self.term, sample.term),
+            (&self.last_log_index, sample.last_log_index),
             (&self.committed_index, sample.committed_index),
             (&self.applied_index, sample.applied_index),
             (&self.flushed_index, sample.flushed_index),

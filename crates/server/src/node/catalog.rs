@@ -10,6 +10,7 @@ use drover_catalog::{
 };
 use drover_coordinator::{Coordinator, RouteCache};
 use drover_fsm::{Grant, encode_catalog_command};
+use drover_guards::{Slip, slips};
 use drover_hlc::PhysicalMs;
 use drover_keys::{CatalogVersion, ClusterId, GroupId, NodeId};
 use drover_kv::{Error, Reason};
@@ -208,12 +209,19 @@ async fn follow_routes(channel: Channel, followed: &Followed) -> Result<(), Foll
                     parts.push(decode_route(route)?);
                 }
                 if !part.more {
+                    if slips(Slip::MapCut) {
+                        parts.pop();
+                    }
                     let version = CatalogVersion(part.version);
                     routes.replace(drover_catalog::RouteMap::new(version, std::mem::take(&mut parts))?);
                 }
             }
             Some(Event::Delta(delta)) => {
-                routes.advance(&Arc::new(decode_route_delta(delta)?))?;
+                let mut delta = decode_route_delta(delta)?;
+                if delta.upserted.len() > 1 && slips(Slip::ChangeCut) {
+                    delta.upserted.pop();
+                }
+                routes.advance(&Arc::new(delta))?;
             }
             None => return Err("an event of a kind that this build does not know".into()),
         }

@@ -148,6 +148,7 @@ pub fn sample(group: &Group) -> ReplicaSample {
     ReplicaSample {
         is_leader: group.is_leader(),
         term: metrics.current_term,
+        last_log_index: metrics.last_log_index.unwrap_or(0),
         committed_index: index(metrics.local_committed),
         applied_index: index(metrics.last_applied),
         flushed_index: index(*group.fsm().flushed_log_id().borrow()),
@@ -193,7 +194,7 @@ fn replica_status(id: GroupId, replica: &Replica) -> v1::ReplicaStatus {
         ServerState::Learner => v1::replica_status::Role::Learner,
         ServerState::Shutdown => v1::replica_status::Role::Stopped,
     };
-    let last_log_index = metrics.last_log_index.unwrap_or(0);
+    let last_log_index = sample.last_log_index;
     // Where a follower is that a new leader has not heard from is not known.
     let lag = |matched: &Option<LogId>| matched.map(|matched| last_log_index.saturating_sub(index(Some(matched))));
     let follower_lag = metrics.replication.iter().flatten();

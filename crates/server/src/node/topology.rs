@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use drover_catalog::Topology;
 use drover_coordinator::GroupDirectory;
+use drover_guards::{Place, crash_point, is_held_at};
 use drover_keys::NodeId;
 use drover_seams::blocking;
 use drover_transport::PeerPool;
@@ -41,6 +42,10 @@ impl TopologyCache {
     pub fn follow(&self, next: Topology) {
         self.newest.send_if_modified(|newest| {
             if next.revision <= newest.revision {
+                return false;
+            }
+            crash_point(Place::TopologyHeard);
+            if newest.revision > 0 && is_held_at(Place::TopologyHeard.into()) {
                 return false;
             }
             for (node, addresses) in &next.nodes {

@@ -4,10 +4,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use drover_guards::Place;
 use drover_keys::{GroupId, NodeId, ReplicaId};
 use drover_kv::{Error, Reason};
 use drover_rafttypes::{SnapshotDir, SnapshotMeta, Vote, decode_snapshot_meta, encode_vote};
-use drover_seams::blocking::aside;
+use drover_seams::blocking::{aside, reached};
 use drover_wire::proto::storage::v1 as pb;
 use drover_wire::proto::v1;
 use futures::{Stream, StreamExt};
@@ -222,6 +223,7 @@ impl Receiver {
             let offer = Arc::clone(&offer);
             blocking(move || offer.staging.assemble(&offer.files).map_err(|e| unassembled(&e))).await?
         };
+        reached(Place::SnapshotReceived);
         let snapshot = Snapshot { meta, snapshot: SnapshotDir::new(dir) };
         let response = raft
             .install_snapshot(vote, snapshot)

@@ -1,0 +1,56 @@
+//! What a driver does wrong when a test asks for it ([`Slip`]), so that the groups and the catalog have something to refuse.
+
+use std::time::Instant;
+
+use drover_catalog::Catalog;
+use drover_catalog::job::{JobEvent, JobStep, SplitJob};
+use drover_fsm::MoveCommand;
+use drover_fsm::moving::{Activation, Chunk, ChunkRows, MoveStep};
+use drover_guards::{Slip, slips};
+use drover_hlc::Timestamp;
+use drover_keys::JobEpoch;
+use drover_kv::Error;
+use drover_mvcc::RowSum;
+
+use super::{Driver, STEP, gone};
+use crate::look::Look;
+
+impl Driver {
+    /// Makes the mistake that is wanted in front of `step`, if one is.
+    pub(super) async fn slip(&self, job: &SplitJob, look: &Look, step: &JobStep, known: &Catalog) -> Result<(), Error> {
+        let routes = known.routes().ok_or_else(|| gone(job))?;
+        match step {
+            JobStep::PrepareImport if slips(Slip::ShardInUse) => {
+                let shard = routes.of_group(job.target).next().ok_or_else(|| gone(job))?.shard;
+                let prepare = MoveStep::PrepareImport { interval: job.interval.clone(), shard, source: job.source };
+                self.step(job, job.target, prepare).await
+            }
+            JobStep::Event(JobEvent::Carve) if slips(Slip::ActivateEarly) => {
+                let activation = Activation {
+                    route: routes.route_of(job.interval.start()).id,
+                    acquired_version: routes.version(),
+                    floor_ts: Timestamp::ZERO,
+                    history_start: Timestamp::ZERO,
+                    txn_horizon: Timestamp::ZERO,
+                    record_horizon: Timestamp::ZERO,
+                };
+                self.step(job, job.target, MoveStep::Activate(activation)).await
+            }
+            JobStep::Event(JobEvent::Carve) if slips(Slip::ReleaseEarly) => {
+                self.step(job, job.source, MoveStep::Release { version: routes.version() }).await
+            }
+            JobStep::Event(JobEvent::Carve) if slips(Slip::OldCourse) => {
+                let (older, given_up) = (JobEpoch(job.epoch.0 - 1), JobEvent::fail("an older course was given up"));
+                self.cluster.event(job.id, older, given_up, Instant::now() + STEP).await
+            }
+            JobStep::HandOver if slips(Slip::LateChunk) => {
+                let import = look.target.as_ref().and_then(|facts| facts.import.as_ref()).ok_or_else(|| gone(job))?;
+                let rows = ChunkRows::Tracked { from: import.tracked, to: import.tracked, rows: Vec::new() };
+                let chunk = Chunk { armed_at: import.armed_at, rows, close: Some(RowSum::default()) };
+                let command = MoveCommand { job: job.id, epoch: job.epoch, step: MoveStep::ImportChunk(chunk) };
+                self.cluster.import(job.target, &command, Instant::now() + STEP).await.map(drop)
+            }
+            _ => Ok(()),
+        }
+    }
+}
