@@ -43,6 +43,8 @@ pub const PATIENCE: Duration = Duration::from_secs(90);
 pub struct Plan {
     /// How many nodes.
     pub nodes: u64,
+    /// Where the key space is cut at the start, behind [`CUTS`].
+    pub more_cuts: Vec<String>,
     /// The server.
     pub binary: PathBuf,
     /// Where data and logs go.
@@ -136,15 +138,28 @@ impl Cluster {
     /// # Errors
     /// If its node does not become ready.
     pub async fn another(&self, version: &'static str) -> Result<Cluster> {
-        let (binary, dir) = (self.plan.binary.clone(), self.plan.dir.join(version));
+        let plan = self.plan_within(version, 1)?;
+        let (binary, folder) = (plan.binary.clone(), plan.dir.clone());
+        let binary = tokio::task::spawn_blocking(move || copy_with_version(&binary, version, &folder)).await??;
+        Cluster::start(Plan { binary, ..plan }, Net::new(1, Some("loopback")).await?).await
+    }
+
+    /// The same of three nodes of this build, which may come to harm.
+    ///
+    /// # Errors
+    /// If one does not become ready.
+    pub async fn beside(&self, name: &str) -> Result<Cluster> {
+        Cluster::start(self.plan_within(name, 3)?, Net::new(3, Some("loopback")).await?).await
+    }
+
+    /// The plan of a cluster in an empty folder within this one's.
+    fn plan_within(&self, name: &str, nodes: u64) -> Result<Plan> {
+        let dir = self.plan.dir.join(name);
         if dir.exists() {
             std::fs::remove_dir_all(&dir)?;
         }
         std::fs::create_dir_all(&dir)?;
-        let folder = dir.clone();
-        let binary = tokio::task::spawn_blocking(move || copy_with_version(&binary, version, &folder)).await??;
-        let plan = Plan { nodes: 1, binary, dir, own_disks: false, preload: false, ..self.plan.clone() };
-        Cluster::start(plan, Net::new(1, Some("loopback")).await?).await
+        Ok(Plan { nodes, dir, own_disks: false, preload: false, ..self.plan.clone() })
     }
 
     /// The numbers of the nodes.
@@ -210,7 +225,7 @@ impl Cluster {
     }
 
     /// The end of what a node says.
-    fn last_words(&self, node: u64) -> String {
+    pub fn last_words(&self, node: u64) -> String {
         let log = self.said_since(node, 0);
         let lines: Vec<&str> = log.lines().rev().take(10).collect();
         lines.into_iter().rev().collect::<Vec<_>>().join("\n")

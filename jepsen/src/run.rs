@@ -25,7 +25,7 @@ use crate::nemesis::{Fault, Mended, Nemesis, Pace, Probe, Target};
 use crate::net::Net;
 use crate::ownership::{self, Ownership};
 use crate::routes::{self, Maps, Row};
-use crate::workload::{Clients, Generator, Kind, bound_to, final_reads, set_up};
+use crate::workload::{Clients, Generator, Kind, bound_to, cuts_of_sets, final_reads, set_up};
 use crate::{edn, event, say};
 
 pub use after::{Comparisons, DIFFER, Interventions, LEFT};
@@ -209,8 +209,11 @@ pub async fn run(test: &Test, places: &Places, stop: &CancellationToken) -> Resu
     let work = places.work.join(format!("drover-jepsen-{}", std::process::id()));
     clean_work(&places.work);
     let _removed = RemoveDir(work.clone());
+    let of_sets =
+        if kinds.contains(&Kind::Set) { test.rate.saturating_mul(test.time_s) / kinds.len() as u64 } else { 0 };
     let plan = Plan {
         nodes: test.nodes,
+        more_cuts: cuts_of_sets(of_sets),
         binary: places.drover.clone(),
         settings: settings(test)?,
         environment: environment(test, &work)?,

@@ -20,6 +20,10 @@ use crate::workload::Kind;
 pub struct Mutant {
     /// The guards that are taken out, with commas between them.
     pub guards: &'static str,
+    /// Those of them that stand in front of the one that is meant. With these alone out, what the run is `by` must not be found.
+    pub in_front: &'static str,
+    /// How many nodes.
+    pub nodes: u64,
     /// What clients do.
     pub workload: Kind,
     /// What breaks.
@@ -47,6 +51,8 @@ pub struct Mutant {
 /// Without faults, for 15 seconds, twice.
 const QUIET: Mutant = Mutant {
     guards: "",
+    in_front: "",
+    nodes: 3,
     workload: Kind::Set,
     nemeses: &[],
     targets: &[],
@@ -64,9 +70,14 @@ const QUIET: Mutant = Mutant {
 const ASKED: Mutant = Mutant { workload: Kind::Register, nemeses: &[Fault::Probe], ..QUIET };
 /// A question about a put that stands still, beside clients that seldom stand in front of it.
 const LATE: Mutant = Mutant { workload: Kind::Set, rate: 10, by: "wrong-answer", ..ASKED };
+/// A question whose own answer has to be wrong.
+const WRONGLY: Mutant = Mutant { by: "wrong-answer", ..ASKED };
 /// Old versions are gone from the files soon.
 const COLLECTING: &[&str] =
     &["storage.gc_retention_ms=1s", "limits.default_deadline_ms=1s", "storage.flush_interval_ms=300ms"];
+/// Nearly all of the log is purged as soon as it may be.
+const PURGING: &[&str] =
+    &["storage.flush_interval_ms=300ms", "raft.log_retention_entries=1", "raft.purge_batch_entries=1"];
 /// Timestamps are issued late, and so not in the order in which they were asked for.
 const DISORDER: Mutant = Mutant {
     workload: Kind::Register,
@@ -91,7 +102,7 @@ pub const MUTANTS: &[Mutant] = &[
     Mutant { guards: "TxnExpiryCounts", workload: Kind::Expiry, ..QUIET },
     Mutant { guards: "ReadTimestampIssued", workload: Kind::Expiry, ..QUIET },
     Mutant { guards: "SettlePoisons", workload: Kind::Settle, ..QUIET },
-    Mutant { guards: "NotAfter,ForgottenRecords", workload: Kind::Settle, ..QUIET },
+    Mutant { guards: "NotAfter", probes: &["too-late"], ..LATE },
     Mutant {
         guards: "OracleProvesLeadership",
         workload: Kind::Monotonic,
@@ -126,13 +137,8 @@ pub const MUTANTS: &[Mutant] = &[
         settings: &["txn.lock_ttl_ms=200ms"],
         ..QUIET
     },
-    Mutant {
-        guards: "BoundToLeadership,AdmittedTerm",
-        workload: Kind::Expiry,
-        nemeses: &[Fault::LateRequest],
-        steps: &["write.timestamped"],
-        ..QUIET
-    },
+    Mutant { guards: "BoundToLeadership,AdmittedTerm", in_front: "BoundToLeadership", probes: &["late-write"], ..LATE },
+    Mutant { guards: "AdmittedTerm,BoundToLeadership", in_front: "AdmittedTerm", probes: &["late-write"], ..LATE },
     Mutant {
         guards: "TxnRollbackRecord",
         workload: Kind::Append,
@@ -143,12 +149,37 @@ pub const MUTANTS: &[Mutant] = &[
     },
     Mutant {
         guards: "AboveFormerOracle,CeilingRises",
+        in_front: "AboveFormerOracle",
+        by: "timestamp-back",
+        workload: Kind::Monotonic,
+        nemeses: &[Fault::Clock, Fault::Leader, Fault::Leader],
+        ..QUIET
+    },
+    Mutant {
+        guards: "CeilingRises,AboveFormerOracle",
+        in_front: "CeilingRises",
+        by: "timestamp-back",
         workload: Kind::Monotonic,
         nemeses: &[Fault::Clock, Fault::Leader, Fault::Leader],
         ..QUIET
     },
     Mutant { guards: "ReportedWhenDurable", nemeses: &[Fault::Power], targets: &["all"], ..QUIET },
-    Mutant { guards: "TrackWrites,CopyIsEqual", nemeses: &[Fault::Move], tries: 3, ..QUIET },
+    Mutant {
+        guards: "TrackWrites,CopyIsEqual",
+        in_front: "TrackWrites",
+        by: "lost",
+        nemeses: &[Fault::Move],
+        tries: 3,
+        ..QUIET
+    },
+    Mutant {
+        guards: "CopyIsEqual,TrackWrites",
+        in_front: "CopyIsEqual",
+        by: "lost",
+        nemeses: &[Fault::Move],
+        tries: 3,
+        ..QUIET
+    },
     Mutant { guards: "ReadsInFootprint", probes: &["read-elsewhere"], ..ASKED },
     Mutant { guards: "RecordHorizonMoves", probes: &["forgotten"], ..ASKED },
     Mutant { guards: "ForgottenRecords", probes: &["forgotten"], ..ASKED },
@@ -168,9 +199,15 @@ pub const MUTANTS: &[Mutant] = &[
     Mutant { guards: "TxnSuccessMarker", probes: &["reused"], ..ASKED },
     Mutant { guards: "HolderNeverParks", probes: &["lock-at-fence"], by: "wrong-answer", ..ASKED },
     Mutant { guards: "SafePointBehindLocks", probes: &["long-lock"], settings: COLLECTING, time_s: 25, ..ASKED },
-    Mutant { guards: "WriteFenceGate,SealAfterDrain", probes: &["lock-at-seal"], by: "wrong-answer", ..ASKED },
+    Mutant {
+        guards: "WriteFenceGate,SealAfterDrain",
+        in_front: "WriteFenceGate",
+        probes: &["lock-at-seal"],
+        by: "wrong-answer",
+        ..ASKED
+    },
     Mutant { guards: "FloorOfSafePoint", probes: &["under-safe-point"], settings: COLLECTING, time_s: 25, ..LATE },
-    Mutant { guards: "ComposedGate,FloorOfOwnership", probes: &["under-owner"], ..LATE },
+    Mutant { guards: "ComposedGate,FloorOfOwnership", in_front: "ComposedGate", probes: &["under-owner"], ..LATE },
     Mutant { guards: "MarksRise", probes: &["longer-retention"], settings: COLLECTING, time_s: 45, ..ASKED },
     Mutant { guards: "DestroyOnlyDropped", probes: &["just-come"], by: "wrong-answer", tries: 3, ..ASKED },
     Mutant { guards: "GoneStaysGone", probes: &["just-gone"], by: "wrong-answer", tries: 3, ..ASKED },
@@ -234,6 +271,7 @@ pub const MUTANTS: &[Mutant] = &[
     Mutant { guards: "LogEndNoted", probes: &["cut-log"], ..ASKED },
     Mutant {
         guards: "LogEndNoted,VotesNotLost",
+        in_front: "LogEndNoted",
         probes: &["lost-log"],
         settings: &["storage.flush_interval_ms=300ms"],
         by: "wrong-answer",
@@ -245,7 +283,12 @@ pub const MUTANTS: &[Mutant] = &[
     Mutant { guards: "TxnSnapshotKept", probes: &["old-snapshot"], settings: COLLECTING, time_s: 25, ..ASKED },
     Mutant { guards: "MovingIsPinned", probes: &["collected"], settings: COLLECTING, time_s: 25, ..ASKED },
     Mutant { guards: "TombstonesStay", probes: &["buried"], settings: COLLECTING, time_s: 25, ..ASKED },
-    Mutant { guards: "BoundToLeadership,AdmittedTerm,FailedCompareIsRead", probes: &["failed-compare"], ..LATE },
+    Mutant {
+        guards: "BoundToLeadership,AdmittedTerm,FailedCompareIsRead",
+        in_front: "BoundToLeadership,AdmittedTerm",
+        probes: &["failed-compare"],
+        ..LATE
+    },
     Mutant {
         guards: "UnknownSticks",
         probes: &["turned-away"],
@@ -261,12 +304,30 @@ pub const MUTANTS: &[Mutant] = &[
     Mutant { guards: "ClientBlindWriteOnce", probes: &["lost-unnamed"], ..ASKED },
     Mutant { guards: "BlindWriteOnce", workload: Kind::Once, nemeses: &[Fault::Reset], ..QUIET },
     Mutant { guards: "LogInTimestampOrder", by: "log-order", ..DISORDER },
-    Mutant { guards: "LogInTimestampOrder,FloorOfNewestVersion", by: "hidden-version", ..DISORDER },
-    Mutant { guards: "LogInTimestampOrder,MaxCommitTs", by: "hidden-version", ..DISORDER },
-    Mutant { guards: "LogInTimestampOrder,FloorOfReads", workload: Kind::Counter, by: "below-compared", ..DISORDER },
+    Mutant {
+        guards: "LogInTimestampOrder,FloorOfNewestVersion",
+        in_front: "LogInTimestampOrder",
+        by: "hidden-version",
+        ..DISORDER
+    },
+    Mutant {
+        guards: "LogInTimestampOrder,MaxCommitTs",
+        in_front: "LogInTimestampOrder",
+        by: "hidden-version",
+        ..DISORDER
+    },
+    Mutant {
+        guards: "LogInTimestampOrder,FloorOfReads",
+        in_front: "LogInTimestampOrder",
+        workload: Kind::Counter,
+        by: "below-compared",
+        ..DISORDER
+    },
     Mutant { guards: "SnapshotsHeld", workload: Kind::Append, ..QUIET },
     Mutant {
-        guards: "HistoryStart,SafePointAfterRead",
+        guards: "SafePointAfterRead,HistoryStart",
+        in_front: "SafePointAfterRead",
+        by: "lost",
         workload: Kind::Expiry,
         nemeses: &[Fault::Leader, Fault::Leader],
         settings: &["storage.gc_retention_ms=1s", "limits.default_deadline_ms=1s", "storage.flush_interval_ms=300ms"],
@@ -274,7 +335,9 @@ pub const MUTANTS: &[Mutant] = &[
         ..QUIET
     },
     Mutant {
-        guards: "NoLeaderResume,SilentAfterRestart",
+        guards: "SilentAfterRestart,NoLeaderResume",
+        in_front: "SilentAfterRestart",
+        by: "stuck",
         workload: Kind::Register,
         nemeses: &[Fault::Kill],
         targets: &["all"],
@@ -285,20 +348,73 @@ pub const MUTANTS: &[Mutant] = &[
     Mutant { guards: "SettlingIsExempt", workload: Kind::Bank, ..QUIET },
     Mutant { guards: "JobsDisjoint", nemeses: &[Fault::Move, Fault::Move, Fault::Move], ..QUIET },
     Mutant { guards: "AbandonedClearsUp", nemeses: &[Fault::Abandon, Fault::Abandon], ..QUIET },
+    Mutant { guards: "CursorNamesVersion", probes: &["cut-key"], ..LATE },
     Mutant {
-        guards: "CursorNamesVersion,CopyIsEqual",
-        workload: Kind::Monotonic,
-        nemeses: &[Fault::Move, Fault::Move, Fault::Move],
-        settings: &["migration.chunk_bytes=16KiB"],
-        time_s: 25,
-        ..QUIET
-    },
-    Mutant {
-        guards: "TombstonesTravel,CopyIsEqual",
+        guards: "CopyIsEqual,TombstonesTravel",
+        in_front: "CopyIsEqual",
+        by: "ownership",
         workload: Kind::Clear,
         nemeses: &[Fault::Move, Fault::Move],
         ..QUIET
     },
+    Mutant { guards: "FreshAfterWait", probes: &["waited"], rate: 1, ..LATE },
+    Mutant { guards: "PendingWhileUnknown", probes: &["unknown-put"], rate: 1, ..LATE },
+    Mutant { guards: "ProofOfThisTerm", probes: &["led-again"], settings: &["oracle.ceiling_ahead_ms=10s"], ..WRONGLY },
+    Mutant { guards: "OwnerAfterRead", probes: &["slow-scan"], settings: COLLECTING, time_s: 25, ..WRONGLY },
+    Mutant { guards: "SafePointAfterRead", probes: &["outlived"], settings: COLLECTING, time_s: 25, ..WRONGLY },
+    Mutant { guards: "OneView", probes: &["emptied"], time_s: 25, ..LATE },
+    Mutant { guards: "SealOfThisCourse", probes: &["old-seal"], time_s: 25, ..LATE },
+    Mutant {
+        guards: "ScanBudget",
+        probes: &["long-look"],
+        time_s: 25,
+        settings: &["storage.gc_retention_ms=1s", "limits.default_deadline_ms=1s"],
+        ..LATE
+    },
+    Mutant { guards: "MembersByTheCatalog", probes: &["old-members"], ..LATE },
+    Mutant { guards: "MembersProven", probes: &["deposed"], nodes: 5, time_s: 25, ..LATE },
+    Mutant { guards: "TruncatedStaysGone", probes: &["truncated"], time_s: 25, rate: 1, ..LATE },
+    Mutant { guards: "CommittedWithinLog", probes: &["committed-ahead"], ..WRONGLY },
+    Mutant { guards: "VotesInOrder", probes: &["voted-ahead"], ..LATE },
+    Mutant {
+        guards: "AppliedIdInBatch",
+        probes: &["replayed"],
+        settings: &["storage.flush_interval_ms=300ms"],
+        time_s: 25,
+        rate: 1,
+        tries: 3,
+        ..LATE
+    },
+    Mutant { guards: "CollectBehindFlush", probes: &["swept-unflushed"], settings: COLLECTING, ..LATE },
+    Mutant { guards: "PinsAtOnce", probes: &["swept-pinned"], time_s: 25, settings: COLLECTING, ..LATE },
+    Mutant { guards: "SnapshotAsAnnounced", probes: &["other-snapshot"], settings: PURGING, time_s: 25, ..LATE },
+    Mutant {
+        guards: "SnapshotAsAnnounced,SnapshotNotBack",
+        in_front: "SnapshotAsAnnounced",
+        probes: &["older-snapshot"],
+        settings: PURGING,
+        time_s: 25,
+        ..LATE
+    },
+    Mutant { guards: "WipedPeerRefused", probes: &["wiped"], ..LATE },
+    Mutant { guards: "AbsentVersion", probes: &["no-version"], ..LATE },
+    Mutant {
+        guards: "TxnFinishOfTheAttempt",
+        probes: &["earlier-attempt"],
+        settings: &["txn.max_age_ms=1s", "txn.lock_ttl_ms=8s"],
+        time_s: 25,
+        tries: 3,
+        ..LATE
+    },
+    Mutant { guards: "RoutesTile", probes: &["map-cut"], nodes: 5, ..LATE },
+    Mutant { guards: "DeltaFits", probes: &["change-cut"], nodes: 5, ..LATE },
+    Mutant { guards: "GrantOnce", probes: &["grant-again"], by: "ownership", ..LATE },
+    Mutant { guards: "PurgeBehindFlush", probes: &["purge-unflushed"], settings: PURGING, ..WRONGLY },
+    Mutant { guards: "FreshShard", probes: &["shard-in-use"], ..LATE },
+    Mutant { guards: "ActivateClosed", probes: &["activate-early"], ..LATE },
+    Mutant { guards: "ReleaseFenced", probes: &["release-early"], ..LATE },
+    Mutant { guards: "JobEpochs", probes: &["old-course"], ..LATE },
+    Mutant { guards: "ImportClosed", probes: &["late-chunk"], ..LATE },
 ];
 
 /// Runs every mutant, or those whose guards contain `only`; how many were not found.
@@ -311,7 +427,7 @@ pub async fn run_all(places: &Places, only: Option<&str>, seed: u64, stop: &Canc
     for mutant in MUTANTS.iter().filter(|mutant| only.is_none_or(|only| mutant.guards.contains(only))) {
         let began = Instant::now();
         // Once for all mutants of a cell.
-        let whole = test(mutant, seed, false);
+        let whole = test(mutant, seed, "");
         if valid_with_all.insert(serde_json::to_string(&whole)?) {
             let (dir, results) = run(&whole, places, stop).await?;
             if results.valid != Valid::True {
@@ -319,9 +435,16 @@ pub async fn run_all(places: &Places, only: Option<&str>, seed: u64, stop: &Canc
                 println!("INVALID with all guards on: {}; {}", whole.name(), dir.display());
             }
         }
+        if !mutant.in_front.is_empty() {
+            let (dir, results) = run(&test(mutant, seed, mutant.in_front), places, stop).await?;
+            if noticed(&results).is_some_and(|how| how.contains(mutant.by)) {
+                missed += 1;
+                println!("FOUND   {} with only {} out; {}", mutant.by, mutant.in_front, dir.display());
+            }
+        }
         let mut found = None;
         for attempt in 0..mutant.tries {
-            let test = test(mutant, seed + attempt, true);
+            let test = test(mutant, seed + attempt, mutant.guards);
             let (dir, results) = match acts_in_clients(mutant) {
                 true => run_apart(&test, mutant.guards, places).await?,
                 false => run(&test, places, stop).await?,
@@ -332,7 +455,7 @@ pub async fn run_all(places: &Places, only: Option<&str>, seed: u64, stop: &Canc
             }
         }
         let took = began.elapsed().as_secs();
-        let cell = test(mutant, seed, true).name();
+        let cell = test(mutant, seed, mutant.guards).name();
         match found {
             Some((how, dir)) => {
                 println!("caught  {:58} by {cell} in {took} s: {how}; {}", mutant.guards, dir.display());
@@ -424,13 +547,14 @@ fn texts(of: &[&str]) -> Vec<String> {
     of.iter().map(|text| (*text).to_owned()).collect()
 }
 
-fn test(mutant: &Mutant, seed: u64, is_out: bool) -> Test {
+/// The run of a mutant's cell with some guards `out`.
+fn test(mutant: &Mutant, seed: u64, out: &str) -> Test {
     Test {
         workloads: vec![mutant.workload.name().to_owned()],
         nemeses: mutant.nemeses.to_vec(),
         time_s: mutant.time_s,
         rate: mutant.rate,
-        nodes: 3,
+        nodes: mutant.nodes,
         clients: 12,
         seed,
         targets: texts(mutant.targets),
@@ -438,7 +562,7 @@ fn test(mutant: &Mutant, seed: u64, is_out: bool) -> Test {
         probes: texts(mutant.probes),
         settings: texts(mutant.settings),
         net: mutant.net.map(str::to_owned),
-        environment: if is_out { vec![format!("DROVER_GUARDS_OFF={}", mutant.guards)] } else { Vec::new() },
+        environment: if out.is_empty() { Vec::new() } else { vec![format!("DROVER_GUARDS_OFF={out}")] },
         ..Test::default()
     }
 }
@@ -481,13 +605,17 @@ mod tests {
     }
 
     #[test]
-    fn every_guard_has_a_cell_or_the_page_says_why_not() {
+    fn every_guard_has_a_cell_of_its_own_and_the_page_names_it() {
         let page = include_str!("../../docs/jepsen.md");
-        let (_, without) = page.split_once("### Guards without a cell").expect("the page has that part");
+        let names = |mutant: &Mutant| mutant.guards.split(',').collect::<Vec<_>>();
+        let meant = |mutant: &Mutant| mutant.guards.strip_prefix(mutant.in_front).map(|rest| rest.trim_matches(','));
         for guard in Guard::ALL {
-            let (name, quoted) = (guard.name(), format!("`{}`", guard.name()));
-            let has_cell = MUTANTS.iter().any(|mutant| mutant.guards.split(',').any(|guard| guard == name));
-            assert!(has_cell != without.contains(&quoted), "{name}: {has_cell}");
+            assert!(MUTANTS.iter().any(|mutant| meant(mutant) == Some(guard.name())), "{}", guard.name());
+        }
+        for mutant in MUTANTS {
+            let row = format!("\n| `{}` |", names(mutant).join("`, `"));
+            assert!(page.contains(&row), "{row}");
+            assert!(mutant.in_front.is_empty() || !mutant.by.is_empty(), "{row}");
         }
     }
 }

@@ -109,12 +109,22 @@ impl Kind {
             Kind::Register | Kind::Delete | Kind::Stale | Kind::Expiry => 200,
             Kind::LongFork => 40,
             Kind::Predicate => 20,
-            // Each read sees all of a set.
-            Kind::Set => 2_000,
+            Kind::Set => PER_SET,
             Kind::Bank | Kind::Counter | Kind::Monotonic | Kind::Settle | Kind::Clear | Kind::Once => return None,
         };
         Some((all / clients.max(1)).max(1))
     }
+}
+
+/// Operations after which there is a new set: each read sees all of one.
+const PER_SET: u64 = 2_000;
+/// Sets whose routes are cut at the start, at most.
+const CUT_SETS: u64 = 200;
+
+/// Where routes are cut so that the later sets of so many operations lie in three groups, as the first one does.
+pub fn cuts_of_sets(operations: u64) -> Vec<String> {
+    let sets = 1..=(operations / PER_SET).min(CUT_SETS);
+    sets.flat_map(|set| ["", "j", "r"].map(|letter| set_prefix(set) + letter)).collect()
 }
 
 /// Which node a client is bound to, of those that there are: every other client chooses for itself.

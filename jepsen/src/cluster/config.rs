@@ -24,7 +24,7 @@ impl Cluster {
             table([("id", int(group.0)), ("replicas", holders.into())])
         });
         put(&mut root, "bootstrap.groups", groups.collect::<Vec<_>>().into());
-        put(&mut root, "bootstrap.routes", routes().into());
+        put(&mut root, "bootstrap.routes", routes(&self.plan.more_cuts).into());
         for (name, value) in &self.plan.settings {
             put(&mut root, name, value.clone());
         }
@@ -39,15 +39,16 @@ pub(super) fn replicas(nodes: u64, group: u64) -> Vec<u64> {
     holders
 }
 
-fn routes() -> Vec<Value> {
-    let starts = std::iter::once("").chain(CUTS);
-    let ends = CUTS.iter().map(Some).chain(std::iter::once(None));
+fn routes(more_cuts: &[String]) -> Vec<Value> {
+    let cuts = || CUTS.into_iter().chain(more_cuts.iter().map(String::as_str));
+    let starts = std::iter::once("").chain(cuts());
+    let ends = cuts().map(Some).chain(std::iter::once(None));
     let groups = (0..).map(|n| 2 + n % DATA_GROUPS);
     let routes = starts.zip(ends).zip(groups);
     routes
         .map(|((start, end), group)| {
             let mut fields = vec![("start", start.into()), ("group", int(group))];
-            fields.extend(end.map(|end| ("end", (*end).into())));
+            fields.extend(end.map(|end| ("end", end.into())));
             table(fields)
         })
         .collect()
@@ -70,8 +71,11 @@ fn int(number: u64) -> Value {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::super::RANGES;
     use super::*;
+    use crate::workload::{cuts_of_sets, set_prefix};
 
     #[test]
     fn groups_lie_on_three_nodes_each_and_not_all_on_the_same() {
@@ -83,7 +87,7 @@ mod tests {
 
     #[test]
     fn routes_tile_the_keys_and_the_prefixes_lie_in_different_groups() {
-        let routes = routes();
+        let routes = routes(&cuts_of_sets(4_000));
         let ends: Vec<Option<&str>> = routes.iter().map(|route| route.get("end").and_then(Value::as_str)).collect();
         let starts: Vec<&str> = routes.iter().filter_map(|route| route["start"].as_str()).collect();
         assert_eq!(starts[0], "");
@@ -92,9 +96,10 @@ mod tests {
             let at = starts.partition_point(|start| *start <= key) - 1;
             routes[at]["group"].as_integer()
         };
-        let mut groups: Vec<_> = RANGES.iter().map(|prefix| group(prefix)).collect();
-        groups.sort_unstable();
-        groups.dedup();
-        assert_eq!(groups.len(), 3);
+        let of_set = |set| ["a", "m", "z"].map(|letter| set_prefix(set) + letter);
+        for keys in [RANGES.map(str::to_owned), of_set(0), of_set(1), of_set(2)] {
+            let groups: BTreeSet<_> = keys.iter().map(|key| group(key)).collect();
+            assert_eq!(groups.len(), 3, "{keys:?}");
+        }
     }
 }

@@ -26,7 +26,7 @@ const STARTS: [&str; 2] = [
 
 /// Lines of the logs at WARN or above that are brought about by any fault, or by one of these. Everything else at these levels is a
 /// problem; so is each of these where nothing breaks, as when all is healed and at rest.
-const EXPECTED: [(&str, &[Fault]); 11] = [
+const EXPECTED: [(&str, &[Fault]); 12] = [
     ("peer cannot be used", &[]),
     ("handshake refused", &[]),
     ("snapshot was not installed", &[]),
@@ -46,7 +46,8 @@ const EXPECTED: [(&str, &[Fault]); 11] = [
     // Its record was taken away.
     ("a replica is lost", &[Fault::Probe]),
     ("the machine was suspended", &[Fault::Pause, Fault::Probe]),
-    ("clock", &[Fault::Clock]),
+    ("this node's clock is far ahead of the timestamps", &[Fault::Clock]),
+    ("this machine's clock is far behind the oracle's", &[Fault::Clock]),
     // The leader was itself removed, or is not it any more.
     ("has to forward request to", &[Fault::Membership, Fault::Replace, Fault::Damage]),
     // A replica goes while somebody compares it with others, or adds up a range of it.

@@ -2,27 +2,32 @@
 //!
 //! The keys lie between those of the workloads, and nobody else uses them.
 
+mod disks;
 mod floors;
 mod history;
 mod hosting;
 mod locks;
 mod members;
 mod moves;
+mod reads;
 mod replicas;
 mod requests;
+mod slips;
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use drover_client::{End, Error, GroupId, Interval, JobId, MoveRequest, MoveWhat, NodeId, RouteId, Timestamp};
-use drover_guards::CrashPoint;
+use drover_guards::{CrashPoint, HELD_WORDS, Slip};
 use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
+use self::disks::Swapped;
 use super::act::{ACTOR, other_voters};
 use super::jobs::route_of;
 use super::{Broken, Mend, Nemesis, Outcome};
@@ -154,6 +159,10 @@ probes! {
     Buried: "buried";
     /// Nothing is found by a comparison, and then a write comes that is older.
     FailedCompare: "failed-compare";
+    /// The same when it was a read that found nothing.
+    LateWrite: "late-write";
+    /// A key has more versions than a portion of a copy holds.
+    CutKey: "cut-key";
     /// A put, whose answer is lost, meets a range that changes hands, where nobody may wait.
     TurnedAway: "turned-away";
     /// A fence is lifted late, when another one stands.
@@ -168,6 +177,68 @@ probes! {
     LostAnswer: "lost-answer";
     /// The same, of a write without a name, and the node comes back.
     LostUnnamed: "lost-unnamed";
+    /// A read of the latest value has to wait for a put.
+    Waited: "waited";
+    /// A read goes on that was proven before its leader lost the lead, and with it the answer to a put.
+    UnknownPut: "unknown-put";
+    /// Timestamps, of a leader that has not noticed that another one has led in between.
+    LedAgain: "led-again";
+    /// A scan stands still while what it is to see is collected, and its range moves away.
+    SlowScan: "slow-scan";
+    /// The same while its range stays.
+    Outlived: "outlived";
+    /// A put comes to its group when the time of its name is over.
+    TooLate: "too-late";
+    /// A read goes on while a replica takes in, all at once, that its range has moved away.
+    Emptied: "emptied";
+    /// The rest of a copy is asked of a replica that knows the seal of an older course.
+    OldSeal: "old-seal";
+    /// The first portion of a copy has more old versions in front of it than it may look at.
+    LongLook: "long-look";
+    /// A node takes the lead that has not heard that a replica was removed.
+    OldMembers: "old-members";
+    /// A leader that was replaced unnoticed hears that a replica is to go which it has never known.
+    Deposed: "deposed";
+    /// A node ends that has just cut back its log.
+    Truncated: "truncated";
+    /// A node ends whose log was written when more was committed than it holds.
+    CommittedAhead: "committed-ahead";
+    /// A node ends that has just voted, while its log had much to write.
+    VotedAhead: "voted-ahead";
+    /// A node comes back whose last batch would do something else if it were applied again.
+    Replayed: "replayed";
+    /// A deleted key falls below a safe point that is not flushed.
+    SweptUnflushed: "swept-unflushed";
+    /// A deleted key may be removed, and then its range begins to move.
+    SweptPinned: "swept-pinned";
+    /// What a replica has anyway is put in the place of a snapshot that has come.
+    OtherSnapshot: "other-snapshot";
+    /// The same with what it had a while ago.
+    OlderSnapshot: "older-snapshot";
+    /// A node calls the others that has lost all that it stored.
+    Wiped: "wiped";
+    /// A node makes the mistake [`Slip::NoVersion`].
+    NoVersion: "no-version";
+    /// A node makes the mistake [`Slip::EarlierAttempt`].
+    EarlierAttempt: "earlier-attempt";
+    /// A node makes the mistake [`Slip::MapCut`].
+    MapCut: "map-cut";
+    /// A node makes the mistake [`Slip::ChangeCut`].
+    ChangeCut: "change-cut";
+    /// A node makes the mistake [`Slip::GrantAgain`].
+    GrantAgain: "grant-again";
+    /// A node makes the mistake [`Slip::PurgeUnflushed`].
+    PurgeUnflushed: "purge-unflushed";
+    /// A node makes the mistake [`Slip::ShardInUse`].
+    ShardInUse: "shard-in-use";
+    /// A node makes the mistake [`Slip::ActivateEarly`].
+    ActivateEarly: "activate-early";
+    /// A node makes the mistake [`Slip::ReleaseEarly`].
+    ReleaseEarly: "release-early";
+    /// A node makes the mistake [`Slip::OldCourse`].
+    OldCourse: "old-course";
+    /// A node makes the mistake [`Slip::LateChunk`].
+    LateChunk: "late-chunk";
 }
 
 impl Probe {
@@ -211,7 +282,7 @@ impl fmt::Display for WrongOnTheWay {
 }
 
 /// What is noted of a question.
-fn noted(told: Told) -> (Outcome, serde_json::Value) {
+fn noted(told: Told) -> (Outcome, Value) {
     match told {
         Ok(None) => (Outcome::Installed, json!({})),
         Ok(Some(wrong)) => (Outcome::Installed, json!({WRONG: wrong})),
@@ -240,6 +311,20 @@ struct Ground {
     asked: MoveRequest,
 }
 
+impl Ground {
+    fn range(&self) -> Result<Interval> {
+        let MoveWhat::Range(range) = &self.asked.what else { bail!("a range was asked for") };
+        Ok(range.clone())
+    }
+}
+
+/// One figure of a replica, among those of its node.
+fn figure(figures: &str, name: &str, group: GroupId) -> Result<u64> {
+    let begin = format!("{name}{{group=\"{group}\"}} ");
+    let found = figures.lines().find_map(|line| line.strip_prefix(&begin));
+    Ok(found.with_context(|| format!("there is no figure {begin}"))?.parse()?)
+}
+
 /// Whoever comes to a point on some nodes waits there until this is dropped.
 struct Held<'a> {
     nemesis: &'a Nemesis,
@@ -259,14 +344,7 @@ impl<'a> Held<'a> {
 
     /// Waits until somebody stands there.
     async fn comes(&self) -> Result<()> {
-        let until = Instant::now() + COMES;
-        while !self.nodes.iter().any(|(node, since)| self.nemesis.stood_at(*node, self.point, *since)) {
-            if Instant::now() > until {
-                bail!("nobody came to {} in time", self.point);
-            }
-            tokio::time::sleep(LOOK).await;
-        }
-        Ok(())
+        self.nemesis.one_says(&self.nodes, &format!("{HELD_WORDS}{}\n", self.point)).await
     }
 }
 
@@ -276,6 +354,25 @@ impl Drop for Held<'_> {
             // A file that cannot be written is found out by the next who needs it, and when all is healed.
             let _ = self.nemesis.cluster.let_go(*node, &[self.point]);
         }
+    }
+}
+
+/// A node goes by a line of its file of points until this is dropped.
+struct Armed<'a> {
+    cluster: &'a Cluster,
+    node: u64,
+}
+
+impl<'a> Armed<'a> {
+    fn by(cluster: &'a Cluster, node: u64, line: String) -> Result<Self> {
+        cluster.arm(node, &[line]).map(|()| Self { cluster, node })
+    }
+}
+
+impl Drop for Armed<'_> {
+    fn drop(&mut self) {
+        // As for those who are held.
+        let _ = self.cluster.arm(self.node, &[]);
     }
 }
 
@@ -334,18 +431,48 @@ impl Nemesis {
                 Probe::OldSnapshot => self.old_snapshot(rng).await,
                 Probe::Collected => self.collected(rng, stop).await,
                 Probe::Buried => self.buried(rng).await,
-                Probe::FailedCompare => self.failed_compare(rng).await,
+                Probe::FailedCompare | Probe::LateWrite => self.late_write(probe, rng).await,
+                Probe::CutKey => self.cut_key(rng, stop).await,
                 Probe::TurnedAway => self.turned_away(rng, stop).await,
                 Probe::LateLift => self.late_lift(rng, stop).await,
                 Probe::LateDigest => self.late_digest(rng).await,
                 Probe::Outrun => self.outrun(rng, stop).await,
                 Probe::LongHistory => self.long_history(rng, stop).await,
                 Probe::LostAnswer | Probe::LostUnnamed => self.lost_answer(probe, rng).await,
+                Probe::Waited => self.waited(rng).await,
+                Probe::UnknownPut => self.unknown_put(rng).await,
+                Probe::LedAgain => self.led_again().await,
+                Probe::SlowScan | Probe::Outlived => self.slow_scan(probe, rng, stop).await,
+                Probe::TooLate => self.too_late(rng).await,
+                Probe::Emptied => self.emptied(rng, stop).await,
+                Probe::OldSeal => self.old_seal(rng, stop).await,
+                Probe::LongLook => self.long_look(rng, stop).await,
+                Probe::OldMembers => self.with_members(self.old_members(rng)).await,
+                Probe::Deposed => self.with_members(self.deposed(stop)).await,
+                Probe::Truncated => self.truncated(rng, stop).await,
+                Probe::CommittedAhead => self.committed_ahead(rng).await,
+                Probe::VotedAhead => self.voted_ahead(rng).await,
+                Probe::Replayed => self.replayed(rng, stop).await,
+                Probe::SweptUnflushed => self.swept_unflushed(rng, stop).await,
+                Probe::SweptPinned => self.swept_pinned(rng, stop).await,
+                Probe::OtherSnapshot => self.swapped(Swapped::Same).await,
+                Probe::OlderSnapshot => self.swapped(Swapped::Older).await,
+                Probe::Wiped => self.wiped().await,
+                Probe::NoVersion => self.no_version(rng).await,
+                Probe::EarlierAttempt => self.earlier_attempt(rng).await,
+                Probe::MapCut => self.routes_cut(Slip::MapCut, rng).await,
+                Probe::ChangeCut => self.routes_cut(Slip::ChangeCut, rng).await,
+                Probe::GrantAgain => self.grant_again(rng, stop).await,
+                Probe::PurgeUnflushed => self.purge_unflushed(rng).await,
+                Probe::ShardInUse => self.driven_wrongly(Slip::ShardInUse, rng).await,
+                Probe::ActivateEarly => self.driven_wrongly(Slip::ActivateEarly, rng).await,
+                Probe::ReleaseEarly => self.driven_wrongly(Slip::ReleaseEarly, rng).await,
+                Probe::OldCourse => self.driven_wrongly(Slip::OldCourse, rng).await,
+                Probe::LateChunk => self.driven_wrongly(Slip::LateChunk, rng).await,
             }
         };
         let told = tokio::time::timeout(TAKES, asked).await.context("it took too long").and_then(|told| told);
-        let cuts = matches!(probe, Probe::OldLeader | Probe::LateAnswers | Probe::DriftingClocks | Probe::Suspended);
-        if cuts || matches!(probe, Probe::LateDigest | Probe::TurnedAway | Probe::JustCome | Probe::JustGone) {
+        if !QUICK.contains(&probe) {
             self.cluster.net.change(|faults| faults.heal(replicas::OWNER))?;
         }
         let (outcome, mut what) = noted(told);
@@ -394,14 +521,60 @@ impl Nemesis {
         }
     }
 
-    /// Has another node lead a group, none of `not`. What a new leader does at once, an old one does every ten seconds.
-    async fn lead_anew(&self, group: GroupId, not: &[u64]) -> Result<()> {
+    /// Has a node lead a group.
+    async fn lead(&self, group: GroupId, node: u64) -> Result<()> {
+        told(self.client.transfer_leader(group, NodeId(self.cluster.id(node))).await).map(drop)
+    }
+
+    /// Has another node lead a group, none of `not`; which. What a new leader does at once, an old one does every ten seconds.
+    async fn lead_anew(&self, group: GroupId, not: &[u64]) -> Result<u64> {
         let groups = told(self.client.groups().await)?;
         let known = groups.iter().find(|known| known.group_id == group.0).context("the group is not there")?;
-        let not: Vec<u64> = not.iter().map(|node| self.cluster.id(*node)).collect();
         let others = other_voters(known);
-        let to = others.iter().find(|node| !not.contains(node)).context("nobody else votes")?;
-        told(self.client.transfer_leader(group, NodeId(*to)).await).map(drop)
+        let may_lead = |node: &u64| !not.contains(node) && others.contains(&self.cluster.id(*node));
+        let to = self.cluster.nodes().into_iter().find(may_lead).context("nobody else votes")?;
+        self.lead(group, to).await.map(|()| to)
+    }
+
+    /// One who asks a cluster, through this node of it.
+    async fn of(&self, cluster: Arc<Cluster>, node: u64) -> Result<Nemesis> {
+        Ok(Nemesis { client: cluster.client(Some(node), SOON).await?, cluster, ..self.clone() })
+    }
+
+    /// The same of this cluster.
+    async fn through(&self, node: u64) -> Result<Nemesis> {
+        self.of(Arc::clone(&self.cluster), node).await
+    }
+
+    /// Waits until one of some nodes says these words, behind what each had said before.
+    async fn one_says(&self, nodes: &[(u64, u64)], words: &str) -> Result<()> {
+        let until = Instant::now() + COMES;
+        while !nodes.iter().any(|(node, since)| self.cluster.said_since(*node, *since).contains(words)) {
+            ensure!(Instant::now() < until, "nobody has said in time: {}", words.trim_end());
+            tokio::time::sleep(LOOK).await;
+        }
+        Ok(())
+    }
+
+    /// The lines with these words that a node has logged behind so many bytes.
+    fn lines(&self, node: u64, since: u64, words: &str) -> Vec<Value> {
+        let said = self.cluster.said_since(node, since);
+        said.lines().filter(|line| line.contains(words)).filter_map(|line| serde_json::from_str(line).ok()).collect()
+    }
+
+    /// One figure of a node's replica.
+    async fn figure(&self, node: u64, name: &str, group: GroupId) -> Result<u64> {
+        figure(&self.cluster.metrics(node).await?, name, group)
+    }
+
+    /// Waits until that is at least so much.
+    async fn figure_reaches(&self, node: u64, name: &str, group: GroupId, least: u64) -> Result<()> {
+        let until = Instant::now() + COMES;
+        while self.figure(node, name, group).await? < least {
+            ensure!(Instant::now() < until, "{name} of group {group} stays below {least} on node {node}");
+            tokio::time::sleep(LOOK).await;
+        }
+        Ok(())
     }
 
     /// A node, and another one.

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
-use drover_client::{Client, Error, NodeId, Reason, Timestamp};
+use drover_client::{Client, Error, Reason, Timestamp};
 use rand::rngs::StdRng;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -14,21 +14,21 @@ use super::{COMES, Ground, Held, LOOK, SOON, Told, drivers, told};
 use crate::nemesis::Nemesis;
 
 /// How long a put may take that stands still for a while.
-const PATIENT: Duration = Duration::from_secs(40);
+pub(super) const PATIENT: Duration = Duration::from_secs(40);
 /// Longer than a node takes to start again and to take the lead.
 const COMES_BACK: Duration = Duration::from_secs(8);
 
 /// A put that stands still at the leader of its group, with its timestamp unless another one stands in front of it.
-struct LatePut<'a> {
+pub(super) struct LatePut<'a> {
     held: Held<'a>,
     answer: AbortOnDropHandle<Result<Timestamp, Error>>,
     /// A time that is later than this timestamp.
-    then: Timestamp,
+    pub then: Timestamp,
 }
 
 impl LatePut<'_> {
     /// Lets it go on; when it was committed.
-    async fn goes_on(self) -> Result<Timestamp> {
+    pub async fn goes_on(self) -> Result<Timestamp> {
         drop(self.held);
         told(self.answer.await?)
     }
@@ -44,7 +44,7 @@ async fn is_given_up(door: &Client, key: &str, then: Timestamp) -> Result<bool> 
 }
 
 impl Nemesis {
-    async fn late_with_timestamp(&self, ground: &Ground) -> Result<LatePut<'_>> {
+    pub(super) async fn late_with_timestamp(&self, ground: &Ground) -> Result<LatePut<'_>> {
         let leader = self.leads(ground.source).await?;
         let (door, key) = (self.cluster.plain_client(leader, PATIENT).await?, ground.moves.clone());
         let held = Held::at(self, "write.timestamped", &[leader])?;
@@ -54,15 +54,22 @@ impl Nemesis {
         Ok(LatePut { held, answer, then: self.now().await? })
     }
 
-    /// The safe point passes a put, by a short `storage.gc_retention_ms`.
-    pub(super) async fn under_safe_point(&self, rng: &mut StdRng, stop: &CancellationToken) -> Told {
-        let ground = self.ground(rng).await?;
-        let late = self.late_with_timestamp(&ground).await?;
-        let (then, until) = (late.then, Instant::now() + COMES);
+    /// Waits until the source can no longer be read as it was `then`.
+    pub(super) async fn gives_up(&self, ground: &Ground, then: Timestamp) -> Result<()> {
+        let until = Instant::now() + COMES;
         while !is_given_up(&self.client, &ground.stays, then).await? {
             ensure!(Instant::now() < until, "the safe point of group {} stays", ground.source);
             tokio::time::sleep(LOOK * 5).await;
         }
+        Ok(())
+    }
+
+    /// The safe point passes a put, by a short `storage.gc_retention_ms`.
+    pub(super) async fn under_safe_point(&self, rng: &mut StdRng, stop: &CancellationToken) -> Told {
+        let ground = self.ground(rng).await?;
+        let late = self.late_with_timestamp(&ground).await?;
+        let then = late.then;
+        self.gives_up(&ground, then).await?;
         // When the time is over nobody is held any more.
         ensure!(!stop.is_cancelled(), "the put may have gone on before");
         let at = late.goes_on().await?;
@@ -109,7 +116,7 @@ impl Nemesis {
         self.cluster.start_node_with(node, &["--storage-gc-retention-ms", &retention])?;
         let is_back = async {
             self.cluster.wait_ready(COMES).await?;
-            told(self.client.transfer_leader(ground.source, NodeId(self.cluster.id(node))).await)?;
+            self.lead(ground.source, node).await?;
             tokio::time::sleep(ARRIVES * 4).await;
             is_given_up(&self.cluster.client(Some(node), SOON).await?, &ground.stays, then).await.map(|is| !is)
         };

@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use drover_client::{
     Client, CompareAndSet, End, Expectation, GroupId, IdempotencyKeys, Interval, JobAction, JobFilter, JobId,
-    MoveRequest, MoveWhat, NodeId, Update, WriteKind, WriteOptions,
+    MoveRequest, MoveWhat, Update, WriteKind, WriteOptions,
 };
 use drover_guards::KEEP;
 use rand::Rng;
@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::replicas::OWNER;
-use super::{COMES, Held, LOOK, Probe, SOON, Told, drivers, told};
+use super::{Armed, COMES, Held, LOOK, Probe, SOON, Told, drivers, told};
 use crate::cluster::DATA_GROUPS;
 use crate::nemesis::Nemesis;
 use crate::nemesis::act::ACTOR;
@@ -27,14 +27,14 @@ pub(super) const ARRIVES: Duration = Duration::from_millis(150);
 pub(super) const GOES_ON: Duration = Duration::from_millis(700);
 
 /// Until nobody may read an old version any more, by a `storage.gc_retention_ms` of a second.
-const EXPIRES: Duration = Duration::from_millis(1_500);
+pub(super) const EXPIRES: Duration = Duration::from_millis(1_500);
 /// Until it is gone from the files, by a short `storage.flush_interval_ms`: four of them are put together.
 const COLLECTED: Duration = Duration::from_secs(4);
 /// Writes that are under way together, or one after the other.
 const SOME: u32 = 8;
 
 /// For how long a fence stands that may stand for a second.
-const TOO_LONG: Duration = Duration::from_millis(1_200);
+pub(super) const TOO_LONG: Duration = Duration::from_millis(1_200);
 /// For how long a replica hears nothing: not long enough to stand up for election.
 const BEHIND: Duration = Duration::from_millis(300);
 /// How a replica says that it did not take the sum that it was asked for.
@@ -55,28 +55,6 @@ const AT_IT: Duration = Duration::from_secs(8);
 const TOGETHER: u32 = 32;
 /// Moves that are known at most: those that have ended and are kept, and those that may be under way.
 const MOST_KNOWN: usize = 1_000 + 64;
-
-/// Whoever had come to a point on a node waits there until this is dropped, while all others pass.
-struct Kept<'a> {
-    nemesis: &'a Nemesis,
-    node: u64,
-}
-
-impl<'a> Kept<'a> {
-    fn instead_of(held: Held<'a>, node: u64) -> Result<Self> {
-        let nemesis = held.nemesis;
-        nemesis.cluster.arm(node, &[format!("{KEEP}{}", held.point)])?;
-        drop(held);
-        Ok(Self { nemesis, node })
-    }
-}
-
-impl Drop for Kept<'_> {
-    fn drop(&mut self) {
-        // As for those who are held.
-        let _ = self.nemesis.cluster.arm(self.node, &[]);
-    }
-}
 
 impl Nemesis {
     /// Has a group collect what nobody may read any more. A new leader says at once up to where that is.
@@ -127,8 +105,8 @@ impl Nemesis {
         Ok((left > 0).then(|| format!("{left} keys like {} were deleted, and are there again", ground.stays)))
     }
 
-    /// Writes have their timestamps, and stand still while others lead. A comparison then finds nothing.
-    pub(super) async fn failed_compare(&self, rng: &mut StdRng) -> Told {
+    /// Writes have their timestamps, and stand still while others lead. A comparison, or a read, then finds nothing.
+    pub(super) async fn late_write(&self, probe: Probe, rng: &mut StdRng) -> Told {
         let ground = self.ground(rng).await?;
         let late = self.leads(ground.source).await?;
         let door = self.cluster.plain_client(late, SOON * 2).await?;
@@ -146,12 +124,17 @@ impl Nemesis {
         self.lead_anew(ground.source, &[]).await?;
         let mut absent = Vec::new();
         for key in keys {
-            let compared = self.client.compare_and_set(key.clone(), Expectation::Present, Update::Delete).await;
-            if told(compared)? == (CompareAndSet::Failed { current: None }) {
+            let is_absent = if probe == Probe::FailedCompare {
+                let compared = self.client.compare_and_set(key.clone(), Expectation::Present, Update::Delete).await;
+                told(compared)? == CompareAndSet::Failed { current: None }
+            } else {
+                told(self.client.get(key.clone()).await)?.is_none()
+            };
+            if is_absent {
                 absent.push(key);
             }
         }
-        told(self.client.transfer_leader(ground.source, NodeId(self.cluster.id(late))).await)?;
+        self.lead(ground.source, late).await?;
         drop(held);
         while puts.join_next().await.is_some() {}
         let seen = told(self.client.batch_get(absent.clone(), Some(then)).await)?.versions;
@@ -169,7 +152,7 @@ impl Nemesis {
         let driver = drivers(&self.cluster).into_iter().find(|node| *node != leader).context("nobody drives moves")?;
         let mut nodes = self.cluster.nodes().into_iter();
         let door = nodes.find(|node| ![leader, driver].contains(node)).context("there are no three nodes")?;
-        told(self.client.transfer_leader(GroupId::DEFAULT, NodeId(self.cluster.id(driver))).await)?;
+        self.lead(GroupId::DEFAULT, driver).await?;
         let client = self.cluster.plain_client(door, COMES).await?;
         let options = WriteOptions { idempotency: Some(self.client.new_idempotency()), ..WriteOptions::default() };
         let put = WriteKind::Put { key: ground.moves.clone().into(), value: "1".into(), ttl_ms: None };
@@ -194,32 +177,61 @@ impl Nemesis {
         Ok(refused.map(|error| format!("{} is there, and was refused for certain: {error}", ground.moves)))
     }
 
+    async fn may_pause(&self, id: JobId, ms: u64) -> Result<()> {
+        let adjust = JobAction::Adjust { max_pause: Some(Duration::from_millis(ms)), max_bytes_per_second: None };
+        told(self.client.change_job(id, adjust, ACTOR).await).map(drop)
+    }
+
+    /// A fence is lifted, a key is put, and another fence is set. The replica beside who drives the move has heard of the first one only,
+    /// and he does not reach its leader.
+    pub(super) async fn old_seal(&self, rng: &mut StdRng, stop: &CancellationToken) -> Told {
+        let ground = self.ground(rng).await?;
+        let (leader, driver) = (self.leads_only(ground.source).await?, self.leads(GroupId::DEFAULT).await?);
+        let third = self.cluster.nodes().into_iter().find(|node| ![leader, driver].contains(node));
+        let third = third.context("there are no three nodes")?;
+        self.lead(ground.asked.target, third).await?;
+        let between = self.through(third).await?;
+        let cut_over = Held::at(self, "job.cut_over.unsent", &[driver])?;
+        let id = self.begin_move(&ground.asked).await?;
+        cut_over.comes().await?;
+        self.may_pause(id, 100).await?;
+        tokio::time::sleep(ARRIVES).await;
+        self.cluster.net.change(|faults| faults.cut(OWNER, halves(&[driver], &[leader])))?;
+        tokio::time::sleep(TOO_LONG).await;
+        let lift = Held::at(self, "move.clear.unsent", &[driver])?;
+        drop(cut_over);
+        lift.comes().await?;
+        between.may_pause(id, 10_000).await?;
+        let fence = Held::at(self, "move.fence_writes.unsent", &[driver])?;
+        let noted = Held::at(self, "job.fence.unsent", &[driver])?;
+        drop(lift);
+        fence.comes().await?;
+        told(between.client.put(ground.moves.clone(), "1").await)?;
+        drop((fence, noted));
+        between.over(id, stop).await?;
+        let is_lost = told(between.client.get(ground.moves.clone()).await)?.is_none();
+        Ok(is_lost.then(|| format!("{} was put, and is gone since job {id}", ground.moves)))
+    }
+
     /// A fence is lifted, and another one set. Then the first is lifted once more.
     pub(super) async fn late_lift(&self, rng: &mut StdRng, stop: &CancellationToken) -> Told {
         let ground = self.ground(rng).await?;
-        let late = self.leads(ground.source).await?;
-        if late == self.leads(GroupId::DEFAULT).await? {
-            self.lead_anew(GroupId::DEFAULT, &[]).await?;
-        }
-        let drivers = drivers(&self.cluster);
-        let may_pause = async |id, ms| {
-            let adjust = JobAction::Adjust { max_pause: Some(Duration::from_millis(ms)), max_bytes_per_second: None };
-            told(self.client.change_job(id, adjust, ACTOR).await).map(drop)
-        };
+        let (late, drivers) = (self.leads_only(ground.source).await?, drivers(&self.cluster));
         let cut_over = Held::at(self, "job.cut_over.unsent", &drivers)?;
         let id = self.begin_move(&ground.asked).await?;
         cut_over.comes().await?;
-        may_pause(id, 100).await?;
+        self.may_pause(id, 100).await?;
         tokio::time::sleep(TOO_LONG).await;
         let lift = Held::at(self, "move.clear.unproposed", &[late])?;
         drop(cut_over);
         lift.comes().await?;
         // It is sent again, and passes.
-        let lift = Kept::instead_of(lift, late)?;
-        may_pause(id, 1_000).await?;
+        let kept = Armed::by(&self.cluster, late, format!("{KEEP}{}", lift.point))?;
+        drop(lift);
+        self.may_pause(id, 1_000).await?;
         let hand_over = Held::at(self, "job.hand_over.unsent", &drivers)?;
         hand_over.comes().await?;
-        drop(lift);
+        drop(kept);
         tokio::time::sleep(GOES_ON).await;
         let written = self.client.with_deadline(SOON / 2).put(ground.moves.clone(), "1").await;
         // When the time is over nobody is held any more, and the range changes hands.

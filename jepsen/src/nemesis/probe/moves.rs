@@ -2,23 +2,25 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use drover_client::{
-    GroupId, Idempotency, Interval, JobAction, JobFilter, JobId, MoveRequest, MoveWhat, Reason, Settled, Timestamp,
-    WriteAnswer, WriteKind, WriteOptions,
+    GroupId, Idempotency, Interval, JobAction, JobFilter, JobId, MoveRequest, Reason, Settled, Timestamp, WriteAnswer,
+    WriteKind, WriteOptions,
 };
 use drover_testkit::cluster::leftover_lines;
 use rand::rngs::StdRng;
 use tokio_util::sync::CancellationToken;
 
-use super::{COMES, Held, LOOK, SOON, Told, drivers, told};
+use super::{COMES, Ground, Held, LOOK, SOON, Told, drivers, told};
 use crate::nemesis::Nemesis;
 use crate::nemesis::act::ACTOR;
 
 /// Moves that may be under way at once.
 const MOST_MOVES: usize = 64;
 /// Bytes of a value, of which a portion looks at some.
-const LARGE: usize = 512 << 10;
+pub(super) const LARGE: usize = 512 << 10;
+/// Bytes of a value behind those, which fits into any portion.
+const BEHIND: usize = 4 << 10;
 /// So many of them take much longer to copy than a commit takes.
 const WRITTEN: u64 = 16;
 /// A pause into which they fit all the same.
@@ -50,11 +52,34 @@ impl Nemesis {
         Ok(committed.is_ok().then(|| format!("it was committed, and {} had changed since it was read", ground.moves)))
     }
 
+    /// A name for a put that is valid for half a second.
+    async fn short_name(&self, ground: &Ground) -> Result<Idempotency> {
+        let not_after = Timestamp::from_raw(self.now().await?.raw() + (500 << 16));
+        Ok(Idempotency { key: ground.moves.clone().into(), not_after })
+    }
+
+    pub(super) async fn too_late(&self, rng: &mut StdRng) -> Told {
+        let ((node, _), ground) = (self.two_nodes(rng)?, self.ground(rng).await?);
+        let door = self.cluster.plain_client(node, SOON).await?;
+        let name = self.short_name(&ground).await?;
+        let (not_after, routed) = (name.not_after, Held::at(self, "request.routed", &[node])?);
+        let goes_on = async {
+            tokio::time::sleep(SOON / 3).await;
+            drop(routed);
+        };
+        let options = WriteOptions { idempotency: Some(name), ..WriteOptions::default() };
+        match tokio::join!(door.write(put(&ground.moves, "1"), options), goes_on).0 {
+            Ok(WriteAnswer::Written { commit_ts }) if commit_ts > not_after => {
+                Ok(Some(format!("{} was put at {commit_ts}, under a name that ended at {not_after}", ground.moves)))
+            }
+            Err(error) if error.reason == Reason::IdempotencyExpired => Ok(None),
+            other => bail!("{other:?}"),
+        }
+    }
+
     pub(super) async fn forgotten(&self, rng: &mut StdRng, stop: &CancellationToken) -> Told {
         let ground = self.ground(rng).await?;
-        let now = self.now().await?;
-        let name =
-            Idempotency { key: ground.moves.clone().into(), not_after: Timestamp::from_raw(now.raw() + (500 << 16)) };
+        let name = self.short_name(&ground).await?;
         let options = WriteOptions { idempotency: Some(name.clone()), ..WriteOptions::default() };
         told(self.client.write(put(&ground.moves, "1"), options).await)?;
         tokio::time::sleep(Duration::from_millis(700)).await;
@@ -77,10 +102,7 @@ impl Nemesis {
 
     pub(super) async fn late_step(&self, rng: &mut StdRng, stop: &CancellationToken) -> Told {
         let ground = self.ground(rng).await?;
-        let (late, driver) = (self.leads(ground.source).await?, self.leads(GroupId::DEFAULT).await?);
-        if late == driver {
-            self.lead_anew(GroupId::DEFAULT, &[]).await?;
-        }
+        let late = self.leads_only(ground.source).await?;
         let arm = Held::at(self, "move.arm.unproposed", &[late])?;
         let id = self.begin_move(&ground.asked).await?;
         arm.comes().await?;
@@ -122,8 +144,7 @@ impl Nemesis {
         let carve = Held::at(self, "job.carve.unsent", &drivers(&self.cluster))?;
         let id = self.begin_move(&ground.asked).await?;
         carve.comes().await?;
-        let MoveWhat::Range(range) = &ground.asked.what else { bail!("a range was asked for") };
-        let both = Interval::new(ground.stays.clone(), range.end().clone())?;
+        let both = Interval::new(ground.stays.clone(), ground.range()?.end().clone())?;
         told(self.client.delete_range(both, |_| {}).await)?;
         let left = told(self.client.get(ground.moves.clone()).await)?;
         drop(carve);
@@ -157,15 +178,33 @@ impl Nemesis {
         }
     }
 
-    pub(super) async fn dead_rows(&self, rng: &mut StdRng, stop: &CancellationToken) -> Told {
+    /// A range whose key has large versions that nobody can read any more, by a short `storage.gc_retention_ms`, and that are not
+    /// collected yet.
+    async fn dead_ground(&self, rng: &mut StdRng) -> Result<Ground> {
         let ground = self.ground(rng).await?;
-        // Those that nobody can read any more when it moves, by a short `storage.gc_retention_ms`, and are not collected yet.
         for _ in 0..24 {
             told(self.client.put(ground.moves.clone(), vec![b'v'; LARGE]).await)?;
         }
+        let then = told(self.client.put(ground.moves.clone(), "1").await)?;
         tokio::time::sleep(Duration::from_millis(1_500)).await;
         self.lead_anew(ground.source, &[]).await?;
-        tokio::time::sleep(Duration::from_millis(300)).await;
+        self.gives_up(&ground, then).await.map(|()| ground)
+    }
+
+    pub(super) async fn long_look(&self, rng: &mut StdRng, stop: &CancellationToken) -> Told {
+        let ground = self.dead_ground(rng).await?;
+        told(self.client.put(format!("{}z", ground.moves), vec![b'v'; BEHIND]).await)?;
+        let second = Held::at(self, "move.later_chunk.unsent", &drivers(&self.cluster))?;
+        let id = self.begin_move(&ground.asked).await?;
+        second.comes().await?;
+        let copied = told(self.client.job(id).await)?.progress.context("nobody says how far the job is")?.bytes_copied;
+        drop(second);
+        self.over(id, stop).await?;
+        Ok((copied >= BEHIND as u64).then(|| format!("the first portion of job {id} has looked at all of its range")))
+    }
+
+    pub(super) async fn dead_rows(&self, rng: &mut StdRng, stop: &CancellationToken) -> Told {
+        let ground = self.dead_ground(rng).await?;
         let id = self.begin_move(&ground.asked).await?;
         match self.over(id, stop).await {
             Err(why) if self.is_alone && !stop.is_cancelled() => Ok(Some(format!("{why:#}"))),
@@ -199,6 +238,21 @@ impl Nemesis {
         }
         let job = told(self.client.job(id).await)?.job.context("the job is not known")?;
         Ok((job.starts > 1).then(|| format!("the copy of job {id} had a gap, and was begun anew")))
+    }
+
+    pub(super) async fn cut_key(&self, rng: &mut StdRng, stop: &CancellationToken) -> Told {
+        let ground = self.ground(rng).await?;
+        for _ in 0..4 {
+            told(self.client.put(ground.moves.clone(), vec![b'v'; LARGE]).await)?;
+        }
+        let id = self.begin_move(&ground.asked).await?;
+        let over = self.over(id, stop).await;
+        if told(self.client.job(id).await)?.job.context("the job is not known")?.starts <= 1 {
+            return over.map(|()| None);
+        }
+        // It would go on for ever. That is refused if it is over after all.
+        let _ = self.client.change_job(id, JobAction::Abandon, ACTOR).await;
+        Ok(Some(format!("the copy of job {id} differed from its source, and was made again")))
     }
 
     pub(super) async fn left_behind(&self, rng: &mut StdRng, stop: &CancellationToken) -> Told {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
-use drover_client::{Client, CompatAction, GroupId, NodeId, Reason};
+use drover_client::{Client, CompatAction, GroupId, Reason};
 use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -50,10 +50,10 @@ const HEAD: usize = 9;
 const RECORD: usize = 17;
 
 /// Until what was written is in the files of the stores, by a short `storage.flush_interval_ms`.
-const FLUSHED: Duration = Duration::from_secs(1);
+pub(super) const FLUSHED: Duration = Duration::from_secs(1);
 
 /// A timestamp above all that were issued before, if it comes at once.
-async fn stamp(door: &Client) -> Option<u64> {
+pub(super) async fn stamp(door: &Client) -> Option<u64> {
     door.with_deadline(AT_ONCE).batch_get(Vec::new(), None).await.ok().map(|got| got.read_ts.raw())
 }
 
@@ -135,17 +135,14 @@ impl Nemesis {
         let [one, other] = self.successors(leader)?;
         let first = self.cluster.client(Some(one), SOON).await?;
         let second = self.cluster.client(Some(other), SOON).await?;
-        let lead = async |node| {
-            told(self.client.transfer_leader(GroupId::DEFAULT, NodeId(self.cluster.id(node))).await).map(drop)
-        };
         let uncovered = Held::at(self, "oracle.ceiling", &[one])?;
-        lead(one).await?;
+        self.lead(GroupId::DEFAULT, one).await?;
         uncovered.comes().await?;
         let (until, mut issued) = (Instant::now() + UNCOVERED, 0);
         while Instant::now() < until {
             issued = issued.max(stamp(&first).await.unwrap_or(0));
         }
-        lead(other).await?;
+        self.lead(GroupId::DEFAULT, other).await?;
         drop(uncovered);
         let next = told(second.batch_get(Vec::new(), None).await)?.read_ts.raw();
         Ok((next <= issued).then(|| format!("node {other} has issued {next} after node {one} had issued {issued}")))
@@ -287,6 +284,18 @@ impl Nemesis {
         Ok(goes_on.then(|| format!("node {node} has opened an empty replica of group {group}, where it has voted")))
     }
 
+    /// Starts a node that is down; whether it opens what it stores. Where other things break, that it does not is no answer.
+    pub(super) async fn opens_again(&self, node: u64) -> Result<bool> {
+        let since = self.cluster.has_said(node);
+        self.cluster.start_node(node)?;
+        let ready = self.cluster.wait_ready(FINDS_OUT).await;
+        let said = self.cluster.said_since(node, since);
+        if self.is_alone && NO_LOG.iter().any(|words| said.contains(words)) {
+            return Ok(false);
+        }
+        ready.map(|()| true)
+    }
+
     /// Keys of one byte are like those of a store's own rows, and keys of nine are longer than what it encodes at once.
     pub(super) async fn odd_keys(&self, rng: &mut StdRng) -> Told {
         let bytes = (u8::MIN..=u8::MAX).filter(|byte| !byte.is_ascii_graphic());
@@ -297,26 +306,19 @@ impl Nemesis {
         told(txn.commit().await)?;
         tokio::time::sleep(FLUSHED).await;
         let (node, _) = self.two_nodes(rng)?;
-        let since = self.cluster.has_said(node);
         self.cluster.kill(node)?;
-        self.cluster.start_node(node)?;
-        let is_lost = || NO_LOG.iter().any(|words| self.cluster.said_since(node, since).contains(words));
-        let ready = self.cluster.wait_ready(FINDS_OUT).await;
-        if is_lost() && self.is_alone {
+        if !self.opens_again(node).await? {
             return Ok(Some(format!(
                 "node {node} does not open what it stores since keys were written that are no text"
             )));
         }
-        ready?;
         let found = told(self.client.batch_get(keys.clone(), None).await)?.versions;
         let mut wrong = keys.iter().zip(found).filter(|(_, found)| found.as_ref().is_none_or(|is| is.value != value));
         Ok(wrong.next().map(|(key, found)| format!("{key:?} was put, and holds {found:?}")))
     }
 
     pub(super) async fn old_cluster(&self, rng: &mut StdRng) -> Told {
-        let cluster = Arc::new(self.cluster.another("0.1").await?);
-        let client = cluster.client(None, SOON).await?;
-        let there = Nemesis { cluster, client, ..self.clone() };
+        let there = self.of(Arc::new(self.cluster.another("0.1").await?), 1).await?;
         let until = Instant::now() + COMES;
         while let Err(error) = there.client.get(BANDS[0]).await {
             ensure!(Instant::now() < until, "the other cluster does not serve: {error}");
