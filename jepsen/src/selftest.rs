@@ -420,7 +420,7 @@ pub const MUTANTS: &[Mutant] = &[
 /// Runs every mutant, or those whose guards contain `only`; how many were not found.
 ///
 /// # Errors
-/// If one cannot be run, or the binary is none whose guards can be taken out.
+/// If one cannot be run or is stopped, or the binary is none whose guards can be taken out.
 pub async fn run_all(places: &Places, only: Option<&str>, seed: u64, stop: &CancellationToken) -> Result<usize> {
     let mut missed = 0;
     let mut valid_with_all = BTreeSet::new();
@@ -449,6 +449,8 @@ pub async fn run_all(places: &Places, only: Option<&str>, seed: u64, stop: &Canc
                 true => run_apart(&test, mutant.guards, places).await?,
                 false => run(&test, places, stop).await?,
             };
+            // Of a run that was cut short something is always missing.
+            ensure!(!stop.is_cancelled(), "it was stopped; nothing is known of {} and those behind it", mutant.guards);
             if let Some(how) = noticed(&results).filter(|how| how.contains(mutant.by)) {
                 found = Some((how, dir));
                 break;
