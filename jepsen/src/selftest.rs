@@ -120,7 +120,7 @@ pub const MUTANTS: &[Mutant] = &[
         tries: 3,
         ..QUIET
     },
-    Mutant { guards: "ReadFence", workload: Kind::Stale, nemeses: &[Fault::StaleRoutes], ..QUIET },
+    Mutant { guards: "ReadFence", probes: &["old-owner"], ..LATE },
     Mutant { guards: "RegisterFirst", workload: Kind::Expiry, nemeses: &[Fault::LateRequest], ..QUIET },
     Mutant { guards: "UnproposedIsRemoved", workload: Kind::Register, nemeses: &[Fault::LateRequest], ..QUIET },
     Mutant {

@@ -163,6 +163,8 @@ probes! {
     LateWrite: "late-write";
     /// A key has more versions than a portion of a copy holds.
     CutKey: "cut-key";
+    /// A read by an old map comes to the source of a move, when others have written to the target.
+    OldOwner: "old-owner";
     /// A put, whose answer is lost, meets a range that changes hands, where nobody may wait.
     TurnedAway: "turned-away";
     /// A fence is lifted late, when another one stands.
@@ -432,6 +434,7 @@ impl Nemesis {
                 Probe::Collected => self.collected(rng, stop).await,
                 Probe::Buried => self.buried(rng).await,
                 Probe::FailedCompare | Probe::LateWrite => self.late_write(probe, rng).await,
+                Probe::OldOwner => self.old_owner(rng, stop).await,
                 Probe::CutKey => self.cut_key(rng, stop).await,
                 Probe::TurnedAway => self.turned_away(rng, stop).await,
                 Probe::LateLift => self.late_lift(rng, stop).await,

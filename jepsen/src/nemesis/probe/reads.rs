@@ -83,6 +83,23 @@ impl Nemesis {
         Ok(has_changed.then(|| format!("{} was read at {then} twice, and was something else", ground.moves)))
     }
 
+    /// The target serves the range, and the source has not given it up.
+    pub(super) async fn old_owner(&self, rng: &mut StdRng, stop: &CancellationToken) -> Told {
+        let ((behind, other), ground) = (self.two_nodes(rng)?, self.ground(rng).await?);
+        let (door, others) = (self.cluster.plain_client(behind, SOON / 3).await?, self.through(other).await?);
+        let held = (
+            Held::at(self, "routes.heard", &[behind])?,
+            Held::at(self, "move.release.unproposed", &self.cluster.nodes())?,
+        );
+        let id = others.begin_move(&ground.asked).await?;
+        held.1.comes().await?;
+        told(others.client.put(ground.moves.clone(), "1").await)?;
+        let is_old = door.get(ground.moves.clone()).await == Ok(None);
+        drop(held);
+        self.over(id, stop).await?;
+        Ok(is_old.then(|| format!("{} was put, and the source of job {id} says that it is not there", ground.moves)))
+    }
+
     /// The oracle leads again before it has noticed that another one has led.
     pub(super) async fn led_again(&self) -> Told {
         let leader = self.leads(GroupId::DEFAULT).await?;
