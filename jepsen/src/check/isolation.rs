@@ -1,14 +1,48 @@
 //! Lists and registers in transactions: strict serializability, by the crate `adya`.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use adya::{History, Opts, Valid, Workload};
+use serde_json::Value;
 
 use super::{Finding, Outcome};
-use crate::event::Event;
+use crate::event::{Event, Type};
 use crate::workload::Kind;
 
 pub fn check(kind: Kind, events: &[Event], budget: Duration) -> Outcome {
+    let mut outcome = serializable(kind, events, budget);
+    outcome.findings.extend(garbage_reads(events));
+    outcome
+}
+
+/// Reads of what nobody had begun to write to that key (Kingsbury and Alvaro, "Elle", 2020, section 6.1). Such a value has no writer,
+/// so it is in no cycle.
+fn garbage_reads(events: &[Event]) -> Vec<Finding> {
+    let (mut written, mut found) = (HashSet::new(), Vec::new());
+    for event in events {
+        for step in event.value.as_array().into_iter().flatten() {
+            let (key, value) = (&step[1], &step[2]);
+            match (event.kind, step[0] == "r") {
+                (Type::Invoke, false) => {
+                    written.insert((key, value));
+                }
+                (Type::Ok, true) => {
+                    let read: &[Value] = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
+                    let garbage = read.iter().find(|value| !value.is_null() && !written.contains(&(key, *value)));
+                    found.extend(garbage.map(|value| {
+                        let why = format!("{value} was read at {key}, and nobody had written it there");
+                        Finding::new("garbage-read", why, vec![event.index])
+                    }));
+                }
+                _ => {}
+            }
+        }
+    }
+    found
+}
+
+fn serializable(kind: Kind, events: &[Event], budget: Duration) -> Outcome {
     let text: String =
         events.iter().filter_map(|event| serde_json::to_string(event).ok()).map(|line| line + "\n").collect();
     let history = match History::from_json(&text) {
@@ -48,6 +82,31 @@ mod tests {
     use crate::check::{BUDGET, Valid, workload};
     use crate::event::Type::{Info, Invoke, Ok};
     use crate::workload::Kind;
+
+    #[test]
+    fn what_is_read_was_written_to_that_key_and_what_was_written_is_read() {
+        let table = [
+            (Kind::Wr, "w", json!(1), Valid::True),
+            (Kind::Wr, "w", json!(2), Valid::False),
+            (Kind::Wr, "w", json!(999), Valid::False),
+            (Kind::Wr, "w", json!(null), Valid::False),
+            (Kind::Append, "append", json!([1]), Valid::True),
+            (Kind::Append, "append", json!([1, 2]), Valid::False),
+            (Kind::Append, "append", json!([1, 999]), Valid::False),
+            (Kind::Append, "append", json!([]), Valid::False),
+        ];
+        for (kind, write, read, expect) in table {
+            let writes = json!([[write, "x", 1], [write, "y", 2]]);
+            let events = [
+                (0, Invoke, "txn", writes.clone(), 0),
+                (0, Ok, "txn", writes, 0),
+                (1, Invoke, "txn", json!([["r", "x", null]]), 0),
+                (1, Ok, "txn", json!([["r", "x", read]]), 0),
+            ];
+            let verdict = workload(kind, &history(kind.name(), &events), BUDGET);
+            assert_eq!(verdict.valid, expect, "{write}, then {read}: {verdict:?}");
+        }
+    }
 
     #[test]
     fn write_skew_is_found_and_explained_and_what_is_right_passes() {
