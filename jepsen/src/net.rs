@@ -111,12 +111,12 @@ impl Net {
         }
     }
 
-    /// Whether what one nemesis has broken has met a packet since anything was last changed. Proxies do it themselves.
+    /// Whether what one nemesis has broken has met a packet since anything was last changed.
     pub fn has_met_packets(&self, owner: &str) -> bool {
         let faults = self.faults.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone();
         match &self.kind {
             Kind::Namespaces(namespaces) => namespaces.has_met_packets(&faults, &faults.only(owner)),
-            Kind::Loopback(_) => true,
+            Kind::Loopback(proxies) => proxies.has_met_packets(&faults.only(owner)),
         }
     }
 }

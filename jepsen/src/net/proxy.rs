@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::faults::{Noise, NoiseKind};
+use super::faults::{Cut, Noise, NoiseKind};
 use super::{Addresses, Faults};
 
 /// Between two looks at whether a cut is healed.
@@ -29,6 +29,20 @@ const SENT_AGAIN: Duration = Duration::from_millis(200);
 struct Shared {
     faults: RwLock<Faults>,
     pids: Mutex<BTreeMap<u64, u32>>,
+    met: Mutex<Met>,
+}
+
+/// What bytes have met since the faults were last changed.
+#[derive(Debug, Default)]
+struct Met {
+    cut: Cut,
+    noise: Vec<Noise>,
+}
+
+impl Shared {
+    fn met(&self) -> MutexGuard<'_, Met> {
+        self.met.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+    }
 }
 
 #[derive(Debug)]
@@ -67,7 +81,16 @@ impl Proxies {
     }
 
     pub fn apply(&self, faults: &Faults) {
-        *self.shared.faults.write().unwrap_or_else(std::sync::PoisonError::into_inner) = faults.clone();
+        let mut applied = self.shared.faults.write().unwrap_or_else(std::sync::PoisonError::into_inner);
+        applied.clone_from(faults);
+        *self.shared.met() = Met::default();
+    }
+
+    /// Whether bytes have met one of these faults since the last [`Proxies::apply`]. Those of a sender who was not recognised meet none.
+    pub fn has_met_packets(&self, own: &Faults) -> bool {
+        let met = self.shared.met();
+        met.cut.iter().any(|(from, to)| own.is_cut(*from, *to))
+            || met.noise.iter().any(|noise| own.noise_at(noise.node).contains(noise))
     }
 }
 
@@ -101,6 +124,7 @@ async fn hold(shared: &Shared, from: Option<u64>, to: Option<u64>) {
     let (Some(from), Some(to)) = (from, to) else { return };
     let is_cut = || shared.faults.read().unwrap_or_else(std::sync::PoisonError::into_inner).is_cut(from, to);
     while is_cut() {
+        shared.met().cut.insert((from, to));
         tokio::time::sleep(LOOK).await;
     }
 }
@@ -155,7 +179,12 @@ fn noise(shared: &Shared, source: Option<u64>, sink: Option<u64>) -> Option<Nois
     let lags = |noise: &Noise| matches!(noise.kind, NoiseKind::Lag { .. });
     let sent = faults.noise_at(source).into_iter().filter(lags);
     let all: Vec<Noise> = sent.chain(faults.noise_at(node)).collect();
-    all.into_iter().find(|noise| rand::rng().random_range(0..1000) < noise.permille).map(|noise| noise.kind)
+    let noise = all.into_iter().find(|noise| rand::rng().random_range(0..1000) < noise.permille)?;
+    let mut met = shared.met();
+    if !met.noise.contains(&noise) {
+        met.noise.push(noise);
+    }
+    Some(noise.kind)
 }
 
 /// The node whose process holds the other end of a connection.
@@ -180,6 +209,34 @@ fn inode(table: &str, local: SocketAddr) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::net::halves;
+
+    #[tokio::test]
+    async fn a_fault_counts_once_bytes_of_a_node_have_met_it() {
+        let proxies = Proxies::new(3).await.unwrap();
+        let mut faults = Faults::default();
+        faults.cut("cut", halves(&[1], &[2]));
+        faults.disturb("loss", vec![Noise { node: 3, kind: NoiseKind::Loss, permille: 1000 }]);
+        proxies.apply(&faults);
+        let met = || ["cut", "loss"].map(|owner| proxies.has_met_packets(&faults.only(owner)));
+        let send = async |from, to| {
+            let _ = tokio::time::timeout(Duration::ZERO, hold(&proxies.shared, from, Some(to))).await;
+            noise(&proxies.shared, from, Some(to));
+            met()
+        };
+        let table = [
+            (None, 2, [false, false]),
+            (None, 3, [false, false]),
+            (Some(3), 2, [false, false]),
+            (Some(1), 2, [true, false]),
+            (Some(1), 3, [true, true]),
+        ];
+        for (from, to, expect) in table {
+            assert_eq!(send(from, to).await, expect, "{from:?} to {to}");
+        }
+        proxies.apply(&faults);
+        assert_eq!(met(), [false, false]);
+    }
 
     #[test]
     fn a_socket_is_found_in_the_kernels_table() {
