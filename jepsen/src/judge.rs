@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::check::{self, Finding, Valid, Verdict};
 use crate::cluster::Ending;
 use crate::event::{Event, Process, operations};
-use crate::nemesis::{BOTH, Outcome, SECOND, WRONG, points};
+use crate::nemesis::{BOTH, NOT_REPLACED, Outcome, SECOND, WRONG, points};
 use crate::ownership::Ownership;
 use crate::run::{Comparisons, Facts, Interventions, Test};
 use crate::workload::Kind;
@@ -74,7 +74,7 @@ pub struct Results {
     /// The longest time of that kind for each workload alone, and for the keys that begin so.
     #[serde(default)]
     pub longest_unavailable_ms: BTreeMap<String, [u64; 2]>,
-    /// For each move, if it is known well enough when that was: transactions that were under way while the range changed hands.
+    /// For each move, if it is known well enough when that was: transactions that were certainly under way while the range changed hands.
     pub in_flight_at_cutover: BTreeMap<u64, u64>,
     /// Milliseconds from healing until all nodes were ready, and until moves and locks had come to their end.
     pub recovery_ms: [Option<u64>; 2],
@@ -133,6 +133,7 @@ pub fn judge(test: &Test, facts: &Facts, history: &[Event]) -> Result<Results> {
     }
     problems.extend(damage_not_noticed(history).map(|file| format!("{UNNOTICED} {file} was damaged")));
     problems.extend(failures_not_noticed(history));
+    problems.extend(not_replaced(history));
     problems.extend(moves_at_once(history));
     problems.extend(wrong_answers(history));
     if let Some(ownership) = &facts.ownership {
@@ -208,6 +209,12 @@ fn damage_not_noticed(history: &[Event]) -> impl Iterator<Item = &str> {
     let damage = history.iter().filter(|event| event.f == "start-damage").map(|event| &event.value["what"]);
     let in_vain = damage.filter(|what| what["noticed"].is_null() && what["needed"] != false);
     in_vain.filter_map(|what| what["file"].as_str())
+}
+
+/// The nodes whose disks were lost, and whose places no others could take.
+fn not_replaced(history: &[Event]) -> impl Iterator<Item = String> {
+    let lost = history.iter().map(|event| &event.value["what"]);
+    lost.filter_map(|what| Some(format!("node {} was not replaced: {}", what["node"], what[NOT_REPLACED].as_str()?)))
 }
 
 /// The moves that began while another one of the same range was under way.
@@ -362,6 +369,16 @@ mod tests {
     }
 
     #[test]
+    fn a_node_that_cannot_be_replaced_fails_the_run() {
+        let recorder = recorder();
+        let judged = || judge(&test(vec![Fault::Replace]), &Facts::default(), &recorder.history()).unwrap();
+        recorder.nemesis("start-replace", json!({"outcome": "installed", "what": {"place": 1}}));
+        assert_eq!(judged().valid, Valid::True);
+        recorder.nemesis("start-replace", json!({"outcome": "unclear", "what": {"node": 2, NOT_REPLACED: "it stays"}}));
+        assert_eq!(judged().problems, ["node 2 was not replaced: it stays"]);
+    }
+
+    #[test]
     fn a_wrong_answer_fails_the_run() {
         let recorder = recorder();
         let judged = || judge(&test(vec![Fault::Probe]), &Facts::default(), &recorder.history()).unwrap();
@@ -383,7 +400,7 @@ mod tests {
         damage("installed", Some("7.sst is damaged"));
         assert_eq!(judged().valid, Valid::True);
         let dead = json!({"file": "8.raftlog", "noticed": null, "needed": false});
-        recorder.nemesis("start-damage", json!({"outcome": "installed", "what": dead}));
+        recorder.nemesis("start-damage", json!({"outcome": "skipped", "what": dead}));
         assert_eq!(judged().valid, Valid::True, "nobody had to look there");
         damage("unclear", None);
         assert_eq!(judged().problems, ["nobody noticed that 7.sst was damaged"]);

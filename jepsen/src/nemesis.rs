@@ -36,6 +36,7 @@ pub use fault::Fault;
 pub use jobs::{BOTH, LONGER_PAUSE, SECOND, UNWATCHED, push_on};
 pub use note::{Mended, Note};
 pub use probe::{Probe, WRONG};
+pub use replace::NOT_REPLACED;
 pub use target::Target;
 
 use crate::cluster::Cluster;

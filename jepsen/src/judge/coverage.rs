@@ -33,24 +33,22 @@ fn looks(history: &[Event]) -> BTreeMap<u64, Vec<Look<'_>>> {
     moves
 }
 
-/// Transactions that were under way while a range changed hands. When that was nobody has seen, but what its timestamp is: it was issued
-/// after every operation had begun that has a lower one, and before any had ended that has a higher one. Where that leaves more than a
-/// second, as while nobody is served, the move is left out.
+/// Transactions that were certainly under way while a range changed hands. When that was nobody has seen, but what its timestamp is: it was
+/// issued after every operation had begun that has a lower one, and before any had ended that has a higher one. Those count that were under
+/// way for all of that time. Where there is none and it is more than a second, as while nobody is served, the move is left out.
 pub(super) fn in_flight_at_cutover(history: &[Event], handed_over: &BTreeMap<u64, u64>) -> BTreeMap<u64, u64> {
     let ops = operations(history);
     let written = ops.iter().filter_map(|op| op.ok().and_then(|end| Some((end.ts?, op.invoke.time, end.time))));
     let written: Vec<(u64, u64, u64)> = written.collect();
     let transactions: Vec<_> = ops.iter().filter(|op| is_transaction(&op.invoke.f)).collect();
-    let around = |at: u64| {
+    let under_way = |at: u64| {
         let after = written.iter().filter(|(ts, ..)| *ts < at).map(|(_, began, _)| *began).max()?;
         let before = written.iter().filter(|(ts, ..)| *ts > at).map(|(.., ended)| *ended).min()?;
-        (before.saturating_sub(after) <= FRESH_NS).then_some((after, before))
+        let spans = |op: &&&Op<'_>| op.invoke.time <= after && op.end.is_none_or(|end| end.time >= before);
+        let count = transactions.iter().filter(spans).count() as u64;
+        (count > 0 || before.saturating_sub(after) <= FRESH_NS).then_some(count)
     };
-    let under_way = |(after, before): (u64, u64)| {
-        let meets = |op: &&&Op<'_>| op.invoke.time <= before && op.end.is_none_or(|end| end.time >= after);
-        transactions.iter().filter(meets).count() as u64
-    };
-    handed_over.iter().filter_map(|(job, at)| Some((*job, under_way(around(*at)?)))).collect()
+    handed_over.iter().filter_map(|(job, at)| Some((*job, under_way(*at)?))).collect()
 }
 
 /// What moves did not have to bear that they should: transactions under way while a range changed hands, and the loss of a node in
@@ -170,10 +168,11 @@ mod tests {
         end(5, "txn", 50);
         // The fourth one never ends.
         let counted = |ms, at| in_flight_at_cutover(&every(ms, &recorder), &BTreeMap::from([(7, at)])).get(&7).copied();
-        for (at, expect) in [(30, Some(2)), (45, Some(3)), (15, Some(3)), (5, None), (60, None)] {
+        for (at, expect) in [(30, Some(1)), (45, Some(0)), (15, Some(0)), (5, None), (60, None)] {
             assert_eq!(counted(10, at), expect, "the range changes hands at {at}");
         }
-        assert_eq!(counted(400, 30), None, "it may have been at any time in 1.2 seconds");
+        assert_eq!(counted(400, 30), Some(1), "whenever it was in those 1.2 seconds");
+        assert_eq!(counted(400, 15), None, "it may have been at any time in 2 seconds");
     }
 
     #[test]

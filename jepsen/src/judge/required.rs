@@ -7,30 +7,29 @@ use crate::event::Event;
 use crate::nemesis::Fault;
 use crate::run::Test;
 
-/// So many actions for each name that was asked for are enough to come to all of them.
-const ENOUGH: usize = 3;
-
 /// What was asked for and never happened.
 pub(super) fn never_happened(test: &Test, nemeses: &BTreeMap<String, Actions>, history: &[Event]) -> Vec<String> {
     let in_vain = |fault: &&Fault| nemeses.get(fault.name()).is_none_or(|actions| actions.installed == 0);
     let faults = test.nemeses.iter().filter(in_vain).map(|fault| format!("{} never happened", fault.name()));
     let targets = without_action("target", &test.targets, history);
-    faults.chain(targets).chain(without_action("probe", &test.probes, history)).collect()
+    let probes = without_action("probe", &test.probes, history);
+    faults.chain(targets).chain(probes).chain(never_shrunk(history)).collect()
 }
 
-/// Those of these names that no installed action has noted in a field, if there were enough actions of the faults that note it.
+/// Groups that grow have to shrink as well.
+fn never_shrunk(history: &[Event]) -> Option<String> {
+    let installed =
+        history.iter().filter(|event| event.f == "start-membership" && event.value["outcome"] == "installed");
+    let went: Vec<bool> = installed.map(|event| event.value["what"]["goes"].is_u64()).collect();
+    (!went.is_empty() && !went.contains(&true)).then(|| "replicas have come, and none has gone".to_owned())
+}
+
+/// Those of these names that no installed action has noted in a field, if any notes it.
 fn without_action(field: &str, names: &[String], history: &[Event]) -> Vec<String> {
-    let mut left: BTreeSet<&str> = names.iter().map(String::as_str).collect();
     let installed = history.iter().filter(|event| event.value["outcome"] == "installed");
-    let noted: Vec<(&str, &str)> =
-        installed.filter_map(|event| Some((event.f.as_str(), event.value["what"][field].as_str()?))).collect();
-    let faults: BTreeSet<&str> = noted.iter().map(|(fault, _)| *fault).collect();
-    let actions = history.iter().filter(|event| faults.contains(&event.f[..]) && event.value["outcome"].is_string());
-    if actions.count() < ENOUGH * left.len() {
-        return Vec::new();
-    }
-    left.retain(|name| noted.iter().all(|(_, other)| other != name));
-    left.into_iter().map(|name| format!("no action was installed for the {field} {name}")).collect()
+    let noted: BTreeSet<&str> = installed.filter_map(|event| event.value["what"][field].as_str()).collect();
+    let left = names.iter().filter(|name| !noted.is_empty() && !noted.contains(name.as_str()));
+    left.map(|name| format!("no action was installed for the {field} {name}")).collect()
 }
 
 #[cfg(test)]
@@ -42,26 +41,29 @@ mod tests {
     use crate::judge::actions;
 
     #[test]
-    fn each_target_and_each_question_needs_an_action_if_there_were_enough() {
+    fn each_target_and_each_question_needs_an_action_and_groups_that_grow_have_to_shrink() {
         const LEADER: &str = "no action was installed for the target leader";
         const CURSOR: &str = "no action was installed for the probe cursor";
+        const GROWN: &str = "replicas have come, and none has gone";
         let target = |outcome, name: &str| (outcome, json!({"target": name}));
         let probe = |outcome, name: &str| (outcome, json!({"probe": name}));
         let nobody = || ("skipped", json!({"why": "no such node"}));
-        // The fault, what its actions come to, how many there are of each, what is told.
+        let members = |outcome, what: &str| (outcome, json!({what: 4}));
+        // The fault, what its actions come to, what is told.
         let table = [
-            (Fault::Kill, vec![target("installed", "source"), target("installed", "leader")], 3, None),
-            (Fault::Kill, vec![target("installed", "source"), nobody()], 3, Some(LEADER)),
-            (Fault::Kill, vec![target("installed", "source"), target("unclear", "leader")], 3, Some(LEADER)),
-            (Fault::Kill, vec![target("installed", "source"), nobody()], 2, None),
+            (Fault::Kill, vec![target("installed", "source"), target("installed", "leader")], None),
+            (Fault::Kill, vec![target("installed", "source"), nobody()], Some(LEADER)),
+            (Fault::Kill, vec![target("installed", "source"), target("unclear", "leader")], Some(LEADER)),
             // It does not say whom it has met.
-            (Fault::Replace, vec![("installed", json!({"place": 3}))], 9, None),
-            (Fault::Probe, vec![probe("installed", "forgotten"), probe("unclear", "cursor")], 3, Some(CURSOR)),
-            (Fault::Probe, vec![probe("installed", "forgotten"), probe("installed", "cursor")], 3, None),
+            (Fault::Replace, vec![("installed", json!({"place": 3}))], None),
+            (Fault::Probe, vec![probe("installed", "forgotten"), probe("unclear", "cursor")], Some(CURSOR)),
+            (Fault::Probe, vec![probe("installed", "forgotten"), probe("installed", "cursor")], None),
+            (Fault::Membership, vec![members("installed", "comes"), members("unclear", "goes")], Some(GROWN)),
+            (Fault::Membership, vec![members("installed", "comes"), members("installed", "goes")], None),
         ];
-        for (fault, outcomes, times, expect) in table {
+        for (fault, outcomes, expect) in table {
             let recorder = Recorder::new();
-            for (outcome, what) in outcomes.iter().cycle().take(outcomes.len() * times) {
+            for (outcome, what) in &outcomes {
                 recorder.nemesis(&format!("start-{}", fault.name()), json!({"asked": true}));
                 recorder.nemesis(&format!("start-{}", fault.name()), json!({"outcome": outcome, "what": what}));
             }

@@ -2,7 +2,7 @@
 //!
 //! Not every byte is looked at: of the Raft log's older files, only what says which entries there are is read when a node starts; the
 //! entries themselves are read, and found damaged, when a follower lags that far, and never if they are purged before that. Such
-//! bytes are harmed as well, and nobody has to say so.
+//! bytes are harmed as well, and nobody has to say so; if nobody does, the action counts as skipped.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use serde_json::json;
 
-use super::{Broken, Fault, Mend, Mended, Nemesis, Outcome};
+use super::{Broken, Fault, Mend, Mended, NOT_REPLACED, Nemesis, Outcome};
 use crate::cluster::{Cluster, State};
 
 /// How long a node may take to find out that its files were changed.
@@ -162,12 +162,20 @@ impl Nemesis {
         self.cluster.had_to_end(node, &name);
         // What is said behind this, another node says.
         self.cluster.note(node, &Mended { fault: Some(Fault::Damage) }.line())?;
-        let replaced = self.take_its_place(node).await?;
-        let outcome = if noticed.is_some() || !is_needed { Outcome::Installed } else { Outcome::Unclear };
-        let what = json!({
+        let outcome = match (&noticed, is_needed) {
+            (Some(_), _) => Outcome::Installed,
+            (None, true) => Outcome::Unclear,
+            // What nobody has read is not the fault that was asked for.
+            (None, false) => Outcome::Skipped,
+        };
+        let mut what = json!({
             "node": node, "file": name, "how": format!("{how:?}"), "bytes": at, "needed": is_needed,
-            "noticed": noticed, "node_ended": ended, "replaced": replaced,
+            "noticed": noticed, "node_ended": ended,
         });
+        match self.take_its_place(node).await {
+            Ok(replaced) => what["replaced"] = replaced,
+            Err(why) => what[NOT_REPLACED] = format!("{why:#}").into(),
+        }
         Ok(Broken { outcome, what, mend: Mend::Nothing })
     }
 }

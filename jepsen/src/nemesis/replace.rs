@@ -10,8 +10,10 @@ use rand::rngs::StdRng;
 use serde_json::{Value, json};
 
 use super::act::ACTOR;
-use super::{Broken, Fault, Mend, Nemesis};
+use super::{Broken, Fault, Mend, Nemesis, Outcome};
 
+/// Why a node whose disk was lost could not be replaced.
+pub const NOT_REPLACED: &str = "not_replaced";
 /// How long each step of a replacement may take: the address of the old node is free half a minute after it was last heard of, and
 /// other nodes may be broken meanwhile.
 const STEP: Duration = Duration::from_secs(180);
@@ -28,7 +30,7 @@ impl Nemesis {
             Fault::Damage => self.damage(rng).await,
             _ => self.replace(rng).await,
         };
-        if done.is_ok() {
+        if done.as_ref().is_ok_and(|broken| broken.what[NOT_REPLACED].is_null()) {
             self.cluster.release_members();
         }
         done
@@ -40,8 +42,13 @@ impl Nemesis {
         if !self.cluster.hold(node)? {
             return Ok(Broken::skipped("it is being replaced already"));
         }
-        let what = self.take_its_place(node).await?;
-        Ok(Broken::installed(what, Mend::Nothing))
+        Ok(match self.take_its_place(node).await {
+            Ok(what) => Broken::installed(what, Mend::Nothing),
+            Err(why) => {
+                let what = json!({"node": node, NOT_REPLACED: format!("{why:#}")});
+                Broken { outcome: Outcome::Unclear, what, mend: Mend::Nothing }
+            }
+        })
     }
 
     /// Wipes a node that is held, and lets another one join at its place.
