@@ -87,7 +87,7 @@ impl Maps {
                 inner.problems.push(what);
             }
             None => {
-                if !tiles(&rows) {
+                if hole(routes).is_some() {
                     inner.problems.push(format!("map {version} does not cover every key once: {rows:?}"));
                 }
                 inner.versions.insert(version, rows);
@@ -158,10 +158,16 @@ impl Maps {
     }
 }
 
-fn tiles(rows: &[Known]) -> bool {
-    let Some((first, last)) = rows.first().zip(rows.last()) else { return false };
-    let joined = rows.windows(2).all(|pair| pair[0].2.as_ref() == Some(&pair[1].1));
-    first.1.is_empty() && last.2.is_none() && joined
+/// The first key that routes, in their order, do not cover exactly once.
+pub(crate) fn hole(routes: &[Route]) -> Option<Bytes> {
+    let mut next = Some(Bytes::new());
+    for route in routes {
+        if next.as_ref() != Some(&route.start) {
+            return Some(next.map_or_else(|| route.start.clone(), |next| next.min(route.start.clone())));
+        }
+        next.clone_from(&route.end);
+    }
+    next
 }
 
 /// The map of one node, as a watch tells it.
@@ -298,6 +304,28 @@ mod tests {
             assert_eq!((taken.map_err(drop), told.routes.len()), (expect, routes), "step {step}");
         }
         assert_eq!((maps.problems(), maps.seen(), told.resume()), (Vec::new(), 3, Some(CatalogVersion(6))));
+    }
+
+    #[test]
+    fn a_hole_is_found_in_front_of_routes_between_them_and_behind_them() {
+        type Row = (&'static [(&'static str, Option<&'static str>)], Option<&'static str>);
+        let table: [Row; 7] = [
+            (&[("", Some("m")), ("m", None)], None),
+            (&[("c", None)], Some("")),
+            (&[("", Some("c")), ("m", None)], Some("c")),
+            (&[("", Some("m")), ("c", None)], Some("c")),
+            (&[("", None), ("c", None)], Some("c")),
+            (&[("", Some("m"))], Some("m")),
+            (&[], Some("")),
+        ];
+        for (bounds, expect) in table {
+            let route = |(start, end): &(&'static str, Option<&'static str>)| Route {
+                start: Bytes::from(*start),
+                end: end.map(Bytes::from),
+                ..Route::default()
+            };
+            assert_eq!(hole(&bounds.iter().map(route).collect::<Vec<_>>()), expect.map(Bytes::from), "{bounds:?}");
+        }
     }
 
     #[test]

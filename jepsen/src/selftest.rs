@@ -112,14 +112,7 @@ pub const MUTANTS: &[Mutant] = &[
         ..QUIET
     },
     Mutant { guards: "OwnerGate", workload: Kind::Stale, nemeses: &[Fault::StaleRoutes], ..QUIET },
-    Mutant {
-        guards: "ComposedGate",
-        workload: Kind::Stale,
-        nemeses: &[Fault::StaleRoutes],
-        time_s: 25,
-        tries: 3,
-        ..QUIET
-    },
+    Mutant { guards: "ComposedGate", probes: &["old-map"], by: "ownership", ..LATE },
     Mutant { guards: "ReadFence", probes: &["old-owner"], ..LATE },
     Mutant { guards: "RegisterFirst", workload: Kind::Expiry, nemeses: &[Fault::LateRequest], ..QUIET },
     Mutant { guards: "UnproposedIsRemoved", workload: Kind::Register, nemeses: &[Fault::LateRequest], ..QUIET },

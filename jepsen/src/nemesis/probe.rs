@@ -165,6 +165,8 @@ probes! {
     CutKey: "cut-key";
     /// A read by an old map comes to the source of a move, when others have written to the target.
     OldOwner: "old-owner";
+    /// A put comes by a map from before its range has moved away and back.
+    OldMap: "old-map";
     /// A put, whose answer is lost, meets a range that changes hands, where nobody may wait.
     TurnedAway: "turned-away";
     /// A fence is lifted late, when another one stands.
@@ -435,6 +437,7 @@ impl Nemesis {
                 Probe::Buried => self.buried(rng).await,
                 Probe::FailedCompare | Probe::LateWrite => self.late_write(probe, rng).await,
                 Probe::OldOwner => self.old_owner(rng, stop).await,
+                Probe::OldMap => self.old_map(rng, stop).await,
                 Probe::CutKey => self.cut_key(rng, stop).await,
                 Probe::TurnedAway => self.turned_away(rng, stop).await,
                 Probe::LateLift => self.late_lift(rng, stop).await,

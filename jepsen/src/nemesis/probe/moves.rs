@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use drover_client::{
-    GroupId, Idempotency, Interval, JobAction, JobFilter, JobId, MoveRequest, Reason, Settled, Timestamp, WriteAnswer,
-    WriteKind, WriteOptions,
+    Client, GroupId, Idempotency, Interval, JobAction, JobFilter, JobId, MoveRequest, Reason, Settled, Timestamp,
+    WriteAnswer, WriteKind, WriteOptions,
 };
 use drover_testkit::cluster::leftover_lines;
 use rand::rngs::StdRng;
@@ -152,6 +152,24 @@ impl Nemesis {
         Ok(left.map(|_| format!("{} is there after a range delete over it", ground.moves)))
     }
 
+    /// Moves a range twice, by the routes that `knows` hears of.
+    async fn away_and_back(&self, ground: &Ground, knows: &Client, stop: &CancellationToken) -> Result<()> {
+        self.over(self.begin_move(&ground.asked).await?, stop).await?;
+        let back = self.asked_anew(knows, ground.asked.clone(), ground.source).await?;
+        self.over(self.begin_move(&back).await?, stop).await
+    }
+
+    /// The old map names the right group, so a client sees nothing wrong: by which map the put was routed is for the logs to tell.
+    pub(super) async fn old_map(&self, rng: &mut StdRng, stop: &CancellationToken) -> Told {
+        let ((behind, other), ground) = (self.two_nodes(rng)?, self.ground(rng).await?);
+        let (door, others) = (self.cluster.plain_client(behind, SOON / 3).await?, self.through(other).await?);
+        let _stale = Held::at(self, "routes.heard", &[behind])?;
+        others.away_and_back(&ground, &others.client, stop).await?;
+        let _ = door.put(ground.moves.clone(), "1").await;
+        ensure!(told(door.routes().await)?.version <= ground.asked.expected, "node {behind} has heard of the moves");
+        Ok(None)
+    }
+
     pub(super) async fn sent_again(&self, rng: &mut StdRng, stop: &CancellationToken) -> Told {
         let (behind, other) = self.two_nodes(rng)?;
         let ground = self.ground(rng).await?;
@@ -160,11 +178,7 @@ impl Nemesis {
         let options = WriteOptions { idempotency: Some(others.new_idempotency()), ..WriteOptions::default() };
         let first = told(others.write(put(&ground.moves, "1"), options.clone()).await)?;
         let stale = Held::at(self, "routes.heard", &[behind])?;
-        let there = self.begin_move(&ground.asked).await?;
-        self.over(there, stop).await?;
-        let back = self.asked_anew(&others, ground.asked.clone(), ground.source).await?;
-        let back = self.begin_move(&back).await?;
-        self.over(back, stop).await?;
+        self.away_and_back(&ground, &others, stop).await?;
         let again = door.write(put(&ground.moves, "1"), options).await;
         drop(stale);
         match (again, first) {

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use drover_client::{GroupId, JobAction, JobPhase, MoveRequest, RouteId, Routes, TxnId};
+use drover_client::{GroupId, JobAction, JobPhase, MoveRequest, RouteId, TxnId};
 use drover_guards::{SLIP, SLIP_WORDS, Slip};
 use drover_wire::proto::v1::txn_client::TxnClient;
 use rand::Rng;
@@ -19,6 +19,7 @@ use super::{Armed, BANDS, COMES, Held, LOOK, SOON, Told, drivers, told};
 use crate::nemesis::Nemesis;
 use crate::nemesis::act::ACTOR;
 use crate::nemesis::jobs::route_of;
+use crate::routes::hole;
 
 /// Some nodes make a mistake wherever they can, until this is dropped.
 struct Slipping<'a> {
@@ -42,18 +43,6 @@ impl<'a> Slipping<'a> {
         tokio::time::sleep(ARRIVES * 2).await;
         Ok(())
     }
-}
-
-/// The first key that a map leaves to nobody.
-fn hole(map: &Routes) -> Option<Bytes> {
-    let mut next = Some(Bytes::new());
-    for route in &map.routes {
-        if next.as_ref() != Some(&route.start) {
-            return next;
-        }
-        next.clone_from(&route.end);
-    }
-    next
 }
 
 impl Nemesis {
@@ -109,11 +98,11 @@ impl Nemesis {
         // To know no map, or an old one, is right.
         let map = async { self.cluster.client(Some(node), SOON).await.ok()?.routes().await.ok() }.await;
         drop(slipping);
-        if let Some(key) = map.as_ref().and_then(hole) {
+        if let Some(key) = map.and_then(|map| hole(&map.routes)) {
             // It would not hear of a better one.
             self.cluster.kill(node)?;
             self.cluster.start_node(node)?;
-            return Ok(Some(format!("node {node} goes by a map that leaves {key:?} to nobody")));
+            return Ok(Some(format!("node {node} goes by a map that does not give {key:?} to one group")));
         }
         self.cluster.wait_ready(COMES).await.map(|()| None)
     }
@@ -164,33 +153,5 @@ impl Nemesis {
         let what = format!("job {id} is in {} since the mistake `{slip}`", phase.as_str_name());
         ensure!(self.is_alone, what);
         Ok(Some(what))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use drover_client::{CatalogVersion, Route};
-
-    use super::*;
-
-    #[test]
-    fn a_hole_is_found_in_front_of_routes_between_them_and_behind_them() {
-        type Row = (&'static [(&'static str, Option<&'static str>)], Option<&'static str>);
-        let table: [Row; 5] = [
-            (&[("", Some("m")), ("m", None)], None),
-            (&[("c", None)], Some("")),
-            (&[("", Some("c")), ("m", None)], Some("c")),
-            (&[("", Some("m"))], Some("m")),
-            (&[], Some("")),
-        ];
-        for (bounds, expect) in table {
-            let route = |(start, end): &(&'static str, Option<&'static str>)| Route {
-                start: Bytes::from(*start),
-                end: end.map(Bytes::from),
-                ..Route::default()
-            };
-            let map = Routes { version: CatalogVersion(1), routes: bounds.iter().map(route).collect() };
-            assert_eq!(hole(&map), expect.map(Bytes::from), "{bounds:?}");
-        }
     }
 }
