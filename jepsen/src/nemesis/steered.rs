@@ -125,7 +125,9 @@ impl Nemesis {
             if is_needed
                 && noticed.is_none()
                 && !ended
-                && let Some((group, applied)) = group.zip(applied)
+                && let Some(group) = group
+                // A replica that was still being opened had no figures.
+                && let Some(applied) = applied.or(self.log_index(*node, "applied", &group).await)
             {
                 // Where other things break, it may not hear of what the others have committed.
                 let committed = if self.is_alone { self.committed(&group).await } else { None };
@@ -136,6 +138,7 @@ impl Nemesis {
             all_noticed &= noticed.is_some() || !is_needed;
             met.push(json!({
                 "node": node, "call": failed.call.name(), "file": file, "noticed": noticed, "ended": ended, "needed": is_needed,
+                "applied": applied,
             }));
             hurt.push(*node);
         }
