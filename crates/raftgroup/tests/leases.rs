@@ -244,7 +244,8 @@ async fn a_catalog_command_of_an_earlier_leadership_is_refused_definitely_and_ma
     let dir = tempfile::tempdir().unwrap();
     let cluster = Arc::new(Cluster::found(dir.path(), 3, patient()).await);
     let [old, a, b] = cluster.roles();
-    let term = cluster.group(old).leadership().unwrap().term;
+    let first = cluster.group(old).leadership().unwrap();
+    let term = first.term;
     cluster.script.hold();
     let asked = cluster.script.asked();
     let group = Arc::clone(cluster.group(old));
@@ -263,6 +264,8 @@ async fn a_catalog_command_of_an_earlier_leadership_is_refused_definitely_and_ma
     cluster.heal();
     let mut applied = cluster.group(old).fsm().applied_log_id();
     applied.wait_for(|applied| applied.is_some_and(|log_id| *log_id.leader_id > term)).await.unwrap();
+    // A task of its own ends it, maybe after entries of the next term were applied. Until then the replica seems to lead "again".
+    first.over.cancelled().await;
     cluster.cut(a, old);
     cluster.cut(a, b);
     cluster.leads(old).await;
