@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use drover_keys::NodeId;
 use drover_testkit::Cluster;
-use drover_testkit::cluster::PATIENCE;
+use drover_testkit::cluster::{PATIENCE, http_get};
 use drover_testkit::wait::wait_until;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -20,6 +20,8 @@ const VALUE_BYTES: u64 = 100_000;
 const ALLOWANCE: u64 = 12 << 20;
 /// What has to be there before the transfer is interrupted.
 const STAGED: u64 = 8 << 20;
+/// So many flushed files are compacted.
+const COMPACTED_AT: u64 = 4;
 
 /// Stands before a node, and lets so many bytes pass to it.
 #[derive(Clone)]
@@ -111,6 +113,28 @@ fn staged(folder: &Path) -> u64 {
         .sum()
 }
 
+/// Waits until what was written lies in files of both nodes that run, no compaction of these is due, and the log is purged so far.
+async fn wait_at_rest(cluster: &Cluster, purged_to: u64) {
+    let group = cluster.data_groups()[0].0;
+    for id in [1, 2].map(NodeId) {
+        let figures = async || {
+            let metrics = http_get(&cluster.node(id).admin_address(), "/metrics").await.unwrap().body;
+            ["last_log_index", "flushed_index", "purged_index", "flushed_files"].map(|name| {
+                let name = format!("drover_replica_{name}{{group=\"{group}\"}} ");
+                metrics.lines().find_map(|line| line.strip_prefix(&name)).unwrap().parse::<u64>().unwrap()
+            })
+        };
+        // Of two nodes each has logged all that was acknowledged.
+        let [written, ..] = figures().await;
+        wait_until("the store to be at rest", PATIENCE, async || match figures().await {
+            [_, flushed, purged, files] if flushed >= written && purged >= purged_to && files < COMPACTED_AT => Ok(()),
+            figures => Err(format!("node {id}: logged, flushed, purged, files: {figures:?}")),
+        })
+        .await
+        .unwrap();
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_interrupted_in_the_middle_goes_on_and_sends_nothing_twice() {
     let builder = Cluster::builder().data_groups(1).set("raft.log_retention_entries", 10);
@@ -124,25 +148,19 @@ async fn a_snapshot_interrupted_in_the_middle_goes_on_and_sends_nothing_twice() 
     }
     cluster.wait_ready(PATIENCE).await.unwrap();
     let client = cluster.client_of(NodeId(1)).await.unwrap();
+    // What has arrived of a file is of no use once a compaction has replaced it, and RocksDB rewrites a file that lies over no other one
+    // whenever it likes. So a small one comes first, over which all those of the values lie.
+    for key in ["key", "key 999"] {
+        client.put(key, "").await.unwrap();
+    }
+    wait_at_rest(&cluster, 0).await;
     let mut rng = StdRng::seed_from_u64(1);
     for n in 0..VALUES {
         let mut value = vec![0; VALUE_BYTES as usize];
         rng.fill(&mut value[..]);
         client.put(format!("key {n:03}"), value).await.unwrap();
     }
-    wait_until("the log to be purged", PATIENCE, async || {
-        for id in [1, 2] {
-            let status = cluster.node_status(NodeId(id)).await.map_err(|e| e.to_string())?;
-            let group = cluster.data_groups()[0].0;
-            let purged = status.replicas.iter().find(|r| r.group_id == group).map_or(0, |r| r.purged_index);
-            if purged < VALUES / 2 {
-                return Err(format!("node {id} has purged up to {purged}"));
-            }
-        }
-        Ok(())
-    })
-    .await
-    .unwrap();
+    wait_at_rest(&cluster, VALUES / 2).await;
 
     late.start().unwrap();
     let snapshots = late.data_dir().join("snapshots");
