@@ -12,6 +12,13 @@ use clap::{Parser, Subcommand};
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
+/// jemalloc's options, which `MALLOC_CONF` overrides. What was freed goes back to the system after a second, not after ten: write buffers
+/// and cached blocks take each other's place all the time, and a node would hold the memory of both.
+// SAFETY: jemalloc declares this symbol weakly, as a pointer to a C string, for a program to define.
+#[cfg(target_os = "linux")]
+#[unsafe(export_name = "malloc_conf")]
+static ALLOCATOR_OPTIONS: &u8 = &c"dirty_decay_ms:1000".to_bytes_with_nul()[0];
+
 /// A strongly consistent, range-sharded key-value service.
 #[derive(Debug, Parser)]
 #[command(name = "drover", version, about, after_help = cli::EXIT_CODES)]

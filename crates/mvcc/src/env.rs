@@ -34,8 +34,8 @@ pub struct StoreEnvOptions {
 impl Default for StoreEnvOptions {
     fn default() -> Self {
         Self {
-            block_cache_bytes: 256 << 20,
-            write_buffer_bytes: 96 << 20,
+            block_cache_bytes: 128 << 20,
+            write_buffer_bytes: 64 << 20,
             background_threads: 2,
             background_bytes_per_second: u64::MAX,
             max_open_files: 256,

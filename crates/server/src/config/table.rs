@@ -272,9 +272,9 @@ group = 3
     storage: Storage {
         /// Memory of the stores of all replicas of the node together: uncompressed blocks of their files, and writes that
         /// are not in files yet.
-        "block_cache_bytes" => block_cache_bytes: ByteSize, default "256MiB", range MIB..=u64::MAX;
+        "block_cache_bytes" => block_cache_bytes: ByteSize, default "128MiB", range MIB..=u64::MAX;
         /// The part of `block_cache_bytes` that writes may take which are not in files yet; at most half of it.
-        "write_buffer_bytes" => write_buffer_bytes: ByteSize, default "96MiB", range MIB..=u64::MAX;
+        "write_buffer_bytes" => write_buffer_bytes: ByteSize, default "64MiB", range MIB..=u64::MAX;
         /// Threads that flush and compact, shared by all replicas of the node.
         "background_threads" => background_threads: u64, default "2", range 1..=1024;
         /// Bytes that they write per second, over all replicas of the node: about two thirds of what the disk takes, and of that its share for each

@@ -228,7 +228,7 @@ fn relations_between_settings_are_checked_and_name_the_setting_to_change() {
         (&[("storage.raftlog_queue_bytes", "1MiB")], "storage.raftlog_queue_bytes: 1.0 MiB is below"),
         (
             &[("storage.block_cache_bytes", "100MiB")],
-            "storage.write_buffer_bytes: 96.0 MiB is more than half of storage.block_cache_bytes (100.0 MiB)",
+            "storage.write_buffer_bytes: 64.0 MiB is more than half of storage.block_cache_bytes (100.0 MiB)",
         ),
         (&[("storage.raftlog_max_bytes", "100MiB")], "storage.raftlog_max_bytes: 100.0 MiB is below two files"),
         (&[("raft.snapshot_entries", "100")], "raft.purge_batch_entries: 256 is above raft.snapshot_entries (100)"),
