@@ -23,6 +23,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::brake::{Brake, Slowdown};
+use crate::calm::{PutOff, Unrest, is_calm};
 use crate::cluster::{Cluster, Lag, Prefer};
 use crate::convergence::writers_limit;
 use crate::copy::{Came, Rest, Round, RoundEnd, rows_behind};
@@ -31,7 +32,7 @@ use crate::measure::Measures;
 use crate::options::MigratorOptions;
 use crate::patience::{Signs, commits_are_slow, gives_up, stall};
 use crate::portion::PortionSize;
-use crate::projection::{CALM_COMES, Obstacle, fence_limit, is_calm};
+use crate::projection::{Obstacle, fence_limit};
 use crate::report::Report;
 use crate::turn::may_begin;
 
@@ -88,8 +89,8 @@ struct Memory {
     marks: (Option<(u64, ShardId)>, Arc<CopyMarks>),
     /// When the commits of a fence were last rehearsed.
     rehearsed: Option<Instant>,
-    /// Since when a fence waits for commits that go smoothly, for the first time since the last fence.
-    restless: Option<Instant>,
+    /// Since when the next fence waits for a calm moment.
+    put_off: PutOff,
     /// Why the last step did not work, if it did not.
     failing: Option<String>,
     /// What the target had taken in at the last look.
@@ -105,6 +106,18 @@ struct Memory {
 impl Memory {
     fn report<'a>(&'a self, job: &'a SplitJob, options: &'a MigratorOptions) -> Report<'a> {
         Report { job, options, measures: &self.measures, size: self.size.unwrap_or(0), limit: self.limit }
+    }
+
+    /// Whether waiting for stores costs less than it gains. Not where writers are slowed down until the fence, or outrun the copy: the pause may
+    /// not fit again.
+    fn affords_waiting(&self) -> bool {
+        self.limit.is_none() && !self.falls_behind
+    }
+
+    /// Writers go on meanwhile. That more is left afterwards than before the last round is no sign that rounds have ceased to help: all that
+    /// gathers would be copied behind the fence. And the job waits by its own choice, not for a step that has failed.
+    fn fence_is_put_off(&mut self) {
+        (self.left_before, self.rehearsed, self.failing) = (None, None, None);
     }
 
     /// Takes note of how the job gets on; why it fails now, if it does.
@@ -206,8 +219,8 @@ impl Driver {
         if self.record_pause(job, &mut memory.measures).await? {
             return Ok(Some(Taken::Next));
         }
-        if job.phase != JobPhase::Backfill {
-            (memory.left_before, memory.restless) = (None, None);
+        if job.phase != JobPhase::Backfill || job.paused {
+            (memory.left_before, memory.put_off) = (None, PutOff::default());
         }
         let observed = look.observed(job, &memory.measures, memory.left_before, &self.options, now.into());
         let step = next_step(job, &observed);
@@ -223,6 +236,10 @@ impl Driver {
         if let Some(why) = memory.gives_up(job, &look, &step, &observed, &self.options, now) {
             self.event(job, JobEvent::fail(&why)).await?;
             return Ok(Some(Taken::Next));
+        }
+        let meets_stores = step == JobStep::Fence && look.stores_are_busy() && memory.affords_waiting();
+        if meets_stores && memory.put_off.waits(Unrest::Stores, now) {
+            return Ok(Some(self.put_fence_off(Unrest::Stores, memory)));
         }
         // With writers at work there is always something to copy, and so no other step that would tell how long a commit takes. And
         // writers are not held back for a target that takes nothing.
@@ -255,15 +272,18 @@ impl Driver {
     ) -> Result<Taken, Error> {
         self.rehearse(job, look, &mut memory.measures).await?;
         let (rehearsed, max_pause) = (Instant::now(), Duration::from_millis(job.options.max_pause_ms.into()));
-        if *step == JobStep::Fence
-            && !is_calm(rehearsed - began, max_pause)
-            && rehearsed - *memory.restless.get_or_insert(began) < CALM_COMES
-        {
-            self.waits("the disks of its groups are busy just now".to_owned());
-            return Ok(Taken::Waits(PAUSE));
+        let meets_commits = *step == JobStep::Fence && !is_calm(rehearsed - began, max_pause);
+        if meets_commits && memory.put_off.waits(Unrest::Commits, rehearsed) {
+            return Ok(self.put_fence_off(Unrest::Commits, memory));
         }
         memory.rehearsed = Some(rehearsed);
         Ok(Taken::Next)
+    }
+
+    fn put_fence_off(&self, unrest: Unrest, memory: &mut Memory) -> Taken {
+        memory.fence_is_put_off();
+        self.waits(unrest.explain().to_owned());
+        Taken::Waits(PAUSE)
     }
 
     /// Puts what a fence has cost into the record of the job, once it is no more; whether there was anything to be put there.
@@ -643,4 +663,26 @@ fn handover(job: &SplitJob) -> Result<&Handover, Error> {
 /// What a step rests on was there when the step was decided; whoever sees this looks again.
 fn gone(job: &SplitJob) -> Error {
     Error::definite(Reason::FailedPrecondition, format!("job {} has changed; nothing was changed", job.id))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::projection::{Estimate, is_worth_a_round};
+
+    #[test]
+    fn what_gathers_while_a_fence_is_put_off_is_copied_before_it() {
+        let commit = Duration::from_millis(3);
+        let gathered = Estimate {
+            remaining_bytes: 500_000,
+            bytes_per_second: 10_000_000,
+            commit,
+            target_commit: commit,
+            drain: Duration::ZERO,
+        };
+        let mut memory = Memory { left_before: Some(10_000), ..Memory::default() };
+        assert!(!is_worth_a_round(&gathered, memory.left_before), "rounds that leave ever more come to an end");
+        memory.fence_is_put_off();
+        assert!(is_worth_a_round(&gathered, memory.left_before));
+    }
 }

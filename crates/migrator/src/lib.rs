@@ -23,6 +23,7 @@
 //! Knows nothing of clients, of the wire's messages, or of how groups apply a step.
 
 mod brake;
+mod calm;
 mod cluster;
 mod convergence;
 mod copy;

@@ -72,6 +72,11 @@ impl Look {
         listed.behind(import.map_or(0, |import| import.tracked))
     }
 
+    /// Whether the store of the source's or the target's leader flushes or compacts. Those of the followers are written alike.
+    pub(crate) fn stores_are_busy(&self) -> bool {
+        [&self.source, &self.target].into_iter().flatten().any(|facts| facts.store_is_busy)
+    }
+
     /// Whether the source refuses reads.
     pub(crate) fn reads_held(&self) -> bool {
         self.fence().is_some_and(|fence| fence == Fence::Read)

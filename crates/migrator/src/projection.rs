@@ -9,6 +9,8 @@ use drover_guards::{self as guards, Guard};
 const COMMITS: u32 = 3;
 /// Those of the target between them: the rest of the copy, and the activation.
 const TARGET_COMMITS: u32 = 2;
+/// Both together.
+pub const ALL_COMMITS: u32 = COMMITS + TARGET_COMMITS;
 /// How fast a copy is taken to be before it was measured, in bytes a second.
 const UNMEASURED_RATE: u64 = 10 << 20;
 /// A fence stands at least this long before it is lifted for standing too long.
@@ -66,15 +68,6 @@ pub fn obstacle(estimate: &Estimate, max: Duration) -> Option<Obstacle> {
     }
 }
 
-/// Whether commits go so smoothly at the moment that five of them are likely to fit into a pause of at most `max`, given how long the last
-/// two took. An average forgets slowly and notices late: a disk that stalls does so for a while, and then not.
-pub fn is_calm(last_two: Duration, max: Duration) -> bool {
-    last_two * (COMMITS + TARGET_COMMITS) <= max
-}
-
-/// For how long a calm moment is waited for, at most: where there is none, waiting for it brings nothing.
-pub const CALM_COMES: Duration = Duration::from_secs(3);
-
 /// Whether what is left should be copied before writes are held back, although the pause would fit as it is: while it takes longer
 /// than a commit, and each round leaves less than three quarters of what the one before it left (`before`; `None`: there was none).
 /// So what a range is written while it is copied, which grows with its size, is copied before the fence and not behind it.
@@ -131,12 +124,6 @@ mod tests {
 
     fn ms(ms: u64) -> Duration {
         Duration::from_millis(ms)
-    }
-
-    #[test]
-    fn a_moment_is_calm_when_commits_leave_more_than_half_of_the_pause() {
-        assert!(is_calm(ms(20), ms(100)));
-        assert!(!is_calm(ms(21), ms(100)));
     }
 
     #[test]

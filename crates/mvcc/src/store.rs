@@ -196,6 +196,14 @@ impl GroupStore {
         tells(properties::IS_WRITE_STOPPED) || tells(properties::ACTUAL_DELAYED_WRITE_RATE)
     }
 
+    /// Whether a flush or a compaction is under way; a compaction is until the files that it has replaced are deleted.
+    pub fn is_busy(&self) -> bool {
+        let tells = |name| engine::property(&self.db, Family::Data, name) != 0;
+        // In step nothing may depend on time, and RocksDB's threads count themselves out only after they have woken who waits for them.
+        !self.resources.options.in_step
+            && (tells(properties::NUM_RUNNING_FLUSHES) || tells(properties::NUM_RUNNING_COMPACTIONS))
+    }
+
     /// Waits for as long as RocksDB has the next writer wait. Whoever writes then goes on at once.
     ///
     /// # Errors

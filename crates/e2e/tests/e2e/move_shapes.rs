@@ -18,6 +18,8 @@ use drover_testkit::shuttle::{Pace, Shuttle};
 use drover_testkit::wait::wait_until;
 use drover_testkit::workload::Load;
 use futures::StreamExt;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
 use tokio_util::sync::CancellationToken;
 
 const ME: &str = "test";
@@ -427,5 +429,30 @@ async fn a_node_that_hears_of_no_new_routes_answers_nothing_by_its_old_ones() {
     deaf.arm(None, None).unwrap();
     deaf.start().unwrap();
     stage.cluster.wait_ready(PATIENCE).await.unwrap();
+    stage.assert_all_is(&book).await;
+}
+
+/// Nothing else is in the way of this fence; the flush takes half a minute.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_fence_waits_for_a_store_that_flushes() {
+    let builder = Cluster::builder().set("storage.background_bytes_per_second", 1 << 20);
+    let stage = Stage::of(builder.set("storage.flush_interval_ms", 3_600_000)).await;
+    // More than a write buffer holds, beside the range; no codec makes it less.
+    let mut value = vec![0; 2 << 20];
+    StdRng::seed_from_u64(1).fill(&mut value[..]);
+    let value = Bytes::from(value);
+    let mut book = stage.put_all((0..18).map(|n| (format!("a/{n}"), value.clone()))).await;
+    let shuttle = stage.shuttle(interval("c", "d"));
+    let job = shuttle.begin(Pace::FREELY).await.unwrap();
+    wait_until("the job to wait for the flush", PATIENCE, async || {
+        let status = stage.client.job(job).await.map_err(|error| error.to_string())?;
+        let (known, progress) = (status.job.unwrap(), status.progress.unwrap_or_default());
+        assert_eq!(known.fences, 0, "writes were held back while the store flushes");
+        if progress.waits_for.contains("flush or compact") { Ok(()) } else { Err(progress.waits_for) }
+    })
+    .await
+    .unwrap();
+    book.extend(stage.put_all([("c/meanwhile".to_owned(), value)]).await);
+    assert_eq!(shuttle.ended(job, 2 * PATIENCE).await.unwrap(), JobPhase::Done);
     stage.assert_all_is(&book).await;
 }

@@ -150,9 +150,8 @@ pub fn encode_move_facts(facts: &MoveFacts) -> Bytes {
         txn_horizon: source.txn_horizon.raw(),
         record_horizon: source.record_horizon.raw(),
     });
-    v1::MoveFacts { retired: facts.retired, source, import: facts.import.as_ref().map(encode_import) }
-        .encode_to_vec()
-        .into()
+    let import = facts.import.as_ref().map(encode_import);
+    v1::MoveFacts { retired: facts.retired, source, import, store_is_busy: facts.store_is_busy }.encode_to_vec().into()
 }
 
 /// What a group's log says of a job, from bytes.
@@ -175,6 +174,7 @@ pub fn decode_move_facts(bytes: Bytes) -> Result<MoveFacts, Error> {
         retired: message.retired,
         source: message.source.map(source).transpose().map_err(malformed)?,
         import: message.import.map(decode_import).transpose().map_err(malformed)?,
+        store_is_busy: message.store_is_busy,
     })
 }
 

@@ -15,6 +15,8 @@ pub struct MoveFacts {
     pub source: Option<SourceFacts>,
     /// The range moves here.
     pub import: Option<ImportJob>,
+    /// The store of the replica that tells this flushes or compacts just now. No log says so, and nothing that is safe rests on it.
+    pub store_is_busy: bool,
 }
 
 /// What a source says of a range that moves away.

@@ -35,7 +35,7 @@ pub struct MoveView {
     /// Dropped before the store it belongs to.
     snapshot: StoreSnapshot,
     state: GroupState,
-    _home: Arc<StoreHome>,
+    home: Arc<StoreHome>,
 }
 
 impl FsmHandle {
@@ -48,7 +48,7 @@ impl FsmHandle {
         let home = self.shared.cell.load().home;
         let snapshot = home.store().snapshot();
         let state = state::decode(snapshot.meta(MetaKey::GroupState)?.as_deref())?;
-        Ok(MoveView { snapshot, state, _home: home })
+        Ok(MoveView { snapshot, state, home })
     }
 }
 
@@ -58,7 +58,7 @@ impl MoveView {
         &self.state
     }
 
-    /// What the log says of `job`.
+    /// What the log says of `job`, and how the store is doing.
     ///
     /// # Errors
     /// If the store fails.
@@ -69,7 +69,12 @@ impl MoveView {
             Some(source) => Some(self.source_facts(source)?),
             None => None,
         };
-        Ok(MoveFacts { retired, source, import: moves.import(job).cloned() })
+        Ok(MoveFacts {
+            retired,
+            source,
+            import: moves.import(job).cloned(),
+            store_is_busy: self.home.store().is_busy(),
+        })
     }
 
     fn source_facts(&self, source: &SourceJob) -> Result<SourceFacts, ReadError> {

@@ -58,5 +58,6 @@ pub fn cases() -> Vec<Case> {
         case("MoveFacts/retired", MoveFacts { retired: true, ..Default::default() }),
         case("MoveFacts/source", MoveFacts { source: Some(source), ..Default::default() }),
         case("MoveFacts/import", MoveFacts { import, ..Default::default() }),
+        case("MoveFacts/busy", MoveFacts { store_is_busy: true, ..Default::default() }),
     ]
 }
