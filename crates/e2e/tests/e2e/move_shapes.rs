@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_client::{
-    Client, End, Expectation, GroupId, Interval, JobPhase, NodeId, Reason, ReplicaState, Timestamp, Update,
+    Client, End, Expectation, GroupId, Interval, JobPhase, NodeId, Reason, ReplicaState, ScanQuery, Timestamp, Update,
 };
 use drover_guards::{CrashPoint, Place};
 use drover_testkit::Cluster;
@@ -319,8 +319,10 @@ async fn what_was_deleted_and_what_expires_during_the_move_stays_gone_and_is_the
 #[tokio::test(flavor = "multi_thread")]
 async fn a_range_full_of_locks_whose_coordinators_are_gone_moves_when_they_are_resolved() {
     const TXNS: usize = 10_000;
+    const AT_ONCE: usize = 1_000;
     const PREPARED: CrashPoint = CrashPoint::At(Place::TxnPrepared);
-    let builder = Cluster::builder().set("txn.lock_ttl_ms", 20_000).set("limits.max_requests", 20_000);
+    // Each that waits keeps its locks alive: the more often, the less is left of a slow machine for those that are still to be prepared.
+    let builder = Cluster::builder().set("txn.lock_ttl_ms", 40_000).set("limits.max_requests", 20_000);
     let stage = Stage::of(builder).await;
     let (cluster, [here, there, lost]) = (&stage.cluster, [NodeId(1), NodeId(2), NodeId(3)]);
     for (group, node) in [(GroupId::DEFAULT, here), (GroupId(2), here), (GroupId(3), there)] {
@@ -340,8 +342,10 @@ async fn a_range_full_of_locks_whose_coordinators_are_gone_moves_when_they_are_r
         txn.put(keys[first].clone(), "never");
         txn.put(keys[1 - first].clone(), "never");
         txns.spawn(txn.commit());
+        if txns.len().is_multiple_of(AT_ONCE) {
+            coordinator.wait_held(PREPARED, txns.len(), PATIENCE).await.unwrap();
+        }
     }
-    coordinator.wait_held(PREPARED, TXNS, 2 * PATIENCE).await.unwrap();
     coordinator.arm(None, None).unwrap();
     coordinator.kill().unwrap();
     txns.shutdown().await;
@@ -378,6 +382,11 @@ async fn a_range_full_of_locks_whose_coordinators_are_gone_moves_when_they_are_r
         assert_eq!(ended, JobPhase::Done);
     };
     tokio::join!(writing, moving);
+    // Thousands of locks may be left outside of the range, and whoever reads there first has to resolve them all.
+    let mut others = stage.client.with_deadline(2 * PATIENCE).scan(ScanQuery::new(interval("t", "u")));
+    while let Some(page) = others.next_page().await.unwrap() {
+        assert!(page.entries.is_empty(), "{:?} was never committed", page.entries[0].key);
+    }
     stage.assert_all_is(&book).await;
 }
 
