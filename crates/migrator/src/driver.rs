@@ -215,7 +215,9 @@ impl Driver {
         if job.phase == JobPhase::Failed {
             memory.measures.forget_lifted();
         }
-        memory.measures.locked(look.oldest_lock(), self.options.old_lock, now.into());
+        if let Some(locks) = look.locks() {
+            memory.measures.locks.seen(locks, self.options.old_lock, now.into());
+        }
         if self.record_pause(job, &mut memory.measures).await? {
             return Ok(Some(Taken::Next));
         }
@@ -345,13 +347,18 @@ impl Driver {
         );
         let source = source.inspect_err(|error| tracing::debug!(job = %job.id, %error, "the source says nothing")).ok();
         let target = target.inspect_err(|error| tracing::debug!(job = %job.id, %error, "the target says nothing")).ok();
-        let is_new = !is_seen && matches!(job.phase, JobPhase::Fence | JobPhase::DeltaCopy | JobPhase::Cutover);
-        let now = match is_new || job.phase == JobPhase::Failed {
-            true => self.cluster.fresh(deadline).await.ok(),
-            false => None,
-        };
         let has_turn = may_begin(job, catalog.jobs().map(|job| &**job), self.options.jobs_at_once);
-        Look { source, target, now, incapable: !are_capable(job, catalog), has_turn }
+        let look = Look { source, target, now: None, incapable: !are_capable(job, catalog), has_turn };
+        let needs_time = match job.phase {
+            JobPhase::Planned | JobPhase::Backfill => look.is_locked(),
+            JobPhase::Fence | JobPhase::DeltaCopy | JobPhase::Cutover => !is_seen,
+            JobPhase::Failed => true,
+            JobPhase::Cleanup | JobPhase::Done | JobPhase::Abandoning | JobPhase::Abandoned => false,
+        };
+        match needs_time {
+            true => Look { now: self.cluster.fresh(deadline).await.ok(), ..look },
+            false => look,
+        }
     }
 
     async fn take(
@@ -397,6 +404,8 @@ impl Driver {
             JobStep::ResolveLocks => {
                 let left = self.cluster.resolve_locks(&job.interval, Instant::now() + LOOK).await?;
                 if left > 0 {
+                    // It is the locks that are waited for, whatever went wrong before.
+                    memory.failing = None;
                     return Ok(Taken::Waits(SHORT_PAUSE));
                 }
             }

@@ -28,6 +28,7 @@ mod cluster;
 mod convergence;
 mod copy;
 mod driver;
+mod locks;
 mod look;
 mod measure;
 mod migrator;

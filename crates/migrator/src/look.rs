@@ -8,6 +8,7 @@ use drover_hlc::{PhysicalMs, Timestamp};
 use tokio::time::Instant;
 
 use crate::convergence::RoundOutcome;
+use crate::locks::Sighting;
 use crate::measure::Measures;
 use crate::options::MigratorOptions;
 use crate::projection::{Estimate, Obstacle, fence_limit, is_worth_a_round, likely_bytes, obstacle, projected_pause};
@@ -128,9 +129,14 @@ impl Look {
         obstacle(&estimate(self.behind().1, measures), Duration::from_millis(job.options.max_pause_ms.into()))
     }
 
-    /// The oldest snapshot of a transaction that holds a lock in the range.
-    pub(crate) fn oldest_lock(&self) -> Option<Timestamp> {
-        self.source.as_ref()?.source.as_ref()?.oldest_lock
+    /// What is seen of the locks in the range; `None` if the source says nothing of it.
+    pub(crate) fn locks(&self) -> Option<Sighting> {
+        Some(Sighting { oldest: self.source.as_ref()?.source.as_ref()?.oldest_lock, oracle: self.now })
+    }
+
+    /// Whether a lock is seen to stand in the range.
+    pub(crate) fn is_locked(&self) -> bool {
+        self.locks().is_some_and(|locks| locks.oldest.is_some())
     }
 
     /// What the next step depends on. `left_before`: what was behind before the last round of catching up.
@@ -149,8 +155,8 @@ impl Look {
             pause_fits: measures.stays_open(now).is_none()
                 && self.projected(measures) <= max_pause
                 && !is_worth_a_round(&estimate(self.behind().1, measures), left_before),
-            old_lock: measures.has_old_lock(),
-            locked: self.oldest_lock().is_some(),
+            old_lock: measures.locks.are_old(),
+            locked: self.is_locked(),
             overrun: measures.fenced_for(now) > fence_limit(max_pause),
             failed_for_long: job.phase == JobPhase::Failed
                 && job.failure.as_ref().is_some_and(|failure| self.is_past(failure.at, options.failed_copy_kept)),
@@ -172,7 +178,7 @@ pub(crate) fn estimate(remaining_bytes: u64, measures: &Measures) -> Estimate {
         bytes_per_second: measures.bytes_per_second(),
         commit: measures.commit(),
         target_commit: measures.target_commit(),
-        drain: measures.drain(),
+        drain: measures.locks.drain(),
     }
 }
 

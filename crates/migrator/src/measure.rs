@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use drover_catalog::job::{CopyTime, JobPause};
-use drover_hlc::Timestamp;
 use tokio::time::Instant;
 
+use crate::locks::Locks;
 use crate::projection::open_after;
 
 /// Weight of the newest of a series of measurements.
@@ -34,10 +34,8 @@ pub struct Measures {
     held: Option<Held>,
     /// Since when only the writers are in the way of the fence.
     catching_up: Option<Instant>,
-    /// The oldest lock in the range, since when it is seen to stand, and for how long it was.
-    lock: Option<(Timestamp, Instant, Duration)>,
-    /// It has stood for so long that it is resolved before a fence.
-    lock_is_old: bool,
+    /// Those in the range.
+    pub(crate) locks: Locks,
     /// How long requests were held back when they last were.
     pub last_pauses: Option<Pauses>,
     /// When that ended.
@@ -124,24 +122,6 @@ impl Measures {
     /// How long one of the target takes; as long as the others if there was none.
     pub fn target_commit(&self) -> Duration {
         self.target_commit_s.0.map_or(self.commit(), Duration::from_secs_f64)
-    }
-
-    /// The oldest lock in the range is this one now. It is old when it was seen to stand for `old`.
-    pub fn locked(&mut self, oldest: Option<Timestamp>, old: Duration, now: Instant) {
-        let since = |lock| self.lock.filter(|(known, ..)| *known == lock).map_or(now, |(_, since, _)| since);
-        self.lock = oldest.map(|lock| (lock, since(lock), now - since(lock)));
-        self.lock_is_old = self.lock.is_some_and(|(.., stood)| stood >= old);
-    }
-
-    /// Whether a transaction holds a lock in the range that is resolved before a fence.
-    pub fn has_old_lock(&self) -> bool {
-        self.lock_is_old
-    }
-
-    /// How long a fence is likely to wait for locks in the range: as long again as the oldest one was seen to stand. Most are gone before
-    /// they are seen twice; how old a transaction is says little of how long it will hold its locks.
-    pub fn drain(&self) -> Duration {
-        self.lock.filter(|_| !self.lock_is_old).map_or(Duration::ZERO, |(.., stood)| stood)
     }
 
     /// The fence of this number is about to be proposed. Proposed again, it is the same one.
@@ -271,20 +251,6 @@ mod tests {
         measures.backfilled(1_000, Duration::from_micros(20_500));
         measures.backfilled(500, Duration::from_micros(9_600));
         assert_eq!(measures.copy_time(), Some(CopyTime { bytes: 1_500, ms: 33 }));
-    }
-
-    #[test]
-    fn locks_are_expected_to_stand_as_long_as_the_oldest_one_was_seen_to() {
-        let (mut measures, began) = (Measures::default(), Instant::now());
-        let lock = |n: u64| Some(Timestamp::from_raw(n));
-        // Milliseconds, the oldest lock then, how long locks are likely to stand.
-        let table =
-            [(0, lock(5), 0), (40, lock(5), 40), (90, lock(5), 0), (91, lock(7), 0), (95, None, 0), (99, lock(7), 0)];
-        for (at, oldest, expect) in table {
-            measures.locked(oldest, Duration::from_millis(90), began + Duration::from_millis(at));
-            assert_eq!(measures.drain(), Duration::from_millis(expect), "{at} ms");
-            assert_eq!(measures.has_old_lock(), at == 90, "{at} ms");
-        }
     }
 
     #[test]

@@ -17,7 +17,7 @@ pub struct MigratorOptions {
     pub jobs_at_once: usize,
     /// Writers that outrun a copy are slowed down to no less than this, in bytes a second; zero: they are not slowed down.
     pub slowest_writers: u64,
-    /// A transaction that reads an older snapshot than this is resolved before writes are held back.
+    /// Locks that have stood for so long are gone before writes are held back.
     pub old_lock: Duration,
     /// How long a job that has failed keeps its copy, for another attempt.
     pub failed_copy_kept: Duration,

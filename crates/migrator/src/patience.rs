@@ -95,10 +95,11 @@ impl Stall<'_> {
                 )
             }
             Stall::Pause(Obstacle::Locks) => {
-                let stood = measures.drain().as_millis();
+                let stood = measures.locks.stood().as_millis();
                 format!(
                     "transactions hold locks in the range, the oldest one for {stood} ms by now, and writes may be held back for \
-                     {allowed} ms: allow a longer pause or make these transactions shorter, and retry"
+                     {allowed} ms: end these transactions (`drover txn list`) or make them shorter, or allow a longer pause if their locks \
+                     stand for less than a second, and retry"
                 )
             }
             Stall::Pause(Obstacle::Writers) => {

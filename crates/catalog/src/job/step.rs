@@ -90,7 +90,7 @@ pub struct Observed {
     /// What a fence now would likely cost is within the budget of the job, and another round of catching up would not make it
     /// noticeably less.
     pub pause_fits: bool,
-    /// A transaction has held a lock in the interval for so long that it has to be resolved before the fence.
+    /// Locks have stood in the interval for so long that they have to be resolved before the fence.
     pub old_lock: bool,
     /// A lock stands in the interval.
     pub locked: bool,

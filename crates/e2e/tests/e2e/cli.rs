@@ -3,10 +3,10 @@
 use std::process::Stdio;
 use std::time::Duration;
 
-use drover_client::{Client, NodeId, TransactionStatus};
+use drover_client::{Client, NodeId, TransactionStatus, TxnId};
 use drover_guards::{CrashPoint, Place};
 use drover_testkit::Cluster;
-use drover_testkit::cluster::{PATIENCE, Split, drover_binary};
+use drover_testkit::cluster::{ClusterBuilder, PATIENCE, Split, drover_binary};
 use drover_testkit::terminal::Terminal;
 use drover_testkit::wait::wait_until;
 use serde_json::Value;
@@ -382,11 +382,9 @@ async fn transactions_are_measured_and_the_bank_is_audited() {
     assert!(ended.code == 5 && ended.err.contains("all keys lie in one group"), "{} {}", ended.code, ended.err);
 }
 
-/// A transaction whose coordinator is gone, with locks that live for a while.
-#[tokio::test(flavor = "multi_thread")]
-async fn what_a_lost_coordinator_has_locked_is_listed_kept_alive_and_settled_by_hand() {
-    let builder = Cluster::builder().data_groups(2).set("txn.lock_ttl_ms", 60_000);
-    let cluster = builder.start().await.unwrap();
+/// A cluster in which `a` and `z` are locked, for a minute, by a transaction whose coordinator is gone.
+async fn with_lost_transaction(builder: ClusterBuilder) -> (Cluster, TxnId) {
+    let cluster = builder.data_groups(2).set("txn.lock_ttl_ms", 60_000).start().await.unwrap();
     let node = cluster.node(NodeId(3));
     let point = CrashPoint::At(Place::TxnPrepared);
     node.crash_at(Some(&point.to_string()));
@@ -403,7 +401,40 @@ async fn what_a_lost_coordinator_has_locked_is_listed_kept_alive_and_settled_by_
     node.crash_at(None);
     node.start().unwrap();
     cluster.wait_ready(PATIENCE).await.unwrap();
+    (cluster, id)
+}
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_that_fails_for_an_old_lock_has_held_no_write_back_and_ends_when_it_is_retried() {
+    let (cluster, txn) = with_lost_transaction(Cluster::builder().set("migration.catch_up_ms", 3_000)).await;
+    let (cli, client) = (Cli::of(&cluster), cluster.client().await.unwrap().with_deadline(PATIENCE));
+    all_can_move(&client).await;
+    let now_ms = async || client.put("y", "").await.unwrap().physical().unix_ms();
+    let locked_by = now_ms().await;
+    wait_until("the lock to be a second old", PATIENCE, async || match now_ms().await - locked_by {
+        1_000.. => Ok(()),
+        ms => Err(format!("{ms} ms")),
+    })
+    .await
+    .unwrap();
+
+    let route = cli.json("route list").await["routes"][0]["route"].as_u64().unwrap();
+    let id = cli.json(&format!("route move {route} --to-group 3 --max-pause 1s")).await["job"].as_u64().unwrap();
+    assert_eq!(cli.run(&format!("job watch {id}")).await.code, 6);
+    let failed = cli.json(&format!("job show {id}")).await;
+    assert_eq!(failed["fences"], 0, "{failed}");
+    assert!(failed["failure"]["why"].as_str().unwrap().contains("hold locks"), "{failed}");
+
+    cli.text(&format!("txn resolve {txn} --force")).await;
+    assert_ne!(cli.json(&format!("job retry {id}")).await["phase"], "failed");
+    let text = cli.text(&format!("job watch {id}")).await;
+    assert!(text.ends_with(&format!("job {id} from group 2 to group 3: done\n")), "{text}");
+    assert_eq!(client.get("a").await.unwrap(), None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_a_lost_coordinator_has_locked_is_listed_kept_alive_and_settled_by_hand() {
+    let (cluster, id) = with_lost_transaction(Cluster::builder()).await;
     let (cli, client) = (Cli::of(&cluster), cluster.client().await.unwrap());
     let listed = cli.json("txn list").await;
     assert_eq!((listed["id"].as_str(), listed["primary"].as_str()), (Some(&*id.to_string()), Some("a")), "{listed}");

@@ -380,6 +380,8 @@ async fn a_range_full_of_locks_whose_coordinators_are_gone_moves_when_they_are_r
         let ended = shuttle.ended(job, 3 * PATIENCE).await.unwrap();
         stop.cancel();
         assert_eq!(ended, JobPhase::Done);
+        let known = shuttle.status(job).await.unwrap().job.unwrap();
+        assert_eq!(known.fences, 1, "writes were held back in vain, for locks that were known to stand");
     };
     tokio::join!(writing, moving);
     // Thousands of locks may be left outside of the range, and whoever reads there first has to resolve them all.
