@@ -28,8 +28,19 @@ const ARENA_BLOCK_BYTES: usize = 256 << 10;
 /// Part of a data memtable that is a filter over its keys. Taken at once, so it counts for idle groups.
 const MEMTABLE_FILTER_RATIO: f64 = 0.01;
 const MEMTABLES_PER_FAMILY: i32 = 4;
-/// Flushed files of a family that are compacted together.
-const COMPACTION_FILES: u64 = 4;
+/// Flushed files of a family that are compacted together. Each compaction of them rewrites all of the level below; twice RocksDB's number,
+/// as the stores of a node share their write buffers, and flush files of a third of the size that it reckons with.
+pub(crate) const COMPACTION_FILES: u64 = 8;
+/// Largest level that flushed files are compacted into: about as much as they have together.
+const BASE_LEVEL_BYTES: u64 = 128 << 20;
+/// Files that compactions write into the base level and the one below it. One at a time is compacted further, with those that it lies over.
+const FILE_BYTES: u64 = 16 << 20;
+/// They are so many times as large in each level further down, so that a large store does not have too many of them.
+const FILE_GROWTH: i32 = 2;
+/// Of zstd, for the lowest level. In a store of a few hundred megabytes every compaction writes that one.
+const ZSTD_LEVEL: i32 = 1;
+/// RocksDB's default, which only zlib looks at.
+const WINDOW_BITS: i32 = -14;
 /// A file of which at least this part are deletions is compacted with what lies below it: they make room only there. Where all that is
 /// written is removed again, sooner or later, half of each file are deletions; files must not be marked for that, as each of them lies over
 /// all the others.
@@ -175,9 +186,13 @@ fn descriptor(family: Family, env: &EnvResources, gc: Option<&Arc<GcState>>) -> 
     options.set_arena_block_size(ARENA_BLOCK_BYTES);
     options.set_max_write_buffer_number(MEMTABLES_PER_FAMILY);
     options.set_level_zero_file_num_compaction_trigger(COMPACTION_FILES as i32);
+    options.set_max_bytes_for_level_base(BASE_LEVEL_BYTES);
+    options.set_target_file_size_base(FILE_BYTES);
+    options.set_target_file_size_multiplier(FILE_GROWTH);
     options.set_disable_auto_compactions(env.options.in_step);
     options.set_compression_type(DBCompressionType::Lz4);
     options.set_bottommost_compression_type(DBCompressionType::Zstd);
+    options.set_bottommost_compression_options(WINDOW_BITS, ZSTD_LEVEL, 0, 0, true);
     if family == Family::Data {
         // Filters are over rows, since a read of a key asks for any version of it; and over versions, since each one that is
         // written into a range that moves, or copied, is looked for first, and is not there.

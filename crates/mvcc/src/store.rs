@@ -337,7 +337,8 @@ mod tests {
                 }
                 batch.commit().unwrap();
                 store.flush().unwrap();
-                assert!(Family::ALL.into_iter().all(|family| engine::flushed_files(&store.db, family) < 4));
+                let is_due = |family| engine::flushed_files(&store.db, family) >= engine::COMPACTION_FILES;
+                assert!(!Family::ALL.into_iter().any(is_due));
                 let files = store.db.live_files().unwrap();
                 rewritten |= files.iter().any(|file| file.level > 0);
                 let mut files: Vec<_> = files.into_iter().map(|file| (file.name, file.size)).collect();

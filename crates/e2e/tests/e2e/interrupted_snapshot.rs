@@ -21,7 +21,7 @@ const ALLOWANCE: u64 = 12 << 20;
 /// What has to be there before the transfer is interrupted.
 const STAGED: u64 = 8 << 20;
 /// So many flushed files are compacted.
-const COMPACTED_AT: u64 = 4;
+const COMPACTED_AT: u64 = 8;
 
 /// Stands before a node, and lets so many bytes pass to it.
 #[derive(Clone)]
