@@ -49,8 +49,10 @@ pub(crate) struct Sweeper {
 struct Place {
     /// The first row that was not looked at; empty between two sweeps.
     next: Vec<u8>,
-    /// What had a safe point when the sweep began. Nothing is known of the rest: it may get one, as a range that has moved does.
+    /// What had a safe point when the sweep began. The rest may get one, as a range that has moved does.
     ruled: Vec<PhysicalRange>,
+    /// Whether the sweep has passed a row that would die if it had one.
+    spared: bool,
 }
 
 impl Sweeper {
@@ -70,22 +72,24 @@ impl Sweeper {
         let swept = self.part(&mut place, db, gc, bytes);
         if swept.is_err() {
             *place = Place::default();
+            self.expect(Timestamp::ZERO);
         }
         swept
     }
 
     fn part(&self, place: &mut Place, db: &Db, gc: &GcState, bytes: usize) -> Result<Swept, StoreError> {
         let rules = gc.acting();
-        let Place { next, ruled } = place;
+        let Place { next, ruled, spared } = place;
         let (ranges, due) = (rules.ranges(), self.due.load(Ordering::Acquire));
         if next.is_empty() {
-            if *ruled == ranges && rules.highest().is_none_or(|highest| highest.raw() < due) {
+            let is_due = rules.highest().is_some_and(|highest| highest.raw() >= due);
+            if !is_due && (!*spared || *ruled == ranges) {
                 return Ok(Swept::default());
             }
-            *ruled = ranges;
+            (*ruled, *spared) = (ranges, false);
             self.due.store(u64::MAX, Ordering::Release);
         } else if *ruled != ranges {
-            // Something was passed, or will be, without a safe point: the next sweep is not to be spared.
+            // What is spared, before or from now on, may have a safe point by the end of this sweep.
             ruled.clear();
         }
         let mut swept = Swept::default();
@@ -111,11 +115,11 @@ impl Sweeper {
                 Rank::Superseded if !dead.rows.is_empty() => dead.rows.push(key.to_vec()),
                 // Compactions remove it.
                 Rank::Superseded => {}
-                Rank::Live | Rank::Base(_) => {
-                    if let Some(dies_at) = dies_at(value).filter(|_| ranker.has_safe_point()) {
-                        self.expect(dies_at.max(commit_ts));
-                    }
-                }
+                Rank::Live | Rank::Base(_) => match dies_at(value) {
+                    Some(dies_at) if ranker.has_safe_point() => self.expect(dies_at.max(commit_ts)),
+                    Some(_) => *spared = true,
+                    None => {}
+                },
             }
             rows.next();
         }

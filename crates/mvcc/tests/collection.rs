@@ -127,6 +127,25 @@ fn a_sweep_begins_only_when_something_may_be_removed() {
 }
 
 #[test]
+fn a_range_that_is_pinned_or_let_go_is_reason_for_a_sweep_only_if_something_in_it_was_spared() {
+    let fixture = Fixture::new();
+    // All keys before `m` have a safe point; the others too, unless they are pinned.
+    let looked_at = |pinned| {
+        let (stays, moves) = (rule(interval("", Some("m")), 10, false), rule(interval("m", None), 10, pinned));
+        fixture.store.set_gc(GcRules([stays.0, moves.0].concat()));
+        fixture.store.flush().unwrap();
+        let swept = fixture.store.sweep(usize::MAX).unwrap();
+        (swept.bytes > 0, swept.removed)
+    };
+    put(&fixture.store, &[("a", 1, value("1")), ("x", 1, value("1"))]);
+    assert_eq!(looked_at(false), (true, 0), "nothing is known of a store that was opened");
+    assert_eq!([true, false, true].map(looked_at), [(false, 0); 3], "nothing in it dies");
+    put(&fixture.store, &[("x", 2, Stored::Tombstone)]);
+    assert_eq!([true, true].map(looked_at), [(true, 0), (false, 0)], "it is found to be pinned, once");
+    assert_eq!([false, true].map(looked_at), [(true, 2), (false, 0)]);
+}
+
+#[test]
 fn the_space_of_what_was_deleted_is_given_back_though_nothing_else_is_written() {
     const KEYS: u64 = 2_000;
     let fixture = Fixture::new();
