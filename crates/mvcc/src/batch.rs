@@ -7,6 +7,7 @@ use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_keys::{Interval, JobId, LogicalKey, ShardId, key_prefix, split_versioned_key};
+use parking_lot::Mutex;
 use rocksdb::WriteBatch;
 
 use crate::bounds::PhysicalRange;
@@ -47,6 +48,8 @@ pub struct Batch<'a> {
     tracking: Vec<Tracking>,
     /// No version of the committed state is younger.
     youngest: Timestamp,
+    /// The last record that was looked for and is not in the committed state. It is the one that is written next, as a rule.
+    absent_record: Mutex<Vec<u8>>,
     bytes: usize,
 }
 
@@ -75,6 +78,7 @@ impl<'a> Batch<'a> {
             emptied: Vec::new(),
             tracking: Vec::new(),
             youngest: Timestamp::MAX,
+            absent_record: Mutex::default(),
             bytes: 0,
         }
     }
@@ -221,7 +225,11 @@ impl<'a> Batch<'a> {
     /// The stored bytes of a row.
     fn stored(&self, kind: RowKind, row: &[u8]) -> Result<Option<Bytes>, StoreError> {
         match kind {
-            RowKind::Record => self.get(Family::Records, &self.records, row),
+            RowKind::Record => match self.records.get(row) {
+                Some(own) => Ok(own.clone()),
+                None if *self.absent_record.lock() == row => Ok(None),
+                None => self.base.get(Family::Records, row),
+            },
             RowKind::Version => match self.data.get(row) {
                 Some(own) => Ok(Some(Bytes::copy_from_slice(own))),
                 None => self.base.get(Family::Data, row),
@@ -316,7 +324,12 @@ impl<'a> Batch<'a> {
         kind: RecordKind,
         name: &[u8],
     ) -> Result<Option<Bytes>, StoreError> {
-        self.get(Family::Records, &self.records, &record_key(shard, route_key, kind, name))
+        let row = record_key(shard, route_key, kind, name);
+        let record = self.stored(RowKind::Record, &row)?;
+        if record.is_none() && !self.records.contains_key(&row) {
+            *self.absent_record.lock() = row;
+        }
+        Ok(record)
     }
 
     /// Writes a record, or replaces it.

@@ -7,7 +7,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::engine::Family;
 use crate::record::decode_record_key;
-use crate::value::Stored;
+use crate::value::unframed;
 
 const SHARD_BYTES: usize = 8;
 
@@ -88,7 +88,7 @@ impl RawRow {
             RowKind::Version => {
                 let DataKey { key, commit_ts, .. } = DataKey::decode(&physical).map_err(|e| malformed(&e))?;
                 let value = self.value.as_ref().ok_or(BadRow::VersionWithoutValue)?;
-                Stored::decode(value).map_err(|e| malformed(&e))?;
+                unframed(value).map_err(|e| malformed(&e))?;
                 (key.route_key, Some(Timestamp::from_raw(commit_ts)))
             }
             RowKind::Record => {

@@ -52,18 +52,28 @@ impl Stored {
 
     /// Reads stored bytes; the error says what is wrong with them.
     pub fn decode(bytes: &[u8]) -> Result<Self, String> {
-        match bytes.split_first() {
-            Some((&PUT, value)) => Ok(Stored::Put { value: Bytes::copy_from_slice(value), expire_at: None }),
-            Some((&PUT_EXPIRING, rest)) => {
-                let (expiry, value) = rest.split_first_chunk().ok_or("value ends inside its expiry timestamp")?;
-                let expire_at = Some(Timestamp::from_raw(u64::from_be_bytes(*expiry)));
-                Ok(Stored::Put { value: Bytes::copy_from_slice(value), expire_at })
-            }
-            Some((&TOMBSTONE, [])) => Ok(Stored::Tombstone),
-            Some((&TOMBSTONE, rest)) => Err(format!("{} bytes after a tombstone", rest.len())),
-            Some((header, _)) => Err(format!("unknown value header {header:#04x}")),
-            None => Err("value without a header".to_owned()),
+        Ok(match unframed(bytes)? {
+            Some((value, expire_at)) => Stored::Put { value: Bytes::copy_from_slice(value), expire_at },
+            None => Stored::Tombstone,
+        })
+    }
+}
+
+/// The client's bytes, and when they expire.
+type Unframed<'a> = (&'a [u8], Option<Timestamp>);
+
+/// What stored bytes hold, without a copy of it; `None`: a tombstone. The error says what is wrong with them.
+pub(crate) fn unframed(bytes: &[u8]) -> Result<Option<Unframed<'_>>, String> {
+    match bytes.split_first() {
+        Some((&PUT, value)) => Ok(Some((value, None))),
+        Some((&PUT_EXPIRING, rest)) => {
+            let (expiry, value) = rest.split_first_chunk().ok_or("value ends inside its expiry timestamp")?;
+            Ok(Some((value, Some(Timestamp::from_raw(u64::from_be_bytes(*expiry))))))
         }
+        Some((&TOMBSTONE, [])) => Ok(None),
+        Some((&TOMBSTONE, rest)) => Err(format!("{} bytes after a tombstone", rest.len())),
+        Some((header, _)) => Err(format!("unknown value header {header:#04x}")),
+        None => Err("value without a header".to_owned()),
     }
 }
 
