@@ -53,6 +53,8 @@ pub struct RaftEngineLog {
     /// `None` only while it is being dropped.
     engine: Option<FileEngine>,
     dir: PathBuf,
+    /// The batch that was written last, empty: its memory serves the next one, which would grow to the same size again, step by step.
+    emptied: Mutex<Option<LogBatch>>,
     reclaiming: Mutex<()>,
     broken: AtomicBool,
 }
@@ -85,6 +87,7 @@ impl RaftEngineLog {
         Ok(Self {
             engine: Some(engine),
             dir: dir.to_owned(),
+            emptied: Mutex::new(None),
             reclaiming: Mutex::new(()),
             broken: AtomicBool::new(false),
         })
@@ -162,12 +165,14 @@ fn add(batch: &mut LogBatch, group: GroupId, change: &Change) -> raft_engine::Re
 impl RawEngine for RaftEngineLog {
     fn write(&self, changes: &[(GroupId, Change)], number: u64) -> Result<u64, LogError> {
         let written = guarded(Place::file(&self.dir), "write", || {
-            let mut batch = LogBatch::with_capacity(changes.len() + 1);
+            let mut batch = self.emptied.lock().take().unwrap_or_default();
             for (group, change) in changes {
                 add(&mut batch, *group, change)?;
             }
             batch.put(OF_ALL.0, BATCH.to_vec(), number.to_le_bytes().to_vec())?;
-            self.engine().write(&mut batch, true)
+            let written = self.engine().write(&mut batch, true)?;
+            *self.emptied.lock() = Some(batch);
+            Ok(written)
         });
         if written.is_err() {
             self.broken.store(true, Ordering::Release);
