@@ -7,6 +7,9 @@ use drover_client::{
 
 /// Between two looks at a job: phases are known this precisely.
 const LOOK: Duration = Duration::from_millis(10);
+/// The same while its end is further off than [`FAR`]: each look is a request, and what it costs the clients would count as the move's.
+const FAR_LOOK: Duration = Duration::from_millis(200);
+const FAR: Duration = Duration::from_secs(5);
 /// Between two attempts at something that does not work for now.
 const PAUSE: Duration = Duration::from_millis(100);
 /// How long it is tried to begin a move, and to hear of one again.
@@ -139,6 +142,7 @@ pub async fn move_range(
         let now = start.elapsed();
         on_status(&status);
         bytes = status.progress.as_ref().map_or(0, |progress| progress.bytes_copied).max(bytes);
+        let eta = status.progress.as_ref().and_then(|progress| progress.eta_ms).map(Duration::from_millis);
         let known = status.job.unwrap_or(known_nothing(job));
         let phase = known.phase();
         closed.look((asked, start + now), phase, known.fences);
@@ -155,7 +159,7 @@ pub async fn move_range(
             let (backfill, fences) = (backfill.unwrap_or(now), known.fences.into());
             return Ok(Moved { job, source, target, began, took: now, backfill, bytes, fences, closed: closed.times });
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(if eta.is_some_and(|eta| eta > FAR) { FAR_LOOK } else { LOOK }).await;
     }
 }
 
