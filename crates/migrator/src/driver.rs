@@ -167,6 +167,8 @@ impl Driver {
         let mut memory = Memory::default();
         let mut catalog = self.group.fsm().catalog();
         loop {
+            // Before the look: what changes while it is taken ends the pause behind it.
+            catalog.mark_unchanged();
             let pause = match self.advance(&mut memory, brake, &catalog).await {
                 Ok(None) => return,
                 Ok(Some(Taken::Next)) => {
@@ -183,7 +185,6 @@ impl Driver {
                     if memory.measures.holds() { SHORT_PAUSE } else { PAUSE }
                 }
             };
-            catalog.mark_unchanged();
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
                 changed = catalog.changed() => if changed.is_err() { return },
