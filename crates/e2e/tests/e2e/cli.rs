@@ -466,9 +466,9 @@ async fn ranges_are_moved_by_command_and_jobs_are_followed_and_steered() {
     let cli = Cli::of(&cluster);
     let client = cluster.client().await.unwrap().with_deadline(PATIENCE);
     all_can_move(&client).await;
-    // So much that a job at the lowest rate stays under way.
-    let noise: Vec<u8> = (0..2u32 << 20).map(|n| n.wrapping_mul(2_654_435_761).to_be_bytes()[0]).collect();
-    for key in ["d", "e", "f"] {
+    // So much that a job at the lowest rate stays under way, in versions of which each is paid for within seconds.
+    let noise: Vec<u8> = (0..256u32 << 10).map(|n| n.wrapping_mul(2_654_435_761).to_be_bytes()[0]).collect();
+    for key in ["d", "e", "f"].repeat(8) {
         client.put(key, noise.clone()).await.unwrap();
     }
     let listed = cli.json("route list").await;
@@ -529,7 +529,7 @@ async fn ranges_are_moved_by_command_and_jobs_are_followed_and_steered() {
 
     // At a terminal it is a view that changes in place.
     let mut view = Terminal::start(cli.command(&format!("job watch {id}")).into_std()).unwrap();
-    for part in [&format!("job {id} from group 2 to group 3: backfill"), " MiB", " left, ", "projected pause "] {
+    for part in [&format!("job {id} from group 2 to group 3: backfill"), "iB", " left, ", "projected pause "] {
         view.see(part, PATIENCE).unwrap();
     }
 
