@@ -11,7 +11,8 @@ use crate::projection::ALL_COMMITS;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Unrest {
     /// A store of the source or of the target flushes or compacts, as a copy makes it do. That takes processor and disk from all
-    /// replicas at the same time, and ends with large files being deleted, for which syncs of the log may have to wait.
+    /// replicas at the same time, and ends with large files being deleted, for which syncs of the log may have to wait. So it is when
+    /// the log itself gives files back.
     Stores,
     /// The commits of a rehearsal were slow.
     Commits,
@@ -29,7 +30,7 @@ impl Unrest {
     /// What people are told.
     pub(crate) fn explain(self) -> &'static str {
         match self {
-            Unrest::Stores => "the stores of its groups flush or compact just now",
+            Unrest::Stores => "the stores of its groups flush or compact, or their logs free files, just now",
             Unrest::Commits => "the disks of its groups are busy just now",
         }
     }

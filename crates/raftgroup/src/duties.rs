@@ -76,6 +76,7 @@ impl Group {
                 () = stop.cancelled() => {}
                 () = self.housekeeping(&grants) => {}
                 () = self.flushing() => {}
+                () = self.making_way() => {}
                 () = self.sweeping() => {}
             }
         }
@@ -155,6 +156,24 @@ impl Group {
             self.streams.end(node);
         }
         Ok(())
+    }
+
+    /// Purges old entries that the log of the node would otherwise write once more. Only behind the last flush: another one would
+    /// take the disk as well.
+    async fn making_way(&self) {
+        loop {
+            let held = self.log.in_the_way().await;
+            let Some(kept) = retention::kept_when_in_the_way(held, self.options.log_keep_bytes) else { continue };
+            let metrics = self.raft.metrics().borrow_watched().clone();
+            let followers = followers(&metrics, &mut Distances::default(), Duration::ZERO, Instant::now());
+            let through = retention::read_by_all(index(metrics.snapshot), &followers).min(self.log.followed_by(kept));
+            if through <= index(metrics.purged) || self.sending.any() {
+                continue;
+            }
+            if self.raft.trigger().purge_log(through).await.is_err() {
+                return;
+            }
+        }
     }
 
     async fn sweeping(&self) {

@@ -101,7 +101,8 @@ impl Group {
     pub async fn observe_move(&self, job: JobId, deadline: Instant) -> Result<MoveFacts, Error> {
         let leadership = self.leadership()?;
         self.prove_leadership(&leadership, deadline).await?;
-        self.moving(move |view| view.facts(job)).await
+        let facts = self.moving(move |view| view.facts(job)).await?;
+        Ok(MoveFacts { store_is_busy: facts.store_is_busy || self.log.is_reclaiming(), ..facts })
     }
 
     /// The sum of a range that moves away, as of the entry at `armed_at`, on whatever replica has applied that. Reads all of the

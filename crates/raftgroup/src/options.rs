@@ -50,7 +50,7 @@ pub struct GroupOptions {
     pub sweep_bytes_per_second: u64,
     /// Held by the replica that does so.
     pub sweeping: Arc<tokio::sync::Mutex<()>>,
-    /// Log entries kept behind the flush for followers that were away.
+    /// Log entries kept behind the flush for followers that were away, unless they are large and in the way of the node's log.
     pub log_keep_entries: u64,
     /// Bytes of the log above which nothing more is kept for followers that are slower than the writers; the state machine is flushed
     /// after half as many.

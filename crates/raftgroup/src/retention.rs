@@ -4,9 +4,15 @@
 //! holds. A replica that is there and slower than the writers keeps what it still needs, until the log has grown too long; then it
 //! goes without. One that has had a snapshot, or comes nearer by itself, is waited for however long the log is: it would need another
 //! snapshot otherwise, and so on. (TiKV's `raft_log_gc_size_limit` and CockroachDB's log truncation bound the log as well.)
+//!
+//! All groups of a node share the files of one log. Old entries that keep the oldest of them from being given back are written once more, which
+//! takes the disk from clients; so a replica that holds many gives them up, as TiKV compacts the regions that raft-engine names.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
+
+/// One in so many bytes that a log may hold stay although they are in the way.
+const KEPT_IN_THE_WAY: u64 = 16;
 
 /// A replica that gets the log from here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,6 +65,12 @@ pub fn read_by_all(flushed: u64, followers: &BTreeMap<u64, Follower>) -> u64 {
     live.map(|follower| follower.matched).fold(flushed, u64::min)
 }
 
+/// Bytes that stay for replicas that are away, of a log that holds `held` of at most `keep_bytes` and is in the way of the node's: the newer half, which
+/// may be out of the way. `None`: all, as it is so little that writing it once more costs less than a snapshot would.
+pub fn kept_when_in_the_way(held: u64, keep_bytes: u64) -> Option<u64> {
+    Some(held / 2).filter(|half| *half >= keep_bytes / KEPT_IN_THE_WAY)
+}
+
 /// Decides. Everything up to `flushed` is on disk in the state machine, `keep_entries` of which stay in any case but one: what lies at
 /// or below `too_long` makes the log too long.
 pub fn decide(flushed: u64, keep_entries: u64, too_long: u64, followers: &BTreeMap<u64, Follower>) -> Purge {
@@ -94,6 +106,14 @@ mod tests {
             let now = began + Duration::from_secs(seconds);
             let nearer = distances.nearer(BTreeMap::from([(7, behind)]), Duration::from_secs(30), now);
             assert_eq!(nearer.contains(&7), expect, "after {seconds} s");
+        }
+    }
+
+    #[test]
+    fn a_log_that_is_in_the_way_is_halved_until_it_is_small() {
+        let table = [(700, Some(350)), (512, Some(256)), (64, Some(32)), (63, None), (0, None)];
+        for (held, expect) in table {
+            assert_eq!(kept_when_in_the_way(held, 512), expect, "{held}");
         }
     }
 

@@ -12,7 +12,11 @@ use drover_fsm::{GroupState, MoveCommand};
 use drover_hlc::{PhysicalMs, Timestamp};
 use drover_keys::{End, GroupId, Interval, JobEpoch, JobId, LogicalKey};
 use drover_kv::WriteKind;
-use drover_raftgroup::GroupOptions;
+use drover_raftgroup::{Group, GroupOptions};
+use drover_raftlog::{LogOptions, NodeLog};
+use drover_rafttypes::{CommandBytes, Entry, LogId, Payload};
+use openraft::async_runtime::WatchReceiver;
+use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
 use support::cluster::{Cluster, patient};
 use support::{Fixture, soon};
 
@@ -21,6 +25,11 @@ async fn busy(dir: &Path, retention: Duration) -> Fixture {
     let housekeeping_interval = Duration::from_millis(5);
     let options = GroupOptions { retention, housekeeping_interval, ..GroupOptions::default() };
     Fixture::with(dir, options).await
+}
+
+/// The last entry that is gone from the log of a replica.
+fn purged(group: &Group) -> u64 {
+    group.raft().metrics().borrow_watched().purged.map_or(0, |log_id| log_id.index)
 }
 
 impl Fixture {
@@ -105,10 +114,7 @@ async fn the_log_is_bounded_although_a_replica_does_not_keep_up_and_that_one_get
     };
     let cluster = Cluster::found(dir.path(), 3, options).await;
     let [leader, slow, _] = cluster.roles();
-    let purged = || {
-        use openraft::async_runtime::WatchReceiver;
-        cluster.group(leader).raft().metrics().borrow_watched().purged.map_or(0, |log_id| log_id.index)
-    };
+    let purged = || purged(cluster.group(leader));
     let had = cluster.group(slow).fsm().applied_log_id().borrow().unwrap().index;
     let held = cluster.disk(slow).close();
     let (large, deadline) = ("x".repeat(256 << 10), soon());
@@ -124,4 +130,44 @@ async fn the_log_is_bounded_although_a_replica_does_not_keep_up_and_that_one_get
     cluster.caught_up(leader).await;
     assert!(cluster.snapshots() > 0);
     cluster.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_idle_replica_gives_up_the_older_part_of_a_large_log_when_that_keeps_files_that_another_group_has_filled() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = LogOptions { file_bytes: 64 << 10, reclaim_bytes: 512 << 10, ..LogOptions::default() };
+    let log = NodeLog::open(&dir.path().join("log"), log).unwrap();
+    let mut other = log.group(GroupId(9));
+    let options = GroupOptions {
+        housekeeping_interval: Duration::from_secs(3_600),
+        flush_interval: Duration::from_millis(100),
+        log_keep_bytes: 32 << 20,
+        ..GroupOptions::default()
+    };
+    let fixture = Fixture::over(dir.path(), log, options).await.unwrap();
+    // Eight mebibytes, which are compressed to next to nothing in the files.
+    let large = "x".repeat(64 << 10);
+    for _ in 0..128 {
+        fixture.put("k", &large).await.unwrap();
+    }
+    let last = fixture.group.fsm().applied_log_id().borrow().unwrap();
+    let flushed = fixture.group.raft().wait(Some(Duration::from_secs(30)));
+    flushed.metrics(|metrics| metrics.snapshot >= Some(last), "all is flushed").await.unwrap();
+    assert_eq!(purged(&fixture.group), 0);
+    let (mut index, deadline) = (0, soon());
+    // Twenty files, in which it is named again and again.
+    let mut more = 320;
+    while more > 0 {
+        assert!(Instant::now() < deadline, "{} is purged behind {index} entries of the other", purged(&fixture.group));
+        let log_id = LogId { index, ..last };
+        let payload = Payload::Normal(CommandBytes(vec![0; 4 << 10].into()));
+        other.blocking_append([Entry { log_id, payload }]).await.unwrap();
+        other.purge(log_id).await.unwrap();
+        index += 1;
+        more -= u64::from(purged(&fixture.group) > 0);
+    }
+    // Half of it; half of that again would be too near to a sixteenth of what it may hold.
+    let left = last.index - purged(&fixture.group);
+    assert!((56..=72).contains(&left), "{left}");
+    fixture.close().await;
 }

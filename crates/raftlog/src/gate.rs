@@ -98,7 +98,7 @@ impl LogEngine for Gated {
         self.engine.recover(group)
     }
 
-    fn reclaim(&self) -> Result<(), LogError> {
+    fn reclaim(&self) -> Result<Vec<GroupId>, LogError> {
         self.engine.reclaim()
     }
 }

@@ -3,6 +3,7 @@ use std::ops::Range;
 use drover_keys::GroupId;
 use drover_rafttypes::{Entry, LogId, Vote};
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use crate::cache::EntryCache;
 use crate::engine::Recovered;
@@ -116,4 +117,6 @@ impl GroupState {
 pub struct GroupCell {
     pub id: GroupId,
     pub state: Mutex<GroupState>,
+    /// Told when the engine finds old entries of the group in its way.
+    pub in_the_way: Notify,
 }

@@ -6,7 +6,7 @@ use std::thread::JoinHandle;
 
 use drover_keys::GroupId;
 use parking_lot::{Condvar, Mutex};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 
 use crate::engine::mark::Mark;
 use crate::engine::{self, LogEngine, MemoryDisk, Recovered};
@@ -180,7 +180,7 @@ impl Drop for NodeLog {
 
 fn new_cell(id: GroupId, recovered: &Recovered, options: &LogOptions) -> Arc<GroupCell> {
     let state = GroupState::new(recovered, options.cache_bytes_per_group);
-    Arc::new(GroupCell { id, state: Mutex::new(state) })
+    Arc::new(GroupCell { id, state: Mutex::new(state), in_the_way: Notify::new() })
 }
 
 fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> Result<JoinHandle<()>, LogError> {
@@ -199,6 +199,8 @@ struct ReclaimState {
     written_bytes: u64,
     /// Of entries that were purged, or removed with their group.
     gone_bytes: u64,
+    /// The engine is at it.
+    runs: bool,
     closed: bool,
 }
 
@@ -289,6 +291,11 @@ impl Shared {
         }
     }
 
+    /// Whether files are being given back just now.
+    pub fn is_reclaiming(&self) -> bool {
+        self.reclaim.state.lock().runs
+    }
+
     fn is_reclaim_due(&self, state: &ReclaimState) -> bool {
         state.written_bytes.max(state.gone_bytes) >= self.options.file_bytes
     }
@@ -300,17 +307,24 @@ impl Shared {
     fn reclaim_until_closed(&self) {
         loop {
             let mut state = self.reclaim.state.lock();
+            state.runs = false;
             while !self.is_reclaim_due(&state) && !state.closed {
                 self.reclaim.changed.wait(&mut state);
             }
             if state.closed {
                 return;
             }
-            (state.written_bytes, state.gone_bytes) = (0, 0);
+            (state.written_bytes, state.gone_bytes, state.runs) = (0, 0, true);
             drop(state);
-            if let Err(error) = self.engine.reclaim() {
-                self.stop(error);
-                return;
+            match self.engine.reclaim() {
+                Ok(in_the_way) => {
+                    let cells = self.cells.lock();
+                    in_the_way.iter().filter_map(|id| cells.get(id)).for_each(|cell| cell.in_the_way.notify_one());
+                }
+                Err(error) => {
+                    self.stop(error);
+                    return;
+                }
             }
         }
     }

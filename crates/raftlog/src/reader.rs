@@ -38,6 +38,20 @@ impl GroupLogReader {
         self.cell.state.lock().sizes.followed_by(bytes)
     }
 
+    /// Waits until old entries of this group keep files of the node's log from being given back. Unless they are purged soon they are written
+    /// once more, with all that the group has in the older files. Returns about how many bytes its log holds, as far as they were written since
+    /// this node has started. Is told again, to one caller, for about each file that is written or purged while that lasts; cancel safe.
+    pub async fn in_the_way(&self) -> u64 {
+        self.cell.in_the_way.notified().await;
+        self.cell.state.lock().sizes.held()
+    }
+
+    /// Whether the log of the node gives files back just now: it deletes many at a time, and writes once more what they still hold. Its syncs
+    /// may have to wait for that.
+    pub fn is_reclaiming(&self) -> bool {
+        self.shared.is_reclaiming()
+    }
+
     /// Keeps entries up to `index` no longer in memory, if they are on disk. They can be read all the same.
     pub fn forget(&self, index: u64) {
         self.cell.state.lock().cache.forget(index);

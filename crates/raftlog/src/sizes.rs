@@ -43,6 +43,11 @@ impl Sizes {
         }
     }
 
+    /// Bytes of the entries that are there, give or take a step.
+    pub fn held(&self) -> u64 {
+        self.marks.front().map_or(0, |first| self.written - first.written)
+    }
+
     /// The last entry behind which at least `bytes` were written; zero if there is none.
     pub fn followed_by(&self, bytes: u64) -> u64 {
         let behind = self.marks.partition_point(|mark| self.written - mark.written >= bytes);
@@ -75,7 +80,9 @@ mod tests {
     #[test]
     fn what_was_removed_is_not_named_again() {
         let mut sizes = of(1..=10);
+        assert_eq!(sizes.held(), 4 * STEP);
         sizes.purge(4);
+        assert_eq!(sizes.held(), 2 * STEP);
         assert_eq!((sizes.followed_by(2 * STEP), sizes.followed_by(3 * STEP)), (6, 0));
         sizes.truncate_after(Some(7));
         assert_eq!(sizes.followed_by(0), 6);
@@ -84,6 +91,6 @@ mod tests {
         sizes.purge(9);
         assert_eq!(sizes.followed_by(1), 0, "{sizes:?}");
         sizes.truncate_after(None);
-        assert_eq!(sizes.followed_by(0), 0);
+        assert_eq!((sizes.followed_by(0), sizes.held()), (0, 0));
     }
 }

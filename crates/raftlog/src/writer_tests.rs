@@ -30,6 +30,8 @@ struct Control {
     changed: Condvar,
     failure: Mutex<Option<LogError>>,
     batches: Mutex<Vec<Vec<(GroupId, Change)>>>,
+    /// Nothing is reclaimed while this is locked.
+    reclaiming: tokio::sync::Mutex<()>,
 }
 
 impl Control {
@@ -103,6 +105,11 @@ impl LogEngine for Controlled {
 
     fn recover(&self, group: GroupId) -> Result<Recovered, LogError> {
         self.engine.recover(group)
+    }
+
+    fn reclaim(&self) -> Result<Vec<GroupId>, LogError> {
+        let _turn = self.control.reclaiming.blocking_lock();
+        self.engine.reclaim()
     }
 }
 
@@ -373,10 +380,32 @@ async fn what_was_purged_is_given_back_although_nothing_more_is_written() {
         next += 50;
     }
     log.purge(log_id(next - 1)).await.unwrap();
-    let given_back = async {
-        while files() > 2 {
+    until(|| files() <= 2, "the files stay").await;
+}
+
+#[tokio::test]
+async fn it_is_told_while_files_are_given_back_and_no_longer() {
+    let dir = tempfile::tempdir().unwrap();
+    let (node, control) = open(dir.path(), LogOptions { file_bytes: 8 << 10, ..LogOptions::default() });
+    let mut log = node.group(G);
+    let reader = log.get_log_reader().await;
+    assert!(!reader.is_reclaiming());
+    let held = control.reclaiming.lock().await;
+    let mut next = 0;
+    while node.stats().written_bytes < 8 << 10 {
+        log.blocking_append((next..next + 50).map(blank)).await.unwrap();
+        next += 50;
+    }
+    until(|| reader.is_reclaiming(), "it is not told").await;
+    drop(held);
+    until(|| !reader.is_reclaiming(), "it is told for ever").await;
+}
+
+async fn until(is_so: impl Fn() -> bool, otherwise: &str) {
+    let waiting = async {
+        while !is_so() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(30), given_back).await.expect("the files stay");
+    tokio::time::timeout(Duration::from_secs(30), waiting).await.expect(otherwise);
 }

@@ -15,7 +15,8 @@ pub struct MoveFacts {
     pub source: Option<SourceFacts>,
     /// The range moves here.
     pub import: Option<ImportJob>,
-    /// The store of the replica that tells this flushes or compacts just now. No log says so, and nothing that is safe rests on it.
+    /// The store of the replica that tells this flushes or compacts just now, or the Raft log of its node gives files back. No entry says
+    /// so, and nothing that is safe rests on it.
     pub store_is_busy: bool,
 }
 

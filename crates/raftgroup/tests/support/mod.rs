@@ -141,7 +141,8 @@ impl Fixture {
         Self::over(dir, log, options).await.unwrap()
     }
 
-    async fn over(dir: &Path, log: NodeLog, options: GroupOptions) -> Result<Self, OpenError> {
+    /// As [`Fixture::with`], over a log that the test has opened.
+    pub async fn over(dir: &Path, log: NodeLog, options: GroupOptions) -> Result<Self, OpenError> {
         let id = GroupId(2);
         let env = StoreEnv::new(StoreEnvOptions::default()).unwrap();
         let (state_machine, fsm) = FsmStateMachine::open(env, &dir.join("state"), id).unwrap();

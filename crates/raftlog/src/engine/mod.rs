@@ -66,9 +66,10 @@ pub trait LogEngine: Send + Sync {
     /// Vote and window of a group.
     fn recover(&self, group: GroupId) -> Result<Recovered, LogError>;
 
-    /// Gives disk space of purged entries back, if there is enough of it to be worth the work.
-    fn reclaim(&self) -> Result<(), LogError> {
-        Ok(())
+    /// Gives disk space of purged entries back, if there is enough of it to be worth the work. Returns the groups whose old entries are in
+    /// the way of that, and will be written once more unless they are purged soon.
+    fn reclaim(&self) -> Result<Vec<GroupId>, LogError> {
+        Ok(Vec::new())
     }
 }
 

@@ -45,8 +45,8 @@ pub trait RawEngine: Send + Sync {
     ///
     /// # Errors
     /// As [`LogEngine::reclaim`].
-    fn reclaim(&self) -> Result<(), LogError> {
-        Ok(())
+    fn reclaim(&self) -> Result<Vec<GroupId>, LogError> {
+        Ok(Vec::new())
     }
 
     /// The number of the last batch that is there; zero if there is none.
@@ -142,8 +142,9 @@ impl<E: RawEngine> LogEngine for Noted<E> {
         self.engine.recover(group)
     }
 
-    fn reclaim(&self) -> Result<(), LogError> {
-        self.engine.reclaim()?;
-        self.mark.note_rewritten(E::rewritten_end(&self.dir)?)
+    fn reclaim(&self) -> Result<Vec<GroupId>, LogError> {
+        let in_the_way = self.engine.reclaim()?;
+        self.mark.note_rewritten(E::rewritten_end(&self.dir)?)?;
+        Ok(in_the_way)
     }
 }

@@ -200,10 +200,11 @@ impl RawEngine for RaftEngineLog {
         Ok(Recovered { vote, window })
     }
 
-    fn reclaim(&self) -> Result<(), LogError> {
+    fn reclaim(&self) -> Result<Vec<GroupId>, LogError> {
         let _reclaiming = self.reclaiming.lock();
-        // The groups it returns are those that keep old files alive. It rewrites them itself when they go on doing so.
-        guarded(Place::file(&self.dir), "reclaim", || self.engine().purge_expired_files()).map(|_| ())
+        // The groups it returns are those that keep old files alive. It rewrites them when it has named them nine times.
+        let named = guarded(Place::file(&self.dir), "reclaim", || self.engine().purge_expired_files())?;
+        Ok(named.into_iter().map(GroupId).collect())
     }
 
     fn last_batch(&self) -> Result<u64, LogError> {

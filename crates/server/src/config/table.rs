@@ -253,7 +253,8 @@ group = 3
         /// so that the log behind it can be purged.
         "snapshot_entries" => snapshot_entries: u64, default "200000", range 100..=u64::MAX;
         /// Entries that stay in the log behind the last flush, so that a replica that was away for a while catches up
-        /// from the log. One that asks for older ones gets a snapshot.
+        /// from the log. One that asks for older ones gets a snapshot. Fewer stay where `raft.log_retention_bytes` or
+        /// `storage.raftlog_max_bytes` is reached.
         "log_retention_entries" => log_retention_entries: u64, default "50000", range 0..=u64::MAX;
         /// Bytes that the log of a replica may hold behind the last flush, whatever `raft.log_retention_entries` says: what is older is
         /// removed, and a replica that is still there and slower than the writers gets a snapshot. One that has just got one, or
@@ -284,7 +285,8 @@ group = 3
         "max_open_files" => max_open_files: u64, default "1024", range 64..=1_000_000;
         /// Size of one file of the Raft log.
         "raftlog_file_bytes" => raftlog_file_bytes: ByteSize, default "64MiB", range MIB..=4 * GIB;
-        /// Size of the Raft log of the node above which its oldest entries are moved so that files become free.
+        /// Size of the Raft log of the node above which its oldest files are freed. Replicas that keep much in them for others that are
+        /// away give that up, down to a sixteenth of `raft.log_retention_bytes`; what is left is written once more.
         "raftlog_max_bytes" => raftlog_max_bytes: ByteSize, default "1GiB", range 2 * MIB..=u64::MAX;
         /// Bytes that wait for the writer of the Raft log. Above it, replication waits.
         "raftlog_queue_bytes" => raftlog_queue_bytes: ByteSize, default "64MiB", range MIB..=4 * GIB;
