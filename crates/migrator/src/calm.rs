@@ -54,10 +54,17 @@ impl PutOff {
     }
 }
 
-/// Whether commits go so smoothly at the moment that five of them are likely to fit into a pause of at most `max`, given how long the last
-/// two took.
-pub(crate) fn is_calm(last_two: Duration, max: Duration) -> bool {
-    last_two * ALL_COMMITS <= max
+/// Commits that take more than this many times as long as the quickest one are held up by something.
+const HELD_UP: u32 = 2;
+
+/// Whether commits go smoothly at the moment, given how long the last two took: five of them would leave half of a pause of at most `max`, and
+/// are about as quick as the `quickest` one that is known, if it is to count. Where they would leave three quarters, there is little to gain.
+///
+/// Only this tells of a follower that compacts, or of whatever else keeps a disk busy.
+pub(crate) fn is_calm(last_two: Duration, quickest: Option<Duration>, max: Duration) -> bool {
+    let each = last_two / 2;
+    let (all, is_usual) = (each * ALL_COMMITS, quickest.is_none_or(|quickest| each <= quickest * HELD_UP));
+    all <= max / 4 || (all <= max / 2 && is_usual)
 }
 
 #[cfg(test)]
@@ -65,10 +72,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_moment_is_calm_when_commits_leave_more_than_half_of_the_pause() {
+    fn a_moment_is_calm_when_commits_leave_half_of_the_pause_and_are_as_quick_as_they_can_be() {
         let ms = Duration::from_millis;
-        assert!(is_calm(ms(20), ms(100)));
-        assert!(!is_calm(ms(21), ms(100)));
+        // Milliseconds of the last two commits, of the quickest one, of the longest pause; whether that is calm.
+        let table = [
+            (20, None, 100, true),
+            (21, None, 100, false),
+            (21, Some(10), 100, false),
+            (20, Some(5), 100, true),
+            (20, Some(4), 100, false),
+            (11, Some(2), 100, false),
+            (10, Some(1), 100, true),
+            (100, Some(1), 1_000, true),
+        ];
+        for (last_two, quickest, max, expect) in table {
+            assert_eq!(is_calm(ms(last_two), quickest.map(ms), ms(max)), expect, "{last_two}, {quickest:?}, {max}");
+        }
     }
 
     #[test]

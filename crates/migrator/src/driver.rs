@@ -114,6 +114,11 @@ impl Memory {
         self.limit.is_none() && !self.falls_behind
     }
 
+    /// Whether a rehearsal that `took` so long shows a calm moment. Commits that are merely slower than they can be are waited out where that is afforded.
+    fn is_calm(&self, took: Duration, max_pause: Duration) -> bool {
+        is_calm(took, self.measures.quickest_commit().filter(|_| self.affords_waiting()), max_pause)
+    }
+
     /// Writers go on meanwhile. That more is left afterwards than before the last round is no sign that rounds have ceased to help: all that
     /// gathers would be copied behind the fence. And the job waits by its own choice, not for a step that has failed.
     fn fence_is_put_off(&mut self) {
@@ -275,7 +280,7 @@ impl Driver {
     ) -> Result<Taken, Error> {
         self.rehearse(job, look, &mut memory.measures).await?;
         let (rehearsed, max_pause) = (Instant::now(), Duration::from_millis(job.options.max_pause_ms.into()));
-        let meets_commits = *step == JobStep::Fence && !is_calm(rehearsed - began, max_pause);
+        let meets_commits = *step == JobStep::Fence && !memory.is_calm(rehearsed - began, max_pause);
         if meets_commits && memory.put_off.waits(Unrest::Commits, rehearsed) {
             return Ok(self.put_fence_off(Unrest::Commits, memory));
         }
@@ -679,6 +684,17 @@ fn gone(job: &SplitJob) -> Error {
 mod tests {
     use super::*;
     use crate::projection::{Estimate, is_worth_a_round};
+
+    #[test]
+    fn commits_that_are_slower_than_they_were_are_waited_out_unless_writers_are_slowed_down() {
+        let (ms, mut memory) = (Duration::from_millis, Memory::default());
+        for took in [9, 2, 17, 9] {
+            memory.measures.committed(ms(took));
+        }
+        assert!(!memory.is_calm(ms(18), ms(100)));
+        memory.limit = Some(1 << 20);
+        assert!(memory.is_calm(ms(18), ms(100)));
+    }
 
     #[test]
     fn what_gathers_while_a_fence_is_put_off_is_copied_before_it() {

@@ -28,6 +28,7 @@ pub struct Measures {
     written: Average,
     commit_s: Average,
     target_commit_s: Average,
+    quickest_commit: Option<Duration>,
     /// Bytes of the rows that the range held, as far as they were copied here, and how long that took.
     backfilled: (u64, Duration),
     /// While requests are held back.
@@ -97,6 +98,7 @@ impl Measures {
     /// A commit of the source or of the catalog has taken that long.
     pub fn committed(&mut self, took: Duration) {
         self.commit_s.add(took.as_secs_f64());
+        self.quickest_commit = Some(self.quickest_commit.map_or(took, |known| known.min(took)));
     }
 
     /// A commit of the target has.
@@ -117,6 +119,11 @@ impl Measures {
     /// How long a commit of the source or of the catalog takes; zero if there was none.
     pub fn commit(&self) -> Duration {
         self.commit_s.0.map_or(Duration::ZERO, Duration::from_secs_f64)
+    }
+
+    /// How long the quickest of them took; `None` if there was none.
+    pub fn quickest_commit(&self) -> Option<Duration> {
+        self.quickest_commit
     }
 
     /// How long one of the target takes; as long as the others if there was none.
