@@ -1,5 +1,6 @@
 //! Drives one job.
 
+mod memory;
 mod slips;
 
 use std::collections::BTreeSet;
@@ -8,29 +9,30 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use drover_catalog::job::{
-    Handover, HandoverTerms, JobEvent, JobPhase, JobProgress, JobStep, Observed, SplitJob, WaitingFor, next_step,
+    Handover, HandoverTerms, JobEvent, JobPhase, JobProgress, JobStep, SplitJob, WaitingFor, next_step,
 };
 use drover_catalog::{Catalog, MOVES_RANGES};
 use drover_fsm::MoveCommand;
 use drover_fsm::moving::{Activation, Chunk, ChunkRows, ImportJob, MoveStep, SourceFacts};
-use drover_keys::{GroupId, JobId, NodeId, ShardId};
+use drover_keys::{GroupId, JobId, NodeId};
 use drover_kv::{Error, Reason};
-use drover_mvcc::{CopyMarks, RowKind, RowSum};
+use drover_mvcc::{RowKind, RowSum};
 use drover_raftgroup::{Group, Leadership};
 use drover_transport::RateLimit;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use self::memory::Memory;
 use crate::brake::{Brake, Slowdown};
-use crate::calm::{PutOff, Unrest, is_calm};
+use crate::calm::{PutOff, Unrest};
 use crate::cluster::{Cluster, Lag, Prefer};
 use crate::convergence::writers_limit;
-use crate::copy::{Came, Rest, Round, RoundEnd, rows_behind};
-use crate::look::{Listed, Lists, Look};
+use crate::copy::{Came, Round, RoundEnd, rows_behind};
+use crate::look::{Listed, Look};
 use crate::measure::Measures;
 use crate::options::MigratorOptions;
-use crate::patience::{Signs, commits_are_slow, gives_up, stall};
+use crate::patience::commits_are_slow;
 use crate::portion::PortionSize;
 use crate::projection::{Obstacle, fence_limit};
 use crate::report::Report;
@@ -67,87 +69,6 @@ pub(crate) struct Driver {
     pub(crate) group: Arc<Group>,
     pub(crate) leadership: Arc<Leadership>,
     pub(crate) job: JobId,
-}
-
-/// What a driver remembers of its job: whoever drives it next does without.
-#[derive(Default)]
-struct Memory {
-    measures: Measures,
-    /// How fast rows may be copied.
-    rate: Option<RateLimit>,
-    /// What the source and the target had when the last round of catching up began.
-    round: Option<(Lists, Instant)>,
-    /// Bytes of the source's list that were not copied when the last round of catching up began.
-    left_before: Option<u64>,
-    /// Whose replicas had less than the leader of the source lately.
-    lag: Lag,
-    /// What pacing owes from the last portion.
-    rest: Rest,
-    /// How large portions are, once something was copied.
-    portion: Option<PortionSize>,
-    /// What a copy has of the source's list already, and which copy it is: that of an arming into a shard.
-    marks: (Option<(u64, ShardId)>, Arc<CopyMarks>),
-    /// When the commits of a fence were last rehearsed.
-    rehearsed: Option<Instant>,
-    /// Since when the next fence waits for a calm moment.
-    put_off: PutOff,
-    /// Why the last step did not work, if it did not.
-    failing: Option<String>,
-    /// What the target had taken in at the last look.
-    taken_in: Option<ImportJob>,
-    /// The copy did not gain on the writers in the last round.
-    falls_behind: bool,
-    /// How fast the writers may be, in bytes a second.
-    limit: Option<u64>,
-    /// What the range takes in the store of the source, once that was asked.
-    size: Option<u64>,
-}
-
-impl Memory {
-    fn report<'a>(&'a self, job: &'a SplitJob, options: &'a MigratorOptions) -> Report<'a> {
-        Report { job, options, measures: &self.measures, size: self.size.unwrap_or(0), limit: self.limit }
-    }
-
-    /// Whether waiting for stores costs less than it gains. Not where writers are slowed down until the fence, or outrun the copy: the pause may
-    /// not fit again.
-    fn affords_waiting(&self) -> bool {
-        self.limit.is_none() && !self.falls_behind
-    }
-
-    /// Whether a rehearsal that `took` so long shows a calm moment. Commits that are merely slower than they can be are waited out where that is afforded.
-    fn is_calm(&self, took: Duration, max_pause: Duration) -> bool {
-        is_calm(took, self.measures.quickest_commit().filter(|_| self.affords_waiting()), max_pause)
-    }
-
-    /// Writers go on meanwhile. That more is left afterwards than before the last round is no sign that rounds have ceased to help: all that
-    /// gathers would be copied behind the fence. And the job waits by its own choice, not for a step that has failed.
-    fn fence_is_put_off(&mut self) {
-        (self.left_before, self.rehearsed, self.failing) = (None, None, None);
-    }
-
-    /// Takes note of how the job gets on; why it fails now, if it does.
-    fn gives_up(
-        &mut self,
-        job: &SplitJob,
-        look: &Look,
-        step: &JobStep,
-        observed: &Observed,
-        options: &MigratorOptions,
-        now: Instant,
-    ) -> Option<String> {
-        let import = look.target.as_ref().and_then(|facts| facts.import.as_ref());
-        let signs = Signs {
-            gains: import.is_some() && import != self.taken_in.as_ref(),
-            failing: self.failing.as_deref(),
-            falls_behind: self.falls_behind && !observed.pause_fits,
-            obstacle: look.obstacle(job, &self.measures),
-        };
-        self.taken_in = import.cloned().or(self.taken_in.take());
-        let stall = stall(job, step, signs);
-        let stalled = self.measures.catching_up(stall.is_some(), now.into());
-        let cause = gives_up(job, stall, stalled, options.catch_up, self.measures.lifted())?;
-        Some(cause.explain(job, &self.measures, look.projected(&self.measures)))
-    }
 }
 
 /// What a step has come to.
@@ -678,37 +599,4 @@ fn handover(job: &SplitJob) -> Result<&Handover, Error> {
 /// What a step rests on was there when the step was decided; whoever sees this looks again.
 fn gone(job: &SplitJob) -> Error {
     Error::definite(Reason::FailedPrecondition, format!("job {} has changed; nothing was changed", job.id))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::projection::{Estimate, is_worth_a_round};
-
-    #[test]
-    fn commits_that_are_slower_than_they_were_are_waited_out_unless_writers_are_slowed_down() {
-        let (ms, mut memory) = (Duration::from_millis, Memory::default());
-        for took in [9, 2, 17, 9] {
-            memory.measures.committed(ms(took));
-        }
-        assert!(!memory.is_calm(ms(18), ms(100)));
-        memory.limit = Some(1 << 20);
-        assert!(memory.is_calm(ms(18), ms(100)));
-    }
-
-    #[test]
-    fn what_gathers_while_a_fence_is_put_off_is_copied_before_it() {
-        let commit = Duration::from_millis(3);
-        let gathered = Estimate {
-            remaining_bytes: 500_000,
-            bytes_per_second: 10_000_000,
-            commit,
-            target_commit: commit,
-            drain: Duration::ZERO,
-        };
-        let mut memory = Memory { left_before: Some(10_000), ..Memory::default() };
-        assert!(!is_worth_a_round(&gathered, memory.left_before), "rounds that leave ever more come to an end");
-        memory.fence_is_put_off();
-        assert!(is_worth_a_round(&gathered, memory.left_before));
-    }
 }

@@ -73,7 +73,7 @@ impl Look {
         listed.behind(import.map_or(0, |import| import.tracked))
     }
 
-    /// Whether the store of the source's or the target's leader flushes or compacts, or its log gives files back. Those of the followers are written alike.
+    /// Whether the store of the source's or the target's leader flushes or compacts, or its log gives files back. Of the followers only a rehearsal tells.
     pub(crate) fn stores_are_busy(&self) -> bool {
         [&self.source, &self.target].into_iter().flatten().any(|facts| facts.store_is_busy)
     }
