@@ -55,6 +55,25 @@ impl Fixture {
             tokio::time::timeout_at(soon().into(), applied.changed()).await.expect("it does not come to that").unwrap();
         }
     }
+
+    /// Waits for a sweep that removes something; how many versions. They are counted when all of a round are gone.
+    async fn swept(&self) -> u64 {
+        let deadline = soon();
+        loop {
+            let swept = self.group.stats().snapshot().swept_versions;
+            if swept > 0 {
+                return swept;
+            }
+            assert!(Instant::now() < deadline, "nothing is swept of {:?}", self.group.fsm().state().owned);
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    }
+
+    /// Tombstones count.
+    fn has_versions(&self, key: &'static str) -> bool {
+        let (fsm, key) = (self.group.fsm(), LogicalKey::plain(key));
+        fsm.store().snapshot().newest(fsm.state().owned[0].shard, &key).unwrap().is_some()
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -84,22 +103,17 @@ async fn what_was_deleted_is_removed_for_good_without_being_asked() {
         ..GroupOptions::default()
     };
     let fixture = Fixture::with(dir.path(), options).await;
-    fixture.put("dead", "1").await.unwrap();
     fixture.put("alive", "1").await.unwrap();
-    fixture.write(WriteKind::Delete { key: "dead".into() }, None).await.unwrap();
-    fixture.go_on_at(30);
-    let versions = |key: &'static str| {
-        let (fsm, key) = (fixture.group.fsm(), LogicalKey::plain(key));
-        fsm.store().snapshot().newest(fsm.state().owned[0].shard, &key).unwrap()
-    };
-    let deadline = soon();
-    // They are counted when all of a round are gone.
-    while fixture.group.stats().snapshot().swept_versions < 2 {
-        assert!(Instant::now() < deadline, "{:?}", fixture.group.fsm().state().owned);
-        tokio::time::sleep(Duration::from_millis(5)).await;
+    for key in ["dead", "gone"] {
+        fixture.put(key, "1").await.unwrap();
+        fixture.write(WriteKind::Delete { key: key.into() }, None).await.unwrap();
     }
-    assert!(versions("dead").is_none() && versions("alive").is_some());
-    assert_eq!(fixture.group.stats().snapshot().swept_versions, 2);
+    fixture.go_on_at(30);
+    // Only a sweep removes the tombstones. A compaction may take the values below them first, however few files there are: RocksDB
+    // writes one that has nothing below it anew as soon as a reader has come and gone.
+    let swept = fixture.swept().await;
+    assert!((2..=4).contains(&swept), "{swept}");
+    assert_eq!(["alive", "dead", "gone"].map(|key| fixture.has_versions(key)), [true, false, false]);
     fixture.close().await;
 }
 
