@@ -78,6 +78,11 @@ impl GcState {
         Acting { active: self.active.load_full(), latest: self.latest.load_full() }
     }
 
+    /// Whether the rules that were published last do not act yet.
+    pub fn awaits_flush(&self) -> bool {
+        !Arc::ptr_eq(&self.active.load(), &self.latest.load())
+    }
+
     /// Lets rules act.
     pub fn activate(&self, points: Arc<SafePoints>) {
         self.active.store(points);
@@ -227,13 +232,13 @@ mod tests {
         let flushing = state.latest();
         state.publish(&rules(9, false), false);
         state.activate(flushing);
-        assert_eq!(left(&state), 2, "the flush began before the rule");
+        assert_eq!((left(&state), state.awaits_flush()), (2, true), "the flush began before the rule");
         state.activate(state.latest());
-        assert_eq!(left(&state), 1);
+        assert_eq!((left(&state), state.awaits_flush()), (1, false));
         state.publish(&rules(9, true), false);
         assert_eq!(left(&state), 2, "pinned");
         state.publish(&rules(9, false), true);
-        assert_eq!(left(&state), 1, "durable when published");
+        assert_eq!((left(&state), state.awaits_flush()), (1, false), "durable when published");
         state.publish(&GcRules::default(), false);
         assert_eq!(left(&state), 2, "the interval is gone");
     }

@@ -223,6 +223,12 @@ impl GroupStore {
         self.gc.publish(&rules, durable || !guards::on(Guard::CollectBehindFlush));
     }
 
+    /// Whether rules of garbage collection were set that act only after another flush. That may be so although all that is committed is
+    /// durable: a flush that begins between a commit and its [`GroupStore::set_gc`] covers the one and not the other.
+    pub fn gc_awaits_flush(&self) -> bool {
+        self.gc.awaits_flush()
+    }
+
     /// Goes over the rows, on from where the last call stopped, for `bytes` of them, and removes keys that were deleted or have expired, as
     /// far as the rules permit. One call at a time; commits may go on.
     ///

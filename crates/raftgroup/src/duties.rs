@@ -101,7 +101,7 @@ impl Group {
                     }
                 }
             }
-            if index(*applied.borrow()) <= durable {
+            if index(*applied.borrow()) <= durable && !self.fsm.store().gc_awaits_flush() {
                 continue;
             }
             reached(Place::StoreFlush).await;

@@ -12,6 +12,7 @@ use drover_fsm::{GroupState, MoveCommand};
 use drover_hlc::{PhysicalMs, Timestamp};
 use drover_keys::{End, GroupId, Interval, JobEpoch, JobId, LogicalKey};
 use drover_kv::WriteKind;
+use drover_mvcc::{GcRule, GcRules};
 use drover_raftgroup::{Group, GroupOptions};
 use drover_raftlog::{LogOptions, NodeLog};
 use drover_rafttypes::{CommandBytes, Entry, LogId, Payload};
@@ -54,6 +55,14 @@ impl Fixture {
         while !is(&self.group.fsm().state()) {
             tokio::time::timeout_at(soon().into(), applied.changed()).await.expect("it does not come to that").unwrap();
         }
+    }
+
+    /// Waits until Raft knows that the last applied entry is durable, and returns that.
+    async fn all_is_flushed(&self) -> LogId {
+        let last = self.group.fsm().applied_log_id().borrow().unwrap();
+        let flushed = self.group.raft().wait(Some(Duration::from_secs(30)));
+        flushed.metrics(|metrics| metrics.snapshot >= Some(last), "all is flushed").await.unwrap();
+        last
     }
 
     /// Waits for a sweep that removes something; how many versions. They are counted when all of a round are gone.
@@ -117,6 +126,31 @@ async fn what_was_deleted_is_removed_for_good_without_being_asked() {
     fixture.close().await;
 }
 
+/// Rules of collection are set behind the batch that they follow from. A flush that begins in between has the entry and not them.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_safe_point_that_the_flush_of_its_entry_has_missed_acts_although_nothing_more_is_applied() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = GroupOptions {
+        housekeeping_interval: Duration::from_secs(3_600),
+        flush_interval: Duration::from_millis(5),
+        ..GroupOptions::default()
+    };
+    let fixture = Fixture::with(dir.path(), options).await;
+    fixture.put("dead", "1").await.unwrap();
+    fixture.write(WriteKind::Delete { key: "dead".into() }, None).await.unwrap();
+    fixture.all_is_flushed().await;
+    // As such a flush leaves the store: all entries are durable, and the rules came when a batch was not known to be.
+    let store = fixture.group.fsm().store();
+    store.batch().commit().unwrap();
+    let shard = fixture.group.fsm().state().owned[0].shard;
+    let safe_point = Timestamp::from_raw(1_000);
+    store.set_gc(GcRules(vec![GcRule { shard, interval: Interval::all(), safe_point, pinned: false }]));
+    drop(store);
+    fixture.swept().await;
+    assert!(!fixture.has_versions("dead"));
+    fixture.close().await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_log_is_bounded_although_a_replica_does_not_keep_up_and_that_one_gets_a_snapshot() {
     let dir = tempfile::tempdir().unwrap();
@@ -164,9 +198,7 @@ async fn an_idle_replica_gives_up_the_older_part_of_a_large_log_when_that_keeps_
     for _ in 0..128 {
         fixture.put("k", &large).await.unwrap();
     }
-    let last = fixture.group.fsm().applied_log_id().borrow().unwrap();
-    let flushed = fixture.group.raft().wait(Some(Duration::from_secs(30)));
-    flushed.metrics(|metrics| metrics.snapshot >= Some(last), "all is flushed").await.unwrap();
+    let last = fixture.all_is_flushed().await;
     assert_eq!(purged(&fixture.group), 0);
     let (mut index, deadline) = (0, soon());
     // Twenty files, in which it is named again and again.
