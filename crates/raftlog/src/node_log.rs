@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 
 use drover_keys::GroupId;
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, RwLock};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 
 use crate::engine::mark::Mark;
@@ -92,7 +92,7 @@ impl NodeLog {
         }
         let shared = Arc::new(Shared {
             room: Arc::new(Semaphore::new(options.queue_bytes as usize)),
-            engine,
+            engine: RwLock::new(Some(engine)),
             options,
             queue,
             cells: Mutex::new(cells),
@@ -151,7 +151,7 @@ impl NodeLog {
         self.shared.cause.get().cloned()
     }
 
-    /// Writes what is queued and takes no more. Blocks until that is done.
+    /// Writes what is queued, takes no more and closes the files, whatever handles of groups are left. Blocks until that is done.
     ///
     /// # Errors
     /// If a write has failed, now or before.
@@ -164,11 +164,17 @@ impl NodeLog {
         self.shared.room.close();
         self.shared.queue.close();
         self.shared.reclaim.close();
+        // On a simulated disk the writer is a task, which nobody can wait for here: it needs the engine for what is queued.
+        if self.threads.is_empty() {
+            return;
+        }
         for thread in self.threads.drain(..) {
             if thread.join().is_err() {
                 tracing::error!("a thread of the log store panicked");
             }
         }
+        // Not with the last handle: tasks of openraft hold some for a while after it has shut down.
+        drop(self.shared.engine.write().take());
     }
 }
 
@@ -213,7 +219,8 @@ impl Reclaim {
 
 /// What the store, the handles of groups and the threads share.
 pub struct Shared {
-    pub engine: Box<dyn LogEngine>,
+    /// `None` once the store is closed.
+    engine: RwLock<Option<Box<dyn LogEngine>>>,
     pub options: LogOptions,
     pub queue: Queue,
     pub counters: Counters,
@@ -237,6 +244,11 @@ impl Shared {
             Some(cause) => Err(LogError::Stopped(cause.clone())),
             None => Ok(()),
         }
+    }
+
+    /// Does something with the engine, which is not closed meanwhile. Blocks as `work` does.
+    pub fn with_engine<T>(&self, work: impl FnOnce(&dyn LogEngine) -> Result<T, LogError>) -> Result<T, LogError> {
+        work(self.engine.read().as_deref().ok_or(LogError::Closed)?)
     }
 
     /// Stops the store for good because of `error`: everything queued fails with what this returns.
@@ -316,7 +328,7 @@ impl Shared {
             }
             (state.written_bytes, state.gone_bytes, state.runs) = (0, 0, true);
             drop(state);
-            match self.engine.reclaim() {
+            match self.with_engine(|engine| engine.reclaim()) {
                 Ok(in_the_way) => {
                     let cells = self.cells.lock();
                     in_the_way.iter().filter_map(|id| cells.get(id)).for_each(|cell| cell.in_the_way.notify_one());

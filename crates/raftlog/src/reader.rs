@@ -119,7 +119,7 @@ impl GroupLogReader {
 
     async fn read_engine(&self, range: Range<u64>, max_bytes: usize) -> Result<Vec<Entry>, LogError> {
         let reader = self.clone();
-        let read = move || reader.shared.engine.read(reader.cell.id, range, max_bytes);
+        let read = move || reader.shared.with_engine(|engine| engine.read(reader.cell.id, range, max_bytes));
         let entries = blocking::aside(read).await.map_err(|_| LogError::Closed)??;
         add(&self.shared.counters.engine_reads, entries.len() as u64);
         Ok(entries)

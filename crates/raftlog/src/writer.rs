@@ -110,7 +110,7 @@ impl Writer {
     /// Makes a batch durable; the bytes that were written. If it cannot be, everybody who waits for it has been told.
     fn store(&self, batch: &mut Batch) -> Result<u64, ()> {
         let started = Instant::now();
-        match self.shared.engine.write(&batch.changes) {
+        match self.shared.with_engine(|engine| engine.write(&batch.changes)) {
             Ok(written_bytes) => {
                 self.shared.counters.batch(batch.requests, written_bytes, started.elapsed());
                 Ok(written_bytes)
@@ -232,7 +232,7 @@ impl Writer {
             }
         }
         if !batch.changes.is_empty()
-            && let Err(error) = self.shared.engine.write(&batch.changes)
+            && let Err(error) = self.shared.with_engine(|engine| engine.write(&batch.changes))
         {
             self.shared.stop(error);
         }

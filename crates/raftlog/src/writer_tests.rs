@@ -352,6 +352,20 @@ async fn closing_writes_what_is_queued_and_handles_say_so_afterwards() {
 }
 
 #[tokio::test]
+async fn a_closed_log_can_be_opened_again_although_a_handle_is_left() {
+    let dir = tempfile::tempdir().unwrap();
+    let (node, _) = open(dir.path(), LogOptions::default());
+    let mut log = node.group(G);
+    log.blocking_append([blank(0)]).await.unwrap();
+    let mut left = log.get_log_reader().await;
+    left.forget(0);
+    node.close().unwrap();
+    let (node, _) = open(dir.path(), LogOptions::default());
+    assert_eq!(node.group(G).get_log_reader().await.try_get_log_entries(..).await.unwrap(), [blank(0)]);
+    assert!(matches!(cause(left.try_get_log_entries(..).await.unwrap_err()), LogError::Closed));
+}
+
+#[tokio::test]
 async fn a_bounded_read_gives_nothing_rather_than_a_hole() {
     let dir = tempfile::tempdir().unwrap();
     let (node, _) = open(dir.path(), LogOptions { read_bytes: 1, ..LogOptions::default() });
