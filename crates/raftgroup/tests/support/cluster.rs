@@ -7,11 +7,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use drover_fsm::{FsmStateMachine, Grant};
+use drover_fsm::Grant;
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, GroupId, Interval, NodeId, ReplicaId, RouteId, ShardId};
 use drover_kv::{Error, Outcome, ReadAnswer, ReadOp, Reason, WriteOp};
-use drover_mvcc::{StoreEnv, StoreEnvOptions};
 use drover_raftgroup::{AnyNetwork, ClockLead, Group, GroupOptions, GroupParts, GroupRaft};
 use drover_raftlog::gate::FsyncGate;
 use drover_raftlog::{LogOptions, NodeLog};
@@ -28,7 +27,7 @@ use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use super::{Script, Source, observed, put};
+use super::{Script, Source, observed, open_state, put};
 
 const GROUP: GroupId = GroupId(2);
 
@@ -184,17 +183,7 @@ impl Cluster {
     pub async fn start(&mut self, id: u64) {
         let dir = self.dir.join(id.to_string());
         let (log, disk) = drover_raftlog::gate::open(&made(&dir).join("log"), LogOptions::default()).unwrap();
-        let env = StoreEnv::new(StoreEnvOptions::default()).unwrap();
-        let (state_machine, fsm) = loop {
-            match FsmStateMachine::open(env.clone(), &dir.join("state"), GROUP) {
-                Ok(opened) => break opened,
-                // The tasks of the replica that was stopped are still letting go of it.
-                Err(error) if error.to_string().contains("in use") => {
-                    tokio::time::sleep(Duration::from_millis(5)).await
-                }
-                Err(error) => panic!("{error}"),
-            }
-        };
+        let (state_machine, fsm) = open_state(&dir, GROUP).await;
         let group = Group::open(GroupParts {
             group: GROUP,
             node: NodeId(id),

@@ -10,11 +10,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drover_fsm::{Command, FsmStateMachine, Grant};
+use drover_fsm::{Command, FsmHandle, FsmStateMachine, Grant};
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, ClusterId, GroupId, Interval, NodeId, ReplicaId, RouteId, ShardId, StoreId};
 use drover_kv::{Error, Idempotency, Outcome, ReadAnswer, ReadOp, Reason, WriteKind, WriteOp};
-use drover_mvcc::{StoreEnv, StoreEnvOptions};
+use drover_mvcc::{StoreEnv, StoreEnvOptions, StoreError};
 use drover_raftgroup::{AnyNetwork, Group, GroupOptions, GroupParts, OpenError, TimestampSource};
 use drover_raftlog::gate::FsyncGate;
 use drover_raftlog::{LogOptions, NodeLog};
@@ -108,6 +108,21 @@ pub fn soon() -> Instant {
     Instant::now() + Duration::from_secs(30)
 }
 
+/// Opens the state machine of the replica in `dir` as soon as one that was stopped there has let go of it: openraft does not wait for
+/// the task that applies entries when it shuts down.
+async fn open_state(dir: &Path, group: GroupId) -> (FsmStateMachine, FsmHandle) {
+    let (env, deadline) = (StoreEnv::new(StoreEnvOptions::default()).unwrap(), soon());
+    loop {
+        let error = match FsmStateMachine::open(env.clone(), &dir.join("state"), group) {
+            Ok(opened) => return opened,
+            Err(error) => error,
+        };
+        let is_held = matches!(error.get_ref().and_then(|cause| cause.downcast_ref()), Some(StoreError::InUse { .. }));
+        assert!(is_held && Instant::now() < deadline, "{error}");
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}
+
 pub fn observed() -> Option<CatalogVersion> {
     Some(CatalogVersion::FIRST)
 }
@@ -144,8 +159,7 @@ impl Fixture {
     /// As [`Fixture::with`], over a log that the test has opened.
     pub async fn over(dir: &Path, log: NodeLog, options: GroupOptions) -> Result<Self, OpenError> {
         let id = GroupId(2);
-        let env = StoreEnv::new(StoreEnvOptions::default()).unwrap();
-        let (state_machine, fsm) = FsmStateMachine::open(env, &dir.join("state"), id).unwrap();
+        let (state_machine, fsm) = open_state(dir, id).await;
         let peers = PeerPool::new(
             PeerOptions::new(ClusterId([1; 16]), NodeId(1), StoreId([1; 16])),
             PeerIdentities::open(dir.join("peers")).unwrap(),
