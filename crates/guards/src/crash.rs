@@ -5,7 +5,7 @@
 //! would do, but its points can only be switched on for all dependencies at once, and raft-engine does not build with them.)
 //!
 //! [`CrashPoint::all`] is the table of all places: the code can crash nowhere else, and the tests in
-//! `txn_crashes.rs`, `replicas.rs` and `move_crashes.rs` in `crates/e2e/tests/e2e` crash at each that is a step of a transaction, of a
+//! `txn_crashes.rs`, `replicas.rs` and `move_crashes.rs` in `tests/e2e/tests/e2e` crash at each that is a step of a transaction, of a
 //! replica or of a move. At the others `drover-jepsen` lets requests wait.
 
 /// An enum whose values have names.

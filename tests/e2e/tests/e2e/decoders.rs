@@ -41,7 +41,7 @@ fn no_input_that_a_fuzzer_found_breaks_its_decoder_again() {
 
 #[test]
 fn every_decoder_has_a_fuzz_target_and_every_target_a_decoder() {
-    let fuzz = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz");
+    let fuzz = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz");
     let mut files: Vec<String> = std::fs::read_dir(fuzz.join("fuzz_targets"))
         .unwrap()
         .map(|entry| entry.unwrap().path().file_stem().unwrap().to_string_lossy().into_owned())

@@ -4,7 +4,7 @@
 //!
 //! - `tests/` starts real `drover server` processes (through `drover-testkit`), breaks them and looks at what clients see.
 //! - [`decoders`] names every function that turns bytes from a disk, a peer, a client or a person into values. Each is
-//!   run on its seeds and on mutations of them by `tests/decoders.rs`, and for longer by the targets in `fuzz/`.
+//!   run on its seeds and on mutations of them by `tests/decoders.rs`, and for longer by the targets in `tests/fuzz/`.
 //!
 //! # Invariants
 //!

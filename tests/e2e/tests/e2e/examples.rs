@@ -7,7 +7,7 @@ use tokio::process::Command;
 async fn every_example_runs_to_its_end() {
     let cluster = Cluster::builder().data_groups(3).start().await.unwrap();
     let endpoint = &cluster.endpoints()[0];
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../client/examples");
+    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../crates/client/examples");
     let mut names: Vec<String> = std::fs::read_dir(folder)
         .unwrap()
         .map(|entry| entry.unwrap().path().file_stem().unwrap().to_str().unwrap().to_owned())

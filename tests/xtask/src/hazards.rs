@@ -56,7 +56,7 @@ fn rows(document: &str) -> Vec<Row> {
 
 /// The names of all functions in the sources.
 fn functions() -> BTreeSet<String> {
-    let (mut folders, mut found) = (vec![root().join("crates")], BTreeSet::new());
+    let (mut folders, mut found) = (vec![root().join("crates"), root().join("tests")], BTreeSet::new());
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(folder).unwrap() {
             let path = entry.unwrap().path();
