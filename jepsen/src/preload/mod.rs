@@ -19,7 +19,7 @@ pub const STEER: &str = "JEPSEN_STEER";
 /// The variable that names the folder below which files are disturbed.
 pub const BELOW: &str = "JEPSEN_BELOW";
 
-const SOURCE: &str = include_str!("preload/preload.c");
+const SOURCE: &str = include_str!("preload.c");
 /// The rate of a clock that is right, in millionths.
 pub const RIGHT: u64 = 1_000_000;
 /// A change of a clock begins so much later, so that everybody knows of it by then.

@@ -396,7 +396,7 @@ mod tests {
                 let path = entry.unwrap().path();
                 match path.extension().and_then(|extension| extension.to_str()) {
                     _ if path.is_dir() && !path.ends_with("tests") => folders.push(path),
-                    Some("rs") if !path.ends_with("guards/src/crash.rs") && !path.ends_with("crash/armed.rs") => {
+                    Some("rs") if !path.ends_with("guards/src/crash/mod.rs") && !path.ends_with("crash/armed.rs") => {
                         text.push_str(&std::fs::read_to_string(path).unwrap());
                     }
                     _ => {}
