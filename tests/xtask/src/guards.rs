@@ -278,7 +278,8 @@ mod tests {
         let document = std::fs::read_to_string(crate::root().join("docs/model.md")).unwrap();
         let table = document.split_once("| without | scenario |").unwrap().1.split("\n\n").next().unwrap();
         for guard in Guard::ALL {
-            let found = guard.witnesses().iter().filter(|witness| witness.binary == "drover-model::move_model").count();
+            let found =
+                guard.witnesses().iter().filter(|witness| witness.binary == "drover-model::integration").count();
             let row = table.lines().find(|line| line.starts_with(&format!("| `{}` |", guard.name())));
             let named = row.map_or(0, |row| row.split(" | ").nth(1).unwrap().split(", ").count());
             assert_eq!(named, found, "docs/model.md: {}", guard.name());

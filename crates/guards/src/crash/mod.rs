@@ -364,7 +364,6 @@ mod tests {
     #[test]
     #[cfg(debug_assertions)]
     fn of_all_who_come_to_a_point_at_once_one_ends_the_process() {
-        const NAME: &str = "crash::tests::of_all_who_come_to_a_point_at_once_one_ends_the_process";
         if std::env::var_os(CRASH_AT).is_some() {
             let together = std::sync::Barrier::new(16);
             std::thread::scope(|scope| {
@@ -378,8 +377,7 @@ mod tests {
             panic!("nobody ended the process");
         }
         for _ in 0..20 {
-            let mut same = std::process::Command::new(std::env::current_exe().unwrap());
-            let output = same.args([NAME, "--exact"]).env(CRASH_AT, "txn.prepared").output().unwrap();
+            let output = drover_subprocess::this_test().env(CRASH_AT, "txn.prepared").output().unwrap();
             let said = String::from_utf8(output.stderr).unwrap();
             assert_eq!(said, format!("{LAST_WORDS}txn.prepared\n"), "{}", output.status);
         }

@@ -43,15 +43,9 @@ fn specs(dir: &Path) -> Vec<NodeSpec> {
 }
 
 fn launch(spec: &NodeSpec) -> anyhow::Result<Command> {
-    let mut command = this_test_as("dev::supervisor::tests::node_under_test");
+    let mut command = drover_subprocess::this_test();
     command.env(NODE_HOME, spec.config.parent().unwrap()).env(NODE_PARENT, std::process::id().to_string());
     Ok(command)
-}
-
-fn this_test_as(name: &str) -> Command {
-    let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args(["--exact", name, "--nocapture"]);
-    command
 }
 
 struct Print;
@@ -64,10 +58,7 @@ impl Announce for Print {
     }
 }
 
-/// The supervisor; an ordinary test run passes over it.
-#[test]
-fn supervisor_under_test() {
-    let Some(dir) = std::env::var_os(DIR) else { return };
+fn run_as_supervisor(dir: &Path) -> ! {
     let options = Options {
         restart: std::env::var_os(RESTART).is_some(),
         ready_timeout: Duration::from_millis(std::env::var(READY_MS).unwrap().parse().unwrap()),
@@ -75,7 +66,7 @@ fn supervisor_under_test() {
     };
     // The harness gives each test a thread of its own, to which the kernel ties the nodes: a runtime on this thread.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    match runtime.block_on(supervise(specs(Path::new(&dir)), &options, &Print)) {
+    match runtime.block_on(supervise(specs(dir), &options, &Print)) {
         Ok(()) => std::process::exit(0),
         Err(error) => {
             eprintln!("supervisor: {error:#}");
@@ -84,10 +75,7 @@ fn supervisor_under_test() {
     }
 }
 
-/// A node; an ordinary test run passes over it.
-#[test]
-fn node_under_test() {
-    let Some(home) = std::env::var_os(NODE_HOME).map(PathBuf::from) else { return };
+fn run_as_node(home: PathBuf) -> ! {
     exit_with_parent(std::env::var(NODE_PARENT).unwrap().parse().unwrap()).unwrap();
     let role = std::fs::read_to_string(home.join("role")).unwrap();
     let _lock = DirLock::acquire(&home).unwrap();
@@ -118,7 +106,7 @@ fn node_under_test() {
                 std::process::exit(0);
             }
         }
-    });
+    })
 }
 
 struct Ready;
@@ -136,8 +124,15 @@ struct Supervisor {
     nodes: usize,
 }
 
-/// Starts a supervisor over nodes with these roles.
+/// Starts a supervisor over nodes with these roles. In the child processes, this call never returns.
 fn start(roles: &[&str], restart: bool, ready: Duration) -> Supervisor {
+    // A node inherits the supervisor's environment, so check for a node first.
+    if let Some(home) = std::env::var_os(NODE_HOME) {
+        run_as_node(home.into());
+    }
+    if let Some(dir) = std::env::var_os(DIR) {
+        run_as_supervisor(dir.as_ref());
+    }
     let dir = tempfile::tempdir().unwrap();
     // All held until all are chosen, so that no two are the same.
     let ports: Vec<TcpListener> = roles.iter().map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
@@ -148,7 +143,7 @@ fn start(roles: &[&str], restart: bool, ready: Duration) -> Supervisor {
         std::fs::write(home.join("admin"), port.local_addr().unwrap().to_string()).unwrap();
     }
     drop(ports);
-    let mut command = this_test_as("dev::supervisor::tests::supervisor_under_test");
+    let mut command = drover_subprocess::this_test();
     command.env(DIR, dir.path()).env(READY_MS, ready.as_millis().to_string());
     if restart {
         command.env(RESTART, "1");

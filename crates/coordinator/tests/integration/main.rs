@@ -1,0 +1,11 @@
+//! Integration tests of `drover-coordinator`.
+
+#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "test helpers may panic and print")]
+
+mod leaders;
+mod locks;
+mod newer_routes;
+mod parking;
+mod settle;
+mod support;
+mod txn;

@@ -1,0 +1,75 @@
+//! A node that a test plays, for a dispatcher to talk to.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use drover_hlc::Timestamp;
+use drover_keys::{ClusterId, GroupId, NodeId, ReplicaId, StoreId};
+use drover_kv::{Error, Reason};
+use drover_transport::{
+    InternalServer, LeaseTerms, NodeService, PeerIdentities, PeerOptions, PeerPool, RaftEndpoint, Tuning,
+    server_builder,
+};
+use drover_wire::proto::v1;
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
+use tokio::net::TcpListener;
+use tokio::task::JoinHandle;
+use tokio_stream::wrappers::TcpListenerStream;
+
+/// Answers what is asked of a group.
+pub type Answers = Arc<dyn Fn(v1::GroupRequest) -> BoxFuture<'static, v1::GroupResponse> + Send + Sync>;
+
+struct Played(Answers);
+
+#[tonic::async_trait]
+impl NodeService for Played {
+    fn raft(&self, _group: GroupId, _replica: ReplicaId) -> Option<Arc<dyn RaftEndpoint>> {
+        None
+    }
+
+    async fn group_call(&self, request: v1::GroupRequest) -> v1::GroupResponse {
+        (self.0)(request).await
+    }
+
+    async fn timestamps(&self, _count: u32, _pass_on: bool) -> Result<Timestamp, Error> {
+        Err(Error::definite(Reason::NotLeader, "no oracle here"))
+    }
+
+    fn export(
+        &self,
+        _request: v1::ExportRangeVersionsRequest,
+    ) -> BoxStream<'static, Result<v1::ExportRangeVersionsResponse, Error>> {
+        unreachable!("nothing moves")
+    }
+
+    async fn import(&self, _request: v1::ImportRangeVersionsRequest) -> Result<v1::ImportRangeVersionsResponse, Error> {
+        unreachable!("nothing moves")
+    }
+
+    fn snapshot_staging_dir(&self, group: GroupId) -> PathBuf {
+        panic!("no snapshot of group {group} is sent")
+    }
+}
+
+/// What `node` reaches others through; what it knows of them is kept in `dir`.
+pub fn pool(dir: &Path, node: NodeId) -> Arc<PeerPool> {
+    let options = PeerOptions {
+        lease: LeaseTerms { promise_ms: 600, trust_ms: 500 },
+        tuning: Tuning { reconnect_min_ms: 10, reconnect_max_ms: 100, ..Tuning::default() },
+        ..PeerOptions::new(ClusterId([1; 16]), node, StoreId([node.0 as u8; 16]))
+    };
+    PeerPool::new(options, PeerIdentities::open(dir.join(format!("peers-{node}"))).unwrap())
+}
+
+/// Plays `node`: its address, and the task that serves it.
+pub async fn play(dir: &Path, node: NodeId, answers: Answers) -> (String, JoinHandle<()>) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let internal = InternalServer::new(pool(dir, node), Arc::new(Played(answers)));
+    let server = tokio::spawn(async move {
+        let incoming = TcpListenerStream::new(listener);
+        server_builder(&Tuning::default()).add_service(internal).serve_with_incoming(incoming).await.unwrap();
+    });
+    (address, server)
+}

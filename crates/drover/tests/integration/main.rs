@@ -1,0 +1,7 @@
+//! Integration tests of `drover`.
+
+#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "test helpers may panic and print")]
+
+mod command_line;
+mod dev;
+mod memory;

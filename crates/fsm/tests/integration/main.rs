@@ -1,0 +1,14 @@
+//! Integration tests of `drover-fsm`.
+
+#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "test helpers may panic and print")]
+
+mod apply;
+mod catalog;
+mod determinism;
+mod driver;
+mod moving;
+mod moving_job;
+mod openraft_suite;
+mod reads;
+mod support;
+mod txn;

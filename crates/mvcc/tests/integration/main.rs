@@ -1,0 +1,12 @@
+//! Integration tests of `drover-mvcc`.
+
+#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "test helpers may panic and print")]
+
+mod collection;
+mod corruption;
+mod durability;
+mod footprint;
+mod kill;
+mod moving;
+mod reads;
+mod support;

@@ -1,0 +1,9 @@
+//! Integration tests of `drover-raftlog`.
+
+#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "test helpers may panic and print")]
+
+mod crash;
+mod damage;
+mod model;
+mod openraft_suite;
+mod support;

@@ -1,0 +1,29 @@
+//! Holds the second table of guards in `docs/model.md` against the model: without each of them its scenario has a counterexample.
+
+use drover_guards::{self as guards, VARIABLE};
+use drover_model::MoveModel;
+use drover_model::scenario::SMALL;
+use stateright::{Checker, HasDiscoveries, Model};
+
+const PAGE: &str = include_str!("../../../../docs/model.md");
+
+/// A process hears once which guards are out, so this runs itself again for each.
+#[test]
+fn without_each_guard_that_the_page_names_a_promise_is_broken() {
+    let (_, table) = PAGE.split_once("| guard | scenario | what is found |\n|---|---|---|\n").unwrap();
+    let rows = table.lines().take_while(|line| line.starts_with('|'));
+    let rows: Vec<Vec<&str>> = rows.map(|row| row.split('`').skip(1).step_by(2).collect()).collect();
+    assert!(!rows.is_empty());
+    if std::env::var_os(VARIABLE).is_none() {
+        for row in rows {
+            drover_subprocess::assert_passes(drover_subprocess::this_test().env(VARIABLE, row[0]));
+        }
+        return;
+    }
+    let [guard] = guards::out() else { panic!("it takes a build with debug assertions, and one guard") };
+    let row = rows.iter().find(|row| row[0] == guard.name()).unwrap();
+    let scenario = SMALL.into_iter().find(|scenario| scenario.name == row[1]).unwrap();
+    let checker = MoveModel::new(scenario).checker().finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
+    let is_broken = |name: &&'static str| checker.model().property(name).expectation.discovery_is_failure();
+    assert!(checker.discoveries().keys().any(is_broken), "every promise is kept");
+}

@@ -1,0 +1,7 @@
+//! Integration tests of `drover-model`.
+
+#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "test helpers may panic and print")]
+
+mod guards;
+mod move_model;
+mod rows;
