@@ -63,7 +63,7 @@ enum Command {
         seed: u64,
     },
     /// Runs servers without some of their guards; each must be found wrong. Needs a server built with
-    /// `--features drover-guards/switchable`.
+    /// `--features drover-guards/fault-injection`.
     SelfTest {
         #[command(flatten)]
         places: PlacesArgs,

@@ -406,7 +406,7 @@ pub const MUTANTS: &[Mutant] = &[
     Mutant { guards: "FreshShard", probes: &["shard-in-use"], ..LATE },
     Mutant { guards: "ActivateClosed", probes: &["activate-early"], ..LATE },
     Mutant { guards: "ReleaseFenced", probes: &["release-early"], ..LATE },
-    Mutant { guards: "JobEpochs", probes: &["old-course"], ..LATE },
+    Mutant { guards: "JobEpochs", probes: &["old-epoch"], ..LATE },
     Mutant { guards: "ImportClosed", probes: &["late-chunk"], ..LATE },
 ];
 
@@ -571,7 +571,7 @@ pub fn check_binary(path: &Path) -> Result<()> {
     let name = b"DROVER_GUARDS_OFF";
     ensure!(
         bytes.windows(name.len()).any(|window| window == name),
-        "{} takes no guards out: build it with --features drover-guards/switchable",
+        "{} takes no guards out: build it with --features drover-guards/fault-injection",
         path.display()
     );
     Ok(())

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use drover_catalog::Route;
-use drover_guards::{Place, Slip, slips};
+use drover_guards::{InjectedBug, Place, is_injected};
 use drover_keys::CatalogVersion;
 use drover_kv::{Error, LockInfo, Reason, TxnRef, WriteKind};
 use drover_raftgroup::reached;
@@ -33,7 +33,7 @@ impl Coordinator {
             let (route, version) = (routes.route_of(key), routes.version());
             let mut op = operation(version, route);
             if let GroupOp::Write(write) = &mut op
-                && slips(Slip::NoVersion)
+                && is_injected(InjectedBug::NoVersion)
             {
                 write.observed_version = None;
             }

@@ -2,7 +2,7 @@
 //!
 //! A guard is a decision without which the product would break one of its promises: a gate, an order of two steps, a
 //! margin. The code asks [`on`] at the place where it decides. In the product the answer is the constant `true`, and no
-//! environment variable is looked at. What is built together with all tests has the feature `switchable`: there the guards
+//! environment variable is looked at. What is built together with all tests has the feature `fault-injection`: there the guards
 //! named in `DROVER_GUARDS_OFF` are out, and the tests that each [`Guard`] names have to fail. `cargo run -p xtask -- guards`
 //! sees to that, and `docs/hazards.md` lists which hazard is met by which guard. Release builds have no switch, whatever their
 //! features.
@@ -13,8 +13,8 @@ mod crash;
 mod guard;
 
 pub use crash::{
-    CRASH_AT, CRASH_FILE, CrashPoint, HELD_WORDS, HOLD, JobMark, KEEP, LAST_WORDS, Moment, MoveEntry, Place, SLIP,
-    SLIP_WORDS, Slip, TxnEntry, crash_point, crashes_are_possible, is_held_at, pauses_at, slips,
+    BUG_MESSAGE, CRASH_AT, CRASH_FILE, CRASH_MESSAGE, CrashPoint, HOLD, HOLD_MESSAGE, INJECT, InjectedBug, JobMark,
+    KEEP, Moment, MoveEntry, Place, TxnEntry, crash_point, crashes_are_possible, is_held_at, is_injected, pauses_at,
 };
 pub use guard::{Guard, Witness};
 
@@ -22,14 +22,14 @@ pub use guard::{Guard, Witness};
 pub const VARIABLE: &str = "DROVER_GUARDS_OFF";
 
 /// Whether `guard` guards.
-#[cfg(not(all(feature = "switchable", debug_assertions)))]
+#[cfg(not(all(feature = "fault-injection", debug_assertions)))]
 #[inline]
 pub const fn on(_guard: Guard) -> bool {
     true
 }
 
 /// The guards that are out.
-#[cfg(not(all(feature = "switchable", debug_assertions)))]
+#[cfg(not(all(feature = "fault-injection", debug_assertions)))]
 #[must_use]
 pub const fn out() -> &'static [Guard] {
     &[]
@@ -39,7 +39,7 @@ pub const fn out() -> &'static [Guard] {
 ///
 /// # Panics
 /// If the variable names something that is no guard.
-#[cfg(all(feature = "switchable", debug_assertions))]
+#[cfg(all(feature = "fault-injection", debug_assertions))]
 #[inline]
 pub fn on(guard: Guard) -> bool {
     !out().contains(&guard)
@@ -49,7 +49,7 @@ pub fn on(guard: Guard) -> bool {
 ///
 /// # Panics
 /// If [`VARIABLE`] names something that is no guard.
-#[cfg(all(feature = "switchable", debug_assertions))]
+#[cfg(all(feature = "fault-injection", debug_assertions))]
 #[must_use]
 pub fn out() -> &'static [Guard] {
     static OFF: std::sync::OnceLock<Vec<Guard>> = std::sync::OnceLock::new();

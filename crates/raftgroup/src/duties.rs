@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use drover_fsm::{Command, Grant, RecordPlace};
-use drover_guards::{Place, Slip, slips};
+use drover_guards::{InjectedBug, Place, is_injected};
 use drover_hlc::Timestamp;
 use drover_kv::{Error, Reason};
 use drover_rafttypes::{ControlReply, LogId, TypeConfig};
@@ -105,7 +105,7 @@ impl Group {
                 continue;
             }
             reached(Place::StoreFlush).await;
-            let is_skipped = slips(Slip::PurgeUnflushed);
+            let is_skipped = is_injected(InjectedBug::PurgeUnflushed);
             if !is_skipped && let Err(error) = self.fsm.flush().await {
                 tracing::warn!(group = %self.id, %error, "the state machine could not be flushed; the log is kept");
                 tokio::time::sleep(Duration::from_secs(1)).await;
@@ -228,7 +228,7 @@ impl Group {
         deadline: Instant,
     ) -> Result<(), Error> {
         self.prove_leadership(leadership, deadline).await?;
-        if !self.fsm.state().bootstrapped || slips(Slip::GrantAgain) {
+        if !self.fsm.state().bootstrapped || is_injected(InjectedBug::GrantAgain) {
             let Some(grants) = grants().await? else {
                 return Err(Error::definite(
                     Reason::FailedPrecondition,

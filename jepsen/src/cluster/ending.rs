@@ -3,7 +3,7 @@
 use std::process::ExitStatus;
 use std::sync::PoisonError;
 
-use drover_guards::LAST_WORDS;
+use drover_guards::CRASH_MESSAGE;
 use serde::{Deserialize, Serialize};
 
 use super::Cluster;
@@ -45,7 +45,7 @@ impl Cluster {
 
 /// Why a process ended, by the end of its log.
 fn reason(log: &str) -> String {
-    let tells = |line: &&str| [LAST_WORDS, PANIC, "drover server: "].iter().any(|words| line.contains(words));
+    let tells = |line: &&str| [CRASH_MESSAGE, PANIC, "drover server: "].iter().any(|words| line.contains(words));
     let line = log.lines().rev().find(tells).or(log.lines().last()).unwrap_or_default();
     loud(line).pop().unwrap_or_else(|| line.chars().take(400).collect())
 }

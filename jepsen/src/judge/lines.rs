@@ -1,6 +1,6 @@
 //! Lines of the nodes' logs that are loud, and those that belong to what was broken.
 
-use drover_guards::LAST_WORDS;
+use drover_guards::CRASH_MESSAGE;
 use serde_json::{Map, Value};
 
 use crate::cluster::Ending;
@@ -98,7 +98,7 @@ pub(super) fn is_expected(line: &str, faults: &[Fault]) -> bool {
 
 /// Whether a process has ended for what was broken. Those that a disk has ended which was harmed are not among these endings.
 pub fn is_explained(ending: &Ending, faults: &[Fault]) -> bool {
-    ending.said.contains(LAST_WORDS) && faults.iter().any(|fault| fault.crashes_at_points())
+    ending.said.contains(CRASH_MESSAGE) && faults.iter().any(|fault| fault.crashes_at_points())
 }
 
 /// Whether a line belongs to what was done to the files of the node that says it: to this file, if it names one. `is_over`: that was
@@ -266,7 +266,7 @@ mod tests {
     #[test]
     fn a_process_ends_by_itself_only_for_what_was_broken() {
         let ending = |said: &str| Ending { node: 1, status: "signal: 6 (SIGABRT)".to_owned(), said: said.to_owned() };
-        let asked = ending(&format!("{LAST_WORDS}txn.prepared"));
+        let asked = ending(&format!("{CRASH_MESSAGE}txn.prepared"));
         assert!(is_explained(&asked, &[Fault::Kill, Fault::CrashTxn]) && !is_explained(&asked, &[Fault::Kill]));
         for said in ["free(): invalid pointer", "drover server: cannot read identity: Input/output error"] {
             assert!(!is_explained(&ending(said), Fault::ALL), "{said}");

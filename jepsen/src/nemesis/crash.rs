@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
 use drover_client::{GroupId, JobAction, JobId, JobPhase, MoveRequest, NodeId, has_ended};
-use drover_guards::{CrashPoint, HOLD, JobMark, LAST_WORDS, Moment, MoveEntry, Place, TxnEntry};
+use drover_guards::{CRASH_MESSAGE, CrashPoint, HOLD, JobMark, Moment, MoveEntry, Place, TxnEntry};
 use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -293,7 +293,7 @@ impl Nemesis {
 
     /// Whether a node has ended itself at a point, by what it said behind so many bytes.
     fn ended_at(&self, node: u64, point: CrashPoint, since: u64) -> bool {
-        self.cluster.said_since(node, since).contains(&format!("{LAST_WORDS}{point}\n"))
+        self.cluster.said_since(node, since).contains(&format!("{CRASH_MESSAGE}{point}\n"))
     }
 }
 

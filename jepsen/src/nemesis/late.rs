@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
 use drover_client::{GroupId, JobAction, JobId, NodeId, has_ended};
-use drover_guards::{CrashPoint, HELD_WORDS, JobMark, Moment, Place, TxnEntry};
+use drover_guards::{CrashPoint, HOLD_MESSAGE, JobMark, Moment, Place, TxnEntry};
 use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -198,6 +198,6 @@ impl Nemesis {
 
     /// Whether somebody has come to wait at a point on a node, by what it said behind so many bytes.
     pub(super) fn stood_at(&self, node: u64, point: CrashPoint, since: u64) -> bool {
-        self.cluster.said_since(node, since).contains(&format!("{HELD_WORDS}{point}\n"))
+        self.cluster.said_since(node, since).contains(&format!("{HOLD_MESSAGE}{point}\n"))
     }
 }

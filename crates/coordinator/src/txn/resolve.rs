@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use drover_fsm::TxnCrash;
-use drover_guards::{Moment, Slip, slips};
+use drover_guards::{InjectedBug, Moment, is_injected};
 use drover_hlc::Timestamp;
 use drover_kv::{
     Error, LockInfo, Outcome, ReadAnswer, ReadOp, Reason, RollbackCause, TxnFinish, TxnResolve, TxnRollback, TxnStatus,
@@ -124,7 +124,7 @@ impl Coordinator {
     /// If a group concerned cannot be reached in time; then it is done again later.
     pub async fn finish_txn(&self, committed: &drover_fsm::UnsettledTxn, deadline: Instant) -> Result<(), Error> {
         let finish = |txn| TxnWrite::Finish(TxnFinish { txn, primary: committed.primary.clone() });
-        if committed.txn.attempt.number > 1 && slips(Slip::EarlierAttempt) {
+        if committed.txn.attempt.number > 1 && is_injected(InjectedBug::EarlierAttempt) {
             let mut earlier = committed.txn;
             earlier.attempt.number -= 1;
             self.txn_step(finish(earlier), deadline).await?;

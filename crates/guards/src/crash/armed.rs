@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Mutex, OnceLock, PoisonError};
 
-use super::{CRASH_AT, CRASH_FILE, CrashPoint, HOLD, KEEP, SLIP, Slip};
+use super::{CRASH_AT, CRASH_FILE, CrashPoint, HOLD, INJECT, InjectedBug, KEEP};
 
 /// Lines by which points are armed, and how often each is passed before. A line that goes and comes back counts anew.
 #[derive(Debug, Default)]
@@ -19,7 +19,7 @@ enum Line {
     /// Whoever waits there already goes on waiting.
     Keep(CrashPoint),
     /// Whoever can makes this mistake.
-    Slip(Slip),
+    InjectedBug(InjectedBug),
 }
 
 static ARMED: Mutex<Armed> = Mutex::new(Armed(BTreeMap::new()));
@@ -47,8 +47,8 @@ pub fn is_kept(point: CrashPoint) -> bool {
     is_possible() && with_present_lines(|armed| armed.0.values().any(keeps))
 }
 
-pub fn is_slipping(slip: Slip) -> bool {
-    is_possible() && with_present_lines(|armed| armed.0.values().any(|line| *line == Line::Slip(slip)))
+pub fn is_injected(bug: InjectedBug) -> bool {
+    is_possible() && with_present_lines(|armed| armed.0.values().any(|line| *line == Line::InjectedBug(bug)))
 }
 
 fn with_present_lines<T>(look: impl FnOnce(&mut Armed) -> T) -> T {
@@ -81,7 +81,7 @@ impl Armed {
                 *left -= 1;
                 false
             }
-            Some(Line::Hold(_) | Line::Keep(_) | Line::Slip(_)) | None => false,
+            Some(Line::Hold(_) | Line::Keep(_) | Line::InjectedBug(_)) | None => false,
         }
     }
 }
@@ -96,9 +96,9 @@ fn parse(line: &str) -> Line {
     if let Some(name) = line.strip_prefix(KEEP) {
         return Line::Keep(point(name));
     }
-    if let Some(name) = line.strip_prefix(SLIP) {
-        let slip = Slip::ALL.iter().find(|slip| slip.name() == name);
-        return Line::Slip(*slip.unwrap_or_else(|| panic!("{line}: there is no such mistake")));
+    if let Some(name) = line.strip_prefix(INJECT) {
+        let bug = InjectedBug::ALL.iter().find(|bug| bug.name() == name);
+        return Line::InjectedBug(*bug.unwrap_or_else(|| panic!("{line}: there is no such mistake")));
     }
     let (name, passes) = line.split_once(':').unwrap_or((line, "0"));
     let left = passes.parse().unwrap_or_else(|_| panic!("{line}: {passes} is not a number"));

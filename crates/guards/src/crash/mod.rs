@@ -1,6 +1,6 @@
 //! Places at which a test can end the process, as SIGKILL would: nothing is flushed, no destructor runs.
 //!
-//! Only in builds with debug assertions, and only those that are armed: the one that the environment variable [`CRASH_AT`]
+//! Only in debug builds with the `fault-injection` feature, and only those that are armed: the one that the environment variable [`CRASH_AT`]
 //! names, and those in the file that [`CRASH_FILE`] names, which may change while the process runs. (The crate `fail`
 //! would do, but its points can only be switched on for all dependencies at once, and raft-engine does not build with them.)
 //!
@@ -30,17 +30,17 @@ macro_rules! named {
     };
 }
 
-#[cfg(debug_assertions)]
+#[cfg(all(feature = "fault-injection", debug_assertions))]
 mod armed;
+mod injected_bug;
 mod moving;
-mod slip;
 
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
+pub use injected_bug::{BUG_MESSAGE, INJECT, InjectedBug, is_injected};
 pub use moving::{JobMark, MoveEntry};
-pub use slip::{SLIP, SLIP_WORDS, Slip, slips};
 
 /// The environment variable that names the point to crash at, alone or with the number of times that it is passed before:
 /// `replica.add.recorded` or `txn.prepared:2`.
@@ -57,10 +57,10 @@ pub const HOLD: &str = "hold ";
 pub const KEEP: &str = "keep ";
 
 /// What the process writes to its standard error, followed by the name of the point, when it begins to wait at one.
-pub const HELD_WORDS: &str = "the process waits here as a test has asked: ";
+pub const HOLD_MESSAGE: &str = "the process waits here as a test has asked: ";
 
 /// What the process writes to its standard error, followed by the name of the point, before it ends.
-pub const LAST_WORDS: &str = "the process ends here as a test has asked: ";
+pub const CRASH_MESSAGE: &str = "the process ends here as a test has asked: ";
 
 /// A log entry by which a transaction makes a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -277,16 +277,19 @@ impl FromStr for CrashPoint {
 
 /// Ends the process here if a test has armed `point`.
 #[inline]
-#[cfg_attr(not(debug_assertions), expect(unused_variables, reason = "nothing can be armed"))]
+#[cfg_attr(
+    not(all(feature = "fault-injection", debug_assertions)),
+    expect(unused_variables, reason = "nothing can be armed")
+)]
 pub fn crash_point(point: impl Into<CrashPoint>) {
-    #[cfg(debug_assertions)]
+    #[cfg(all(feature = "fault-injection", debug_assertions))]
     if let point = point.into()
         && armed::is_due(point)
     {
         // Whoever else comes to a point in that moment waits for the end and says nothing.
         static END: std::sync::Once = std::sync::Once::new();
         END.call_once(|| {
-            say(LAST_WORDS, point);
+            say(CRASH_MESSAGE, point);
             std::process::abort();
         });
     }
@@ -307,7 +310,7 @@ pub fn pauses_at(point: CrashPoint) -> Option<impl Iterator<Item = Duration> + S
     const LAST: Duration = Duration::from_millis(512);
     crash_point(point);
     is_held_at(point).then(|| {
-        say(HELD_WORDS, point);
+        say(HOLD_MESSAGE, point);
         let pauses = std::iter::successors(Some(FIRST), |pause| Some((*pause * 2).min(LAST)));
         pauses.take_while(move |_| is_kept_at(point))
     })
@@ -315,30 +318,36 @@ pub fn pauses_at(point: CrashPoint) -> Option<impl Iterator<Item = Duration> + S
 
 /// Whether a test wants whoever comes to `point` to wait there.
 #[inline]
-#[cfg_attr(not(debug_assertions), expect(unused_variables, reason = "nothing can be armed"))]
+#[cfg_attr(
+    not(all(feature = "fault-injection", debug_assertions)),
+    expect(unused_variables, reason = "nothing can be armed")
+)]
 pub fn is_held_at(point: CrashPoint) -> bool {
-    #[cfg(debug_assertions)]
+    #[cfg(all(feature = "fault-injection", debug_assertions))]
     return armed::is_held(point);
-    #[cfg(not(debug_assertions))]
+    #[cfg(not(all(feature = "fault-injection", debug_assertions)))]
     return false;
 }
 
 /// Whether a test wants whoever waits at `point` already to go on waiting.
 #[inline]
-#[cfg_attr(not(debug_assertions), expect(unused_variables, reason = "nothing can be armed"))]
+#[cfg_attr(
+    not(all(feature = "fault-injection", debug_assertions)),
+    expect(unused_variables, reason = "nothing can be armed")
+)]
 fn is_kept_at(point: CrashPoint) -> bool {
-    #[cfg(debug_assertions)]
+    #[cfg(all(feature = "fault-injection", debug_assertions))]
     return armed::is_kept(point);
-    #[cfg(not(debug_assertions))]
+    #[cfg(not(all(feature = "fault-injection", debug_assertions)))]
     return false;
 }
 
 /// Whether a test may have armed any point: to find out whether one is reached may take work.
 #[inline]
 pub fn crashes_are_possible() -> bool {
-    #[cfg(debug_assertions)]
+    #[cfg(all(feature = "fault-injection", debug_assertions))]
     return armed::is_possible();
-    #[cfg(not(debug_assertions))]
+    #[cfg(not(all(feature = "fault-injection", debug_assertions)))]
     return false;
 }
 
@@ -362,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    #[cfg(debug_assertions)]
+    #[cfg(all(feature = "fault-injection", debug_assertions))]
     fn of_all_who_come_to_a_point_at_once_one_ends_the_process() {
         if std::env::var_os(CRASH_AT).is_some() {
             let together = std::sync::Barrier::new(16);
@@ -379,7 +388,7 @@ mod tests {
         for _ in 0..20 {
             let output = drover_subprocess::this_test().env(CRASH_AT, "txn.prepared").output().unwrap();
             let said = String::from_utf8(output.stderr).unwrap();
-            assert_eq!(said, format!("{LAST_WORDS}txn.prepared\n"), "{}", output.status);
+            assert_eq!(said, format!("{CRASH_MESSAGE}txn.prepared\n"), "{}", output.status);
         }
     }
 
@@ -412,8 +421,8 @@ mod tests {
                 ["crash_point", "reached"].map(|call| text.matches(&format!("{call}(Place::{place:?})")).count());
             assert_eq!(calls.iter().sum::<usize>(), 1, "{place:?}");
         }
-        for slip in Slip::ALL {
-            assert_eq!(text.matches(&format!("slips(Slip::{slip:?})")).count(), 1, "{slip:?}");
+        for bug in InjectedBug::ALL {
+            assert_eq!(text.matches(&format!("is_injected(InjectedBug::{bug:?})")).count(), 1, "{bug:?}");
         }
         // The other calls are those of `TxnCrash` and `MoveCrash`, which take every entry and moment.
         let of_places = text.matches("crash_point(Place::").count();

@@ -1,7 +1,7 @@
 //! Drives one job.
 
+mod injected_bugs;
 mod memory;
-mod slips;
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -181,8 +181,8 @@ impl Driver {
             memory.round = look.lists().map(|lists| (lists, now));
         }
         if drover_guards::crashes_are_possible() {
-            let slipped: BoxFuture<'_, _> = Box::pin(self.slip(job, &look, &step, &known));
-            if let Err(error) = slipped.await {
+            let injected: BoxFuture<'_, _> = Box::pin(self.inject_bug(job, &look, &step, &known));
+            if let Err(error) = injected.await {
                 tracing::debug!(job = %job.id, %error, "a mistake was refused");
             }
         }

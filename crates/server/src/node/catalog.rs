@@ -10,7 +10,7 @@ use drover_catalog::{
 };
 use drover_coordinator::{Coordinator, RouteCache};
 use drover_fsm::{Grant, encode_catalog_command};
-use drover_guards::{Slip, slips};
+use drover_guards::{InjectedBug, is_injected};
 use drover_hlc::PhysicalMs;
 use drover_keys::{CatalogVersion, ClusterId, GroupId, NodeId};
 use drover_kv::{Error, Reason};
@@ -209,7 +209,7 @@ async fn follow_routes(channel: Channel, followed: &Followed) -> Result<(), Foll
                     parts.push(decode_route(route)?);
                 }
                 if !part.more {
-                    if slips(Slip::MapCut) {
+                    if is_injected(InjectedBug::MapCut) {
                         parts.pop();
                     }
                     let version = CatalogVersion(part.version);
@@ -218,7 +218,7 @@ async fn follow_routes(channel: Channel, followed: &Followed) -> Result<(), Foll
             }
             Some(Event::Delta(delta)) => {
                 let mut delta = decode_route_delta(delta)?;
-                if delta.upserted.len() > 1 && slips(Slip::ChangeCut) {
+                if delta.upserted.len() > 1 && is_injected(InjectedBug::ChangeCut) {
                     delta.upserted.pop();
                 }
                 routes.advance(&Arc::new(delta))?;

@@ -6,13 +6,13 @@ mod disks;
 mod floors;
 mod history;
 mod hosting;
+mod injected_bugs;
 mod locks;
 mod members;
 mod moves;
 mod reads;
 mod replicas;
 mod requests;
-mod slips;
 
 use std::fmt;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use drover_client::{End, Error, GroupId, Interval, JobId, MoveRequest, MoveWhat, NodeId, RouteId, Timestamp};
-use drover_guards::{CrashPoint, HELD_WORDS, Slip};
+use drover_guards::{CrashPoint, HOLD_MESSAGE, InjectedBug};
 use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -221,27 +221,27 @@ probes! {
     OlderSnapshot: "older-snapshot";
     /// A node calls the others that has lost all that it stored.
     Wiped: "wiped";
-    /// A node makes the mistake [`Slip::NoVersion`].
+    /// A node makes the mistake [`InjectedBug::NoVersion`].
     NoVersion: "no-version";
-    /// A node makes the mistake [`Slip::EarlierAttempt`].
+    /// A node makes the mistake [`InjectedBug::EarlierAttempt`].
     EarlierAttempt: "earlier-attempt";
-    /// A node makes the mistake [`Slip::MapCut`].
+    /// A node makes the mistake [`InjectedBug::MapCut`].
     MapCut: "map-cut";
-    /// A node makes the mistake [`Slip::ChangeCut`].
+    /// A node makes the mistake [`InjectedBug::ChangeCut`].
     ChangeCut: "change-cut";
-    /// A node makes the mistake [`Slip::GrantAgain`].
+    /// A node makes the mistake [`InjectedBug::GrantAgain`].
     GrantAgain: "grant-again";
-    /// A node makes the mistake [`Slip::PurgeUnflushed`].
+    /// A node makes the mistake [`InjectedBug::PurgeUnflushed`].
     PurgeUnflushed: "purge-unflushed";
-    /// A node makes the mistake [`Slip::ShardInUse`].
+    /// A node makes the mistake [`InjectedBug::ShardInUse`].
     ShardInUse: "shard-in-use";
-    /// A node makes the mistake [`Slip::ActivateEarly`].
+    /// A node makes the mistake [`InjectedBug::ActivateEarly`].
     ActivateEarly: "activate-early";
-    /// A node makes the mistake [`Slip::ReleaseEarly`].
+    /// A node makes the mistake [`InjectedBug::ReleaseEarly`].
     ReleaseEarly: "release-early";
-    /// A node makes the mistake [`Slip::OldCourse`].
-    OldCourse: "old-course";
-    /// A node makes the mistake [`Slip::LateChunk`].
+    /// A node makes the mistake [`InjectedBug::OldEpoch`].
+    OldEpoch: "old-epoch";
+    /// A node makes the mistake [`InjectedBug::LateChunk`].
     LateChunk: "late-chunk";
 }
 
@@ -348,7 +348,7 @@ impl<'a> Held<'a> {
 
     /// Waits until somebody stands there.
     async fn comes(&self) -> Result<()> {
-        self.nemesis.one_says(&self.nodes, &format!("{HELD_WORDS}{}\n", self.point)).await
+        self.nemesis.one_says(&self.nodes, &format!("{HOLD_MESSAGE}{}\n", self.point)).await
     }
 }
 
@@ -466,15 +466,15 @@ impl Nemesis {
                 Probe::Wiped => self.wiped().await,
                 Probe::NoVersion => self.no_version(rng).await,
                 Probe::EarlierAttempt => self.earlier_attempt(rng).await,
-                Probe::MapCut => self.routes_cut(Slip::MapCut, rng).await,
-                Probe::ChangeCut => self.routes_cut(Slip::ChangeCut, rng).await,
+                Probe::MapCut => self.routes_cut(InjectedBug::MapCut, rng).await,
+                Probe::ChangeCut => self.routes_cut(InjectedBug::ChangeCut, rng).await,
                 Probe::GrantAgain => self.grant_again(rng, stop).await,
                 Probe::PurgeUnflushed => self.purge_unflushed(rng).await,
-                Probe::ShardInUse => self.driven_wrongly(Slip::ShardInUse, rng).await,
-                Probe::ActivateEarly => self.driven_wrongly(Slip::ActivateEarly, rng).await,
-                Probe::ReleaseEarly => self.driven_wrongly(Slip::ReleaseEarly, rng).await,
-                Probe::OldCourse => self.driven_wrongly(Slip::OldCourse, rng).await,
-                Probe::LateChunk => self.driven_wrongly(Slip::LateChunk, rng).await,
+                Probe::ShardInUse => self.driven_wrongly(InjectedBug::ShardInUse, rng).await,
+                Probe::ActivateEarly => self.driven_wrongly(InjectedBug::ActivateEarly, rng).await,
+                Probe::ReleaseEarly => self.driven_wrongly(InjectedBug::ReleaseEarly, rng).await,
+                Probe::OldEpoch => self.driven_wrongly(InjectedBug::OldEpoch, rng).await,
+                Probe::LateChunk => self.driven_wrongly(InjectedBug::LateChunk, rng).await,
             }
         };
         let told = tokio::time::timeout(TAKES, asked).await.context("it took too long").and_then(|told| told);

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use drover_guards::{CRASH_AT, CRASH_FILE, CrashPoint, HELD_WORDS, HOLD, LAST_WORDS};
+use drover_guards::{CRASH_AT, CRASH_FILE, CRASH_MESSAGE, CrashPoint, HOLD, HOLD_MESSAGE};
 use drover_keys::NodeId;
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -291,7 +291,7 @@ impl Node {
         use std::os::unix::process::ExitStatusExt;
         let status = self.wait_exit(bound).await?;
         let log = self.log();
-        let words = log[self.lock().log_before..].lines().filter_map(|line| line.strip_prefix(LAST_WORDS));
+        let words = log[self.lock().log_before..].lines().filter_map(|line| line.strip_prefix(CRASH_MESSAGE));
         let said: Vec<&str> = words.collect();
         assert_eq!(said, [point.to_string()], "node {} ended with {status}", self.id);
         assert_eq!(status.signal(), Some(Signal::ABORT.as_raw()), "node {} ended with {status}", self.id);
@@ -303,7 +303,8 @@ impl Node {
     /// # Errors
     /// If they do not within the bound.
     pub async fn wait_held(&self, point: CrashPoint, many: usize, bound: Duration) -> Result<(), ClusterError> {
-        let (what, words) = (format!("{many} on node {} to wait at {point}", self.id), format!("{HELD_WORDS}{point}"));
+        let (what, words) =
+            (format!("{many} on node {} to wait at {point}", self.id), format!("{HOLD_MESSAGE}{point}"));
         let since = self.lock().log_before_arming;
         let held = || match self.log()[since..].lines().filter(|line| **line == words).count() {
             count if count >= many => Ok(()),

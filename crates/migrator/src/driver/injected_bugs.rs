@@ -1,4 +1,4 @@
-//! What a driver does wrong when a test asks for it ([`Slip`]), so that the groups and the catalog have something to refuse.
+//! What a driver does wrong when a test asks for it ([`InjectedBug`]), so that the groups and the catalog have something to refuse.
 
 use std::time::Instant;
 
@@ -6,7 +6,7 @@ use drover_catalog::Catalog;
 use drover_catalog::job::{JobEvent, JobStep, SplitJob};
 use drover_fsm::MoveCommand;
 use drover_fsm::moving::{Activation, Chunk, ChunkRows, MoveStep};
-use drover_guards::{Slip, slips};
+use drover_guards::{InjectedBug, is_injected};
 use drover_hlc::Timestamp;
 use drover_keys::JobEpoch;
 use drover_kv::Error;
@@ -17,15 +17,21 @@ use crate::look::Look;
 
 impl Driver {
     /// Makes the mistake that is wanted in front of `step`, if one is.
-    pub(super) async fn slip(&self, job: &SplitJob, look: &Look, step: &JobStep, known: &Catalog) -> Result<(), Error> {
+    pub(super) async fn inject_bug(
+        &self,
+        job: &SplitJob,
+        look: &Look,
+        step: &JobStep,
+        known: &Catalog,
+    ) -> Result<(), Error> {
         let routes = known.routes().ok_or_else(|| gone(job))?;
         match step {
-            JobStep::PrepareImport if slips(Slip::ShardInUse) => {
+            JobStep::PrepareImport if is_injected(InjectedBug::ShardInUse) => {
                 let shard = routes.of_group(job.target).next().ok_or_else(|| gone(job))?.shard;
                 let prepare = MoveStep::PrepareImport { interval: job.interval.clone(), shard, source: job.source };
                 self.step(job, job.target, prepare).await
             }
-            JobStep::Event(JobEvent::Carve) if slips(Slip::ActivateEarly) => {
+            JobStep::Event(JobEvent::Carve) if is_injected(InjectedBug::ActivateEarly) => {
                 let activation = Activation {
                     route: routes.route_of(job.interval.start()).id,
                     acquired_version: routes.version(),
@@ -36,14 +42,14 @@ impl Driver {
                 };
                 self.step(job, job.target, MoveStep::Activate(activation)).await
             }
-            JobStep::Event(JobEvent::Carve) if slips(Slip::ReleaseEarly) => {
+            JobStep::Event(JobEvent::Carve) if is_injected(InjectedBug::ReleaseEarly) => {
                 self.step(job, job.source, MoveStep::Release { version: routes.version() }).await
             }
-            JobStep::Event(JobEvent::Carve) if slips(Slip::OldCourse) => {
+            JobStep::Event(JobEvent::Carve) if is_injected(InjectedBug::OldEpoch) => {
                 let (older, given_up) = (JobEpoch(job.epoch.0 - 1), JobEvent::fail("an older course was given up"));
                 self.cluster.event(job.id, older, given_up, Instant::now() + STEP).await
             }
-            JobStep::HandOver if slips(Slip::LateChunk) => {
+            JobStep::HandOver if is_injected(InjectedBug::LateChunk) => {
                 let import = look.target.as_ref().and_then(|facts| facts.import.as_ref()).ok_or_else(|| gone(job))?;
                 let rows = ChunkRows::Tracked { from: import.tracked, to: import.tracked, rows: Vec::new() };
                 let chunk = Chunk { armed_at: import.armed_at, rows, close: Some(RowSum::default()) };

@@ -1,11 +1,11 @@
-//! Questions to a cluster in which a node makes a mistake ([`Slip`]): whoever is next has to refuse it.
+//! Questions to a cluster in which a node makes a mistake ([`InjectedBug`]): whoever is next has to refuse it.
 
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use drover_client::{GroupId, JobAction, JobPhase, MoveRequest, RouteId, TxnId};
-use drover_guards::{SLIP, SLIP_WORDS, Slip};
+use drover_guards::{BUG_MESSAGE, INJECT, InjectedBug};
 use drover_wire::proto::v1::txn_client::TxnClient;
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -22,24 +22,24 @@ use crate::nemesis::jobs::route_of;
 use crate::routes::hole;
 
 /// Some nodes make a mistake wherever they can, until this is dropped.
-struct Slipping<'a> {
+struct Injection<'a> {
     nemesis: &'a Nemesis,
-    slip: Slip,
+    bug: InjectedBug,
     /// With how much each had said before.
     nodes: Vec<(u64, u64)>,
     _armed: Vec<Armed<'a>>,
 }
 
-impl<'a> Slipping<'a> {
-    fn on(nemesis: &'a Nemesis, slip: Slip, nodes: &[u64]) -> Result<Self> {
+impl<'a> Injection<'a> {
+    fn on(nemesis: &'a Nemesis, bug: InjectedBug, nodes: &[u64]) -> Result<Self> {
         let since = nodes.iter().map(|node| (*node, nemesis.cluster.has_said(*node))).collect();
-        let armed = nodes.iter().map(|node| Armed::by(&nemesis.cluster, *node, format!("{SLIP}{slip}")));
-        Ok(Self { nemesis, slip, nodes: since, _armed: armed.collect::<Result<_>>()? })
+        let armed = nodes.iter().map(|node| Armed::by(&nemesis.cluster, *node, format!("{INJECT}{bug}")));
+        Ok(Self { nemesis, bug, nodes: since, _armed: armed.collect::<Result<_>>()? })
     }
 
     /// Waits until one of them has made it, and what follows from that has arrived.
     async fn comes(&self) -> Result<()> {
-        self.nemesis.one_says(&self.nodes, &format!("{SLIP_WORDS}{}\n", self.slip)).await?;
+        self.nemesis.one_says(&self.nodes, &format!("{BUG_MESSAGE}{}\n", self.bug)).await?;
         tokio::time::sleep(ARRIVES * 2).await;
         Ok(())
     }
@@ -49,9 +49,9 @@ impl Nemesis {
     pub(super) async fn no_version(&self, rng: &mut StdRng) -> Told {
         let ((node, _), ground) = (self.two_nodes(rng)?, self.ground(rng).await?);
         let door = self.cluster.plain_client(node, SOON / 3).await?;
-        let slipping = Slipping::on(self, Slip::NoVersion, &[node])?;
+        let injection = Injection::on(self, InjectedBug::NoVersion, &[node])?;
         let written = door.put(ground.moves.clone(), "1").await;
-        slipping.comes().await?;
+        injection.comes().await?;
         Ok(written.is_ok().then(|| format!("{} was put by a request that names no map", ground.moves)))
     }
 
@@ -65,11 +65,11 @@ impl Nemesis {
         let door = self.cluster.nodes().into_iter().find(|node| !busy.contains(node)).context("all nodes lead")?;
         let mut txns = TxnClient::connect(self.url(door)).await?;
         let unresolved = Held::at(self, "txn.resolve_committed.unsent", &[door])?;
-        let slipping = Slipping::on(self, Slip::EarlierAttempt, &[door])?;
+        let injection = Injection::on(self, InjectedBug::EarlierAttempt, &[door])?;
         txns.commit(puts(TxnId(rng.random()), 2, self.now().await?, &keys)).await?;
-        slipping.comes().await?;
+        injection.comes().await?;
         self.cluster.kill(door)?;
-        drop((slipping, unresolved));
+        drop((injection, unresolved));
         tokio::time::sleep(EXPIRES / 2).await;
         let forgets = self.lead_anew(primary, &[door]).await;
         self.cluster.start_node(door)?;
@@ -81,12 +81,12 @@ impl Nemesis {
     }
 
     /// A node that is told the routes by others.
-    pub(super) async fn routes_cut(&self, slip: Slip, rng: &mut StdRng) -> Told {
+    pub(super) async fn routes_cut(&self, bug: InjectedBug, rng: &mut StdRng) -> Told {
         let holders = drivers(&self.cluster);
         let node = self.cluster.nodes().into_iter().find(|node| !holders.contains(node));
         let node = node.context("it takes a node without the catalog")?;
-        let slipping = Slipping::on(self, slip, &[node])?;
-        if slip == Slip::MapCut {
+        let injection = Injection::on(self, bug, &[node])?;
+        if bug == InjectedBug::MapCut {
             self.cluster.kill(node)?;
             self.cluster.start_node(node)?;
         } else {
@@ -94,10 +94,10 @@ impl Nemesis {
             let route = RouteId(route_of(&map, key.as_bytes())?.route_id);
             told(self.client.split_route(map.version, route, key, ACTOR).await)?;
         }
-        slipping.comes().await?;
+        injection.comes().await?;
         // To know no map, or an old one, is right.
         let map = async { self.cluster.client(Some(node), SOON).await.ok()?.routes().await.ok() }.await;
-        drop(slipping);
+        drop(injection);
         if let Some(key) = map.and_then(|map| hole(&map.routes)) {
             // It would not hear of a better one.
             self.cluster.kill(node)?;
@@ -111,31 +111,31 @@ impl Nemesis {
     pub(super) async fn grant_again(&self, rng: &mut StdRng, stop: &CancellationToken) -> Told {
         let ground = self.ground(rng).await?;
         self.over(self.begin_move(&ground.asked).await?, stop).await?;
-        let slipping = Slipping::on(self, Slip::GrantAgain, &self.cluster.nodes())?;
+        let injection = Injection::on(self, InjectedBug::GrantAgain, &self.cluster.nodes())?;
         self.lead_anew(ground.asked.target, &[]).await?;
-        slipping.comes().await.map(|()| None)
+        injection.comes().await.map(|()| None)
     }
 
     /// It takes a log of which little is kept.
     pub(super) async fn purge_unflushed(&self, rng: &mut StdRng) -> Told {
         let (node, _) = self.two_nodes(rng)?;
-        let slipping = Slipping::on(self, Slip::PurgeUnflushed, &[node])?;
-        slipping.comes().await?;
+        let injection = Injection::on(self, InjectedBug::PurgeUnflushed, &[node])?;
+        injection.comes().await?;
         tokio::time::sleep(FLUSHED * 2).await;
         self.cluster.kill(node)?;
-        drop(slipping);
+        drop(injection);
         let opens = self.opens_again(node).await?;
         Ok((!opens).then(|| format!("node {node} has purged entries that it needs to start again")))
     }
 
     /// A move comes to its end by itself, with what it moves, although who drives it has made a mistake.
-    pub(super) async fn driven_wrongly(&self, slip: Slip, rng: &mut StdRng) -> Told {
+    pub(super) async fn driven_wrongly(&self, bug: InjectedBug, rng: &mut StdRng) -> Told {
         let ground = self.ground(rng).await?;
         told(self.client.put(ground.moves.clone(), "1").await)?;
-        let slipping = Slipping::on(self, slip, &drivers(&self.cluster))?;
+        let injection = Injection::on(self, bug, &drivers(&self.cluster))?;
         let id = self.begin_move(&MoveRequest { max_pause: Some(LONG_PAUSE), ..ground.asked }).await?;
-        slipping.comes().await?;
-        drop(slipping);
+        injection.comes().await?;
+        drop(injection);
         let until = Instant::now() + COMES;
         let phase = loop {
             let phase = told(self.client.job(id).await)?.job.context("the job is not known")?.phase();
@@ -150,7 +150,7 @@ impl Nemesis {
         }
         // What that does to the keys is for the workloads to find. It is refused where there is no way back.
         let _ = self.client.change_job(id, JobAction::Abandon, ACTOR).await;
-        let what = format!("job {id} is in {} since the mistake `{slip}`", phase.as_str_name());
+        let what = format!("job {id} is in {} since the mistake `{bug}`", phase.as_str_name());
         ensure!(self.is_alone, what);
         Ok(Some(what))
     }
