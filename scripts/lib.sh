@@ -6,6 +6,9 @@ set -euo pipefail
 
 ROOT="$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)"
 cd "$ROOT"
+CACHE="${XDG_CACHE_HOME:-$HOME/.cache}/drover"
+
+source "$ROOT/scripts/rocksdb.sh"
 
 # Says what happens, on standard error so that standard output stays usable.
 say() {
@@ -48,14 +51,11 @@ if [[ -d "$HOME/.cargo/bin" && ":$PATH:" != *":$HOME/.cargo/bin:"* ]]; then
     export PATH="$HOME/.cargo/bin:$PATH"
 fi
 
-# Installs what is missing, and then fixes the compilers: ccache keeps the objects of RocksDB over a change of target
-# folder. After the installation, so that the first build and the next use the same.
+# Installs what is missing and exports the build environment.
 #   set_up [options of scripts/setup]
 set_up() {
     step "setup" scripts/setup "$@"
-    if have ccache && have gcc && have g++; then
-        export CC="${CC:-ccache gcc}" CXX="${CXX:-ccache g++}"
-    fi
+    choose_rocksdb
 }
 
 # Builds the binaries in the release profile and starts `drover dev` for a measurement. Everything it stores goes into $WORK, which
