@@ -236,7 +236,7 @@ async fn clean_up_behind(harness: u32, work: &Path) -> Result<()> {
     }
     tokio::time::sleep(HEARD).await;
     // Whoever makes a network removes first what those have left of theirs who are gone.
-    Net::new(0, Some("loopback")).await?;
+    Net::new(0, Some("loopback"))?;
     if !Path::new(&format!("/proc/{harness}")).exists() {
         let left = work.join(format!("drover-jepsen-{harness}"));
         disk::unmount_below(&left);

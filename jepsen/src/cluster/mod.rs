@@ -141,7 +141,7 @@ impl Cluster {
         let plan = self.plan_within(version, 1)?;
         let (binary, folder) = (plan.binary.clone(), plan.dir.clone());
         let binary = tokio::task::spawn_blocking(move || copy_with_version(&binary, version, &folder)).await??;
-        Cluster::start(Plan { binary, ..plan }, Net::new(1, Some("loopback")).await?).await
+        Cluster::start(Plan { binary, ..plan }, Net::new(1, Some("loopback"))?).await
     }
 
     /// The same of three nodes of this build, which may come to harm.
@@ -149,7 +149,7 @@ impl Cluster {
     /// # Errors
     /// If one does not become ready.
     pub async fn beside(&self, name: &str) -> Result<Cluster> {
-        Cluster::start(self.plan_within(name, 3)?, Net::new(3, Some("loopback")).await?).await
+        Cluster::start(self.plan_within(name, 3)?, Net::new(3, Some("loopback"))?).await
     }
 
     /// The plan of a cluster in an empty folder within this one's.

@@ -1,8 +1,7 @@
 //! The network between the nodes, and what is wrong with it.
 
-mod faults;
+mod loopback;
 mod netns;
-mod proxy;
 mod queue;
 
 use std::path::Path;
@@ -11,7 +10,8 @@ use std::sync::Mutex;
 
 use anyhow::{Context, Result, ensure};
 
-pub use faults::{Faults, Noise, NoiseKind, halves, ring};
+pub use drover_testkit::net::{Faults, Noise, NoiseKind, halves, ring};
+use loopback::Loopback;
 
 /// Where a node listens, and where others find it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,7 +36,7 @@ pub struct Net {
 #[derive(Debug)]
 enum Kind {
     Namespaces(netns::Namespaces),
-    Loopback(proxy::Proxies),
+    Loopback(Loopback),
 }
 
 impl Net {
@@ -44,16 +44,14 @@ impl Net {
     ///
     /// # Errors
     /// If neither is to be had.
-    pub async fn new(nodes: u64, wanted: Option<&str>) -> Result<Net> {
+    pub fn new(nodes: u64, wanted: Option<&str>) -> Result<Net> {
         netns::clean_up_after_others();
         let (kind, why) = match wanted {
-            Some("loopback") => {
-                (Kind::Loopback(proxy::Proxies::new(nodes).await?), Some("it was asked for".to_owned()))
-            }
+            Some("loopback") => (Kind::Loopback(Loopback::new(nodes)?), Some("it was asked for".to_owned())),
             Some("netns") => (Kind::Namespaces(netns::Namespaces::new(nodes)?), None),
             _ => match netns::Namespaces::new(nodes) {
                 Ok(namespaces) => (Kind::Namespaces(namespaces), None),
-                Err(error) => (Kind::Loopback(proxy::Proxies::new(nodes).await?), Some(format!("{error:#}"))),
+                Err(error) => (Kind::Loopback(Loopback::new(nodes)?), Some(format!("{error:#}"))),
             },
         };
         Ok(Net { kind, why, faults: Mutex::default() })
@@ -73,7 +71,7 @@ impl Net {
     pub fn addresses(&self, node: u64) -> Addresses {
         match &self.kind {
             Kind::Namespaces(namespaces) => namespaces.addresses(node),
-            Kind::Loopback(proxies) => proxies.addresses(node),
+            Kind::Loopback(loopback) => loopback.addresses(node),
         }
     }
 
@@ -90,7 +88,7 @@ impl Net {
 
     /// Tells which process a node is now.
     pub fn runs_as(&self, node: u64, pid: Option<u32>) {
-        if let Kind::Loopback(proxies) = &self.kind {
+        if let Kind::Loopback(Loopback { proxies, .. }) = &self.kind {
             proxies.runs_as(node, pid);
         }
     }
@@ -104,7 +102,7 @@ impl Net {
         change(&mut faults);
         match &self.kind {
             Kind::Namespaces(namespaces) => namespaces.apply(&faults),
-            Kind::Loopback(proxies) => {
+            Kind::Loopback(Loopback { proxies, .. }) => {
                 proxies.apply(&faults);
                 Ok(())
             }
@@ -116,7 +114,7 @@ impl Net {
         let faults = self.faults.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone();
         match &self.kind {
             Kind::Namespaces(namespaces) => namespaces.has_met_packets(&faults, &faults.only(owner)),
-            Kind::Loopback(proxies) => proxies.has_met_packets(&faults.only(owner)),
+            Kind::Loopback(Loopback { proxies, .. }) => proxies.has_met_packets(&faults.only(owner)),
         }
     }
 }

@@ -13,7 +13,7 @@ use std::sync::Mutex;
 
 use anyhow::{Context, Result, anyhow, ensure};
 
-use super::faults::NoiseKind;
+use super::NoiseKind;
 use super::queue::{QUEUE, Queue};
 use super::{Addresses, Faults, sh};
 

@@ -203,7 +203,7 @@ pub async fn run(test: &Test, places: &Places, stop: &CancellationToken) -> Resu
     let dir = places.store.join(test.name()).join(stamp(SystemTime::now()));
     std::fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
     std::fs::write(dir.join("test.json"), serde_json::to_string_pretty(test)?)?;
-    let net = Net::new(test.nodes, test.net.as_deref()).await?;
+    let net = Net::new(test.nodes, test.net.as_deref())?;
     let mut facts = Facts { network: net.describe(), ..Facts::default() };
     say(&format!("{}: {} nodes over {}", test.name(), test.nodes, facts.network));
     let work = places.work.join(format!("drover-jepsen-{}", std::process::id()));

@@ -27,6 +27,7 @@ pub mod history;
 pub mod ledger;
 pub mod mover;
 pub mod nemesis;
+pub mod net;
 pub mod share;
 pub mod shuttle;
 pub mod terminal;

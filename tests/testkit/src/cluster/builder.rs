@@ -5,8 +5,8 @@ use std::sync::atomic::AtomicBool;
 
 use drover_keys::{ClusterId, GroupId, NodeId, escape};
 
-use super::links::Links;
 use super::{Cluster, ClusterError, Node, PATIENCE, Port};
+use crate::net::Proxies;
 
 /// Where the key space is cut between data groups: route `n` ends before key `n` of the list.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -106,12 +106,14 @@ impl ClusterBuilder {
     pub fn prepare(self) -> Result<Cluster, ClusterError> {
         let dir = tempfile::Builder::new().prefix("drover-test-").tempdir();
         let dir = dir.map_err(ClusterError::io("making a temporary folder"))?;
-        let links = self.cuttable.then(|| Arc::new(Links::new()));
+        let links = self.cuttable.then(|| Arc::new(Proxies::default()));
         let mut nodes = Vec::new();
         for id in (1..=self.nodes).map(NodeId) {
             let mut node = Node::new(id, dir.path(), Port::take()?, Port::take()?);
             if let Some(links) = &links {
                 node.reach_through(Port::take()?, Arc::clone(links));
+                let serving = links.serve(id.0, &node.grpc_address(), node.grpc_listen());
+                serving.map_err(ClusterError::io(format!("opening {}", node.grpc_address())))?;
             }
             nodes.push(node);
         }

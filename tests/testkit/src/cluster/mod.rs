@@ -8,7 +8,6 @@ mod binary;
 mod builder;
 mod http;
 mod leftovers;
-mod links;
 mod logs;
 mod node;
 mod ports;
@@ -35,6 +34,7 @@ pub use node::{Node, NodeState};
 pub use ports::{Port, PortError};
 pub use spawn::spawn;
 
+use crate::net::{Faults, Proxies, halves};
 use crate::wait::{WaitError, wait_until};
 
 /// How long a cluster may take to start, elect or recover before a test fails.
@@ -106,7 +106,7 @@ impl ClusterError {
 pub struct Cluster {
     dir: Option<tempfile::TempDir>,
     nodes: Vec<Node>,
-    links: Option<Arc<links::Links>>,
+    links: Option<Arc<Proxies>>,
     /// Of every node.
     settings: BTreeMap<String, toml::Value>,
     data_groups: u64,
@@ -153,8 +153,8 @@ impl Cluster {
     /// # Panics
     /// If it was not.
     pub fn cut_off(&self, node: NodeId) {
-        let others = self.node_ids().into_iter().filter(|other| *other != node);
-        self.links.as_ref().expect("the cluster was built cuttable").cut(node, others);
+        let all: Vec<u64> = self.nodes.iter().map(|node| node.id().0).collect();
+        self.links.as_ref().expect("the cluster was built cuttable").cut(halves(&[node.0], &all));
     }
 
     /// Cuts the link between two nodes, in both directions; all others reach both. For clusters that were built
@@ -163,13 +163,13 @@ impl Cluster {
     /// # Panics
     /// If it was not.
     pub fn part(&self, one: NodeId, other: NodeId) {
-        self.links.as_ref().expect("the cluster was built cuttable").cut(one, [other]);
+        self.links.as_ref().expect("the cluster was built cuttable").cut(halves(&[one.0], &[other.0]));
     }
 
     /// Mends all links.
     pub fn mend(&self) {
         if let Some(links) = &self.links {
-            links.mend();
+            links.apply(&Faults::default());
         }
     }
 
@@ -337,12 +337,6 @@ impl Cluster {
     /// # Errors
     /// If one does not become ready.
     pub async fn start_all(&self, bound: Duration) -> Result<(), ClusterError> {
-        if let Some(links) = self.links.as_ref().filter(|links| !links.are_served()) {
-            for node in &self.nodes {
-                let serving = links.serve(node.id(), &node.grpc_address(), node.grpc_listen()).await;
-                serving.map_err(ClusterError::io(format!("opening {}", node.grpc_address())))?;
-            }
-        }
         let down: Vec<&Node> = self.nodes.iter().filter(|node| node.state() == NodeState::Down).collect();
         for node in &down {
             node.start()?;

@@ -9,8 +9,8 @@ use drover_guards::{CRASH_AT, CRASH_FILE, CRASH_MESSAGE, CrashPoint, HOLD, HOLD_
 use drover_keys::NodeId;
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::links::Links;
 use super::{ClusterError, Port, drover_binary, http, logs, spawn};
+use crate::net::Proxies;
 use crate::wait::wait_until;
 
 /// What a node's process is doing, as far as this harness made it.
@@ -30,7 +30,7 @@ pub struct Node {
     id: NodeId,
     grpc: Port,
     /// Where others reach it, if that is not where it listens.
-    through: Option<(Port, Arc<Links>)>,
+    through: Option<(Port, Arc<Proxies>)>,
     admin: Port,
     config_path: PathBuf,
     data_dir: PathBuf,
@@ -90,7 +90,7 @@ impl Node {
     }
 
     /// Others reach it at this port, by these links.
-    pub(super) fn reach_through(&mut self, port: Port, links: Arc<Links>) {
+    pub(super) fn reach_through(&mut self, port: Port, links: Arc<Proxies>) {
         self.through = Some((port, links));
     }
 
@@ -208,7 +208,7 @@ impl Node {
         command.stdin(Stdio::null()).stdout(log).stderr(copy);
         let child = spawn::spawn(command).map_err(ClusterError::io(format!("starting node {}", self.id)))?;
         if let Some((_, links)) = &self.through {
-            links.started(self.id, child.id());
+            links.runs_as(self.id.0, Some(child.id()));
         }
         let mut process = self.lock();
         let starts = process.starts + 1;

@@ -1,22 +1,24 @@
-//! Loopback: each node is found at a proxy of its own. Who connects is told by the process that holds the other end, so that the
-//! proxy knows whose packets it passes on; what comes from no node, it passes on always.
+//! One TCP proxy in front of each node. A proxy identifies the calling node and applies the faults between the two.
+//! Traffic from clients always passes.
+//!
+//! A cut link drops no bytes: connections stay open and silent, and the held bytes arrive when the link heals.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use drover_keys::NodeId;
 use rand::Rng;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::sync::CancellationToken;
 
-use super::faults::{Cut, Noise, NoiseKind};
-use super::{Addresses, Faults};
+use super::caller::{Call, who_calls};
+use super::faults::{Cut, Faults, Noise, NoiseKind};
 
 /// Between two looks at whether a cut is healed.
 const LOOK: Duration = Duration::from_millis(10);
@@ -45,33 +47,39 @@ impl Shared {
     }
 }
 
-#[derive(Debug)]
+/// The proxies of a cluster. Dropping them closes their ports and connections.
+#[derive(Debug, Default)]
 pub struct Proxies {
-    nodes: Vec<Addresses>,
     shared: Arc<Shared>,
-    _stop: DropGuard,
+    stop: CancellationToken,
+}
+
+impl Drop for Proxies {
+    fn drop(&mut self) {
+        self.stop.cancel();
+    }
 }
 
 impl Proxies {
-    pub async fn new(nodes: u64) -> Result<Self> {
-        let (shared, stop) = (Arc::new(Shared::default()), CancellationToken::new());
-        let mut addresses = Vec::new();
-        for node in 1..=nodes {
-            let listener = TcpListener::bind("127.0.0.1:0").await.context("a port for a proxy")?;
-            let (listen, admin) = (free_port()?, free_port()?);
-            let advertise = listener.local_addr()?.to_string();
-            addresses.push(Addresses { listen: listen.clone(), advertise, admin });
-            let (shared, stop) = (Arc::clone(&shared), stop.clone());
-            tokio::spawn(async move { stop.run_until_cancelled(accept(node, listener, listen, shared)).await });
-        }
-        Ok(Self { nodes: addresses, shared, _stop: stop.drop_guard() })
+    /// Starts forwarding connections from `advertised` to `node`, which listens on `target`. Needs a tokio runtime.
+    ///
+    /// # Errors
+    /// If `advertised` cannot be bound.
+    pub fn serve(&self, node: u64, advertised: &str, target: String) -> std::io::Result<()> {
+        let listener = std::net::TcpListener::bind(advertised)?;
+        listener.set_nonblocking(true)?;
+        let accepting = accept(node, TcpListener::from_std(listener)?, target, Arc::clone(&self.shared));
+        tokio::spawn(self.stop.clone().run_until_cancelled_owned(accepting));
+        Ok(())
     }
 
-    pub fn addresses(&self, node: u64) -> Addresses {
-        let at = usize::try_from(node - 1).expect("nodes are few");
-        self.nodes[at].clone()
+    /// Cuts these links, in addition to the faults already in place.
+    pub fn cut(&self, links: Cut) {
+        let mut faults = self.shared.faults.write().unwrap_or_else(std::sync::PoisonError::into_inner);
+        faults.cut(&format!("{links:?}"), links);
     }
 
+    /// Records the process that a node runs as, so that its connections are recognized.
     pub fn runs_as(&self, node: u64, pid: Option<u32>) {
         let mut pids = self.shared.pids.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         match pid {
@@ -80,6 +88,7 @@ impl Proxies {
         }
     }
 
+    /// Replaces the faults in place.
     pub fn apply(&self, faults: &Faults) {
         let mut applied = self.shared.faults.write().unwrap_or_else(std::sync::PoisonError::into_inner);
         applied.clone_from(faults);
@@ -94,17 +103,15 @@ impl Proxies {
     }
 }
 
-fn free_port() -> Result<String> {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").context("a free port")?;
-    Ok(listener.local_addr()?.to_string())
-}
-
 async fn accept(node: u64, listener: TcpListener, target: String, shared: Arc<Shared>) {
+    let mut connections = JoinSet::new();
     loop {
+        while connections.try_join_next().is_some() {}
         let Ok((stream, peer)) = listener.accept().await else { continue };
         let (target, shared) = (target.clone(), Arc::clone(&shared));
-        tokio::spawn(async move {
-            let from = whose(peer, &shared);
+        connections.spawn(async move {
+            let Ok(to) = stream.local_addr() else { return };
+            let from = calling_node(Call { from: peer, to }, &shared).await;
             // Nobody answers through a cut.
             hold(&shared, from, Some(node)).await;
             // Dropping the stream tells the other side that nobody is there.
@@ -159,7 +166,10 @@ async fn pump(
     };
     let give = async move {
         while let Some((due, bytes)) = arriving.recv().await {
-            tokio::time::sleep_until(due).await;
+            // A timer rounds up to the next millisecond, which would slow down healthy links.
+            if due > Instant::now() {
+                tokio::time::sleep_until(due).await;
+            }
             hold(shared, source, sink).await;
             if to.write_all(&bytes).await.is_err() {
                 return;
@@ -187,23 +197,11 @@ fn noise(shared: &Shared, source: Option<u64>, sink: Option<u64>) -> Option<Nois
     Some(noise.kind)
 }
 
-/// The node whose process holds the other end of a connection.
-fn whose(peer: SocketAddr, shared: &Shared) -> Option<u64> {
-    let socket = format!("socket:[{}]", inode(&std::fs::read_to_string("/proc/net/tcp").ok()?, peer)?);
+/// Returns the node that opened the connection, or `None` for a client.
+async fn calling_node(call: Call, shared: &Shared) -> Option<u64> {
     let pids = shared.pids.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone();
-    let holds = |pid: u32| {
-        let files = std::fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
-        files.filter_map(|file| std::fs::read_link(file.path()).ok()).any(|link| link.as_os_str() == socket.as_str())
-    };
-    pids.into_iter().find(|(_, pid)| holds(*pid)).map(|(node, _)| node)
-}
-
-/// The number of the socket with this local address, in the kernel's table.
-fn inode(table: &str, local: SocketAddr) -> Option<u64> {
-    let SocketAddr::V4(local) = local else { return None };
-    let wanted = format!("{:08X}:{:04X}", u32::from_le_bytes(local.ip().octets()), local.port());
-    let line = table.lines().find(|line| line.split_whitespace().nth(1) == Some(wanted.as_str()))?;
-    line.split_whitespace().nth(9)?.parse().ok()
+    let nodes: Vec<_> = pids.into_iter().map(|(node, pid)| (NodeId(node), pid)).collect();
+    who_calls(call, &nodes).await.map(|node| node.0)
 }
 
 #[cfg(test)]
@@ -213,7 +211,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_fault_counts_once_bytes_of_a_node_have_met_it() {
-        let proxies = Proxies::new(3).await.unwrap();
+        let proxies = Proxies::default();
         let mut faults = Faults::default();
         faults.cut("cut", halves(&[1], &[2]));
         faults.disturb("loss", vec![Noise { node: 3, kind: NoiseKind::Loss, permille: 1000 }]);
@@ -238,11 +236,31 @@ mod tests {
         assert_eq!(met(), [false, false]);
     }
 
-    #[test]
-    fn a_socket_is_found_in_the_kernels_table() {
-        let table = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode\n   \
-                     0: 0100007F:1CE8 00000000:0000 0A 00000000:00000000 00:00000000 00000000  1000        0 4711 1 0 100 0 0 10 0\n";
-        assert_eq!(inode(table, "127.0.0.1:7400".parse().unwrap()), Some(4711));
-        assert_eq!(inode(table, "127.0.0.1:7401".parse().unwrap()), None);
+    #[tokio::test]
+    async fn nothing_passes_a_link_that_is_cut_and_all_of_it_when_it_is_mended() {
+        let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let links = Proxies::default();
+        let port = crate::cluster::Port::take().unwrap();
+        let outer = port.address();
+        links.serve(1, &outer, server.local_addr().unwrap().to_string()).unwrap();
+        links.runs_as(2, Some(std::process::id()));
+        let mut caller = TcpStream::connect(&outer).await.unwrap();
+        let mut called = server.accept().await.unwrap().0;
+        let mut got = [0; 3];
+        caller.write_all(b"one").await.unwrap();
+        called.read_exact(&mut got).await.unwrap();
+        assert_eq!(&got, b"one");
+
+        links.cut(halves(&[2], &[1]));
+        caller.write_all(b"two").await.unwrap();
+        let quiet = std::time::Duration::from_millis(100);
+        assert!(tokio::time::timeout(quiet, called.read_exact(&mut got)).await.is_err(), "the link is cut");
+        let later = TcpStream::connect(&outer).await.unwrap();
+        assert!(tokio::time::timeout(quiet, server.accept()).await.is_err(), "the link is cut");
+        links.apply(&Faults::default());
+        called.read_exact(&mut got).await.unwrap();
+        assert_eq!(&got, b"two");
+        server.accept().await.unwrap();
+        drop(later);
     }
 }
