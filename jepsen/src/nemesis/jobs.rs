@@ -3,13 +3,10 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
-use drover_client::{
-    Client, End, GroupId, Interval, JobAction, JobId, JobPhase, MoveRequest, MoveWhat, Route, RouteId, Routes,
-    SplitJob, has_ended,
-};
+use drover_client::{Client, GroupId, JobAction, JobId, JobPhase, MoveRequest, MoveWhat, RouteId, SplitJob, has_ended};
+use drover_testkit::moves::{random_move, route_of};
 use rand::Rng;
 use rand::rngs::StdRng;
-use rand::seq::IndexedRandom;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
@@ -173,24 +170,8 @@ impl Nemesis {
 
     async fn draw_move(&self, rng: &mut StdRng) -> Result<Option<MoveRequest>> {
         let map = self.client.routes().await.map_err(|error| anyhow!("{error}"))?;
-        let place = PLACES.choose(rng).copied().unwrap_or("c/");
-        let target = GroupId(2 + rng.random_range(0..DATA_GROUPS));
-        let from_there = rng.random_bool(0.5);
-        let route = route_of(&map, place.as_bytes())?;
-        if route.group_id == target.0 {
-            return Ok(None);
-        }
-        let end = route.end.clone().map_or(End::Unbounded, End::Key);
-        let start = if from_there { place.as_bytes().to_vec().into() } else { route.start.clone() };
-        let range = Interval::new(start, end).map_err(|error| anyhow!("a route is no interval: {error}"))?;
-        Ok(Some(MoveRequest {
-            expected: map.version,
-            route: RouteId(route.route_id),
-            what: MoveWhat::Range(range),
-            target,
-            max_pause: None,
-            max_bytes_per_second: None,
-        }))
+        let groups: Vec<GroupId> = (2..2 + DATA_GROUPS).map(GroupId).collect();
+        random_move(&map, &PLACES, &groups, rng)
     }
 }
 
@@ -207,9 +188,4 @@ pub async fn push_on(client: &Client, job: &SplitJob, watched: Duration) -> bool
     };
     // Whoever watches looks again.
     client.change_job(JobId(job.job_id), action, ACTOR).await.is_ok() && job.phase() == JobPhase::Backfill
-}
-
-pub(super) fn route_of<'a>(map: &'a Routes, key: &[u8]) -> Result<&'a Route> {
-    let holds = |route: &&Route| route.start <= key && route.end.as_ref().is_none_or(|end| key < end.as_ref());
-    map.routes.iter().find(holds).ok_or_else(|| anyhow!("the routes do not cover {}", key.escape_ascii()))
 }

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_client::{Client, CompareAndSet, Error, Expectation, Settled, Update, WriteAnswer, WriteKind, WriteOptions};
+use drover_testkit::workload::parse_number;
 use serde_json::json;
 
 use super::generate::Ask;
-use super::perform::{Clients, number, rows};
+use super::perform::{Clients, rows};
 use crate::cluster::RANGES;
 use crate::event::{Ended, Type};
 
@@ -64,7 +65,7 @@ pub(super) async fn counter(clients: &Clients, ask: &Ask) -> Result<Ended, Error
     let before = clients.own.get(key.clone()).await?;
     let (expect, held) = match &before {
         None => (Expectation::Absent, 0),
-        Some(version) => (Expectation::Value(version.value.clone()), number(&version.value)?),
+        Some(version) => (Expectation::Value(version.value.clone()), parse_number(&version.value)?),
     };
     let update = Update::Put { value: (held + 1).to_string().into(), ttl_ms: None };
     match insist(clients, WriteKind::CompareAndSet { key, expect, update }).await? {
@@ -90,7 +91,7 @@ async fn again(clients: &Clients, ask: &Ask, key: Bytes) -> Result<Ended, Error>
         clients.own.put(key.clone(), "2").await?;
         let door = &clients.doors[usize::try_from(clients.turn).unwrap_or(0) % clients.doors.len()];
         let again = door.write(put("1"), options).await?;
-        let held = clients.own.get(key.clone()).await?.map(|version| number(&version.value)).transpose()?;
+        let held = clients.own.get(key.clone()).await?.map(|version| parse_number(&version.value)).transpose()?;
         Ok::<_, Error>((again, held))
     };
     let ts = |answer: &WriteAnswer| match answer {
@@ -114,7 +115,7 @@ async fn sent_again(client: &Client) -> Result<Ended, Error> {
     let mut held = BTreeMap::new();
     for range in RANGES {
         for (key, value) in rows(client, &format!("{range}/again/")).await? {
-            held.insert(String::from_utf8_lossy(&key).into_owned(), number(&value)?);
+            held.insert(String::from_utf8_lossy(&key).into_owned(), parse_number(&value)?);
         }
     }
     Ok(Ended::ok(json!(held)))
@@ -126,7 +127,7 @@ async fn counters(client: &Client) -> Result<Ended, Error> {
     let got = client.batch_get(keys.iter().map(|key| Bytes::from(key.clone())).collect(), None).await?;
     let mut held = BTreeMap::new();
     for (key, version) in keys.into_iter().zip(got.versions) {
-        held.insert(key, version.map_or(Ok(0), |version| number(&version.value))?);
+        held.insert(key, version.map_or(Ok(0), |version| parse_number(&version.value))?);
     }
     Ok(Ended::ok(json!(held)))
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use drover_client::{Client, CompareAndSet, End, Error, Expectation, Interval, Timestamp, Update, Versioned};
 use drover_testkit::history::{Action, Answer, Expect, Seen};
+use drover_testkit::workload::{parse_number, transfer, unexpected_value};
 use serde_json::{Map, Value, json};
 
 use super::clear::clear;
@@ -53,17 +54,6 @@ fn failed(ask: &Ask, error: &Error) -> Ended {
     Ended { kind, value: ask.value.clone(), ts: None, error: Some(error.to_string()) }
 }
 
-pub(super) fn number(value: &[u8]) -> Result<u64, Error> {
-    let text = std::str::from_utf8(value).ok();
-    text.and_then(|text| text.parse().ok()).ok_or_else(|| strange(value))
-}
-
-/// A value that nobody wrote. It is a finding of its own: the history shows it as a failed read with this word in it.
-fn strange(value: &[u8]) -> Error {
-    let message = format!("STRANGE VALUE {:?}", Bytes::copy_from_slice(value));
-    Error::definite(drover_client::Reason::Internal, message)
-}
-
 async fn transaction(kind: Kind, client: &Client, asked: &Value) -> Result<Ended, Error> {
     let txn = client.begin();
     let (mut seen, mut wrote) = (Vec::new(), false);
@@ -98,7 +88,7 @@ fn decode(kind: Kind, value: Option<&[u8]>) -> Result<Value, Error> {
             let parts = list.split(|byte| *byte == b',').filter(|part| !part.is_empty());
             parts.map(number).collect::<Result<Vec<u64>, Error>>().map(Value::from)
         }
-        (Some(value), _) => number(value).map(Value::from),
+        (Some(value), _) => parse_number(value).map(Value::from),
     }
 }
 
@@ -128,7 +118,7 @@ async fn register(client: &Client, asked: &Value) -> Result<Ended, Error> {
 }
 
 fn seen(version: &Versioned) -> Result<Seen, Error> {
-    Ok(Seen { value: Some(number(&version.value)?), commit_ts: version.commit_ts.raw() })
+    Ok(Seen { value: Some(parse_number(&version.value)?), commit_ts: version.commit_ts.raw() })
 }
 
 fn expectation(expect: Expect) -> Expectation {
@@ -159,24 +149,20 @@ pub(super) async fn rows(client: &Client, prefix: &str) -> Result<Vec<(Bytes, By
 }
 
 fn in_order(rows: Vec<(Bytes, Bytes)>) -> Result<Vec<(Bytes, Bytes)>, Error> {
-    let wrong = rows.windows(2).find(|pair| pair[0].0 >= pair[1].0).map(|pair| strange(&pair[1].0));
+    let wrong = rows.windows(2).find(|pair| pair[0].0 >= pair[1].0).map(|pair| unexpected_value(&pair[1].0));
     wrong.map_or(Ok(rows), Err)
 }
 
 async fn bank(client: &Client, ask: &Ask) -> Result<Ended, Error> {
-    let amount = |value: Option<Bytes>| value.map_or(Ok(0), |value| number(&value).map(|n| n as i64));
+    let amount = |value: Option<Bytes>| value.map_or(Ok(0), |value| parse_number(&value).map(|n| n as i64));
     match ask.f {
         "transfer" => {
             let of = |name: &str| ask.value[name].as_u64().unwrap_or(0);
-            let (from, to, moved) = (account(of("from")), account(of("to")), of("amount") as i64);
             let txn = client.begin();
-            let (mine, theirs) = (amount(txn.get(from.clone()).await?)?, amount(txn.get(to.clone()).await?)?);
-            if mine < moved {
+            if !transfer(&txn, account(of("from")), account(of("to")), of("amount")).await? {
                 let value = ask.value.clone();
                 return Ok(Ended { kind: Type::Fail, value, ts: None, error: Some("not enough money".to_owned()) });
             }
-            txn.put(from, (mine - moved).to_string());
-            txn.put(to, (theirs + moved).to_string());
             Ok(Ended::ok(ask.value.clone()).at(txn.commit().await?.raw()))
         }
         "scan" => {
@@ -218,8 +204,8 @@ async fn set(client: &Client, ask: &Ask) -> Result<Ended, Error> {
     if ask.f == "read" {
         let rows = rows(client, &prefix).await?;
         let found = rows.iter().map(|(key, value)| {
-            let element = number(key.get(prefix.len() + 1..).unwrap_or_default())?;
-            if *value == held(element) { Ok(element) } else { Err(strange(key)) }
+            let element = parse_number(key.get(prefix.len() + 1..).unwrap_or_default())?;
+            if *value == held(element) { Ok(element) } else { Err(unexpected_value(key)) }
         });
         return Ok(Ended::ok(json!([set, found.collect::<Result<Vec<u64>, Error>>()?])));
     }
@@ -276,8 +262,9 @@ async fn expiry(client: &Client, ask: &Ask) -> Result<Ended, Error> {
             let wanted = keys.iter().map(|key| Bytes::from(key.clone())).collect();
             let got = client.batch_get(wanted, at.map(Timestamp::from_raw)).await?;
             let found = keys.iter().zip(got.versions).filter_map(|(key, version)| Some((key, version?)));
-            let found = found
-                .map(|(key, version)| Ok((key.clone(), json!([number(&version.value)?, version.commit_ts.raw()]))));
+            let found = found.map(|(key, version)| {
+                Ok((key.clone(), json!([parse_number(&version.value)?, version.commit_ts.raw()])))
+            });
             let found = found.collect::<Result<Map<String, Value>, Error>>()?;
             // Only the latest snapshot follows real time.
             let of = if at.is_some() { "as_of" } else { "read_ts" };
@@ -293,7 +280,7 @@ async fn expiry(client: &Client, ask: &Ask) -> Result<Ended, Error> {
         "delete" => client.delete(text("key")).await?,
         _ => {
             let txn = client.begin();
-            let read = txn.get(text("from")).await?.map(|value| number(&value)).transpose()?;
+            let read = txn.get(text("from")).await?.map(|value| parse_number(&value)).transpose()?;
             match read {
                 Some(_) => txn.put(text("key"), asked["value"].to_string()),
                 None => txn.delete(text("key")),
@@ -315,7 +302,7 @@ async fn predicate(client: &Client, ask: &Ask) -> Result<Ended, Error> {
         rows.extend(txn.scan(below(prefix), false, 0).await?);
     }
     if ask.f == "read" {
-        let found = rows.iter().map(|(_, value)| number(value)).collect::<Result<Vec<u64>, Error>>()?;
+        let found = rows.iter().map(|(_, value)| parse_number(value)).collect::<Result<Vec<u64>, Error>>()?;
         return Ok(Ended::ok(json!({"pair": ask.value["pair"], "rows": found})));
     }
     if !rows.is_empty() {
@@ -332,7 +319,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_scan_that_shows_a_key_twice_or_out_of_order_is_strange() {
+    fn a_scan_that_shows_a_key_twice_or_out_of_order_is_unexpected_value() {
         for (keys, is_right) in
             [(vec!["a", "b"], true), (vec!["a", "a"], false), (vec!["b", "a"], false), (vec![], true)]
         {

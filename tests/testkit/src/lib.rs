@@ -11,7 +11,8 @@
 //! - [`ledger`]: every write that was acknowledged must be found, none that was refused may be.
 //! - [`workload`]: closed-loop clients that feed both.
 //! - [`nemesis`]: kills and stops nodes meanwhile.
-//! - [`mover`] and [`shuttle`]: move ranges meanwhile.
+//! - [`moves`]: moves ranges meanwhile.
+//! - [`net`]: cuts and delays the links between nodes.
 //! - [`share`]: a third of what takes long, where that has to do.
 //! - [`terminal`]: a program at a terminal of its own, typed at and read from.
 //!
@@ -25,11 +26,10 @@ pub mod check;
 pub mod cluster;
 pub mod history;
 pub mod ledger;
-pub mod mover;
+pub mod moves;
 pub mod nemesis;
 pub mod net;
 pub mod share;
-pub mod shuttle;
 pub mod terminal;
 pub mod traffic;
 pub mod wait;

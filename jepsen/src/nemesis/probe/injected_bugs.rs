@@ -6,6 +6,7 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use drover_client::{GroupId, JobAction, JobPhase, MoveRequest, RouteId, TxnId};
 use drover_guards::{BUG_MESSAGE, INJECT, InjectedBug};
+use drover_testkit::moves::route_of;
 use drover_wire::proto::v1::txn_client::TxnClient;
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -18,7 +19,6 @@ use super::requests::puts;
 use super::{Armed, BANDS, COMES, Held, LOOK, SOON, Told, drivers, told};
 use crate::nemesis::Nemesis;
 use crate::nemesis::act::ACTOR;
-use crate::nemesis::jobs::route_of;
 use crate::routes::hole;
 
 /// Some nodes make a mistake wherever they can, until this is dropped.

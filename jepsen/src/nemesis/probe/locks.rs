@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use drover_client::{MoveRequest, Reason, TransactionStatus, TxnId};
+use drover_testkit::moves::route_of;
 use drover_wire::proto::v1::TxnCommitRequest;
 use drover_wire::proto::v1::txn_client::TxnClient;
 use drover_wire::status_to_error;
@@ -18,7 +19,6 @@ use super::moves::LONG_PAUSE;
 use super::requests::puts;
 use super::{BANDS, COMES, Ground, Held, LOOK, SOON, Told, drivers, told};
 use crate::nemesis::Nemesis;
-use crate::nemesis::jobs::route_of;
 
 /// How long a refused transaction may keep its locks: they are rolled back behind its answer.
 const UNLOCKED: Duration = Duration::from_secs(15);

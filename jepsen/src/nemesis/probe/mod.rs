@@ -21,6 +21,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use drover_client::{End, Error, GroupId, Interval, JobId, MoveRequest, MoveWhat, NodeId, RouteId, Timestamp};
 use drover_guards::{CrashPoint, HOLD_MESSAGE, InjectedBug};
+use drover_testkit::moves::route_of;
 use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -29,7 +30,6 @@ use tokio_util::sync::CancellationToken;
 
 use self::disks::Swapped;
 use super::act::{ACTOR, other_voters};
-use super::jobs::route_of;
 use super::{Broken, Mend, Nemesis, Outcome};
 use crate::cluster::{Cluster, DATA_GROUPS};
 

@@ -12,7 +12,7 @@ use drover_hlc::PhysicalMs;
 use drover_keys::{ClusterId, JobEpoch, StoreId};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, Node, PATIENCE};
-use drover_testkit::shuttle::{Pace, Shuttle};
+use drover_testkit::moves::{Pace, Shuttle};
 use drover_testkit::workload::Mixed;
 use drover_transport::{LeaseTerms, PeerIdentities, PeerOptions, PeerPool, Tuning};
 use drover_wire::{GroupCall, GroupOp, decode_group_response, encode_group_request};

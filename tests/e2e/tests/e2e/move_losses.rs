@@ -8,8 +8,8 @@ use drover_client::{Client, GroupId, JobId, JobPhase, NodeId};
 use drover_guards::{CrashPoint, Moment, MoveEntry};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::PATIENCE;
+use drover_testkit::moves::Shuttle;
 use drover_testkit::share;
-use drover_testkit::shuttle::Shuttle;
 use drover_testkit::wait::wait_until;
 use futures::{StreamExt, TryStreamExt};
 

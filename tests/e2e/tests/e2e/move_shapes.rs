@@ -14,7 +14,7 @@ use drover_guards::{CrashPoint, Place};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{ClusterBuilder, PATIENCE};
 use drover_testkit::ledger::Ledger;
-use drover_testkit::shuttle::{Pace, Shuttle};
+use drover_testkit::moves::{Pace, Shuttle};
 use drover_testkit::wait::wait_until;
 use drover_testkit::workload::Load;
 use futures::StreamExt;

@@ -10,7 +10,7 @@ use drover_client::{
 use drover_testkit::Cluster;
 use drover_testkit::cluster::PATIENCE;
 use drover_testkit::ledger::Ledger;
-use drover_testkit::shuttle::Pace;
+use drover_testkit::moves::Pace;
 use drover_testkit::workload::{Load, LoadReport};
 use tokio_util::sync::CancellationToken;
 

@@ -8,7 +8,7 @@ use drover_client::Client;
 use drover_testkit::Cluster;
 use drover_testkit::check::strictly_serializable;
 use drover_testkit::cluster::PATIENCE;
-use drover_testkit::mover::{Mover, MoverReport};
+use drover_testkit::moves::{Mover, MoverReport};
 use drover_testkit::nemesis::{Fault, strike};
 use drover_testkit::workload::{Bank, BankReport, Kind, Transactions, TxnRecorder};
 use tokio_util::sync::CancellationToken;
@@ -43,11 +43,7 @@ async fn move_and_strike(
     stop: &CancellationToken,
     successes: impl Fn() -> usize,
 ) -> MoverReport {
-    let mover = Mover {
-        client: cluster.client().await.unwrap(),
-        groups: cluster.groups(),
-        keys: KEYS.map(str::to_owned).to_vec(),
-    };
+    let mover = Mover { client: cluster.client().await.unwrap(), groups: cluster.groups(), keys: &KEYS };
     let still = CancellationToken::new();
     let striking = async {
         strike(cluster, &cluster.groups(), &FAULTS, seed, 60, &successes).await.unwrap();

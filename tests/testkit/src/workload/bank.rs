@@ -10,6 +10,8 @@ use drover_kv::{Error, Reason};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use super::parse_number;
+
 /// Names the accounts among other keys.
 const MARK: &str = "/bank/";
 
@@ -100,8 +102,8 @@ impl Bank {
             let (report, stop) = (Arc::clone(report), stop.clone());
             tasks.spawn(async move {
                 for n in (task..).step_by(step).take_while(|_| !stop.is_cancelled()) {
-                    match self.transfer(&client, n * 7 % self.accounts, n * 5 % self.accounts).await {
-                        Ok(()) => drop(report.moved.fetch_add(1, Ordering::SeqCst)),
+                    match self.transfer(&client, n).await {
+                        Ok(_) => drop(report.moved.fetch_add(1, Ordering::SeqCst)),
                         Err(error) => assert!(error.is_unknown() || error.reason != Reason::Internal, "{error}"),
                     }
                 }
@@ -122,26 +124,37 @@ impl Bank {
         super::join(tasks).await;
     }
 
-    async fn transfer(&self, client: &Client, from: usize, to: usize) -> Result<(), Error> {
+    /// Runs transfer number `n`.
+    async fn transfer(&self, client: &Client, n: usize) -> Result<bool, Error> {
+        let (from, to) = (n * 7 % self.accounts, n * 5 % self.accounts);
+        let amount = 1 + n as u64 % 5;
         client
-            .transaction(|txn| async move {
-                let (mine, theirs) = (self.amount(&txn, from).await?, self.amount(&txn, to).await?);
-                let moved = 1 + (mine + theirs) % 5;
-                if from != to && mine >= moved {
-                    txn.put(self.account(from), (mine - moved).to_string());
-                    txn.put(self.account(to), (theirs + moved).to_string());
-                }
-                Ok(())
-            })
+            .transaction(|txn| async move { transfer(&txn, self.account(from), self.account(to), amount).await })
             .await
-    }
-
-    async fn amount(&self, txn: &Transaction, n: usize) -> Result<i64, Error> {
-        Ok(txn.get(self.account(n)).await?.map_or(0, |value: Bytes| number(&value)))
     }
 }
 
+/// Moves `amount` between two accounts within `txn`. Returns `false`, and writes nothing, if the funds are insufficient.
+///
+/// # Errors
+/// If a read fails, or as for [`parse_number`].
+pub async fn transfer(
+    txn: &Transaction,
+    from: impl Into<Bytes>,
+    to: impl Into<Bytes>,
+    amount: u64,
+) -> Result<bool, Error> {
+    let (from, to) = (from.into(), to.into());
+    let balance = |value: Option<Bytes>| value.map_or(Ok(0), |value| parse_number(&value));
+    let (source, target) = (balance(txn.get(from.clone()).await?)?, balance(txn.get(to.clone()).await?)?);
+    let Some(remaining) = source.checked_sub(amount) else { return Ok(false) };
+    if from != to {
+        txn.put(from, remaining.to_string());
+        txn.put(to, (target + amount).to_string());
+    }
+    Ok(true)
+}
+
 fn number(value: &[u8]) -> i64 {
-    let text = std::str::from_utf8(value).ok();
-    text.and_then(|text| text.parse().ok()).expect("accounts hold numbers")
+    parse_number(value).expect("accounts hold numbers").cast_signed()
 }

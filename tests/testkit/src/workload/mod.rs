@@ -11,7 +11,7 @@ mod txns;
 mod wide;
 
 pub use additions::{AdditionReport, Additions, Door, Tried};
-pub use bank::{Bank, BankReport};
+pub use bank::{Bank, BankReport, transfer};
 pub use loader::{Load, LoadReport, OnRow};
 pub use mixed::{CameTo, Mixed};
 pub use pairs::{PairCount, PairReport, Pairs};
@@ -49,4 +49,18 @@ async fn join<T: 'static>(mut tasks: JoinSet<T>) -> Vec<T> {
         }
     }
     all
+}
+
+/// Parses a value that a workload wrote as a decimal number.
+///
+/// # Errors
+/// With [`unexpected_value`] if it is anything else.
+pub fn parse_number(value: &[u8]) -> Result<u64, drover_kv::Error> {
+    std::str::from_utf8(value).ok().and_then(|text| text.parse().ok()).ok_or_else(|| unexpected_value(value))
+}
+
+/// The error for a value that no workload wrote. The nemesis checkers search histories for its first two words.
+pub fn unexpected_value(value: &[u8]) -> drover_kv::Error {
+    let message = format!("STRANGE VALUE {:?}", bytes::Bytes::copy_from_slice(value));
+    drover_kv::Error::definite(drover_kv::Reason::Internal, message)
 }

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use drover_client::{
-    Client, End, Error, GroupId, Interval, JobAction, JobFilter, JobId, JobPhase, MoveRequest, MoveWhat, Reason,
-    RouteId, SplitJobStatus, has_ended,
+    Client, End, Error, GroupId, Interval, JobAction, JobId, JobPhase, MoveRequest, MoveWhat, Reason, RouteId,
+    SplitJobStatus, has_ended,
 };
 
+use super::{route_of, running_jobs, wait_ended};
 use crate::wait::{WaitError, wait_until};
 
 /// How long one thing may take that is asked of the cluster while nodes are broken.
@@ -50,8 +51,7 @@ impl Shuttle {
     async fn route(&self) -> Result<(drover_client::CatalogVersion, drover_client::Route), WaitError> {
         wait_until("the routes", BOUND, async || {
             let routes = self.client.routes().await?;
-            let after = routes.routes.partition_point(|route| route.start <= *self.interval.start());
-            Ok::<_, Error>((routes.version, routes.routes[after - 1].clone()))
+            anyhow::Ok((routes.version, route_of(&routes, self.interval.start())?.clone()))
         })
         .await
     }
@@ -83,8 +83,7 @@ impl Shuttle {
     }
 
     async fn live(&self) -> Result<Vec<JobId>, Error> {
-        let filter = JobFilter { ended: Some(false), ..JobFilter::default() };
-        let jobs = self.client.jobs(&filter).await?.into_iter().filter_map(|status| status.job);
+        let jobs = running_jobs(&self.client).await?.into_iter();
         let here = jobs.filter(|job| job.start == *self.interval.start() && job.end.as_ref() == end(&self.interval));
         Ok(here.map(|job| JobId(job.job_id)).collect())
     }
@@ -168,12 +167,7 @@ impl Shuttle {
     /// # Errors
     /// If it has not within the bound.
     pub async fn ended(&self, job: JobId, bound: Duration) -> Result<JobPhase, WaitError> {
-        wait_until(&format!("job {job} to end"), bound, async || {
-            let status = self.client.job(job).await.map_err(|error| error.to_string())?;
-            let phase = status.job.as_ref().map(|job| job.phase()).ok_or("a job without a record")?;
-            if has_ended(phase) { Ok(phase) } else { Err(format!("{status:?}")) }
-        })
-        .await
+        Ok(wait_ended(&self.client, job, bound).await?.phase())
     }
 }
 
