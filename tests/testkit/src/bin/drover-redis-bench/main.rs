@@ -4,8 +4,6 @@
 #![allow(clippy::print_stdout, reason = "the figures are what the program is for")]
 
 mod cluster;
-mod resp;
-mod slots;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -75,8 +73,8 @@ async fn reshard(args: &Args, from: usize, to: usize) -> Result<Duration> {
 async fn run(args: &Args) -> Result<bool> {
     ensure!(args.servers.len() == 2 && args.ids.len() == 2, "slots move between two servers");
     ensure!(args.keys == 1 || args.slots == 1, "keys of different slots cannot be in one request: --slots 1");
-    let store = RedisCluster::new(&args.servers[0], DEADLINE);
-    let tags = slots::tags(args.slots);
+    let store = RedisCluster::connect(&args.servers[0], DEADLINE).await?;
+    let tags = cluster::hash_tags(args.slots);
     let count = args.megabytes * 1_000_000 / u64::from(args.value_bytes);
     let rows = Rows::new(count, args.value_bytes as usize, move |n| {
         Bytes::from(format!("bench-move/{{{}}}/{n:012}", tags[(n % tags.len() as u64) as usize]))
