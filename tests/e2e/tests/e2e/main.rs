@@ -8,6 +8,7 @@ mod bench_move;
 mod catch_up;
 mod cli;
 mod come_back;
+mod compat;
 mod connect;
 mod crashes;
 mod damage;

@@ -4,12 +4,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_client::{Client, CompatAction, CompatResponse, NodeId};
+use drover_client::{Client, CompatAction, CompatResponse, GroupId, Interval, JobPhase, NodeId};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{PATIENCE, build_with_version};
 use drover_testkit::ledger::Ledger;
+use drover_testkit::moves::{Pace, Shuttle};
 use drover_testkit::wait::wait_until;
-use drover_testkit::workload::Load;
+use drover_testkit::workload::{Bank, Load};
 use tokio_util::sync::CancellationToken;
 
 const ME: &str = "test";
@@ -77,11 +78,38 @@ pub(crate) async fn replace(cluster: &Cluster, node: NodeId, binary: &Option<Pat
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_frozen_cluster_can_go_back_and_one_that_was_let_go_cannot() {
-    let cluster = Cluster::builder().start().await.unwrap();
     let builds = tempfile::tempdir().unwrap();
-    let (old, new) = (None, Some(build_with_version("7.3", builds.path()).unwrap()));
+    upgrade_and_roll_back((None, OWN), (Some(build_with_version("7.3", builds.path()).unwrap()), "7.3")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn release_0_2_upgrades_under_load_and_rolls_back_while_frozen() {
+    upgrade_and_roll_back((Some(crate::compat::released_binary()), "0.2"), (None, OWN)).await;
+}
+
+/// A binary (`None` is this build) and its version.
+type Build = (Option<PathBuf>, &'static str);
+
+async fn upgrade_and_roll_back((old, old_version): Build, (new, new_version): Build) {
+    let cluster = Cluster::builder().prepare().unwrap();
+    cluster.nodes().iter().for_each(|node| node.set_binary(old.clone()));
+    cluster.start_all(PATIENCE).await.unwrap();
     let client = Client::connect(cluster.endpoints()).await.unwrap();
-    let own = OWN.to_owned();
+    let (bank, report) = (Bank { accounts: 9, each: 100 }, Arc::default());
+    bank.fill(&client).await.unwrap();
+    let shuttle =
+        Shuttle { client: client.clone(), interval: Interval::prefix(b"c"), groups: [GroupId(2), GroupId(4)] };
+    // The replaced node drives a move of one account. Equal digests show that both versions apply it alike.
+    let replace_and_move = async |node: NodeId, binary: &Option<PathBuf>| {
+        replace(&cluster, node, binary).await;
+        if node == NodeId(1) {
+            cluster.lead(GroupId::DEFAULT, node, PATIENCE).await.unwrap();
+            let job = shuttle.begin(Pace::FREELY).await.unwrap();
+            assert_eq!(shuttle.ended(job, PATIENCE).await.unwrap(), JobPhase::Done);
+            cluster.assert_replicas_equal().await.unwrap();
+        }
+    };
     let ledger = Arc::new(Ledger::new());
     let stop = CancellationToken::new();
     let rows = (0u64..).map(|n| (format!("k{n:08}").into(), "value".into()));
@@ -95,33 +123,33 @@ async fn a_frozen_cluster_can_go_back_and_one_that_was_let_go_cannot() {
                 (wanted.into(), wanted.into())
             );
         };
-        cluster_version(&client, &own).await;
+        cluster_version(&client, old_version).await;
         client.compat(CompatAction::Freeze, ME).await.unwrap();
 
         // Rolled out, in mixed versions.
         for id in cluster.node_ids() {
-            replace(&cluster, id, &new).await;
+            replace_and_move(id, &new).await;
         }
-        versions(&client, &[(1, "7.3"), (2, "7.3"), (3, "7.3")]).await;
-        is(&own).await;
+        versions(&client, &[(1, new_version), (2, new_version), (3, new_version)]).await;
+        is(old_version).await;
 
         // Taken back altogether, and only then let go: nothing is left for which the version could rise.
         for id in cluster.node_ids() {
-            replace(&cluster, id, &old).await;
+            replace_and_move(id, &old).await;
         }
-        versions(&client, &[(1, &own), (2, &own), (3, &own)]).await;
+        versions(&client, &[(1, old_version), (2, old_version), (3, old_version)]).await;
         let unfrozen = client.compat(CompatAction::Unfreeze, ME).await.unwrap();
-        assert_eq!((shown(unfrozen.cluster_version.as_ref()), unfrozen.freeze), (own.clone(), None));
+        assert_eq!((shown(unfrozen.cluster_version.as_ref()), unfrozen.freeze), (old_version.to_owned(), None));
         settled(&client).await;
-        is(&own).await;
+        is(old_version).await;
 
         // Forward again. The first node in the new version does not make it rise, the last one does.
         for id in cluster.node_ids() {
-            is(&own).await;
+            is(old_version).await;
             replace(&cluster, id, &new).await;
         }
-        cluster_version(&client, "7.3").await;
-        is("7.3").await;
+        cluster_version(&client, new_version).await;
+        is(new_version).await;
 
         // No way back.
         let node = cluster.node(NodeId(3));
@@ -130,16 +158,21 @@ async fn a_frozen_cluster_can_go_back_and_one_that_was_let_go_cannot() {
         node.start().unwrap();
         let status = node.wait_exit(PATIENCE).await.unwrap();
         assert!(!status.success(), "{status}");
-        assert!(node.log().contains("Upgrade the node to 7.3 or later"), "{}", node.log());
+        assert!(node.log().contains(&format!("Upgrade the node to {new_version} or later")), "{}", node.log());
         node.set_binary(new.clone());
         node.start().unwrap();
         cluster.wait_ready(PATIENCE).await.unwrap();
         stop.cancel();
     };
-    tokio::join!(load.run(vec![writers; 4], &ledger, &stop), rolling);
+    let transfers = bank.run(vec![writers.clone()], Vec::new(), &report, &stop);
+    tokio::join!(load.run(vec![writers; 4], &ledger, &stop), transfers, rolling);
+    assert!(report.moved() > 10, "only {} transfers", report.moved());
+    assert_eq!(bank.totals(&client).await.unwrap(), [bank.total(); 2]);
     let (acknowledged, refused, unknown) = ledger.tally();
     assert!(acknowledged > 100, "only {acknowledged} writes");
     assert_eq!((refused, unknown), (0, 0));
-    ledger.audit(&cluster.all_rows(cluster.node_ids()[0]).await.unwrap()).assert_clean();
+    let mut rows = cluster.all_rows(NodeId(1)).await.unwrap();
+    rows.retain(|key, _| !key[1..].starts_with(b"/bank/"));
+    ledger.audit(&rows).assert_clean();
     cluster.assert_replicas_equal().await.unwrap();
 }

@@ -26,6 +26,7 @@ pub struct ClusterBuilder {
     settings: BTreeMap<String, toml::Value>,
     node_settings: BTreeMap<NodeId, BTreeMap<String, toml::Value>>,
     cuttable: bool,
+    first_port: Option<u16>,
 }
 
 impl Default for ClusterBuilder {
@@ -37,6 +38,7 @@ impl Default for ClusterBuilder {
             settings: BTreeMap::new(),
             node_settings: BTreeMap::new(),
             cuttable: false,
+            first_port: None,
         }
     }
 }
@@ -77,6 +79,13 @@ impl ClusterBuilder {
         self
     }
 
+    /// Uses the free ports from `port` upwards instead of random ones.
+    #[must_use]
+    pub fn first_port(mut self, port: u16) -> Self {
+        self.first_port = Some(port);
+        self
+    }
+
     /// Lets [`Cluster::cut_off`] work: nodes reach each other through proxies.
     #[must_use]
     pub fn cuttable(mut self) -> Self {
@@ -107,11 +116,12 @@ impl ClusterBuilder {
         let dir = tempfile::Builder::new().prefix("drover-test-").tempdir();
         let dir = dir.map_err(ClusterError::io("making a temporary folder"))?;
         let links = self.cuttable.then(|| Arc::new(Proxies::default()));
+        let port = || self.first_port.map_or_else(Port::take, |first| Port::first_free(first..u16::MAX));
         let mut nodes = Vec::new();
         for id in (1..=self.nodes).map(NodeId) {
-            let mut node = Node::new(id, dir.path(), Port::take()?, Port::take()?);
+            let mut node = Node::new(id, dir.path(), port()?, port()?);
             if let Some(links) = &links {
-                node.reach_through(Port::take()?, Arc::clone(links));
+                node.reach_through(port()?, Arc::clone(links));
                 let serving = links.serve(id.0, &node.grpc_address(), node.grpc_listen());
                 serving.map_err(ClusterError::io(format!("opening {}", node.grpc_address())))?;
             }

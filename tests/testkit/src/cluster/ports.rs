@@ -34,14 +34,16 @@ impl Port {
     /// # Errors
     /// If there is none.
     pub fn take() -> Result<Self, PortError> {
+        // Tests start at different ports, so that they rarely contend.
+        let first = rand::random_range(RANGE);
+        Self::first_free((first..RANGE.end).chain(RANGE.start..first))
+    }
+
+    pub(super) fn first_free(candidates: impl Iterator<Item = u16>) -> Result<Self, PortError> {
         let folder = std::env::temp_dir().join("drover-test-ports");
         let failed = |source| PortError::Lock { folder: folder.display().to_string(), source };
         std::fs::create_dir_all(&folder).map_err(failed)?;
-        // Tests start in different places, so that they seldom meet.
-        let size = RANGE.end - RANGE.start;
-        let first = rand::random_range(0..size);
-        for step in 0..size {
-            let number = RANGE.start + (first + step) % size;
+        for number in candidates {
             let lock = File::create(folder.join(number.to_string())).map_err(failed)?;
             if lock.try_lock().is_ok() && TcpListener::bind((Ipv4Addr::LOCALHOST, number)).is_ok() {
                 return Ok(Self { number, _lock: lock });

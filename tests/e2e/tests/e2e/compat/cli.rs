@@ -1,0 +1,65 @@
+//! Released commands, flags, environment variables, settings and defaults still exist.
+
+use std::path::Path;
+use std::process::Command;
+
+use drover_server::config::{Config, Sources};
+use drover_testkit::cluster::drover_binary;
+
+use super::{assert_kept, is_recording, recorded, released_binary};
+
+/// Describes a command and its subcommands, one fact per line, from `-h`. Flags in `inherited` are left out.
+fn describe(binary: &Path, path: &[&str], inherited: &[String]) -> Vec<String> {
+    let output = Command::new(binary).args(path).arg("-h").env_clear().env("COLUMNS", "9999").output().unwrap();
+    assert!(output.status.success(), "{path:?}: {output:?}");
+    let help = String::from_utf8(output.stdout).unwrap();
+    let name = [&["drover"], path].concat().join(" ");
+    let flags: Vec<String> = help.lines().flat_map(describe_flag).collect();
+    let usage = help.lines().find_map(|line| line.strip_prefix("Usage: ")).unwrap();
+    let mut facts = vec![usage.to_owned()];
+    facts.extend(flags.iter().filter(|flag| !inherited.contains(flag)).map(|flag| format!("{name}: {flag}")));
+    let commands = help.lines().skip_while(|line| *line != "Commands:").skip(1);
+    for command in commands.map_while(|line| line.split_whitespace().next()).filter(|command| *command != "help") {
+        facts.extend(describe(binary, &[path, &[command]].concat(), if path.is_empty() { &flags } else { inherited }));
+    }
+    facts
+}
+
+/// Extracts a flag's names, variable, default and possible values from its line of help.
+fn describe_flag(line: &str) -> Vec<String> {
+    let Some((syntax, text)) = line.trim_start().split_once("  ").filter(|(syntax, _)| syntax.starts_with('-')) else {
+        return Vec::new();
+    };
+    let flag = syntax.split_once(" <").map_or(syntax.to_owned(), |(names, _)| format!("{names} VALUE"));
+    let note = |label: &str| Some(text.split_once(&format!("[{label}: "))?.1.split_once(']')?.0);
+    let mut facts = vec![flag.clone()];
+    facts.extend(note("env").or(note("variable")).map(|name| format!("{flag} from {}", name.trim_end_matches('='))));
+    facts.extend(note("default").map(|value| format!("{flag} defaults to {value}")));
+    let values = note("possible values").into_iter().flat_map(|values| values.split(", "));
+    facts.extend(values.map(|value| format!("{flag} accepts {value}")));
+    facts
+}
+
+fn recorded_facts() -> Vec<String> {
+    std::fs::read_to_string(recorded("cli.txt")).unwrap().lines().map(str::to_owned).collect()
+}
+
+#[test]
+fn released_commands_and_flags_still_exist() {
+    assert_kept(&recorded_facts(), &describe(&drover_binary().unwrap(), &[], &[]));
+}
+
+#[test]
+fn a_released_configuration_file_loads() {
+    Config::load(&Sources { file: Some(recorded("drover.toml")), ..Sources::default() }).unwrap();
+}
+
+#[test]
+#[ignore = "deep tier"]
+fn the_recorded_flags_match_the_released_binary() {
+    let facts = describe(&released_binary(), &[], &[]);
+    if is_recording() {
+        std::fs::write(recorded("cli.txt"), facts.join("\n") + "\n").unwrap();
+    }
+    assert_eq!(facts, recorded_facts());
+}
