@@ -20,6 +20,12 @@ die() {
     exit 1
 }
 
+# Prints the calling script's opening comment and exits.
+usage() {
+    sed -n '2,/^[^#]/s/^# \?//p' "$ROOT/scripts/${0##*/}"
+    exit 0
+}
+
 have() {
     command -v "$1" >/dev/null 2>&1
 }
@@ -45,14 +51,19 @@ step() {
 step_report() {
     say "time"
     printf '%s\n' "${STEP_TIMES[@]}" >&2
+    printf '%6ds  total\n' "$SECONDS" >&2
 }
 
 if [[ -d "$HOME/.cargo/bin" && ":$PATH:" != *":$HOME/.cargo/bin:"* ]]; then
     export PATH="$HOME/.cargo/bin:$PATH"
 fi
 
+# Tools that scripts/setup installs without root.
+export PATH="$PATH:$CACHE/tools/bin"
+
 # Installs what is missing and exports the build environment.
 #   set_up [options of scripts/setup]
+# shellcheck disable=SC2120  # The options are optional.
 set_up() {
     step "setup" scripts/setup "$@"
     choose_rocksdb
@@ -66,7 +77,7 @@ bench_cluster() {
     local name="$1" port="$2" deadline=$((SECONDS + 60))
     shift 2
     set_up
-    step "build" cargo build --release --package drover --package drover-testkit --bins
+    build_for_release --bin drover-change-bench
     BIN="$(target_dir)/release"
     WORK="$(mktemp -d "${BENCH_DIR:-${TMPDIR:-/tmp}}/drover-$name-XXXXXX")"
     trap end_bench EXIT
@@ -98,4 +109,24 @@ unpack_package() {
         apt-get download -qq "$package" >&2 || { apt-get update -qq >&2 && apt-get download -qq "$package" >&2; }
         dpkg-deb -x "$package"_*.deb . && rm -f "$package"_*.deb
     )
+}
+
+# Installs a conda-forge package into its own prefix, once. Fails if there is no conda client or no such package.
+#   conda_install PREFIX PACKAGE
+conda_install() {
+    local prefix="$1" package="$2" client
+    # The marker is written last, so an interrupted installation is repeated.
+    [[ ! -e "$prefix/.complete" ]] || return 0
+    client="$(type -P micromamba || type -P mamba || type -P conda)" || return 1
+    say "installing $package from conda-forge into $prefix"
+    rm -rf "$prefix"
+    "$client" create --quiet --yes --prefix "$prefix" --override-channels --channel conda-forge "$package" >&2 &&
+        touch "$prefix/.complete"
+}
+
+# Builds the production binary. scripts/build and scripts/demo select the same packages, so that
+# cargo resolves the same features and compiles the dependencies once.
+#   build_for_release [more options of cargo build]
+build_for_release() {
+    step "build" cargo build --release --locked --package drover --package drover-testkit --bin drover "$@"
 }

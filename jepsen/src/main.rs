@@ -17,7 +17,6 @@ use drover_jepsen::nemesis::{Fault, Probe, Target};
 use drover_jepsen::net::Net;
 use drover_jepsen::run::{self, Places, Test};
 use drover_jepsen::{disk, selftest, serve};
-use drover_testkit::share;
 use tokio_util::sync::CancellationToken;
 
 /// Between two looks of a janitor at whether its harness is there.
@@ -52,9 +51,6 @@ enum Command {
         /// Only cells whose name contains this.
         #[arg(long)]
         only: Option<String>,
-        /// Only every third cell, from the first, the second or the third on: DROVER_THIRD says it, as 0, 1 or 2.
-        #[arg(long)]
-        third: bool,
         /// Seconds for each run, instead of the tier's.
         #[arg(long)]
         time: Option<u64>,
@@ -193,9 +189,8 @@ async fn execute(command: Command) -> Result<bool> {
             println!("{}", serde_json::to_value(results.valid)?.as_str().unwrap_or_default());
             Ok(results.valid == Valid::True)
         }
-        Command::Matrix { places, tier, only, third, time, seed } => {
-            let third = third.then(which_third).transpose()?;
-            let cells = matrix::choose(matrix::cells(tier, seed, time), only.as_deref(), third)?;
+        Command::Matrix { places, tier, only, time, seed } => {
+            let cells = matrix::choose(matrix::cells(tier, seed, time), only.as_deref())?;
             let places = places.places()?;
             let stop = begin(&places)?;
             Ok(matrix::run_all(&cells, &places, &stop).await? == 0)
@@ -211,13 +206,6 @@ async fn execute(command: Command) -> Result<bool> {
         Command::Serve { store, listen } => serve::serve(&store, &listen).await.map(|()| true),
         Command::Janitor { harness, work } => clean_up_behind(harness, &work).await.map(|()| true),
     }
-}
-
-/// Which third of a table has its turn.
-fn which_third() -> Result<usize> {
-    let Ok(text) = std::env::var(share::VARIABLE) else { return Ok(0) };
-    let third = text.parse::<usize>().ok().filter(|third| *third < 3);
-    third.with_context(|| format!("{}={text} is none of 0, 1 and 2", share::VARIABLE))
 }
 
 /// What ends the runs that follow. Whatever they leave if this process is killed, another one removes; without that, the next run does.

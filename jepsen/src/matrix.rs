@@ -77,16 +77,13 @@ pub fn cells(tier: Tier, seed: u64, time_s: Option<u64>) -> Vec<Test> {
     cells
 }
 
-/// Those of these cells whose names contain `only`; of them every third one, if that is asked for, from `third` on.
+/// Those of these cells whose names contain `only`.
 ///
 /// # Errors
 /// If there are none.
-pub fn choose(mut cells: Vec<Test>, only: Option<&str>, third: Option<usize>) -> Result<Vec<Test>> {
+pub fn choose(mut cells: Vec<Test>, only: Option<&str>) -> Result<Vec<Test>> {
     let all = cells.len();
     cells.retain(|test| only.is_none_or(|only| test.name().contains(only)));
-    if let Some(first) = third {
-        cells = cells.into_iter().skip(first).step_by(3).collect();
-    }
     ensure!(!cells.is_empty(), "none of the {all} cells of this tier was chosen");
     Ok(cells)
 }
@@ -266,15 +263,10 @@ mod tests {
     }
 
     #[test]
-    fn three_thirds_are_all_and_a_name_that_nothing_has_is_refused() {
+    fn cells_are_chosen_by_name_and_an_unknown_name_is_refused() {
         let all = || cells(Tier::Ci, 1, None);
-        let names = |cells: Vec<Test>| cells.iter().map(Test::name).collect::<BTreeSet<_>>();
-        let thirds = [0, 1, 2].map(|third| choose(all(), None, Some(third)).unwrap());
-        assert_eq!(thirds.iter().map(Vec::len).collect::<Vec<_>>(), [7, 7, 6]);
-        assert_eq!(names(thirds.concat()), names(all()));
-        assert_eq!(choose(all(), Some("bank-"), None).unwrap().len(), 5);
-        assert!(choose(all(), Some("typo"), None).is_err());
-        assert!(choose(all(), Some("bank-none"), Some(1)).is_err());
+        assert_eq!(choose(all(), Some("bank-")).unwrap().len(), 5);
+        assert!(choose(all(), Some("typo")).is_err());
     }
 
     #[tokio::test]

@@ -417,19 +417,16 @@ mod tests {
         let steps = ["write", "sync", "sync"];
         let trace = rig.dir.path().join("trace");
         assert_eq!(rig.probe("data/a", &steps), [0, EIO, 0]);
-        // What came to the kernel, where something can tell.
+        // Check that no sync reaches the kernel.
         let mut traced = Command::new("strace");
         traced.args(["-f", "-e", "trace=fdatasync", "-o"]).arg(&trace);
         rig.steer.fail(Call::Sync, 1, "").unwrap();
         let own = rig.command("data/a", &["write", "sync", "sync", "sync"]);
         traced.arg(own.get_program()).args(own.get_args());
         traced.envs(own.get_envs().filter_map(|(name, value)| value.map(|value| (name, value))));
-        match traced.output() {
-            Ok(output) if output.status.success() => {
-                assert!(!std::fs::read_to_string(&trace).unwrap().contains("fdatasync("));
-            }
-            other => eprintln!("SKIPPED: strace cannot tell what came to the kernel: {other:?}"),
-        }
+        let output = traced.output().expect("strace is installed; see scripts/setup");
+        assert!(output.status.success(), "{output:?}");
+        assert!(!std::fs::read_to_string(&trace).unwrap().contains("fdatasync("));
     }
 
     #[test]

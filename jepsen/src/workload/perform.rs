@@ -86,7 +86,7 @@ fn decode(kind: Kind, value: Option<&[u8]>) -> Result<Value, Error> {
         (None, _) => Ok(Value::Null),
         (Some(list), Kind::Append) => {
             let parts = list.split(|byte| *byte == b',').filter(|part| !part.is_empty());
-            parts.map(number).collect::<Result<Vec<u64>, Error>>().map(Value::from)
+            parts.map(parse_number).collect::<Result<Vec<u64>, Error>>().map(Value::from)
         }
         (Some(value), _) => parse_number(value).map(Value::from),
     }

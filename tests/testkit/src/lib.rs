@@ -13,7 +13,6 @@
 //! - [`nemesis`]: kills and stops nodes meanwhile.
 //! - [`moves`]: moves ranges meanwhile.
 //! - [`net`]: cuts and delays the links between nodes.
-//! - [`share`]: a third of what takes long, where that has to do.
 //! - [`terminal`]: a program at a terminal of its own, typed at and read from.
 //!
 //! # Invariants
@@ -29,7 +28,6 @@ pub mod ledger;
 pub mod moves;
 pub mod nemesis;
 pub mod net;
-pub mod share;
 pub mod terminal;
 pub mod traffic;
 pub mod wait;

@@ -1,6 +1,6 @@
 //! Switches each guard off and demands that the tests it names notice.
 //!
-//! The test binaries are those of `cargo build --workspace --all-targets`, in which guards can be switched. Each test is run by
+//! The test binaries are those of `cargo test --workspace`, in which guards can be switched. Each test is run by
 //! itself, as a process of its binary: first with all guards on, where it must pass, then with the guard off, where it must fail by its own verdict.
 //! A test that does not exist, a process that is killed and one that hangs prove nothing and are errors.
 
@@ -35,11 +35,13 @@ struct Binary {
     dir: PathBuf,
 }
 
-/// Runs the check for the guards named in `names`, or for all.
-pub fn run(names: &[String]) -> Result<ExitCode> {
+/// Runs the check for the guards named in `args`, or for all. Arguments after `--` select cargo packages and features.
+pub fn run(args: &[String]) -> Result<ExitCode> {
+    let mut parts = args.splitn(2, |arg| arg == "--");
+    let (names, whole_workspace) = (parts.next().unwrap_or_default(), ["--workspace".to_owned()]);
     let guards = chosen(names)?;
     let witnesses: BTreeSet<Witness> = guards.iter().flat_map(|guard| guard.witnesses()).copied().collect();
-    let binaries = build()?;
+    let binaries = build(parts.next().unwrap_or(&whole_workspace))?;
     check_listed(&binaries, &witnesses)?;
     let run = |witness: &Witness, off| run_test(&binaries[witness.binary], witness.test, off);
 
@@ -85,10 +87,10 @@ fn chosen(names: &[String]) -> Result<Vec<Guard>> {
 
 /// Builds all test binaries. Which packages are built together decides how those are built that they depend on, so it is always
 /// all of them: what the other tests have used is used again.
-fn build() -> Result<BTreeMap<String, Binary>> {
+fn build(cargo_args: &[String]) -> Result<BTreeMap<String, Binary>> {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| OsString::from("cargo"));
     let mut command = Command::new(cargo);
-    command.args(["build", "--workspace", "--all-targets", "--message-format=json-render-diagnostics"]);
+    command.args(["test", "--no-run", "--message-format=json-render-diagnostics"]).args(cargo_args);
     let output = command.stderr(Stdio::inherit()).output().context("cargo cannot be started")?;
     ensure!(output.status.success(), "the test binaries cannot be built");
     let messages = output.stdout.split(|byte| *byte == b'\n').filter(|line| line.starts_with(b"{"));

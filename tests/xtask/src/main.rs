@@ -8,7 +8,7 @@ mod purity;
 
 use std::process::ExitCode;
 
-const USAGE: &str = "usage: cargo run -p xtask -- guards [GUARD...]
+const USAGE: &str = "usage: cargo run -p xtask -- guards [GUARD...] [-- CARGO_ARGUMENT...]
 
 guards  switches each safety guard off in turn (or those named) and demands that the tests it names fail";
 

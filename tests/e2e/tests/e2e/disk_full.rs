@@ -59,17 +59,6 @@ impl Drop for SmallDisk {
     }
 }
 
-/// Whether this process may mount a disk. Where tests that need root have to run, it fails instead of saying no.
-pub fn may_mount() -> bool {
-    let root = rustix::process::geteuid().is_root();
-    if !root {
-        let required = std::env::var_os("DROVER_REQUIRE_ROOT_TESTS").is_some_and(|value| value == "1");
-        assert!(!required, "DROVER_REQUIRE_ROOT_TESTS=1, and only root can mount a small disk");
-        eprintln!("SKIPPED: only root can mount a small disk");
-    }
-    root
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn the_metrics_and_the_status_of_a_node_tell_the_same_size_of_its_directory() {
     let cluster = Cluster::builder().nodes(1).data_groups(1).start().await.unwrap();
@@ -91,10 +80,8 @@ async fn the_metrics_and_the_status_of_a_node_tell_the_same_size_of_its_director
 }
 
 #[tokio::test]
-async fn a_full_disk_refuses_writes_serves_reads_and_recovers_when_space_returns() {
-    if !may_mount() {
-        return;
-    }
+#[cfg_attr(not(feature = "root-tests"), ignore = "needs root")]
+async fn a_full_disk_refuses_writes_serves_reads_and_recovers_when_space_returns_as_root() {
     let builder = Cluster::builder().nodes(1).data_groups(1).set("disk.reserve_bytes", 32 << 20);
     let builder = builder.set("disk.check_interval_ms", 50).set("storage.raftlog_file_bytes", 4 << 20);
     let cluster = builder.set("storage.raftlog_max_bytes", 16 << 20).prepare().unwrap();
@@ -175,10 +162,8 @@ async fn assert_reads(client: &Client) {
 /// Timestamps need a ceiling that the default group has logged, three seconds ahead at most, and a new leader needs an entry
 /// of its own: full followers have to take these.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_whose_disks_are_all_full_serves_reads_and_recovers_when_space_returns() {
-    if !may_mount() {
-        return;
-    }
+#[cfg_attr(not(feature = "root-tests"), ignore = "needs root")]
+async fn a_cluster_whose_disks_are_all_full_serves_reads_and_recovers_when_space_returns_as_root() {
     let nodes = [1, 2, 3].map(NodeId);
     let (cluster, disks) = three(&nodes).await;
     cluster.client().await.unwrap().put("before", "full").await.unwrap();
@@ -219,10 +204,8 @@ async fn a_cluster_whose_disks_are_all_full_serves_reads_and_recovers_when_space
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_whose_disk_is_full_hands_its_leaderships_to_nodes_that_have_space() {
-    if !may_mount() {
-        return;
-    }
+#[cfg_attr(not(feature = "root-tests"), ignore = "needs root")]
+async fn a_node_whose_disk_is_full_hands_its_leaderships_to_nodes_that_have_space_as_root() {
     let full = NodeId(1);
     let (cluster, disks) = three(&[full]).await;
     let admin = cluster.client().await.unwrap();
@@ -254,10 +237,8 @@ async fn a_node_whose_disk_is_full_hands_its_leaderships_to_nodes_that_have_spac
 
 /// A majority has space, but who leads hears only one of the others.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_whose_disk_is_full_hands_its_leaderships_over_although_it_does_not_reach_all_that_have_space() {
-    if !may_mount() {
-        return;
-    }
+#[cfg_attr(not(feature = "root-tests"), ignore = "needs root")]
+async fn a_node_whose_disk_is_full_hands_its_leaderships_over_although_it_does_not_reach_all_that_have_space_as_root() {
     let (full, unheard, heard) = (NodeId(1), NodeId(2), NodeId(3));
     let (cluster, disks) = three(&[full]).await;
     let admin = cluster.client().await.unwrap();
@@ -294,10 +275,8 @@ async fn acknowledged_more(ledger: &Ledger, more: usize) {
 
 /// No reserve: nothing is refused in advance, and the write that does not fit is the first to know.
 #[tokio::test(flavor = "multi_thread")]
-async fn disks_filled_to_the_last_byte_stop_who_writes_to_them_and_lose_nothing() {
-    if !may_mount() {
-        return;
-    }
+#[cfg_attr(not(feature = "root-tests"), ignore = "needs root")]
+async fn disks_filled_to_the_last_byte_stop_who_writes_to_them_and_lose_nothing_as_root() {
     let builder = Cluster::builder().data_groups(1).set("disk.reserve_bytes", 0).set("storage.flush_interval_ms", 500);
     let builder = builder.set("storage.raftlog_file_bytes", 4 << 20).set("storage.raftlog_max_bytes", 16 << 20);
     let cluster = builder.prepare().unwrap();

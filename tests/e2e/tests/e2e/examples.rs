@@ -1,6 +1,7 @@
 //! The examples of the client run, and say that they have done what they show.
 
 use drover_testkit::Cluster;
+use drover_testkit::cluster::built_program;
 use tokio::process::Command;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -14,14 +15,9 @@ async fn every_example_runs_to_its_end() {
         .collect();
     names.sort();
     assert!(names.len() >= 6, "{names:?}");
-    // Of the whole workspace: the client alone has dependencies with fewer features, and they would all be compiled once more.
-    let tests = std::env::current_exe().unwrap();
-    let profile = tests.parent().and_then(|deps| deps.parent()).unwrap();
-    let mut build = Command::new(env!("CARGO"));
-    build.args(["build", "--quiet", "--workspace", "--examples", "--target-dir"]).arg(profile.parent().unwrap());
-    assert!(build.status().await.unwrap().success());
     for name in names {
-        let ended = Command::new(profile.join("examples").join(&name)).arg(endpoint).output().await.unwrap();
+        let ended =
+            Command::new(built_program(&format!("examples/{name}")).unwrap()).arg(endpoint).output().await.unwrap();
         let (out, err) = (String::from_utf8_lossy(&ended.stdout), String::from_utf8_lossy(&ended.stderr));
         assert!(ended.status.success() && !out.is_empty(), "{name}: {out}{err}");
     }

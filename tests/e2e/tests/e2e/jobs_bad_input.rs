@@ -13,7 +13,7 @@ use drover_wire::proto::v1::start_split_migration_request::What;
 use drover_wire::status_to_error;
 use tokio::process::Command;
 
-use crate::disk_full::{SmallDisk, may_mount};
+use crate::disk_full::SmallDisk;
 use crate::job_requests::{Fixture, LEFT, RIGHT, key_range, noise, options};
 use crate::registered::all_can_move;
 use crate::upgrade::{OWN, cluster_version, replace};
@@ -302,10 +302,8 @@ async fn node_has(this: &Fixture, is: impl Fn(&v1::NodeStatus, u64) -> bool) {
 }
 
 #[tokio::test]
-async fn a_copy_for_which_the_target_has_no_room_is_refused_before_there_is_a_job_and_when_it_is_retried() {
-    if !may_mount() {
-        return;
-    }
+#[cfg_attr(not(feature = "root-tests"), ignore = "needs root")]
+async fn a_copy_for_which_the_target_has_no_room_is_refused_before_there_is_a_job_and_when_it_is_retried_as_root() {
     const RESERVE: u64 = 32 << 20;
     let builder = Cluster::builder().nodes(1).data_groups(2).set("disk.reserve_bytes", RESERVE as i64);
     let builder = builder.set("disk.check_interval_ms", 50).set("storage.write_buffer_bytes", 1 << 20);

@@ -119,27 +119,42 @@ async fn every_crash_of(seed: u64, catch_up: Duration, which: impl Fn(&Case) -> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn who_drives_a_move_crashes_before_and_after_each_step_of_the_groups_and_another_goes_on() {
     every_crash_of(31, PATIENT, |case| case.role == Role::Migrator && matches!(case.point, CrashPoint::Move(..))).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn who_drives_a_move_crashes_around_each_note_of_the_catalog_and_another_goes_on() {
     every_crash_of(32, PATIENT, |case| matches!(case.point, CrashPoint::Job(..)) && case.course != Course::Failing)
         .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn who_drives_a_move_crashes_around_the_notes_that_it_was_given_up_and_is_tried_again() {
     every_crash_of(35, HASTY, |case| case.course == Course::Failing).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn a_leader_of_the_source_crashes_around_each_step_and_the_move_comes_to_its_end() {
     every_crash_of(33, PATIENT, |case| case.role == Role::Source).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn a_leader_of_the_target_crashes_around_each_step_and_the_move_comes_to_its_end() {
     every_crash_of(34, PATIENT, |case| case.role == Role::Target).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_move_completes_when_each_role_crashes_around_the_cutover() {
+    let points = [
+        CrashPoint::Move(MoveEntry::Seal, Moment::Committed),
+        CrashPoint::Job(JobMark::HandOver, Moment::Committed),
+        CrashPoint::Move(MoveEntry::Activate, Moment::Committed),
+    ];
+    every_crash_of(36, PATIENT, |case| points.contains(&case.point)).await;
 }

@@ -9,7 +9,6 @@ use drover_guards::{CrashPoint, Moment, MoveEntry};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::PATIENCE;
 use drover_testkit::moves::Shuttle;
-use drover_testkit::share;
 use drover_testkit::wait::wait_until;
 use futures::{StreamExt, TryStreamExt};
 
@@ -135,8 +134,6 @@ async fn do_without_at_steps(seed: u64, loss: Loss, roles: &[Role], given_up: bo
     let scene = Scene::start(seed, catch_up, builder).await;
     let steps: Vec<CrashPoint> =
         steps().into_iter().filter(|point| (Course::to(*point) == Course::Failing) == given_up).collect();
-    // Only one step leads to a move that is given up.
-    let steps = if given_up { steps } else { share::of_this_run(steps, seed as usize) };
     assert!(!steps.is_empty());
     scene
         .under_load(async || {
@@ -150,16 +147,19 @@ async fn do_without_at_steps(seed: u64, loss: Loss, roles: &[Role], given_up: bo
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn who_drives_a_move_is_cut_off_at_each_step_and_what_it_sends_late_does_no_harm() {
     do_without_at_steps(41, Loss::CutOff, &[Role::Migrator], false).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn a_leader_of_the_source_is_cut_off_at_each_step_and_the_move_comes_to_its_end() {
     do_without_at_steps(42, Loss::CutOff, &[Role::Source], false).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn a_leader_of_the_source_and_who_drives_the_move_lose_each_other_at_each_step_and_it_comes_to_its_end() {
     do_without_at_steps(48, Loss::Parted, &[Role::Source], false).await;
 }
@@ -196,31 +196,37 @@ async fn what_is_written_after_the_driver_has_lost_the_leader_of_the_source_is_c
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn a_leader_of_the_target_and_who_drives_the_move_lose_each_other_at_each_step_and_it_comes_to_its_end() {
     do_without_at_steps(49, Loss::Parted, &[Role::Target], false).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn a_leader_of_the_target_is_cut_off_at_each_step_and_the_move_comes_to_its_end() {
     do_without_at_steps(43, Loss::CutOff, &[Role::Target], false).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn somebody_is_cut_off_when_a_move_is_given_up_and_it_is_tried_again() {
     do_without_at_steps(44, Loss::CutOff, &[Role::Migrator, Role::Source, Role::Target], true).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn a_leader_of_the_source_is_killed_before_each_step_and_the_move_comes_to_its_end_without_it() {
     do_without_at_steps(45, Loss::Killed, &[Role::Source], false).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn a_leader_of_the_target_is_killed_before_each_step_and_the_move_comes_to_its_end_without_it() {
     do_without_at_steps(46, Loss::Killed, &[Role::Target], false).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn a_leader_is_killed_when_a_move_is_given_up_and_it_is_tried_again() {
     do_without_at_steps(47, Loss::Killed, &[Role::Source, Role::Target], true).await;
 }

@@ -212,21 +212,33 @@ async fn every_crash_of(role_of: Role, which: impl Fn(CrashPoint) -> bool) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn a_coordinator_that_crashes_before_an_entry_or_between_two_leaves_nothing_behind() {
     every_crash_of(Role::Coordinator, |point| !matches!(point, CrashPoint::Txn(_, Moment::Answered))).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn a_coordinator_that_crashes_after_an_entry_leaves_nothing_behind() {
     every_crash_of(Role::Coordinator, |point| matches!(point, CrashPoint::Txn(_, Moment::Answered))).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn a_leader_where_the_primary_is_that_crashes_around_an_entry_tears_no_transaction() {
     every_crash_of(Role::Primary, |_| true).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn a_leader_elsewhere_that_crashes_around_an_entry_tears_no_transaction() {
     every_crash_of(Role::Secondary, |_| true).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn transactions_stay_atomic_when_a_node_crashes_around_the_commit_point() {
+    let scene = Scene::start().await;
+    for (round, moment) in (0..).zip([Moment::Unsent, Moment::Committed, Moment::Answered]) {
+        scene.crash(round, CrashPoint::Txn(TxnEntry::Decide, moment)).await;
+    }
 }

@@ -1,47 +1,37 @@
+//! Locates the programs that tests start. Tests never run cargo; `scripts/test` builds everything first.
+
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::sync::OnceLock;
 
 use super::ClusterError;
 
-/// The server binary: `DROVER_BIN` if set, else the one in the folder this test was built into, brought up to date by
-/// `cargo build -p drover`.
+/// Returns the server binary: `DROVER_BIN` if it is set, otherwise the one built with the running test.
 ///
 /// # Errors
-/// If it cannot be built.
+/// If the file does not exist.
 pub fn drover_binary() -> Result<PathBuf, ClusterError> {
-    static BINARY: OnceLock<Result<PathBuf, String>> = OnceLock::new();
-    BINARY.get_or_init(locate).clone().map_err(ClusterError::Binary)
+    match std::env::var_os("DROVER_BIN").map(PathBuf::from) {
+        Some(path) if path.is_file() => Ok(path),
+        Some(path) => Err(ClusterError::Binary(format!("DROVER_BIN={} is not a file", path.display()))),
+        None => built_program("drover"),
+    }
 }
 
-fn locate() -> Result<PathBuf, String> {
-    if let Some(path) = std::env::var_os("DROVER_BIN") {
-        let path = PathBuf::from(path);
-        return if path.is_file() { Ok(path) } else { Err(format!("DROVER_BIN={} is no file", path.display())) };
+/// Returns the path of a program in the cargo profile directory of the running test.
+///
+/// # Errors
+/// If it has not been built.
+pub fn built_program(name: &str) -> Result<PathBuf, ClusterError> {
+    let mut path = std::env::current_exe().map_err(ClusterError::io("locating this program"))?;
+    path.pop();
+    // Tests are in `<profile>/deps/`, programs in `<profile>/`.
+    if path.ends_with("deps") {
+        path.pop();
     }
-    let exe = std::env::current_exe().map_err(|e| e.to_string())?;
-    // Tests lie in `<target>/<profile>/deps/`, programs in `<target>/<profile>/`.
-    let folder = exe.parent().ok_or("the test binary has no folder")?;
-    let folder = if folder.ends_with("deps") { folder.parent().ok_or("`deps` has no parent")? } else { folder };
-    let release = folder.file_name().is_some_and(|name| name == "release");
-    let target = folder.parent().ok_or("the profile's folder has no parent")?;
-    // Cargo leaves this file in its target folder; a binary that was moved elsewhere must be told where the server is.
-    if !target.join("CACHEDIR.TAG").is_file() {
-        return Err(format!("{} is no target folder of cargo; set DROVER_BIN", target.display()));
+    path.push(name);
+    if !path.is_file() {
+        return Err(ClusterError::Binary(format!("{} is not built; run `scripts/test TEST_NAME`", path.display())));
     }
-    let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    cargo.args(["build", "--quiet", "--package", "drover"]).arg("--target-dir").arg(target);
-    cargo.arg("--manifest-path").arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../../Cargo.toml"));
-    if release {
-        cargo.arg("--release");
-    }
-    let status = cargo.status().map_err(|e| format!("running cargo: {e}"))?;
-    let binary = folder.join("drover");
-    if status.success() && binary.is_file() {
-        Ok(binary)
-    } else {
-        Err(format!("cargo build --package drover ended with {status}, looking for {}", binary.display()))
-    }
+    Ok(path)
 }
 
 /// Copies the server into `dir` and writes another compatibility version over the stamp of the copy: another build, as far as

@@ -20,13 +20,13 @@ pub struct HttpAnswer {
 ///
 /// # Errors
 /// If the port does not answer within five seconds, or not in HTTP.
-pub async fn get(address: &str, path: &str) -> anyhow::Result<HttpAnswer> {
+pub async fn get(address: &str, path: &str) -> std::io::Result<HttpAnswer> {
     let call = async {
         let client = Client::builder(TokioExecutor::new()).build_http::<Empty<Bytes>>();
         let response = client.get(format!("http://{address}{path}").parse()?).await?;
         let status = response.status().as_u16();
         let body = response.into_body().collect().await?.to_bytes();
-        Ok(HttpAnswer { status, body: String::from_utf8_lossy(&body).into_owned() })
+        anyhow::Ok(HttpAnswer { status, body: String::from_utf8_lossy(&body).into_owned() })
     };
-    tokio::time::timeout(Duration::from_secs(5), call).await?
+    tokio::time::timeout(Duration::from_secs(5), call).await?.map_err(|error| std::io::Error::other(format!("{error:#}")))
 }

@@ -25,7 +25,7 @@ use drover_keys::{GroupId, Interval, NodeId};
 use drover_wire::proto::v1 as pb;
 use drover_wire::proto::v1::cluster_client::ClusterClient;
 
-pub use binary::{build_with_version, copy_with_version, drover_binary};
+pub use binary::{build_with_version, built_program, copy_with_version, drover_binary};
 pub use builder::{ClusterBuilder, Split};
 pub use http::{HttpAnswer, get as http_get};
 pub use leftovers::{Leftover, leftover_lines};
