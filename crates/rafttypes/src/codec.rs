@@ -1,4 +1,4 @@
-//! openraft's structures to prost and back.
+//! Conversions between openraft types and protobuf messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,10 +9,10 @@ use openraft::vote::RaftLeaderId;
 use crate::{CommandBytes, Entry, LogId, Membership, Node, Payload, SnapshotMeta, StoredMembership, Vote};
 use drover_keys::ReplicaId;
 
-/// Why bytes or messages are not one of openraft's structures. They are corrupt or come from a newer version.
+/// A message that does not decode to an openraft type. It is corrupt or comes from a newer version.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
-    /// A field that is always set is missing.
+    /// A required field is missing.
     #[error("{0} is missing")]
     Missing(&'static str),
     /// The voters and members contradict each other.
@@ -20,28 +20,28 @@ pub enum CodecError {
     Membership(String),
 }
 
-/// A log id as a message.
+/// Encodes a log id.
 pub fn encode_log_id(log_id: &LogId) -> pb::LogId {
     pb::LogId { term: *log_id.leader_id, index: log_id.index }
 }
 
-/// A log id from a message.
+/// Decodes a log id.
 pub fn decode_log_id(message: &pb::LogId) -> LogId {
     let leader = LeaderId { term: message.term, voted_for: 0 }.to_committed();
     LogId { leader_id: leader, index: message.index }
 }
 
-/// A vote as a message.
+/// Encodes a vote.
 pub fn encode_vote(vote: &Vote) -> pb::Vote {
     pb::Vote { term: vote.leader_id.term, node_id: vote.leader_id.voted_for, committed: vote.committed }
 }
 
-/// A vote from a message.
+/// Decodes a vote.
 pub fn decode_vote(message: &pb::Vote) -> Vote {
     Vote { leader_id: LeaderId { term: message.term, voted_for: message.node_id }, committed: message.committed }
 }
 
-/// A membership as a message.
+/// Encodes a membership.
 pub fn encode_membership(membership: &Membership) -> pb::Membership {
     let configs = membership.get_joint_config().iter();
     pb::Membership {
@@ -53,7 +53,7 @@ pub fn encode_membership(membership: &Membership) -> pb::Membership {
     }
 }
 
-/// A membership from a message.
+/// Decodes a membership.
 ///
 /// # Errors
 /// If a voter is not a member or a set of voters is empty.
@@ -68,7 +68,7 @@ pub fn decode_membership(message: &pb::Membership) -> Result<Membership, CodecEr
     Membership::new(configs, members).map_err(|e| CodecError::Membership(e.to_string()))
 }
 
-/// A stored membership as a message.
+/// Encodes a stored membership.
 pub fn encode_stored_membership(stored: &StoredMembership) -> pb::StoredMembership {
     pb::StoredMembership {
         log_id: stored.log_id().as_ref().map(encode_log_id),
@@ -76,7 +76,7 @@ pub fn encode_stored_membership(stored: &StoredMembership) -> pb::StoredMembersh
     }
 }
 
-/// A stored membership from a message.
+/// Decodes a stored membership.
 ///
 /// # Errors
 /// If the membership is missing or inconsistent.
@@ -85,7 +85,7 @@ pub fn decode_stored_membership(message: &pb::StoredMembership) -> Result<Stored
     Ok(StoredMembership::new(message.log_id.as_ref().map(decode_log_id), decode_membership(membership)?))
 }
 
-/// A snapshot's description as a message.
+/// Encodes snapshot metadata.
 pub fn encode_snapshot_meta(meta: &SnapshotMeta) -> pb::SnapshotMeta {
     pb::SnapshotMeta {
         last_log_id: meta.last_log_id.as_ref().map(encode_log_id),
@@ -93,7 +93,7 @@ pub fn encode_snapshot_meta(meta: &SnapshotMeta) -> pb::SnapshotMeta {
     }
 }
 
-/// A snapshot's description from a message.
+/// Decodes snapshot metadata.
 ///
 /// # Errors
 /// If the membership is missing or inconsistent.
@@ -105,7 +105,7 @@ pub fn decode_snapshot_meta(message: &pb::SnapshotMeta) -> Result<SnapshotMeta, 
     })
 }
 
-/// An entry as a message. The command's bytes are shared, not copied.
+/// Encodes a log entry. The message shares the command's bytes instead of copying them.
 pub fn encode_entry(entry: &Entry) -> pb::RaftEntry {
     let payload = match &entry.payload {
         Payload::Blank => pb::raft_entry::Payload::Blank(pb::Blank {}),
@@ -115,10 +115,10 @@ pub fn encode_entry(entry: &Entry) -> pb::RaftEntry {
     pb::RaftEntry { log_id: Some(encode_log_id(&entry.log_id)), payload: Some(payload) }
 }
 
-/// An entry from a message.
+/// Decodes a log entry.
 ///
 /// # Errors
-/// If a part is missing or the membership inconsistent.
+/// If a field is missing or the membership is inconsistent.
 pub fn decode_entry(message: pb::RaftEntry) -> Result<Entry, CodecError> {
     let log_id = decode_log_id(message.log_id.as_ref().ok_or(CodecError::Missing("log_id"))?);
     let payload = match message.payload.ok_or(CodecError::Missing("payload"))? {
@@ -148,7 +148,7 @@ mod tests {
         Membership::new(vec![[1, 2].into(), [2].into()], nodes).unwrap()
     }
 
-    /// The bytes of [`joint`].
+    /// The encoding of [`joint`].
     fn joint_bytes() -> Vec<u8> {
         let member = |id: u8| [&[0x12, 17, 8, id, 0x12, 11][..], b"127.0.0.1:", &[b'0' + id, 24, id + 6]].concat();
         [&[0x0a, 4, 0x0a, 2, 1, 2, 0x0a, 3, 0x0a, 1, 2][..], &member(1), &member(2), &member(3)].concat()
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn votes_memberships_and_snapshot_descriptions_round_trip() {
+    fn votes_memberships_and_snapshot_metadata_round_trip() {
         let vote = Vote { leader_id: LeaderId { term: 7, voted_for: 3 }, committed: true };
         assert_eq!(encode_vote(&vote).encode_to_vec(), [8, 7, 16, 3, 24, 1]);
         assert_eq!(decode_vote(&encode_vote(&vote)), vote);
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_voter_that_is_no_member_is_refused() {
+    fn a_voter_that_is_not_a_member_is_rejected() {
         let bad = pb::Membership {
             configs: vec![pb::NodeSet { node_ids: vec![5] }],
             members: vec![pb::Member { node_id: 1, ..pb::Member::default() }],
@@ -205,7 +205,7 @@ mod tests {
         any::<(u64, u64)>().prop_map(|(term, index)| log_id(term, index))
     }
 
-    /// One set of voters or two, and learners besides.
+    /// Generates a uniform or joint configuration, with optional learners.
     fn any_membership() -> impl Strategy<Value = Membership> {
         let nodes = proptest::collection::btree_map(1u64..50, ("[a-z0-9:.]{0,20}", any::<u64>()), 1..8);
         (nodes, any::<[u64; 2]>(), any::<bool>()).prop_map(|(nodes, masks, joint)| {
@@ -222,7 +222,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn everything_of_raft_round_trips(
+        fn all_raft_types_round_trip(
             id in any_log_id(),
             snapshot in proptest::option::of(any_log_id()),
             membership in any_membership(),

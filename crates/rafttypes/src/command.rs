@@ -4,7 +4,7 @@ use std::fmt;
 use bytes::Bytes;
 use drover_kv::OpResult;
 
-/// An encoded `drover.storage.v1.Command`: what a normal log entry holds. It is decoded once, in apply.
+/// The payload of a normal log entry: an encoded `drover.storage.v1.Command`. Apply decodes it once.
 #[derive(Clone, PartialEq, Eq)]
 pub struct CommandBytes(pub Bytes);
 
@@ -20,26 +20,26 @@ impl fmt::Display for CommandBytes {
     }
 }
 
-/// What apply answers to the proposer of an entry.
+/// The reply that apply sends to the proposer of an entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ApplyReply {
-    /// To a blank or membership entry.
+    /// The reply to a blank or membership entry.
     None,
-    /// To a batch of writes: one result for each operation, in their order.
+    /// The reply to a write batch: one result per operation, in order.
     Writes(Vec<OpResult>),
-    /// To every other command.
+    /// The reply to any other command.
     Control(ControlReply),
 }
 
-/// What apply answers to a command that is not a write.
+/// The reply to a command that is not a write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ControlReply {
-    /// Applied.
+    /// The command was applied.
     Done,
-    /// There was nothing to change: it had been done before.
+    /// The command had already taken effect.
     AlreadyDone,
-    /// Not applied; the sentence says why. Nothing was changed.
+    /// The command was refused for the given reason. Nothing was changed.
     Refused(String),
-    /// The catalog's answer, or why it changed nothing.
+    /// The catalog's reply or refusal. A refusal changes nothing.
     Catalog(Box<Result<CatalogReply, CatalogRefusal>>),
 }

@@ -1,10 +1,11 @@
-//! The openraft types of this project and their prost forms, shared by the log store, the state machine and the
-//! network. Nothing else decides how a vote, log id, entry or membership looks as bytes.
+//! Drover's openraft types and their protobuf encodings, shared by the log store, the state machine and the network.
+//! Only this crate defines how votes, log ids, entries and memberships are encoded.
 //!
 //! # Invariants
 //!
-//! - A log id is `(term, index)` (standard Raft leader ids): what an entry's term stamp is compared with.
-//! - Decoders refuse what the encoders cannot produce; they never panic on foreign bytes.
+//! - A log id is `(term, index)`, using standard Raft leader ids. Apply compares this term with the term in which the
+//!   leader admitted the entry.
+//! - Decoders reject what the encoders cannot produce, and never panic on untrusted input.
 
 mod codec;
 mod command;

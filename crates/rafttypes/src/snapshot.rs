@@ -1,18 +1,18 @@
 use std::path::{Path, PathBuf};
 
-/// A folder with the files of one snapshot, removed when dropped.
+/// A directory that holds the files of one snapshot. Dropping it removes the directory.
 #[derive(Debug)]
 pub struct SnapshotDir {
     path: PathBuf,
 }
 
 impl SnapshotDir {
-    /// Takes over `path`, which exists and belongs to nobody else.
+    /// Takes exclusive ownership of the directory at `path`.
     pub fn new(path: PathBuf) -> Self {
         Self { path }
     }
 
-    /// Where the files are.
+    /// Returns the directory's path.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -20,7 +20,7 @@ impl SnapshotDir {
 
 impl Drop for SnapshotDir {
     fn drop(&mut self) {
-        // A folder left behind wastes space and is removed at the next start; there is nobody to tell here.
+        // Drop cannot return an error. A leftover directory only wastes space, and the next startup removes it.
         let _ = std::fs::remove_dir_all(&self.path);
     }
 }
