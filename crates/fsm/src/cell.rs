@@ -1,4 +1,4 @@
-//! Publishes what readers judge by, so that gates and data come from the same moment.
+//! Publishes the group state to readers, so that a read checks its gates and reads its data at the same point.
 
 use std::sync::Arc;
 
@@ -10,13 +10,13 @@ use parking_lot::RwLock;
 use crate::ApplyError;
 use crate::apply::{Committed, Prepared};
 use crate::codec::applied::Applied;
-use crate::home::StoreHome;
+use crate::group_dir::StoreHome;
 use crate::state::GroupState;
 
-/// The store in use, the state after the last batch, and how far that is.
+/// The live store, with the state and applied log id after the last batch.
 #[derive(Clone)]
 pub struct Current {
-    /// The store; it stays open while anybody holds it.
+    /// The live store. It stays open until the last reference is dropped.
     pub home: Arc<StoreHome>,
     /// The state after the last batch.
     pub state: Arc<GroupState>,
@@ -26,41 +26,41 @@ pub struct Current {
     pub applied: Applied,
 }
 
-/// One consistent view: `snapshot` shows the data that `state` governs.
+/// A consistent view: a store snapshot and the group state that governs it.
 pub struct View {
-    /// Dropped before the store it belongs to.
+    /// The store snapshot. It is declared first so that it drops before its store.
     pub snapshot: StoreSnapshot,
     /// Owned intervals, safe points, and whether there are locks.
     pub state: Arc<GroupState>,
-    /// Keeps the folder until the view is gone.
+    /// Keeps the store's directory alive until the view is dropped.
     _home: Arc<StoreHome>,
 }
 
 /// Publishes [`Current`].
 ///
-/// Views are taken under the read half of a lock; a batch that changes what readers judge by
-/// ([`GroupState::differs_for_readers`]) is written and published under the write half, as one step. So no reader
-/// pairs a state with data from across such a batch. Every other batch is written outside the lock: a reader then may
-/// see its rows under the state before it, which says the same about ownership, safe points and locks.
+/// Readers take views under the read lock. If a batch changes state that readers check
+/// ([`GroupState::differs_for_readers`]), the driver writes and publishes it under the write lock, so no reader pairs
+/// state and data from opposite sides of that batch. The driver writes every other batch outside the lock. A reader may
+/// then see the new rows with the previous state, which is equivalent in ownership, safe points and locks.
 pub struct StateCell(RwLock<Current>);
 
 impl StateCell {
-    /// A cell that publishes `current`.
+    /// Creates a cell that publishes `current`.
     pub fn new(current: Current) -> Self {
         Self(RwLock::new(current))
     }
 
-    /// What is published now.
+    /// Returns the published value.
     pub fn load(&self) -> Current {
         self.0.read().clone()
     }
 
-    /// The state published now.
+    /// Returns the published group state.
     pub fn state(&self) -> Arc<GroupState> {
         Arc::clone(&self.0.read().state)
     }
 
-    /// A view of the data and the state that governs it.
+    /// Takes a consistent view of the data and the group state.
     pub fn view(&self) -> View {
         let current = self.0.read();
         View {
@@ -70,16 +70,16 @@ impl StateCell {
         }
     }
 
-    /// Writes a batch and publishes what it came to. Only the driver of apply calls this, one batch at a time.
+    /// Writes a batch and publishes the result. Only the apply driver calls this, one batch at a time.
     ///
     /// # Errors
-    /// If RocksDB fails; nothing is published then.
+    /// If RocksDB fails. Nothing is published.
     pub fn commit(&self, prepared: Prepared<'_>) -> Result<Committed, ApplyError> {
         let differs = prepared.state.differs_for_readers(&self.state());
         self.publish(differs, || prepared.commit())
     }
 
-    /// Runs `write`, with all readers kept out if the batch `differs` for them, and publishes what it came to.
+    /// Runs `write` and publishes the result. If `differs` is set, blocks new views until both are done.
     fn publish(
         &self,
         differs: bool,
@@ -97,7 +97,7 @@ impl StateCell {
         Ok(committed)
     }
 
-    /// Publishes another store with its state, and returns what was published before.
+    /// Publishes a new store and its state, and returns the previous value.
     pub fn replace(&self, next: Current) -> Current {
         std::mem::replace(&mut self.0.write(), next)
     }
@@ -109,11 +109,11 @@ mod tests {
     use drover_mvcc::{StoreEnv, StoreEnvOptions};
 
     use super::*;
-    use crate::home::GroupDir;
+    use crate::group_dir::GroupDir;
     use crate::state::tests::{owned, state};
 
     #[test]
-    fn h37_no_view_is_taken_while_a_batch_that_differs_for_readers_is_written() {
+    fn h37_a_reader_visible_batch_blocks_new_views() {
         let dir = tempfile::tempdir().unwrap();
         let env = StoreEnv::new(StoreEnvOptions::default()).unwrap();
         let (_dir, home) = GroupDir::open(env, dir.path()).unwrap();
@@ -130,7 +130,7 @@ mod tests {
         };
         for differs in [false, true] {
             let write = || {
-                assert_eq!(cell.0.try_read().is_none(), differs, "readers are kept out exactly if they would see it");
+                assert_eq!(cell.0.try_read().is_none(), differs, "only a reader-visible change blocks readers");
                 Ok(committed())
             };
             cell.publish(differs, write).unwrap();
@@ -139,6 +139,6 @@ mod tests {
 
         let failed = cell.publish(true, || Err(StoreError::Io { message: "disk".into() }));
         assert!(failed.is_err());
-        assert_eq!(cell.state(), after, "nothing is published that was not written");
+        assert_eq!(cell.state(), after, "a failed write publishes nothing");
     }
 }

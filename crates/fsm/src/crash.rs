@@ -1,4 +1,4 @@
-//! Where a test may end the process while a transaction or a move is under way: before and after each of their entries.
+//! Crash points, at which a test can kill the process before or after each entry of a transaction or a move.
 
 use drover_catalog::CatalogCommandKind;
 use drover_catalog::job::JobEvent;
@@ -8,24 +8,24 @@ use drover_mvcc::RowKind;
 
 use crate::moving::{Chunk, ChunkRows, MoveStep};
 
-/// The entry of a step, as far as a test may ask about it.
+/// The crash points of a transaction step.
 #[derive(Debug, Clone, Copy)]
 pub struct TxnCrash(Option<TxnEntry>);
 
 impl TxnCrash {
-    /// Of this step.
+    /// Returns the crash points of `step`.
     #[inline]
     pub fn of(step: &TxnWrite) -> Self {
         Self(crashes_are_possible().then(|| entry_of(step)))
     }
 
-    /// What a test calls this moment of such an entry; none if it cannot ask about it.
+    /// Returns the crash point at `moment`, or `None` if crash injection is disabled.
     #[inline]
     pub fn point(self, moment: Moment) -> Option<CrashPoint> {
         self.0.map(|entry| CrashPoint::Txn(entry, moment))
     }
 
-    /// Ends the process if a test has asked for that at this moment of a write that may be a step of a transaction.
+    /// Crashes the process if `kind` is a transaction step and a test has armed its crash point at `moment`.
     #[inline]
     pub fn in_write(kind: &WriteKind, moment: Moment) {
         if let WriteKind::Txn(step) = kind
@@ -55,29 +55,29 @@ fn entry_of(step: &TxnWrite) -> TxnEntry {
 }
 
 #[derive(Debug, Clone, Copy)]
-enum MoveEnd {
+enum MoveCrashSite {
     Entry(MoveEntry),
     Mark(JobMark),
 }
 
-/// An entry of a move, as far as a test may ask about it.
+/// The crash points of a move entry.
 #[derive(Debug, Clone, Copy)]
-pub struct MoveCrash(Option<MoveEnd>);
+pub struct MoveCrash(Option<MoveCrashSite>);
 
 impl MoveCrash {
-    /// Of a step of the source's log, or of the target's.
+    /// Returns the crash points of a step in the source's or the target's log.
     #[inline]
     pub fn of(step: &MoveStep) -> Self {
-        Self(crashes_are_possible().then(|| MoveEnd::Entry(move_entry_of(step))))
+        Self(crashes_are_possible().then(|| MoveCrashSite::Entry(move_entry_of(step))))
     }
 
-    /// Of what the catalog takes note of.
+    /// Returns the crash points of a job event in the catalog.
     #[inline]
     pub fn of_event(event: &JobEvent) -> Self {
-        Self(if crashes_are_possible() { mark_of(event).map(MoveEnd::Mark) } else { None })
+        Self(if crashes_are_possible() { mark_of(event).map(MoveCrashSite::Mark) } else { None })
     }
 
-    /// Of a command of the catalog, which may have to do with something else.
+    /// Returns the crash points of a catalog command. Only job events have any.
     #[inline]
     pub fn in_catalog(kind: &CatalogCommandKind) -> Self {
         match kind {
@@ -86,15 +86,15 @@ impl MoveCrash {
         }
     }
 
-    /// What a test calls this moment of such an entry; none if it cannot ask about it.
+    /// Returns the crash point at `moment`, or `None` if the entry has none or crash injection is disabled.
     pub fn point(self, moment: Moment) -> Option<CrashPoint> {
         self.0.map(|end| match end {
-            MoveEnd::Entry(entry) => CrashPoint::Move(entry, moment),
-            MoveEnd::Mark(mark) => CrashPoint::Job(mark, moment),
+            MoveCrashSite::Entry(entry) => CrashPoint::Move(entry, moment),
+            MoveCrashSite::Mark(mark) => CrashPoint::Job(mark, moment),
         })
     }
 
-    /// Ends the process if a test has asked for that at this moment of such an entry.
+    /// Crashes the process if a test has armed the crash point at `moment`.
     #[inline]
     pub fn at(self, moment: Moment) {
         if let Some(point) = self.point(moment) {
@@ -125,7 +125,8 @@ fn move_entry_of(step: &MoveStep) -> MoveEntry {
     }
 }
 
-/// What changes nothing of the course, a pause of the job, its options and a figure, comes at any step and is none.
+/// Maps an event to its crash mark. Pausing, resuming, adjusting options and recording a pause duration can happen at
+/// any step and do not advance the job, so they have no mark.
 fn mark_of(event: &JobEvent) -> Option<JobMark> {
     match event {
         JobEvent::Begin => Some(JobMark::Begin),

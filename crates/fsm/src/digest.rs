@@ -8,33 +8,33 @@ use tokio::sync::watch;
 
 use crate::cell::View;
 
-/// How many results are kept.
-const KEPT: usize = 16;
+/// The number of digests to retain.
+const MAX_DIGESTS: usize = 16;
 
-/// What became of a digest; `None` while it is being computed.
+/// The result of a digest, or `None` while it is being computed.
 type Slot = Option<Result<Digest, String>>;
 
-/// The digests that were taken last, by the index of their entries.
-pub struct DigestBoard(watch::Sender<BTreeMap<u64, Slot>>);
+/// The most recent digests, by log index.
+pub struct DigestCache(watch::Sender<BTreeMap<u64, Slot>>);
 
-impl DigestBoard {
-    /// An empty board.
+impl DigestCache {
+    /// Creates an empty cache.
     pub fn new() -> Self {
         Self(watch::Sender::new(BTreeMap::new()))
     }
 
-    /// Announces the digest of the entry at `index`, which is being computed.
-    pub fn announce(&self, index: u64) {
+    /// Marks the digest at `index` as pending.
+    pub fn begin(&self, index: u64) {
         self.0.send_modify(|slots| {
             slots.insert(index, None);
-            while slots.len() > KEPT {
+            while slots.len() > MAX_DIGESTS {
                 slots.pop_first();
             }
         });
     }
 
-    /// Enters the result of an announced digest, unless it has been pushed out meanwhile.
-    pub fn enter(&self, index: u64, result: Result<Digest, String>) {
+    /// Stores the result of a pending digest, unless its slot has been evicted.
+    pub fn complete(&self, index: u64, result: Result<Digest, String>) {
         self.0.send_modify(|slots| {
             if let Some(slot) = slots.get_mut(&index) {
                 *slot = Some(result);
@@ -42,11 +42,11 @@ impl DigestBoard {
         });
     }
 
-    /// The digest of the entry at `index`, which has been applied.
+    /// Waits for the digest at `index`. The entry must already be applied.
     ///
     /// # Errors
-    /// [`Reason::FailedPrecondition`] if none was taken there or it was pushed out; [`Reason::ReplicaStopped`] if the
-    /// store could not be read.
+    /// [`Reason::FailedPrecondition`] if no digest was taken at `index` or it was evicted; [`Reason::ReplicaStopped`]
+    /// if the store could not be read.
     pub async fn wait(&self, index: u64) -> Result<Digest, Error> {
         let mut slots = self.0.subscribe();
         let ready = slots.wait_for(|slots| !matches!(slots.get(&index), Some(None))).await;
@@ -56,13 +56,15 @@ impl DigestBoard {
             Some(Err(why)) => Err(Error::definite(Reason::ReplicaStopped, format!("the digest failed: {why}"))),
             None => Err(Error::definite(
                 Reason::FailedPrecondition,
-                format!("no digest of log index {index} is kept; the last {KEPT} are: ask for a new one"),
+                format!(
+                    "no digest of log index {index} is among the last {MAX_DIGESTS} retained; request a new digest"
+                ),
             )),
         }
     }
 }
 
-/// Computes the digest of a view: data, records, locks and control state, without what GC may drop.
+/// Computes the digest of a view's data, records, locks and control state, excluding anything GC may drop.
 pub fn compute(view: &View) -> Result<Digest, String> {
     let scopes: Vec<DigestScope> = view
         .state
@@ -78,26 +80,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_oldest_digest_is_pushed_out_and_said_to_be_gone() {
+    fn the_oldest_digest_is_evicted() {
         futures::executor::block_on(async {
-            let board = DigestBoard::new();
-            for index in 1..=KEPT as u64 + 1 {
-                board.announce(index);
-                board.enter(index, Ok(Digest { hash: u128::from(index), rows: 0 }));
+            let cache = DigestCache::new();
+            for index in 1..=MAX_DIGESTS as u64 + 1 {
+                cache.begin(index);
+                cache.complete(index, Ok(Digest { hash: u128::from(index), rows: 0 }));
             }
-            assert_eq!(board.wait(1).await.unwrap_err().reason, Reason::FailedPrecondition);
-            assert_eq!(board.wait(2).await.unwrap().hash, 2);
-            board.enter(1, Ok(Digest::default()));
-            assert!(board.wait(1).await.is_err(), "a late result does not push itself in again");
+            assert_eq!(cache.wait(1).await.unwrap_err().reason, Reason::FailedPrecondition);
+            assert_eq!(cache.wait(2).await.unwrap().hash, 2);
+            cache.complete(1, Ok(Digest::default()));
+            assert!(cache.wait(1).await.is_err(), "a late result does not restore an evicted slot");
         });
     }
 
     #[test]
-    fn a_digest_under_way_is_waited_for() {
+    fn wait_blocks_until_a_pending_digest_completes() {
         futures::executor::block_on(async {
-            let board = DigestBoard::new();
-            board.announce(7);
-            let (digest, ()) = futures::join!(board.wait(7), async { board.enter(7, Err("disk".into())) });
+            let cache = DigestCache::new();
+            cache.begin(7);
+            let (digest, ()) = futures::join!(cache.wait(7), async { cache.complete(7, Err("disk".into())) });
             assert_eq!(digest.unwrap_err().reason, Reason::ReplicaStopped);
         });
     }

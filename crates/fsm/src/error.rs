@@ -1,4 +1,4 @@
-//! What can go wrong below the answers: fatal errors of apply, and errors of the read door.
+//! Fatal apply errors and read errors.
 
 use std::io;
 
@@ -7,11 +7,11 @@ use drover_mvcc::StoreError;
 
 use crate::state::InvalidState;
 
-/// Apply cannot go on. Nothing of the batch was written; the replica must stop, because to guess or skip would let it
-/// differ from the others.
+/// A fatal apply error. No part of the batch was written. The replica must stop, because guessing or skipping the entry
+/// would make it diverge from the other replicas.
 #[derive(Debug, thiserror::Error)]
 pub enum ApplyError {
-    /// RocksDB failed or its content is damaged.
+    /// RocksDB failed or its data is corrupt.
     #[error("the replica's store failed: {0}")]
     Store(#[from] StoreError),
     /// The entry has a format that this build does not know.
@@ -23,10 +23,10 @@ pub enum ApplyError {
     /// The entry's bytes are not a command.
     #[error("entry at log index {index} cannot be read: {what}")]
     BadEntry { index: u64, what: String },
-    /// Something stored is not what this crate writes.
-    #[error("stored {what} cannot be read: {why}; the replica has to be rebuilt from another one")]
+    /// Stored data is not in a form that this crate writes.
+    #[error("stored {what} cannot be read: {why}; rebuild this replica from another one")]
     Corrupt { what: &'static str, why: String },
-    /// A state came out of apply that must not exist. A defect.
+    /// Apply produced an invalid state. This is a bug.
     #[error("apply would break an invariant of the group's state: {0}")]
     Invalid(#[from] InvalidState),
 }
@@ -52,12 +52,12 @@ impl From<ApplyError> for io::Error {
     }
 }
 
-/// Why a read has no answer. Nothing was changed.
+/// The reason a read failed. Nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ReadError {
-    /// A gate turned it away.
+    /// A gate refused the read.
     Refused(Refusal),
-    /// Everything else.
+    /// The read failed for any other reason.
     Failed(Error),
 }
 
@@ -71,7 +71,7 @@ impl From<StoreError> for ReadError {
     fn from(error: StoreError) -> Self {
         ReadError::Failed(Error::definite(
             Reason::ReplicaStopped,
-            format!("the replica's store failed: {error}; nothing was changed, ask another replica"),
+            format!("the replica's store failed: {error}; nothing was changed, try another replica"),
         ))
     }
 }

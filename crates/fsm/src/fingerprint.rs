@@ -1,14 +1,15 @@
-//! Tells a retry from another use of the same idempotency key.
+//! Fingerprints distinguish a retry from a different operation with the same idempotency key.
 //!
-//! The hash covers what the client asked for and `not_after`: a later `not_after` under the same key could outlive the
-//! record of the first attempt. It covers neither commit timestamp nor observed catalog version, which each attempt
-//! takes anew, and of a range delete only the start: where the batch ends is the leader's choice at each attempt.
+//! The hash covers the client's request and `not_after`, because a retry with a later `not_after` could outlive the
+//! first attempt's record. It excludes the commit timestamp and the observed catalog version, which each attempt
+//! obtains again. For a range delete it covers only the start key, because the leader chooses the end of the batch on
+//! each attempt.
 //!
 //! ```text
 //! xxh3-64 of: not_after (8, BE) | tag (1) | field | field | …        field = length (8, BE) | bytes
 //! ```
 //!
-//! The bytes are persisted (as their hash): tags are never reused.
+//! The hash is persisted, so tags must never be reused.
 
 use drover_hlc::Timestamp;
 use drover_kv::{Expectation, Idempotency, Mutation, Update, WriteKind};
@@ -20,7 +21,7 @@ const COMPARE_AND_SET: u8 = 3;
 const DELETE_RANGE: u8 = 4;
 const SETTLE: u8 = 5;
 
-/// The fingerprint of an operation.
+/// Computes the fingerprint of an operation.
 pub fn fingerprint(kind: &WriteKind, idempotency: &Idempotency) -> u64 {
     let mut out = Canonical(Vec::with_capacity(64 + kind.payload_bytes()));
     out.number(idempotency.not_after.raw());
@@ -53,7 +54,7 @@ pub fn fingerprint(kind: &WriteKind, idempotency: &Idempotency) -> u64 {
     xxh3_64(&out.0)
 }
 
-/// The fingerprint of a transaction: the snapshot that it reads and all that it writes, in its order.
+/// Computes the fingerprint of a transaction from its snapshot timestamp and its mutations, in order.
 pub fn txn_fingerprint(start_ts: Timestamp, mutations: &[Mutation]) -> u64 {
     let bytes: usize = mutations.iter().map(|mutation| mutation.payload_bytes() + 32).sum();
     let mut out = Canonical(Vec::with_capacity(16 + bytes));
@@ -65,7 +66,7 @@ pub fn txn_fingerprint(start_ts: Timestamp, mutations: &[Mutation]) -> u64 {
     xxh3_64(&out.0)
 }
 
-/// Bytes that differ if the operations do.
+/// A canonical encoding, in which different operations have different bytes.
 struct Canonical(Vec<u8>);
 
 impl Canonical {
@@ -166,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn where_a_batch_of_a_range_delete_ends_is_not_part_of_it() {
+    fn a_range_delete_fingerprint_ignores_the_end_key() {
         let short = WriteKind::DeleteRange { interval: interval("k", "m"), resume: Some("m".into()) };
         let long = WriteKind::DeleteRange { interval: interval("k", ""), resume: None };
         assert_eq!(fingerprint(&short, &idempotency(1)), fingerprint(&long, &idempotency(1)));
@@ -179,7 +180,7 @@ mod tests {
         assert_eq!(got, GOLDEN);
     }
 
-    /// Of [`different`], computed once; stored records depend on them.
+    /// The fingerprints of [`different`]. They must never change, because stored records depend on them.
     const GOLDEN: [&str; 15] = [
         "418334872c4ddbdc",
         "8dfb72ccdc8098fa",

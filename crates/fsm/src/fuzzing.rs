@@ -1,18 +1,18 @@
-//! What the fuzz targets run of this crate's private decoders. No part of the API.
+//! Exposes private decoders to the fuzz targets. Not part of the API.
 
-use crate::home;
+use crate::group_dir;
 
-/// Whether the bytes are an `ACTIVE` file.
+/// Whether the bytes are a valid `ACTIVE` file.
 ///
 /// # Panics
-/// If a number that was read does not survive being written and read again.
+/// If the parsed store number does not encode back to the same bytes.
 pub fn active(bytes: &[u8]) -> bool {
-    let Some(number) = home::parse_active(bytes) else { return false };
-    assert_eq!(home::render_active(number).as_bytes(), bytes);
+    let Some(number) = group_dir::parse_active(bytes) else { return false };
+    assert_eq!(group_dir::render_active(number).as_bytes(), bytes);
     true
 }
 
-/// `ACTIVE` files.
+/// Returns valid `ACTIVE` files for the seed corpus.
 pub fn actives() -> Vec<Vec<u8>> {
-    [1, u64::MAX].map(|number| home::render_active(number).into_bytes()).into()
+    [1, u64::MAX].map(|number| group_dir::render_active(number).into_bytes()).into()
 }

@@ -1,4 +1,4 @@
-//! What the rest of the node holds of a state machine.
+//! The handle through which the rest of the node accesses a state machine.
 
 use std::io;
 use std::sync::Arc;
@@ -15,93 +15,99 @@ use tokio::sync::watch;
 use crate::ApplyError;
 use crate::cell::{StateCell, View};
 use crate::codec::applied::Applied;
-use crate::digest::{self, DigestBoard};
-use crate::home::GroupDir;
+use crate::digest::{self, DigestCache};
+use crate::group_dir::GroupDir;
 use crate::state::GroupState;
 
-/// What driver, handle and background work share.
+/// State shared by the driver, the handles and background tasks.
 pub(crate) struct Shared {
     pub(crate) group: GroupId,
     pub(crate) dir: GroupDir,
     pub(crate) cell: StateCell,
-    pub(crate) digests: DigestBoard,
+    pub(crate) digests: DigestCache,
     pub(crate) catalog: watch::Sender<Arc<Catalog>>,
     pub(crate) applied: watch::Sender<Option<LogId>>,
     pub(crate) flushed: watch::Sender<Option<LogId>>,
-    /// Why the store cannot be trusted any longer, once that is known.
+    /// The first reported failure, after which the store can no longer be trusted.
     pub(crate) failure: watch::Sender<Option<String>>,
 }
 
-/// What the rest of the node holds of a state machine: the read door, and what can be waited for. Clones are cheap.
+/// A handle for reading from a state machine and watching its progress. Clones are cheap.
 #[derive(Clone)]
 pub struct FsmHandle {
     pub(crate) shared: Arc<Shared>,
 }
 
 impl FsmHandle {
-    /// The group.
+    /// Returns the group id.
     pub fn group(&self) -> GroupId {
         self.shared.group
     }
 
-    /// The state after the last applied batch.
+    /// Returns the state after the last applied batch.
     pub fn state(&self) -> Arc<GroupState> {
         self.shared.cell.state()
     }
 
-    /// The catalog after the last applied batch, as it changes; empty in every group but the default one.
+    /// Watches the catalog as of the last applied batch. It is empty except in the default group.
     pub fn catalog(&self) -> watch::Receiver<Arc<Catalog>> {
         self.shared.catalog.subscribe()
     }
 
-    /// The last applied entry, as it moves. A view taken after it reached an index shows that entry's effects.
+    /// Watches the last applied log id. A view taken after it reaches an index includes that entry's effects.
     pub fn applied_log_id(&self) -> watch::Receiver<Option<LogId>> {
         self.shared.applied.subscribe()
     }
 
-    /// The last entry whose effects are surely durable, as it moves. The log may be purged up to it, never past it.
+    /// Watches the last log id whose effects are known to be durable. The log may be purged up to it, never past it.
     pub fn flushed_log_id(&self) -> watch::Receiver<Option<LogId>> {
         self.shared.flushed.subscribe()
     }
 
-    /// The store in use, for figures and tests. It may be replaced by an installed snapshot at any time.
+    /// Returns the live store, for metrics and tests. Installing a snapshot may replace it at any time.
     pub fn store(&self) -> Arc<GroupStore> {
         Arc::clone(self.shared.cell.load().home.store())
     }
 
-    /// What the store is to hold rows of.
-    pub fn kept(&self) -> Kept {
-        Kept::of(&self.state())
+    /// Returns the intervals and trackers for which the store should hold rows.
+    pub fn expected_contents(&self) -> ExpectedContents {
+        ExpectedContents::of(&self.state())
     }
 
-    /// How many places of the store hold rows although the group neither owns them nor takes them in: what a move has left
-    /// behind; and what the store is to hold instead. Blocks on the disk for a few rows of each interval.
+    // Name in release 0.2.
+    #[doc(hidden)]
+    pub fn kept(&self) -> ExpectedContents {
+        self.expected_contents()
+    }
+
+    /// Returns the store's expected contents and the number of other key spans that hold rows. The group neither owns
+    /// nor imports those rows; a move left them behind. Blocks while it reads a few rows per interval from disk.
     ///
     /// # Errors
-    /// Those of the disk.
-    pub fn strays(&self) -> Result<(Kept, u64), StoreError> {
+    /// If the store fails.
+    pub fn strays(&self) -> Result<(ExpectedContents, u64), StoreError> {
         let view = self.shared.cell.view();
-        let kept = Kept::of(&view.state);
-        let strays = view.snapshot.strays(&kept.intervals, &kept.lists)?;
-        Ok((kept, strays))
+        let expected = ExpectedContents::of(&view.state);
+        let strays = view.snapshot.strays(&expected.intervals, &expected.lists)?;
+        Ok((expected, strays))
     }
 
-    /// Why the store cannot be trusted any longer, or apply has stopped. Whoever runs the replica stops it when a read or a digest
-    /// has found out; apply stops Raft by itself, which may tell no more than that it did.
+    /// Watches for a store or apply failure. If a read or a digest detects the failure, the caller must stop the
+    /// replica. An apply failure stops Raft by itself, but Raft may not report the cause.
     pub fn failure(&self) -> watch::Receiver<Option<String>> {
         self.shared.failure.subscribe()
     }
 
-    /// Takes note that the store cannot be trusted any longer. The first reason is kept.
+    /// Reports that the store can no longer be trusted. Only the first reason is kept.
     pub fn report_failure(&self, why: &str) {
         self.shared.report_failure(why);
     }
 
-    /// The digest of the `TakeDigest` entry at `index`; waits until it is applied and computed. An index that is never
-    /// applied is waited for without end: the caller has the deadline.
+    /// Waits until the `TakeDigest` entry at `index` is applied and returns its digest. Waits forever if the index is
+    /// never applied, so the caller must set a deadline.
     ///
     /// # Errors
-    /// [`Reason::FailedPrecondition`] if there is no digest of that entry, or no longer.
+    /// [`Reason::FailedPrecondition`] if no digest was taken at that entry, or it was evicted.
     pub async fn digest(&self, index: u64) -> Result<Digest, Error> {
         let mut applied = self.applied_log_id();
         let reached = applied.wait_for(|applied| applied.is_some_and(|id| id.index >= index)).await;
@@ -109,31 +115,31 @@ impl FsmHandle {
         self.shared.digests.wait(index).await
     }
 
-    /// Makes everything applied so far durable; the id of the last entry that is. Runs on a blocking thread.
+    /// Makes everything applied so far durable and returns the last durable log id. Runs on a blocking thread.
     ///
     /// # Errors
-    /// If the store fails; the replica must stop then.
+    /// If the store fails. The replica must then stop, unless the disk is merely full.
     pub async fn flush(&self) -> io::Result<Option<LogId>> {
-        self.tend(|shared| shared.flush().map(|applied| applied.log_id)).await
+        self.run_maintenance(|shared| shared.flush().map(|applied| applied.log_id)).await
     }
 
-    /// Looks at `bytes` more of the rows, and removes keys that were deleted or have expired for good. Runs on a blocking thread.
+    /// Scans the next `bytes` of rows and permanently removes deleted and expired keys. Runs on a blocking thread.
     ///
     /// # Errors
-    /// If the store fails; the replica must stop then.
+    /// If the store fails. The replica must then stop, unless the disk is merely full.
     pub async fn sweep(&self, bytes: usize) -> io::Result<Swept> {
-        self.tend(move |shared| Ok(shared.cell.load().home.store().sweep(bytes)?)).await
+        self.run_maintenance(move |shared| Ok(shared.cell.load().home.store().sweep(bytes)?)).await
     }
 
-    /// Does something for the store that can be done another time.
-    async fn tend<T: Send + 'static>(
+    /// Runs store maintenance that can be retried later.
+    async fn run_maintenance<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Shared) -> Result<T, ApplyError> + Send + 'static,
     ) -> io::Result<T> {
         let shared = Arc::clone(&self.shared);
         blocking(move || {
             let done = work(&shared);
-            // A full disk may have room again by then.
+            // A full disk is not fatal: it may have free space by the next attempt.
             if let Err(error) = &done
                 && !error.is_no_space()
             {
@@ -145,16 +151,17 @@ impl FsmHandle {
     }
 }
 
-/// What a store is to hold rows of. While it stays the same, no entry puts rows elsewhere, or removes some there.
+/// The intervals and trackers for which a store should hold rows. While this value is unchanged, no entry adds or
+/// removes rows outside them.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Kept {
-    /// What the group owns, and what is copied to it.
+pub struct ExpectedContents {
+    /// The intervals that the group owns or is importing.
     pub intervals: Vec<(ShardId, Interval)>,
-    /// Jobs that move a range away, whose writes are listed.
+    /// The write trackers of outgoing moves.
     pub lists: Vec<(ShardId, JobId)>,
 }
 
-impl Kept {
+impl ExpectedContents {
     fn of(state: &GroupState) -> Self {
         let owned = state.owned.iter().map(|owned| (owned.shard, owned.interval.clone()));
         let imports = state.moves.imports.iter().map(|import| (import.shard, import.interval.clone()));
@@ -164,7 +171,7 @@ impl Kept {
 }
 
 impl Shared {
-    /// Flushes the store in use; what is durable then.
+    /// Flushes the live store and returns the applied state that is now durable.
     pub(crate) fn flush(&self) -> Result<Applied, ApplyError> {
         let current = self.cell.load();
         let durable = current.home.store().flush()?;
@@ -173,8 +180,8 @@ impl Shared {
         Ok(durable)
     }
 
-    /// Takes note of an error by which Raft stops.
-    pub(crate) fn noted<T>(&self, done: io::Result<T>) -> io::Result<T> {
+    /// Reports the error in `done`, if any, before it stops Raft.
+    pub(crate) fn report_if_failed<T>(&self, done: io::Result<T>) -> io::Result<T> {
         done.inspect_err(|error| self.report_failure(&error.to_string()))
     }
 
@@ -188,7 +195,7 @@ impl Shared {
         });
     }
 
-    /// Lets everybody see a catalog, if it is another one.
+    /// Publishes the catalog to watchers if it has changed.
     pub(crate) fn publish_catalog(&self, next: &Arc<Catalog>) {
         self.catalog.send_if_modified(|catalog| {
             let differs = !Arc::ptr_eq(catalog, next);
@@ -211,19 +218,19 @@ impl Shared {
 
     /// Starts computing the digest of `view`, taken right after the entry at `index`.
     pub(crate) fn take_digest(self: &Arc<Self>, index: u64, view: View) {
-        self.digests.announce(index);
+        self.digests.begin(index);
         let shared = Arc::clone(self);
         aside(move || {
             let digest = digest::compute(&view);
             if let Err(why) = &digest {
                 shared.report_failure(why);
             }
-            shared.digests.enter(index, digest);
+            shared.digests.complete(index, digest);
         });
     }
 }
 
-/// Up to where garbage collection may work, once a flush has made `state` durable.
+/// Returns the garbage collection rules that take effect once a flush has made `state` durable.
 pub fn gc_rules(state: &GroupState) -> GcRules {
     let rule = |owned: &crate::state::OwnedInterval| GcRule {
         shard: owned.shard,

@@ -1,17 +1,17 @@
-//! The state machine of a group: deterministic apply, and the one door for reads.
+//! The state machine of a Raft group: deterministic apply, and the only read path to its data.
 //!
 //! # Model
 //!
-//! *Apply* is a pure function: [`apply_batch`] takes the group's replicated [`GroupState`], the data in its store and
-//! some log entries, and gives the next state, the effects as one RocksDB batch, and an answer for each entry. Every
-//! write passes the gates of [`gate`] in the order that `apply/write.rs` shows.
+//! *Apply* is a pure function. [`apply_batch`] takes the group's replicated [`GroupState`], the data in its store and a
+//! run of log entries. It returns the next state, the effects as one RocksDB batch, and a reply for each entry. Every
+//! write passes the checks in [`gate`], in the order shown in `apply/write.rs`.
 //!
-//! *Reads* go through [`FsmHandle`], whose functions judge gates, locks and rows from one view: a RocksDB snapshot and
-//! the state that governs it ([`StateCell`]), and look at the safe point once more after reading. Proof of leadership
-//! and waiting for pending writes come before, and are not this crate's business.
+//! *Reads* go through [`FsmHandle`]. A read checks gates and locks and fetches rows from a single view: a RocksDB
+//! snapshot and the state that governs it ([`StateCell`]). A snapshot read then checks the safe point again. Before
+//! reading, the caller must confirm leadership and wait for pending writes.
 //!
-//! *The driver*, [`FsmStateMachine`], is openraft's state machine: it cuts the stream of committed entries into batches,
-//! writes and publishes each, answers the proposers, and flushes, checkpoints and replaces the store.
+//! *The driver*, [`FsmStateMachine`], implements openraft's state machine. It groups committed entries into batches,
+//! writes and publishes each batch, and replies to the proposers. It also flushes, checkpoints and replaces the store.
 //!
 //! ```text
 //! openraft ──entries──▶ FsmStateMachine ──▶ apply_batch ──▶ gates ──▶ Batch ──commit──▶ GroupStore
@@ -21,21 +21,23 @@
 //!
 //! # Formats
 //!
-//! One file each in [`codec`]: log commands, group state, applied state, idempotency records, and a folder for commands
-//! and rows of the catalog. Fingerprints of operations are persisted inside records (`fingerprint.rs`). The folder of a replica is described in `home.rs`.
+//! [`codec`] has a module for each format: log commands, group state, applied state, idempotency records, transaction
+//! state, and catalog commands and rows. Records contain operation fingerprints (`fingerprint.rs`). `group_dir.rs`
+//! describes the layout of a replica's directory.
 //!
 //! # Invariants
 //!
-//! - Apply reads the entry, the group's state and its data, and nothing else: no clock, randomness, configuration or other
-//!   group (clippy bans them for the whole crate). How the log is cut into batches makes no difference.
-//! - What garbage collection may drop changes no decision: a tombstone, an expired version and nothing count alike, and a
-//!   version that may be gone lies below a safe point that refuses first.
-//! - Effects, state and applied log id are one atomic batch; the log may be purged only behind the last flush.
-//! - An entry of an unknown format or type stops the replica. So does everything that cannot be read.
-//! - Ownership and safe points never change between the state that a reader judges by and the data that it sees.
-//! - A snapshot never takes a replica back, and is what its description says.
+//! - Apply reads only the entry, the group's state and its data. It uses no clock, randomness or configuration (clippy
+//!   bans them for the whole crate) and no other group. Batch boundaries do not affect the result.
+//! - Garbage collection never changes a decision. A tombstone, an expired version and a missing version are equivalent,
+//!   and the safe point refuses any operation that could depend on a collected version.
+//! - Effects, state and applied log id are written in one atomic batch. The log may be purged only up to the last
+//!   flush.
+//! - An entry of an unknown format or type stops the replica, as does any data that cannot be decoded.
+//! - The state that a reader checks and the data that it sees always agree on ownership and safe points.
+//! - An installed snapshot matches its metadata and never moves a replica backwards.
 //!
-//! Knows nothing of leadership, pending writes, the oracle, the network or the Raft log.
+//! This crate knows nothing about leadership, pending writes, the oracle, the network or the Raft log.
 
 mod apply;
 mod cell;
@@ -47,8 +49,8 @@ mod fingerprint;
 #[doc(hidden)]
 pub mod fuzzing;
 pub mod gate;
+mod group_dir;
 mod handle;
-mod home;
 mod machine;
 pub mod moving;
 mod ownership;
@@ -66,20 +68,36 @@ pub use codec::catalog::{
 };
 pub use codec::command::{Command, Grant, MoveCommand, RecordName, TimedWrite, TxnRecordName};
 pub use codec::export::{
-    decode_export, decode_exported, decode_import_answer, decode_import_request, decode_move_facts, encode_export,
-    encode_exported, encode_import_answer, encode_import_request, encode_move_facts,
+    decode_export, decode_exported, decode_import_request, decode_import_response, decode_move_facts, encode_export,
+    encode_exported, encode_import_request, encode_import_response, encode_move_facts,
 };
 pub use codec::moving::{decode_move_command, encode_move_command};
 pub use crash::{MoveCrash, TxnCrash};
 pub use error::{ApplyError, ReadError};
 pub use fingerprint::txn_fingerprint;
-pub use handle::{FsmHandle, Kept, gc_rules};
-pub use home::StoreHome;
+pub use group_dir::StoreHome;
+pub use handle::{ExpectedContents, FsmHandle, gc_rules};
 pub use machine::{FlushReporter, FsmStateMachine};
 pub use ownership::OwnershipChange;
 pub use read::{
     At, Bounded, DeleteBounds, ExpiredRecords, ExpiredTxnRecords, MoveView, PAGE_BYTES, RangeLocks, ReadOutcome,
     SCAN_BUDGET_BYTES, SCAN_BUDGET_ROWS, UnsettledTxn, VERSION_BYTES, ValidationLimits, admit, may_become_visible,
-    still_kept,
+    recheck_snapshot,
 };
 pub use state::{GroupState, InvalidState, OracleCeiling, OwnedInterval};
+
+// Name in release 0.2.
+#[doc(hidden)]
+pub use handle::ExpectedContents as Kept;
+
+// Name in release 0.2.
+#[doc(hidden)]
+pub use read::recheck_snapshot as still_kept;
+
+// Name in release 0.2.
+#[doc(hidden)]
+pub use codec::export::encode_import_response as encode_import_answer;
+
+// Name in release 0.2.
+#[doc(hidden)]
+pub use codec::export::decode_import_response as decode_import_answer;

@@ -1,4 +1,4 @@
-//! The driver: openraft's state machine over apply.
+//! The apply driver, which implements openraft's state machine.
 
 use std::io;
 use std::path::Path;
@@ -22,37 +22,38 @@ use crate::codec::catalog::row;
 use crate::codec::command::Command;
 use crate::codec::{command, state};
 use crate::crash::{MoveCrash, TxnCrash};
-use crate::digest::DigestBoard;
+use crate::digest::DigestCache;
+use crate::group_dir::{GroupDir, StoreHome};
 use crate::handle::{FsmHandle, Shared, blocking, gc_rules};
-use crate::home::{GroupDir, StoreHome};
 use crate::ownership::log_writes;
 use crate::state::GroupState;
 
-/// Entries that one write batch holds at most.
+/// The maximum number of entries in a write batch.
 const BATCH_ENTRIES: usize = 256;
-/// Bytes of commands after which a write batch is closed.
+/// A write batch is closed once its commands reach this many bytes.
 const BATCH_BYTES: usize = 4 << 20;
 
 const _: () = assert!(command::FORMAT > 0 && BATCH_ENTRIES > 0);
 
-/// The state machine of one group replica, for openraft. Entries are applied on the task that openraft runs it on:
-/// a batch is a write to memory, without a sync.
+/// The openraft state machine of one replica. It applies entries directly on openraft's task, because a batch only
+/// writes to memory and does not sync.
 pub struct FsmStateMachine {
     shared: Arc<Shared>,
 }
 
 impl FsmStateMachine {
-    /// Opens the replica of `group` in the folder `dir`, or creates it; at most once at a time. Blocks.
+    /// Opens or creates the replica of `group` in `dir`. Only one instance may have the directory open at a time.
+    /// Blocks on I/O.
     ///
     /// # Errors
-    /// If the file system or the store fails, or the folder belongs to another group; nothing was changed then.
+    /// If the file system or the store fails, or the directory belongs to another group. Nothing was changed.
     pub fn open(env: StoreEnv, dir: &Path, group: GroupId) -> io::Result<(Self, FsmHandle)> {
         let (dir, home) = GroupDir::open(env, dir)?;
         let current = load(group, home)?;
         let shared = Arc::new(Shared {
             group,
             dir,
-            digests: DigestBoard::new(),
+            digests: DigestCache::new(),
             catalog: watch::Sender::new(Arc::clone(&current.catalog)),
             applied: watch::Sender::new(current.applied.log_id),
             flushed: watch::Sender::new(current.applied.log_id),
@@ -62,19 +63,20 @@ impl FsmStateMachine {
         Ok((Self { shared: Arc::clone(&shared) }, FsmHandle { shared }))
     }
 
-    /// Applies the entries of one batch and answers their proposers.
+    /// Applies one batch of entries and replies to their proposers.
     fn apply_entries(&mut self, pending: Pending) -> Result<(), ApplyError> {
         drover_seams::blocking::reached(Place::ApplyBegun);
         let shared = &self.shared;
         let current = shared.cell.load();
         let store = current.home.store();
-        pending.crash_if_asked();
+        pending.trigger_crash_points();
         let prepared = apply_batch(store, &current.state, &current.catalog, &current.applied, &pending.entries)?;
-        // Before anybody can see it, so that who acts on it tells of that later.
+        // Log before publishing, so that these lines precede those of any task that acts on the change.
         prepared.changes.iter().for_each(|change| change.log(shared.group));
         log_writes(shared.group, &pending.entries, &prepared.replies);
         if store.holds_writers_up() {
-            // Not with readers kept out, nor on a thread that others need: only this group waits.
+            // Wait out the write stall before locking readers out, and without blocking other tasks. Only this group
+            // waits.
             drover_seams::blocking::here(|| store.wait_for_room())?;
         }
         let committed = shared.cell.commit(prepared)?;
@@ -94,7 +96,7 @@ impl FsmStateMachine {
         Ok(())
     }
 
-    /// Applies what comes, batch by batch, until nothing more does.
+    /// Applies entries in batches until the stream ends.
     async fn apply_all<S>(&mut self, mut entries: S) -> io::Result<()>
     where
         S: Stream<Item = io::Result<(Entry, Option<Responder>)>> + Unpin + Send,
@@ -104,7 +106,7 @@ impl FsmStateMachine {
             let mut pending = Pending::default();
             let (entry, responder) = item?;
             pending.push(entry, responder)?;
-            // Take what is there already; wait for more only with nothing in hand.
+            // Batch only the entries that are ready. Never wait while holding unapplied entries.
             while !pending.is_closed()
                 && let Some(Some(item)) = entries.next().now_or_never()
             {
@@ -118,12 +120,12 @@ impl FsmStateMachine {
     }
 }
 
-/// Jobs whose ranges are kept from garbage collection.
+/// Returns the jobs whose ranges are pinned against garbage collection.
 fn pinned(state: &GroupState) -> impl Iterator<Item = JobId> {
     state.moves.sources.iter().map(|source| source.job)
 }
 
-/// The entries of a batch and who waits for their answers.
+/// The entries of a batch and their responders.
 #[derive(Default)]
 struct Pending {
     entries: Vec<DecodedEntry>,
@@ -141,8 +143,8 @@ impl Pending {
         Ok(())
     }
 
-    /// Somebody waits for the answer only where the entry was proposed.
-    fn crash_if_asked(&self) {
+    /// Triggers armed crash points, but only on the proposing replica: no other replica has a responder for the entry.
+    fn trigger_crash_points(&self) {
         for (entry, _) in self.entries.iter().zip(&self.responders).filter(|(_, responder)| responder.is_some()) {
             let Body::Command { command, .. } = &entry.body else { continue };
             match command {
@@ -156,7 +158,7 @@ impl Pending {
         }
     }
 
-    /// A digest is taken from the state right after its entry, so that entry is the last of its batch.
+    /// Whether the batch is complete. A digest covers the state right after its entry, so that entry ends the batch.
     fn is_closed(&self) -> bool {
         self.entries.len() >= BATCH_ENTRIES
             || self.bytes >= BATCH_BYTES
@@ -178,7 +180,7 @@ impl RaftStateMachine<TypeConfig> for FsmStateMachine {
         S: Stream<Item = io::Result<(Entry, Option<Responder>)>> + Unpin + Send,
     {
         let applied = self.apply_all(entries).await;
-        self.shared.noted(applied)
+        self.shared.report_if_failed(applied)
     }
 
     async fn get_snapshot_builder(&mut self) -> FlushReporter {
@@ -188,18 +190,18 @@ impl RaftStateMachine<TypeConfig> for FsmStateMachine {
     async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<TypeConfig, SnapshotDir>>> {
         let shared = Arc::clone(&self.shared);
         let made = blocking(move || checkpoint(&shared)).await;
-        self.shared.noted(made)
+        self.shared.report_if_failed(made)
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotDir) -> io::Result<()> {
         let shared = Arc::clone(&self.shared);
         let meta = meta.clone();
         let installed = blocking(move || install(&shared, &meta, &snapshot)).await;
-        self.shared.noted(installed)
+        self.shared.report_if_failed(installed)
     }
 }
 
-/// Reads the published form of an open store.
+/// Loads the state to publish from an open store.
 fn load(group: GroupId, home: Arc<StoreHome>) -> Result<Current, ApplyError> {
     let store: &GroupStore = home.store();
     let applied = Applied::decode(group, store.applied_state()?.as_deref())?;
@@ -211,7 +213,7 @@ fn load(group: GroupId, home: Arc<StoreHome>) -> Result<Current, ApplyError> {
     Ok(Current { state: Arc::new(state), catalog: Arc::new(catalog), applied, home })
 }
 
-/// A checkpoint with a description of its own content; `None` while nothing has been applied.
+/// Creates a checkpoint, with metadata read from the checkpoint itself. Returns `None` if nothing has been applied.
 fn checkpoint(shared: &Shared) -> io::Result<Option<SnapshotOf<TypeConfig, SnapshotDir>>> {
     let current = shared.cell.load();
     if current.applied.log_id.is_none() {
@@ -224,7 +226,7 @@ fn checkpoint(shared: &Shared) -> io::Result<Option<SnapshotOf<TypeConfig, Snaps
     Ok(Some(SnapshotOf::<TypeConfig, SnapshotDir> { meta: contained.snapshot_meta(), snapshot: dir }))
 }
 
-/// Puts a received checkpoint in the place of the live store.
+/// Replaces the live store with a received checkpoint.
 fn install(shared: &Shared, meta: &SnapshotMeta, snapshot: &SnapshotDir) -> io::Result<()> {
     let live = shared.cell.load();
     let CheckpointInfo { applied_state, files, bytes, rows } =
@@ -242,7 +244,7 @@ fn install(shared: &Shared, meta: &SnapshotMeta, snapshot: &SnapshotDir) -> io::
     Ok(())
 }
 
-/// Refuses a checkpoint that is not what its description says, or that would take the replica back.
+/// Refuses a checkpoint that does not match its metadata or would move the replica backwards.
 fn check_snapshot(live: &Applied, contained: &Applied, meta: &SnapshotMeta) -> io::Result<()> {
     let refuse = |why: String| Err(io::Error::new(io::ErrorKind::InvalidData, why));
     if contained.snapshot_meta() != *meta && guards::on(Guard::SnapshotAsAnnounced) {
@@ -260,8 +262,8 @@ fn check_snapshot(live: &Applied, contained: &Applied, meta: &SnapshotMeta) -> i
     Ok(())
 }
 
-/// openraft's snapshot builder: flushes, and reports the last entry that is durable, so that the log is purged behind
-/// it. What is sent to a follower is made when it is asked for ([`FsmStateMachine`]'s `get_current_snapshot`).
+/// openraft's snapshot builder. It flushes the store and reports the last durable entry, so that openraft can purge the
+/// log up to it. [`FsmStateMachine`] creates snapshots for followers on demand, in `get_current_snapshot`.
 pub struct FlushReporter {
     shared: Arc<Shared>,
 }
@@ -269,13 +271,13 @@ pub struct FlushReporter {
 impl RaftSnapshotBuilder<TypeConfig> for FlushReporter {
     type SnapshotData = SnapshotDir;
 
-    /// The folder of the result does not exist: openraft uses the description only.
+    /// The returned directory does not exist, because openraft uses only the metadata.
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<TypeConfig, SnapshotDir>> {
         let shared = Arc::clone(&self.shared);
         let durable = match guards::on(Guard::PurgeBehindFlush) {
             true => {
                 let flushed = blocking(move || shared.flush()).await;
-                self.shared.noted(flushed)?
+                self.shared.report_if_failed(flushed)?
             }
             false => shared.cell.load().applied,
         };
@@ -292,7 +294,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_snapshot_that_is_not_as_announced_or_older_is_refused() {
+    fn a_mismatched_or_older_snapshot_is_refused() {
         let at = |index| Applied {
             log_id: Some(decode_log_id(&pb::LogId { term: 1, index })),
             ..Applied::nothing(GroupId(1))

@@ -1,9 +1,9 @@
-//! What the log of a node tells of ownership: a line for each entry that changes who owns a range, or how far a range that moves is
-//! closed. Every replica tells it when it applies the entry, and again if it applies it anew after a start; whoever compares
-//! the lines finds an entry by the group and the index. On request (`drover_fsm::writes=trace`) also a line for each key that an
-//! entry writes, with the catalog version that it was routed by.
+//! Logs one line for each entry that changes the owner or the fence of a range. Every replica logs the line when it
+//! applies the entry, and again if it replays the entry after a restart. The group and index identify an entry across
+//! nodes. With `drover_fsm::writes=trace`, replicas also log each written key and the catalog version that routed the
+//! write.
 //!
-//! Nothing is decided here.
+//! This module only logs; it makes no decisions.
 
 use drover_catalog::{CatalogCommand, CatalogCommandKind, job::JobEvent};
 use drover_hlc::Timestamp;
@@ -18,37 +18,38 @@ use crate::codec::command::{Command, Grant, MoveCommand, TimedWrite};
 use crate::moving::MoveStep;
 use crate::state::GroupState;
 
-/// Who asks for the lines about keys names this in the filter of the log.
+/// The log target that enables the per-key lines.
 const WRITES: &str = "drover_fsm::writes";
 
-/// What an entry changes of the ownership of a range.
+/// A change that an entry makes to the ownership of a range.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OwnershipChange {
-    /// The entry.
+    /// The entry's log index.
     pub index: u64,
-    /// The move; zero if it is none.
+    /// The job id, or zero if the change is not part of a move.
     pub job: JobId,
-    /// Its course.
+    /// The job's epoch.
     pub epoch: JobEpoch,
-    /// What happens, as people call it.
+    /// The step's display name.
     pub step: &'static str,
-    /// How far the range is closed then; empty where that is no question.
+    /// The fence level after the step, or empty if not applicable.
     pub fence: &'static str,
-    /// Route keys.
+    /// The interval of route keys.
     pub interval: Interval,
-    /// The catalog version since which the group owns it, or did until now.
+    /// The catalog version at which the group acquired the range.
     pub version: CatalogVersion,
-    /// Index of the entry of the source that armed its tracker; zero if it is no move.
+    /// The source log index that armed the tracker, or zero if the change is not part of a move.
     pub armed_at: u64,
-    /// Of a range that is taken over: everything that was written before lies at or below this timestamp, and all that the new owner writes
-    /// above it. Otherwise zero.
+    /// For an activation, the timestamp floor: all earlier writes are at or below it, and all of the new owner's writes
+    /// are above it. Otherwise zero.
     pub floor: Timestamp,
-    /// Source: what the sum of the rows has changed by since then. Target: the sum of its copy. Catalog: the sum as of then.
+    /// Source: the change in the row checksum since arming. Target: the checksum of the copy. Catalog: the checksum as
+    /// of arming.
     pub sum: RowSum,
 }
 
 impl OwnershipChange {
-    /// Of what a group begins with.
+    /// Describes a group's initial grant.
     pub(crate) fn granted(index: u64, grant: &Grant) -> Self {
         Self {
             index,
@@ -64,10 +65,10 @@ impl OwnershipChange {
         }
     }
 
-    /// Of a step of a move that changed something.
+    /// Describes a move step that changed the state.
     pub(crate) fn moved(index: u64, command: &MoveCommand, before: &GroupState, after: &GroupState) -> Option<Self> {
         let MoveCommand { job, epoch, step } = command;
-        let told = |interval: &Interval, version, fence, armed_at, sum| Self {
+        let change = |interval: &Interval, version, fence, armed_at, sum| Self {
             index,
             job: *job,
             epoch: *epoch,
@@ -81,10 +82,10 @@ impl OwnershipChange {
         };
         if let MoveStep::Activate(activation) = step {
             let import = before.moves.import(*job)?;
-            let taken = told(&import.interval, activation.acquired_version, "", import.armed_at, import.sum);
-            return Some(Self { floor: activation.floor_ts, ..taken });
+            let activated = change(&import.interval, activation.acquired_version, "", import.armed_at, import.sum);
+            return Some(Self { floor: activation.floor_ts, ..activated });
         }
-        // Where it is given up, or all about it is forgotten, only the state before knows what it was.
+        // After a release or a retire, only the previous state still has the job.
         let source = after.moves.source(*job).or_else(|| before.moves.source(*job))?;
         let owns = |state: &GroupState| {
             let owned = state.owned.iter().find(|owned| owned.interval == source.interval);
@@ -92,10 +93,10 @@ impl OwnershipChange {
         };
         let version = owns(after).or_else(|| owns(before))?;
         let fence = after.moves.source(*job).map_or("", |source| source.fence.name());
-        Some(told(&source.interval, version, fence, source.armed_at, source.change))
+        Some(change(&source.interval, version, fence, source.armed_at, source.change))
     }
 
-    /// Of what the catalog learns of the rows of a range that moves.
+    /// Describes the catalog recording the base checksum of a moving range.
     pub(crate) fn scanned(index: u64, command: &CatalogCommand, catalog: &drover_catalog::Catalog) -> Option<Self> {
         let CatalogCommandKind::JobEvent { job, event: JobEvent::Scanned(base), .. } = &command.kind else {
             return None;
@@ -115,7 +116,7 @@ impl OwnershipChange {
         })
     }
 
-    /// Tells it.
+    /// Logs the change.
     pub(crate) fn log(&self, group: GroupId) {
         tracing::info!(
             %group,
@@ -136,7 +137,7 @@ impl OwnershipChange {
     }
 }
 
-/// Tells what the entries of a batch write, if somebody asks for that.
+/// Logs the keys that a batch writes, if the trace target is enabled.
 pub(crate) fn log_writes(group: GroupId, entries: &[DecodedEntry], replies: &[ApplyReply]) {
     if !tracing::enabled!(target: WRITES, Level::TRACE) {
         return;
@@ -148,8 +149,8 @@ pub(crate) fn log_writes(group: GroupId, entries: &[DecodedEntry], replies: &[Ap
         };
         for (write, result) in writes.iter().zip(results) {
             let Some((step, at)) = written(write, result) else { continue };
-            // Without `end` it is one key; with an empty one there is no end.
-            let tell = |key: &bytes::Bytes, end: Option<&str>| {
+            // No `end` means a single key. An empty `end` means an unbounded range.
+            let log_key = |key: &bytes::Bytes, end: Option<&str>| {
                 tracing::trace!(
                     target: WRITES,
                     %group,
@@ -163,18 +164,18 @@ pub(crate) fn log_writes(group: GroupId, entries: &[DecodedEntry], replies: &[Ap
                 );
             };
             match &write.op.kind {
-                WriteKind::Txn(step) => step.keys().for_each(|key| tell(key, None)),
+                WriteKind::Txn(step) => step.keys().for_each(|key| log_key(key, None)),
                 WriteKind::DeleteRange { interval, .. } => {
                     let end = interval.end().as_key().map(|end| escape(end)).unwrap_or_default();
-                    tell(interval.start(), Some(&end));
+                    log_key(interval.start(), Some(&end));
                 }
-                kind => tell(kind.record_key(), None),
+                kind => log_key(kind.record_key(), None),
             }
         }
     }
 }
 
-/// What a write came to that wrote something, and did not only repeat an answer: how it is called, and the timestamp.
+/// Returns the step name and timestamp of a write, or `None` if it wrote nothing or only returned a recorded outcome.
 fn written(write: &TimedWrite, result: &OpResult) -> Option<(&'static str, Timestamp)> {
     let at = match result.as_ref().ok()? {
         Outcome::Written { commit_ts }
@@ -193,7 +194,7 @@ fn written(write: &TimedWrite, result: &OpResult) -> Option<(&'static str, Times
         WriteKind::Txn(step) => match (&**step, result) {
             (TxnWrite::Commit(_), _) => now.then_some(("commit", at)),
             (TxnWrite::Prepare(_), Ok(Outcome::TxnLocked { .. })) => Some(("prepare", at)),
-            // The timestamp is that of the transaction, which does not tell a repeated one.
+            // The timestamp is the transaction's, not the entry's, so it cannot identify a repeated step.
             (TxnWrite::Decide(_), _) => Some(("decide", at)),
             (TxnWrite::Resolve(resolve), _) => match resolve.verdict {
                 Verdict::Committed { commit_ts } => Some(("resolve", commit_ts)),
@@ -213,7 +214,7 @@ mod tests {
     use crate::state::tests::ts;
 
     #[test]
-    fn only_what_was_written_now_is_told() {
+    fn only_new_writes_are_logged() {
         let op = |kind| TimedWrite {
             op: WriteOp { kind, observed_version: Some(CatalogVersion(3)), idempotency: None },
             commit_ts: ts(9),
@@ -221,7 +222,7 @@ mod tests {
         let put = || WriteKind::Put { key: Bytes::from("k"), value: Bytes::new(), ttl_ms: None };
         let table = [
             (put(), Ok(Outcome::Written { commit_ts: ts(9) }), Some(("put", ts(9)))),
-            // An answer that was recorded.
+            // A retry that returned the recorded outcome.
             (put(), Ok(Outcome::Written { commit_ts: ts(7) }), None),
             (put(), Err(drover_kv::Refusal::IdempotencySettled), None),
             (WriteKind::Settle { key: Bytes::from("k") }, Ok(Outcome::Settled), None),

@@ -1,80 +1,80 @@
-//! The replicated control state of a group, as a value.
+//! The replicated control state of a group.
 
 use drover_hlc::{PhysicalMs, Timestamp};
 use drover_keys::{CatalogVersion, End, Interval, RouteId, ShardId};
 
 use crate::moving::{Fence, Moves};
 
-/// One interval that the group owns without interruption since `acquired_version`.
+/// An interval that the group has owned continuously since `acquired_version`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct OwnedInterval {
-    /// Route keys.
+    /// The interval of route keys.
     pub interval: Interval,
-    /// Name for people; decides nothing.
+    /// The route id, for display only.
     pub route: RouteId,
     /// Physical keyspace of the rows.
     pub shard: ShardId,
     /// Catalog version at which this uninterrupted ownership began.
     pub acquired_version: CatalogVersion,
-    /// Commit timestamps at or below it are refused.
+    /// Commits at or below this timestamp are refused.
     pub floor_ts: Timestamp,
-    /// Snapshots below it are refused.
+    /// Snapshots below this timestamp are refused.
     pub history_start: Timestamp,
-    /// Snapshots below it are refused, and garbage collection works up to it.
+    /// Snapshots below this timestamp are refused, and garbage collection runs up to it.
     pub safe_point: Timestamp,
-    /// Transactions that read a snapshot at or below it are refused; what is recorded of them may be gone.
+    /// Transactions that started at or below this timestamp are refused. Their records may have been removed.
     pub txn_horizon: Timestamp,
 }
 
-/// How far the oracle may go.
+/// The upper bound on the timestamps that the oracle may issue.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct OracleCeiling {
-    /// Highest physical half that may be issued.
+    /// The highest physical time that the oracle may issue.
     pub physical: PhysicalMs,
-    /// Term of the entry that set it.
+    /// The term of the entry that set the ceiling.
     pub term: u64,
 }
 
-/// The replicated control state of a group, except what is kept per key.
+/// The replicated control state of a group, excluding per-key state.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct GroupState {
-    /// Whether a grant was applied; there is one in the life of a group.
+    /// Whether the group has applied its one initial grant.
     pub bootstrapped: bool,
-    /// Disjoint and ascending.
+    /// The owned intervals, disjoint and ascending.
     pub owned: Vec<OwnedInterval>,
     /// Highest commit timestamp of an applied operation whose effect depended on what it read.
     pub read_floor: Timestamp,
-    /// At or above the commit timestamp of every version in the group.
+    /// An upper bound on the commit timestamp of every version in the group.
     pub max_commit_ts: Timestamp,
-    /// Idempotency records whose `not_after` is at or below it may be gone.
+    /// Idempotency records with `not_after` at or below this timestamp may have been removed.
     pub record_horizon: Timestamp,
-    /// Default group only.
+    /// The oracle's ceiling. Only the default group uses it.
     pub oracle_ceiling: OracleCeiling,
-    /// Locks that stand in the group.
+    /// The number of locks held in the group.
     pub locks: u64,
-    /// Ranges that move here or away.
+    /// Incoming and outgoing range moves.
     pub moves: Moves,
 }
 
-/// Which invariant of [`GroupState`] does not hold.
+/// A violated [`GroupState`] invariant.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidState {
-    /// Two owned intervals share a key or stand in the wrong order.
-    #[error("owned interval {second} does not lie above {first}")]
+    /// Two owned intervals overlap or are out of order.
+    #[error("owned interval {second} overlaps or precedes {first}")]
     NotAscending { first: String, second: String },
-    /// Version zero stands for "no version".
+    /// An owned interval has acquired version zero, which means "no version".
     #[error("owned interval {0} has no acquired version")]
     NoVersion(String),
-    /// What moves away is owned, by itself.
-    #[error("{0} moves away and is no owned interval")]
+    /// An outgoing range does not match an owned interval exactly.
+    #[error("outgoing range {0} is not an owned interval")]
     MovesForeign(String),
-    /// A group owns something only after its grant.
-    #[error("intervals are owned, and no grant was applied")]
+    /// The group owns intervals but has not applied its initial grant.
+    #[error("the group owns intervals but has not applied its initial grant")]
     NotBootstrapped,
 }
 
 impl GroupState {
-    /// Checks what must hold of every state.
+    /// Checks the state's invariants.
     ///
     /// # Errors
     /// The first invariant that does not hold.
@@ -102,8 +102,8 @@ impl GroupState {
         }
     }
 
-    /// The owned intervals that together hold all of `footprint`, ascending and without a gap; `None` if any part of
-    /// it is not owned.
+    /// Returns the ascending, adjacent owned intervals that cover `footprint`, or `None` if any part of it is not
+    /// owned.
     pub fn owner_of(&self, footprint: &Interval) -> Option<&[OwnedInterval]> {
         let first = self.owned.partition_point(|o| !o.interval.end().is_above(footprint.start()));
         let mut last = first;
@@ -121,8 +121,8 @@ impl GroupState {
         }
     }
 
-    /// Whether a reader that judged `self` with the data of `other` could be wrong: what the group owns, how far back
-    /// it may be read, or whether locks or a fence can stand in the way.
+    /// Whether the states differ in anything that readers check: ownership, retained history, the presence of locks, or
+    /// read fences. If so, a reader must not pair one state with the other's data.
     pub fn differs_for_readers(&self, other: &GroupState) -> bool {
         fn closed(state: &GroupState) -> impl Iterator<Item = &Interval> {
             state.moves.sources.iter().filter(|source| source.fence == Fence::Read).map(|source| &source.interval)
@@ -130,8 +130,8 @@ impl GroupState {
         self.owned != other.owned || (self.locks == 0) != (other.locks == 0) || !closed(self).eq(closed(other))
     }
 
-    /// Makes `interval`, which lies within one owned interval, an owned interval by itself, and returns its place; `None`
-    /// if it does not lie within one.
+    /// Splits `interval` out of the owned interval that contains it, and returns its index in `owned`. Returns `None`
+    /// if no single owned interval contains it.
     pub(crate) fn carve(&mut self, interval: &Interval) -> Option<usize> {
         let at = self.owned.iter().position(|owned| owned.interval.covers(interval))?;
         let whole = self.owned.remove(at);
@@ -148,8 +148,8 @@ impl GroupState {
         Some(place)
     }
 
-    /// Whether two owned intervals were one and could be one again, but for their safe points.
-    fn is_cut(&self, left: &OwnedInterval, right: &OwnedInterval) -> bool {
+    /// Whether two owned intervals are adjacent, unpinned, and equal except for their bounds and safe points.
+    fn can_coalesce(&self, left: &OwnedInterval, right: &OwnedInterval) -> bool {
         let (interval, safe_point) = (left.interval.clone(), left.safe_point);
         OwnedInterval { interval, safe_point, ..right.clone() } == *left
             && left.interval.end().as_key() == Some(right.interval.start())
@@ -157,20 +157,26 @@ impl GroupState {
             && !self.moves.is_pinned(&right.interval)
     }
 
-    /// The safe point at which intervals become one again that were cut for a move that came to nothing; `None` if there are
-    /// none.
-    pub fn mends_at(&self) -> Option<Timestamp> {
-        let cut = self.owned.windows(2).filter(|pair| self.is_cut(&pair[0], &pair[1]));
+    /// Returns the safe point at which the intervals split by an abandoned move can coalesce, or `None` if there are no
+    /// such intervals.
+    pub fn coalesces_at(&self) -> Option<Timestamp> {
+        let cut = self.owned.windows(2).filter(|pair| self.can_coalesce(&pair[0], &pair[1]));
         cut.flatten().map(|owned| owned.safe_point).max()
     }
 
-    /// Joins neighbours that differ in nothing but their bounds, and do not move: what was cut for a move that came to
-    /// nothing.
-    pub(crate) fn mend(&mut self) {
+    // Name in release 0.2.
+    #[doc(hidden)]
+    pub fn mends_at(&self) -> Option<Timestamp> {
+        self.coalesces_at()
+    }
+
+    /// Merges adjacent unpinned intervals that differ only in their bounds. This undoes the split made by an abandoned
+    /// move.
+    pub(crate) fn coalesce(&mut self) {
         let mut at = 1;
         while at < self.owned.len() {
             let (left, right) = (&self.owned[at - 1], &self.owned[at]);
-            if left.safe_point == right.safe_point && self.is_cut(left, right) {
+            if left.safe_point == right.safe_point && self.can_coalesce(left, right) {
                 let whole = left.interval.hull(&right.interval);
                 self.owned[at - 1].interval = whole;
                 self.owned.remove(at);
@@ -190,7 +196,7 @@ pub(crate) mod tests {
     use super::*;
     use crate::moving::tests_support::source;
 
-    /// `[start, end)`; an empty `end` stands for "unbounded" in test tables only.
+    /// Returns `[start, end)`. In tests only, an empty `end` means unbounded.
     pub(crate) fn interval(start: &str, end: &str) -> Interval {
         let end = if end.is_empty() { End::Unbounded } else { End::Key(Bytes::copy_from_slice(end.as_bytes())) };
         Interval::new(Bytes::copy_from_slice(start.as_bytes()), end).unwrap()
@@ -233,7 +239,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn readers_are_told_of_ownership_safe_points_and_the_first_lock_and_not_of_each_write() {
+    fn safe_points_and_the_first_lock_affect_readers_but_writes_do_not() {
         let before = state(vec![owned("a", "", 1)]);
         let written = GroupState { max_commit_ts: ts(9), read_floor: ts(8), ..before.clone() };
         assert!(!written.differs_for_readers(&before));
@@ -246,37 +252,38 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn what_was_cut_becomes_one_again_at_the_highest_safe_point_of_its_pieces() {
+    fn split_intervals_coalesce_at_their_highest_safe_point() {
         let at = |start, end, safe_point| OwnedInterval { safe_point: ts(safe_point), ..owned(start, end, 1) };
         let other = |start, end| OwnedInterval { shard: ShardId(2), ..at(start, end, 9) };
         let table = [
             ("one interval", vec![at("a", "", 5)], None),
             ("two pieces", vec![at("a", "c", 5), at("c", "", 7)], Some(7)),
-            ("of one safe point", vec![at("a", "c", 5), at("c", "", 5)], Some(5)),
+            ("equal safe points", vec![at("a", "c", 5), at("c", "", 5)], Some(5)),
             ("a gap between them", vec![at("a", "b", 5), at("c", "", 7)], None),
             ("another shard", vec![at("a", "c", 5), other("c", "")], None),
-            ("another shard behind them", vec![at("a", "c", 5), at("c", "f", 3), other("f", "")], Some(5)),
+            ("another shard after them", vec![at("a", "c", 5), at("c", "f", 3), other("f", "")], Some(5)),
         ];
         for (case, owned, expect) in table {
             let mut state = state(owned);
-            assert_eq!(state.mends_at(), expect.map(ts), "{case}");
+            assert_eq!(state.coalesces_at(), expect.map(ts), "{case}");
             for owned in &mut state.owned {
                 owned.safe_point = owned.safe_point.max(expect.map(ts).unwrap_or_default());
             }
-            state.mend();
-            assert_eq!(state.mends_at(), None, "{case}");
+            state.coalesce();
+            assert_eq!(state.coalesces_at(), None, "{case}");
         }
-        // The piece in the middle moves away.
+        // The middle piece is pinned by a move.
         let moves = Moves { sources: vec![source(1)], ..Moves::default() };
         let moving = GroupState { moves, ..state(vec![at("a", "c", 5), at("c", "f", 3), at("f", "", 5)]) };
-        assert_eq!(moving.mends_at(), None);
+        assert_eq!(moving.coalesces_at(), None);
     }
 
     proptest! {
         /// Keys are single bytes, so that ownership can be counted key by key.
         #[test]
         fn a_footprint_is_owned_exactly_if_each_of_its_keys_is(
-            cuts in proptest::collection::btree_set(0u8..20, 2..8), mask: u8, from in 0u8..19, len in 1u8..20, open: bool,
+            cuts in proptest::collection::btree_set(0u8..20, 2..8),
+            mask: u8, from in 0u8..19, len in 1u8..20, open: bool,
         ) {
             let cuts: Vec<u8> = cuts.into_iter().collect();
             let pieces = cuts.windows(2).enumerate().filter(|(i, _)| mask >> i & 1 == 1).map(|(_, w)| OwnedInterval {

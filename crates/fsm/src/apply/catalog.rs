@@ -1,4 +1,4 @@
-//! Commands of the catalog.
+//! Applies catalog commands.
 
 use std::sync::Arc;
 
@@ -11,15 +11,15 @@ use crate::codec::catalog::row;
 use crate::ownership::OwnershipChange;
 
 impl Prepared<'_> {
-    /// Applies one command of the catalog, which stands at `index` in the log, and writes the rows that it changes. Any group
-    /// but the default one refuses.
+    /// Applies the catalog command at log index `index` and writes the changed rows. Only the default group accepts
+    /// catalog commands.
     pub(super) fn catalog_command(&mut self, index: u64, command: &CatalogCommand) -> ControlReply {
         if self.applied.group != GroupId::DEFAULT {
             let why = format!("group {} has no catalog; nothing was changed", self.applied.group);
             return ControlReply::Refused(why);
         }
         let applied = Arc::make_mut(&mut self.catalog).apply(command);
-        let answer = applied.map(|(reply, changes)| {
+        let result = applied.map(|(reply, changes)| {
             for change in changes {
                 match change {
                     CatalogChange::Put(changed) => {
@@ -30,9 +30,9 @@ impl Prepared<'_> {
             }
             reply
         });
-        if answer.is_ok() {
+        if result.is_ok() {
             self.changes.extend(OwnershipChange::scanned(index, command, &self.catalog));
         }
-        ControlReply::Catalog(Box::new(answer))
+        ControlReply::Catalog(Box::new(result))
     }
 }

@@ -1,4 +1,4 @@
-//! Commands that are not writes.
+//! Applies control commands: grants, the oracle ceiling, safe points, horizons and record removal.
 
 use std::ops::ControlFlow;
 
@@ -16,12 +16,12 @@ use crate::codec::txn::{Lock, TxnMarker, TxnRecord};
 use crate::state::{GroupState, OracleCeiling, OwnedInterval};
 
 impl Prepared<'_> {
-    /// Applies one command of an entry of `term`.
+    /// Applies a control command from an entry appended in `term`.
     pub(super) fn control(&mut self, command: &Command, term: u64) -> Result<ControlReply, ApplyError> {
         let state = &mut self.state;
         match command {
             Command::Write(_) | Command::Catalog(_) | Command::Move(_) => {
-                unreachable!("these are carried out elsewhere")
+                unreachable!("writes, catalog commands and move steps are dispatched earlier")
             }
             Command::AdvanceJobHorizon(job) => Ok(match state.moves.advance_horizon(*job) {
                 true => ControlReply::Done,
@@ -34,7 +34,7 @@ impl Prepared<'_> {
             Command::RemoveTxnRecords(names) => self.remove_txn_records(names),
             Command::AdvanceRecordHorizon(to) => Ok(raise(&mut state.record_horizon, *to)),
             Command::RemoveRecords(names) => self.remove_records(names),
-            // The digest itself is taken by the driver, right after the batch that this entry ends.
+            // This entry ends its batch. The driver takes the digest right after it commits the batch.
             Command::TakeDigest { .. } => Ok(ControlReply::Done),
         }
     }
@@ -58,8 +58,9 @@ impl Prepared<'_> {
         })
     }
 
-    /// The shard and the horizon of the owned interval in which a record may be removed; none if its range moves away.
-    fn home_of(&self, route_key: &bytes::Bytes) -> Option<(ShardId, Timestamp)> {
+    /// Returns the shard and transaction horizon for removing records under `route_key`, or `None` if the group does
+    /// not own the key or a move has pinned it.
+    fn removal_scope(&self, route_key: &bytes::Bytes) -> Option<(ShardId, Timestamp)> {
         let point = Interval::point(route_key.clone());
         if self.state.moves.is_pinned(&point) && guards::on(Guard::MovingIsPinned) {
             return None;
@@ -68,21 +69,21 @@ impl Prepared<'_> {
         Some((owned[0].shard, owned[0].txn_horizon))
     }
 
-    /// Removes those of `names` that belong to transactions below the horizon, of which nothing is left to be done.
+    /// Removes the named records and markers of fully resolved transactions at or below the horizon.
     fn remove_txn_records(&mut self, names: &[TxnRecordName]) -> Result<ControlReply, ApplyError> {
         let mut reply = ControlReply::AlreadyDone;
         for TxnRecordName { route_key, id, marker } in names {
-            let Some((shard, horizon)) = self.home_of(route_key) else { continue };
+            let Some((shard, horizon)) = self.removal_scope(route_key) else { continue };
             let kind = if *marker { RecordKind::TxnMarker } else { RecordKind::TxnOutcome };
             let Some(bytes) = self.batch.record(shard, route_key, kind, &id.0)? else { continue };
-            let may_go = match kind {
+            let removable = match kind {
                 RecordKind::TxnMarker => TxnMarker::decode(bytes)?.start_ts <= horizon,
                 _ => {
                     let record = TxnRecord::decode(bytes)?;
                     record.start_ts <= horizon && record.is_settled()
                 }
             };
-            if may_go || !guards::on(Guard::TxnRecordsKept) {
+            if removable || !guards::on(Guard::TxnRecordsKept) {
                 self.batch.delete_record(shard, route_key, kind, &id.0)?;
                 reply = ControlReply::Done;
             }
@@ -90,16 +91,16 @@ impl Prepared<'_> {
         Ok(reply)
     }
 
-    /// Removes those of `names` that nobody may ask for any more.
+    /// Removes the named idempotency records whose `not_after` is at or below the record horizon.
     fn remove_records(&mut self, names: &[RecordName]) -> Result<ControlReply, ApplyError> {
         let mut reply = ControlReply::AlreadyDone;
         for RecordName { route_key, idempotency_key } in names {
-            let Some((shard, _)) = self.home_of(route_key) else { continue };
+            let Some((shard, _)) = self.removal_scope(route_key) else { continue };
             let Some(bytes) = self.batch.record(shard, route_key, RecordKind::Idempotency, idempotency_key)? else {
                 continue;
             };
-            let may_go = OutcomeRecord::decode(bytes)?.not_after <= self.state.record_horizon;
-            if may_go || !guards::on(Guard::RecordsKept) {
+            let removable = OutcomeRecord::decode(bytes)?.not_after <= self.state.record_horizon;
+            if removable || !guards::on(Guard::RecordsKept) {
                 self.batch.delete_record(shard, route_key, RecordKind::Idempotency, idempotency_key)?;
                 reply = ControlReply::Done;
             }
@@ -108,11 +109,12 @@ impl Prepared<'_> {
     }
 }
 
-/// Raises the safe point of every owned interval towards `to`: each no further than to the oldest snapshot that a transaction
-/// with a lock there reads, which `oldest_lock` tells (`to` if there is none), and not of a range that moves away.
+/// Raises the safe point of each owned interval towards `to`, skipping intervals pinned by a move. A safe point never
+/// passes the start timestamp of a transaction that holds a lock in the interval. `oldest_lock` returns the lowest such
+/// timestamp, or `to` if none is lower.
 ///
 /// # Errors
-/// Those of `oldest_lock`.
+/// Any error from `oldest_lock`.
 pub fn advance_safe_point<E>(
     state: &mut GroupState,
     to: Timestamp,
@@ -132,12 +134,12 @@ pub fn advance_safe_point<E>(
             reply = ControlReply::Done;
         }
     }
-    state.mend();
+    state.coalesce();
     Ok(reply)
 }
 
-/// The bootstrap flag, not the emptiness of `owned`, keeps a grant from being applied twice: a group may have given
-/// away everything since.
+/// Applies the group's initial grant at most once. It checks `bootstrapped` instead of `owned.is_empty()`, because the
+/// group may have released all its ranges since the grant.
 fn grant_range(state: &mut GroupState, grants: &[Grant]) -> ControlReply {
     if state.bootstrapped && guards::on(Guard::GrantOnce) {
         return ControlReply::AlreadyDone;
@@ -167,7 +169,8 @@ fn granted(grant: &Grant) -> OwnedInterval {
     }
 }
 
-/// A ceiling that does not rise leaves the old one and its term, so it licenses nobody: a new leader has to raise it.
+/// Raises the oracle ceiling. A value that is not higher leaves the ceiling and its term unchanged, so a new leader
+/// must raise the ceiling before it can issue timestamps.
 fn set_ceiling(state: &mut GroupState, physical: PhysicalMs, term: u64) -> ControlReply {
     if physical <= state.oracle_ceiling.physical && guards::on(Guard::CeilingRises) {
         return ControlReply::AlreadyDone;
@@ -206,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_grant_is_applied_once_even_if_everything_was_given_away() {
+    fn a_grant_applies_once_even_after_all_ranges_are_released() {
         let mut group = GroupState::default();
         assert_eq!(grant_range(&mut group, &[grant("m", "", 1), grant("a", "m", 1)]), ControlReply::Done);
         assert_eq!(group, state(vec![owned("a", "m", 1), owned("m", "", 1)]));
@@ -242,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn horizons_only_rise_each_for_itself() {
+    fn each_interval_horizon_rises_independently() {
         let ahead = OwnedInterval { txn_horizon: ts(9), ..owned("b", "c", 1) };
         let mut group = state(vec![owned("a", "b", 1), ahead]);
         let points = |group: &GroupState| group.owned.iter().map(|o| o.txn_horizon.raw()).collect::<Vec<_>>();

@@ -1,4 +1,4 @@
-//! Apply: the pure function from a state and entries to a state and answers.
+//! Apply: a pure function from a state and log entries to the next state and replies.
 
 mod catalog;
 mod control;
@@ -22,19 +22,19 @@ use crate::codec::state;
 use crate::ownership::OwnershipChange;
 use crate::state::GroupState;
 
-/// A log entry as apply sees it.
+/// A log entry, decoded for apply.
 #[derive(Debug, Clone)]
 pub struct DecodedEntry {
-    /// Where it stands.
+    /// The entry's position in the log.
     pub log_id: LogId,
-    /// What it holds.
+    /// The decoded payload.
     pub body: Body,
 }
 
-/// What a log entry holds.
+/// The decoded payload of a log entry.
 #[derive(Debug, Clone)]
 pub enum Body {
-    /// Nothing: a leader's first entry.
+    /// The no-op entry that starts a leader's term.
     Blank,
     /// New voters and learners.
     Membership(Membership),
@@ -43,10 +43,10 @@ pub enum Body {
 }
 
 impl DecodedEntry {
-    /// Reads an entry.
+    /// Decodes an entry.
     ///
     /// # Errors
-    /// Fatal ones: see [`Command::decode`].
+    /// See [`Command::decode`]. All errors are fatal.
     pub fn decode(entry: Entry) -> Result<Self, ApplyError> {
         let body = match entry.payload {
             Payload::Blank => Body::Blank,
@@ -59,7 +59,7 @@ impl DecodedEntry {
         Ok(Self { log_id: entry.log_id, body })
     }
 
-    /// Whether a digest is to be taken right after this entry.
+    /// Whether the driver must take a digest right after this entry.
     pub fn takes_digest(&self) -> bool {
         matches!(&self.body, Body::Command { admitted_term, command: Command::TakeDigest { .. } }
             if *admitted_term == *self.log_id.leader_id)
@@ -74,16 +74,16 @@ pub struct Prepared<'a> {
     pub state: GroupState,
     /// The catalog after the batch; empty in every group but the default one.
     pub catalog: Arc<Catalog>,
-    /// The last entry of the batch, and the membership then.
+    /// The log id and membership as of the batch's last entry.
     pub applied: Applied,
-    /// One for each entry, in their order.
+    /// One reply per entry, in log order.
     pub replies: Vec<ApplyReply>,
-    /// What the entries change of ownership, in their order.
+    /// The ownership changes made by the entries, in log order.
     pub changes: Vec<OwnershipChange>,
 }
 
 impl Prepared<'_> {
-    /// Writes effects, state and applied log id, all or nothing.
+    /// Atomically writes the effects, the state and the applied log id.
     ///
     /// # Errors
     /// If RocksDB fails.
@@ -94,24 +94,24 @@ impl Prepared<'_> {
     }
 }
 
-/// What a batch came to, after it was written.
+/// The result of a batch that has been written to the store.
 #[derive(Debug)]
 pub struct Committed {
     /// The state after the batch.
     pub state: Arc<GroupState>,
     /// The catalog after the batch.
     pub catalog: Arc<Catalog>,
-    /// The last entry of the batch, and the membership then.
+    /// The log id and membership as of the batch's last entry.
     pub applied: Applied,
-    /// One for each entry, in their order.
+    /// One reply per entry, in log order.
     pub replies: Vec<ApplyReply>,
 }
 
-/// Applies `entries`, which follow `applied` in the log, to `state` and the data of `store`. Operations and entries see
-/// the effects of those before them; how the log is cut into batches makes no difference to effects or answers.
+/// Applies `entries`, which follow `applied` in the log, to `state` and the data in `store`. Each operation sees the
+/// effects of all earlier ones. Batch boundaries change neither effects nor replies.
 ///
 /// # Errors
-/// Fatal ones; nothing is written then.
+/// All errors are fatal, and nothing is written.
 pub fn apply_batch<'a>(
     store: &'a GroupStore,
     state: &GroupState,
@@ -139,7 +139,7 @@ pub fn apply_batch<'a>(
         work.state.validate()?;
         work.batch.put_meta(MetaKey::GroupState, state::encode(&work.state).into());
     }
-    // In the batch of the effects: an id that was written on its own could fall behind them.
+    // Write the applied log id in the same batch as the effects. A separate write could lag behind them.
     let durable = if guards::on(Guard::AppliedIdInBatch) { &work.applied } else { applied };
     work.batch.put_applied_state(durable.encode().into());
     Ok(work)
@@ -180,7 +180,7 @@ impl Prepared<'_> {
     }
 }
 
-/// The answer to a command that was proposed for another term: nothing that its leader checked in memory holds now.
+/// Refuses a command that was admitted in a different term, because the leader's in-memory checks no longer hold.
 fn wrong_term(admitted_term: u64, entry_term: u64, command: &Command) -> ApplyReply {
     use drover_kv::Refusal::TermMismatch;
     match command {
@@ -188,7 +188,7 @@ fn wrong_term(admitted_term: u64, entry_term: u64, command: &Command) -> ApplyRe
             ApplyReply::Writes(writes.iter().map(|_| Err(TermMismatch { admitted_term, entry_term })).collect())
         }
         _ => ApplyReply::Control(ControlReply::Refused(format!(
-            "it was admitted in term {admitted_term} and appended in term {entry_term}; nothing was changed"
+            "the command was admitted in term {admitted_term} and appended in term {entry_term}; nothing was changed"
         ))),
     }
 }

@@ -1,4 +1,4 @@
-//! Steps of moves: where their rows are. What a step makes of them and of the state is decided in [`crate::moving`].
+//! Connects move steps to the store's write batch. [`crate::moving`] defines how a step changes rows and state.
 
 use std::ops::ControlFlow;
 
@@ -43,9 +43,9 @@ impl MovedRows for Batch<'_> {
 }
 
 impl Prepared<'_> {
-    /// Applies a step that stands at `index` in the log.
+    /// Applies the move step at log index `index`.
     pub(super) fn move_step(&mut self, index: u64, command: &MoveCommand) -> Result<ControlReply, ApplyError> {
-        // Portions of a copy change nothing of what is told, and are many.
+        // Skip the clone for import chunks: they are frequent and never change ownership.
         let before = (!matches!(command.step, MoveStep::ImportChunk(_))).then(|| self.state.clone());
         match apply_step(&mut self.state, &mut self.batch, index, command) {
             Ok(true) => {
@@ -59,12 +59,12 @@ impl Prepared<'_> {
         }
     }
 
-    /// Lets the batch list what is written into ranges that move away.
+    /// Makes the batch track writes to outgoing ranges.
     pub(super) fn track(&mut self) {
         self.batch.set_tracking(tracked_ranges(&self.state));
     }
 
-    /// Takes over what the batch has listed.
+    /// Copies the batch's tracker counters into the group state.
     pub(super) fn note_tracked(&mut self) {
         note_tracked(&mut self.state, self.batch.tracking());
     }

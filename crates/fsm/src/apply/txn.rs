@@ -1,7 +1,7 @@
-//! Steps of transactions: the gates in their order, then the effect.
+//! Applies transaction steps: runs the gates in order, then writes the effect.
 //!
-//! The entry's timestamp is the commit timestamp of a commit in one entry; for every other step it is what time it is.
-//! A step that a recorded outcome answers changes nothing.
+//! For a one-phase commit, the entry's timestamp is the commit timestamp. For every other step it is the current time.
+//! If the transaction's outcome is already recorded, the step returns that outcome and changes nothing.
 
 use std::ops::ControlFlow;
 
@@ -15,31 +15,32 @@ use drover_kv::{
 };
 use drover_mvcc::{Batch, RecordKind, StoreError, Stored};
 
-use super::write::{Marks, Stop, stored};
+use super::write::{StateDelta, Stop, stored};
 use crate::ApplyError;
 use crate::codec::txn::{Lock, TxnMarker, TxnRecord, TxnState};
 use crate::fingerprint::txn_fingerprint;
 use crate::gate::fence::{self, Class};
-use crate::gate::txn::{Standing, Who};
+use crate::gate::txn::{LockStatus, Requester};
 use crate::gate::{composed, floor, owner, txn as gate};
 use crate::state::{GroupState, OwnedInterval};
 
-/// Runs a step: owner, then what is recorded, then composed, then the rest by kind.
+/// Runs a step. Checks the owner gate, the recorded outcome, the composed gate and the fence, in that order, before the
+/// checks specific to the step.
 pub(super) fn run(
     batch: &mut Batch<'_>,
     state: &GroupState,
     step: &TxnWrite,
     observed: Option<CatalogVersion>,
     now: Timestamp,
-) -> Result<(Outcome, Marks), Stop> {
-    let mut work = Work { batch, state, now, marks: Marks::default() };
-    let footprint = Footprint::judge(state, step)?;
-    if let Some(answer) = work.recorded(step, &footprint)? {
-        return Ok((answer, work.marks));
+) -> Result<(Outcome, StateDelta), Stop> {
+    let mut work = Work { batch, state, now, delta: StateDelta::default() };
+    let footprint = Footprint::check(state, step)?;
+    if let Some(recorded) = work.recorded(step, &footprint)? {
+        return Ok((recorded, work.delta));
     }
-    footprint.all().try_for_each(|owned| composed::judge(std::slice::from_ref(owned), observed))?;
+    footprint.all().try_for_each(|owned| composed::check(std::slice::from_ref(owned), observed))?;
     let class = if step.ends_a_transaction() { Class::Settling } else { Class::New };
-    step.keys().try_for_each(|key| fence::judge(state, &Interval::point(key.clone()), class))?;
+    step.keys().try_for_each(|key| fence::check(state, &Interval::point(key.clone()), class))?;
     let outcome = match step {
         TxnWrite::Commit(commit) => work.commit(commit, &footprint)?,
         TxnWrite::Prepare(prepare) => work.prepare(prepare, &footprint)?,
@@ -49,25 +50,25 @@ pub(super) fn run(
         TxnWrite::Heartbeat(heartbeat) => work.heartbeat(heartbeat, footprint.shard())?,
         TxnWrite::Finish(finish) => work.finish(finish, footprint.shard())?,
     };
-    Ok((outcome, work.marks))
+    Ok((outcome, work.delta))
 }
 
-/// The owned intervals that hold what a step touches.
+/// The owned intervals that a step touches.
 struct Footprint<'a> {
-    /// One for each of its keys.
+    /// The owned interval of each of the step's keys.
     keys: Vec<&'a OwnedInterval>,
-    /// One for each key that was read.
+    /// The owned interval of each key in the read set.
     read_keys: Vec<&'a OwnedInterval>,
-    /// Those that hold each interval that was read.
+    /// The owned intervals that cover each interval in the read set.
     read_intervals: Vec<&'a [OwnedInterval]>,
 }
 
 impl<'a> Footprint<'a> {
-    fn judge(state: &'a GroupState, step: &TxnWrite) -> Result<Self, Refusal> {
-        let key = |key: &Bytes| owner::judge(state, &Interval::point(key.clone())).map(|owned| &owned[0]);
+    fn check(state: &'a GroupState, step: &TxnWrite) -> Result<Self, Refusal> {
+        let key = |key: &Bytes| owner::check(state, &Interval::point(key.clone())).map(|owned| &owned[0]);
         static NOTHING: ReadSet = ReadSet { keys: Vec::new(), intervals: Vec::new() };
         let reads = step.reads().unwrap_or(&NOTHING);
-        let read = |read: &Interval| owner::judge_validated(state, read);
+        let read = |read: &Interval| owner::check_read_set(state, read);
         let read_key = |key: &Bytes| read(&Interval::point(key.clone())).map(|owned| &owned[0]);
         Ok(Self {
             keys: step.keys().map(key).collect::<Result<_, _>>()?,
@@ -81,7 +82,7 @@ impl<'a> Footprint<'a> {
         self.keys.iter().chain(&self.read_keys).copied().chain(intervals)
     }
 
-    /// Of the first key: records and markers lie there.
+    /// Returns the shard of the first key, which stores the transaction's record or marker.
     fn shard(&self) -> ShardId {
         self.keys[0].shard
     }
@@ -91,11 +92,11 @@ struct Work<'a, 's> {
     batch: &'a mut Batch<'s>,
     state: &'a GroupState,
     now: Timestamp,
-    marks: Marks,
+    delta: StateDelta,
 }
 
 impl Work<'_, '_> {
-    /// The answer to a step whose outcome is recorded.
+    /// Returns the recorded outcome that applies to this step, if any.
     fn recorded(&self, step: &TxnWrite, footprint: &Footprint<'_>) -> Result<Option<Outcome>, Stop> {
         let shard = footprint.shard();
         let committed = match step {
@@ -128,7 +129,7 @@ impl Work<'_, '_> {
             TxnWrite::Rollback(TxnRollback { txn, primary, .. }) => {
                 match gate::outcome(self.record(shard, primary, txn.id)?.as_ref(), txn.attempt, None) {
                     Err(Refusal::TxnAborted { .. }) => return Ok(Some(Outcome::TxnRolledBack)),
-                    judged => judged?,
+                    result => result?,
                 }
             }
             TxnWrite::Resolve(_) | TxnWrite::Finish(_) => None,
@@ -138,26 +139,26 @@ impl Work<'_, '_> {
 
     fn commit(&mut self, commit: &TxnCommit, footprint: &Footprint<'_>) -> Result<Outcome, Stop> {
         let TxnCommit { txn, start_ts, mutations, reads } = commit;
-        gate::young_enough(footprint.all(), *start_ts)?;
+        gate::check_snapshot_age(footprint.all(), *start_ts)?;
         for (mutation, owned) in mutations.iter().zip(&footprint.keys) {
             let newest = match floor::needs_newest(self.state, self.now) {
                 true => self.newest(owned, &mutation.key)?.map(|(at, _)| at),
                 false => None,
             };
-            floor::judge(self.state, std::slice::from_ref(*owned), newest, self.now)?;
+            floor::check(self.state, std::slice::from_ref(*owned), newest, self.now)?;
         }
         let mut superseded = Vec::new();
         let fingerprint = txn_fingerprint(*start_ts, mutations);
-        let who = Who { txn: *txn, fingerprint, supersedes: true };
+        let requester = Requester { txn: *txn, fingerprint, supersedes: true };
         for (mutation, owned) in mutations.iter().zip(&footprint.keys) {
             let lock = self.lock(owned.shard, &mutation.key)?;
-            // The record that this step writes is what keeps lower attempts from committing.
-            match gate::lock(&mutation.key, lock.as_ref(), who)? {
-                Standing::Free => {}
-                Standing::Own | Standing::Superseded => superseded.push((owned.shard, mutation.key.clone())),
+            // Lower attempts are superseded, because the record this step writes prevents them from committing.
+            match gate::lock(&mutation.key, lock.as_ref(), requester)? {
+                LockStatus::Free => {}
+                LockStatus::Own | LockStatus::Superseded => superseded.push((owned.shard, mutation.key.clone())),
             }
         }
-        self.unchanged(who, *start_ts, reads, footprint)?;
+        self.validate_reads(requester, *start_ts, reads, footprint)?;
         for (shard, key) in superseded {
             self.unlock(shard, key)?;
         }
@@ -167,18 +168,25 @@ impl Work<'_, '_> {
         }
         let state = TxnState::Committed { attempt: txn.attempt, commit_ts: self.now, fingerprint, remote: Vec::new() };
         self.put_record(footprint.shard(), &mutations[0].key, txn.id, TxnRecord { start_ts: *start_ts, state })?;
-        self.marks.wrote = Some(self.now);
-        self.marks.read = (!reads.is_empty()).then_some(self.now);
+        self.delta.wrote = Some(self.now);
+        self.delta.read = (!reads.is_empty()).then_some(self.now);
         Ok(Outcome::TxnCommitted { commit_ts: self.now })
     }
 
-    /// Refuses if what was read at `start_ts` is another by now, or may become so through a foreign lock.
-    fn unchanged(&self, who: Who, start_ts: Timestamp, reads: &ReadSet, footprint: &Footprint<'_>) -> Result<(), Stop> {
+    /// Validates the read set. Refuses if it has changed since `start_ts`, or could change because another transaction
+    /// holds a lock in it.
+    fn validate_reads(
+        &self,
+        requester: Requester,
+        start_ts: Timestamp,
+        reads: &ReadSet,
+        footprint: &Footprint<'_>,
+    ) -> Result<(), Stop> {
         if !guards::on(Guard::TxnReadsValidated) {
             return Ok(());
         }
         for (key, owned) in reads.keys.iter().zip(&footprint.read_keys) {
-            gate::lock(key, self.lock(owned.shard, key)?.as_ref(), who)?;
+            gate::lock(key, self.lock(owned.shard, key)?.as_ref(), requester)?;
             let newest = self.newest(owned, key)?;
             if let Some(changed_at) = gate::changed(newest.as_ref(), start_ts, self.now) {
                 return Err(Refusal::Conflict { key: key.clone(), changed_at }.into());
@@ -186,23 +194,29 @@ impl Work<'_, '_> {
         }
         for (read, owned) in reads.intervals.iter().zip(&footprint.read_intervals) {
             for owned in *owned {
-                let part = read.intersection(&owned.interval).expect("the owner gate returns what overlaps");
-                self.interval_unchanged(who, start_ts, owned.shard, &part)?;
+                let part = read.intersection(&owned.interval).expect("the owner gate returns overlapping intervals");
+                self.validate_interval(requester, start_ts, owned.shard, &part)?;
             }
         }
         Ok(())
     }
 
-    fn interval_unchanged(&self, who: Who, start_ts: Timestamp, shard: ShardId, part: &Interval) -> Result<(), Stop> {
+    fn validate_interval(
+        &self,
+        requester: Requester,
+        start_ts: Timestamp,
+        shard: ShardId,
+        part: &Interval,
+    ) -> Result<(), Stop> {
         if self.state.locks > 0 {
-            let mut judged = Ok(());
+            let mut result = Ok(());
             self.batch.scan_locks(shard, part, &mut |key, lock| {
-                judged = Lock::decode(lock)
+                result = Lock::decode(lock)
                     .map_err(Stop::from)
-                    .and_then(|lock| Ok(gate::lock(&key, Some(&lock), who).map(|_| ())?));
-                if judged.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+                    .and_then(|lock| Ok(gate::lock(&key, Some(&lock), requester).map(|_| ())?));
+                if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             })?;
-            judged?;
+            result?;
         }
         let (now, mut conflict) = (self.now, None);
         self.batch.scan_visible(shard, part, Timestamp::MAX, &mut |key, at, version| {
@@ -217,23 +231,23 @@ impl Work<'_, '_> {
 
     fn prepare(&mut self, prepare: &TxnPrepare, footprint: &Footprint<'_>) -> Result<Outcome, Stop> {
         let TxnPrepare { txn, start_ts, primary, supersedes, mutations, .. } = prepare;
-        gate::young_enough(footprint.all(), *start_ts)?;
+        gate::check_snapshot_age(footprint.all(), *start_ts)?;
         let (expire_at, fingerprint) = (later(self.now, prepare.ttl_ms), prepare.fingerprint);
-        let who = Who { txn: *txn, fingerprint, supersedes: *supersedes };
+        let requester = Requester { txn: *txn, fingerprint, supersedes: *supersedes };
         let mut to_lock = Vec::with_capacity(mutations.len());
         let mut changes_at: Option<Timestamp> = None;
         for (mutation, owned) in mutations.iter().zip(&footprint.keys) {
             let lock = self.lock(owned.shard, &mutation.key)?;
-            let standing = gate::lock(&mutation.key, lock.as_ref(), who)?;
+            let status = gate::lock(&mutation.key, lock.as_ref(), requester)?;
             let newest = self.newest(owned, &mutation.key)?;
             if let Some((changed_at, _)) = newest.as_ref().filter(|(at, _)| at > start_ts) {
                 return Err(Refusal::Conflict { key: mutation.key.clone(), changed_at: *changed_at }.into());
             }
             let expiry = newest.and_then(|(_, version)| gate::expiry_after(&version, *start_ts));
             changes_at = changes_at.into_iter().chain(expiry).min();
-            match standing {
-                Standing::Own => {}
-                Standing::Free | Standing::Superseded => to_lock.push((mutation, owned.shard)),
+            match status {
+                LockStatus::Own => {}
+                LockStatus::Free | LockStatus::Superseded => to_lock.push((mutation, owned.shard)),
             }
         }
         let has_primary = mutations[0].key == *primary;
@@ -252,7 +266,7 @@ impl Work<'_, '_> {
                 update: update.clone(),
             };
             let key = LogicalKey::plain(key.clone());
-            self.marks.locks += i64::from(self.batch.lock(shard, &key)?.is_none());
+            self.delta.locks += i64::from(self.batch.lock(shard, &key)?.is_none());
             self.batch.put_lock(shard, &key, lock.encode());
         }
         Ok(Outcome::TxnLocked { expire_at, changes_at })
@@ -260,12 +274,12 @@ impl Work<'_, '_> {
 
     fn decide(&mut self, decide: &TxnDecide, footprint: &Footprint<'_>) -> Result<Outcome, Stop> {
         let TxnDecide { txn, start_ts, commit_ts, fingerprint, keys, remote } = decide;
-        gate::young_enough(footprint.all(), *start_ts)?;
+        gate::check_snapshot_age(footprint.all(), *start_ts)?;
         let mut own = Vec::with_capacity(keys.len());
         for (key, owned) in keys.iter().zip(&footprint.keys) {
             match self.lock(owned.shard, key)? {
                 Some(lock) if lock.txn == *txn => own.push((*owned, key.clone(), lock)),
-                // Rolled back by its coordinator, or replaced by a higher attempt.
+                // The coordinator rolled the lock back, or a higher attempt replaced it.
                 Some(_) | None => return Err(Refusal::TxnAborted { through: txn.attempt }.into()),
             }
         }
@@ -309,12 +323,12 @@ impl Work<'_, '_> {
         let lock = lock.filter(|lock| lock.txn.id == txn.id && lock.txn.attempt <= txn.attempt);
         gate::may_roll_back(*cause, lock.as_ref().map(|lock| lock.expire_at), self.now)?;
         if lock.is_none() {
-            match (gate::young_enough(footprint.all(), *start_ts), cause) {
+            match (gate::check_snapshot_age(footprint.all(), *start_ts), cause) {
                 (Ok(()), _) => {}
-                // It may have been committed, and forgotten since.
+                // The transaction may have committed, and its record may have been removed since.
                 (Err(too_old), RollbackCause::Asked) => return Err(too_old.into()),
-                // Whoever has met a lock knows that it was not; and nothing can be prepared here any more that a record
-                // would have to keep out.
+                // The caller found an unresolved lock, so the transaction did not commit. It is also too old to prepare
+                // here, so no rollback record is needed.
                 (Err(_), RollbackCause::Expired { .. }) => return Ok(Outcome::TxnRolledBack),
             }
         }
@@ -354,25 +368,25 @@ impl Work<'_, '_> {
         Ok(Outcome::TxnResolved)
     }
 
-    /// Makes a lock a version.
+    /// Replaces a lock with a committed version.
     fn settle(&mut self, owned: &OwnedInterval, key: Bytes, lock: &Lock, commit_ts: Timestamp) -> Result<(), Stop> {
-        floor::judge_settling(self.state, std::slice::from_ref(owned), commit_ts)?;
+        floor::check_settling(self.state, std::slice::from_ref(owned), commit_ts)?;
         let shard = owned.shard;
         let version = stored(&lock.update, commit_ts);
         self.batch.put_version(shard, &LogicalKey::plain(key.clone()), commit_ts, &version)?;
-        self.marks.wrote = self.marks.wrote.max(Some(commit_ts));
+        self.delta.wrote = self.delta.wrote.max(Some(commit_ts));
         self.unlock(shard, key)
     }
 
     fn unlock(&mut self, shard: ShardId, key: Bytes) -> Result<(), Stop> {
         let key = LogicalKey::plain(key);
-        self.marks.locks -= i64::from(self.batch.lock(shard, &key)?.is_some());
+        self.delta.locks -= i64::from(self.batch.lock(shard, &key)?.is_some());
         self.batch.delete_lock(shard, &key);
         Ok(())
     }
 
     fn lock(&self, shard: ShardId, key: &Bytes) -> Result<Option<Lock>, Stop> {
-        // Own steps of the batch are counted when they are done: within one step the count is that from before it.
+        // The count includes earlier steps of this batch, but not the changes made by the current step.
         if self.state.locks == 0 {
             return Ok(None);
         }
@@ -396,14 +410,14 @@ impl Work<'_, '_> {
     }
 
     fn put_marker(&mut self, shard: ShardId, key: &Bytes, id: TxnId, marker: TxnMarker) -> Result<(), ApplyError> {
-        if gate::is_left(&marker, self.marker(shard, key, id)?.as_ref()) {
+        if gate::should_write_marker(&marker, self.marker(shard, key, id)?.as_ref()) {
             self.batch.put_record(shard, key, RecordKind::TxnMarker, &id.0, marker.encode())?;
         }
         Ok(())
     }
 }
 
-/// `ttl_ms` milliseconds after `now`.
+/// Returns the timestamp `ttl_ms` milliseconds after `now`.
 fn later(now: Timestamp, ttl_ms: u64) -> Timestamp {
     Timestamp::new(now.physical().saturating_add_ms(ttl_ms), now.logical())
 }

@@ -1,4 +1,4 @@
-//! Writes: the gates in their order, then the effect.
+//! Applies writes: runs the gates in order, then writes the effect.
 
 use std::ops::ControlFlow;
 
@@ -20,17 +20,17 @@ use crate::gate::idempotency::{Attempt, Verdict};
 use crate::gate::{composed, conditions, floor, idempotency, owner};
 use crate::state::{GroupState, OwnedInterval};
 
-/// Why an operation ends before it has an effect.
+/// The reason an operation ends without an effect.
 pub(super) enum Stop {
-    /// This is the answer.
-    Answer(OpResult),
-    /// The replica stops.
+    /// The proposer receives this result.
+    Reply(OpResult),
+    /// The replica must stop.
     Fatal(ApplyError),
 }
 
 impl From<Refusal> for Stop {
     fn from(refusal: Refusal) -> Self {
-        Stop::Answer(Err(refusal))
+        Stop::Reply(Err(refusal))
     }
 }
 
@@ -46,83 +46,84 @@ impl From<ApplyError> for Stop {
     }
 }
 
-/// What an operation with an outcome leaves in the group's state.
+/// The changes that a completed operation makes to the group state.
 #[derive(Default)]
-pub(super) struct Marks {
-    /// The highest commit timestamp that it wrote a version at.
+pub(super) struct StateDelta {
+    /// The highest commit timestamp at which the operation wrote a version.
     pub wrote: Option<Timestamp>,
-    /// The commit timestamp at which its effect depended on what it read.
+    /// The commit timestamp, if the operation's effect depended on a read.
     pub read: Option<Timestamp>,
-    /// How many more locks there are.
+    /// The net change in the number of locks.
     pub locks: i64,
 }
 
 impl Prepared<'_> {
     /// Applies one write.
     pub(super) fn write(&mut self, write: &TimedWrite) -> Result<OpResult, ApplyError> {
-        let judged = match &write.op.kind {
+        let applied = match &write.op.kind {
             WriteKind::Txn(step) => {
                 txn::run(&mut self.batch, &self.state, step, write.op.observed_version, write.commit_ts)
             }
             _ => run(&mut self.batch, &self.state, write),
         };
-        match judged {
-            Ok((outcome, marks)) => {
+        match applied {
+            Ok((outcome, delta)) => {
                 let state = &mut self.state;
-                floor::note_written(state, marks.wrote.unwrap_or_default());
-                state.read_floor = state.read_floor.max(marks.read.unwrap_or_default());
-                state.locks = state.locks.saturating_add_signed(marks.locks);
+                floor::note_written(state, delta.wrote.unwrap_or_default());
+                state.read_floor = state.read_floor.max(delta.read.unwrap_or_default());
+                state.locks = state.locks.saturating_add_signed(delta.locks);
                 Ok(Ok(outcome))
             }
-            Err(Stop::Answer(result)) => Ok(result),
+            Err(Stop::Reply(result)) => Ok(result),
             Err(Stop::Fatal(error)) => Err(error),
         }
     }
 }
 
-/// The gates in their order: owner, idempotency, composed; then, by kind, floor and conditions; then the effect.
-fn run(batch: &mut Batch<'_>, state: &GroupState, write: &TimedWrite) -> Result<(Outcome, Marks), Stop> {
+/// Runs the owner, idempotency, composed and fence gates, then the floor and condition gates for this kind of write,
+/// and finally writes the effect.
+fn run(batch: &mut Batch<'_>, state: &GroupState, write: &TimedWrite) -> Result<(Outcome, StateDelta), Stop> {
     let WriteOp { kind, observed_version, idempotency } = &write.op;
     let commit_ts = write.commit_ts;
     let footprint = kind.footprint();
-    let judged = &*owner::written(&footprint);
+    let checked = &*owner::written(&footprint);
 
-    let owned = owner::judge(state, judged)?;
+    let owned = owner::check(state, checked)?;
     let recorder = idempotency.as_ref().map(|idempotency| Recorder::new(&owned[0], kind, idempotency));
     if !guards::on(Guard::AnswersBeforeRouting) {
-        composed::judge(owned, *observed_version)?;
+        composed::check(owned, *observed_version)?;
     }
     if let Some(recorder) = recorder.as_ref().filter(|_| guards::on(Guard::IdempotencyGate)) {
-        recorder.judge(batch, state, commit_ts)?;
+        recorder.check(batch, state, commit_ts)?;
     }
-    composed::judge(owned, *observed_version)?;
-    fence::judge(state, judged, Class::New)?;
+    composed::check(owned, *observed_version)?;
+    fence::check(state, checked, Class::New)?;
 
     let point = Point { state, owned, commit_ts };
-    let (outcome, marks) = match kind {
+    let (outcome, delta) = match kind {
         WriteKind::Put { key, value, ttl_ms } => point.put(batch, key, put(value, *ttl_ms, commit_ts))?,
         WriteKind::Delete { key } => point.put(batch, key, Stored::Tombstone)?,
         WriteKind::CompareAndSet { key, expect, update } => {
             point.compare_and_set(batch, key, expect, &stored(update, commit_ts))?
         }
         WriteKind::DeleteRange { resume, .. } => delete_range(batch, state, owned, &footprint, commit_ts, resume)?,
-        WriteKind::Settle { .. } => (Outcome::Settled, Marks::default()),
-        WriteKind::Txn(_) => unreachable!("steps of transactions have gates of their own"),
+        WriteKind::Settle { .. } => (Outcome::Settled, StateDelta::default()),
+        WriteKind::Txn(_) => unreachable!("transaction steps are dispatched earlier"),
     };
     if let Some(recorder) = recorder.filter(|_| outcome != Outcome::Settled || guards::on(Guard::SettlePoisons)) {
         recorder.record(batch, &outcome)?;
     }
-    Ok((outcome, marks))
+    Ok((outcome, delta))
 }
 
-/// When a value written at `commit_ts` expires: at the end of the millisecond in which its time to live runs out, so
-/// that it lives at least that long, and always above `commit_ts`.
+/// Returns the expiry of a value written at `commit_ts`: the end of the millisecond in which its TTL runs out. The
+/// value therefore lives for at least its TTL and always expires after `commit_ts`.
 fn expiry(commit_ts: Timestamp, ttl_ms: u64) -> Timestamp {
     let end = Timestamp::new(commit_ts.physical().saturating_add_ms(ttl_ms), u16::MAX);
     end.max(commit_ts.next().unwrap_or(Timestamp::MAX))
 }
 
-/// The version that an update committed at `commit_ts` leaves.
+/// Returns the version to store for an update committed at `commit_ts`.
 pub(super) fn stored(update: &Update, commit_ts: Timestamp) -> Stored {
     match update {
         Update::Put { value, ttl_ms } => put(value, *ttl_ms, commit_ts),
@@ -142,43 +143,43 @@ struct Point<'a> {
 }
 
 impl Point<'_> {
-    /// Writes a version whatever is there. Reads nothing unless the timestamp or a lock could be in the way.
-    fn put(&self, batch: &mut Batch<'_>, key: &Bytes, version: Stored) -> Result<(Outcome, Marks), Stop> {
+    /// Writes a version unconditionally. Reads the store only if a newer version or a lock could exist.
+    fn put(&self, batch: &mut Batch<'_>, key: &Bytes, version: Stored) -> Result<(Outcome, StateDelta), Stop> {
         let (shard, logical) = (self.owned[0].shard, LogicalKey::plain(key.clone()));
         let newest = match floor::needs_newest(self.state, self.commit_ts) {
             true => batch.newest(shard, &logical)?.map(|(at, _)| at),
             false => None,
         };
-        floor::judge(self.state, self.owned, newest, self.commit_ts)?;
+        floor::check(self.state, self.owned, newest, self.commit_ts)?;
         conditions::unlocked(self.lock(batch, shard, &logical)?)?;
         batch.put_version(shard, &logical, self.commit_ts, &version)?;
-        Ok((Outcome::Written { commit_ts: self.commit_ts }, self.marks(true, false)))
+        Ok((Outcome::Written { commit_ts: self.commit_ts }, self.delta(true, false)))
     }
 
-    /// Writes a version if the live value is as expected.
+    /// Writes a version if the live value matches `expect`.
     fn compare_and_set(
         &self,
         batch: &mut Batch<'_>,
         key: &Bytes,
         expect: &Expectation,
         update: &Stored,
-    ) -> Result<(Outcome, Marks), Stop> {
+    ) -> Result<(Outcome, StateDelta), Stop> {
         let (shard, logical) = (self.owned[0].shard, LogicalKey::plain(key.clone()));
         let newest = batch.newest(shard, &logical)?;
-        floor::judge(self.state, self.owned, newest.as_ref().map(|(at, _)| *at), self.commit_ts)?;
+        floor::check(self.state, self.owned, newest.as_ref().map(|(at, _)| *at), self.commit_ts)?;
         conditions::unlocked(self.lock(batch, shard, &logical)?)?;
-        // Past the floor gate the newest version is the one that a read at the commit timestamp sees.
+        // The floor gate passed, so a read at the commit timestamp sees the newest version.
         let current = conditions::live(newest, self.commit_ts);
         if !conditions::holds(expect, current.as_ref()) && guards::on(Guard::CompareGate) {
             let read = guards::on(Guard::FailedCompareIsRead);
-            return Ok((Outcome::CompareFailed { current }, self.marks(false, read)));
+            return Ok((Outcome::CompareFailed { current }, self.delta(false, read)));
         }
         batch.put_version(shard, &logical, self.commit_ts, update)?;
-        Ok((Outcome::Written { commit_ts: self.commit_ts }, self.marks(true, true)))
+        Ok((Outcome::Written { commit_ts: self.commit_ts }, self.delta(true, true)))
     }
 
-    fn marks(&self, wrote: bool, read: bool) -> Marks {
-        Marks { wrote: wrote.then_some(self.commit_ts), read: read.then_some(self.commit_ts), locks: 0 }
+    fn delta(&self, wrote: bool, read: bool) -> StateDelta {
+        StateDelta { wrote: wrote.then_some(self.commit_ts), read: read.then_some(self.commit_ts), locks: 0 }
     }
 
     fn lock(&self, batch: &Batch<'_>, shard: ShardId, key: &LogicalKey) -> Result<Option<LockInfo>, Stop> {
@@ -190,8 +191,8 @@ impl Point<'_> {
     }
 }
 
-/// Deletes every live key of `footprint`. It counts as a read as well: a write that came below it later would be a key
-/// that the delete should have met.
+/// Deletes every live key in `footprint`. The delete also counts as a read: a later write at a lower timestamp would
+/// create a key that it should have deleted.
 fn delete_range(
     batch: &mut Batch<'_>,
     state: &GroupState,
@@ -199,16 +200,16 @@ fn delete_range(
     footprint: &Interval,
     commit_ts: Timestamp,
     resume: &Option<Bytes>,
-) -> Result<(Outcome, Marks), Stop> {
+) -> Result<(Outcome, StateDelta), Stop> {
     let mut newest = None;
     let mut locked = None;
-    let mut doomed: Vec<(ShardId, Bytes)> = Vec::new();
+    let mut to_delete: Vec<(ShardId, Bytes)> = Vec::new();
     for owned in owned {
-        let part = footprint.intersection(&owned.interval).expect("the owner gate returns what overlaps the footprint");
+        let part = footprint.intersection(&owned.interval).expect("the owner gate returns overlapping intervals");
         batch.scan_visible(owned.shard, &part, Timestamp::MAX, &mut |key, at, version| {
             newest = newest.max(Some(at));
             if conditions::live(Some((at, version)), commit_ts).is_some() {
-                doomed.push((owned.shard, key));
+                to_delete.push((owned.shard, key));
             }
             ControlFlow::Continue(())
         })?;
@@ -219,16 +220,16 @@ fn delete_range(
             })?;
         }
     }
-    floor::judge(state, owned, newest, commit_ts)?;
+    floor::check(state, owned, newest, commit_ts)?;
     let locked = locked.map(|(key, lock)| Ok::<_, ApplyError>(Lock::decode(lock)?.info(key))).transpose()?;
     conditions::unlocked(locked)?;
-    let deleted = doomed.len() as u64;
-    for (shard, key) in doomed {
+    let deleted = to_delete.len() as u64;
+    for (shard, key) in to_delete {
         batch.put_version(shard, &LogicalKey::plain(key), commit_ts, &Stored::Tombstone)?;
     }
     let outcome = Outcome::RangeDeleted { commit_ts, deleted, resume: resume.clone() };
     let wrote = (deleted > 0).then_some(commit_ts);
-    Ok((outcome, Marks { wrote, read: Some(commit_ts), locks: 0 }))
+    Ok((outcome, StateDelta { wrote, read: Some(commit_ts), locks: 0 }))
 }
 
 /// Looks up and writes the record of an operation that carries an idempotency key.
@@ -240,16 +241,16 @@ struct Recorder<'a> {
 }
 
 impl<'a> Recorder<'a> {
-    /// `home` is the owned interval that holds the operation's record key.
-    fn new(home: &OwnedInterval, kind: &'a WriteKind, idempotency: &'a Idempotency) -> Self {
+    /// Creates a recorder. `owner` is the owned interval that contains the operation's record key.
+    fn new(owner: &OwnedInterval, kind: &'a WriteKind, idempotency: &'a Idempotency) -> Self {
         let fingerprint = match kind {
             WriteKind::Settle { .. } => 0,
             _ => fingerprint(kind, idempotency),
         };
-        Self { shard: home.shard, kind, idempotency, fingerprint }
+        Self { shard: owner.shard, kind, idempotency, fingerprint }
     }
 
-    fn judge(&self, batch: &Batch<'_>, state: &GroupState, commit_ts: Timestamp) -> Result<(), Stop> {
+    fn check(&self, batch: &Batch<'_>, state: &GroupState, commit_ts: Timestamp) -> Result<(), Stop> {
         let (route_key, name) = (self.kind.record_key(), &self.idempotency.key);
         let recorded = batch.record(self.shard, route_key, RecordKind::Idempotency, name)?;
         let recorded = recorded.map(OutcomeRecord::decode).transpose()?;
@@ -257,9 +258,9 @@ impl<'a> Recorder<'a> {
             WriteKind::Settle { .. } => Attempt::Settle,
             _ => Attempt::Write { fingerprint: self.fingerprint, commit_ts },
         };
-        match idempotency::judge(attempt, self.idempotency, recorded.as_ref(), state.record_horizon) {
+        match idempotency::check(attempt, self.idempotency, recorded.as_ref(), state.record_horizon) {
             Verdict::Proceed => Ok(()),
-            Verdict::Answer(answer) => Err(Stop::Answer(answer)),
+            Verdict::Answer(result) => Err(Stop::Reply(result)),
         }
     }
 
@@ -281,7 +282,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_lives_at_least_its_time_and_always_past_its_commit() {
+    fn a_value_expires_after_its_ttl_and_its_commit() {
         let at = |ms, logical| Timestamp::new(PhysicalMs::new(ms).unwrap(), logical);
         let table = [
             (at(10, 3), 5, at(15, u16::MAX)),

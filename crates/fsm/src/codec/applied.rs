@@ -1,4 +1,4 @@
-//! `drover.storage.v1.AppliedState`: how far the log has been applied, written with the effects.
+//! `drover.storage.v1.AppliedState`: the applied log position, written in the same batch as the effects.
 
 use std::sync::Arc;
 
@@ -13,12 +13,12 @@ use prost::Message;
 
 use crate::ApplyError;
 
-/// A membership and its stored bytes, shared: every batch writes it, and hardly any changes it.
+/// A shared membership with its cached encoding. Every batch writes the membership, but few change it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SharedMembership(Arc<(StoredMembership, Bytes)>);
 
 impl SharedMembership {
-    /// The membership.
+    /// Returns the membership.
     pub fn stored(&self) -> &StoredMembership {
         &self.0.0
     }
@@ -35,10 +35,10 @@ impl From<StoredMembership> for SharedMembership {
     }
 }
 
-/// How far the log of a group has been applied, and the membership at that point.
+/// A group's applied log position, and the membership at that position.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Applied {
-    /// Whose state it is.
+    /// The group that this state belongs to.
     pub group: GroupId,
     /// The last applied entry; `None` if there was none.
     pub log_id: Option<LogId>,
@@ -47,17 +47,17 @@ pub struct Applied {
 }
 
 impl Applied {
-    /// Of a group of which nothing has been applied.
+    /// Returns the state of a group that has applied no entries.
     pub fn nothing(group: GroupId) -> Self {
         Self { group, log_id: None, membership: StoredMembership::default().into() }
     }
 
-    /// The description of a snapshot of this state.
+    /// Returns the metadata for a snapshot of this state.
     pub fn snapshot_meta(&self) -> SnapshotMeta {
         SnapshotMeta { last_log_id: self.log_id, last_membership: self.membership.stored().clone() }
     }
 
-    /// The stored bytes.
+    /// Encodes the state for storage.
     pub fn encode(&self) -> Vec<u8> {
         pb::AppliedState {
             applied: self.log_id.as_ref().map(encode_log_id),
@@ -67,10 +67,10 @@ impl Applied {
         .encode_to_vec()
     }
 
-    /// Reads stored bytes of `group`; without bytes nothing has been applied.
+    /// Decodes the stored state of `group`. `None` means that no entry has been applied.
     ///
     /// # Errors
-    /// [`ApplyError::Corrupt`] if the bytes are no such state, or another group's.
+    /// [`ApplyError::Corrupt`] if the bytes are invalid or belong to another group.
     pub fn decode(group: GroupId, bytes: Option<&[u8]>) -> Result<Self, ApplyError> {
         let Some(bytes) = bytes else { return Ok(Self::nothing(group)) };
         let corrupt = |why: String| ApplyError::Corrupt { what: "applied state", why };

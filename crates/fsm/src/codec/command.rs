@@ -1,4 +1,4 @@
-//! `drover.storage.v1.Command`: what stands in the log of a group.
+//! `drover.storage.v1.Command`: the commands in a group's Raft log.
 
 use drover_catalog::CatalogCommand;
 use drover_hlc::{PhysicalMs, Timestamp};
@@ -17,94 +17,94 @@ use crate::moving::MoveStep;
 /// The format that this build writes, and the highest it reads. Zero is never written.
 pub const FORMAT: u32 = 1;
 
-/// A write and the commit timestamp that the oracle gave for it.
+/// A write and its commit timestamp.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TimedWrite {
-    /// What to do.
+    /// The write operation.
     pub op: WriteOp,
-    /// From a request that was sent to the oracle after the keys were registered.
+    /// The commit timestamp, which the leader requested from the oracle after registering the keys.
     pub commit_ts: Timestamp,
 }
 
-/// One of the first intervals of a group.
+/// One of the intervals that a group owns initially.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Grant {
-    /// Route keys.
+    /// The interval of route keys.
     pub interval: Interval,
-    /// Name for people.
+    /// The route id, for display only.
     pub route: RouteId,
-    /// Physical keyspace.
+    /// The physical keyspace of the rows.
     pub shard: ShardId,
     /// The catalog version that names this group as the owner.
     pub acquired_version: CatalogVersion,
 }
 
-/// Names an idempotency record.
+/// Identifies an idempotency record.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RecordName {
     /// Route key of the operation.
     pub route_key: bytes::Bytes,
-    /// Its idempotency key.
+    /// Idempotency key of the operation.
     pub idempotency_key: bytes::Bytes,
 }
 
-/// Names what is recorded of a transaction under one key.
+/// Identifies a transaction record or marker.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TxnRecordName {
     /// The primary, or the first key of a participant.
     pub route_key: bytes::Bytes,
-    /// The transaction.
+    /// The transaction id.
     pub id: TxnId,
-    /// A participant's marker, not the outcome.
+    /// True for a participant's marker, false for the outcome record.
     pub marker: bool,
 }
 
 /// A step of a range's move to another group.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct MoveCommand {
-    /// Whose it is.
+    /// The job that issued the step.
     pub job: JobId,
-    /// The course that it belongs to.
+    /// The job epoch in which the step was issued.
     pub epoch: JobEpoch,
-    /// What to do.
+    /// The step to apply.
     pub step: MoveStep,
 }
 
-/// What a log entry asks apply to do.
+/// The command in a log entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Command {
     /// Writes, in the order of their commit timestamps.
     Write(Vec<TimedWrite>),
-    /// Gives the group its first intervals; once in its life.
+    /// Grants the group its initial intervals. Takes effect only once.
     GrantRange(Vec<Grant>),
-    /// Default group only: how far the oracle may go.
+    /// Default group only: raises the ceiling on the timestamps that the oracle may issue.
     SetCeiling(PhysicalMs),
     /// Raises the safe point of every owned interval.
     AdvanceSafePoint(Timestamp),
-    /// Raises the horizon at or below which records may be removed.
+    /// Raises the horizon at or below which idempotency records may be removed.
     AdvanceRecordHorizon(Timestamp),
-    /// Removes those of these records that lie at or below the horizon.
+    /// Removes the named idempotency records that are at or below the horizon.
     RemoveRecords(Vec<RecordName>),
     /// Makes every replica compute a digest of its state at this entry.
     TakeDigest { request_id: u64 },
-    /// Default group only: a command of the catalog.
+    /// Default group only: a catalog command.
     Catalog(Box<CatalogCommand>),
-    /// Raises the horizon of every owned interval at or below which transactions are refused.
+    /// Raises the transaction horizon of every owned interval. Transactions at or below it are refused.
     AdvanceTxnHorizon(Timestamp),
-    /// Removes those of these that belong to transactions at or below the horizon with nothing left to be done.
+    /// Removes the named records and markers of fully resolved transactions at or below the horizon.
     RemoveTxnRecords(Vec<TxnRecordName>),
     /// A step of a range's move to another group.
     Move(Box<MoveCommand>),
-    /// Forgets the marks of jobs below this one, all of which are over.
+    /// Drops the retirement markers of jobs below this id. All of those jobs have ended.
     AdvanceJobHorizon(JobId),
 }
 
 impl Command {
-    /// The entry's bytes, for a proposal in `admitted_term` only.
+    /// Encodes the command. It takes effect only if it is appended in `admitted_term`.
     ///
     /// # Errors
-    /// [`Reason::InvalidArgument`], definite, for a write that apply could not read: a settle without an idempotency
-    /// key, or an empty one. The same for a command that no catalog would accept.
+    /// [`Reason::InvalidArgument`], definite, for a write that apply could not decode (such as a settle without an
+    /// idempotency key, or an empty idempotency key), and for a command that no catalog would accept.
     pub fn encode(&self, admitted_term: u64) -> Result<CommandBytes, Error> {
         let body = match self {
             Command::Write(writes) => {
@@ -151,10 +151,10 @@ impl Command {
         Ok(CommandBytes(command.encode_to_vec().into()))
     }
 
-    /// Reads the entry at log index `index`: the term it was admitted in, and what it asks for.
+    /// Decodes the entry at log index `index` into its admitted term and its command.
     ///
     /// # Errors
-    /// Fatal ones: bytes that are no command, a format or type that this build does not know.
+    /// If the bytes are malformed, or this build does not know the format or type. All errors are fatal.
     pub fn decode(index: u64, bytes: &CommandBytes) -> Result<(u64, Command), ApplyError> {
         let bad = |what: String| ApplyError::BadEntry { index, what };
         let message = pb::Command::decode(bytes.0.clone()).map_err(|e| bad(e.to_string()))?;
@@ -210,10 +210,8 @@ fn encode_write(write: &TimedWrite) -> Result<pb::Operation, Error> {
     match (&write.op.kind, &write.op.idempotency) {
         (WriteKind::Settle { .. }, None) => invalid("a settle needs the idempotency key of the operation to settle"),
         (_, Some(idempotency)) if idempotency.key.is_empty() => invalid("the idempotency key is empty"),
-        (WriteKind::Txn(step), _) if step.keys().next().is_none() => {
-            invalid("the step of the transaction names no key")
-        }
-        (WriteKind::Txn(_), Some(_)) => invalid("a transaction is named by its id, not by an idempotency key"),
+        (WriteKind::Txn(step), _) if step.keys().next().is_none() => invalid("the transaction step has no keys"),
+        (WriteKind::Txn(_), Some(_)) => invalid("a transaction takes an id, not an idempotency key"),
         _ => Ok(encode_operation(&write.op, write.commit_ts)),
     }
 }
@@ -222,7 +220,7 @@ fn decode_write(message: pb::Operation) -> Result<TimedWrite, String> {
     let (op, commit_ts) = decode_operation(message).map_err(|e| e.to_string())?;
     match (&op.kind, &op.idempotency) {
         (WriteKind::Settle { .. }, None) => Err("a settle has no idempotency key".to_owned()),
-        (WriteKind::Txn(_), Some(_)) => Err("a step of a transaction with an idempotency key".to_owned()),
+        (WriteKind::Txn(_), Some(_)) => Err("a transaction step has an idempotency key".to_owned()),
         _ => Ok(TimedWrite { op, commit_ts }),
     }
 }
@@ -276,7 +274,7 @@ mod tests {
             kind: CatalogCommandKind::Freeze,
         };
         let catalog_bytes = [&[0x52, 25, 10, 16][..], &[7; 16], &[18, 1, b'a', 24, 5, 0x72, 0]].concat();
-        let forgotten = |marker| TxnRecordName { route_key: "r".into(), id: TxnId([7; 16]), marker };
+        let txn_name = |marker| TxnRecordName { route_key: "r".into(), id: TxnId([7; 16]), marker };
         let remove = [
             &[0x62, 48, 10, 21, 10, 1, b'r', 18, 16][..],
             &[7; 16],
@@ -287,7 +285,7 @@ mod tests {
         let remove = remove.concat();
         let table: [(Command, &[u8]); 10] = [
             (Command::AdvanceTxnHorizon(ts(7)), &[0x5a, 2, 8, 7]),
-            (Command::RemoveTxnRecords(vec![forgotten(false), forgotten(true)]), &remove),
+            (Command::RemoveTxnRecords(vec![txn_name(false), txn_name(true)]), &remove),
             (Command::Write(vec![write(delete, None)]), &[0x1a, 11, 10, 9, 8, 3, 16, 1, 0x32, 3, 10, 1, b'k']),
             (
                 Command::GrantRange(vec![grant]),
@@ -309,16 +307,16 @@ mod tests {
     }
 
     #[test]
-    fn formats_and_types_of_the_future_are_told_apart_from_damage() {
+    fn unknown_formats_and_types_are_distinguished_from_corruption() {
         let decode = |bytes: &'static [u8]| Command::decode(5, &CommandBytes(bytes.into())).unwrap_err();
         assert!(matches!(decode(&[8, 2, 16, 4, 0x4a, 0]), ApplyError::UnknownFormat { index: 5, format: 2, known: 1 }));
-        // Body number 15 is not in this build's table, nor is a move without a step.
+        // This build knows neither body field 15 nor a move without a step.
         assert!(matches!(decode(&[8, 1, 16, 4, 0x7a, 0]), ApplyError::UnknownEntry { index: 5 }));
         assert!(matches!(decode(&[8, 1, 16, 4, 0x6a, 0]), ApplyError::UnknownEntry { index: 5 }));
-        // A catalog command of a kind that is not in this build's table, and one without a request id.
+        // A catalog command of an unknown kind, and one without a request id.
         assert!(matches!(decode(&[8, 1, 0x52, 3, 0xfa, 1, 0]), ApplyError::UnknownEntry { index: 5 }));
         assert!(matches!(decode(&[8, 1, 0x52, 2, 0x72, 0]), ApplyError::BadEntry { .. }));
-        // An operation of a kind that is not in this build's table.
+        // An operation of an unknown kind, first truncated and then complete.
         assert!(matches!(decode(&[8, 1, 0x1a, 6, 10, 4, 8, 3, 0x8a, 1]), ApplyError::BadEntry { .. }));
         assert!(matches!(decode(&[8, 1, 0x1a, 7, 10, 5, 8, 3, 0x8a, 1, 0]), ApplyError::UnknownEntry { index: 5 }));
         assert!(matches!(decode(&[]), ApplyError::BadEntry { .. }));
@@ -326,19 +324,19 @@ mod tests {
     }
 
     #[test]
-    fn what_apply_could_not_read_is_not_proposed() {
+    fn undecodable_commands_are_rejected_before_proposal() {
         let settle = WriteKind::Settle { key: "k".into() };
         for bad in [write(settle.clone(), None), write(settle.clone(), Some(""))] {
             assert_eq!(Command::Write(vec![bad]).encode(1).unwrap_err().reason, Reason::InvalidArgument);
         }
         Command::Write(vec![write(settle, Some("i"))]).encode(1).unwrap();
-        let nobody = CatalogCommand {
+        let no_actor = CatalogCommand {
             request_id: RequestId([7; 16]),
             actor: String::new(),
             now: PhysicalMs::default(),
             kind: CatalogCommandKind::Freeze,
         };
-        assert_eq!(Command::Catalog(Box::new(nobody)).encode(1).unwrap_err().reason, Reason::InvalidArgument);
+        assert_eq!(Command::Catalog(Box::new(no_actor)).encode(1).unwrap_err().reason, Reason::InvalidArgument);
     }
 
     proptest! {

@@ -1,5 +1,5 @@
-//! What nodes say to each other about the copy of a range: `drover.v1.ExportRangeVersionsRequest` and its answers,
-//! `MoveFacts`. Nothing of it is stored.
+//! Messages that nodes exchange to copy a range: `drover.v1.ExportRangeVersionsRequest`, `ImportRangeVersionsRequest`,
+//! their responses, and `MoveFacts`. None of them is stored.
 
 use std::sync::Arc;
 
@@ -13,13 +13,13 @@ use prost::Message;
 use v1::export_range_versions_request::Rows;
 
 use super::moving::{
-    decode_chunk, decode_import, decode_kind, decode_source, decode_sum, encode_chunk, encode_import, encode_kind,
-    encode_source, encode_sum,
+    decode_checksum, decode_chunk, decode_import, decode_kind, decode_source, encode_checksum, encode_chunk,
+    encode_import, encode_kind, encode_source,
 };
 use crate::codec::command::MoveCommand;
 use crate::moving::{ExportRequest, ExportRows, Exported, ImportJob, MoveFacts, MoveStep, SourceFacts};
 
-/// A request as a message.
+/// Encodes an export request.
 pub fn encode_export(request: &ExportRequest) -> v1::ExportRangeVersionsRequest {
     let rows = match &request.rows {
         ExportRows::Copied { kind, after } => {
@@ -46,12 +46,12 @@ pub fn encode_export(request: &ExportRequest) -> v1::ExportRangeVersionsRequest 
     }
 }
 
-/// A request from its message.
+/// Decodes an export request.
 ///
 /// # Errors
-/// What is wrong with it; definite.
+/// A definite error if the message is malformed.
 pub fn decode_export(message: v1::ExportRangeVersionsRequest) -> Result<ExportRequest, Error> {
-    let rows = match message.rows.ok_or_else(|| malformed("it names no rows"))? {
+    let rows = match message.rows.ok_or_else(|| malformed("the export request selects no rows"))? {
         Rows::Copied(v1::ExportCopied { kind, after }) => {
             ExportRows::Copied { kind: decode_kind(kind).map_err(malformed)?, after }
         }
@@ -75,73 +75,73 @@ fn decode_marks(copied: Vec<v1::CopyMark>) -> Result<CopyMarks, Error> {
         let kind = decode_kind(kind).map_err(malformed)?;
         let from = match marks.of(kind).last() {
             None => Bytes::new(),
-            Some(last) => last.to.clone().ok_or_else(|| malformed("something was copied behind the end"))?,
+            Some(last) => last.to.clone().ok_or_else(|| malformed("a copy mark follows the final mark"))?,
         };
         if to.as_ref().is_some_and(|to| *to < from) {
-            return Err(malformed("what was copied is not in the order of keys"));
+            return Err(malformed("the copy marks are not in key order"));
         }
         marks.copied(kind, &from, CopyMark { to, listed });
     }
     Ok(marks)
 }
 
-/// A portion as a message.
-pub fn encode_exported(portion: &Exported) -> v1::ExportRangeVersionsResponse {
+/// Encodes an exported chunk.
+pub fn encode_exported(exported: &Exported) -> v1::ExportRangeVersionsResponse {
     v1::ExportRangeVersionsResponse {
-        chunk: Some(encode_chunk(&portion.chunk)),
-        done: portion.done,
-        change: Some(encode_sum(portion.change)),
-        listed: portion.listed,
+        chunk: Some(encode_chunk(&exported.chunk)),
+        done: exported.done,
+        change: Some(encode_checksum(exported.change)),
+        listed: exported.listed,
     }
 }
 
-/// A portion from its message.
+/// Decodes an exported chunk.
 ///
 /// # Errors
-/// What is wrong with it; definite.
+/// A definite error if the message is malformed.
 pub fn decode_exported(message: v1::ExportRangeVersionsResponse) -> Result<Exported, Error> {
     Ok(Exported {
-        chunk: decode_chunk(message.chunk.ok_or_else(|| malformed("a portion without rows"))?).map_err(malformed)?,
+        chunk: decode_chunk(message.chunk.ok_or_else(|| malformed("the response has no chunk"))?).map_err(malformed)?,
         done: message.done,
-        change: message.change.map(decode_sum).unwrap_or_default(),
+        change: message.change.map(decode_checksum).unwrap_or_default(),
         listed: message.listed,
     })
 }
 
-/// A step that brings rows to `group`, as a message. Who sends it says how long it may take.
+/// Encodes a request to import rows into `group`. The sender sets the timeout.
 pub fn encode_import_request(group: GroupId, command: &MoveCommand) -> v1::ImportRangeVersionsRequest {
     let command = Some(super::moving::encode(command));
     v1::ImportRangeVersionsRequest { group_id: group.0, timeout_ms: 0, command, pass_on: false }
 }
 
-/// A step that brings rows, from its message.
+/// Decodes an import request into its move command.
 ///
 /// # Errors
-/// What is wrong with it, or that it is another step; definite.
+/// A definite error if the message is malformed or the step is not an import chunk.
 pub fn decode_import_request(message: v1::ImportRangeVersionsRequest) -> Result<MoveCommand, Error> {
-    let command = message.command.ok_or_else(|| malformed("it brings no rows"))?;
+    let command = message.command.ok_or_else(|| malformed("the import request has no command"))?;
     let command = super::moving::decode(command).map_err(malformed)?;
     match command.step {
         MoveStep::ImportChunk(_) => Ok(command),
-        other => Err(malformed(format!("it brings no rows, but the step {}", other.name()))),
+        other => Err(malformed(format!("expected step import-chunk, got {}", other.name()))),
     }
 }
 
-/// How far a copy is, as a message.
-pub fn encode_import_answer(import: &ImportJob) -> v1::ImportRangeVersionsResponse {
+/// Encodes the progress of an import as a response.
+pub fn encode_import_response(import: &ImportJob) -> v1::ImportRangeVersionsResponse {
     v1::ImportRangeVersionsResponse { import: Some(encode_import(import)) }
 }
 
-/// How far a copy is, from its message.
+/// Decodes the progress of an import from a response.
 ///
 /// # Errors
-/// What is wrong with it; the portion may have been imported.
-pub fn decode_import_answer(message: v1::ImportRangeVersionsResponse) -> Result<ImportJob, Error> {
-    let import = message.import.ok_or_else(|| "an answer without a copy".to_owned()).and_then(decode_import);
-    import.map_err(|why| Error::unknown(Reason::Internal, format!("an answer about a copy cannot be read: {why}")))
+/// If the message is malformed. The outcome is unknown: the chunk may have been imported.
+pub fn decode_import_response(message: v1::ImportRangeVersionsResponse) -> Result<ImportJob, Error> {
+    let import = message.import.ok_or_else(|| "the import state is missing".to_owned()).and_then(decode_import);
+    import.map_err(|why| Error::unknown(Reason::Internal, format!("cannot decode the import response: {why}")))
 }
 
-/// What a group's log says of a job, as bytes.
+/// Encodes a group's state for one job.
 pub fn encode_move_facts(facts: &MoveFacts) -> Bytes {
     let source = facts.source.as_ref().map(|source| v1::MoveSource {
         job: Some(encode_source(&source.job)),
@@ -154,16 +154,16 @@ pub fn encode_move_facts(facts: &MoveFacts) -> Bytes {
     v1::MoveFacts { retired: facts.retired, source, import, store_is_busy: facts.store_is_busy }.encode_to_vec().into()
 }
 
-/// What a group's log says of a job, from bytes.
+/// Decodes a group's state for one job.
 ///
 /// # Errors
-/// What is wrong with them; definite.
+/// A definite error if the message is malformed.
 pub fn decode_move_facts(bytes: Bytes) -> Result<MoveFacts, Error> {
     let message = v1::MoveFacts::decode(bytes).map_err(malformed)?;
     let source = |source: v1::MoveSource| {
         let at = Timestamp::from_raw;
         Ok::<_, String>(SourceFacts {
-            job: decode_source(source.job.ok_or("a range that moves without a job")?)?,
+            job: decode_source(source.job.ok_or("the source job is missing")?)?,
             oldest_lock: source.oldest_lock.map(at),
             history_start: at(source.history_start),
             txn_horizon: at(source.txn_horizon),
@@ -179,6 +179,14 @@ pub fn decode_move_facts(bytes: Bytes) -> Result<MoveFacts, Error> {
 }
 
 fn malformed(why: impl std::fmt::Display) -> Error {
-    let message = format!("what a node says of the copy of a range cannot be read: {why}; nothing was changed");
+    let message = format!("cannot decode a range copy message from another node: {why}; nothing was changed");
     Error::definite(Reason::Internal, message)
 }
+
+// Name in release 0.2.
+#[doc(hidden)]
+pub use encode_import_response as encode_import_answer;
+
+// Name in release 0.2.
+#[doc(hidden)]
+pub use decode_import_response as decode_import_answer;

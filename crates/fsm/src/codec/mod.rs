@@ -1,4 +1,4 @@
-//! One file for each persisted format, with golden bytes and a property test beside it.
+//! Persisted formats. Each format has its own file, with golden bytes and a property test.
 
 pub mod applied;
 pub mod catalog;

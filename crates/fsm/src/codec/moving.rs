@@ -1,4 +1,4 @@
-//! `drover.storage.v1.MoveCommand`, and what a group remembers of moves.
+//! `drover.storage.v1.MoveCommand` and a group's stored move state.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +18,7 @@ use crate::moving::{
     Activation, Chunk, ChunkRows, Fence, ImportJob, ImportPhase, MoveStep, Moves, Released, SourceJob, Stream,
 };
 
-/// The command of a log entry.
+/// Encodes a move command for a log entry.
 pub fn encode(command: &MoveCommand) -> pb::MoveCommand {
     let step = match &command.step {
         MoveStep::PrepareImport { interval, shard, source } => Step::PrepareImport(pb::PrepareImport {
@@ -48,29 +48,29 @@ pub fn encode(command: &MoveCommand) -> pb::MoveCommand {
     pb::MoveCommand { job_id: command.job.0, epoch: command.epoch.0, step: Some(step) }
 }
 
-/// A command by itself, as nodes send it to each other.
+/// Encodes a standalone move command to send to another node.
 pub fn encode_move_command(command: &MoveCommand) -> Bytes {
     encode(command).encode_to_vec().into()
 }
 
-/// A command by itself.
+/// Decodes a standalone move command from another node.
 ///
 /// # Errors
-/// What is wrong with it; definite.
+/// A definite error if the message is malformed.
 pub fn decode_move_command(bytes: Bytes) -> Result<MoveCommand, Error> {
     let command = pb::MoveCommand::decode(bytes).map_err(|error| error.to_string()).and_then(decode);
     command.map_err(|why| {
-        let message = format!("a step of a move cannot be read: {why}; nothing was changed");
+        let message = format!("cannot decode the move step: {why}; nothing was changed");
         Error::definite(Reason::InvalidArgument, message)
     })
 }
 
-/// Reads a command whose step is known.
+/// Decodes a move command whose step this build knows.
 ///
 /// # Errors
-/// What is wrong with it.
+/// If the message is malformed.
 pub fn decode(message: pb::MoveCommand) -> Result<MoveCommand, String> {
-    let step = match message.step.ok_or("a move without a step")? {
+    let step = match message.step.ok_or("the move command has no step")? {
         Step::PrepareImport(prepare) => MoveStep::PrepareImport {
             interval: range(prepare.range)?,
             shard: ShardId(prepare.shard_id),
@@ -123,11 +123,11 @@ pub(super) fn encode_chunk(chunk: &Chunk) -> pb::ImportChunk {
                 .collect(),
         }),
     };
-    pb::ImportChunk { armed_at: chunk.armed_at, rows: Some(rows), close: chunk.close.map(encode_sum) }
+    pb::ImportChunk { armed_at: chunk.armed_at, rows: Some(rows), close: chunk.close.map(encode_checksum) }
 }
 
 pub(super) fn decode_chunk(message: pb::ImportChunk) -> Result<Chunk, String> {
-    let rows = match message.rows.ok_or("a chunk without rows")? {
+    let rows = match message.rows.ok_or("the chunk has no rows field")? {
         Rows::Copied(copied) => {
             let kind = decode_kind(copied.kind)?;
             let row = |row: pb::CopiedRow| RawRow { kind, key: row.key, value: Some(row.value) };
@@ -142,7 +142,7 @@ pub(super) fn decode_chunk(message: pb::ImportChunk) -> Result<Chunk, String> {
             ChunkRows::Tracked { from: tracked.from, to: tracked.to, rows }
         }
     };
-    Ok(Chunk { armed_at: message.armed_at, rows, close: message.close.map(decode_sum) })
+    Ok(Chunk { armed_at: message.armed_at, rows, close: message.close.map(decode_checksum) })
 }
 
 pub(super) fn encode_kind(kind: RowKind) -> pb::RowKind {
@@ -156,15 +156,15 @@ pub(super) fn decode_kind(raw: i32) -> Result<RowKind, String> {
     match pb::RowKind::try_from(raw) {
         Ok(pb::RowKind::Version) => Ok(RowKind::Version),
         Ok(pb::RowKind::Record) => Ok(RowKind::Record),
-        Ok(pb::RowKind::Unspecified) | Err(_) => Err(format!("a row of the unknown kind {raw}")),
+        Ok(pb::RowKind::Unspecified) | Err(_) => Err(format!("unknown row kind {raw}")),
     }
 }
 
-pub(super) fn encode_sum(sum: RowSum) -> pb::RowSum {
+pub(super) fn encode_checksum(sum: RowSum) -> pb::RowSum {
     pb::RowSum { hash_high: (sum.hash >> 64) as u64, hash_low: sum.hash as u64, rows: sum.rows }
 }
 
-pub(super) fn decode_sum(sum: pb::RowSum) -> RowSum {
+pub(super) fn decode_checksum(sum: pb::RowSum) -> RowSum {
     RowSum { hash: u128::from(sum.hash_high) << 64 | u128::from(sum.hash_low), rows: sum.rows }
 }
 
@@ -172,7 +172,7 @@ fn range(range: Option<pb::Range>) -> Result<Interval, String> {
     decode_range(range).map_err(|error| error.to_string())
 }
 
-/// Adds what is remembered of moves to a stored state.
+/// Encodes `moves` into a group state message.
 pub fn encode_moves(moves: &Moves, state: &mut pb::GroupState) {
     state.sources = moves.sources.iter().map(encode_source).collect();
     state.imports = moves.imports.iter().map(encode_import).collect();
@@ -186,10 +186,10 @@ pub fn encode_moves(moves: &Moves, state: &mut pb::GroupState) {
     state.released = moves.released.iter().map(released).collect();
 }
 
-/// Takes what is remembered of moves out of a stored state.
+/// Decodes the move state, taking its fields out of a group state message.
 ///
 /// # Errors
-/// What is wrong with it.
+/// If the message is malformed.
 pub fn decode_moves(state: &mut pb::GroupState) -> Result<Moves, String> {
     let released = |released: pb::ReleasedInterval| {
         Ok::<_, String>(Released {
@@ -224,7 +224,7 @@ pub(super) fn encode_source(source: &SourceJob) -> pb::SourceJob {
         safe_point: source.safe_point.raw(),
         tracked_rows: source.tracked_rows,
         tracked_bytes: source.tracked_bytes,
-        change: Some(encode_sum(source.change)),
+        change: Some(encode_checksum(source.change)),
         fence: fence.into(),
         fenced_in: source.fenced_in.0,
         fenced_at: source.fenced_at,
@@ -238,7 +238,7 @@ pub(super) fn decode_source(message: pb::SourceJob) -> Result<SourceJob, String>
         Ok(pb::Fence::Written) => Fence::Written,
         Ok(pb::Fence::Sealed) => Fence::Sealed,
         Ok(pb::Fence::Read) => Fence::Read,
-        Err(_) => return Err(format!("the unknown fence {}", message.fence)),
+        Err(_) => return Err(format!("unknown fence {}", message.fence)),
     };
     Ok(SourceJob {
         job: JobId(message.job_id),
@@ -250,7 +250,7 @@ pub(super) fn decode_source(message: pb::SourceJob) -> Result<SourceJob, String>
         safe_point: Timestamp::from_raw(message.safe_point),
         tracked_rows: message.tracked_rows,
         tracked_bytes: message.tracked_bytes,
-        change: message.change.map(decode_sum).unwrap_or_default(),
+        change: message.change.map(decode_checksum).unwrap_or_default(),
         fence,
         fenced_in: JobEpoch(message.fenced_in),
         fenced_at: message.fenced_at,
@@ -275,7 +275,7 @@ pub(super) fn encode_import(import: &ImportJob) -> pb::ImportJob {
         versions: stream(&import.versions),
         records: stream(&import.records),
         tracked: import.tracked,
-        sum: Some(encode_sum(import.sum)),
+        sum: Some(encode_checksum(import.sum)),
         bytes: import.bytes,
         highest: import.highest.raw(),
         phase: phase.into(),
@@ -288,7 +288,7 @@ pub(super) fn decode_import(message: pb::ImportJob) -> Result<ImportJob, String>
         Ok(pb::ImportPhase::Open) => ImportPhase::Open,
         Ok(pb::ImportPhase::Closed) => ImportPhase::Closed,
         Ok(pb::ImportPhase::Differs) => ImportPhase::Differs,
-        Err(_) => return Err(format!("the unknown phase {} of an import", message.phase)),
+        Err(_) => return Err(format!("unknown import phase {}", message.phase)),
     };
     let stream = |stream: Option<pb::CopyStream>| {
         let pb::CopyStream { cursor, done } = stream.unwrap_or_default();
@@ -304,7 +304,7 @@ pub(super) fn decode_import(message: pb::ImportJob) -> Result<ImportJob, String>
         versions: stream(message.versions),
         records: stream(message.records),
         tracked: message.tracked,
-        sum: message.sum.map(decode_sum).unwrap_or_default(),
+        sum: message.sum.map(decode_checksum).unwrap_or_default(),
         bytes: message.bytes,
         highest: Timestamp::from_raw(message.highest),
         phase,

@@ -1,4 +1,4 @@
-//! `drover.storage.v1.OutcomeRecord`: what an operation with an idempotency key came to.
+//! `drover.storage.v1.OutcomeRecord`: the outcome of an operation with an idempotency key.
 
 use bytes::Bytes;
 use drover_hlc::Timestamp;
@@ -9,19 +9,21 @@ use prost::Message;
 
 use crate::ApplyError;
 
-/// An idempotency record. Write-once; removed by an entry when the record horizon has passed `not_after`.
+/// An idempotency record. It is written once, and a log entry removes it after the record horizon reaches `not_after`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OutcomeRecord {
-    /// Of the operation; zero in a record that a settle left, which answers every operation alike.
+    /// The operation's fingerprint. It is zero if a settle wrote the record, which then refuses every write with that
+    /// key.
     pub fingerprint: u64,
-    /// The operation's own.
+    /// The operation's `not_after` deadline.
     pub not_after: Timestamp,
-    /// The first and only outcome. A failed compare keeps the timestamps of what it met, not the value.
+    /// The operation's final outcome. A failed compare stores the timestamps of the version it found, but not the
+    /// value.
     pub outcome: Outcome,
 }
 
 impl OutcomeRecord {
-    /// The stored bytes.
+    /// Encodes the record for storage.
     pub fn encode(&self) -> Bytes {
         let outcome = match &self.outcome {
             Outcome::Written { commit_ts } => PbOutcome::Written(pb::WrittenOutcome { commit_ts: commit_ts.raw() }),
@@ -46,10 +48,10 @@ impl OutcomeRecord {
         pb::OutcomeRecord { fingerprint: self.fingerprint, not_after, outcome: Some(outcome) }.encode_to_vec().into()
     }
 
-    /// Reads stored bytes.
+    /// Decodes a stored record.
     ///
     /// # Errors
-    /// [`ApplyError::Corrupt`] if the bytes are no such record.
+    /// [`ApplyError::Corrupt`] if the bytes are not a valid record.
     pub fn decode(bytes: Bytes) -> Result<Self, ApplyError> {
         let corrupt = |why: String| ApplyError::Corrupt { what: "idempotency record", why };
         let message = pb::OutcomeRecord::decode(bytes).map_err(|e| corrupt(e.to_string()))?;
@@ -83,11 +85,11 @@ mod tests {
 
     #[test]
     fn golden_bytes_of_every_outcome() {
-        let met = Versioned { value: Bytes::new(), commit_ts: ts(3), expire_at: Some(ts(4)) };
+        let found = Versioned { value: Bytes::new(), commit_ts: ts(3), expire_at: Some(ts(4)) };
         let table: [(Outcome, &[u8]); 6] = [
             (Outcome::Written { commit_ts: ts(3) }, &[0x1a, 2, 8, 3]),
             (Outcome::CompareFailed { current: None }, &[0x22, 0]),
-            (Outcome::CompareFailed { current: Some(met) }, &[0x22, 6, 8, 1, 16, 3, 24, 4]),
+            (Outcome::CompareFailed { current: Some(found) }, &[0x22, 6, 8, 1, 16, 3, 24, 4]),
             (Outcome::RangeDeleted { commit_ts: ts(3), deleted: 2, resume: None }, &[0x2a, 4, 8, 3, 16, 2]),
             (
                 Outcome::RangeDeleted { commit_ts: ts(3), deleted: 0, resume: Some("k".into()) },
@@ -105,10 +107,10 @@ mod tests {
 
     #[test]
     fn a_recorded_compare_keeps_no_value() {
-        let met = Versioned { value: "secret".into(), commit_ts: ts(3), expire_at: None };
-        let outcome = Outcome::CompareFailed { current: Some(met.clone()) };
+        let found = Versioned { value: "secret".into(), commit_ts: ts(3), expire_at: None };
+        let outcome = Outcome::CompareFailed { current: Some(found.clone()) };
         let record = OutcomeRecord { fingerprint: 1, not_after: ts(2), outcome };
-        let kept = Versioned { value: Bytes::new(), ..met };
+        let kept = Versioned { value: Bytes::new(), ..found };
         let read = OutcomeRecord::decode(record.encode()).unwrap();
         assert_eq!(read.outcome, Outcome::CompareFailed { current: Some(kept) });
     }

@@ -10,7 +10,7 @@ use super::moving;
 use crate::ApplyError;
 use crate::state::{GroupState, OracleCeiling, OwnedInterval};
 
-/// The stored bytes.
+/// Encodes the state for storage.
 pub fn encode(state: &GroupState) -> Vec<u8> {
     let mut message = pb::GroupState {
         bootstrapped: state.bootstrapped,
@@ -27,10 +27,10 @@ pub fn encode(state: &GroupState) -> Vec<u8> {
     message.encode_to_vec()
 }
 
-/// Reads stored bytes; without bytes the group is new.
+/// Decodes a stored state. `None` yields the state of a new group.
 ///
 /// # Errors
-/// [`ApplyError::Corrupt`] if the bytes are no valid state.
+/// [`ApplyError::Corrupt`] if the bytes are not a valid state.
 pub fn decode(bytes: Option<&[u8]>) -> Result<GroupState, ApplyError> {
     let Some(bytes) = bytes else { return Ok(GroupState::default()) };
     let corrupt = |why: String| ApplyError::Corrupt { what: "group state", why };

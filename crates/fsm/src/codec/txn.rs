@@ -1,4 +1,4 @@
-//! What is stored of transactions: locks (`drover.storage.v1.TxnLock`), outcomes (`TxnRecord`) and the markers of participants
+//! Stored transaction state: locks (`drover.storage.v1.TxnLock`), outcomes (`TxnRecord`) and participant markers
 //! (`TxnMarker`).
 
 use bytes::Bytes;
@@ -13,57 +13,57 @@ use crate::ApplyError;
 /// A lock on one key.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Lock {
-    /// Who holds it.
+    /// The transaction attempt that holds the lock.
     pub txn: TxnRef,
     /// The key under which the holder's outcome is recorded.
     pub primary: Bytes,
-    /// The snapshot that the holder reads.
+    /// The holder's snapshot timestamp.
     pub start_ts: Timestamp,
-    /// When it may be rolled back.
+    /// The time from which other requests may roll the holder back.
     pub expire_at: Timestamp,
-    /// Of all mutations of the holder.
+    /// The fingerprint of all the holder's mutations.
     pub fingerprint: u64,
-    /// What the key becomes if the holder commits.
+    /// The update to apply if the holder commits.
     pub update: Update,
 }
 
-/// What became of a transaction, as far as its primary's group knows.
+/// A transaction's outcome, as recorded by the group that owns its primary.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TxnRecord {
-    /// The snapshot that it reads. The record may be removed when the horizon has passed it.
+    /// The transaction's snapshot timestamp. The record may be removed once the horizon reaches it.
     pub start_ts: Timestamp,
-    /// What became of it.
+    /// The recorded outcome.
     pub state: TxnState,
 }
 
-/// What became of a transaction.
+/// The outcome of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TxnState {
-    /// Committed, for good.
+    /// The transaction committed. This state is final.
     Committed {
-        /// By this attempt.
+        /// The attempt that committed.
         attempt: Attempt,
-        /// The timestamp of all that it wrote.
+        /// The commit timestamp of all the transaction's writes.
         commit_ts: Timestamp,
-        /// Of its mutations.
+        /// The fingerprint of the transaction's mutations.
         fingerprint: u64,
-        /// Keys elsewhere whose locks may not be resolved yet.
+        /// Keys in other groups whose locks may still be unresolved.
         remote: Vec<Bytes>,
     },
-    /// No attempt up to this one commits.
+    /// No attempt up to and including `through` can commit.
     RolledBack { through: Attempt },
 }
 
-/// What a participant remembers of an attempt whose locks it has resolved.
+/// A participant's record that it has resolved an attempt's locks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TxnMarker {
-    /// The snapshot that the transaction reads. The marker may be removed when the horizon has passed it.
+    /// The transaction's snapshot timestamp. The marker may be removed once the horizon reaches it.
     pub start_ts: Timestamp,
-    /// The attempt.
+    /// The resolved attempt.
     pub attempt: Attempt,
-    /// Set if it was committed.
+    /// The commit timestamp, or `None` if the attempt was rolled back.
     pub commit_ts: Option<Timestamp>,
-    /// Of all its mutations, if a lock of it was there to tell.
+    /// The fingerprint of the transaction's mutations, if the participant had a lock to copy it from.
     pub fingerprint: Option<u64>,
 }
 
@@ -72,7 +72,7 @@ fn corrupt(what: &'static str) -> impl Fn(String) -> ApplyError {
 }
 
 impl Lock {
-    /// The stored bytes.
+    /// Encodes the lock for storage.
     pub fn encode(&self) -> Bytes {
         let (put_value, ttl_ms) = encode_update(&self.update);
         pb::TxnLock {
@@ -89,10 +89,10 @@ impl Lock {
         .into()
     }
 
-    /// Reads stored bytes.
+    /// Decodes a stored lock.
     ///
     /// # Errors
-    /// [`ApplyError::Corrupt`] if the bytes are no lock.
+    /// [`ApplyError::Corrupt`] if the bytes are not a valid lock.
     pub fn decode(bytes: Bytes) -> Result<Self, ApplyError> {
         let corrupt = corrupt("lock");
         let lock = pb::TxnLock::decode(bytes).map_err(|e| corrupt(e.to_string()))?;
@@ -108,12 +108,12 @@ impl Lock {
         })
     }
 
-    /// What others are told of it, as the lock on `key`.
+    /// Describes this lock on `key` for other requests.
     pub fn info(&self, key: Bytes) -> LockInfo {
         LockInfo {
             key,
             txn: self.txn,
-            // Not as a part of the row: whoever waits would keep the value in memory.
+            // Copy the primary. A slice of the row would make every waiter keep the value in memory.
             primary: Bytes::copy_from_slice(&self.primary),
             start_ts: self.start_ts,
             expire_at: self.expire_at,
@@ -122,7 +122,7 @@ impl Lock {
 }
 
 impl TxnRecord {
-    /// The stored bytes.
+    /// Encodes the record for storage.
     pub fn encode(&self) -> Bytes {
         let state = match &self.state {
             TxnState::Committed { attempt, commit_ts, fingerprint, remote } => {
@@ -138,10 +138,10 @@ impl TxnRecord {
         pb::TxnRecord { start_ts: self.start_ts.raw(), state: Some(state) }.encode_to_vec().into()
     }
 
-    /// Reads stored bytes.
+    /// Decodes a stored record.
     ///
     /// # Errors
-    /// [`ApplyError::Corrupt`] if the bytes are no such record.
+    /// [`ApplyError::Corrupt`] if the bytes are not a valid record.
     pub fn decode(bytes: Bytes) -> Result<Self, ApplyError> {
         let corrupt = corrupt("transaction record");
         let record = pb::TxnRecord::decode(bytes).map_err(|e| corrupt(e.to_string()))?;
@@ -158,7 +158,7 @@ impl TxnRecord {
         Ok(Self { start_ts: Timestamp::from_raw(record.start_ts), state })
     }
 
-    /// Whether nothing is left to be done about it.
+    /// Whether the record lists no remote locks that still need resolving.
     pub fn is_settled(&self) -> bool {
         match &self.state {
             TxnState::Committed { remote, .. } => remote.is_empty(),
@@ -168,7 +168,7 @@ impl TxnRecord {
 }
 
 impl TxnMarker {
-    /// The stored bytes.
+    /// Encodes the marker for storage.
     pub fn encode(&self) -> Bytes {
         let attempt = Some(encode_attempt(self.attempt));
         let commit_ts = self.commit_ts.map(Timestamp::raw);
@@ -176,10 +176,10 @@ impl TxnMarker {
         pb::TxnMarker { start_ts, attempt, commit_ts, fingerprint }.encode_to_vec().into()
     }
 
-    /// Reads stored bytes.
+    /// Decodes a stored marker.
     ///
     /// # Errors
-    /// [`ApplyError::Corrupt`] if the bytes are no marker.
+    /// [`ApplyError::Corrupt`] if the bytes are not a valid marker.
     pub fn decode(bytes: Bytes) -> Result<Self, ApplyError> {
         let corrupt = corrupt("transaction marker");
         let marker = pb::TxnMarker::decode(bytes).map_err(|e| corrupt(e.to_string()))?;
@@ -201,17 +201,17 @@ mod tests {
     use crate::state::tests::ts;
 
     const ATTEMPT: Attempt = Attempt { number: 2, coordinator: 3 };
-    /// An attempt as a message, with its length.
+    /// The length-prefixed encoding of `ATTEMPT`.
     const GOLDEN_ATTEMPT: [u8; 12] = [11, 8, 2, 17, 3, 0, 0, 0, 0, 0, 0, 0];
 
     #[test]
-    fn who_waits_for_a_lock_keeps_nothing_of_its_value_in_memory() {
+    fn lock_info_does_not_retain_the_locked_value() {
         let txn = TxnRef { id: TxnId([7; 16]), attempt: ATTEMPT };
         let update = Update::Put { value: vec![0; 1 << 20].into(), ttl_ms: None };
         let lock = Lock { txn, primary: "p".into(), start_ts: ts(5), expire_at: ts(6), fingerprint: 9, update };
         let row = lock.encode();
-        let told = Lock::decode(row.clone()).unwrap().info("k".into());
-        assert!(row.is_unique(), "{told:?}");
+        let info = Lock::decode(row.clone()).unwrap().info("k".into());
+        assert!(row.is_unique(), "{info:?}");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Refuses requests that were routed by a map under which this group was not the owner.
+//! Refuses requests that were routed with a catalog version from before this group became the owner.
 
 use drover_guards::{self as guards, Guard};
 use drover_keys::CatalogVersion;
@@ -6,12 +6,11 @@ use drover_kv::Refusal;
 
 use crate::state::OwnedInterval;
 
-/// Lets a request pass whose `observed` catalog version is at or above the version at which the ownership of each of
-/// `owned` began.
+/// Checks that the `observed` catalog version is at or above the acquired version of every interval in `owned`.
 ///
 /// # Errors
-/// [`Refusal::StaleRoute`] if it is older, or absent.
-pub fn judge(owned: &[OwnedInterval], observed: Option<CatalogVersion>) -> Result<(), Refusal> {
+/// [`Refusal::StaleRoute`] if `observed` is older or absent.
+pub fn check(owned: &[OwnedInterval], observed: Option<CatalogVersion>) -> Result<(), Refusal> {
     let acquired = owned.iter().map(|o| o.acquired_version).max().unwrap_or_default();
     match observed {
         Some(version) if version >= acquired || !guards::on(Guard::ComposedGate) => Ok(()),
@@ -19,6 +18,10 @@ pub fn judge(owned: &[OwnedInterval], observed: Option<CatalogVersion>) -> Resul
         Some(_) | None => Err(Refusal::StaleRoute { acquired_version: acquired }),
     }
 }
+
+// Name in release 0.2.
+#[doc(hidden)]
+pub use check as judge;
 
 #[cfg(test)]
 mod tests {
@@ -34,17 +37,17 @@ mod tests {
             ("newer", Some(8), true),
         ];
         for (case, observed, passes) in table {
-            let got = judge(&[owned("a", "b", 7)], observed.map(CatalogVersion));
+            let got = check(&[owned("a", "b", 7)], observed.map(CatalogVersion));
             let expect = if passes { Ok(()) } else { Err(Refusal::StaleRoute { acquired_version: CatalogVersion(7) }) };
             assert_eq!(got, expect, "{case}");
         }
     }
 
     #[test]
-    fn the_youngest_ownership_of_a_wide_footprint_decides() {
+    fn the_highest_acquired_version_in_a_footprint_applies() {
         let wide = [owned("a", "b", 3), owned("b", "c", 9), owned("c", "d", 5)];
         let stale = Err(Refusal::StaleRoute { acquired_version: CatalogVersion(9) });
-        assert_eq!(judge(&wide, Some(CatalogVersion(8))), stale);
-        assert_eq!(judge(&wide, Some(CatalogVersion(9))), Ok(()));
+        assert_eq!(check(&wide, Some(CatalogVersion(8))), stale);
+        assert_eq!(check(&wide, Some(CatalogVersion(9))), Ok(()));
     }
 }

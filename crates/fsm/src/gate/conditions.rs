@@ -1,12 +1,12 @@
-//! What depends on the rows themselves: foreign locks, and what a compare-and-set expects.
+//! Checks that depend on the rows: other transactions' locks, and compare-and-set expectations.
 
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_kv::{Expectation, LockInfo, Refusal, Versioned};
 use drover_mvcc::Stored;
 
-/// The value that a read at `at` sees, given the newest version at or below `at`. A tombstone, an expired version and
-/// nothing are alike: garbage collection may turn each into the next.
+/// Returns the value visible at `at`, given the newest version at or below `at`. A tombstone, an expired version and a
+/// missing version are equivalent, because garbage collection may turn one into another.
 pub fn live(version: Option<(Timestamp, Stored)>, at: Timestamp) -> Option<Versioned> {
     match version? {
         (_, Stored::Tombstone) => None,
@@ -15,7 +15,7 @@ pub fn live(version: Option<(Timestamp, Stored)>, at: Timestamp) -> Option<Versi
     }
 }
 
-/// Refuses if a lock stands on a key of the footprint; `locked` is the first such lock.
+/// Refuses if a key in the footprint is locked. `locked` is the first such lock.
 ///
 /// # Errors
 /// [`Refusal::Locked`].
@@ -26,7 +26,7 @@ pub fn unlocked(locked: Option<LockInfo>) -> Result<(), Refusal> {
     }
 }
 
-/// Whether `current`, the live value, is what a compare-and-set expects.
+/// Whether the live value `current` meets a compare-and-set expectation.
 pub fn holds(expect: &Expectation, current: Option<&Versioned>) -> bool {
     match (expect, current) {
         (Expectation::Absent, current) => current.is_none(),
@@ -49,7 +49,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tombstone_an_expired_value_and_nothing_count_alike() {
+    fn tombstones_and_expired_values_count_as_absent() {
         use Expectation::{Absent, Present, Value, Version};
         let nothing = [None, Some((ts(3), Stored::Tombstone)), put("v", 3, Some(10)), put("v", 3, Some(9))];
         for version in nothing {

@@ -1,4 +1,4 @@
-//! Refuses writes into a range that is about to change hands.
+//! Refuses writes to a range that is fenced for cutover.
 
 use drover_guards::{self as guards, Guard};
 use drover_keys::Interval;
@@ -7,23 +7,23 @@ use drover_kv::Refusal;
 use crate::moving::Fence;
 use crate::state::GroupState;
 
-/// When to look again: a fence stands for some ten milliseconds.
+/// The retry delay to suggest. A fence typically lasts tens of milliseconds.
 const RETRY_AFTER_MS: u64 = 10;
 
-/// What is to be written.
+/// The class of a write, which determines the fence level that blocks it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Class {
     /// A write or a prepare.
     New,
-    /// The end of a transaction that has prepared, or the word that it has none: how a fence drains.
+    /// A step that ends a prepared transaction or keeps it alive. These steps let a fenced range drain its locks.
     Settling,
 }
 
-/// Lets a write of `class` pass that no fence in the way of `footprint` holds back.
+/// Checks that no fence overlapping `footprint` blocks writes of `class`.
 ///
 /// # Errors
 /// [`Refusal::RouteFenced`].
-pub fn judge(state: &GroupState, footprint: &Interval, class: Class) -> Result<(), Refusal> {
+pub fn check(state: &GroupState, footprint: &Interval, class: Class) -> Result<(), Refusal> {
     let held_from = match class {
         Class::New => Fence::Written,
         Class::Settling => Fence::Sealed,
@@ -35,6 +35,10 @@ pub fn judge(state: &GroupState, footprint: &Interval, class: Class) -> Result<(
     }
 }
 
+// Name in release 0.2.
+#[doc(hidden)]
+pub use check as judge;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -42,9 +46,9 @@ mod tests {
     use crate::state::tests::{interval, owned, state};
 
     #[test]
-    fn a_fence_holds_back_new_writes_and_a_sealed_range_all() {
+    fn a_fence_blocks_new_writes_and_a_seal_blocks_all() {
         let refused = Err(Refusal::RouteFenced { retry_after_ms: RETRY_AFTER_MS });
-        // How far c..f is closed; then a new write and the end of a transaction.
+        // Columns: the fence on c..f, whether a new write passes, whether a settling step passes.
         let table = [
             (Fence::Open, true, true),
             (Fence::Written, false, true),
@@ -57,8 +61,8 @@ mod tests {
             for (start, end, inside) in [("a", "c", false), ("b", "c\0", true), ("d", "e", true), ("f", "", false)] {
                 let footprint = interval(start, end);
                 let expect = |passes: bool| if passes || !inside { Ok(()) } else { refused.clone() };
-                assert_eq!(judge(&state, &footprint, Class::New), expect(new), "{fence:?} {footprint}");
-                assert_eq!(judge(&state, &footprint, Class::Settling), expect(settling), "{fence:?} {footprint}");
+                assert_eq!(check(&state, &footprint, Class::New), expect(new), "{fence:?} {footprint}");
+                assert_eq!(check(&state, &footprint, Class::Settling), expect(settling), "{fence:?} {footprint}");
             }
         }
     }

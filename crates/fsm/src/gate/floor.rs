@@ -1,4 +1,4 @@
-//! Refuses commit timestamps that are not above all that has been served.
+//! Refuses commit timestamps that are not above everything already served.
 
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
@@ -6,28 +6,28 @@ use drover_kv::Refusal;
 
 use crate::state::{GroupState, OwnedInterval};
 
-/// Whether the newest version of the footprint's keys has to be looked up. At a timestamp above every version of the
-/// group there is nothing to find.
+/// Whether the caller must look up the newest version of the footprint's keys. The lookup is unnecessary if `commit_ts`
+/// is above every version in the group.
 pub fn needs_newest(state: &GroupState, commit_ts: Timestamp) -> bool {
     commit_ts <= state.max_commit_ts
 }
 
-/// Takes note of a version, for [`needs_newest`].
+/// Records the timestamp of a new version for [`needs_newest`].
 pub fn note_written(state: &mut GroupState, commit_ts: Timestamp) {
     if guards::on(Guard::MaxCommitTs) {
         state.max_commit_ts = state.max_commit_ts.max(commit_ts);
     }
 }
 
-/// Lets a commit timestamp pass that is above `read_floor`, above floor and safe point of each of `owned`, and above
-/// `newest`, the newest version of the keys (`None`: there is none, or none can be in the way).
+/// Checks that `commit_ts` is above `read_floor`, above the floor and safe point of every interval in `owned`, and
+/// above `newest`. `newest` is the newest version of the keys, or `None` if no version can conflict.
 ///
-/// The answer does not depend on garbage collection: a version that may be gone lies at or below the safe point, and
-/// the safe point alone then refuses, with a floor at least as high.
+/// The result does not depend on garbage collection. A collectable version is at or below the safe point, so the safe
+/// point alone refuses the same writes, with a floor at least as high.
 ///
 /// # Errors
-/// [`Refusal::TimestampTooLow`] with the highest of them.
-pub fn judge(
+/// [`Refusal::TimestampTooLow`], with the highest of these floors.
+pub fn check(
     state: &GroupState,
     owned: &[OwnedInterval],
     newest: Option<Timestamp>,
@@ -44,13 +44,21 @@ pub fn judge(
     if commit_ts > floor { Ok(()) } else { Err(Refusal::TimestampTooLow { floor }) }
 }
 
-/// Lets a lock become a version below every floor: that was decided before.
+/// Allows a lock to commit below any floor, because its commit timestamp was decided earlier.
 ///
 /// # Errors
-/// Only without the guard, as for [`judge`].
-pub fn judge_settling(state: &GroupState, owned: &[OwnedInterval], commit_ts: Timestamp) -> Result<(), Refusal> {
-    if guards::on(Guard::SettlingIsExempt) { Ok(()) } else { judge(state, owned, None, commit_ts) }
+/// Only if the guard is disabled; see [`check`].
+pub fn check_settling(state: &GroupState, owned: &[OwnedInterval], commit_ts: Timestamp) -> Result<(), Refusal> {
+    if guards::on(Guard::SettlingIsExempt) { Ok(()) } else { check(state, owned, None, commit_ts) }
 }
+
+// Name in release 0.2.
+#[doc(hidden)]
+pub use check as judge;
+
+// Name in release 0.2.
+#[doc(hidden)]
+pub use check_settling as judge_settling;
 
 #[cfg(test)]
 mod tests {
@@ -61,10 +69,10 @@ mod tests {
     fn a_commit_must_lie_strictly_above_every_floor() {
         // floor_ts, safe_point, read_floor, newest, commit, expected floor of a refusal
         let table = [
-            ("nothing in the way", 0, 0, 0, None, 1, None),
+            ("no floors", 0, 0, 0, None, 1, None),
             ("zero is never a commit timestamp", 0, 0, 0, None, 0, Some(0)),
-            ("at the floor of the ownership", 5, 0, 0, None, 5, Some(5)),
-            ("above the floor of the ownership", 5, 0, 0, None, 6, None),
+            ("at the ownership floor", 5, 0, 0, None, 5, Some(5)),
+            ("above the ownership floor", 5, 0, 0, None, 6, None),
             ("at the safe point", 0, 5, 0, None, 5, Some(5)),
             ("above the safe point", 0, 5, 0, None, 6, None),
             ("at the read floor", 0, 0, 5, None, 5, Some(5)),
@@ -79,16 +87,16 @@ mod tests {
             let owned = OwnedInterval { floor_ts: ts(floor_ts), safe_point: ts(safe_point), ..owned("a", "b", 1) };
             let state = GroupState { read_floor: ts(read_floor), ..state(vec![owned.clone()]) };
             let expect = refused.map_or(Ok(()), |floor| Err(Refusal::TimestampTooLow { floor: ts(floor) }));
-            assert_eq!(judge(&state, &[owned], newest.map(ts), ts(commit)), expect, "{case}");
+            assert_eq!(check(&state, &[owned], newest.map(ts), ts(commit)), expect, "{case}");
         }
     }
 
     #[test]
-    fn one_high_floor_of_a_wide_footprint_is_enough() {
+    fn the_highest_floor_in_a_footprint_applies() {
         let high = OwnedInterval { floor_ts: ts(8), ..owned("b", "c", 1) };
         let wide = [owned("a", "b", 1), high];
-        assert!(judge(&state(wide.to_vec()), &wide, None, ts(8)).is_err());
-        assert!(judge(&state(wide.to_vec()), &wide, None, ts(9)).is_ok());
+        assert!(check(&state(wide.to_vec()), &wide, None, ts(8)).is_err());
+        assert!(check(&state(wide.to_vec()), &wide, None, ts(9)).is_ok());
     }
 
     #[test]

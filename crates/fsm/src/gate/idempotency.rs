@@ -1,4 +1,5 @@
-//! Answers again what has been answered; refuses what was settled or may have been forgotten.
+//! Returns the recorded outcome to a retry, and refuses operations that were settled or whose record may have been
+//! removed.
 
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
@@ -6,29 +7,30 @@ use drover_kv::{Idempotency, OpResult, Outcome, Refusal};
 
 use crate::codec::record::OutcomeRecord;
 
-/// Which way an operation with an idempotency key goes.
+/// The gate's decision for an operation with an idempotency key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
-    /// There is no outcome yet: judge and apply it, and record its outcome.
+    /// No outcome is recorded. Run the remaining gates, apply the operation and record its outcome.
     Proceed,
-    /// This is the answer.
+    /// Return this result without applying the operation.
     Answer(OpResult),
 }
 
-/// What an operation that carries an idempotency key is.
+/// The kind of operation that carries an idempotency key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Attempt {
-    /// A write, with the fingerprint of what it does.
+    /// A write, with its fingerprint and commit timestamp.
     Write { fingerprint: u64, commit_ts: Timestamp },
     /// A settle of the write that carries the key.
     Settle,
 }
 
-/// Judges an operation whose key is `idempotency` and whose recorded outcome is `recorded`.
+/// Checks an operation against `recorded`, the record stored under its idempotency key.
 ///
-/// A record outlives its `not_after` until an entry removes it, so a recorded outcome is answered whatever the
-/// horizon says; without a record, at or below the horizon nobody can tell any more.
-pub fn judge(
+/// A record outlives its `not_after` until an entry removes it, so the gate returns a recorded outcome regardless of
+/// the horizon. If there is no record and `not_after` is at or below the horizon, the outcome can no longer be
+/// determined.
+pub fn check(
     attempt: Attempt,
     idempotency: &Idempotency,
     recorded: Option<&OutcomeRecord>,
@@ -54,6 +56,10 @@ pub fn judge(
     }
 }
 
+// Name in release 0.2.
+#[doc(hidden)]
+pub use check as judge;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -64,38 +70,38 @@ mod tests {
     }
 
     #[test]
-    fn the_first_answer_is_the_only_one() {
+    fn the_first_recorded_outcome_is_final() {
         use Attempt::Settle;
         let written = Outcome::Written { commit_ts: ts(3) };
         let failed = Outcome::CompareFailed { current: None };
         let record =
             |outcome: &Outcome| Some(OutcomeRecord { fingerprint: 7, not_after: ts(10), outcome: outcome.clone() });
-        let answer = |outcome: &Outcome| Verdict::Answer(Ok(outcome.clone()));
+        let replayed = |outcome: &Outcome| Verdict::Answer(Ok(outcome.clone()));
         let refused = |refusal| Verdict::Answer(Err(refusal));
         let expired = || refused(Refusal::IdempotencyExpired { not_after: ts(10) });
         let settled = Outcome::Settled;
         // attempt, record, horizon, verdict
         let table = [
             ("a first attempt", write(7, 5), None, 0, Verdict::Proceed),
-            ("at its last moment", write(7, 10), None, 9, Verdict::Proceed),
-            ("past its last moment", write(7, 11), None, 0, expired()),
+            ("at not_after", write(7, 10), None, 9, Verdict::Proceed),
+            ("past not_after", write(7, 11), None, 0, expired()),
             ("records may have been removed", write(7, 5), None, 10, expired()),
-            ("a retry", write(7, 5), record(&written), 0, answer(&written)),
-            ("a retry of a failed compare", write(7, 5), record(&failed), 0, answer(&failed)),
-            ("a retry past the last moment", write(7, 11), record(&written), 0, answer(&written)),
-            ("a retry whose record may go, and has not", write(7, 5), record(&written), 10, answer(&written)),
+            ("a retry", write(7, 5), record(&written), 0, replayed(&written)),
+            ("a retry of a failed compare", write(7, 5), record(&failed), 0, replayed(&failed)),
+            ("a retry past not_after", write(7, 11), record(&written), 0, replayed(&written)),
+            ("a retry with a removable record", write(7, 5), record(&written), 10, replayed(&written)),
             ("another operation", write(8, 5), record(&written), 0, refused(Refusal::IdempotencyReused)),
             ("a late attempt after a settle", write(7, 5), record(&settled), 0, refused(Refusal::IdempotencySettled)),
-            ("whatever it is", write(8, 99), record(&settled), 99, refused(Refusal::IdempotencySettled)),
-            ("a settle of nothing", Settle, None, 0, Verdict::Proceed),
-            ("a settle of something forgotten", Settle, None, 10, expired()),
-            ("a settle of a write", Settle, record(&written), 0, answer(&written)),
-            ("a settle of a failed compare", Settle, record(&failed), 99, answer(&failed)),
-            ("a second settle", Settle, record(&settled), 0, answer(&settled)),
+            ("any write after a settle", write(8, 99), record(&settled), 99, refused(Refusal::IdempotencySettled)),
+            ("a settle without a record", Settle, None, 0, Verdict::Proceed),
+            ("a settle at the horizon", Settle, None, 10, expired()),
+            ("a settle of a write", Settle, record(&written), 0, replayed(&written)),
+            ("a settle of a failed compare", Settle, record(&failed), 99, replayed(&failed)),
+            ("a second settle", Settle, record(&settled), 0, replayed(&settled)),
         ];
         let idempotency = Idempotency { key: "k".into(), not_after: ts(10) };
         for (case, attempt, recorded, horizon, expect) in table {
-            assert_eq!(judge(attempt, &idempotency, recorded.as_ref(), ts(horizon)), expect, "{case}");
+            assert_eq!(check(attempt, &idempotency, recorded.as_ref(), ts(horizon)), expect, "{case}");
         }
     }
 }

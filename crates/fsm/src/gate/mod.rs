@@ -1,16 +1,17 @@
-//! The gates: what turns an operation away, each a pure function in a file of its own with the table of its cases.
+//! Gates are the checks that can refuse an operation. Each is a pure function in its own file, with a table of test
+//! cases.
 //!
-//! | gate | judges | answer |
+//! | gate | checks | result |
 //! |---|---|---|
-//! | [`owner`] | whether the group owns all of the footprint, and keeps it | `RouteMoved`, `CutoverPending` |
-//! | [`idempotency`] | whether the operation has been answered, settled or forgotten | the first answer, `Idempotency…` |
-//! | [`composed`] | by which map the operation was routed | `StaleRoute` |
-//! | [`fence`] | whether the range is about to change hands | `RouteFenced` |
-//! | [`floor`] | whether the commit timestamp is above all that has been served | `TimestampTooLow` |
-//! | [`conditions`] | foreign locks, and what a compare-and-set expects | `Locked`, a failed compare |
-//! | [`txn`] | steps of transactions: recorded outcomes, the age of the snapshot, locks, the read set | the outcome, `Txn…`, `Locked`, `Conflict` |
+//! | [`owner`] | that the group owns the whole footprint and is not cutting it over | `RouteMoved`, `CutoverPending` |
+//! | [`idempotency`] | whether the operation is recorded, settled or expired | the recorded outcome, `Idempotency…` |
+//! | [`composed`] | the catalog version that routed the operation | `StaleRoute` |
+//! | [`fence`] | whether the range is fenced for cutover | `RouteFenced` |
+//! | [`floor`] | that the commit timestamp is above everything already served | `TimestampTooLow` |
+//! | [`conditions`] | other transactions' locks, compare-and-set expectations | `Locked`, a failed compare |
+//! | [`txn`] | a transaction's outcome, snapshot age, locks and read set | the outcome, `Txn…`, `Locked`, `Conflict` |
 //!
-//! Apply calls them in this order; nothing in here reads anything but its arguments.
+//! Apply calls the gates in this order. A gate reads only its arguments.
 
 pub mod composed;
 pub mod conditions;

@@ -1,4 +1,4 @@
-//! Refuses what this group does not own now, in part or in whole, and what it is giving up.
+//! Refuses operations on keys that this group does not own or is cutting over.
 
 use std::borrow::Cow;
 
@@ -9,12 +9,12 @@ use drover_kv::{Refusal, RouteHint};
 use crate::moving::Fence;
 use crate::state::{GroupState, OwnedInterval};
 
-/// The owned intervals that hold the whole footprint, ascending and adjacent.
+/// Returns the owned intervals that cover the whole footprint. They are ascending and adjacent.
 ///
 /// # Errors
-/// [`Refusal::CutoverPending`] if part of the footprint is changing hands; [`Refusal::RouteMoved`] if any part of it is not
-/// owned.
-pub fn judge<'a>(state: &'a GroupState, footprint: &Interval) -> Result<&'a [OwnedInterval], Refusal> {
+/// [`Refusal::CutoverPending`] if part of the footprint is read-fenced or being imported; [`Refusal::RouteMoved`] if
+/// any part of it is not owned.
+pub fn check<'a>(state: &'a GroupState, footprint: &Interval) -> Result<&'a [OwnedInterval], Refusal> {
     let closed = |fence: Fence| fence == Fence::Read && guards::on(Guard::ReadFence);
     if state.moves.leaving(footprint).any(|source| closed(source.fence)) {
         return Err(Refusal::CutoverPending);
@@ -24,13 +24,14 @@ pub fn judge<'a>(state: &'a GroupState, footprint: &Interval) -> Result<&'a [Own
         None if !guards::on(Guard::OwnerGate) => Ok(&state.owned),
         None if state.moves.arriving(footprint).next().is_some() => Err(Refusal::CutoverPending),
         None => {
-            let hint = state.moves.gone(footprint).map(|gone| RouteHint { group: gone.group, version: gone.version });
+            let hint =
+                state.moves.last_release(footprint).map(|gone| RouteHint { group: gone.group, version: gone.version });
             Err(Refusal::RouteMoved { hint })
         }
     }
 }
 
-/// What the gates judge of a write with this footprint: all of it, not just the key by which it was routed.
+/// Returns the interval that the gates check for a write: the whole footprint, not just the key that routed it.
 pub fn written(footprint: &Interval) -> Cow<'_, Interval> {
     match guards::on(Guard::WholeFootprint) {
         true => Cow::Borrowed(footprint),
@@ -38,16 +39,25 @@ pub fn written(footprint: &Interval) -> Cow<'_, Interval> {
     }
 }
 
-/// As [`judge`], of what an entry validates. What was given up, or is about to be, cannot be validated here: others write to it.
+/// Like [`check`], for an interval in a transaction's read set. The group cannot validate a released or read-fenced
+/// range, because the new owner may be writing to it.
 ///
 /// # Errors
-/// As for [`judge`].
-pub fn judge_validated<'a>(state: &'a GroupState, read: &Interval) -> Result<&'a [OwnedInterval], Refusal> {
+/// See [`check`].
+pub fn check_read_set<'a>(state: &'a GroupState, read: &Interval) -> Result<&'a [OwnedInterval], Refusal> {
     match guards::on(Guard::ReadsInFootprint) {
-        true => judge(state, read),
+        true => check(state, read),
         false => state.owner_of(read).ok_or(Refusal::RouteMoved { hint: None }),
     }
 }
+
+// Name in release 0.2.
+#[doc(hidden)]
+pub use check as judge;
+
+// Name in release 0.2.
+#[doc(hidden)]
+pub use check_read_set as judge_validated;
 
 #[cfg(test)]
 mod tests {
@@ -79,39 +89,44 @@ mod tests {
         ];
         for (case, footprint, expect) in table {
             let state = gapless();
-            let got = judge(&state, &footprint).map(<[_]>::len);
+            let got = check(&state, &footprint).map(<[_]>::len);
             assert_eq!(got, expect.ok_or(Refusal::RouteMoved { hint: None }), "{case}");
         }
     }
 
     #[test]
     fn a_group_without_a_grant_owns_nothing() {
-        assert!(judge(&GroupState::default(), &interval("a", "b")).is_err());
-        assert!(judge(&GroupState::default(), &Interval::all()).is_err());
+        assert!(check(&GroupState::default(), &interval("a", "b")).is_err());
+        assert!(check(&GroupState::default(), &Interval::all()).is_err());
     }
 
     #[test]
-    fn what_is_given_up_or_not_here_yet_is_refused_and_what_is_gone_has_a_hint() {
+    fn ranges_in_cutover_are_refused_and_released_ranges_have_a_hint() {
         let leaving = |fence| Moves { sources: vec![SourceJob { fence, ..source(1) }], ..Moves::default() };
         let arriving = || Moves { imports: vec![import(1)], ..Moves::default() };
         let gone = Released { interval: interval("c", "f"), group: GroupId(4), version: CatalogVersion(9) };
         let hint = Some(RouteHint { group: GroupId(4), version: CatalogVersion(9) });
         let (all, around) = (|| vec![owned("a", "", 1)], || vec![owned("a", "c", 1), owned("f", "", 1)]);
-        // All of them are about c..f.
+        // Every case moves c..f.
         let pending = || Some(Refusal::CutoverPending);
         let table = [
             ("before the read fence", all(), leaving(Fence::Sealed), None),
-            ("behind it", all(), leaving(Fence::Read), pending()),
-            ("copied here", around(), arriving(), pending()),
-            ("gone", around(), Moves { released: vec![gone], ..Moves::default() }, Some(Refusal::RouteMoved { hint })),
-            ("never here", around(), Moves::default(), Some(Refusal::RouteMoved { hint: None })),
+            ("after the read fence", all(), leaving(Fence::Read), pending()),
+            ("importing", around(), arriving(), pending()),
+            (
+                "released",
+                around(),
+                Moves { released: vec![gone], ..Moves::default() },
+                Some(Refusal::RouteMoved { hint }),
+            ),
+            ("never owned", around(), Moves::default(), Some(Refusal::RouteMoved { hint: None })),
         ];
         for (case, owned, moves, expect) in table {
             let state = GroupState { moves, ..state(owned) };
             for footprint in [interval("d", "d\0"), interval("b", "d"), interval("e", "g"), interval("a", "")] {
-                assert_eq!(judge(&state, &footprint).err(), expect, "{case}: {footprint}");
+                assert_eq!(check(&state, &footprint).err(), expect, "{case}: {footprint}");
             }
-            assert!(judge(&state, &interval("a", "c")).is_ok() && judge(&state, &interval("f", "")).is_ok(), "{case}");
+            assert!(check(&state, &interval("a", "c")).is_ok() && check(&state, &interval("f", "")).is_ok(), "{case}");
         }
     }
 }

@@ -1,5 +1,4 @@
-//! What turns a step of a transaction away: an outcome that is recorded, a snapshot that is too old, locks, and changes of
-//! what it has read.
+//! Gates for transaction steps: recorded outcomes, snapshot age, locks and read set changes.
 
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
@@ -9,12 +8,12 @@ use drover_mvcc::Stored;
 use crate::codec::txn::{Lock, TxnMarker, TxnRecord, TxnState};
 use crate::state::OwnedInterval;
 
-/// Judges a step of `attempt` by what is recorded of its transaction. A commit timestamp: it is committed already, and that
-/// is the answer.
+/// Checks a step of `attempt` against the transaction record. Returns the commit timestamp if the transaction has
+/// already committed, in which case the step must return that outcome.
 ///
 /// # Errors
-/// [`Refusal::TxnAborted`] if no attempt up to this one commits; [`Refusal::TxnReused`] if a transaction with other
-/// mutations was committed under the same id.
+/// [`Refusal::TxnAborted`] if this attempt can no longer commit; [`Refusal::TxnReused`] if a transaction with different
+/// mutations committed under the same id.
 pub fn outcome(
     record: Option<&TxnRecord>,
     attempt: Attempt,
@@ -32,12 +31,12 @@ pub fn outcome(
     }
 }
 
-/// Judges a prepare of `attempt` by what the participant remembers. A commit timestamp: it was committed, and its locks
-/// are resolved.
+/// Checks a prepare of `attempt` against the participant's marker. Returns the commit timestamp if the transaction has
+/// committed and its locks here are resolved.
 ///
 /// # Errors
-/// [`Refusal::TxnAborted`] if this attempt or a higher one was rolled back; [`Refusal::TxnReused`] if a transaction with other
-/// mutations was committed under the same id.
+/// [`Refusal::TxnAborted`] if this attempt or a higher one was rolled back; [`Refusal::TxnReused`] if a transaction
+/// with different mutations committed under the same id.
 pub fn marker(marker: Option<&TxnMarker>, attempt: Attempt, fingerprint: u64) -> Result<Option<Timestamp>, Refusal> {
     match marker {
         Some(TxnMarker { commit_ts: Some(_), fingerprint: Some(first), .. }) if *first != fingerprint => {
@@ -51,12 +50,12 @@ pub fn marker(marker: Option<&TxnMarker>, attempt: Attempt, fingerprint: u64) ->
     }
 }
 
-/// Lets a transaction pass that reads a snapshot which is kept in all of `owned`, and is young enough for nothing recorded
-/// of it to have been removed.
+/// Checks that every interval in `owned` retains the snapshot at `start_ts`, and that `start_ts` is above the
+/// transaction horizon, so none of the transaction's records can have been removed.
 ///
 /// # Errors
 /// [`Refusal::TxnTooOld`].
-pub fn young_enough<'a>(
+pub fn check_snapshot_age<'a>(
     owned: impl IntoIterator<Item = &'a OwnedInterval>,
     start_ts: Timestamp,
 ) -> Result<(), Refusal> {
@@ -72,56 +71,56 @@ pub fn young_enough<'a>(
     Ok(())
 }
 
-/// How a lock stands to a transaction that wants the key.
+/// The lock status of a key, as seen by the transaction that requests it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Standing {
-    /// There is none.
+pub enum LockStatus {
+    /// The key is not locked.
     Free,
-    /// It is this attempt's own.
+    /// This attempt holds the lock.
     Own,
-    /// It is that of a lower attempt, which never commits.
+    /// A lower attempt holds the lock and can never commit.
     Superseded,
 }
 
-/// Who wants a key.
+/// The transaction attempt that requests a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Who {
-    /// Transaction and attempt.
+pub struct Requester {
+    /// The transaction id and attempt.
     pub txn: TxnRef,
-    /// Of its mutations.
+    /// The fingerprint of the transaction's mutations.
     pub fingerprint: u64,
-    /// No lower attempt commits any more.
+    /// True if no lower attempt can commit.
     pub supersedes: bool,
 }
 
-/// Judges the lock on `key`, if there is one, for `who`.
+/// Checks whether the lock on `key`, if any, blocks `requester`.
 ///
 /// # Errors
-/// [`Refusal::Locked`] if it is another transaction's, or that of a lower attempt which may commit;
-/// [`Refusal::TxnAborted`] if it is that of a higher attempt; [`Refusal::TxnReused`] if it is that of a transaction with other
-/// mutations under the same id.
-pub fn lock(key: &bytes::Bytes, lock: Option<&Lock>, who: Who) -> Result<Standing, Refusal> {
-    let Who { txn, fingerprint, supersedes } = who;
+/// [`Refusal::Locked`] if the holder is another transaction, or a lower attempt that may still commit;
+/// [`Refusal::TxnAborted`] if it is a higher attempt; [`Refusal::TxnReused`] if it has the same id but different
+/// mutations.
+pub fn lock(key: &bytes::Bytes, lock: Option<&Lock>, requester: Requester) -> Result<LockStatus, Refusal> {
+    let Requester { txn, fingerprint, supersedes } = requester;
     let locked = |lock: &Lock| Err(Refusal::Locked { lock: Box::new(lock.info(key.clone())) });
     match lock {
-        None => Ok(Standing::Free),
-        Some(lock) if lock.txn.id != txn.id && !guards::on(Guard::LockGate) => Ok(Standing::Superseded),
+        None => Ok(LockStatus::Free),
+        Some(lock) if lock.txn.id != txn.id && !guards::on(Guard::LockGate) => Ok(LockStatus::Superseded),
         Some(lock) if lock.txn.id != txn.id => locked(lock),
         Some(lock) if lock.fingerprint != fingerprint => Err(Refusal::TxnReused),
-        Some(lock) if lock.txn.attempt == txn.attempt || !guards::on(Guard::TxnAttempts) => Ok(Standing::Own),
+        Some(lock) if lock.txn.attempt == txn.attempt || !guards::on(Guard::TxnAttempts) => Ok(LockStatus::Own),
         Some(lock) if lock.txn.attempt > txn.attempt => Err(Refusal::TxnAborted { through: lock.txn.attempt.before() }),
-        Some(_) if supersedes => Ok(Standing::Superseded),
+        Some(_) if supersedes => Ok(LockStatus::Superseded),
         Some(lock) => locked(lock),
     }
 }
 
-/// Whether a lock is that of this attempt, whose resolution it goes with.
+/// Whether the attempt `txn` holds `lock`. Resolving an attempt affects only its own locks.
 pub fn holds(lock: &Lock, txn: TxnRef) -> bool {
     lock.txn == txn || (lock.txn.id == txn.id && !guards::on(Guard::TxnAttempts))
 }
 
-/// When a key that was read at `start_ts` has changed since, as of `commit_ts`: its newest version by then, `newest`, is
-/// younger, or it has expired in between.
+/// Returns the time at which a key read at `start_ts` changed, if it did. `newest` is the key's newest version as of
+/// `commit_ts`. The key changed if that version is newer than `start_ts`, or expired between the two timestamps.
 pub fn changed(newest: Option<&(Timestamp, Stored)>, start_ts: Timestamp, commit_ts: Timestamp) -> Option<Timestamp> {
     match newest? {
         (at, _) if *at > start_ts => Some(*at),
@@ -129,7 +128,7 @@ pub fn changed(newest: Option<&(Timestamp, Stored)>, start_ts: Timestamp, commit
     }
 }
 
-/// When a value that a read at `start_ts` sees expires, if it does.
+/// Returns the version's expiry if it is after `start_ts`.
 pub fn expiry_after(version: &Stored, start_ts: Timestamp) -> Option<Timestamp> {
     match version {
         Stored::Put { expire_at, .. } if guards::on(Guard::TxnExpiryCounts) => expire_at.filter(|at| *at > start_ts),
@@ -137,8 +136,8 @@ pub fn expiry_after(version: &Stored, start_ts: Timestamp) -> Option<Timestamp> 
     }
 }
 
-/// Whether a rollback for this reason may go on at `now`, the entry's timestamp. `lock`: when the lock on the primary expires,
-/// if the attempt or a lower one holds it.
+/// Checks whether a rollback for `cause` may proceed at `now`, the entry's timestamp. `lock` is the expiry of the
+/// primary lock, if this attempt or a lower one holds it.
 ///
 /// # Errors
 /// [`Refusal::NotExpired`].
@@ -148,12 +147,29 @@ pub fn may_roll_back(cause: RollbackCause, lock: Option<Timestamp>, now: Timesta
     if expire_at <= now || !guards::on(Guard::TxnLockLives) { Ok(()) } else { Err(Refusal::NotExpired { expire_at }) }
 }
 
-/// Whether a participant leaves `marker`, where it has `kept` one: that of a commit stays, and so does that of a later attempt.
-pub fn is_left(marker: &TxnMarker, kept: Option<&TxnMarker>) -> bool {
+/// Whether a participant should write `marker`, given the `existing` one. A commit marker is never replaced, and a
+/// rollback marker is replaced only by a commit or a higher attempt.
+pub fn should_write_marker(marker: &TxnMarker, existing: Option<&TxnMarker>) -> bool {
     let committed = marker.commit_ts.is_some();
-    let stays = kept.is_some_and(|kept| kept.commit_ts.is_some() || (!committed && kept.attempt >= marker.attempt));
+    let stays = existing.is_some_and(|old| old.commit_ts.is_some() || (!committed && old.attempt >= marker.attempt));
     !stays && guards::on(if committed { Guard::TxnSuccessMarker } else { Guard::TxnRollbackMarker })
 }
+
+// Name in release 0.2.
+#[doc(hidden)]
+pub use check_snapshot_age as young_enough;
+
+// Name in release 0.2.
+#[doc(hidden)]
+pub use LockStatus as Standing;
+
+// Name in release 0.2.
+#[doc(hidden)]
+pub use Requester as Who;
+
+// Name in release 0.2.
+#[doc(hidden)]
+pub use should_write_marker as is_left;
 
 #[cfg(test)]
 mod tests {
@@ -171,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_recorded_outcome_is_the_answer_to_every_attempt_it_covers() {
+    fn a_recorded_outcome_applies_to_every_attempt_it_covers() {
         let record = |state| Some(TxnRecord { start_ts: ts(1), state });
         let committed = || {
             record(TxnState::Committed { attempt: attempt(2), commit_ts: ts(9), fingerprint: 7, remote: Vec::new() })
@@ -183,11 +199,11 @@ mod tests {
             ("the attempt that committed", committed(), 2, Some(7), Ok(Some(ts(9)))),
             ("a lower one", committed(), 1, Some(7), Ok(Some(ts(9)))),
             ("a later one", committed(), 3, Some(7), Ok(Some(ts(9)))),
-            ("one that names no mutations", committed(), 3, None, Ok(Some(ts(9)))),
+            ("a step without a fingerprint", committed(), 3, None, Ok(Some(ts(9)))),
             ("other mutations", committed(), 3, Some(8), Err(Refusal::TxnReused)),
             ("rolled back", rolled_back(), 2, Some(7), aborted.clone()),
             ("a lower one rolled back", rolled_back(), 1, None, aborted),
-            ("a later one goes on", rolled_back(), 3, Some(7), Ok(None)),
+            ("a higher attempt proceeds", rolled_back(), 3, Some(7), Ok(None)),
         ];
         for (case, record, number, fingerprint, expect) in table {
             assert_eq!(outcome(record.as_ref(), attempt(number), fingerprint), expect, "{case}");
@@ -195,26 +211,26 @@ mod tests {
     }
 
     #[test]
-    fn a_prepare_that_comes_late_is_answered_by_the_marker() {
+    fn a_late_prepare_gets_the_outcome_from_the_marker() {
         let kept = |commit_ts| {
             let fingerprint = Some(7);
             Some(TxnMarker { start_ts: ts(1), attempt: attempt(2), commit_ts, fingerprint })
         };
         let table = [
-            ("nothing remembered", None, 2, Ok(None)),
+            ("no marker", None, 2, Ok(None)),
             ("committed", kept(Some(ts(9))), 2, Ok(Some(ts(9)))),
             ("committed, a later attempt", kept(Some(ts(9))), 3, Ok(Some(ts(9)))),
             ("rolled back", kept(None), 2, Err(Refusal::TxnAborted { through: attempt(2) })),
             ("a lower one", kept(None), 1, Err(Refusal::TxnAborted { through: attempt(2) })),
-            ("a later one goes on", kept(None), 3, Ok(None)),
+            ("a higher attempt proceeds", kept(None), 3, Ok(None)),
         ];
         for (case, kept, number, expect) in table {
             assert_eq!(marker(kept.as_ref(), attempt(number), 7), expect, "{case}");
         }
         let other = marker(kept(Some(ts(9))).as_ref(), attempt(2), 8);
-        assert_eq!(other, Err(Refusal::TxnReused), "the same id for something else");
+        assert_eq!(other, Err(Refusal::TxnReused), "the same id with different mutations");
         let unnamed = kept(Some(ts(9))).map(|kept| TxnMarker { fingerprint: None, ..kept });
-        assert_eq!(marker(unnamed.as_ref(), attempt(2), 8), Ok(Some(ts(9))), "nobody knows for what");
+        assert_eq!(marker(unnamed.as_ref(), attempt(2), 8), Ok(Some(ts(9))), "the marker has no fingerprint");
     }
 
     #[test]
@@ -237,14 +253,14 @@ mod tests {
         for (case, owned, start, oldest) in table {
             let start_ts = ts(start);
             let expect = oldest.map_or(Ok(()), |oldest| Err(Refusal::TxnTooOld { start_ts, oldest: ts(oldest) }));
-            assert_eq!(young_enough([&owned], start_ts), expect, "{case}");
+            assert_eq!(check_snapshot_age([&owned], start_ts), expect, "{case}");
         }
         let two = [interval(0, 0, 0), interval(0, 0, 5)];
-        assert!(young_enough(&two, ts(5)).is_err(), "one of several is enough");
+        assert!(check_snapshot_age(&two, ts(5)).is_err(), "one of several is enough");
     }
 
     #[test]
-    fn a_lock_stands_in_the_way_of_others_and_of_lower_attempts() {
+    fn a_lock_blocks_other_transactions_and_lower_attempts() {
         let held = |id, number| Lock {
             txn: txn(id, number),
             primary: "p".into(),
@@ -258,31 +274,31 @@ mod tests {
         let (other, lower, own, higher) = (held(8, 1), held(7, 1), held(7, 2), held(7, 3));
         let aborted = Err(Refusal::TxnAborted { through: attempt(3).before() });
         let table = [
-            ("free", None, false, Ok(Standing::Free)),
-            ("another's", Some(&other), false, locked(&other)),
-            ("another's, whatever is superseded", Some(&other), true, locked(&other)),
-            ("its own", Some(&own), false, Ok(Standing::Own)),
+            ("free", None, false, Ok(LockStatus::Free)),
+            ("another transaction's lock", Some(&other), false, locked(&other)),
+            ("another transaction's lock, when superseding", Some(&other), true, locked(&other)),
+            ("its own", Some(&own), false, Ok(LockStatus::Own)),
             ("a lower attempt's that may commit", Some(&lower), false, locked(&lower)),
-            ("a lower attempt's that may not", Some(&lower), true, Ok(Standing::Superseded)),
+            ("a lower attempt's that may not", Some(&lower), true, Ok(LockStatus::Superseded)),
             ("a higher attempt's", Some(&higher), true, aborted),
         ];
         for (case, held, supersedes, expect) in table {
-            let who = Who { txn: txn(7, 2), fingerprint: 5, supersedes };
-            assert_eq!(lock(&key, held, who), expect, "{case}");
+            let requester = Requester { txn: txn(7, 2), fingerprint: 5, supersedes };
+            assert_eq!(lock(&key, held, requester), expect, "{case}");
         }
-        let other = Who { txn: txn(7, 2), fingerprint: 6, supersedes: true };
-        assert_eq!(lock(&key, Some(&lower), other), Err(Refusal::TxnReused), "the same id for something else");
+        let other = Requester { txn: txn(7, 2), fingerprint: 6, supersedes: true };
+        assert_eq!(lock(&key, Some(&lower), other), Err(Refusal::TxnReused), "the same id with different mutations");
     }
 
     #[test]
-    fn h47_a_younger_version_and_an_expiry_in_between_are_changes() {
+    fn h47_a_newer_version_or_an_expiry_counts_as_a_change() {
         let put = |at, expire_at: Option<u64>| {
             Some((ts(at), Stored::Put { value: "v".into(), expire_at: expire_at.map(ts) }))
         };
-        // Read at 5, committed at 9.
+        // The transaction reads at 5 and commits at 9.
         let table = [
             ("nothing", None, None),
-            ("as it was", put(5, None), None),
+            ("unchanged", put(5, None), None),
             ("written", put(6, None), Some(6)),
             ("deleted", Some((ts(6), Stored::Tombstone)), Some(6)),
             ("deleted before", Some((ts(5), Stored::Tombstone)), None),
@@ -298,16 +314,16 @@ mod tests {
     }
 
     #[test]
-    fn only_an_expired_lock_is_rolled_back_unasked() {
+    fn only_an_explicit_rollback_removes_a_live_lock() {
         let seen = |at| RollbackCause::Expired { seen: ts(at) };
         let refused = |at| Err(Refusal::NotExpired { expire_at: ts(at) });
-        // Now: 9.
+        // The current time is 9.
         let table = [
-            ("asked", RollbackCause::Asked, Some(99), Ok(())),
-            ("the primary's has expired", seen(3), Some(9), Ok(())),
-            ("the primary's lives on", seen(3), Some(10), refused(10)),
-            ("there is none, and the other has expired", seen(9), None, Ok(())),
-            ("there is none, and the other lives on", seen(10), None, refused(10)),
+            ("explicit rollback", RollbackCause::Asked, Some(99), Ok(())),
+            ("expired primary lock", seen(3), Some(9), Ok(())),
+            ("live primary lock", seen(3), Some(10), refused(10)),
+            ("no primary lock, expired secondary lock", seen(9), None, Ok(())),
+            ("no primary lock, live secondary lock", seen(10), None, refused(10)),
         ];
         for (case, cause, lock, expect) in table {
             assert_eq!(may_roll_back(cause, lock.map(ts), ts(9)), expect, "{case}");

@@ -1,5 +1,5 @@
-//! What a step of a move makes of a group: the state that results, and what happens to the rows. The one function for it, in the
-//! product and in the model of the move; where the rows are is the business of [`MovedRows`].
+//! Applies a move step to a group's state and rows. The product and the model checker share this code; [`MovedRows`]
+//! abstracts the row storage.
 
 use drover_guards::{self as guards, Guard};
 use drover_keys::{CatalogVersion, Interval, JobEpoch, JobId, ShardId};
@@ -11,40 +11,40 @@ use super::{
 use crate::codec::command::MoveCommand;
 use crate::state::{GroupState, OwnedInterval};
 
-/// The rows of a group, as far as steps of moves touch them.
+/// The storage operations that move steps need.
 pub trait MovedRows {
-    /// The rows cannot be reached: the replica stops.
+    /// A storage failure, which stops the replica.
     type Error;
 
-    /// Takes away all rows and locks of an interval of a shard.
+    /// Deletes all rows and locks in an interval of a shard.
     fn empty(&mut self, shard: ShardId, interval: &Interval);
 
-    /// Takes away a job's list.
+    /// Deletes a job's write tracker.
     fn empty_tracker(&mut self, shard: ShardId, job: JobId);
 
-    /// Writes a row as it came; what that adds to the sum of the rows. One that `is_new` is not there yet, and need not be
-    /// looked for.
+    /// Writes a row verbatim and returns the change to the row checksum. If `is_new` is set, the row does not exist
+    /// yet, so the lookup of its old value can be skipped.
     ///
     /// # Errors
-    /// If the rows cannot be reached.
+    /// If the storage fails.
     fn import(&mut self, shard: ShardId, row: &RawRow, is_new: bool) -> Result<RowSum, Self::Error>;
 
     /// Whether a transaction holds a lock in an interval of a shard.
     ///
     /// # Errors
-    /// If the rows cannot be reached.
+    /// If the storage fails.
     fn is_locked(&self, shard: ShardId, interval: &Interval) -> Result<bool, Self::Error>;
 
-    /// From now on lists what is written into these.
+    /// Sets the ranges whose writes are tracked from now on.
     fn set_tracking(&mut self, ranges: Vec<Tracking>);
 }
 
-/// Why a step ends without an effect.
+/// The reason a step ends without an effect.
 #[derive(Debug)]
 pub enum Stop<E> {
-    /// This is the answer. Nothing was changed.
+    /// The step was refused. Nothing was changed.
     Refused(MoveRefusal),
-    /// The replica stops.
+    /// The replica must stop.
     Fatal(E),
 }
 
@@ -63,20 +63,20 @@ impl<E> From<ChunkRefusal> for Stop<E> {
 /// Whether a step changed something.
 type Changed<E> = Result<bool, Stop<E>>;
 
-/// Applies a step that stands at `index` in the log. Whether it changed more than the epoch.
+/// Applies the step at log index `index`. Returns whether it changed anything besides the epoch.
 ///
 /// # Errors
-/// Why nothing was changed, or that the rows cannot be reached.
+/// If the step is refused, which changes nothing, or the storage fails.
 pub fn apply_step<R: MovedRows>(
     state: &mut GroupState,
     rows: &mut R,
     index: u64,
     command: &MoveCommand,
 ) -> Result<bool, Stop<R::Error>> {
-    Work { state, rows }.judge(index, command)
+    Work { state, rows }.apply(index, command)
 }
 
-/// The ranges of which everything is listed that is written into them.
+/// Returns the ranges whose writes must be tracked.
 pub fn tracked_ranges(state: &GroupState) -> Vec<Tracking> {
     match guards::on(Guard::TrackWrites) {
         true => state.moves.sources.iter().map(SourceJob::tracking).collect(),
@@ -84,7 +84,7 @@ pub fn tracked_ranges(state: &GroupState) -> Vec<Tracking> {
     }
 }
 
-/// Takes over what has been listed.
+/// Copies the tracker counters into the group state.
 pub fn note_tracked(state: &mut GroupState, tracked: &[Tracking]) {
     for source in &mut state.moves.sources {
         if let Some(tracking) = tracked.iter().find(|tracking| tracking.job == source.job) {
@@ -99,7 +99,7 @@ struct Work<'a, R> {
 }
 
 impl<R: MovedRows> Work<'_, R> {
-    fn judge(&mut self, index: u64, command: &MoveCommand) -> Changed<R::Error> {
+    fn apply(&mut self, index: u64, command: &MoveCommand) -> Changed<R::Error> {
         let MoveCommand { job, epoch, step } = command;
         let (job, epoch) = (*job, *epoch);
         if self.state.moves.is_retired(job) && guards::on(Guard::RetiredJobs) {
@@ -120,29 +120,29 @@ impl<R: MovedRows> Work<'_, R> {
                 let mut source = self.source(job, epoch)?;
                 let locked = self.is_locked(&source)?;
                 let changed = source.fence_writes(index, locked)?;
-                Ok(self.keep_source(source, changed))
+                Ok(self.save_source(source, changed))
             }
             MoveStep::Seal => {
                 let mut source = self.source(job, epoch)?;
                 let locked = self.is_locked(&source)?;
                 let changed = source.seal(index, locked)?;
-                Ok(self.keep_source(source, changed))
+                Ok(self.save_source(source, changed))
             }
             MoveStep::ArmReadFence => {
                 let mut source = self.source(job, epoch)?;
                 let changed = source.fence_reads()?;
-                Ok(self.keep_source(source, changed))
+                Ok(self.save_source(source, changed))
             }
             MoveStep::Clear => match self.state.moves.import(job).is_some() {
                 true => {
                     let mut import = self.import(job, epoch)?;
                     let changed = import.clear();
-                    Ok(self.keep_import(import, changed))
+                    Ok(self.save_import(import, changed))
                 }
                 false => {
                     let mut source = self.source(job, epoch)?;
                     let changed = source.clear();
-                    Ok(self.keep_source(source, changed))
+                    Ok(self.save_source(source, changed))
                 }
             },
             MoveStep::Activate(activation) => self.activate(job, epoch, activation),
@@ -151,30 +151,30 @@ impl<R: MovedRows> Work<'_, R> {
         }
     }
 
-    /// A copy of what is known of a job at its source, as it is in the course of `epoch`. A step changes the copy and keeps it
-    /// at its end, so that one which is refused changes nothing, not even the epoch.
+    /// Returns a clone of the job's source state, advanced to `epoch`. A step modifies the clone and saves it at the
+    /// end, so a refused step changes nothing, not even the epoch.
     fn source(&self, job: JobId, epoch: JobEpoch) -> Result<SourceJob, Stop<R::Error>> {
         let mut source = self.state.moves.source(job).ok_or(MoveRefusal::NotBegun { job })?.clone();
-        source.enter(epoch)?;
+        source.advance_epoch(epoch)?;
         Ok(source)
     }
 
-    /// The same at its target.
+    /// Like [`Self::source`], for the job's target state.
     fn import(&self, job: JobId, epoch: JobEpoch) -> Result<ImportJob, Stop<R::Error>> {
         let mut import = self.state.moves.import(job).ok_or(MoveRefusal::NotBegun { job })?.clone();
-        import.enter(epoch)?;
+        import.advance_epoch(epoch)?;
         Ok(import)
     }
 
-    fn keep_source(&mut self, source: SourceJob, changed: bool) -> bool {
+    fn save_source(&mut self, source: SourceJob, changed: bool) -> bool {
         let known = self.state.moves.sources.iter_mut().find(|known| known.job == source.job);
-        *known.expect("it is the copy of one that is there") = source;
+        *known.expect("the job was cloned from this list") = source;
         changed
     }
 
-    fn keep_import(&mut self, import: ImportJob, changed: bool) -> bool {
+    fn save_import(&mut self, import: ImportJob, changed: bool) -> bool {
         let known = self.state.moves.imports.iter_mut().find(|known| known.job == import.job);
-        *known.expect("it is the copy of one that is there") = import;
+        *known.expect("the job was cloned from this list") = import;
         changed
     }
 
@@ -185,14 +185,14 @@ impl<R: MovedRows> Work<'_, R> {
             return match same_range {
                 true if known.shard == import.shard => {
                     let known = self.import(job, epoch)?;
-                    Ok(self.keep_import(known, false))
+                    Ok(self.save_import(known, false))
                 }
-                // The copy is void: a later course begins another one.
+                // A later epoch restarts the copy in a new shard, so discard the old copy.
                 true if epoch > known.epoch => {
-                    let void = known.shard;
+                    let old_shard = known.shard;
                     self.check_shard(import.shard)?;
-                    self.rows.empty(void, &Interval::all());
-                    Ok(self.keep_import(import, true))
+                    self.rows.empty(old_shard, &Interval::all());
+                    Ok(self.save_import(import, true))
                 }
                 true => self.import(job, epoch).and(Err(MoveRefusal::Differs { job }.into())),
                 false => Err(MoveRefusal::Differs { job }.into()),
@@ -227,7 +227,7 @@ impl<R: MovedRows> Work<'_, R> {
             return match (&known.interval, known.target) == (&armed.interval, armed.target) {
                 true => {
                     let known = self.source(job, epoch)?;
-                    Ok(self.keep_source(known, false))
+                    Ok(self.save_source(known, false))
                 }
                 false => Err(MoveRefusal::Differs { job }.into()),
             };
@@ -236,10 +236,10 @@ impl<R: MovedRows> Work<'_, R> {
         if let Some(other) = self.state.moves.leaving(&armed.interval).next() {
             return Err(MoveRefusal::Overlap { interval: interval(), other: other.job }.into());
         }
-        let Some(place) = self.state.carve(&armed.interval) else {
+        let Some(position) = self.state.carve(&armed.interval) else {
             return Err(MoveRefusal::NotOwned { interval: interval() }.into());
         };
-        let OwnedInterval { shard, safe_point, .. } = self.state.owned[place];
+        let OwnedInterval { shard, safe_point, .. } = self.state.owned[position];
         self.state.moves.sources.push(SourceJob { shard, safe_point, ..armed });
         self.track();
         Ok(true)
@@ -248,7 +248,7 @@ impl<R: MovedRows> Work<'_, R> {
     fn import_chunk(&mut self, job: JobId, epoch: JobEpoch, chunk: &Chunk) -> Changed<R::Error> {
         let mut import = self.import(job, epoch)?;
         let mut frontier = import.frontier(&chunk.rows);
-        import.take(chunk)?;
+        import.accept(chunk)?;
         for row in chunk.rows.rows() {
             let commit_ts = row.check(&import.interval).map_err(|why| ChunkRefusal::BadRow { job, why })?;
             import.highest = import.highest.max(commit_ts.unwrap_or_default());
@@ -262,7 +262,7 @@ impl<R: MovedRows> Work<'_, R> {
             import.close(expected);
         }
         self.state.max_commit_ts = self.state.max_commit_ts.max(import.highest);
-        Ok(self.keep_import(import, true))
+        Ok(self.save_import(import, true))
     }
 
     fn activate(&mut self, job: JobId, epoch: JobEpoch, activation: &Activation) -> Changed<R::Error> {
@@ -290,8 +290,8 @@ impl<R: MovedRows> Work<'_, R> {
         if guards::on(Guard::RecordHorizonMoves) {
             self.state.record_horizon = self.state.record_horizon.max(activation.record_horizon);
         }
-        let place = self.state.owned.partition_point(|other| other.interval.start() < owned.interval.start());
-        self.state.owned.insert(place, owned);
+        let position = self.state.owned.partition_point(|other| other.interval.start() < owned.interval.start());
+        self.state.owned.insert(position, owned);
         self.state.moves.arrive(&import.interval);
         self.state.moves.retire(job);
         Ok(true)

@@ -1,4 +1,4 @@
-//! What is asked of a replica whose range moves away, and what it gives.
+//! Requests and responses for exporting rows from the source of a move.
 
 use std::sync::Arc;
 
@@ -8,40 +8,40 @@ use drover_mvcc::{CopyMarks, ExportBudget, RowKind, RowSum};
 
 use super::Chunk;
 
-/// Rows of a range that moves away.
+/// A request for rows of an outgoing range.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExportRequest {
-    /// The source.
+    /// The source group.
     pub group: GroupId,
-    /// Whose range.
+    /// The job that moves the range.
     pub job: JobId,
-    /// Index of the log entry that armed its tracker.
+    /// The index of the log entry that armed the job's tracker.
     pub armed_at: u64,
-    /// Which rows.
+    /// The rows to export.
     pub rows: ExportRows,
-    /// When a portion ends.
+    /// The size limits of one chunk.
     pub budget: ExportBudget,
 }
 
-/// Which rows are asked for, and from where on.
+/// The rows to export, and the position to start from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ExportRows {
-    /// All of one kind behind a row; empty: from the first one on.
+    /// All rows of one kind after the key `after`. An empty key starts at the first row.
     Copied { kind: RowKind, after: Bytes },
-    /// Those that the tracker names from this entry on and that the copy does not have by its marks. With `sealed_at` only if nothing
-    /// has changed since that log index.
+    /// The rows in tracker entries `from` onwards, except those that `marks` shows the copy already has. If `sealed_at`
+    /// is set, the range must have been sealed since that log index.
     Tracked { from: u64, sealed_at: Option<u64>, marks: Arc<CopyMarks> },
 }
 
-/// A portion of them.
+/// One exported chunk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Exported {
-    /// The rows, and what they continue. Closes nothing.
+    /// The rows and their position in the stream. This chunk never closes the import.
     pub chunk: Chunk,
-    /// Nothing follows, as of now.
+    /// True if no rows remained at the time of the export.
     pub done: bool,
-    /// What the sum of the range has changed by since it was armed, in the same moment.
+    /// The change in the range's checksum between the arming of the tracker and the export.
     pub change: RowSum,
-    /// Rows that the tracker had listed then.
+    /// The number of rows tracked at the time of the export.
     pub listed: u64,
 }

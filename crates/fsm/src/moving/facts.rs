@@ -1,4 +1,4 @@
-//! What a group's log says of one job, for whoever drives it.
+//! The state of a job in one group, as reported to the job's driver.
 
 use drover_catalog::job::{Closed, ImportView, SourceView};
 use drover_hlc::Timestamp;
@@ -6,54 +6,54 @@ use drover_keys::JobId;
 
 use super::{Fence, ImportJob, ImportPhase, Moves, SourceJob};
 
-/// What a group's log says of one job.
+/// The state of a job in one group.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MoveFacts {
-    /// The job is over here.
+    /// True if the job has ended in this group.
     pub retired: bool,
-    /// The range moves away from here.
+    /// Set if this group is the source.
     pub source: Option<SourceFacts>,
-    /// The range moves here.
+    /// Set if this group is the target.
     pub import: Option<ImportJob>,
-    /// The store of the replica that tells this flushes or compacts just now, or the Raft log of its node gives files back. No entry says
-    /// so, and nothing that is safe rests on it.
+    /// True if the reporting replica's store is flushing or compacting, or its node's Raft log is releasing files. This
+    /// is a local hint: it is not replicated, and safety does not depend on it.
     pub store_is_busy: bool,
 }
 
-/// What a source says of a range that moves away.
+/// The source's report on an outgoing range.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SourceFacts {
-    /// How far it is.
+    /// The job's progress at the source.
     pub job: SourceJob,
-    /// The oldest snapshot that a transaction reads which holds a lock in the range; `None` if none does.
+    /// The lowest start timestamp of any transaction with a lock in the range, or `None` if there are no locks.
     pub oldest_lock: Option<Timestamp>,
-    /// Snapshots below it are refused by whoever owns the range next.
+    /// The next owner refuses snapshots below this timestamp.
     pub history_start: Timestamp,
-    /// Transactions at or below it are refused by whoever owns the range next.
+    /// The next owner refuses transactions that started at or below this timestamp.
     pub txn_horizon: Timestamp,
-    /// Idempotency records whose `not_after` is at or below it may be gone.
+    /// Idempotency records with `not_after` at or below this timestamp may have been removed.
     pub record_horizon: Timestamp,
 }
 
 impl MoveFacts {
-    /// What decides of the source's side.
+    /// Returns the source state that determines the job's next step.
     pub fn source_view(&self) -> SourceView {
         source_view(self.retired, self.source.as_ref().map(|source| &source.job))
     }
 
-    /// What decides of the target's side.
+    /// Returns the target state that determines the job's next step.
     pub fn import_view(&self) -> ImportView {
         import_view(self.retired, self.import.as_ref())
     }
 }
 
 impl Moves {
-    /// What decides of the source's side of a job.
+    /// Returns the source state that determines the job's next step.
     pub fn source_view(&self, job: JobId) -> SourceView {
         source_view(self.is_retired(job), self.source(job))
     }
 
-    /// What decides of the target's side of a job.
+    /// Returns the target state that determines the job's next step.
     pub fn import_view(&self, job: JobId) -> ImportView {
         import_view(self.is_retired(job), self.import(job))
     }

@@ -1,4 +1,4 @@
-//! A range that is copied here: nobody owns it yet, and nobody sees it.
+//! The target side of a move. Until activation, the group does not own the imported range and readers cannot see it.
 
 use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
@@ -7,18 +7,18 @@ use drover_keys::{GroupId, Interval, JobEpoch, JobId, ShardId};
 use drover_mvcc::{BadRow, RawRow, RowKind, RowSum};
 
 use super::step::{Chunk, ChunkRows};
-use super::{MoveRefusal, enter};
+use super::{MoveRefusal, advance_epoch};
 
-/// How far one kind of row was copied.
+/// The copy progress for one kind of row.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Stream {
-    /// The last row of the source that a chunk has gone past; empty before the first one.
+    /// The key of the last source row covered by a chunk. Empty before the first chunk.
     pub cursor: Bytes,
-    /// There was nothing behind it.
+    /// True if the source had no rows after the cursor.
     pub done: bool,
 }
 
-/// How far one kind of row has come here, while it comes in the order of its keys: nothing of it is behind there yet.
+/// The highest key reached for one kind of row during the ordered copy. The target has no rows of that kind above it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Frontier {
     kind: RowKind,
@@ -26,7 +26,7 @@ pub(crate) struct Frontier {
 }
 
 impl Frontier {
-    /// Whether a row lies behind it, so that it is not here yet. It moves on to that row then.
+    /// Returns whether `row` is above the frontier, and therefore new. If so, advances the frontier to it.
     pub(crate) fn advance(&mut self, row: &RawRow) -> bool {
         let is_new = row.kind == self.kind && row.key > self.key;
         if is_new {
@@ -36,19 +36,19 @@ impl Frontier {
     }
 }
 
-/// Where an import stands.
+/// The phase of an import.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ImportPhase {
-    /// It takes chunks.
+    /// The import accepts chunks.
     Open,
-    /// It holds all that the source held, and takes nothing any more.
+    /// The copy is complete, and the import accepts no more chunks.
     Closed,
-    /// It was to be closed and differed from the source: good for nothing.
+    /// The copy's checksum did not match the source's on closing. The copy is unusable.
     Differs,
 }
 
 impl ImportPhase {
-    /// What people call it.
+    /// Returns the display name.
     pub fn name(self) -> &'static str {
         match self {
             ImportPhase::Open => "open",
@@ -58,64 +58,65 @@ impl ImportPhase {
     }
 }
 
-/// A range that is copied here.
+/// The target's state for an incoming range.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct ImportJob {
-    /// Whose it is.
+    /// The job that moves the range.
     pub job: JobId,
-    /// The course that it follows.
+    /// The highest job epoch accepted so far.
     pub epoch: JobEpoch,
-    /// Route keys.
+    /// The interval of route keys.
     pub interval: Interval,
-    /// Physical keyspace for its rows.
+    /// The physical keyspace for the imported rows.
     pub shard: ShardId,
-    /// Where it comes from.
+    /// The source group.
     pub source: GroupId,
-    /// Which arming of the source's tracker the copy belongs to; zero until the first chunk.
+    /// The source log index that armed the tracker for this copy. Zero until the first chunk.
     pub armed_at: u64,
-    /// Versions.
+    /// The copy progress of versions.
     pub versions: Stream,
-    /// Records.
+    /// The copy progress of records.
     pub records: Stream,
-    /// The number of the first entry of the source's tracker that was not copied.
+    /// The number of the next source tracker entry to copy.
     pub tracked: u64,
-    /// Sum of the rows that are here.
+    /// The checksum of the imported rows.
     pub sum: RowSum,
-    /// Bytes of the rows that came, also if they replaced others.
+    /// The total bytes of rows received, including rows that replaced others.
     pub bytes: u64,
-    /// The highest commit timestamp among them.
+    /// The highest commit timestamp among the imported rows.
     pub highest: Timestamp,
-    /// Where it stands.
+    /// The current phase.
     pub phase: ImportPhase,
-    /// The course that closed it.
+    /// The epoch that closed the import.
     pub closed_in: JobEpoch,
 }
 
-/// Why a chunk is refused. Nothing was changed.
+/// The reason a chunk was refused. Nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ChunkRefusal {
     /// The import was closed.
     #[error("the import of job {job} is {phase}")]
     NotOpen { job: JobId, phase: &'static str },
-    /// It belongs to another arming of the source's tracker.
-    #[error("the copy of job {job} belongs to log index {have} of the source, and the chunk to {chunk}")]
+    /// The chunk comes from a tracker that was armed at a different log index.
+    #[error("the import of job {job} uses the tracker armed at source log index {have}, but the chunk uses {chunk}")]
     OtherArming { job: JobId, have: u64, chunk: u64 },
-    /// It does not begin where the one before it ended.
-    #[error("a chunk of job {job} does not continue what was copied")]
+    /// The chunk does not start where the previous one ended.
+    #[error("a chunk of job {job} does not start where the previous chunk ended")]
     Gap { job: JobId },
-    /// What was written meanwhile comes behind what was there: an older record must not come after a younger one.
-    #[error("what was written meanwhile came to job {job} before all that was there")]
+    /// Tracked writes arrived before the initial copy finished. They must come last, so that an older record never
+    /// overwrites a newer one.
+    #[error("job {job} received tracked writes before its initial copy finished")]
     TooEarly { job: JobId },
-    /// It is the last one, and something is still to come.
-    #[error("the import of job {job} cannot be closed: versions or records are still to come")]
+    /// The chunk would close the import before the initial copy has finished.
+    #[error("the import of job {job} cannot be closed: versions or records remain to be copied")]
     Unfinished { job: JobId },
-    /// A row that does not belong here.
-    #[error("a chunk of job {job} holds {why}")]
+    /// The chunk contains an invalid row.
+    #[error("a chunk of job {job} is invalid: {why}")]
     BadRow { job: JobId, why: BadRow },
 }
 
 impl ImportJob {
-    /// An import that holds nothing yet.
+    /// Creates an empty import.
     pub fn begun(job: JobId, epoch: JobEpoch, interval: Interval, shard: ShardId, source: GroupId) -> Self {
         Self {
             job,
@@ -135,16 +136,17 @@ impl ImportJob {
         }
     }
 
-    /// Accepts a step of `epoch`, unless it belongs to an older course.
+    /// Advances to `epoch`, or refuses it if it is stale.
     ///
     /// # Errors
     /// [`MoveRefusal::OldEpoch`].
-    pub(crate) fn enter(&mut self, epoch: JobEpoch) -> Result<(), MoveRefusal> {
-        enter(self.job, &mut self.epoch, epoch)
+    pub(crate) fn advance_epoch(&mut self, epoch: JobEpoch) -> Result<(), MoveRefusal> {
+        advance_epoch(self.job, &mut self.epoch, epoch)
     }
 
-    /// How far that kind of row has come of which a chunk brings more; `None` for rows that were written meanwhile, which come in
-    /// the order in which they were written and may be here. An import begins in an empty shard, and those come last.
+    /// Returns the frontier for the chunk's kind of row. The frontier is valid because an import starts with an empty
+    /// shard and tracked writes come last. Returns `None` for tracked writes, which arrive in write order and may
+    /// already exist here.
     pub(crate) fn frontier(&self, rows: &ChunkRows) -> Option<Frontier> {
         match rows {
             ChunkRows::Copied { kind: kind @ RowKind::Version, .. } => {
@@ -157,12 +159,11 @@ impl ImportJob {
         }
     }
 
-    /// Judges a chunk, and moves the cursors past it. What it holds is imported then; `highest` is the highest commit
-    /// timestamp in it.
+    /// Validates a chunk and advances the cursors past it. The caller then imports the rows and updates `highest`.
     ///
     /// # Errors
-    /// Why it does not continue what is here. An empty chunk that closes the import continues whatever is here.
-    pub(crate) fn take(&mut self, chunk: &Chunk) -> Result<(), ChunkRefusal> {
+    /// If the import is not open, the chunk does not continue it, or the chunk closes it too early.
+    pub(crate) fn accept(&mut self, chunk: &Chunk) -> Result<(), ChunkRefusal> {
         let job = self.job;
         if self.phase != ImportPhase::Open && guards::on(Guard::ImportClosed) {
             return Err(ChunkRefusal::NotOpen { job, phase: self.phase.name() });
@@ -179,7 +180,7 @@ impl ImportJob {
                 if (stream.done || stream.cursor != *from) && guards::on(Guard::ChunkContinues) {
                     return Err(ChunkRefusal::Gap { job });
                 }
-                // As it comes it is a part of the entry, and would keep all of that in memory.
+                // Copy the cursor. A slice of the log entry would keep the whole entry in memory.
                 *stream = Stream { cursor: Bytes::copy_from_slice(to), done: *done };
             }
             ChunkRows::Tracked { .. } if !(self.versions.done && self.records.done) => {
@@ -199,11 +200,12 @@ impl ImportJob {
         Ok(())
     }
 
-    /// Ends the import, if it holds what the source says. Whether it does.
+    /// Closes the import if its checksum equals `expected`, and marks it unusable otherwise. Returns whether the
+    /// checksums match.
     pub(crate) fn close(&mut self, expected: RowSum) -> bool {
         let equal = self.sum == expected || !guards::on(Guard::CopyIsEqual);
         if !equal {
-            // The job starts over, so nothing else would tell.
+            // The job restarts the copy by itself, so this is the only report of the mismatch.
             let (job, shard) = (self.job, self.shard);
             tracing::warn!(%job, %shard, copy = ?self.sum, source = ?expected, "a copy differs from its source");
         }
@@ -211,7 +213,7 @@ impl ImportJob {
         equal
     }
 
-    /// Opens again what an older course has closed. Whether that changes anything.
+    /// Reopens an import that an older epoch closed. Returns whether anything changed.
     pub(crate) fn clear(&mut self) -> bool {
         let reopens =
             self.phase == ImportPhase::Closed && (self.closed_in < self.epoch || !guards::on(Guard::MoveEpochs));
@@ -241,18 +243,18 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn h14_a_chunk_is_taken_exactly_if_it_continues_its_stream() {
+    fn h14_a_chunk_is_accepted_only_if_it_continues_its_stream() {
         use RowKind::{Record, Version};
         let closing = |chunk: Chunk| Chunk { close: Some(RowSum::default()), ..chunk };
         let other = |chunk: Chunk| Chunk { armed_at: 11, ..chunk };
         let all = || vec![copied(Version, "", "", true), copied(Record, "", "", true)];
         let table = [
             ("from the start", vec![copied(Version, "", "d", false)], true),
-            ("on from there", vec![copied(Version, "", "d", false), copied(Version, "d", "e", true)], true),
+            ("a contiguous chunk", vec![copied(Version, "", "d", false), copied(Version, "d", "e", true)], true),
             ("twice", vec![copied(Version, "", "d", false), copied(Version, "", "d", false)], false),
             ("a gap", vec![copied(Version, "", "d", false), copied(Version, "e", "f", false)], false),
-            ("behind the end", vec![copied(Version, "", "d", true), copied(Version, "d", "e", false)], false),
-            ("streams are apart", vec![copied(Version, "", "d", false), copied(Record, "", "c", false)], true),
+            ("after the end", vec![copied(Version, "", "d", true), copied(Version, "d", "e", false)], false),
+            ("streams are independent", vec![copied(Version, "", "d", false), copied(Record, "", "c", false)], true),
             ("the tracker", [all(), vec![tracked(0, 5), tracked(5, 5), tracked(5, 9)]].concat(), true),
             ("the tracker twice", [all(), vec![tracked(0, 5), tracked(0, 5)]].concat(), false),
             ("the tracker backwards", [all(), vec![tracked(0, 5), tracked(5, 4)]].concat(), false),
@@ -268,18 +270,18 @@ pub(crate) mod tests {
         ];
         for (case, chunks, accepted) in table {
             let mut job = import(1);
-            let last = chunks.iter().map(|chunk| job.take(chunk)).last().unwrap();
+            let last = chunks.iter().map(|chunk| job.accept(chunk)).last().unwrap();
             assert_eq!(last.is_ok(), accepted, "{case}: {last:?}");
         }
     }
 
     #[test]
-    fn a_row_is_new_exactly_if_it_lies_behind_all_that_came_of_its_kind_in_order() {
+    fn a_row_is_new_only_above_the_frontier_of_its_kind() {
         use RowKind::{Record, Version};
         let row = |kind, key: &'static str| RawRow { kind, key: key.into(), value: Some("v".into()) };
         let stream = |cursor: &'static str| Stream { cursor: cursor.into(), done: false };
         let job = ImportJob { versions: stream("d"), records: stream("k"), ..import(1) };
-        // The rows of a portion, and which of them are new.
+        // Columns: the chunk's kind, its rows, and which rows are new.
         let table = [
             (Version, vec![row(Version, "e"), row(Version, "f")], vec![true, true]),
             (Version, vec![row(Version, "d"), row(Version, "da")], vec![false, true]),
@@ -299,20 +301,20 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_closed_import_takes_nothing_until_a_later_course_opens_it_and_a_different_one_never_again() {
+    fn a_later_epoch_reopens_a_closed_import_but_not_a_mismatched_one() {
         let sum = |rows| RowSum { hash: 7, rows };
         let whole = Stream { cursor: Bytes::new(), done: true };
         let mut job = ImportJob { versions: whole.clone(), records: whole, sum: sum(3), ..import(1) };
         assert!(job.close(sum(3)));
-        assert!(matches!(job.take(&tracked(0, 1)), Err(ChunkRefusal::NotOpen { .. })));
-        assert!(!job.clear(), "the course that closed it relies on it");
-        job.enter(JobEpoch(2)).unwrap();
+        assert!(matches!(job.accept(&tracked(0, 1)), Err(ChunkRefusal::NotOpen { .. })));
+        assert!(!job.clear(), "the epoch that closed the import cannot reopen it");
+        job.advance_epoch(JobEpoch(2)).unwrap();
         assert!(job.clear() && !job.clear());
-        job.take(&tracked(0, 1)).unwrap();
+        job.accept(&tracked(0, 1)).unwrap();
         assert!(!job.close(sum(4)));
         assert_eq!(job.phase, ImportPhase::Differs);
-        job.enter(JobEpoch(3)).unwrap();
+        job.advance_epoch(JobEpoch(3)).unwrap();
         assert!(!job.clear());
-        assert!(job.take(&tracked(1, 2)).is_err());
+        assert!(job.accept(&tracked(1, 2)).is_err());
     }
 }

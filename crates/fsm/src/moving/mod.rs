@@ -1,9 +1,10 @@
-//! What a group remembers of the ranges that move to it or away from it, and how each step changes that: pure functions.
+//! A group's state for incoming and outgoing range moves, and the pure functions that apply each step to it.
 //!
-//! Guards and grants belong to a job and to a shard, never to an interval. Only [`MoveStep::PrepareImport`] and
-//! [`MoveStep::ArmMigration`] make the state of a job; whatever ends it leaves a mark, and a job with that mark refuses every
-//! step. Every step carries the epoch of the course that it belongs to; one of an older course is refused, so that nobody who
-//! was deposed, and no late message, can lift a guard that somebody relies on, or set one again.
+//! Guards and grants belong to a job and a shard, never to an interval. Only [`MoveStep::PrepareImport`] and
+//! [`MoveStep::ArmMigration`] create a job's state. Every step that ends a job marks it as retired, and a retired job
+//! refuses all further steps. Each step carries the job's epoch, and the group refuses steps from older epochs. A
+//! deposed driver or a delayed message therefore cannot lift a guard that the current driver relies on, or set one
+//! again.
 
 mod apply;
 mod export;
@@ -24,84 +25,84 @@ pub use import::{ChunkRefusal, ImportJob, ImportPhase, Stream};
 pub use source::{Fence, SourceJob};
 pub use step::{Activation, Chunk, ChunkRows, MoveStep};
 
-/// Released intervals that are remembered, for hints.
-const RELEASED_KEPT: usize = 256;
+/// The number of released intervals to remember for routing hints.
+const MAX_RELEASED: usize = 256;
 
-/// An interval that was given up, and where it went.
+/// A released interval and its new owner.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Released {
-    /// Route keys.
+    /// The interval of route keys.
     pub interval: Interval,
-    /// The group that was named as the new owner.
+    /// The new owner.
     pub group: GroupId,
-    /// The catalog version from which that holds.
+    /// The catalog version from which the new owner owns the interval.
     pub version: CatalogVersion,
 }
 
-/// The ranges that move, as one group sees them.
+/// The move state of one group.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Moves {
-    /// Ranges that move away; intervals are disjoint.
+    /// Outgoing ranges. Their intervals are disjoint.
     pub sources: Vec<SourceJob>,
-    /// Ranges that are copied here; each has a shard of its own.
+    /// Incoming ranges. Each has its own shard.
     pub imports: Vec<ImportJob>,
-    /// Jobs that are over, of those at or above the horizon.
+    /// Retired jobs at or above the horizon.
     pub retired: BTreeSet<JobId>,
-    /// Every job below it is over.
+    /// Every job below this id is retired.
     pub horizon: JobId,
-    /// What was given up lately, the latest last.
+    /// Recently released intervals, oldest first.
     pub released: Vec<Released>,
 }
 
-/// Why a step is refused. Nothing was changed.
+/// The reason a step was refused. Nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MoveRefusal {
-    /// The job is over, whatever comes late.
-    #[error("job {job} is over in this group")]
+    /// The job has ended in this group.
+    #[error("job {job} has ended in this group")]
     Retired { job: JobId },
-    /// The step belongs to an older course.
-    #[error("job {job} is at epoch {current}, and the step is of {epoch}")]
+    /// The step belongs to an older epoch.
+    #[error("job {job} is at epoch {current}, but the step is from epoch {epoch}")]
     OldEpoch { job: JobId, epoch: JobEpoch, current: JobEpoch },
-    /// There is no such job here.
-    #[error("job {job} has not been begun in this group")]
+    /// The job has not started in this group.
+    #[error("job {job} has not started in this group")]
     NotBegun { job: JobId },
-    /// The job was begun with something else.
-    #[error("job {job} was begun with another interval, shard or group")]
+    /// The job started with different parameters.
+    #[error("job {job} started with a different interval, shard or group")]
     Differs { job: JobId },
-    /// Not all of the interval lies within one owned interval.
-    #[error("{interval} does not lie within one interval that this group owns")]
+    /// The interval is not contained in a single owned interval.
+    #[error("{interval} is not contained in a single interval that this group owns")]
     NotOwned { interval: String },
-    /// Another job has part of the interval.
-    #[error("{interval} overlaps with that of job {other}")]
+    /// Another job is moving part of the interval.
+    #[error("{interval} overlaps the interval of job {other}")]
     Overlap { interval: String, other: JobId },
-    /// The shard holds something.
+    /// The shard is already in use.
     #[error("shard {shard} is in use in this group")]
     ShardInUse { shard: u64 },
-    /// What is to be copied here is owned already, at least in part.
-    #[error("{interval} is owned by this group, at least in part")]
+    /// The group already owns all or part of the interval to import.
+    #[error("all or part of {interval} is already owned by this group")]
     Owned { interval: String },
-    /// What it owns from the start has not been granted to it yet.
-    #[error("this group has not been given what it owns from the start")]
+    /// The group has not applied its initial grant yet.
+    #[error("this group has not applied its initial grant yet")]
     NotFounded,
-    /// Version zero stands for "no version".
-    #[error("job {job} names no catalog version for its range")]
+    /// The catalog version is zero, which means "no version".
+    #[error("job {job} has no catalog version for its range")]
     NoVersion { job: JobId },
-    /// The step is not what comes next.
+    /// The step is not valid in the job's current phase.
     #[error("job {job} is {phase}, so it cannot be {wanted}")]
     OutOfOrder { job: JobId, phase: &'static str, wanted: &'static str },
-    /// Transactions that have prepared are not resolved yet.
+    /// Prepared transactions still hold locks in the interval.
     #[error("job {job} cannot be sealed: transactions hold locks in its interval")]
     LocksStand { job: JobId },
-    /// A chunk does not continue what is here.
+    /// The import refused the chunk.
     #[error(transparent)]
     Chunk(#[from] ChunkRefusal),
 }
 
-/// Lets what is known of a job follow the course of `epoch`, unless it follows a later one.
+/// Advances a job's `current` epoch to `epoch`, or refuses `epoch` if it is stale.
 ///
 /// # Errors
 /// [`MoveRefusal::OldEpoch`].
-fn enter(job: JobId, current: &mut JobEpoch, epoch: JobEpoch) -> Result<(), MoveRefusal> {
+fn advance_epoch(job: JobId, current: &mut JobEpoch, epoch: JobEpoch) -> Result<(), MoveRefusal> {
     if epoch < *current && guards::on(Guard::MoveEpochs) {
         return Err(MoveRefusal::OldEpoch { job, epoch, current: *current });
     }
@@ -110,42 +111,48 @@ fn enter(job: JobId, current: &mut JobEpoch, epoch: JobEpoch) -> Result<(), Move
 }
 
 impl Moves {
-    /// Whether a job is over here.
+    /// Whether the job has ended in this group.
     pub fn is_retired(&self, job: JobId) -> bool {
         job < self.horizon || self.retired.contains(&job)
     }
 
-    /// What is known of a range that moves away.
+    /// Returns the job's state if this group is its source.
     pub fn source(&self, job: JobId) -> Option<&SourceJob> {
         self.sources.iter().find(|source| source.job == job)
     }
 
-    /// What is known of a range that is copied here.
+    /// Returns the job's state if this group is its target.
     pub fn import(&self, job: JobId) -> Option<&ImportJob> {
         self.imports.iter().find(|import| import.job == job)
     }
 
-    /// The ranges that move away and share a key with `interval`.
+    /// Returns the outgoing ranges that overlap `interval`.
     pub fn leaving<'a>(&'a self, interval: &Interval) -> impl Iterator<Item = &'a SourceJob> {
         self.sources.iter().filter(move |source| source.interval.overlaps(interval))
     }
 
-    /// Whether something of `interval` is held as it is, for a copy.
+    /// Whether an outgoing move pins any part of `interval` against garbage collection.
     pub fn is_pinned(&self, interval: &Interval) -> bool {
         self.leaving(interval).next().is_some()
     }
 
-    /// The ranges that are copied here and share a key with `interval`.
+    /// Returns the incoming ranges that overlap `interval`.
     pub fn arriving<'a>(&'a self, interval: &Interval) -> impl Iterator<Item = &'a ImportJob> {
         self.imports.iter().filter(move |import| import.interval.overlaps(interval))
     }
 
-    /// Where `interval`, or part of it, went latest.
-    pub fn gone(&self, interval: &Interval) -> Option<&Released> {
+    /// Returns the most recent release that overlaps `interval`.
+    pub fn last_release(&self, interval: &Interval) -> Option<&Released> {
         self.released.iter().rev().find(|released| released.interval.overlaps(interval))
     }
 
-    /// Takes note that a job is over, and forgets all else about it.
+    // Name in release 0.2.
+    #[doc(hidden)]
+    pub fn gone(&self, interval: &Interval) -> Option<&Released> {
+        self.last_release(interval)
+    }
+
+    /// Marks a job as retired and drops the rest of its state.
     pub(crate) fn retire(&mut self, job: JobId) {
         self.sources.retain(|source| source.job != job);
         self.imports.retain(|import| import.job != job);
@@ -154,22 +161,22 @@ impl Moves {
         }
     }
 
-    /// Remembers where an interval went.
+    /// Records a release for routing hints.
     pub(crate) fn release(&mut self, released: Released) {
         self.released.push(released);
-        if self.released.len() > RELEASED_KEPT {
+        if self.released.len() > MAX_RELEASED {
             self.released.remove(0);
         }
     }
 
-    /// An interval has come here: what was known of its leaving is of the past.
+    /// Drops the obsolete routing hints for an interval that this group has just acquired.
     pub(crate) fn arrive(&mut self, interval: &Interval) {
         self.released.retain(|released| !released.interval.overlaps(interval));
     }
 
-    /// Forgets the marks of jobs below `horizon`, all of which are over. Whether that changes anything.
+    /// Drops the retirement markers of jobs below `horizon`, all of which have ended. Returns whether anything changed.
     pub fn advance_horizon(&mut self, horizon: JobId) -> bool {
-        // What is not over here yet is no job below the horizon; the catalog counts on that, and this group does not.
+        // The catalog assumes that no job below the horizon is still live here. Enforce that instead of trusting it.
         let live = self.sources.iter().map(|s| s.job).chain(self.imports.iter().map(|i| i.job)).min();
         let horizon = live.map_or(horizon, |live| horizon.min(live));
         if horizon <= self.horizon {
@@ -197,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn marks_of_jobs_that_are_over_go_behind_the_horizon_and_no_live_job_falls_below_it() {
+    fn the_job_horizon_drops_markers_but_never_passes_a_live_job() {
         let mut moves = Moves::default();
         for job in [3, 5, 9] {
             moves.retire(JobId(job));
@@ -205,12 +212,12 @@ mod tests {
         assert!(moves.advance_horizon(JobId(5)));
         assert_eq!(moves.retired, BTreeSet::from([JobId(5), JobId(9)]));
         assert!(moves.is_retired(JobId(3)) && moves.is_retired(JobId(5)) && !moves.is_retired(JobId(6)));
-        assert!(!moves.advance_horizon(JobId(4)), "it only rises");
+        assert!(!moves.advance_horizon(JobId(4)), "the horizon only rises");
         moves.imports.push(import::tests::import(7));
         assert!(moves.advance_horizon(JobId(100)));
         assert_eq!((moves.horizon, moves.is_retired(JobId(7)), moves.is_retired(JobId(9))), (JobId(7), false, true));
         moves.retire(JobId(6));
-        assert!(!moves.retired.contains(&JobId(6)), "below the horizon no mark is needed");
+        assert!(!moves.retired.contains(&JobId(6)), "a job below the horizon needs no marker");
     }
 
     #[test]
@@ -218,15 +225,15 @@ mod tests {
         let mut moves = Moves::default();
         moves.release(released("a", "f", 3));
         moves.release(released("c", "d", 4));
-        let hint = |moves: &Moves, start, end| moves.gone(&interval(start, end)).map(|gone| gone.group.0);
+        let hint = |moves: &Moves, start, end| moves.last_release(&interval(start, end)).map(|gone| gone.group.0);
         assert_eq!(hint(&moves, "a", "b"), Some(3));
         assert_eq!(hint(&moves, "c", "c\0"), Some(4));
         assert_eq!(hint(&moves, "f", "g"), None);
         moves.arrive(&interval("c", "d"));
         assert_eq!(hint(&moves, "c", "c\0"), None);
-        for _ in 0..RELEASED_KEPT + 10 {
+        for _ in 0..MAX_RELEASED + 10 {
             moves.release(released("x", "y", 5));
         }
-        assert_eq!(moves.released.len(), RELEASED_KEPT);
+        assert_eq!(moves.released.len(), MAX_RELEASED);
     }
 }

@@ -1,27 +1,27 @@
-//! A range that moves away: its tracker, and how far it is closed.
+//! The source side of a move: the write tracker and fence of an outgoing range.
 
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_keys::{GroupId, Interval, JobEpoch, JobId, ShardId};
 use drover_mvcc::{RowSum, Tracking};
 
-use super::{MoveRefusal, enter};
+use super::{MoveRefusal, advance_epoch};
 
-/// How far a range is closed. Each includes the ones before it.
+/// The fence level of a range. Each level includes the restrictions of the previous ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Fence {
-    /// Not at all.
+    /// The range is not fenced.
     Open,
-    /// No new writes and prepares. Transactions that have prepared come to their end.
+    /// New writes and prepares are refused. Prepared transactions can still finish.
     Written,
-    /// No writes: nothing in it changes any more.
+    /// All writes are refused, so the range no longer changes.
     Sealed,
-    /// No reads either.
+    /// Reads are refused as well.
     Read,
 }
 
 impl Fence {
-    /// What people call it.
+    /// Returns the display name.
     pub fn name(self) -> &'static str {
         match self {
             Fence::Open => "open",
@@ -32,42 +32,42 @@ impl Fence {
     }
 }
 
-/// A range that moves away.
+/// The source's state for an outgoing range.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct SourceJob {
-    /// Whose it is.
+    /// The job that moves the range.
     pub job: JobId,
-    /// The course that it follows.
+    /// The highest job epoch accepted so far.
     pub epoch: JobEpoch,
-    /// Route keys; an owned interval by themselves.
+    /// The interval of route keys. It matches one owned interval exactly.
     pub interval: Interval,
-    /// Physical keyspace of its rows.
+    /// The physical keyspace of the rows.
     pub shard: ShardId,
-    /// Where it goes.
+    /// The target group.
     pub target: GroupId,
-    /// Index of the log entry from which on every row that is written is listed.
+    /// The log index from which every written row is tracked.
     pub armed_at: u64,
-    /// Versions that nobody may read at or above it are not copied. The safe point of the interval when it was pinned.
+    /// The interval's safe point when it was pinned. The copy skips versions that are invisible at or above it.
     pub safe_point: Timestamp,
-    /// Rows listed so far.
+    /// The number of rows tracked so far.
     pub tracked_rows: u64,
-    /// Their bytes when they were written.
+    /// The total size of the tracked rows, as written.
     pub tracked_bytes: u64,
-    /// What was written since, less what it replaced.
+    /// The checksum of the rows written since arming, minus that of the rows they replaced.
     pub change: RowSum,
-    /// How far it is closed.
+    /// The current fence level.
     pub fence: Fence,
-    /// The course that closed it so far.
+    /// The epoch that set the fence.
     pub fenced_in: JobEpoch,
-    /// Index of the log entry behind which no new write was accepted; zero while it is open.
+    /// The log index after which new writes are refused. Zero while the range is open.
     pub fenced_at: u64,
-    /// Index of the log entry behind which nothing changes; zero until it is sealed.
+    /// The log index after which the range no longer changes. Zero until it is sealed.
     pub sealed_at: u64,
 }
 
 impl SourceJob {
-    /// A range of which everything is listed from `armed_at` on. Its shard and safe point are those of the interval that it is
-    /// cut out of, once there is one.
+    /// Creates the state of a range whose writes are tracked from `armed_at`. The caller fills in the shard and safe
+    /// point after splitting the range out of its owned interval.
     pub fn armed(job: JobId, epoch: JobEpoch, interval: Interval, target: GroupId, armed_at: u64) -> Self {
         Self {
             job,
@@ -87,7 +87,7 @@ impl SourceJob {
         }
     }
 
-    /// What the store lists.
+    /// Returns the tracker state to pass to the store.
     pub(crate) fn tracking(&self) -> Tracking {
         Tracking {
             job: self.job,
@@ -99,28 +99,29 @@ impl SourceJob {
         }
     }
 
-    /// Takes over what the store has listed.
+    /// Copies the tracker counters back from the store.
     pub(crate) fn tracked(&mut self, tracking: &Tracking) {
         (self.tracked_rows, self.tracked_bytes, self.change) = (tracking.rows, tracking.bytes, tracking.change);
     }
 
-    /// Whether nothing has changed since the seal that stands at log index `at`, which may be that of an older course.
+    /// Whether the range has stayed sealed since log index `at`. The index distinguishes the seals of different epochs.
     pub fn is_sealed_at(&self, at: u64) -> bool {
         self.fence >= Fence::Sealed && (self.sealed_at == at || !guards::on(Guard::SealOfThisCourse))
     }
 
-    /// Accepts a step of `epoch`, unless it belongs to an older course.
+    /// Advances to `epoch`, or refuses it if it is stale.
     ///
     /// # Errors
     /// [`MoveRefusal::OldEpoch`].
-    pub(crate) fn enter(&mut self, epoch: JobEpoch) -> Result<(), MoveRefusal> {
-        enter(self.job, &mut self.epoch, epoch)
+    pub(crate) fn advance_epoch(&mut self, epoch: JobEpoch) -> Result<(), MoveRefusal> {
+        advance_epoch(self.job, &mut self.epoch, epoch)
     }
 
-    /// Refuses new writes from log index `index` on, and if nothing is `locked`, all. Whether that changes anything.
+    /// Fences new writes from log index `index`, and also seals the range unless it is `locked`. Returns whether
+    /// anything changed.
     pub(crate) fn fence_writes(&mut self, index: u64, locked: bool) -> Result<bool, MoveRefusal> {
         if self.fence != Fence::Open {
-            return self.closed_in_this_course("fenced");
+            return self.check_fence_epoch("fenced");
         }
         (self.fence, self.fenced_in, self.fenced_at) = (Fence::Written, self.epoch, index);
         if !locked {
@@ -129,36 +130,36 @@ impl SourceJob {
         Ok(true)
     }
 
-    /// Refuses all writes, once nothing is `locked`. Whether that changes anything.
+    /// Seals the range against all writes. Refuses while it is `locked`. Returns whether anything changed.
     pub(crate) fn seal(&mut self, index: u64, locked: bool) -> Result<bool, MoveRefusal> {
         match self.fence {
             Fence::Open => Err(self.out_of_order("sealed")),
-            Fence::Sealed | Fence::Read => self.closed_in_this_course("sealed"),
+            Fence::Sealed | Fence::Read => self.check_fence_epoch("sealed"),
             Fence::Written if locked && guards::on(Guard::SealAfterDrain) => {
                 Err(MoveRefusal::LocksStand { job: self.job })
             }
             Fence::Written => {
-                self.closed_in_this_course("sealed")?;
+                self.check_fence_epoch("sealed")?;
                 (self.fence, self.sealed_at) = (Fence::Sealed, index);
                 Ok(true)
             }
         }
     }
 
-    /// Refuses reads. Whether that changes anything.
+    /// Fences reads. Returns whether anything changed.
     pub(crate) fn fence_reads(&mut self) -> Result<bool, MoveRefusal> {
         match self.fence {
             Fence::Open | Fence::Written => Err(self.out_of_order("read-fenced")),
-            Fence::Read => self.closed_in_this_course("read-fenced"),
+            Fence::Read => self.check_fence_epoch("read-fenced"),
             Fence::Sealed => {
-                self.closed_in_this_course("read-fenced")?;
+                self.check_fence_epoch("read-fenced")?;
                 self.fence = Fence::Read;
                 Ok(true)
             }
         }
     }
 
-    /// Opens what an older course has closed. Whether that changes anything.
+    /// Lifts a fence that an older epoch set. Returns whether anything changed.
     pub(crate) fn clear(&mut self) -> bool {
         if self.fence == Fence::Open || (self.fenced_in >= self.epoch && guards::on(Guard::MoveEpochs)) {
             return false;
@@ -167,8 +168,9 @@ impl SourceJob {
         true
     }
 
-    /// A fence of an older course is lifted before another one is set: somebody may be relying on its being lifted.
-    fn closed_in_this_course(&self, wanted: &'static str) -> Result<bool, MoveRefusal> {
+    /// Checks that the current epoch set the fence. A fence from an older epoch must be cleared before another is set,
+    /// because the driver may rely on it having been lifted.
+    fn check_fence_epoch(&self, wanted: &'static str) -> Result<bool, MoveRefusal> {
         if self.fenced_in == self.epoch { Ok(false) } else { Err(self.out_of_order(wanted)) }
     }
 
@@ -195,12 +197,12 @@ pub(crate) mod tests {
     const SEAL_LOCKED: Step = |job| job.seal(21, true);
     const READ: Step = |job| job.fence_reads();
     const CLEAR: Step = |job| Ok(job.clear());
-    const RAISE: Step = |job| job.enter(JobEpoch(2)).map(|()| true);
+    const RAISE: Step = |job| job.advance_epoch(JobEpoch(2)).map(|()| true);
 
     #[test]
-    fn a_range_is_closed_in_order_and_each_step_may_be_made_twice() {
+    fn fence_steps_are_ordered_and_idempotent() {
         use Fence::{Open, Read, Sealed, Written};
-        // Steps, then whether the last one is accepted, and how far it is closed.
+        // Columns: the steps, the result of the last one (`None` if refused), and the resulting fence.
         let table: [(&[Step], Option<bool>, Fence); 19] = [
             (&[FENCE], Some(true), Written),
             (&[FENCE, FENCE], Some(false), Written),
@@ -231,11 +233,11 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_step_of_an_older_course_is_refused() {
+    fn a_step_from_an_older_epoch_is_refused() {
         let mut job = source(1);
-        job.enter(JobEpoch(3)).unwrap();
-        job.enter(JobEpoch(3)).unwrap();
+        job.advance_epoch(JobEpoch(3)).unwrap();
+        job.advance_epoch(JobEpoch(3)).unwrap();
         let refused = MoveRefusal::OldEpoch { job: JobId(1), epoch: JobEpoch(2), current: JobEpoch(3) };
-        assert_eq!(job.enter(JobEpoch(2)), Err(refused));
+        assert_eq!(job.advance_epoch(JobEpoch(2)), Err(refused));
     }
 }

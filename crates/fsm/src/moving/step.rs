@@ -1,37 +1,37 @@
-//! The steps of a move, as they stand in the logs of the source and of the target.
+//! The steps of a move, as recorded in the source's and the target's logs.
 
 use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, GroupId, Interval, RouteId, ShardId};
 use drover_mvcc::{RawRow, RowKind, RowSum};
 
-/// One step. Each may be made twice.
+/// One step of a move. Every step is safe to repeat.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum MoveStep {
-    /// Target: a shard for the copy, that nobody owns.
+    /// Target: reserves an unowned shard for the copy.
     PrepareImport { interval: Interval, shard: ShardId, source: GroupId },
-    /// Source: from this entry on every row that is written into the interval is listed, and nothing is collected there.
+    /// Source: starts tracking every row written to the interval, and suspends garbage collection there.
     ArmMigration { interval: Interval, target: GroupId },
-    /// Target: part of the copy.
+    /// Target: imports one chunk of the copy.
     ImportChunk(Chunk),
-    /// Source: from this entry on new writes and prepares are refused.
+    /// Source: starts refusing new writes and prepares.
     ApplyWriteFence,
-    /// Source: from this entry on nothing changes. Only when no transaction that has prepared is left.
+    /// Source: starts refusing all writes. Requires that no prepared transaction remains.
     Seal,
-    /// Source: from this entry on reads are refused.
+    /// Source: starts refusing reads.
     ArmReadFence,
-    /// Source: lifts the fences of older courses. Target: opens the import that an older course closed.
+    /// Source: lifts the fences of older epochs. Target: reopens an import that an older epoch closed.
     Clear,
-    /// Target: owns the range from this entry on.
+    /// Target: takes ownership of the range.
     Activate(Activation),
-    /// Source: gives the range up for good, with all its rows.
+    /// Source: permanently gives up the range and deletes its rows.
     Release { version: CatalogVersion },
-    /// Either: the job is over here, and what it was about stays as it was before it. The copy goes.
+    /// Source or target: ends the job in this group without changing ownership. The target deletes its copy.
     Retire,
 }
 
 impl MoveStep {
-    /// What people call it.
+    /// Returns the display name.
     pub fn name(&self) -> &'static str {
         match self {
             MoveStep::PrepareImport { .. } => "prepare-import",
@@ -48,28 +48,28 @@ impl MoveStep {
     }
 }
 
-/// Part of a copy.
+/// One chunk of a range copy.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Chunk {
-    /// Index of the source's log entry that armed its tracker: which copy this is a part of.
+    /// The source log index that armed the tracker. It identifies the copy that this chunk belongs to.
     pub armed_at: u64,
-    /// What it holds.
+    /// The chunk's rows.
     pub rows: ChunkRows,
-    /// It is the last one: what the sum of all rows is then.
+    /// Set on the final chunk: the expected checksum of the complete copy.
     pub close: Option<RowSum>,
 }
 
-/// What a chunk holds, and what it continues.
+/// A chunk's rows and their position in the stream.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum ChunkRows {
-    /// Rows of one kind, in the order of their keys, behind `from` up to `to`.
+    /// Rows of one kind in key order, after `from` and up to `to`.
     Copied { kind: RowKind, from: Bytes, to: Bytes, done: bool, rows: Vec<RawRow> },
-    /// Rows that the entries `from..to` of the source's tracker name.
+    /// The rows in entries `from..to` of the source's tracker.
     Tracked { from: u64, to: u64, rows: Vec<RawRow> },
 }
 
 impl ChunkRows {
-    /// The rows themselves.
+    /// Returns the rows.
     pub fn rows(&self) -> &[RawRow] {
         match self {
             ChunkRows::Copied { rows, .. } | ChunkRows::Tracked { rows, .. } => rows,
@@ -77,19 +77,19 @@ impl ChunkRows {
     }
 }
 
-/// What the new owner begins with.
+/// The new owner's initial state for a range.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Activation {
-    /// Name for people.
+    /// The route id, for display only.
     pub route: RouteId,
     /// The catalog version that names this group as the owner.
     pub acquired_version: CatalogVersion,
-    /// Above every timestamp that the former owner has served or written.
+    /// A timestamp above every one that the previous owner served or wrote.
     pub floor_ts: Timestamp,
-    /// Snapshots below it are refused.
+    /// Snapshots below this timestamp are refused.
     pub history_start: Timestamp,
-    /// Transactions that read a snapshot at or below it are refused.
+    /// Transactions that started at or below this timestamp are refused.
     pub txn_horizon: Timestamp,
-    /// Idempotency records whose `not_after` is at or below it may be gone.
+    /// Idempotency records with `not_after` at or below this timestamp may have been removed.
     pub record_horizon: Timestamp,
 }

@@ -1,4 +1,4 @@
-//! What a leader looks up before it proposes: bounds of a range delete, records that may be removed.
+//! Lookups that a leader makes before proposing: range delete bounds, fences, locks and expired records.
 
 use std::ops::ControlFlow;
 
@@ -10,7 +10,7 @@ use drover_kv::{Mutation, TxnCommit, TxnId, TxnRef, WriteKind};
 use drover_mvcc::{RecordKind, RecordPlace, RecordRow};
 
 use super::page::value_bytes;
-use super::{Admitted, NAMED_BYTES};
+use super::{Admitted, MAX_LISTED_KEY_BYTES};
 use crate::ApplyError;
 use crate::codec::command::{RecordName, TxnRecordName};
 use crate::codec::record::OutcomeRecord;
@@ -21,67 +21,67 @@ use crate::gate::fence::{self, Class};
 use crate::gate::owner;
 use crate::handle::FsmHandle;
 
-/// What one entry of a range delete may have to do with. A part holds at least one key, however large that is.
+/// Limits on the work of one range delete entry. A batch always includes at least one key, regardless of its size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DeleteBounds {
-    /// Keys that it deletes.
+    /// The maximum number of keys to delete.
     pub keys: u64,
-    /// Keys that are looked at to find them.
+    /// The maximum number of keys to scan.
     pub scanned_keys: u64,
-    /// Bytes of these and their values: whoever applies the entry reads them again, and everybody waits for that.
+    /// The maximum bytes of keys and values to scan. Apply reads them again, which delays all later entries.
     pub scanned_bytes: u64,
 }
 
 /// A part of a range delete that is small enough for one entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bounded {
-    /// The part.
+    /// The interval to delete.
     pub interval: Interval,
-    /// Where the rest starts; `None` if this is all.
+    /// The start of the remainder, or `None` if nothing remains.
     pub resume: Option<Bytes>,
 }
 
-/// Some of the idempotency records that may be removed.
+/// A page of idempotency records that may be removed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ExpiredRecords {
-    /// Their names, in key order.
+    /// The record names, in key order.
     pub names: Vec<RecordName>,
-    /// Where to go on; `None` if all records were looked at.
+    /// The position to resume from, or `None` if the scan is complete.
     pub resume: Option<RecordPlace>,
 }
 
-/// A committed transaction whose locks elsewhere may not all be resolved.
+/// A committed transaction that may have unresolved locks in other groups.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnsettledTxn {
-    /// Who.
+    /// The attempt that committed.
     pub txn: TxnRef,
-    /// The snapshot that it read.
+    /// The transaction's snapshot timestamp.
     pub start_ts: Timestamp,
-    /// The timestamp of all that it wrote.
+    /// The transaction's commit timestamp.
     pub commit_ts: Timestamp,
-    /// Under which it is recorded.
+    /// The key that holds the transaction record.
     pub primary: Bytes,
-    /// Keys whose locks may not be resolved.
+    /// Keys whose locks may still be unresolved.
     pub remote: Vec<Bytes>,
 }
 
-/// Some of what is recorded of transactions and may be removed, and what has to be done before more may be.
+/// A page of expired transaction records.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ExpiredTxnRecords {
-    /// What may be removed, in key order.
+    /// The records and markers that may be removed, in key order.
     pub names: Vec<TxnRecordName>,
-    /// What is in the way of others.
+    /// Transactions whose locks must be resolved before their records can be removed.
     pub unsettled: Vec<UnsettledTxn>,
-    /// Where to go on; `None` if all records were looked at.
+    /// The position to resume from, or `None` if the scan is complete.
     pub resume: Option<RecordPlace>,
 }
 
 impl FsmHandle {
-    /// Cuts a range delete short, in front of the first key that is beyond `bounds`, as of the newest versions and, for expiry, of
-    /// `at`.
+    /// Truncates a range delete before the first key that exceeds `bounds`. Reads the newest versions, and evaluates
+    /// expiry at `at`.
     ///
     /// # Errors
-    /// As [`FsmHandle::get`].
+    /// See [`FsmHandle::get`].
     pub fn bound_delete_range(
         &self,
         interval: &Interval,
@@ -90,7 +90,7 @@ impl FsmHandle {
         observed: Option<CatalogVersion>,
     ) -> Result<Bounded, ReadError> {
         let view = self.view();
-        let admitted = Admitted::judge(&view, interval, observed, None)?;
+        let admitted = Admitted::check(&view, interval, observed, None)?;
         let (mut keys, mut scanned, mut bytes, mut resume) = (0, 0, 0, None);
         for (owned, part) in admitted.parts() {
             view.snapshot.scan(owned.shard, &part, Timestamp::MAX, false, &mut |key, commit_ts, version| {
@@ -111,7 +111,7 @@ impl FsmHandle {
             }
         }
         let interval = match &resume {
-            // The key lies above the start: at least one row was looked at before it.
+            // The key is above the start, because the scan visited at least one row before it.
             Some(key) => Interval::new(interval.start().clone(), End::Key(key.clone()))
                 .expect("the bound lies above a key of the interval"),
             None => interval.clone(),
@@ -119,66 +119,66 @@ impl FsmHandle {
         Ok(Bounded { interval, resume })
     }
 
-    /// Refuses a new write to a range that is write-fenced. Says nothing about a moment later; apply judges for good.
+    /// Refuses a new write to a write-fenced range. This is only an early check; apply makes the final decision.
     ///
     /// # Errors
-    /// What the gates of owner and fence say.
+    /// A refusal from the owner gate or the fence gate.
     pub fn unfenced(&self, kind: &WriteKind) -> Result<(), ReadError> {
         let state = self.state();
         if state.moves.sources.is_empty() {
             return Ok(());
         }
-        let judge = |footprint: &Interval| {
-            owner::judge(&state, footprint)?;
-            fence::judge(&state, footprint, Class::New)
+        let check = |footprint: &Interval| {
+            owner::check(&state, footprint)?;
+            fence::check(&state, footprint, Class::New)
         };
         match kind {
             WriteKind::Txn(step) if step.ends_a_transaction() => Ok(()),
-            WriteKind::Txn(step) => step.keys().try_for_each(|key| judge(&Interval::point(key.clone()))),
-            kind => judge(&kind.footprint()),
+            WriteKind::Txn(step) => step.keys().try_for_each(|key| check(&Interval::point(key.clone()))),
+            kind => check(&kind.footprint()),
         }
         .map_err(ReadError::from)
     }
 
-    /// Refuses a write to a key that a lock stands on. Says nothing about a moment later; apply judges for good.
+    /// Refuses a write to a locked key. This is only an early check; apply makes the final decision.
     ///
     /// # Errors
-    /// As [`FsmHandle::get`].
+    /// See [`FsmHandle::get`].
     pub fn key_unlocked(&self, key: &Bytes, observed: Option<CatalogVersion>) -> Result<(), ReadError> {
         if self.state().locks == 0 {
             return Ok(());
         }
         let view = self.view();
         let interval = Interval::point(key.clone());
-        let admitted = Admitted::judge(&view, &interval, observed, None)?;
+        let admitted = Admitted::check(&view, &interval, observed, None)?;
         admitted.key_unlocked(&LogicalKey::plain(key.clone()), None)
     }
 
-    /// As [`FsmHandle::key_unlocked`], for a write to every key of `interval`.
+    /// Like [`FsmHandle::key_unlocked`], for a write to every key in `interval`.
     ///
     /// # Errors
-    /// As [`FsmHandle::get`].
+    /// See [`FsmHandle::get`].
     pub fn interval_unlocked(&self, interval: &Interval, observed: Option<CatalogVersion>) -> Result<(), ReadError> {
         if self.state().locks == 0 {
             return Ok(());
         }
         let view = self.view();
-        let admitted = Admitted::judge(&view, interval, observed, None)?;
+        let admitted = Admitted::check(&view, interval, observed, None)?;
         admitted.each_lock(&mut |key, lock| Ok(conditions::unlocked(Some(lock.info(key)))?))
     }
 
-    /// As [`FsmHandle::key_unlocked`], for the keys that a transaction writes in one entry; its own locks do not count. One whose
-    /// outcome is recorded gets that, whatever is locked by now.
+    /// Like [`FsmHandle::key_unlocked`], for the keys of a one-phase commit. Ignores the transaction's own locks. A
+    /// transaction with a recorded outcome passes regardless of locks, so that it receives that outcome.
     ///
     /// # Errors
-    /// As [`FsmHandle::get`].
+    /// See [`FsmHandle::get`].
     pub fn commit_unlocked(&self, commit: &TxnCommit, observed: Option<CatalogVersion>) -> Result<(), ReadError> {
         if self.state().locks == 0 {
             return Ok(());
         }
         let view = self.view();
         for (at, Mutation { key, .. }) in commit.mutations.iter().enumerate() {
-            let shard = Admitted::judge(&view, &Interval::point(key.clone()), observed, None)?.owned[0].shard;
+            let shard = Admitted::check(&view, &Interval::point(key.clone()), observed, None)?.owned[0].shard;
             if at == 0 && view.snapshot.record(shard, key, RecordKind::TxnOutcome, &commit.txn.id.0)?.is_some() {
                 return Ok(());
             }
@@ -189,8 +189,8 @@ impl FsmHandle {
         Ok(())
     }
 
-    /// Looks at up to `max_scanned` (at least 1) records from `from` on, the first one without it, and names those of idempotency
-    /// keys whose `not_after` is at or below `horizon`.
+    /// Scans up to `max_scanned` records (at least 1), starting at `from` or at the first record. Returns the
+    /// idempotency records whose `not_after` is at or below `horizon`.
     ///
     /// # Errors
     /// If the store fails or a record cannot be read.
@@ -200,7 +200,7 @@ impl FsmHandle {
         horizon: Timestamp,
         max_scanned: u64,
     ) -> Result<ExpiredRecords, ReadError> {
-        // Nobody asks apply to remove what is not named here, so this is a part of the guard.
+        // Apply removes only the records named here, so disabling the guard must disable this filter too.
         let horizon = if guards::on(Guard::RecordsKept) { horizon } else { Timestamp::MAX };
         let mut names = Vec::new();
         let resume = self.each_record(from, max_scanned, &mut |row, pinned| {
@@ -213,7 +213,8 @@ impl FsmHandle {
         Ok(ExpiredRecords { names, resume })
     }
 
-    /// As [`FsmHandle::expired_records`], for what is recorded of transactions that read snapshots at or below `horizon`.
+    /// Like [`FsmHandle::expired_records`], for the records and markers of transactions that started at or below
+    /// `horizon`.
     ///
     /// # Errors
     /// If the store fails or a record cannot be read.
@@ -223,7 +224,7 @@ impl FsmHandle {
         horizon: Timestamp,
         max_scanned: u64,
     ) -> Result<ExpiredTxnRecords, ReadError> {
-        // As in `expired_records`.
+        // This filter is part of the guard, as in `expired_records`.
         let are_kept = guards::on(Guard::TxnRecordsKept);
         let horizon = if are_kept { horizon } else { Timestamp::MAX };
         let mut found = ExpiredTxnRecords::default();
@@ -260,10 +261,10 @@ impl FsmHandle {
         Ok(ExpiredTxnRecords { resume, ..found })
     }
 
-    /// Shows up to `max_scanned` records (at least 1), whose names have no more than [`NAMED_BYTES`] together, from `from` on, or from the
-    /// first; where to go on, if there are more. However
-    /// many lie under one route key, it shows no more than that. With each, whether its range moves away: nothing is removed
-    /// there.
+    /// Visits records starting at `from` or at the first record, and returns the position to resume from if more
+    /// remain. Stops after `max_scanned` records (at least 1) or once their names reach [`MAX_LISTED_KEY_BYTES`], even
+    /// within one route key. `visit` also receives whether a move has pinned the record, in which case it must not be
+    /// removed.
     fn each_record(
         &self,
         from: Option<&RecordPlace>,
@@ -272,26 +273,28 @@ impl FsmHandle {
     ) -> Result<Option<RecordPlace>, ReadError> {
         let view = self.view();
         let rest = match from {
-            Some(from) => Interval::new(from.route_key.clone(), End::Unbounded).expect("nothing lies above unbounded"),
+            Some(from) => {
+                Interval::new(from.route_key.clone(), End::Unbounded).expect("an unbounded end is above every key")
+            }
             None => Interval::all(),
         };
-        let (mut resume, mut damaged, mut scanned, mut named) = (None, Ok(()), 0, 0);
+        let (mut resume, mut result, mut scanned, mut key_bytes) = (None, Ok(()), 0, 0);
         for owned in &view.state.owned {
             let Some(part) = owned.interval.intersection(&rest) else { continue };
             let pinned = view.state.moves.is_pinned(&owned.interval);
             let from = from.filter(|from| part.contains(&from.route_key));
             view.snapshot.scan_records(owned.shard, &part, from, &mut |row| {
-                if scanned >= max_scanned.max(1) || named >= NAMED_BYTES {
+                if scanned >= max_scanned.max(1) || key_bytes >= MAX_LISTED_KEY_BYTES {
                     resume = Some(row.place());
                     return ControlFlow::Break(());
                 }
                 scanned += 1;
-                named += row.route_key.len() + row.name.len();
-                damaged = visit(row, pinned);
-                if damaged.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+                key_bytes += row.route_key.len() + row.name.len();
+                result = visit(row, pinned);
+                if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             })?;
-            damaged.map_err(ReadError::from)?;
-            damaged = Ok(());
+            result.map_err(ReadError::from)?;
+            result = Ok(());
             if resume.is_some() {
                 break;
             }

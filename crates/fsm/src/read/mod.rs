@@ -1,4 +1,4 @@
-//! The read door: the only way to the data. Gates, locks and rows are judged from one view.
+//! The read path, which is the only way to read user data. Each read checks gates, locks and rows in a single view.
 
 mod maintenance;
 mod moving;
@@ -29,9 +29,9 @@ use crate::gate::{composed, conditions, owner};
 use crate::handle::FsmHandle;
 use crate::state::{GroupState, OwnedInterval};
 
-/// Bytes of keys after which a list of records or locks ends: what is done about them is named in one entry of the log, and each node has
-/// to take that in one message, however long the keys are.
-const NAMED_BYTES: usize = 1 << 20;
+/// A page of records or locks ends once its keys reach this many bytes. The leader puts the keys in one log entry,
+/// which must fit in one message regardless of key length.
+const MAX_LISTED_KEY_BYTES: usize = 1 << 20;
 
 /// A read that passed the gates on its whole interval.
 struct Admitted<'a> {
@@ -41,8 +41,8 @@ struct Admitted<'a> {
 }
 
 impl<'a> Admitted<'a> {
-    /// The gates of a read: owner, composed, and for a snapshot at `at` how far back it may look.
-    fn judge(
+    /// Runs the read gates; see [`admit`].
+    fn check(
         view: &'a View,
         interval: &'a Interval,
         observed: Option<CatalogVersion>,
@@ -52,13 +52,13 @@ impl<'a> Admitted<'a> {
         Ok(Self { view, interval, owned })
     }
 
-    /// The owned parts of the interval, ascending.
+    /// Returns the owned parts of the interval, in ascending order.
     fn parts(&self) -> impl DoubleEndedIterator<Item = (&'a OwnedInterval, Interval)> {
         let parts = self.owned.iter().map(|owned| (owned, self.interval.intersection(&owned.interval)));
-        parts.map(|(owned, part)| (owned, part.expect("the owner gate returns what overlaps the footprint")))
+        parts.map(|(owned, part)| (owned, part.expect("the owner gate returns overlapping intervals")))
     }
 
-    /// Refuses if a lock stands on `key` that could become a version which a read at `at` (`None`: latest) sees.
+    /// Refuses if `key` has a lock that could commit a version visible at `at`. `None` means a latest read.
     fn key_unlocked(&self, key: &LogicalKey, at: Option<Timestamp>) -> Result<(), ReadError> {
         if self.view.state.locks > 0
             && let Some(lock) = self.view.snapshot.lock(self.owned[0].shard, key)?
@@ -69,7 +69,7 @@ impl<'a> Admitted<'a> {
         Ok(())
     }
 
-    /// As [`Admitted::key_unlocked`], for every key of the interval.
+    /// Like [`Admitted::key_unlocked`], for every key in the interval.
     fn interval_unlocked(&self, at: Timestamp) -> Result<(), ReadError> {
         self.each_lock(&mut |key, lock| match may_become_visible(&lock, Some(at)) {
             true => conditions::unlocked(Some(lock.info(key))).map_err(ReadError::from),
@@ -77,38 +77,38 @@ impl<'a> Admitted<'a> {
         })
     }
 
-    /// Shows every lock in the interval, in key order, until `judge` refuses.
-    fn each_lock(&self, judge: &mut dyn FnMut(Bytes, Lock) -> Result<(), ReadError>) -> Result<(), ReadError> {
+    /// Calls `check` for each lock in the interval, in key order, and stops at the first error.
+    fn each_lock(&self, check: &mut dyn FnMut(Bytes, Lock) -> Result<(), ReadError>) -> Result<(), ReadError> {
         if self.view.state.locks == 0 {
             return Ok(());
         }
-        let mut judged = Ok(());
+        let mut result = Ok(());
         for (owned, part) in self.parts() {
             self.view.snapshot.scan_locks(owned.shard, &part, &mut |key, lock| {
-                judged = Lock::decode(lock).map_err(ReadError::from).and_then(|lock| judge(key, lock));
-                if judged.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+                result = Lock::decode(lock).map_err(ReadError::from).and_then(|lock| check(key, lock));
+                if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             })?;
-            if judged.is_err() {
+            if result.is_err() {
                 break;
             }
         }
-        judged
+        result
     }
 }
 
-/// The gates of a read of `interval` that was routed by `observed`: owner, composed, and for a snapshot at `at` how far back it
-/// may look. The owned intervals that hold it, ascending.
+/// Runs the owner and composed gates for a read of `interval` routed with catalog version `observed`. If `at` is set,
+/// also checks that the snapshot is retained. Returns the owned intervals that cover `interval`, in ascending order.
 ///
 /// # Errors
-/// [`ReadError`]: the refusal of the first gate that objects; a snapshot that is no longer kept.
+/// [`ReadError`] if a gate refuses the read or the snapshot is too old.
 pub fn admit<'a>(
     state: &'a GroupState,
     interval: &Interval,
     observed: Option<CatalogVersion>,
     at: Option<Timestamp>,
 ) -> Result<&'a [OwnedInterval], ReadError> {
-    let owned = owner::judge(state, interval)?;
-    composed::judge(owned, observed)?;
+    let owned = owner::check(state, interval)?;
+    composed::check(owned, observed)?;
     if let Some(at) = at.filter(|_| guards::on(Guard::HistoryStart)) {
         let oldest = owned.iter().map(|o| o.history_start.max(o.safe_point)).max().unwrap_or_default();
         not_too_old(at, oldest)?;
@@ -116,7 +116,8 @@ pub fn admit<'a>(
     Ok(owned)
 }
 
-/// A transaction commits above the snapshot that it reads, so a lock is nothing to a read at or below that.
+/// Whether `lock` could commit a version visible at `at`. A transaction commits above its start timestamp, so reads at
+/// or below that timestamp can ignore its locks.
 pub fn may_become_visible(lock: &Lock, at: Option<Timestamp>) -> bool {
     at.is_none_or(|at| lock.start_ts < at)
 }
@@ -126,19 +127,20 @@ impl FsmHandle {
         self.shared.cell.view()
     }
 
-    fn still_kept(&self, interval: &Interval, at: Timestamp) -> Result<(), ReadError> {
-        still_kept(&self.state(), interval, at)
+    fn recheck_snapshot(&self, interval: &Interval, at: Timestamp) -> Result<(), ReadError> {
+        recheck_snapshot(&self.state(), interval, at)
     }
 }
 
-/// Judges a snapshot read at `at` again after it has read, by the `state` of then: compaction filters do not respect snapshots, and
-/// the safe point may have passed `at` meanwhile. What the group gave up meanwhile may have been collected before that.
+/// Checks a completed snapshot read at `at` against the current `state`. Compaction filters ignore RocksDB snapshots,
+/// and the safe point may have passed `at` during the read. Also checks ownership, because a range released during the
+/// read may have been collected before its release.
 ///
 /// # Errors
-/// Why what was read must not be answered.
-pub fn still_kept(state: &GroupState, interval: &Interval, at: Timestamp) -> Result<(), ReadError> {
+/// If the caller must discard the result of the read.
+pub fn recheck_snapshot(state: &GroupState, interval: &Interval, at: Timestamp) -> Result<(), ReadError> {
     if guards::on(Guard::OwnerAfterRead) {
-        owner::judge(state, interval)?;
+        owner::check(state, interval)?;
     }
     match guards::on(Guard::SafePointAfterRead) {
         true => not_too_old(at, safe_point_of(state, interval)),
@@ -146,7 +148,7 @@ pub fn still_kept(state: &GroupState, interval: &Interval, at: Timestamp) -> Res
     }
 }
 
-/// The highest safe point of what `state` owns of `interval`.
+/// Returns the highest safe point of the owned intervals that overlap `interval`.
 fn safe_point_of(state: &GroupState, interval: &Interval) -> Timestamp {
     let owned = state.owned.iter().filter(|owned| owned.interval.overlaps(interval));
     owned.map(|owned| owned.safe_point).max().unwrap_or_default()
@@ -158,7 +160,7 @@ fn not_too_old(at: Timestamp, oldest: Timestamp) -> Result<(), ReadError> {
     }
     Err(ReadError::Failed(Error::definite(
         Reason::SnapshotTooOld,
-        format!("the snapshot at {at} is no longer kept, the oldest one is {oldest}; read at a younger timestamp"),
+        format!("the snapshot at {at} is no longer kept (the oldest is {oldest}); read at a newer timestamp"),
     )))
 }
 
@@ -178,20 +180,20 @@ mod tests {
     #[test]
     fn a_snapshot_at_the_oldest_kept_timestamp_is_served_and_one_below_is_refused() {
         assert_eq!(not_too_old(ts(5), ts(5)), Ok(()));
-        let Err(ReadError::Failed(error)) = not_too_old(ts(4), ts(5)) else { panic!("it is too old") };
+        let Err(ReadError::Failed(error)) = not_too_old(ts(4), ts(5)) else { panic!("expected SnapshotTooOld") };
         assert_eq!(error.reason, Reason::SnapshotTooOld);
     }
 
-    /// A replica that owns everything from "a" on, with two versions of "k", and a read at 15 that has begun and has not looked
-    /// yet: an iterator would hold on to the files.
-    struct Overtaken {
+    /// A replica that owns all keys from "a", with two versions of "k". A read at 15 has taken its view but has not
+    /// opened an iterator, which would pin the files.
+    struct RacingRead {
         machine: FsmStateMachine,
         handle: FsmHandle,
         view: View,
         _dir: tempfile::TempDir,
     }
 
-    impl Overtaken {
+    impl RacingRead {
         const OBSERVED: Option<CatalogVersion> = Some(CatalogVersion(1));
 
         fn new() -> Self {
@@ -220,7 +222,7 @@ mod tests {
             futures::executor::block_on(self.machine.apply(entries)).unwrap();
         }
 
-        /// The hazard is real: the row is gone from under the snapshot.
+        /// Collects garbage, and confirms that the row has really disappeared from the snapshot.
         fn collect(&mut self, index: u64) {
             self.apply(index, Command::AdvanceSafePoint(ts(30)));
             self.handle.store().compact().unwrap();
@@ -228,7 +230,7 @@ mod tests {
             assert_eq!(seen, None, "nothing was collected");
         }
 
-        /// What becomes of the read, of whatever kind it is.
+        /// Completes the read as a get, a batch get and a scan.
         fn read(&self) -> [Result<(), ReadError>; 3] {
             let request = ScanRequest {
                 interval: interval("a", ""),
@@ -249,20 +251,20 @@ mod tests {
     }
 
     #[test]
-    fn h38_a_read_that_garbage_collection_overtook_is_refused() {
-        let mut overtaken = Overtaken::new();
-        overtaken.collect(4);
-        for refused in overtaken.read() {
-            let Err(ReadError::Failed(error)) = refused else { panic!("it was served: {refused:?}") };
+    fn h38_a_read_that_races_with_garbage_collection_is_refused() {
+        let mut race = RacingRead::new();
+        race.collect(4);
+        for refused in race.read() {
+            let Err(ReadError::Failed(error)) = refused else { panic!("the read was served: {refused:?}") };
             assert_eq!(error.reason, Reason::SnapshotTooOld);
         }
     }
 
-    /// The state does not say any more up to where was collected what the group has given up.
+    /// After a release, the state no longer records the range's safe point.
     #[test]
-    fn h19_a_snapshot_read_that_the_release_overtook_is_routed_anew() {
-        let mut overtaken = Overtaken::new();
-        overtaken.collect(4);
+    fn h19_a_snapshot_read_that_races_with_a_release_is_redirected() {
+        let mut race = RacingRead::new();
+        race.collect(4);
         let steps = [
             MoveStep::ArmMigration { interval: interval("a", ""), target: GroupId(2) },
             MoveStep::ApplyWriteFence,
@@ -271,15 +273,16 @@ mod tests {
         ];
         for (index, step) in (5..).zip(steps) {
             let command = MoveCommand { job: JobId(1), epoch: JobEpoch(1), step };
-            overtaken.apply(index, Command::Move(Box::new(command)));
+            race.apply(index, Command::Move(Box::new(command)));
         }
-        for refused in overtaken.read() {
+        for refused in race.read() {
             let moved = matches!(refused, Err(ReadError::Refused(Refusal::RouteMoved { hint: Some(_) })));
             assert!(moved, "{refused:?}");
         }
     }
 
-    /// A replica whose state is `state`, with one version of "k" at 10 and a lock on it that counts if the state says so.
+    /// Creates a replica with `state`, a version of "k" at 10, and a lock on "k". Reads see the lock only if
+    /// `state.locks` is nonzero.
     fn published(state: GroupState) -> (tempfile::TempDir, FsmHandle) {
         let dir = tempfile::tempdir().unwrap();
         let env = drover_mvcc::StoreEnv::new(drover_mvcc::StoreEnvOptions::default()).unwrap();
@@ -320,14 +323,14 @@ mod tests {
         let owned = OwnedInterval { history_start: ts(20), ..owned("a", "", 1) };
         let (_dir, handle) = published(state(vec![owned]));
         for refused in every_read(&handle, 19) {
-            let Err(ReadError::Failed(error)) = refused else { panic!("it was served: {refused:?}") };
+            let Err(ReadError::Failed(error)) = refused else { panic!("the read was served: {refused:?}") };
             assert_eq!(error.reason, Reason::SnapshotTooOld);
         }
         assert_eq!(every_read(&handle, 20), [Ok(()), Ok(()), Ok(())]);
     }
 
     #[test]
-    fn h40_a_lock_blocks_every_read_that_could_see_what_becomes_of_it() {
+    fn h40_a_lock_blocks_every_read_that_could_see_its_commit() {
         let (_dir, handle) = published(GroupState { locks: 1, ..state(vec![owned("a", "", 1)]) });
         let observed = Some(CatalogVersion(1));
         let latest = handle.get(&"k".into(), At::Latest, observed).map(|_| ());
@@ -336,13 +339,13 @@ mod tests {
             let Err(ReadError::Refused(Refusal::Locked { lock })) = blocked else { panic!("{blocked:?}") };
             assert_eq!((lock.key.as_ref(), lock.primary.as_ref()), (&b"k"[..], &b"p"[..]));
         }
-        // The holder reads at 10: whatever it writes is younger.
+        // The lock holder started at 10, so it can only commit above 10.
         assert_eq!(every_read(&handle, 10), [Ok(()), Ok(()), Ok(())]);
         assert_eq!(handle.get(&"l".into(), At::Latest, observed), Ok(ReadOutcome::Version(None)));
     }
 
     #[test]
-    fn the_highest_safe_point_in_the_interval_decides_afterwards() {
+    fn the_recheck_uses_the_highest_safe_point_in_the_interval() {
         let high = OwnedInterval { safe_point: ts(9), ..owned("m", "p", 1) };
         let state = state(vec![owned("a", "m", 1), high]);
         let table = [("a", "m", 0), ("a", "m\0", 9), ("n", "", 9), ("p", "", 0)];

@@ -1,7 +1,7 @@
-//! What the copy of a moving range reads: rows, tracker and state of one moment.
+//! Reads for copying a range. Rows, tracker and group state all come from one snapshot.
 //!
-//! Nobody is served from here: what is copied may be read whatever the fences say, on any replica that has applied what the
-//! copy builds on.
+//! These reads do not serve clients. They ignore fences, and may run on any replica that has applied the entries the
+//! copy depends on.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -16,31 +16,31 @@ use drover_mvcc::{CopyMarks, ExportBudget, MetaKey, Portion, RowKind, RowSum, St
 use crate::codec::state;
 use crate::codec::txn::Lock;
 use crate::error::ReadError;
+use crate::group_dir::StoreHome;
 use crate::handle::FsmHandle;
-use crate::home::StoreHome;
 use crate::moving::{Chunk, ChunkRows, ExportRequest, ExportRows, Exported, MoveFacts, SourceFacts, SourceJob};
 use crate::state::GroupState;
 
 /// The locks in a range.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RangeLocks {
-    /// The first of them, in key order: key, and the snapshot that the transaction reads.
+    /// The first locks in key order, each as its key and the holder's start timestamp.
     pub first: Vec<(Bytes, Timestamp)>,
-    /// The oldest snapshot that any of the transactions reads; `None` if there are none.
+    /// The lowest start timestamp of all locks, or `None` if there are no locks.
     pub oldest: Option<Timestamp>,
 }
 
-/// Rows, tracker and state of one moment.
+/// A consistent view of rows, trackers and group state.
 pub struct MoveView {
-    /// Dropped before the store it belongs to.
+    /// Declared first so that it drops before its store.
     snapshot: StoreSnapshot,
     state: GroupState,
     home: Arc<StoreHome>,
 }
 
 impl FsmHandle {
-    /// The present moment. The state comes out of the same snapshot as the rows: what is published may be a batch behind
-    /// them, and what was listed until then would not be what was written.
+    /// Takes a view for a copy. It decodes the state from the same snapshot as the rows, because the published state
+    /// may lag by one batch, and its tracker counters would then not match the rows.
     ///
     /// # Errors
     /// If the store fails.
@@ -53,12 +53,12 @@ impl FsmHandle {
 }
 
 impl MoveView {
-    /// The state of that moment.
+    /// Returns the group state in this view.
     pub fn state(&self) -> &GroupState {
         &self.state
     }
 
-    /// What the log says of `job`, and how the store is doing.
+    /// Returns the state of `job`, and whether the store is busy.
     ///
     /// # Errors
     /// If the store fails.
@@ -80,7 +80,7 @@ impl MoveView {
     fn source_facts(&self, source: &SourceJob) -> Result<SourceFacts, ReadError> {
         let owned = self.state.owned.iter().find(|owned| owned.interval == source.interval);
         let owned = owned.ok_or_else(|| {
-            let message = format!("job {} moves a range away that this group does not own as it is", source.job);
+            let message = format!("job {} is moving a range that matches no interval owned by this group", source.job);
             ReadError::Failed(Error::definite(Reason::Internal, message))
         })?;
         Ok(SourceFacts {
@@ -92,10 +92,10 @@ impl MoveView {
         })
     }
 
-    /// A portion of what is asked for.
+    /// Exports one chunk of the requested rows.
     ///
     /// # Errors
-    /// [`Reason::FailedPrecondition`] if the range is not armed here, or otherwise, or not sealed.
+    /// [`Reason::FailedPrecondition`] if this replica has not armed the job at `armed_at`, or lacks the requested seal.
     pub fn exported(&self, request: &ExportRequest) -> Result<Exported, ReadError> {
         let ExportRequest { job, armed_at, budget, .. } = *request;
         let SourceJob { change, tracked_rows: listed, .. } = *self.armed(job, armed_at)?;
@@ -113,20 +113,20 @@ impl MoveView {
         Ok(Exported { chunk: Chunk { armed_at, rows, close: None }, done, change, listed })
     }
 
-    /// The range of `job`, if this replica has applied the entry that armed it, which stands at `armed_at`.
+    /// Returns the source state of `job`, if this replica armed it at log index `armed_at`.
     fn armed(&self, job: JobId, armed_at: u64) -> Result<&SourceJob, ReadError> {
         let source = self.state.moves.source(job).filter(|source| source.armed_at == armed_at);
         source.ok_or_else(|| {
             let message =
-                format!("this replica does not know of job {job} as armed at log index {armed_at}, or no longer");
+                format!("job {job} is not armed at log index {armed_at} on this replica (not yet, or no longer)");
             ReadError::Failed(Error::definite(Reason::FailedPrecondition, message))
         })
     }
 
-    /// A portion of the rows of one kind, behind the row `after`.
+    /// Exports one chunk of rows of `kind`, starting after the key `after`.
     ///
     /// # Errors
-    /// [`Reason::FailedPrecondition`] if the range is not armed here, or otherwise.
+    /// [`Reason::FailedPrecondition`] if this replica has not armed the job at `armed_at`.
     pub fn export(
         &self,
         job: JobId,
@@ -139,11 +139,12 @@ impl MoveView {
         Ok(self.snapshot.export(kind, *shard, interval, *safe_point, after, budget)?)
     }
 
-    /// A portion of what was written since the range was armed, from entry `from` of the tracker on, without what the copy has by its
-    /// `marks`. With `sealed_at` only if nothing has changed since that log index, by the seal that stands there: a replica that lags may know of an older one.
+    /// Exports one chunk of the rows written since arming, starting at tracker entry `from`. Skips rows that `marks`
+    /// shows the copy already has. If `sealed_at` is set, the range must be sealed at exactly that log index, because a
+    /// lagging replica may still have an older seal.
     ///
     /// # Errors
-    /// [`Reason::FailedPrecondition`] if the range is not armed here, or otherwise, or not sealed.
+    /// [`Reason::FailedPrecondition`] if this replica has not armed the job at `armed_at`, or lacks the requested seal.
     pub fn export_tracked(
         &self,
         job: JobId,
@@ -155,27 +156,33 @@ impl MoveView {
     ) -> Result<TrackedPortion, ReadError> {
         let source = self.armed(job, armed_at)?;
         if let Some(at) = sealed_at.filter(|at| !source.is_sealed_at(*at)) {
-            let message =
-                format!("this replica does not know of the seal of job {job} at log index {at}, or no longer");
+            let message = format!("job {job} is not sealed at log index {at} on this replica (not yet, or no longer)");
             return Err(ReadError::Failed(Error::definite(Reason::FailedPrecondition, message)));
         }
         Ok(self.snapshot.export_tracked(source.shard, job, from, marks, budget)?)
     }
 
-    /// Begins to add the range up, as of its arming: see [`MoveView::base_sum`].
+    /// Starts computing the range's checksum as of arming. Continue with [`MoveView::base_checksum`].
     ///
     /// # Errors
-    /// [`Reason::FailedPrecondition`] if the range is not armed here, or otherwise.
-    pub fn summing(&self, job: JobId, armed_at: u64) -> Result<Summing, ReadError> {
+    /// [`Reason::FailedPrecondition`] if this replica has not armed the job at `armed_at`.
+    pub fn start_checksum(&self, job: JobId, armed_at: u64) -> Result<Summing, ReadError> {
         let SourceJob { shard, interval, safe_point, .. } = self.armed(job, armed_at)?;
         Ok(Summing::new(*shard, interval, *safe_point))
     }
 
-    /// Looks at `bytes` more of the range for its sum, which was begun in this view; the sum, if that was all.
+    // Name in release 0.2.
+    #[doc(hidden)]
+    pub fn summing(&self, job: JobId, armed_at: u64) -> Result<Summing, ReadError> {
+        self.start_checksum(job, armed_at)
+    }
+
+    /// Adds the next `bytes` of the range to a checksum started in this view. Returns the checksum once the scan is
+    /// complete.
     ///
     /// # Errors
-    /// As for [`MoveView::summing`].
-    pub fn base_sum(
+    /// See [`MoveView::start_checksum`].
+    pub fn base_checksum(
         &self,
         job: JobId,
         armed_at: u64,
@@ -190,7 +197,19 @@ impl MoveView {
         Ok(self.snapshot.sum_on(summing, bytes)?.map(base))
     }
 
-    /// The locks in the range of `job`, at most `limit` of them by name.
+    // Name in release 0.2.
+    #[doc(hidden)]
+    pub fn base_sum(
+        &self,
+        job: JobId,
+        armed_at: u64,
+        summing: &mut Summing,
+        bytes: usize,
+    ) -> Result<Option<BaseSum>, ReadError> {
+        self.base_checksum(job, armed_at, summing, bytes)
+    }
+
+    /// Scans the locks in the range of `job`, and lists at most `limit` of them.
     ///
     /// # Errors
     /// If the store fails.
@@ -198,7 +217,7 @@ impl MoveView {
         let Some(source) = self.state.moves.source(job).filter(|_| self.state.locks > 0) else {
             return Ok(RangeLocks::default());
         };
-        let (mut locks, mut judged) = (RangeLocks::default(), Ok(()));
+        let (mut locks, mut result) = (RangeLocks::default(), Ok(()));
         self.snapshot.scan_locks(source.shard, &source.interval, &mut |key, lock| match Lock::decode(lock) {
             Ok(lock) => {
                 if locks.first.len() < limit {
@@ -208,10 +227,10 @@ impl MoveView {
                 ControlFlow::Continue(())
             }
             Err(error) => {
-                judged = Err(ReadError::from(error));
+                result = Err(ReadError::from(error));
                 ControlFlow::Break(())
             }
         })?;
-        judged.map(|()| locks)
+        result.map(|()| locks)
     }
 }

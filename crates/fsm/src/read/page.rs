@@ -1,4 +1,4 @@
-//! One page of a scan, collected row by row. Pure.
+//! Builds one page of a scan, row by row, without I/O.
 
 use std::ops::ControlFlow;
 
@@ -9,14 +9,14 @@ use drover_mvcc::Stored;
 
 use crate::gate::conditions::live;
 
-/// Keys that one page looks at, including those that are deleted, expired or younger than the snapshot.
+/// The maximum number of keys scanned per page, including deleted and expired keys and keys newer than the snapshot.
 pub const SCAN_BUDGET_ROWS: u64 = 50_000;
-/// Bytes of keys and values that one page looks at, whether it returns them or not. The first row is always read.
+/// The maximum bytes of keys and values scanned per page, whether returned or not. The first row is always read.
 pub const SCAN_BUDGET_BYTES: u64 = 32 << 20;
-/// Bytes of keys and values that one page returns at most, whatever the request says; the first row always fits.
+/// The maximum bytes of keys and values returned per page, regardless of the request. The first row always fits.
 pub const PAGE_BYTES: u64 = 4 << 20;
 
-/// Collects a page. A page that runs out of budget before it has found a row still has a cursor: that is progress.
+/// Builds a page. A page that exhausts its budget before finding a row still has a cursor, so the scan makes progress.
 pub struct PageBuilder<'a> {
     request: &'a ScanRequest,
     page: ScanPage,
@@ -26,12 +26,12 @@ pub struct PageBuilder<'a> {
 }
 
 impl<'a> PageBuilder<'a> {
-    /// An empty page of `request`.
+    /// Creates an empty page for `request`.
     pub fn new(request: &'a ScanRequest) -> Self {
         Self { request, page: ScanPage::default(), returned_bytes: 0, scanned_rows: 0, scanned_bytes: 0 }
     }
 
-    /// Takes the next key in scan order and its newest version in the snapshot, or ends the page in front of it.
+    /// Visits the next key in scan order with its newest version in the snapshot, or ends the page before that key.
     pub fn visit(&mut self, key: Bytes, version: Option<(Timestamp, Stored)>) -> ControlFlow<()> {
         let key_bytes = key.len() as u64;
         if self.scanned_rows > 0 && (self.scanned_rows >= SCAN_BUDGET_ROWS || self.scanned_bytes >= SCAN_BUDGET_BYTES) {
@@ -67,7 +67,7 @@ impl<'a> PageBuilder<'a> {
         self.page.cursor.is_some()
     }
 
-    /// The page.
+    /// Returns the finished page.
     pub fn finish(self) -> ScanPage {
         self.page
     }
@@ -78,7 +78,7 @@ impl<'a> PageBuilder<'a> {
     }
 }
 
-/// Bytes of what was put.
+/// Returns the size of a version's value. A tombstone has size zero.
 pub(super) fn value_bytes(version: &Stored) -> u64 {
     match version {
         Stored::Put { value, .. } => value.len() as u64,
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_end_a_page_in_front_of_the_row_that_does_not_fit() {
+    fn limits_end_a_page_before_the_row_that_does_not_fit() {
         let expired = Stored::Put { value: "e".into(), expire_at: Some(ts(10)) };
         let rows = [("a", put("11")), ("b", Stored::Tombstone), ("c", put("22")), ("d", expired), ("e", put("33"))];
         let with = |request: ScanRequest, keys_only, count_only| ScanRequest { keys_only, count_only, ..request };
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reverse_cursor_leaves_the_row_in_front_of_which_it_stopped() {
+    fn a_reverse_cursor_resumes_at_the_next_row() {
         let request = ScanRequest { reverse: true, ..request(1, 0) };
         let got = page(&request, &[("c", put("")), ("a", put(""))]);
         assert_eq!(shape(&got), ("c".to_owned(), 1, Some("a\0")));

@@ -1,4 +1,4 @@
-//! Reads of single keys.
+//! Point reads.
 
 use bytes::Bytes;
 use drover_hlc::Timestamp;
@@ -12,10 +12,10 @@ use crate::error::ReadError;
 use crate::gate::conditions::live;
 use crate::handle::FsmHandle;
 
-/// What one version counts for at least in an answer to several reads: a rough size of what stands around its value.
+/// The minimum size charged for each version in a batch get response. It approximates the per-value overhead.
 pub const VERSION_BYTES: usize = 64;
 
-/// As of when a key is read.
+/// The point in time at which to read a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum At {
     /// The newest committed version.
@@ -24,12 +24,12 @@ pub enum At {
     Ts(Timestamp),
 }
 
-/// What a read of one key came to.
+/// The result of reading one key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ReadOutcome {
     /// The visible version, if there is one.
     Version(Option<Versioned>),
-    /// The newest version has an expiry, and only the oracle knows what time it is: come back with [`At::Ts`].
+    /// The newest version has an expiry, and only the oracle knows the current time. Retry with [`At::Ts`].
     NeedTimestamp,
 }
 
@@ -37,7 +37,7 @@ impl FsmHandle {
     /// Reads one key.
     ///
     /// # Errors
-    /// [`ReadError`]: refused by owner or composed gate, or locked; a snapshot that is no longer kept.
+    /// [`ReadError`] if the owner or composed gate refuses, the key is locked, or the snapshot is too old.
     pub fn get(&self, key: &Bytes, at: At, observed: Option<CatalogVersion>) -> Result<ReadOutcome, ReadError> {
         self.get_in(&self.view(), key, at, observed)
     }
@@ -53,25 +53,26 @@ impl FsmHandle {
         let logical = LogicalKey::plain(key.clone());
         match at {
             At::Latest => {
-                let admitted = Admitted::judge(view, &interval, observed, None)?;
+                let admitted = Admitted::check(view, &interval, observed, None)?;
                 admitted.key_unlocked(&logical, None)?;
                 Ok(latest(view.snapshot.newest(admitted.owned[0].shard, &logical)?))
             }
             At::Ts(at) => {
-                let admitted = Admitted::judge(view, &interval, observed, Some(at))?;
+                let admitted = Admitted::check(view, &interval, observed, Some(at))?;
                 admitted.key_unlocked(&logical, Some(at))?;
                 let version = view.snapshot.visible(admitted.owned[0].shard, &logical, at)?;
-                self.still_kept(&interval, at)?;
+                self.recheck_snapshot(&interval, at)?;
                 Ok(ReadOutcome::Version(live(version, at)))
             }
         }
     }
 
-    /// Reads several keys as of one timestamp, from one view; the answers stand in the order of the keys. It stops to read
-    /// when the versions exceed what `limits` say about an answer, where each counts for [`VERSION_BYTES`] at least.
+    /// Reads several keys at one timestamp from one view, and returns the results in the order of `keys`. Fails as soon
+    /// as the response exceeds `limits`, counting at least [`VERSION_BYTES`] per version.
     ///
     /// # Errors
-    /// As [`FsmHandle::get`]; one key that is refused refuses all. [`drover_kv::Reason::BatchTooLarge`].
+    /// See [`FsmHandle::get`]; one refused key fails the whole batch. [`drover_kv::Reason::BatchTooLarge`] if the
+    /// response is too large.
     pub fn batch_get(
         &self,
         keys: &[Bytes],
@@ -93,7 +94,7 @@ impl FsmHandle {
         let intervals: Vec<Interval> = keys.iter().map(|key| Interval::point(key.clone())).collect();
         let (mut versions, mut bytes) = (Vec::with_capacity(keys.len()), 0);
         for (key, interval) in keys.iter().zip(&intervals) {
-            let admitted = Admitted::judge(view, interval, observed, Some(at))?;
+            let admitted = Admitted::check(view, interval, observed, Some(at))?;
             let logical = LogicalKey::plain(key.clone());
             admitted.key_unlocked(&logical, Some(at))?;
             let version = live(view.snapshot.visible(admitted.owned[0].shard, &logical, at)?, at);
@@ -102,16 +103,17 @@ impl FsmHandle {
             versions.push(version);
         }
         for interval in &intervals {
-            self.still_kept(interval, at)?;
+            self.recheck_snapshot(interval, at)?;
         }
         Ok(versions)
     }
 
-    /// The commit timestamp of the newest version of a key, a deletion included. `None` if there is none, and for a deletion or an expiry
-    /// that lies below the safe point: some replicas have forgotten it.
+    /// Returns the commit timestamp of a key's newest version, including a tombstone. Returns `None` if there is no
+    /// version, or if the key was deleted or expired at or below the safe point, because some replicas may have
+    /// collected it.
     ///
     /// # Errors
-    /// As [`FsmHandle::get`].
+    /// See [`FsmHandle::get`].
     pub fn latest_commit_ts(
         &self,
         key: &Bytes,
@@ -119,7 +121,7 @@ impl FsmHandle {
     ) -> Result<Option<Timestamp>, ReadError> {
         let view = self.view();
         let interval = Interval::point(key.clone());
-        let admitted = Admitted::judge(&view, &interval, observed, None)?;
+        let admitted = Admitted::check(&view, &interval, observed, None)?;
         let logical = LogicalKey::plain(key.clone());
         admitted.key_unlocked(&logical, None)?;
         let (shard, safe_point) = (admitted.owned[0].shard, admitted.owned[0].safe_point);

@@ -1,4 +1,4 @@
-//! Scans.
+//! Range scans.
 
 use drover_guards::Place;
 use drover_keys::CatalogVersion;
@@ -11,11 +11,11 @@ use crate::error::ReadError;
 use crate::handle::FsmHandle;
 
 impl FsmHandle {
-    /// One page of a scan, judged on the whole interval of the request and bounded in rows looked at. A cursor without
-    /// rows is legal: everything looked at was deleted, expired or younger than the snapshot.
+    /// Reads one page of a scan. The gates check the request's whole interval, and the number of scanned rows is
+    /// bounded. A page has a cursor but no rows if every scanned key was deleted, expired or newer than the snapshot.
     ///
     /// # Errors
-    /// As [`FsmHandle::get`].
+    /// See [`FsmHandle::get`].
     pub fn scan(&self, request: &ScanRequest, observed: Option<CatalogVersion>) -> Result<ScanPage, ReadError> {
         self.scan_in(&self.view(), request, observed)
     }
@@ -26,7 +26,7 @@ impl FsmHandle {
         request: &ScanRequest,
         observed: Option<CatalogVersion>,
     ) -> Result<ScanPage, ReadError> {
-        let admitted = Admitted::judge(view, &request.interval, observed, Some(request.read_ts))?;
+        let admitted = Admitted::check(view, &request.interval, observed, Some(request.read_ts))?;
         admitted.interval_unlocked(request.read_ts)?;
         drover_seams::blocking::reached(Place::ScanAdmitted);
         let mut parts: Vec<_> = admitted.parts().collect();
@@ -41,7 +41,7 @@ impl FsmHandle {
                 break;
             }
         }
-        self.still_kept(&request.interval, request.read_ts)?;
+        self.recheck_snapshot(&request.interval, request.read_ts)?;
         Ok(page.finish())
     }
 }

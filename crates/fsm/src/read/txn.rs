@@ -1,4 +1,4 @@
-//! Reads on behalf of transactions: whether what was read is unchanged, what became of one, which locks there are.
+//! Reads for transactions: read set refresh, transaction status and lock listing.
 
 use std::ops::ControlFlow;
 
@@ -7,21 +7,21 @@ use drover_keys::{CatalogVersion, Interval, LogicalKey};
 use drover_kv::{LockInfo, RefreshRequest, Refusal, TxnId, TxnStatus};
 use drover_mvcc::RecordKind;
 
-use super::{Admitted, NAMED_BYTES};
+use super::{Admitted, MAX_LISTED_KEY_BYTES};
 use crate::cell::View;
 use crate::codec::txn::{Lock, TxnRecord, TxnState};
 use crate::error::ReadError;
 use crate::gate::{conditions, txn as gate};
 use crate::handle::FsmHandle;
-use crate::read::validation::{Looked, ValidationLimits, first_change};
+use crate::read::validation::{ValidationBudget, ValidationLimits, first_change};
 
 impl FsmHandle {
-    /// Finds out whether what a transaction read at `start_ts` would read the same at `commit_ts`: no version, no expiry and no
-    /// lock of another transaction came in between.
+    /// Checks that a transaction's reads at `start_ts` are still valid at `commit_ts`: no version, expiry or other
+    /// transaction's lock falls between the two.
     ///
     /// # Errors
-    /// As [`FsmHandle::get`]; [`Refusal::Conflict`] if something has changed, [`Refusal::TxnTooOld`] if that can no longer be
-    /// told, [`drover_kv::Reason::BatchTooLarge`] if the ranges hold more than `limits` allow.
+    /// See [`FsmHandle::get`]. [`Refusal::Conflict`] if the read set has changed; [`Refusal::TxnTooOld`] if the
+    /// snapshot is too old to validate; [`drover_kv::Reason::BatchTooLarge`] if the ranges exceed `limits`.
     pub fn refresh(
         &self,
         request: &RefreshRequest,
@@ -29,9 +29,9 @@ impl FsmHandle {
         observed: Option<CatalogVersion>,
     ) -> Result<(), ReadError> {
         let view = self.view();
-        // Of keys there are no more than a transaction may read; ranges are what may hold too much.
+        // The transaction limits already bound the number of point reads. Only ranges need a limit here.
         let no_limits = ValidationLimits { max_rows: u64::MAX, max_keys: u64::MAX };
-        let (mut keys, mut ranges) = (Looked::new(no_limits), Looked::new(limits));
+        let (mut keys, mut ranges) = (ValidationBudget::new(no_limits), ValidationBudget::new(limits));
         for key in &request.reads.keys {
             self.refresh_interval(&view, request, &Interval::point(key.clone()), &mut keys, observed)?;
         }
@@ -41,10 +41,10 @@ impl FsmHandle {
         Ok(())
     }
 
-    /// What is known of a transaction whose primary is `primary`.
+    /// Returns the status of transaction `id`, as stored under `primary`.
     ///
     /// # Errors
-    /// As [`FsmHandle::get`], locks excepted.
+    /// See [`FsmHandle::get`], except that locks cause no error.
     pub fn txn_status(
         &self,
         id: TxnId,
@@ -53,7 +53,7 @@ impl FsmHandle {
     ) -> Result<TxnStatus, ReadError> {
         let view = self.view();
         let interval = Interval::point(primary.clone());
-        let shard = Admitted::judge(&view, &interval, observed, None)?.owned[0].shard;
+        let shard = Admitted::check(&view, &interval, observed, None)?.owned[0].shard;
         let record = view.snapshot.record(shard, primary, RecordKind::TxnOutcome, &id.0)?;
         let record = record.map(TxnRecord::decode).transpose()?.map(|record| record.state);
         if let Some(TxnState::Committed { attempt, commit_ts, .. }) = record {
@@ -69,10 +69,10 @@ impl FsmHandle {
         })
     }
 
-    /// The locks in an interval in key order, at most `limit` (at least 1), and where the rest starts.
+    /// Returns up to `limit` locks (at least 1) in an interval, in key order, and the key to resume from.
     ///
     /// # Errors
-    /// As [`FsmHandle::get`], locks excepted.
+    /// See [`FsmHandle::get`], except that locks cause no error.
     pub fn locks(
         &self,
         interval: &Interval,
@@ -80,25 +80,25 @@ impl FsmHandle {
         observed: Option<CatalogVersion>,
     ) -> Result<(Vec<LockInfo>, Option<Bytes>), ReadError> {
         let view = self.view();
-        let admitted = Admitted::judge(&view, interval, observed, None)?;
-        let (mut locks, mut resume, mut named) = (Vec::new(), None, 0);
+        let admitted = Admitted::check(&view, interval, observed, None)?;
+        let (mut locks, mut resume, mut key_bytes) = (Vec::new(), None, 0);
         for (owned, part) in admitted.parts() {
-            let mut damaged = Ok(());
+            let mut result = Ok(());
             view.snapshot.scan_locks(owned.shard, &part, &mut |key, lock| {
-                if locks.len() >= limit.max(1) as usize || named >= NAMED_BYTES {
+                if locks.len() >= limit.max(1) as usize || key_bytes >= MAX_LISTED_KEY_BYTES {
                     resume = Some(key);
                     return ControlFlow::Break(());
                 }
                 match Lock::decode(lock) {
                     Ok(lock) => {
-                        named += key.len() + lock.primary.len();
+                        key_bytes += key.len() + lock.primary.len();
                         locks.push(lock.info(key));
                     }
-                    Err(error) => damaged = Err(error),
+                    Err(error) => result = Err(error),
                 }
-                if damaged.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+                if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             })?;
-            damaged?;
+            result?;
             if resume.is_some() {
                 break;
             }
@@ -111,20 +111,20 @@ impl FsmHandle {
         view: &View,
         request: &RefreshRequest,
         interval: &Interval,
-        looked: &mut Looked,
+        budget: &mut ValidationBudget,
         observed: Option<CatalogVersion>,
     ) -> Result<(), ReadError> {
         let RefreshRequest { id, start_ts, commit_ts, .. } = request;
-        let admitted = Admitted::judge(view, interval, observed, None)?;
-        gate::young_enough(admitted.owned, *start_ts)?;
+        let admitted = Admitted::check(view, interval, observed, None)?;
+        gate::check_snapshot_age(admitted.owned, *start_ts)?;
         admitted.each_lock(&mut |key, lock| match lock.txn.id != *id && lock.start_ts < *commit_ts {
             true => conditions::unlocked(Some(lock.info(key))).map_err(ReadError::from),
             false => Ok(()),
         })?;
-        if let Some((key, changed_at)) = first_change(&admitted, *start_ts, (*commit_ts, *commit_ts), looked)? {
+        if let Some((key, changed_at)) = first_change(&admitted, *start_ts, (*commit_ts, *commit_ts), budget)? {
             return Err(Refusal::Conflict { key, changed_at }.into());
         }
-        // Collected meanwhile, or below the safe point by now: what was not found may have been there.
-        self.still_kept(interval, *start_ts)
+        // If the safe point passed `start_ts` during the scan, garbage collection may have hidden a change.
+        self.recheck_snapshot(interval, *start_ts)
     }
 }

@@ -1,4 +1,4 @@
-//! What apply answers and leaves behind, on a real store.
+//! Tests the replies and effects of apply on a real store.
 
 use bytes::Bytes;
 use drover_fsm::{ApplyError, Command, DecodedEntry, RecordName, apply_batch};
@@ -55,7 +55,7 @@ fn operations_of_one_entry_and_entries_of_one_batch_see_each_other() {
 }
 
 #[test]
-fn an_entry_of_another_term_than_it_was_admitted_in_does_nothing() {
+fn an_entry_admitted_in_another_term_has_no_effect() {
     let (_dir, mut replica) = replica();
     let index = replica.next_index();
     let writes = Command::Write(vec![at(10, put("k", "v")), at(11, delete("k"))]);
@@ -74,7 +74,7 @@ fn an_entry_of_another_term_than_it_was_admitted_in_does_nothing() {
 }
 
 #[test]
-fn the_first_gate_that_objects_answers() {
+fn the_first_failing_gate_determines_the_result() {
     let (_dir, mut replica) = replica();
     replica.writes(vec![once(10, put("k", "1"), "id", 1_000), at(20, cas("k", Expectation::Present, "2"))]);
     let stale = |mut write: drover_fsm::TimedWrite| {
@@ -84,7 +84,7 @@ fn the_first_gate_that_objects_answers() {
     let acquired_version = CatalogVersion(1);
     let table = [
         ("not owned, stale, too low", stale(at(1, put("A", ""))), Err(Refusal::RouteMoved { hint: None })),
-        ("answered before, stale, too low", stale(once(1, put("k", "1"), "id", 1_000)), written(10)),
+        ("recorded, stale, too low", stale(once(1, put("k", "1"), "id", 1_000)), written(10)),
         ("stale, too low", stale(at(1, put("k", ""))), Err(Refusal::StaleRoute { acquired_version })),
         ("too low, compare fails", at(20, cas("k", Expectation::Absent, "")), too_low(20)),
         (
@@ -111,7 +111,7 @@ fn a_compare_raises_the_read_floor_of_the_whole_group_even_if_it_fails() {
 }
 
 #[test]
-fn h8_a_blind_write_below_younger_versions_of_other_keys_is_judged_by_its_own_key() {
+fn h8_a_blind_write_ignores_newer_versions_of_other_keys() {
     let (_dir, mut replica) = replica();
     replica.writes(vec![at(10, put("k", "1")), at(30, put("other", "1"))]);
     assert_eq!(replica.write(at(10, put("k", "2"))), too_low(10));
@@ -121,7 +121,7 @@ fn h8_a_blind_write_below_younger_versions_of_other_keys_is_judged_by_its_own_ke
 }
 
 #[test]
-fn a_range_delete_counts_and_deletes_what_is_live_across_adjacent_intervals_only() {
+fn a_range_delete_removes_only_live_keys_across_adjacent_intervals() {
     let (_dir, mut replica) = replica();
     let minute = 60_000;
     replica.writes(vec![
@@ -152,33 +152,33 @@ fn a_range_delete_counts_and_deletes_what_is_live_across_adjacent_intervals_only
 }
 
 #[test]
-fn a_range_delete_is_judged_on_all_of_its_interval() {
+fn a_range_delete_is_checked_on_its_whole_interval() {
     let (_dir, mut replica) = replica();
     replica.writes(vec![at(1, put("a", "")), at(20, put("c", ""))]);
     let moved = Err(Refusal::RouteMoved { hint: None });
-    assert_eq!(replica.write(at(30, delete_range("A", "c"))), moved, "starts left of what is owned");
-    assert_eq!(replica.write(at(20, delete_range("a", "d"))), too_low(20), "one key is as new");
+    assert_eq!(replica.write(at(30, delete_range("A", "c"))), moved, "starts before the owned range");
+    assert_eq!(replica.write(at(20, delete_range("a", "d"))), too_low(20), "a key has the same timestamp");
     assert_eq!(value(&replica, 1, "a"), Some(Bytes::new()), "nothing was deleted");
     replica.write(at(30, delete_range("a", "d"))).unwrap();
-    assert_eq!(replica.write(at(30, put("b", ""))), too_low(30), "the delete should have met it");
+    assert_eq!(replica.write(at(30, put("b", ""))), too_low(30), "the delete raised the read floor");
 }
 
 #[test]
-fn an_expiry_is_judged_by_the_commit_timestamp() {
+fn expiry_is_evaluated_at_the_commit_timestamp() {
     let (_dir, mut replica) = replica();
     let ms = |n: u64| n << 16;
     replica.write(at(ms(10) + 7, put_ttl("k", "v", 5))).unwrap();
     let expire_at = ms(15) + 0xffff;
     let present = |at_ts| at(at_ts, cas("k", Expectation::Present, "w"));
     let absent = |at_ts| at(at_ts, cas("k", Expectation::Absent, "w"));
-    let met = Versioned { value: key("v"), commit_ts: ts(ms(10) + 7), expire_at: Some(ts(expire_at)) };
-    assert_eq!(replica.write(absent(expire_at - 1)), Ok(Outcome::CompareFailed { current: Some(met) }));
+    let found = Versioned { value: key("v"), commit_ts: ts(ms(10) + 7), expire_at: Some(ts(expire_at)) };
+    assert_eq!(replica.write(absent(expire_at - 1)), Ok(Outcome::CompareFailed { current: Some(found) }));
     assert_eq!(replica.write(present(expire_at)), Ok(Outcome::CompareFailed { current: None }));
     assert_eq!(replica.write(absent(expire_at + 1)), written(expire_at + 1));
 }
 
 #[test]
-fn a_retry_gets_the_first_answer_and_changes_nothing() {
+fn a_retry_returns_the_recorded_outcome_and_changes_nothing() {
     let (_dir, mut replica) = replica();
     let increment = |commit_ts| once(commit_ts, cas("k", Expectation::Absent, "1"), "id", 1_000);
     assert_eq!(replica.write(increment(10)), written(10));
@@ -190,14 +190,14 @@ fn a_retry_gets_the_first_answer_and_changes_nothing() {
     let failing = |commit_ts| once(commit_ts, cas("k", Expectation::Present, "1"), "fails", 1_000);
     assert_eq!(replica.write(failing(40)), Ok(Outcome::CompareFailed { current: None }));
     replica.write(at(50, put("k", ""))).unwrap();
-    assert_eq!(replica.write(failing(60)), Ok(Outcome::CompareFailed { current: None }), "though it would hold now");
+    assert_eq!(replica.write(failing(60)), Ok(Outcome::CompareFailed { current: None }), "the failure is recorded");
 
     let other = once(70, cas("k", Expectation::Present, "2"), "fails", 1_000);
     assert_eq!(replica.write(other), Err(Refusal::IdempotencyReused));
 }
 
 #[test]
-fn the_deletion_of_a_range_is_answered_again_wherever_the_leader_cut_the_retry() {
+fn a_range_delete_retry_with_other_bounds_returns_the_recorded_outcome() {
     let (_dir, mut replica) = replica();
     replica.writes(vec![at(1, put("b", "")), at(2, put("d", ""))]);
     let cut = |commit_ts, end: &str, resume: Option<&str>| {
@@ -211,7 +211,7 @@ fn the_deletion_of_a_range_is_answered_again_wherever_the_leader_cut_the_retry()
 }
 
 #[test]
-fn a_refusal_before_the_conditions_is_no_outcome() {
+fn a_gate_refusal_is_not_recorded_as_an_outcome() {
     let (_dir, mut replica) = replica();
     replica.write(at(10, cas("k", Expectation::Absent, "1"))).unwrap();
     assert_eq!(replica.write(once(5, put("k", "2"), "id", 1_000)), too_low(10));
@@ -235,7 +235,7 @@ fn a_late_proposal_after_a_settle_never_applies() {
 }
 
 #[test]
-fn records_go_only_at_or_below_the_horizon_and_what_they_answered_is_refused_then() {
+fn records_are_removed_only_at_the_horizon_and_later_retries_are_refused() {
     let (_dir, mut replica) = replica();
     let young = || once(11, put("n", "v"), "young", 200);
     let old = || once(10, put("k", "v"), "old", 100);
@@ -257,7 +257,7 @@ fn records_go_only_at_or_below_the_horizon_and_what_they_answered_is_refused_the
 }
 
 #[test]
-fn a_request_routed_by_a_map_from_before_the_ownership_is_stale() {
+fn a_write_routed_below_the_acquired_version_is_stale() {
     let dir = tempfile::tempdir().unwrap();
     let mut replica = Replica::open(&env(), &dir.path().join("store"));
     let acquired_version = CatalogVersion(5);
@@ -273,7 +273,7 @@ fn a_request_routed_by_a_map_from_before_the_ownership_is_stale() {
 }
 
 #[test]
-fn h3_a_write_at_or_below_the_floor_of_the_ownership_is_refused() {
+fn h3_a_write_at_or_below_the_ownership_floor_is_refused() {
     let (_dir, mut replica) = replica();
     let mut state = (*replica.state).clone();
     state.owned[0].floor_ts = ts(50);
@@ -295,7 +295,7 @@ fn a_write_under_the_safe_point_is_refused() {
 fn a_lock_blocks_every_write_to_its_key_and_range_deletes_over_it() {
     let (_dir, mut replica) = replica();
     let held = step(5, prepare(txn(1, 1), 4, "k", puts(&[("k", "v")])));
-    let Ok(Outcome::TxnLocked { expire_at, .. }) = replica.write(held) else { panic!("it is locked") };
+    let Ok(Outcome::TxnLocked { expire_at, .. }) = replica.write(held) else { panic!("expected a lock") };
     let lock = LockInfo { key: key("k"), txn: txn(1, 1), primary: key("k"), start_ts: ts(4), expire_at };
     let locked = || Err(Refusal::Locked { lock: Box::new(lock.clone()) });
     let update = Update::Delete;
@@ -312,11 +312,11 @@ fn a_lock_blocks_every_write_to_its_key_and_range_deletes_over_it() {
         assert_eq!(replica.write(write.clone()), expect, "{write:?}");
     }
     assert_eq!(replica.write(step(16, rollback(txn(1, 1), 4, "k", None))), Ok(Outcome::TxnRolledBack));
-    assert_eq!(replica.write(once(16, delete("k"), "id", 1_000)), written(16), "a lock is no outcome");
+    assert_eq!(replica.write(once(16, delete("k"), "id", 1_000)), written(16), "a lock refusal is not recorded");
 }
 
 #[test]
-fn memberships_are_kept_with_the_log_id_they_came_at() {
+fn a_membership_is_stored_with_its_log_id() {
     let (dir, mut replica) = replica();
     let membership = Membership::new_with_defaults(vec![[1, 2].into()], [3]);
     let index = replica.next_index();
@@ -334,7 +334,7 @@ fn memberships_are_kept_with_the_log_id_they_came_at() {
 }
 
 #[test]
-fn an_entry_of_the_future_stops_the_replica_and_writes_nothing() {
+fn an_entry_from_a_newer_build_is_a_fatal_error() {
     let (_dir, replica) = replica();
     let future = raw_entry(1, replica.next_index(), &[8, 9, 16, 1]);
     assert!(matches!(DecodedEntry::decode(future), Err(ApplyError::UnknownFormat { format: 9, .. })));

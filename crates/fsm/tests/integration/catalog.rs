@@ -1,4 +1,4 @@
-//! The catalog in the state of the default group.
+//! Tests how the default group applies and stores the catalog.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,29 +44,29 @@ fn split(version: u64, route: u64, at: u8) -> CatalogCommandKind {
     CatalogCommandKind::SplitRange { expected_version, route, key: vec![at].into() }
 }
 
-fn answer(reply: ApplyReply) -> Result<CatalogReply, CatalogRefusal> {
+fn catalog_reply(reply: ApplyReply) -> Result<CatalogReply, CatalogRefusal> {
     match reply {
-        ApplyReply::Control(ControlReply::Catalog(answer)) => *answer,
+        ApplyReply::Control(ControlReply::Catalog(catalog_reply)) => *catalog_reply,
         other => panic!("{other:?}"),
     }
 }
 
 #[test]
-fn the_catalog_comes_back_from_its_rows_after_a_crash_and_after_a_flush() {
+fn the_catalog_recovers_from_its_flushed_rows() {
     let dir = tempfile::tempdir().unwrap();
     let (env, path) = (env(), dir.path().join("store"));
     let mut replica = Replica::open_group(&env, &path, GroupId::DEFAULT);
-    answer(replica.command(command(1, create()))).unwrap();
+    catalog_reply(replica.command(command(1, create()))).unwrap();
     for n in 0..6 {
-        answer(replica.command(command(n + 2, split(u64::from(n) + 1, u64::from(n) + 1, n + 10)))).unwrap();
+        catalog_reply(replica.command(command(n + 2, split(u64::from(n) + 1, u64::from(n) + 1, n + 10)))).unwrap();
     }
     replica.store.flush().unwrap();
     let flushed = replica.catalog.clone();
-    answer(replica.command(command(9, split(7, 7, 99)))).unwrap();
+    catalog_reply(replica.command(command(9, split(7, 7, 99)))).unwrap();
     assert_eq!(replica.catalog.routes().unwrap().version(), CatalogVersion(8));
     drop(replica);
     let replica = Replica::open_group(&env, &path, GroupId::DEFAULT);
-    assert_eq!(replica.catalog, flushed, "what came after the flush is replayed from the log");
+    assert_eq!(replica.catalog, flushed, "unflushed entries must be replayed from the log");
     assert_eq!(replica.catalog.routes().unwrap().count(), 7);
 }
 
@@ -75,9 +75,9 @@ fn a_refusal_writes_nothing_and_a_group_without_catalog_refuses_everything() {
     let dir = tempfile::tempdir().unwrap();
     let env = env();
     let mut replica = Replica::open_group(&env, &dir.path().join("default"), GroupId::DEFAULT);
-    answer(replica.command(command(1, create()))).unwrap();
+    catalog_reply(replica.command(command(1, create()))).unwrap();
     let (rows, catalog) = (replica.store.catalog_rows().unwrap(), replica.catalog.clone());
-    let stale = answer(replica.command(command(2, split(9, 1, 10))));
+    let stale = catalog_reply(replica.command(command(2, split(9, 1, 10))));
     assert!(matches!(stale, Err(CatalogRefusal::StaleVersion { .. })), "{stale:?}");
     assert_eq!((replica.store.catalog_rows().unwrap(), replica.catalog.clone()), (rows, catalog));
 
@@ -88,12 +88,12 @@ fn a_refusal_writes_nothing_and_a_group_without_catalog_refuses_everything() {
 }
 
 #[test]
-fn jobs_are_read_from_a_number_downwards_the_newest_first() {
+fn jobs_are_listed_newest_first_from_a_given_id() {
     let dir = tempfile::tempdir().unwrap();
     let mut replica = Replica::open_group(&env(), &dir.path().join("store"), GroupId::DEFAULT);
-    let CatalogCommandKind::Bootstrap(mut bootstrap) = create() else { panic!("it creates the cluster") };
+    let CatalogCommandKind::Bootstrap(mut bootstrap) = create() else { panic!("expected a bootstrap command") };
     bootstrap.groups.insert(GroupId(2), BTreeSet::from([NodeId(1)]));
-    answer(replica.command(command(1, CatalogCommandKind::Bootstrap(bootstrap)))).unwrap();
+    catalog_reply(replica.command(command(1, CatalogCommandKind::Bootstrap(bootstrap)))).unwrap();
     let register = RegisterNode {
         node: Some(NodeId(1)),
         store: StoreId([1; 16]),
@@ -102,7 +102,7 @@ fn jobs_are_read_from_a_number_downwards_the_newest_first() {
         version: MOVES_SINCE,
         capabilities: BTreeSet::from([MOVES_RANGES.to_owned()]),
     };
-    answer(replica.command(command(2, CatalogCommandKind::RegisterNode(register)))).unwrap();
+    catalog_reply(replica.command(command(2, CatalogCommandKind::RegisterNode(register)))).unwrap();
     for n in 3..7u8 {
         let start = StartJob {
             expected_version: CatalogVersion::FIRST,
@@ -111,7 +111,7 @@ fn jobs_are_read_from_a_number_downwards_the_newest_first() {
             target: GroupId(2),
             options: JobOptions::default(),
         };
-        answer(replica.command(command(n, CatalogCommandKind::StartJob(start)))).unwrap();
+        catalog_reply(replica.command(command(n, CatalogCommandKind::StartJob(start)))).unwrap();
     }
     let read = |newest, limit| {
         let rows = catalog_rows(&replica.catalog, CatalogPart::Jobs { newest: JobId(newest) }, limit);
@@ -133,9 +133,9 @@ fn jobs_are_read_from_a_number_downwards_the_newest_first() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
-    /// Splits that collide, repeat and expect wrong versions, cut into batches in any way.
+    /// Applies conflicting, repeated and stale splits with arbitrary batch boundaries.
     #[test]
-    fn how_the_log_is_cut_into_batches_changes_neither_rows_nor_answers(
+    fn batch_boundaries_change_neither_catalog_rows_nor_replies(
         splits in proptest::collection::vec((0u64..12, 1u64..8, 0u8..16, 0u8..12), 0..40),
         cuts in proptest::collection::vec(1usize..6, 40),
     ) {

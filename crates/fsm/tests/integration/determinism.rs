@@ -1,5 +1,5 @@
-//! Nothing but the log matters: batch boundaries, flushes, compactions, crashes and copies change neither the state nor
-//! an answer.
+//! Tests that the log alone determines state and replies, regardless of batch boundaries, flushes, compactions, crashes
+//! and checkpoints.
 
 use drover_fsm::{Command, RecordName, TxnRecordName};
 use drover_kv::{Expectation, TxnWrite, Update, WriteKind};
@@ -9,16 +9,16 @@ use proptest::prelude::*;
 
 use crate::support::*;
 
-/// What happens to a replica between two entries, besides the log.
+/// An event that a replica undergoes between two entries.
 #[derive(Debug, Clone, Copy)]
 enum Event {
     Nothing,
     CutBatch,
     Flush,
     Compact,
-    /// Forgets what came after the last flush, and replays it.
+    /// The replica loses everything after the last flush and replays it.
     Crash,
-    /// Goes on with a copy of the store.
+    /// The replica continues from a checkpoint of its store.
     Copy,
 }
 
@@ -34,7 +34,7 @@ fn event() -> impl Strategy<Value = Event> {
 }
 
 fn name() -> impl Strategy<Value = String> {
-    // "A" is not owned; "k" and "n" lie in different shards.
+    // "A" is not owned; "k" and "n" are in different shards.
     prop_oneof![1 => Just("A"), 4 => Just("b"), 6 => Just("k"), 6 => Just("n"), 2 => Just("z")].prop_map(str::to_owned)
 }
 
@@ -64,7 +64,7 @@ fn kind() -> impl Strategy<Value = WriteKind> {
     ]
 }
 
-/// Steps of a few transactions that concern the same few keys, in any order.
+/// Generates steps of a few transactions that contend for the same keys, in any order.
 fn txn_step() -> impl Strategy<Value = TxnWrite> {
     let names = proptest::collection::vec(name(), 1..3);
     let raw = || (0u64..40).prop_map(tick);
@@ -85,7 +85,7 @@ fn txn_step() -> impl Strategy<Value = TxnWrite> {
     })
 }
 
-/// A command; timestamps grow with the index, less a jitter that makes some too low.
+/// Generates a command. Timestamps grow with the index, minus a jitter that makes some of them too low.
 fn command() -> impl Strategy<Value = (u64, RawCommand)> {
     let write =
         (kind(), 0u64..3, proptest::option::weighted(0.5, 0u8..3)).prop_map(|(kind, below, id)| (kind, below, id));
@@ -114,7 +114,7 @@ enum RawCommand {
     WrongTerm,
 }
 
-/// A quarter of a millisecond, so that times to live of a few milliseconds matter.
+/// One tick is a quarter of a millisecond, so that TTLs of a few milliseconds expire during a test.
 fn tick(n: u64) -> u64 {
     n << 14
 }
@@ -160,7 +160,7 @@ fn log(commands: Vec<(u64, RawCommand)>) -> Vec<Entry> {
     entries
 }
 
-/// One entry at a time, nothing else.
+/// Applies the log one entry at a time, without events.
 fn reference(log: &[Entry]) -> (Digest, Vec<ApplyReply>) {
     let dir = tempfile::tempdir().unwrap();
     let mut replica = Replica::open(&env(), &dir.path().join("store"));
@@ -177,7 +177,7 @@ fn reference(log: &[Entry]) -> (Digest, Vec<ApplyReply>) {
     (replica.digest(), replies)
 }
 
-/// The same log with events; the answers of replayed entries are compared on the way.
+/// Applies the log with events, and compares every reply with `expect`, including those of replayed entries.
 fn disturbed(log: &[Entry], events: &[Event], expect: &[ApplyReply]) -> Digest {
     let dir = tempfile::tempdir().unwrap();
     let env = env();
@@ -187,7 +187,7 @@ fn disturbed(log: &[Entry], events: &[Event], expect: &[ApplyReply]) -> Digest {
     let mut from = 0;
     let mut events = events.iter().copied().chain(std::iter::repeat(Event::Nothing));
     for to in 1..=log.len() {
-        let event = events.next().expect("it repeats");
+        let event = events.next().expect("the iterator is infinite");
         if matches!(event, Event::Nothing) && to < log.len() {
             continue;
         }
@@ -220,7 +220,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
     #[test]
-    fn nothing_but_the_log_decides_answers_and_state(
+    fn the_log_alone_determines_replies_and_state(
         commands in proptest::collection::vec(command(), 1..40),
         events in proptest::collection::vec(event(), 0..40),
     ) {
@@ -230,10 +230,10 @@ proptest! {
     }
 }
 
-/// Hand-picked: versions, tombstones and expired values that garbage collection has removed are asked about again, by
-/// every kind of operation, after a replay.
+/// A fixed case: after a replay, every kind of operation touches versions, tombstones and expired values that garbage
+/// collection has removed.
 #[test]
-fn what_garbage_collection_removed_is_answered_as_if_it_were_there() {
+fn garbage_collection_does_not_change_replies() {
     let is = |v: &str| Expectation::Value(key(v));
     let write = |index, writes: Vec<_>| entry(1, index, &Command::Write(writes));
     let has_read_n = commit(txn(1, 1), 5 << 16, puts(&[("z", "t")]), reads(&["n"], &[("m", "p")]));

@@ -1,6 +1,6 @@
-//! The driver: batches, flushes, snapshots, digests, restarts.
+//! Tests the apply driver: batches, flushes, snapshots, digests and restarts.
 
-#![allow(clippy::disallowed_methods, reason = "what lies in the folder is part of what is tested")]
+#![allow(clippy::disallowed_methods, reason = "these tests inspect the replica's directory")]
 
 use std::fs;
 use std::io::ErrorKind;
@@ -36,11 +36,11 @@ async fn digest(machine: &mut Machine) -> drover_mvcc::Digest {
     machine.handle.digest(index).await.unwrap()
 }
 
-/// `ACTIVE` before there is a store.
+/// The contents of `ACTIVE` before the first store exists.
 const NOTHING_YET: &str = "1 0 4a083f0a36828e44\n";
 
 #[tokio::test]
-async fn h30_what_was_not_flushed_is_forgotten_and_the_log_id_says_so() {
+async fn h30_a_restart_reverts_data_and_applied_id_to_the_last_flush() {
     let dir = tempfile::tempdir().unwrap();
     let env = env();
     let mut machine = Machine::bootstrapped(&env, dir.path()).await;
@@ -58,7 +58,7 @@ async fn h30_what_was_not_flushed_is_forgotten_and_the_log_id_says_so() {
 }
 
 #[tokio::test]
-async fn the_snapshot_builder_reports_what_is_flushed() {
+async fn the_snapshot_builder_reports_the_flushed_log_id() {
     let dir = tempfile::tempdir().unwrap();
     let env = env();
     let mut machine = Machine::bootstrapped(&env, dir.path()).await;
@@ -68,7 +68,7 @@ async fn the_snapshot_builder_reports_what_is_flushed() {
     let built = builder.build_snapshot().await.unwrap();
     assert_eq!(built.meta.last_log_id, Some(log_id(1, 2)));
     assert_eq!(*machine.handle.flushed_log_id().borrow(), Some(log_id(1, 2)));
-    // The log may be purged up to there: a crash must not forget it.
+    // The log may be purged up to this entry, so it must survive a crash.
     drop((machine, builder));
     let mut machine = Machine::open(&env, dir.path());
     assert_eq!(machine.machine.applied_state().await.unwrap().0, built.meta.last_log_id);
@@ -97,7 +97,7 @@ async fn h24_a_digest_shows_the_state_at_its_entry_and_nothing_later() {
     let write = |commit_ts| Command::Write(vec![at(commit_ts, put("k", "v"))]);
     let take = Command::TakeDigest { request_id: 7 };
     let mut machine = Machine::open(&env, dirs[0].path());
-    // One stream, all of it ready: only the digest's entry ends the batch.
+    // All entries are ready in one stream, so only a digest entry ends a batch.
     let entries = [bootstrap(), write(10), take.clone(), write(20), take.clone()];
     let entries = entries.iter().zip(0..).map(|(command, index)| entry(1, index, command));
     machine.apply(entries.collect()).await.unwrap();
@@ -110,31 +110,32 @@ async fn h24_a_digest_shows_the_state_at_its_entry_and_nothing_later() {
 }
 
 #[tokio::test]
-async fn an_unknown_entry_stops_the_stream_and_what_came_before_it_is_all_or_nothing() {
+async fn an_unknown_entry_stops_apply_and_discards_its_batch() {
     let dir = tempfile::tempdir().unwrap();
     let mut machine = Machine::bootstrapped(&env(), dir.path()).await;
     let good = entry(1, 1, &Command::Write(vec![at(10, put("k", "1"))]));
     let error = machine.apply(vec![good, raw_entry(1, 2, &[8, 9, 16, 1])]).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unsupported);
-    assert_eq!(*machine.handle.failure().borrow(), Some(error.to_string()), "whoever runs the replica is told why");
+    assert_eq!(*machine.handle.failure().borrow(), Some(error.to_string()), "the handle reports the cause");
     assert_eq!(*machine.handle.applied_log_id().borrow(), Some(log_id(1, 0)));
     assert_eq!(value(&machine, "k"), None);
 }
 
 #[tokio::test]
-async fn a_store_that_cannot_be_flushed_is_no_store_to_go_on_with_although_nobody_writes() {
+async fn a_failed_flush_is_reported_even_when_idle() {
     let dir = tempfile::tempdir().unwrap();
     let mut machine = Machine::bootstrapped(&env(), dir.path()).await;
     machine.write(10, put("k", "1")).await;
     assert_eq!(*machine.handle.failure().borrow(), None);
     std::fs::remove_dir_all(dir.path()).unwrap();
     let error = machine.handle.flush().await.unwrap_err();
-    assert_eq!(*machine.handle.failure().borrow(), Some(error.to_string()), "whoever runs the replica is told why");
+    assert_eq!(*machine.handle.failure().borrow(), Some(error.to_string()), "the handle reports the cause");
 }
 
-/// A flush may be put off for as long as compactions are behind, and meanwhile the leader would apply nothing.
+/// Taking a snapshot must not force a flush. A compaction backlog can delay the flush, and the leader would apply
+/// nothing in the meantime.
 #[tokio::test]
-async fn a_snapshot_is_that_of_the_last_flush() {
+async fn a_snapshot_ends_at_the_last_flush() {
     let dir = tempfile::tempdir().unwrap();
     let mut machine = Machine::bootstrapped(&env(), dir.path()).await;
     machine.write(10, put("k", "1")).await;
@@ -145,9 +146,9 @@ async fn a_snapshot_is_that_of_the_last_flush() {
     assert_eq!(*machine.handle.flushed_log_id().borrow(), Some(log_id(1, 1)));
 }
 
-/// On the one thread of this runtime.
+/// The runtime has a single worker thread, so blocking it would stop all other tasks.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn while_a_store_holds_its_writers_up_others_go_on() {
+async fn a_write_stall_does_not_block_other_tasks() {
     let dir = tempfile::tempdir().unwrap();
     let slow = StoreEnvOptions { background_bytes_per_second: 16 << 20, ..StoreEnvOptions::default() };
     let mut machine = Machine::bootstrapped(&StoreEnv::new(slow).unwrap(), dir.path()).await;
@@ -155,7 +156,7 @@ async fn while_a_store_holds_its_writers_up_others_go_on() {
     let mut applies = tokio::spawn(async move {
         let mut noise = 1_u64;
         for n in 1..=48 {
-            // What could be compressed would be written soon.
+            // Use incompressible values. Compressible ones would flush too quickly to cause a stall.
             let value: Vec<u8> = std::iter::repeat_with(|| {
                 noise = noise.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
                 noise.to_be_bytes()
@@ -177,7 +178,7 @@ async fn while_a_store_holds_its_writers_up_others_go_on() {
             }
         }
     });
-    let goes_on = async {
+    let makes_progress = async {
         let is_stopped = || handle.store().stats().write_stopped;
         loop {
             let before = ticks.load(Ordering::Relaxed);
@@ -191,8 +192,8 @@ async fn while_a_store_holds_its_writers_up_others_go_on() {
         }
     };
     tokio::select! {
-        () = goes_on => {}
-        applied = &mut applies => panic!("nobody went on while writers were held up: {applied:?}"),
+        () = makes_progress => {}
+        applied = &mut applies => panic!("no other task ran during the write stall: {applied:?}"),
     }
     ticker.abort();
     applies.await.unwrap();
@@ -223,7 +224,7 @@ async fn a_snapshot_replaces_an_empty_store_and_survives_a_restart() {
 }
 
 #[tokio::test]
-async fn a_lagging_replica_jumps_and_its_old_store_goes_when_nobody_holds_it() {
+async fn a_replaced_store_stays_readable_until_released() {
     let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let env = env();
     let mut source = Machine::bootstrapped(&env, dirs[0].path()).await;
@@ -236,7 +237,7 @@ async fn a_lagging_replica_jumps_and_its_old_store_goes_when_nobody_holds_it() {
     target.machine.install_snapshot(&snapshot.meta, snapshot.snapshot).await.unwrap();
     assert_eq!(value(&target, "k").as_deref(), Some("new"));
     let newest = held.snapshot().newest(drover_keys::ShardId(1), &drover_keys::LogicalKey::plain("k")).unwrap();
-    assert_eq!(newest.map(|(at, _)| at), Some(ts(10)), "a reader of the old store goes on reading it");
+    assert_eq!(newest.map(|(at, _)| at), Some(ts(10)), "the old store stays readable");
     drop(held);
     let env_again = env.clone();
     drop(target);
@@ -246,7 +247,7 @@ async fn a_lagging_replica_jumps_and_its_old_store_goes_when_nobody_holds_it() {
 }
 
 #[tokio::test]
-async fn a_snapshot_that_is_not_what_it_says_changes_nothing() {
+async fn an_invalid_snapshot_changes_nothing() {
     let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
     let env = env();
     let mut source = Machine::bootstrapped(&env, dirs[0].path()).await;
@@ -256,7 +257,7 @@ async fn a_snapshot_that_is_not_what_it_says_changes_nothing() {
     target.write(20, put("l", "target")).await;
 
     let older = source.latest_snapshot().await;
-    assert!(target.machine.install_snapshot(&older.meta, older.snapshot).await.is_err(), "it would go back");
+    assert!(target.machine.install_snapshot(&older.meta, older.snapshot).await.is_err(), "an older snapshot");
 
     source.write(20, put("k", "source")).await;
     source.write(30, put("k", "source")).await;
@@ -284,7 +285,7 @@ async fn a_snapshot_that_is_not_what_it_says_changes_nothing() {
 }
 
 #[tokio::test]
-async fn what_a_crash_left_over_is_removed_and_a_lost_store_is_not_made_up() {
+async fn startup_removes_leftovers_and_fails_on_a_missing_store() {
     let dir = tempfile::tempdir().unwrap();
     let env = env();
     let mut machine = Machine::bootstrapped(&env, dir.path()).await;
@@ -304,9 +305,9 @@ async fn what_a_crash_left_over_is_removed_and_a_lost_store_is_not_made_up() {
     assert!(error.to_string().contains("store-1 is missing"), "{error}");
 }
 
-/// What it says decides which store is removed.
+/// `ACTIVE` determines which stores are removed at startup.
 #[tokio::test]
-async fn a_damaged_or_missing_note_of_the_live_store_costs_no_store() {
+async fn a_corrupt_or_missing_active_file_destroys_no_store() {
     let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let env = env();
     let mut source = Machine::bootstrapped(&env, dirs[0].path()).await;
@@ -315,25 +316,25 @@ async fn a_damaged_or_missing_note_of_the_live_store_costs_no_store() {
     let mut target = Machine::open(&env, dirs[1].path());
     target.machine.install_snapshot(&snapshot.meta, snapshot.snapshot).await.unwrap();
     drop(target);
-    let note = dirs[1].path().join("ACTIVE");
-    let whole = fs::read(&note).unwrap();
+    let active_path = dirs[1].path().join("ACTIVE");
+    let whole = fs::read(&active_path).unwrap();
     let opened = || FsmStateMachine::open(env.clone(), dirs[1].path(), GROUP);
     for at in 0..whole.len() {
         let mut damaged = whole.clone();
         damaged[at] ^= 1;
-        fs::write(&note, damaged).unwrap();
+        fs::write(&active_path, damaged).unwrap();
         assert_eq!(opened().err().unwrap().kind(), ErrorKind::InvalidData, "byte {at}");
     }
-    fs::remove_file(&note).unwrap();
+    fs::remove_file(&active_path).unwrap();
     let error = opened().err().unwrap();
-    assert!(error.to_string().contains("ACTIVE is missing beside a store"), "{error}");
-    fs::write(&note, whole).unwrap();
+    assert!(error.to_string().contains("ACTIVE is missing but a store exists"), "{error}");
+    fs::write(&active_path, whole).unwrap();
     assert_eq!(value(&Machine::open(&env, dirs[1].path()), "k").as_deref(), Some("1"), "nothing was changed");
 }
 
-/// The first note is written before the first store, the second one behind it.
+/// The replica writes `ACTIVE` once before it creates the first store, and again afterwards.
 #[tokio::test]
-async fn a_folder_whose_first_store_was_never_finished_begins_anew() {
+async fn an_incomplete_first_store_is_recreated() {
     let dir = tempfile::tempdir().unwrap();
     let env = env();
     drop(Machine::open(&env, dir.path()));
@@ -349,7 +350,7 @@ async fn a_folder_whose_first_store_was_never_finished_begins_anew() {
 }
 
 #[tokio::test]
-async fn the_folder_of_another_group_is_refused() {
+async fn the_directory_of_another_group_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let env = env();
     let machine = Machine::bootstrapped(&env, dir.path()).await;
@@ -359,10 +360,10 @@ async fn the_folder_of_another_group_is_refused() {
     assert!(error.to_string().contains("belongs to group 3"), "{error}");
 }
 
-/// Readers run while ownership state, versions and the store itself change under them: each answer is the right one or
-/// a refusal.
+/// Readers run while the ownership state, the versions and the store itself change. Each read must return the correct
+/// version or be refused.
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
-async fn readers_see_the_right_version_or_a_refusal_while_everything_moves() {
+async fn concurrent_readers_see_the_right_version_or_a_refusal() {
     let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let env = env();
     let mut machine = Machine::bootstrapped(&env, dirs[0].path()).await;
@@ -374,8 +375,8 @@ async fn readers_see_the_right_version_or_a_refusal_while_everything_moves() {
         .map(|m| {
             let (handle, stop) = (m.handle.clone(), stop.clone());
             tokio::task::spawn_blocking(move || {
-                let mut answers = 0u64;
-                while answers == 0 || !stop.load(Ordering::Relaxed) {
+                let mut successes = 0u64;
+                while successes == 0 || !stop.load(Ordering::Relaxed) {
                     let newest = handle.latest_commit_ts(&key("k"), V1).unwrap().unwrap().raw();
                     let read_ts = newest.saturating_sub(15);
                     let expect = read_ts / 10 * 10;
@@ -391,10 +392,10 @@ async fn readers_see_the_right_version_or_a_refusal_while_everything_moves() {
                         && expect >= 10
                     {
                         assert_eq!(page.entries[0].version.commit_ts, ts(expect));
-                        answers += 1;
+                        successes += 1;
                     }
                 }
-                answers
+                successes
             })
         })
         .into();

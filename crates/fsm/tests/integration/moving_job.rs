@@ -1,6 +1,5 @@
-//! A job is driven from its beginning to its end against the logs of two groups, whatever happens in between: writes,
-//! drivers that die after a step, messages that come again at any time, fences that take too long, people who change their
-//! minds.
+//! Drives a job to completion against the logs of two groups, with concurrent writes, driver failures between steps,
+//! duplicate messages, fence overruns and operator commands.
 
 use std::collections::BTreeMap;
 
@@ -10,72 +9,72 @@ use drover_kv::Outcome;
 use drover_mvcc::Stored;
 use proptest::prelude::*;
 
-use crate::support::job::{Drive, JOB, Side, moving};
+use crate::support::job::{Driver, JOB, Side, moving};
 use crate::support::*;
 
 const NAMES: [&str; 6] = ["b", "c", "d", "e", "ez", "f"];
 
 #[derive(Debug, Clone)]
-enum Happens {
-    /// Somebody looks and takes the next step.
+enum Action {
+    /// The driver observes both groups and takes the next step.
     Drive,
-    /// A client writes; where the catalog says.
+    /// A client writes to the owner named in the catalog.
     Write(u8),
-    /// A client writes who has not heard of a newer map; to the other group.
+    /// A client with stale routes writes to the other group.
     StaleWrite(u8),
-    /// A transaction prepares at the source, and another one is resolved.
+    /// A transaction prepares at the source. `Resolve` ends the oldest prepared one.
     Prepare(u8),
     Resolve,
-    /// A command that was sent comes again.
+    /// An earlier command is delivered again.
     Late(u16),
-    /// Writes outrun the copy, or no longer.
+    /// Sets whether the copy keeps up with the writes.
     PauseFits(bool),
-    /// A fence takes too long, or no longer.
+    /// Sets whether the fence has exceeded its time limit.
     Overrun(bool),
     Pause,
     Resume,
     Fail,
     Retry,
     Abandon,
-    /// A replica makes durable what it has.
+    /// A replica flushes its store.
     Flush(bool),
-    /// A replica is killed, and goes on from what was durable and from its log.
+    /// A replica crashes and recovers from its durable state and its log.
     Restart(bool),
 }
 
-fn anything() -> impl Strategy<Value = Happens> {
+fn any_action() -> impl Strategy<Value = Action> {
     let key = 0u8..6;
     prop_oneof![
-        24 => Just(Happens::Drive),
-        8 => key.clone().prop_map(Happens::Write),
-        2 => key.clone().prop_map(Happens::StaleWrite),
-        3 => key.prop_map(Happens::Prepare),
-        3 => Just(Happens::Resolve),
-        8 => any::<u16>().prop_map(Happens::Late),
-        2 => any::<bool>().prop_map(Happens::PauseFits),
-        2 => any::<bool>().prop_map(Happens::Overrun),
-        1 => Just(Happens::Pause),
-        1 => Just(Happens::Resume),
-        1 => Just(Happens::Fail),
-        1 => Just(Happens::Retry),
-        1 => Just(Happens::Abandon),
-        1 => any::<bool>().prop_map(Happens::Flush),
-        1 => any::<bool>().prop_map(Happens::Restart),
+        24 => Just(Action::Drive),
+        8 => key.clone().prop_map(Action::Write),
+        2 => key.clone().prop_map(Action::StaleWrite),
+        3 => key.prop_map(Action::Prepare),
+        3 => Just(Action::Resolve),
+        8 => any::<u16>().prop_map(Action::Late),
+        2 => any::<bool>().prop_map(Action::PauseFits),
+        2 => any::<bool>().prop_map(Action::Overrun),
+        1 => Just(Action::Pause),
+        1 => Just(Action::Resume),
+        1 => Just(Action::Fail),
+        1 => Just(Action::Retry),
+        1 => Just(Action::Abandon),
+        1 => any::<bool>().prop_map(Action::Flush),
+        1 => any::<bool>().prop_map(Action::Restart),
     ]
 }
 
 struct World {
-    drive: Drive,
-    /// What was answered as written: the latest version of each key.
+    drive: Driver,
+    /// The commit timestamp of the latest acknowledged write to each key.
     acknowledged: BTreeMap<&'static str, u64>,
-    /// Prepared at the source: id, start, key.
+    /// Transactions prepared at the source: id, start timestamp and key.
     prepared: Vec<(u8, u64, &'static str)>,
     ids: u8,
 }
 
 impl World {
     fn new() -> Self {
-        Self { drive: Drive::new(), acknowledged: BTreeMap::new(), prepared: Vec::new(), ids: 0 }
+        Self { drive: Driver::new(), acknowledged: BTreeMap::new(), prepared: Vec::new(), ids: 0 }
     }
 
     fn tick(&mut self) -> u64 {
@@ -87,7 +86,7 @@ impl World {
         if source { &mut self.drive.source } else { &mut self.drive.target }
     }
 
-    /// The replica that the catalog names for a key, and the version of the catalog.
+    /// Returns the key's owner according to the catalog, and the catalog version.
     fn owner(&mut self, name: &str) -> (&mut Replica, u64) {
         let version = self.drive.version;
         let moved = self.drive.job.is_handed_over() && moving().contains(name.as_bytes());
@@ -105,7 +104,7 @@ impl World {
             false => self.owner(name).0,
         };
         if let Ok(Outcome::Written { commit_ts }) = replica.write(write) {
-            assert!(!stale || !moving().contains(name.as_bytes()), "a write by an old map was accepted");
+            assert!(!stale || !moving().contains(name.as_bytes()), "a write with stale routes was accepted");
             self.acknowledged.insert(name, commit_ts.raw());
         }
     }
@@ -121,7 +120,7 @@ impl World {
         }
     }
 
-    /// Commits what was prepared first, at a timestamp from before whatever came since; or rolls it back.
+    /// Rolls back the oldest prepared transaction, or commits it at a timestamp below all later operations.
     fn resolve(&mut self) {
         let now = self.tick();
         if self.prepared.is_empty() {
@@ -142,41 +141,41 @@ impl World {
         }
     }
 
-    fn happen(&mut self, happens: &Happens) {
+    fn perform(&mut self, action: &Action) {
         let name = |n: &u8| NAMES[*n as usize];
-        match happens {
-            Happens::Drive => drop(self.drive.drive()),
-            Happens::Write(n) => self.write(name(n), false),
-            Happens::StaleWrite(n) => self.write(name(n), true),
-            Happens::Prepare(n) => self.prepare(name(n)),
-            Happens::Resolve => self.resolve(),
-            Happens::Late(n) if !self.drive.sent.is_empty() => {
+        match action {
+            Action::Drive => drop(self.drive.drive()),
+            Action::Write(n) => self.write(name(n), false),
+            Action::StaleWrite(n) => self.write(name(n), true),
+            Action::Prepare(n) => self.prepare(name(n)),
+            Action::Resolve => self.resolve(),
+            Action::Late(n) if !self.drive.sent.is_empty() => {
                 let (side, command) = self.drive.sent[*n as usize % self.drive.sent.len()].clone();
                 self.drive.deliver(side, command);
             }
-            Happens::Late(_) => {}
-            Happens::PauseFits(fits) => self.drive.pause_fits = *fits,
-            Happens::Overrun(overrun) => self.drive.overrun = *overrun,
-            // Whether they may is the catalog's business.
-            Happens::Pause => drop(self.drive.event(None, JobEvent::Pause)),
-            Happens::Resume => drop(self.drive.event(None, JobEvent::Resume)),
-            Happens::Fail => {
+            Action::Late(_) => {}
+            Action::PauseFits(fits) => self.drive.pause_fits = *fits,
+            Action::Overrun(overrun) => self.drive.overrun = *overrun,
+            // The catalog may refuse these events.
+            Action::Pause => drop(self.drive.event(None, JobEvent::Pause)),
+            Action::Resume => drop(self.drive.event(None, JobEvent::Resume)),
+            Action::Fail => {
                 let epoch = Some(self.drive.job.epoch);
                 drop(self.drive.event(epoch, JobEvent::Fail { why: "x".to_owned() }));
             }
-            Happens::Retry => drop(self.drive.event(None, JobEvent::Retry)),
-            Happens::Abandon => drop(self.drive.event(None, JobEvent::Abandon)),
-            Happens::Flush(source) => drop(self.replica(*source).store.flush().unwrap()),
-            Happens::Restart(source) => self.replica(*source).restart(),
+            Action::Retry => drop(self.drive.event(None, JobEvent::Retry)),
+            Action::Abandon => drop(self.drive.event(None, JobEvent::Abandon)),
+            Action::Flush(source) => drop(self.replica(*source).store.flush().unwrap()),
+            Action::Restart(source) => self.replica(*source).restart(),
         }
         assert!(
-            !(Drive::serves(&self.drive.source.state) && Drive::serves(&self.drive.target.state)),
-            "both groups serve the range, after {happens:?} in {:?}",
+            !(Driver::serves(&self.drive.source.state) && Driver::serves(&self.drive.target.state)),
+            "both groups serve the range, after {action:?} in {:?}",
             self.drive.job.phase
         );
     }
 
-    /// Drives the job to its end, however often it was stopped.
+    /// Drives the job to its end, resuming and retrying as needed.
     fn finish(&mut self) {
         (self.drive.pause_fits, self.drive.overrun) = (true, false);
         for _ in 0..2_000 {
@@ -198,7 +197,10 @@ impl World {
             self.resolve();
         }
         let moved = self.drive.job.phase == JobPhase::Done;
-        assert_eq!((Drive::serves(&self.drive.source.state), Drive::serves(&self.drive.target.state)), (!moved, moved));
+        assert_eq!(
+            (Driver::serves(&self.drive.source.state), Driver::serves(&self.drive.target.state)),
+            (!moved, moved)
+        );
         for (name, commit_ts) in self.acknowledged.clone() {
             let (replica, _) = self.owner(name);
             let shard = replica.state.owner_of(&drover_keys::Interval::point(name)).unwrap()[0].shard;
@@ -209,7 +211,7 @@ impl World {
             let moves = &replica.state.moves;
             assert!(moves.sources.is_empty() && moves.imports.is_empty() && moves.is_retired(JOB), "{moves:?}");
         }
-        // What was copied and not taken over, and what was given up, is gone.
+        // Released rows and copies that were never activated have been deleted.
         let left = |replica: &Replica, shard: ShardId| {
             let all = drover_mvcc::ExportBudget { bytes: usize::MAX, scanned_bytes: usize::MAX };
             let kind = drover_mvcc::RowKind::Version;
@@ -222,7 +224,7 @@ impl World {
         for shard in (90..130).map(ShardId).filter(|shard| *shard != kept) {
             assert_eq!(left(&self.drive.target, shard), 0, "shard {shard}");
         }
-        // The range is open for writes, by the present map, and for whatever comes next.
+        // The range accepts writes routed with the current catalog version.
         for name in ["c", "ez"] {
             let before = self.acknowledged.get(name).copied();
             self.write(name, false);
@@ -231,13 +233,13 @@ impl World {
         for (side, command) in self.drive.sent.clone() {
             self.drive.deliver(side, command);
         }
-        let serves = (Drive::serves(&self.drive.source.state), Drive::serves(&self.drive.target.state));
-        assert_eq!(serves, (!moved, moved), "late messages changed who serves");
+        let serves = (Driver::serves(&self.drive.source.state), Driver::serves(&self.drive.target.state));
+        assert_eq!(serves, (!moved, moved), "late messages changed the serving group");
     }
 }
 
 #[test]
-fn a_job_that_nothing_disturbs_moves_its_range() {
+fn a_job_without_faults_moves_its_range() {
     let mut world = World::new();
     for name in NAMES {
         world.write(name, false);
@@ -250,12 +252,12 @@ fn a_job_that_nothing_disturbs_moves_its_range() {
 }
 
 #[test]
-fn h17_a_job_that_is_called_off_leaves_all_as_it_was_in_every_phase() {
+fn h17_abandoning_a_job_in_any_phase_loses_nothing() {
     for steps in 0..40 {
         let mut world = World::new();
         world.write("d", false);
         for _ in 0..steps {
-            world.happen(&Happens::Drive);
+            world.perform(&Action::Drive);
         }
         let refused = world.drive.event(None, JobEvent::Abandon).is_err();
         assert_eq!(refused, world.drive.job.is_handed_over(), "after {steps} steps");
@@ -267,18 +269,18 @@ fn h17_a_job_that_is_called_off_leaves_all_as_it_was_in_every_phase() {
 }
 
 #[test]
-fn h26_a_step_of_a_deposed_driver_does_nothing_behind_a_change_of_course() {
+fn h26_steps_of_a_deposed_driver_have_no_effect_in_a_new_epoch() {
     let mut world = World::new();
     world.write("d", false);
     while world.drive.job.phase != JobPhase::DeltaCopy {
-        world.happen(&Happens::Drive);
+        world.perform(&Action::Drive);
     }
-    world.happen(&Happens::Overrun(true));
+    world.perform(&Action::Overrun(true));
     while world.drive.job.phase != JobPhase::Backfill {
-        world.happen(&Happens::Drive);
+        world.perform(&Action::Drive);
     }
-    world.happen(&Happens::Overrun(false));
-    world.happen(&Happens::Drive);
+    world.perform(&Action::Overrun(false));
+    world.perform(&Action::Drive);
     world.write("d", false);
     assert_eq!(world.acknowledged["d"], world.drive.now, "the fence was lifted");
     for (side, command) in world.drive.sent.clone() {
@@ -294,16 +296,16 @@ fn h26_a_step_of_a_deposed_driver_does_nothing_behind_a_change_of_course() {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 96, ..ProptestConfig::default() })]
 
-    /// Whatever happens, no group serves what another one serves, the job ends, what was acknowledged is there, and nothing is
-    /// left of what was tried.
+    /// In any history, the two groups never serve the range at the same time, the job ends, acknowledged writes
+    /// survive, and abandoned copies are deleted.
     #[test]
-    fn whatever_happens_a_job_ends_and_nothing_is_lost(history in proptest::collection::vec(anything(), 0..120)) {
+    fn a_job_always_ends_without_losing_writes(history in proptest::collection::vec(any_action(), 0..120)) {
         let mut world = World::new();
         for name in NAMES {
             world.write(name, false);
         }
-        for happens in &history {
-            world.happen(happens);
+        for action in &history {
+            world.perform(action);
         }
         world.finish();
         world.check();

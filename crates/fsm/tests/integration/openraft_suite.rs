@@ -1,4 +1,4 @@
-//! openraft's own conformance suite, over the real log store and the real state machine.
+//! Runs openraft's conformance suite on the real log store and state machine.
 
 use drover_fsm::FsmStateMachine;
 use drover_keys::GroupId;
@@ -12,7 +12,7 @@ struct Builder {
     env: StoreEnv,
 }
 
-/// Dropped after the stores: the log first, then the folder.
+/// Outlives the stores, then drops the log before its directory.
 struct Guard(#[allow(dead_code, reason = "held for its drop")] (NodeLog, tempfile::TempDir));
 
 impl StoreBuilder<TypeConfig, GroupLog, FsmStateMachine, Guard> for Builder {

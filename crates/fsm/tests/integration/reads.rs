@@ -1,4 +1,4 @@
-//! The read door, over a real store filled through the log.
+//! Tests the read path on a real store populated through the log.
 
 use bytes::Bytes;
 use drover_fsm::{
@@ -66,12 +66,12 @@ async fn a_key_is_read_at_its_newest_version_or_as_of_a_timestamp() {
     assert_eq!(machine.handle.latest_commit_ts(&key("l"), V1), Ok(None));
 }
 
-/// One replica has removed it for good, another one has not.
+/// Replicas must agree even if only some of them have collected the tombstone.
 #[tokio::test]
-async fn the_timestamp_of_a_deletion_below_the_safe_point_is_told_by_no_replica() {
+async fn no_replica_reports_a_deletion_below_the_safe_point() {
     let rows = vec![at(10, put("k", "1")), at(11, put_ttl("t", "1", 0)), at(12, put("v", "1")), at(20, delete("k"))];
     let (_dir, mut machine) = filled(rows).await;
-    // What was to live for no millisecond expires at the end of this one.
+    // A value with a TTL of zero expires at the end of the current millisecond.
     let table =
         [(19, [Some(20), Some(11), Some(12)]), (20, [None, Some(11), Some(12)]), (1 << 16, [None, None, Some(12)])];
     for (safe_point, expect) in table {
@@ -82,16 +82,16 @@ async fn the_timestamp_of_a_deletion_below_the_safe_point_is_told_by_no_replica(
 }
 
 #[tokio::test]
-async fn a_latest_read_that_meets_an_expiry_asks_what_time_it_is() {
+async fn a_latest_read_of_an_expiring_value_needs_a_timestamp() {
     let (_dir, machine) = filled(vec![at(10, put_ttl("k", "v", 0))]).await;
     assert_eq!(machine.handle.get(&key("k"), At::Latest, V1), Ok(ReadOutcome::NeedTimestamp));
-    let met = Versioned { value: key("v"), commit_ts: ts(10), expire_at: Some(ts(0xffff)) };
-    assert_eq!(machine.handle.get(&key("k"), At::Ts(ts(0xfffe)), V1), found(Some(met)));
+    let expiring = Versioned { value: key("v"), commit_ts: ts(10), expire_at: Some(ts(0xffff)) };
+    assert_eq!(machine.handle.get(&key("k"), At::Ts(ts(0xfffe)), V1), found(Some(expiring)));
     assert_eq!(machine.handle.get(&key("k"), At::Ts(ts(0xffff)), V1), found(None));
 }
 
 #[tokio::test]
-async fn h2_every_read_is_judged_by_owner_and_route_version_on_all_it_touches() {
+async fn h2_every_read_checks_owner_and_route_version_on_all_its_keys() {
     let (_dir, machine) = filled(vec![at(10, put("k", "1"))]).await;
     let handle = &machine.handle;
     let moved = ReadError::Refused(Refusal::RouteMoved { hint: None });
@@ -116,7 +116,7 @@ async fn h2_every_read_is_judged_by_owner_and_route_version_on_all_it_touches() 
 }
 
 #[tokio::test]
-async fn a_read_routed_by_a_map_from_before_the_ownership_is_stale() {
+async fn a_read_routed_below_the_acquired_version_is_stale() {
     let dir = tempfile::tempdir().unwrap();
     let mut machine = Machine::open(&env(), &dir.path().join("group"));
     let acquired_version = CatalogVersion(5);
@@ -139,14 +139,14 @@ async fn a_snapshot_below_the_safe_point_is_refused_and_the_latest_value_is_not(
 }
 
 #[tokio::test]
-async fn several_keys_are_answered_in_their_order_from_one_snapshot() {
+async fn a_batch_get_reads_one_snapshot_in_request_order() {
     let (_dir, machine) = filled(vec![at(10, put("k", "1")), at(20, put("n", "2")), at(30, put("k", "3"))]).await;
     let got = machine.handle.batch_get(&[key("n"), key("x"), key("k"), key("n")], ts(25), V1, &Limits::default());
     assert_eq!(got, Ok(vec![version("2", 20), None, version("1", 10), version("2", 20)]));
 }
 
 #[tokio::test]
-async fn several_keys_whose_values_exceed_the_limit_of_an_answer_are_refused_and_not_read_to_the_end() {
+async fn a_batch_get_fails_early_at_the_response_limit() {
     let value = "v".repeat(1_000);
     let (_dir, machine) = filled(vec![at(10, put("k", &value)), at(20, put("n", "2"))]).await;
     let limits = |batch_bytes| Limits { batch_bytes, ..Limits::default() };
@@ -154,7 +154,7 @@ async fn several_keys_whose_values_exceed_the_limit_of_an_answer_are_refused_and
         let keys: Vec<_> = keys.iter().copied().map(key).collect();
         machine.handle.batch_get(&keys, ts(25), V1, &limits(batch_bytes)).map(|versions| versions.len())
     };
-    assert_eq!(get(&["k", "k", "x"], 2_000), Ok(3), "what is not there takes no room");
+    assert_eq!(get(&["k", "k", "x"], 2_000), Ok(3), "a missing key does not count");
     assert_eq!(reason(get(&["k", "k"], 1_999)), Reason::BatchTooLarge);
     assert_eq!(
         reason(get(&["k", "k", "A"], 1_999)),
@@ -183,12 +183,12 @@ async fn a_scan_runs_over_adjacent_intervals_in_both_directions() {
 }
 
 #[tokio::test]
-async fn a_page_ends_among_many_keys_that_are_younger_than_its_snapshot() {
+async fn keys_newer_than_the_snapshot_count_against_the_page_budget() {
     let old = ["a", "z"].map(|name| at(5, put(name, "v")));
     let young = (0..=SCAN_BUDGET_ROWS).map(|n| at(20, put(&format!("b{n:08}"), "")));
     let (_dir, machine) = filled(old.into_iter().chain(young).collect()).await;
     let (above_first, last) = ("b00000000\0", format!("b{SCAN_BUDGET_ROWS:08}"));
-    // What is scanned, where its first page ends, what is left then, and what that holds.
+    // Columns: direction, scanned interval, the first page's cursor, the remaining interval, and the key in it.
     let table = [
         (false, interval("b", ""), key(&last), interval(&last, ""), "z"),
         (true, interval("a", "c"), key(above_first), interval("a", above_first), "a"),
@@ -202,27 +202,27 @@ async fn a_page_ends_among_many_keys_that_are_younger_than_its_snapshot() {
     }
 }
 
-/// A commit that has read `intervals`, as the log holds it and as a leader sees it before.
+/// Returns a commit that has read `intervals`, both as a log step and as the leader sees it before proposing.
 fn has_read(id: u8, start_ts: u64, intervals: &[(&str, &str)]) -> (TxnWrite, TxnCommit) {
     let step = commit(txn(id, 1), start_ts, puts(&[("y", "1")]), reads(&[], intervals));
-    let TxnWrite::Commit(seen) = step.clone() else { unreachable!("a commit is a commit") };
+    let TxnWrite::Commit(seen) = step.clone() else { unreachable!("the step is a commit") };
     (step, seen)
 }
 
 #[tokio::test]
-async fn what_a_transaction_may_have_read_is_counted_by_the_rows_that_it_saw_and_the_keys_that_are_looked_at() {
-    // One that expires at 0xffff, and one that does so long after.
+async fn validation_limits_count_visible_rows_and_scanned_keys() {
+    // "b4" expires at 0xffff, and "b5" much later.
     let early = vec![at(10, put_ttl("b4", "v", 0)), at(10, put_ttl("b5", "v", 1_000)), at(10, put("b3", "v"))];
     let deleted = vec![at(10, put("b1", "v")), at(10, put("b2", "v")), at(12, delete("b1")), at(12, delete("b2"))];
     let other_shard = vec![at(13, put("n1", "v"))];
     let (_dir, mut machine) = filled([early, deleted, other_shard].concat()).await;
     let (all, late) = ([("b", "z")], 0x2_0000);
     let twice = [("b", "c"), ("b", "z")];
-    // Snapshot, ranges, rows that are visible then, keys that have versions.
+    // Columns: case, snapshot, ranges, visible rows, keys with versions.
     type Case<'a> = (&'a str, u64, &'a [(&'a str, &'a str)], u64, u64);
     let table: [Case<'_>; 4] = [
-        ("tombstones are no rows", 15, &all, 4, 6),
-        ("nor is what had expired", late, &all, 3, 6),
+        ("tombstones do not count as rows", 15, &all, 4, 6),
+        ("expired values do not count as rows", late, &all, 3, 6),
         ("all ranges count together", late, &twice, 5, 11),
         ("a range of deleted keys holds none", late, &[("b1", "b3")], 0, 2),
     ];
@@ -234,19 +234,19 @@ async fn what_a_transaction_may_have_read_is_counted_by_the_rows_that_it_saw_and
             commit_ts: ts(start_ts + 1),
             reads: commit.reads.clone(),
         };
-        let judge = |max_rows, max_keys| {
+        let check = |max_rows, max_keys| {
             let limits = ValidationLimits { max_rows, max_keys };
             let bounded = machine.handle.bounded_reads(&commit, limits, V1);
             assert_eq!(bounded, machine.handle.refresh(&request, limits, V1), "{case}: both ways count the same");
             bounded
         };
-        assert_eq!(judge(rows, keys), Ok(()), "{case}");
-        assert_eq!(reason(judge(rows, keys - 1)), Reason::BatchTooLarge, "{case}");
+        assert_eq!(check(rows, keys), Ok(()), "{case}");
+        assert_eq!(reason(check(rows, keys - 1)), Reason::BatchTooLarge, "{case}");
         if rows > 0 {
-            assert_eq!(reason(judge(rows - 1, keys)), Reason::BatchTooLarge, "{case}");
+            assert_eq!(reason(check(rows - 1, keys)), Reason::BatchTooLarge, "{case}");
         }
     }
-    // Single keys that were read are no part of it.
+    // Point reads do not count.
     let keys = RefreshRequest {
         id: txn(1, 1).id,
         start_ts: ts(late),
@@ -255,7 +255,7 @@ async fn what_a_transaction_may_have_read_is_counted_by_the_rows_that_it_saw_and
     };
     let none = ValidationLimits { max_rows: 0, max_keys: 0 };
     assert_eq!(machine.handle.refresh(&keys, none, V1), Ok(()));
-    // Apply looks no further than the first change, and not at all if the outcome is recorded.
+    // Apply stops scanning at the first change, and does not scan at all if the outcome is recorded.
     machine.write(0x3_0000, put("b3", "new")).await;
     let (_, changed) = has_read(1, late, &all);
     let up_to_there = ValidationLimits { max_rows: 0, max_keys: 2 };
@@ -265,7 +265,7 @@ async fn what_a_transaction_may_have_read_is_counted_by_the_rows_that_it_saw_and
     assert_eq!(reason(machine.handle.bounded_reads(&committed, none, V1)), Reason::BatchTooLarge);
     machine.write(0x3_0001, WriteKind::Txn(Box::new(step))).await;
     assert_eq!(machine.handle.bounded_reads(&committed, none, V1), Ok(()));
-    // A record that lets this attempt through does not answer it.
+    // The rollback record of a lower attempt does not exempt a higher attempt from the limits.
     let rolled_back = rollback(txn(3, 1), 0x3_0002, "y", Some(0));
     machine.write(0x3_0003, WriteKind::Txn(Box::new(rolled_back))).await;
     let attempted = |number| TxnCommit { txn: txn(3, number), ..committed.clone() };
@@ -274,7 +274,7 @@ async fn what_a_transaction_may_have_read_is_counted_by_the_rows_that_it_saw_and
 }
 
 #[tokio::test]
-async fn a_range_delete_is_cut_in_front_of_the_key_that_is_too_many() {
+async fn a_range_delete_is_truncated_at_its_bounds() {
     let (_dir, machine) = filled(vec![
         at(10, put("b", "")),
         at(11, delete("c")),
@@ -305,7 +305,7 @@ async fn a_range_delete_is_cut_in_front_of_the_key_that_is_too_many() {
 }
 
 #[tokio::test]
-async fn records_that_may_go_are_named_up_to_a_limit() {
+async fn expired_records_are_listed_up_to_a_limit() {
     let (_dir, machine) = filled(vec![
         once(10, put("k", ""), "b", 100),
         once(11, put("k", ""), "a", 101),
@@ -313,36 +313,36 @@ async fn records_that_may_go_are_named_up_to_a_limit() {
         once(13, settle("n"), "d", 100),
     ])
     .await;
-    let look = |from: Option<&RecordPlace>, horizon, scanned| {
+    let list = |from: Option<&RecordPlace>, horizon, scanned| {
         machine.handle.expired_records(from, ts(horizon), scanned).unwrap()
     };
     let name = |route, id| RecordName { route_key: key(route), idempotency_key: key(id) };
-    let all = look(None, 100, 9);
+    let all = list(None, 100, 9);
     assert_eq!((all.names, all.resume), (vec![name("k", "b"), name("n", "c"), name("n", "d")], None));
-    // A look that is cut short says where to go on, also in the middle of a route key.
-    let (mut seen, mut from, mut looks) = (Vec::new(), None, 0);
+    // A truncated scan returns a resume position, even in the middle of a route key.
+    let (mut seen, mut from, mut pages) = (Vec::new(), None, 0);
     loop {
-        let part = look(from.as_ref(), 100, 1);
+        let part = list(from.as_ref(), 100, 1);
         seen.extend(part.names);
-        (from, looks) = (part.resume, looks + 1);
+        (from, pages) = (part.resume, pages + 1);
         if from.is_none() {
             break;
         }
     }
-    assert_eq!((seen, looks), (vec![name("k", "b"), name("n", "c"), name("n", "d")], 4));
-    assert_eq!(look(None, 49, 9).names, []);
+    assert_eq!((seen, pages), (vec![name("k", "b"), name("n", "c"), name("n", "d")], 4));
+    assert_eq!(list(None, 49, 9).names, []);
 }
 
-/// What a leader names is removed by one entry of the log, which every node has to take in one message.
+/// One log entry removes all records of a page, and that entry must fit in one message.
 #[tokio::test]
-async fn records_and_locks_of_long_keys_are_named_in_small_portions() {
+async fn records_with_long_keys_are_listed_in_small_pages() {
     const KEY_BYTES: usize = 60_000;
     let long = |n: usize| format!("k{n:0KEY_BYTES$}");
     let (_dir, machine) = filled((0..40).map(|n| once(10 + n as u64, put(&long(n), ""), "id", 50)).collect()).await;
     let (mut names, mut from) = (0, None);
     loop {
         let part = machine.handle.expired_records(from.as_ref(), ts(100), 1_000).unwrap();
-        assert!(part.names.len() * KEY_BYTES < 2 << 20, "{} at once", part.names.len());
+        assert!(part.names.len() * KEY_BYTES < 2 << 20, "{} names in one page", part.names.len());
         names += part.names.len();
         from = part.resume;
         if from.is_none() {
@@ -356,7 +356,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
     #[test]
-    fn pages_put_together_are_the_whole_scan_in_both_directions(
+    fn concatenated_pages_equal_the_whole_scan_in_both_directions(
         names in proptest::collection::btree_set("[b-z]\0{0,1}[b-z]{0,1}", 1..40),
         dead in proptest::collection::vec(any::<bool>(), 40),
         rows in 0u64..4,

@@ -1,4 +1,4 @@
-//! Steps of transactions: what apply answers and leaves behind, on a real store.
+//! Tests the replies and effects of transaction steps on a real store.
 
 use std::collections::BTreeSet;
 
@@ -34,7 +34,7 @@ fn is_locked(result: &OpResult) -> bool {
     matches!(result, Err(Refusal::Locked { .. }))
 }
 
-/// A millisecond after `raw`: when a lock expires that was set at `raw` and lives for one.
+/// Returns the expiry of a lock taken at `raw` with a TTL of one millisecond.
 fn after_a_millisecond(raw: u64) -> u64 {
     ms(raw, 1)
 }
@@ -80,19 +80,19 @@ fn locks(replica: &Replica) -> u64 {
 }
 
 #[test]
-fn a_transaction_of_one_group_applies_as_a_whole_and_its_retry_gets_the_first_answer() {
+fn a_one_phase_commit_is_atomic_and_idempotent() {
     let (_dir, mut replica) = replica();
     replica.write(at(5, put("b", "old"))).unwrap();
     let mutations = || puts(&[("k", "1"), ("n", "2")]);
     let both = |number| commit(txn(1, number), 9, mutations(), reads(&["b", "absent"], &[("p", "q")]));
     assert_eq!(replica.run(10, both(1)), committed(10));
     assert_eq!((newest(&replica, "k"), newest(&replica, "n")), (Some((key("1"), 10)), Some((key("2"), 10))));
-    // A retry is answered before it is validated: by now "b" is another.
+    // A retry returns the recorded outcome without validation, although "b" has changed.
     replica.write(at(11, put("b", "new"))).unwrap();
     assert_eq!(replica.run(12, both(1)), committed(10));
     assert_eq!(replica.run(13, both(2)), committed(10));
     assert_eq!(newest(&replica, "k"), Some((key("1"), 10)));
-    // The same id with other mutations is refused, and so is one that reads another snapshot.
+    // Reusing the id with different mutations or a different snapshot is refused.
     let other = commit(txn(1, 3), 9, puts(&[("k", "9")]), reads(&[], &[]));
     assert_eq!(replica.run(14, other), Err(Refusal::TxnReused));
     assert_eq!(replica.run(15, commit(txn(1, 3), 8, mutations(), reads(&[], &[]))), Err(Refusal::TxnReused));
@@ -100,14 +100,14 @@ fn a_transaction_of_one_group_applies_as_a_whole_and_its_retry_gets_the_first_an
 }
 
 #[test]
-fn what_was_read_and_has_changed_is_a_conflict() {
+fn a_changed_read_set_is_a_conflict() {
     let (_dir, mut replica) = replica();
     replica.write(at(5, put("b", "1"))).unwrap();
     replica.write(at(6, put("c", "1"))).unwrap();
     replica.write(at(7, put_ttl("d", "1", 1))).unwrap();
     let expires = newest(&replica, "d").unwrap().1;
     let expires = ms(expires, 1) | 0xffff;
-    // Since a snapshot at 10: "b" is written, "c" deleted, "e" appears, "d" expires.
+    // After the snapshot at 10, "b" is overwritten, "c" is deleted, "e" is created and "d" expires.
     replica.write(at(11, put("b", "2"))).unwrap();
     replica.write(at(12, delete("c"))).unwrap();
     replica.write(at(13, put("e", "1"))).unwrap();
@@ -127,7 +127,7 @@ fn what_was_read_and_has_changed_is_a_conflict() {
         let this = commit(txn(n, 1), 10, puts(&[("z", "x")]), reads(keys, intervals));
         assert_eq!(replica.run(now, this), expect.unwrap_or_else(|| committed(now)), "{keys:?} {intervals:?}");
     }
-    // Of these, one has written.
+    // Only one of these transactions committed.
     assert_eq!(newest(&replica, "z"), Some((key("x"), expires + 5)));
 }
 
@@ -143,7 +143,7 @@ fn a_transaction_that_read_something_raises_the_floor_and_one_that_only_writes_d
 }
 
 #[test]
-fn a_prepare_tells_when_the_first_value_under_its_locks_expires() {
+fn a_prepare_returns_the_earliest_expiry_of_its_keys() {
     let (_dir, mut replica) = replica();
     let put =
         |key: &str, ttl_ms| Mutation { key: key.to_owned().into(), update: Update::Put { value: "v".into(), ttl_ms } };
@@ -157,7 +157,7 @@ fn a_prepare_tells_when_the_first_value_under_its_locks_expires() {
         }
     };
     let first = locked(&mut replica, 1, 9, &["a", "b"]);
-    assert_eq!(first, locked(&mut replica, 1, 9, &["a", "b"]), "asked again, it says the same");
+    assert_eq!(first, locked(&mut replica, 1, 9, &["a", "b"]), "a retry returns the same expiry");
     assert!(first.is_some_and(|at| at > ts(9)));
     assert_eq!(locked(&mut replica, 2, 9, &["c", "d"]), None);
 }
@@ -180,7 +180,7 @@ fn a_transaction_of_two_groups_is_prepared_decided_and_resolved() {
     }
     assert_eq!((locks(&here), locks(&there)), (2, 1));
     assert_eq!(newest(&here, "k"), None);
-    // Meanwhile others go on, with younger timestamps and reads.
+    // Meanwhile another client reads at a later timestamp, which raises the read floor.
     there.write(at(20, cas("q", Expectation::Present, "x"))).unwrap();
     assert_eq!(there.state.read_floor, ts(20));
     let point = || decide(this, 9, 15, &["k", "n"], &["b"]);
@@ -189,13 +189,13 @@ fn a_transaction_of_two_groups_is_prepared_decided_and_resolved() {
     }
     assert_eq!(locks(&here), 0);
     assert_eq!((newest(&here, "k"), newest(&here, "n")), (Some((key("1"), 15)), Some((key("2"), 15))));
-    // What was decided passes every floor.
+    // A decided transaction is exempt from every floor.
     for now in [23, 24] {
         assert_eq!(there.run(now, resolve(this, 9, Some(15), &["b"])), Ok(Outcome::TxnResolved));
     }
     assert_eq!((newest(&there, "b"), locks(&there)), (Some((key("3"), 15)), 0));
     assert_eq!(there.state.max_commit_ts, ts(15));
-    // A retry of the whole, wherever its keys are by now, gets the same answer.
+    // A retry of the whole transaction returns the same outcome, wherever its keys are now.
     assert_eq!(here.run(25, prepare(txn(1, 2), 9, "k", puts(&[("k", "1"), ("n", "2")]))), committed(15));
     assert_eq!((locks(&here), locks(&there)), (0, 0));
 }
@@ -204,9 +204,9 @@ fn a_transaction_of_two_groups_is_prepared_decided_and_resolved() {
 fn h48_a_lock_becomes_a_version_below_every_floor() {
     let (_dir, mut replica) = replica();
     replica.run(10, prepare(txn(1, 1), 9, "b", puts(&[("b", "primary")]))).unwrap();
-    // Of a transaction whose primary is elsewhere.
+    // This lock belongs to a transaction whose primary is elsewhere.
     replica.run(11, prepare(txn(2, 1), 9, "q", puts(&[("c", "secondary")]))).unwrap();
-    // Both get their commit timestamps. Before they come to the log something younger is validated there.
+    // Both get their commit timestamps. Before their commits reach the log, a later transaction raises the read floor.
     replica.run(50, commit(txn(3, 1), 40, puts(&[("k", "x")]), reads(&["l"], &[]))).unwrap();
     assert_eq!(replica.write(at(20, put("d", "new"))), Err(Refusal::TimestampTooLow { floor: ts(50) }));
     assert_eq!(replica.run(51, decide(txn(1, 1), 9, 20, &["b"], &[])), committed(20));
@@ -217,7 +217,7 @@ fn h48_a_lock_becomes_a_version_below_every_floor() {
 }
 
 #[test]
-fn a_prepare_fails_on_a_younger_version_and_on_a_foreign_lock_and_locks_nothing() {
+fn a_prepare_that_hits_a_newer_version_or_a_lock_locks_nothing() {
     let (_dir, mut replica) = replica();
     replica.write(at(10, put("k", "1"))).unwrap();
     assert_eq!(replica.run(11, prepare(txn(1, 1), 9, "b", puts(&[("b", ""), ("k", "")]))), conflict("k", 10));
@@ -225,7 +225,7 @@ fn a_prepare_fails_on_a_younger_version_and_on_a_foreign_lock_and_locks_nothing(
     replica.run(12, prepare(txn(2, 1), 10, "k", puts(&[("k", "")]))).unwrap();
     assert!(is_locked(&replica.run(13, prepare(txn(1, 1), 11, "b", puts(&[("b", ""), ("k", "")])))));
     assert_eq!(locks(&replica), 1);
-    // In one entry as well, for what is written, read and scanned.
+    // The lock also blocks a one-phase commit that writes, reads or scans the key.
     for (n, this) in (3u8..).zip([
         commit(txn(3, 1), 12, puts(&[("k", "")]), reads(&[], &[])),
         commit(txn(4, 1), 12, puts(&[("b", "")]), reads(&["k"], &[])),
@@ -244,9 +244,9 @@ fn a_rollback_waits_until_the_lock_has_expired() {
     replica.run(10, prepare(this, 9, "k", puts(&[("k", "1")]))).unwrap();
     let expires = after_a_millisecond(10);
     let not_yet = |at| Err(Refusal::NotExpired { expire_at: ts(at) });
-    // What was met elsewhere says nothing if the primary lives.
+    // An expired secondary lock does not allow a rollback while the primary lock is live.
     assert_eq!(replica.run(expires - 1, rollback(this, 9, "k", Some(1))), not_yet(expires));
-    // A heartbeat keeps it alive.
+    // A heartbeat extends the lock.
     let longer = Outcome::TxnLocked { expire_at: ts(ms(expires, 5)), changes_at: None };
     assert_eq!(replica.run(expires, heartbeat(this, "k", 5)), Ok(longer.clone()));
     assert_eq!(replica.run(expires + 1, heartbeat(this, "k", 1)), Ok(longer), "it is never shortened");
@@ -256,9 +256,9 @@ fn a_rollback_waits_until_the_lock_has_expired() {
     assert_eq!((locks(&replica), newest(&replica, "k")), (0, None));
     assert_eq!(replica.run(ms(expires, 6), heartbeat(this, "k", 5)), aborted(1));
     assert_eq!(replica.run(ms(expires, 6), decide(this, 9, 20, &["k"], &[])), aborted(1));
-    // A second rollback is the same one.
+    // A repeated rollback is idempotent.
     assert_eq!(replica.run(ms(expires, 7), rollback(this, 9, "k", Some(u64::MAX))), Ok(Outcome::TxnRolledBack));
-    // Asked for, it does not wait.
+    // An explicit rollback does not wait for the lock to expire.
     let other = txn(2, 1);
     let now = ms(expires, 8);
     replica.run(now, prepare(other, 9, "k", puts(&[("k", "1")]))).unwrap();
@@ -270,22 +270,22 @@ fn a_rollback_waits_until_the_lock_has_expired() {
 fn a_prepare_of_the_primary_after_a_rollback_is_refused() {
     let (_dir, mut replica) = replica();
     let this = txn(1, 1);
-    // A reader has met the expired lock of another group; the primary's prepare is still on its way.
+    // A reader has found an expired lock in another group while the primary's prepare is still in flight.
     assert_eq!(
         replica.run(20, rollback(this, 9, "k", Some(21))),
         Err(Refusal::NotExpired { expire_at: ts(21) }),
-        "the lock that was met lives"
+        "the secondary lock has not expired"
     );
     assert_eq!(replica.run(21, rollback(this, 9, "k", Some(21))), Ok(Outcome::TxnRolledBack));
     assert_eq!(replica.run(22, prepare(this, 9, "k", puts(&[("k", "1")]))), aborted(1));
     assert_eq!(replica.run(23, decide(this, 9, 15, &["k"], &["b"])), aborted(1));
     assert_eq!(replica.run(24, commit(this, 9, puts(&[("k", "1")]), reads(&[], &[]))), aborted(1));
     assert_eq!((locks(&replica), newest(&replica, "k")), (0, None));
-    // The client tries again, and comes through.
+    // The client retries and commits.
     replica.run(25, prepare(txn(1, 2), 9, "k", puts(&[("k", "1")]))).unwrap();
     assert_eq!(replica.run(26, decide(txn(1, 2), 9, 25, &["k"], &[])), committed(25));
-    // Given up for good.
-    assert_eq!(replica.run(27, rollback(txn(1, 2), 9, "k", None)), committed(25), "it is too late for that");
+    // The client requests a rollback after the commit.
+    assert_eq!(replica.run(27, rollback(txn(1, 2), 9, "k", None)), committed(25), "the commit is final");
 }
 
 #[test]
@@ -300,7 +300,7 @@ fn a_prepare_that_comes_after_the_resolution_locks_nothing() {
     replica.run(13, resolve(undone, 12, None, &["c"])).unwrap();
     assert_eq!(replica.run(14, late(undone)), aborted(1));
     assert_eq!(locks(&replica), 0);
-    // Of two rollbacks the higher is remembered; the next attempt may go on.
+    // The marker keeps the higher of two rolled-back attempts. The next attempt may proceed.
     replica.run(15, resolve(txn(2, 3), 12, None, &["c"])).unwrap();
     replica.run(16, resolve(txn(2, 2), 12, None, &["c"])).unwrap();
     assert_eq!(replica.run(17, late(txn(2, 3))), aborted(3));
@@ -309,15 +309,15 @@ fn a_prepare_that_comes_after_the_resolution_locks_nothing() {
 }
 
 #[test]
-fn the_id_of_a_committed_transaction_names_no_other_one_wherever_that_is_noticed() {
+fn a_participant_refuses_reuse_of_a_committed_transaction_id() {
     let (_dir, mut replica) = replica();
     let this = txn(1, 1);
-    // Committed elsewhere, and resolved here.
+    // The transaction commits elsewhere and is resolved here.
     replica.run(10, prepare(this, 9, "elsewhere", puts(&[("b", "1"), ("c", "1")]))).unwrap();
     replica.run(11, resolve(this, 9, Some(10), &["b", "c"])).unwrap();
     assert_eq!(replica.run(12, prepare(this, 9, "elsewhere", puts(&[("b", "1"), ("c", "1")]))), committed(10));
-    // A stranger with the same id, whose primary is that key, and one whose primary is elsewhere. (The helper tells content by
-    // the snapshot.)
+    // Two different transactions reuse the id: one with that key as its primary, and one with a remote primary. (The
+    // helper uses the start timestamp as the fingerprint.)
     assert_eq!(replica.run(13, prepare(txn(1, 1), 8, "b", puts(&[("b", "2")]))), Err(Refusal::TxnReused));
     assert_eq!(replica.run(14, prepare(txn(1, 2), 8, "far", puts(&[("b", "2")]))), Err(Refusal::TxnReused));
     assert_eq!((locks(&replica), newest(&replica, "b")), (0, Some((key("1"), 10))));
@@ -332,7 +332,7 @@ fn h28_a_step_that_was_admitted_in_another_term_does_nothing() {
         prepare(this, 9, "k", puts(&[("k", "1")])),
         decide(this, 9, 15, &["k"], &[]),
     ];
-    // Its leader had looked at what was pending in term 1; it is appended in term 2, where other reads were served.
+    // The leader checked pending writes in term 1, but the entry is appended in term 2, which has served other reads.
     let refusal = Err(Refusal::TermMismatch { admitted_term: 1, entry_term: 2 });
     replica.term = 2;
     for (now, this) in (20..).zip(steps) {
@@ -341,7 +341,7 @@ fn h28_a_step_that_was_admitted_in_another_term_does_nothing() {
         assert_eq!(replica.apply(&[entry]), [ApplyReply::Writes(vec![refusal.clone()])], "{this:?}");
         if let TxnWrite::Prepare(_) = &this {
             assert_eq!(locks(&replica), 0);
-            // So that the decision would find what it needs.
+            // Prepare in the correct term, so that the decide step would otherwise succeed.
             replica.run(now, this).unwrap();
         }
     }
@@ -349,11 +349,11 @@ fn h28_a_step_that_was_admitted_in_another_term_does_nothing() {
 }
 
 #[test]
-fn what_lies_under_one_key_is_looked_at_and_removed_in_bounded_steps() {
+fn records_under_one_key_are_removed_in_bounded_batches() {
     let dir = tempfile::tempdir().unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     let mut machine = runtime.block_on(Machine::bootstrapped(&env(), &dir.path().join("group")));
-    // A counter that every transaction writes first: all outcomes lie under it.
+    // Every transaction writes the same key first, so all outcome records are stored under it.
     let commits = (0..25u8).map(|id| {
         let (at, mutations) = (20 + u64::from(id), puts(&[("hot", "1")]));
         step(at, commit(txn(id, 1), 10 + u64::from(id), mutations, reads(&[], &[])))
@@ -365,7 +365,7 @@ fn what_lies_under_one_key_is_looked_at_and_removed_in_bounded_steps() {
         let found = machine.handle.expired_txn_records(from.as_ref(), ts(50), 10).unwrap();
         sizes.push(found.names.len());
         gone.extend(found.names.iter().map(|name| name.id));
-        // What was looked at goes before the next look.
+        // Remove each page before scanning the next.
         runtime.block_on(machine.command(Command::RemoveTxnRecords(found.names)));
         from = found.resume;
         if from.is_none() {
@@ -378,7 +378,7 @@ fn what_lies_under_one_key_is_looked_at_and_removed_in_bounded_steps() {
 }
 
 #[test]
-fn h41_a_higher_attempt_takes_the_place_of_the_lower_one_for_good() {
+fn h41_a_higher_attempt_permanently_supersedes_a_lower_one() {
     let (_dir, mut here) = replica();
     let (_dir, mut there) = replica();
     let (first, second) = (txn(1, 1), txn(1, 2));
@@ -386,17 +386,17 @@ fn h41_a_higher_attempt_takes_the_place_of_the_lower_one_for_good() {
     let elsewhere = || puts(&[("b", "1")]);
     here.run(10, prepare(first, 9, "k", mutations())).unwrap();
     there.run(10, prepare(first, 9, "k", elsewhere())).unwrap();
-    // Another coordinator works on the same request without knowing that the first cannot commit any more.
+    // A second coordinator retries the request before it has ensured that the first attempt cannot commit.
     let mut blind = prepare(second, 9, "k", elsewhere());
     if let TxnWrite::Prepare(prepare) = &mut blind {
         prepare.supersedes = false;
     }
     assert!(is_locked(&there.run(11, blind)));
-    // It settles that at the primary, and goes on.
+    // It supersedes the first attempt at the primary, and can then proceed.
     here.run(12, prepare(second, 9, "k", mutations())).unwrap();
     there.run(13, prepare(second, 9, "k", elsewhere())).unwrap();
     assert_eq!((locks(&here), locks(&there)), (1, 1));
-    // Whatever still comes of the first attempt does nothing.
+    // Late steps of the first attempt have no effect.
     let through = Err(Refusal::TxnAborted { through: second.attempt.before() });
     assert_eq!(here.run(14, decide(first, 9, 13, &["k"], &["b"])), through);
     assert_eq!(here.run(15, prepare(first, 9, "k", mutations())), through);
@@ -413,7 +413,7 @@ fn h41_a_higher_attempt_takes_the_place_of_the_lower_one_for_good() {
 }
 
 #[test]
-fn a_retry_in_one_group_removes_the_locks_of_the_attempt_before() {
+fn a_one_phase_retry_removes_the_locks_of_the_previous_attempt() {
     let (_dir, mut replica) = replica();
     let mutations = || puts(&[("k", "1"), ("n", "2")]);
     let mut first = prepare(txn(1, 1), 9, "k", puts(&[("k", "1")]));
@@ -443,7 +443,7 @@ fn h42_records_stay_until_the_horizon_has_passed_and_all_is_resolved() {
         let names = vec![name("b", one, false), name("k", two, false), name("n", gone, false), name("p", gone, true)];
         Command::RemoveTxnRecords(names)
     };
-    let tell = |replica: &mut Replica, now| {
+    let retry_all = |replica: &mut Replica, now| {
         [
             replica.run(now, prepare(one, 9, "b", puts(&[("b", "1")]))),
             replica.run(now + 1, prepare(two, 10, "k", puts(&[("k", "1")]))),
@@ -453,23 +453,28 @@ fn h42_records_stay_until_the_horizon_has_passed_and_all_is_resolved() {
     };
     let known = [Err(Refusal::TxnReused), committed(22), aborted(1), aborted(1)];
     assert_eq!(replica.control(all()), ControlReply::AlreadyDone, "the horizon has not moved");
-    assert_eq!(tell(&mut replica, 30), known);
+    assert_eq!(retry_all(&mut replica, 30), known);
     assert_eq!(replica.control(Command::AdvanceTxnHorizon(ts(9))), ControlReply::Done);
     assert_eq!(replica.control(all()), ControlReply::Done);
-    // Whoever asks for what is forgotten is refused.
+    // A retry of a transaction whose record was removed is refused.
     let old = |start, oldest| Err(Refusal::TxnTooOld { start_ts: ts(start), oldest: ts(oldest) });
-    assert_eq!(tell(&mut replica, 40), [old(9, 9), committed(22), aborted(1), aborted(1)]);
+    assert_eq!(retry_all(&mut replica, 40), [old(9, 9), committed(22), aborted(1), aborted(1)]);
     assert_eq!(replica.control(Command::AdvanceTxnHorizon(ts(10))), ControlReply::Done);
     assert_eq!(replica.control(all()), ControlReply::Done);
-    assert_eq!(tell(&mut replica, 50), [old(9, 10), committed(22), old(10, 10), old(10, 10)], "one is not resolved");
+    assert_eq!(
+        retry_all(&mut replica, 50),
+        [old(9, 10), committed(22), old(10, 10), old(10, 10)],
+        "one is not resolved"
+    );
     assert_eq!(replica.run(60, finish(two, "k")), Ok(Outcome::TxnResolved));
     assert_eq!(replica.control(all()), ControlReply::Done);
-    assert_eq!(tell(&mut replica, 70), [old(9, 10), old(10, 10), old(10, 10), old(10, 10)]);
+    assert_eq!(retry_all(&mut replica, 70), [old(9, 10), old(10, 10), old(10, 10), old(10, 10)]);
     assert_eq!(replica.control(all()), ControlReply::AlreadyDone);
-    // Nor can it be given up: for all that is known it was committed. Whoever has met a lock of it may.
+    // An explicit rollback is refused too, because the transaction may have committed. A caller that found one of its
+    // locks may still roll it back.
     assert_eq!(replica.run(80, rollback(two, 10, "k", None)), old(10, 10));
     assert_eq!(replica.run(81, rollback(two, 10, "k", Some(80))), Ok(Outcome::TxnRolledBack));
-    assert_eq!(replica.run(82, rollback(two, 10, "k", None)), old(10, 10), "and no record is left of that");
+    assert_eq!(replica.run(82, rollback(two, 10, "k", None)), old(10, 10), "the rollback left no record");
     assert_eq!(locks(&replica), 0);
 }
 
@@ -485,7 +490,7 @@ fn only_the_attempt_that_was_committed_declares_its_locks_resolved() {
         let name = TxnRecordName { route_key: key("k"), id: first.id, marker: false };
         replica.control(Command::RemoveTxnRecords(vec![name]))
     };
-    // The one that was superseded takes the answer to its own decision for its own success.
+    // The superseded attempt mistakes the recorded commit for its own.
     assert_eq!(replica.run(23, decide(first, 10, 21, &["k"], &["far"])), committed(22));
     replica.run(24, finish(first, "k")).unwrap();
     assert_eq!(forget(&mut replica), ControlReply::AlreadyDone, "a lock elsewhere waits for the outcome");
@@ -509,7 +514,7 @@ fn h51_the_safe_point_stays_behind_the_snapshots_of_transactions_with_locks() {
     assert_eq!(replica.run(22, decide(txn(1, 1), 15, 22, &["k"], &[])), committed(22));
     assert_eq!(replica.control(Command::AdvanceSafePoint(ts(18))), ControlReply::Done);
     assert_eq!(safe_points(&replica), [18, 18]);
-    // From below it nothing can be validated.
+    // A snapshot below the safe point cannot be validated.
     let old = Err(Refusal::TxnTooOld { start_ts: ts(17), oldest: ts(18) });
     assert_eq!(replica.run(23, prepare(txn(3, 1), 17, "b", puts(&[("b", "")]))), old);
     assert_eq!(replica.run(24, commit(txn(3, 1), 17, puts(&[("b", "")]), reads(&[], &[]))), old);
@@ -517,7 +522,7 @@ fn h51_the_safe_point_stays_behind_the_snapshots_of_transactions_with_locks() {
 }
 
 #[test]
-fn every_step_is_judged_by_owner_and_route_version_on_all_that_it_touches() {
+fn every_step_checks_owner_and_route_version_on_all_its_keys() {
     let (_dir, mut replica) = replica();
     let moved = Err(Refusal::RouteMoved { hint: None });
     let steps = [

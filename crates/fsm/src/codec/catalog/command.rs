@@ -11,11 +11,11 @@ use pb::catalog_command::Kind;
 
 use super::job;
 use super::parts::{
-    decode_routes, decode_settings, decode_version, encode_route, encode_settings, encode_version, map, missing, set,
-    sixteen, time,
+    bytes16, decode_routes, decode_settings, decode_version, encode_route, encode_settings, encode_version, map,
+    missing, set, time,
 };
 
-/// The message of a command.
+/// Encodes a catalog command.
 pub fn encode(command: &CatalogCommand) -> pb::CatalogCommand {
     pb::CatalogCommand {
         request_id: command.request_id.0.to_vec().into(),
@@ -25,13 +25,13 @@ pub fn encode(command: &CatalogCommand) -> pb::CatalogCommand {
     }
 }
 
-/// The command of a message whose kind this build knows.
+/// Decodes a catalog command of a kind that this build knows.
 ///
 /// # Errors
-/// What no encoder writes.
+/// If the encoder could not have produced the message.
 pub fn decode(message: pb::CatalogCommand) -> Result<CatalogCommand, String> {
     Ok(CatalogCommand {
-        request_id: RequestId(sixteen("the request id", &message.request_id)?),
+        request_id: RequestId(bytes16("the request id", &message.request_id)?),
         actor: message.actor,
         now: time(message.now_ms)?,
         kind: decode_kind(message.kind.ok_or_else(missing("the kind of a catalog command"))?)?,
@@ -93,7 +93,7 @@ fn decode_kind(kind: Kind) -> Result<CatalogCommandKind, String> {
         },
         Kind::RegisterNode(node) => CatalogCommandKind::RegisterNode(RegisterNode {
             node: (node.node_id > 0).then_some(NodeId(node.node_id)),
-            store: StoreId(sixteen("the data directory's id", &node.store_id)?),
+            store: StoreId(bytes16("the data directory's id", &node.store_id)?),
             address: node.address,
             admin_address: node.admin_address,
             version: decode_version(node.version)?,
@@ -101,7 +101,7 @@ fn decode_kind(kind: Kind) -> Result<CatalogCommandKind, String> {
         }),
         Kind::Heartbeat(heartbeat) => CatalogCommandKind::Heartbeat(Heartbeat {
             node: NodeId(heartbeat.node_id),
-            store: StoreId(sixteen("the data directory's id", &heartbeat.store_id)?),
+            store: StoreId(bytes16("the data directory's id", &heartbeat.store_id)?),
             version: decode_version(heartbeat.version)?,
             capabilities: set("the capabilities", heartbeat.capabilities)?,
             serving: heartbeat.serving,
@@ -221,7 +221,7 @@ mod tests {
             &[34, 8, 8, 2, 18, 1, b'a', 26, 1, b'b'],
         ]
         .concat();
-        let said = [&[8, 2, 18, 16][..], &[5; 16]].concat();
+        let node_info = [&[8, 2, 18, 16][..], &[5; 16]].concat();
         let register = RegisterNode {
             node: Some(node),
             store,
@@ -238,9 +238,9 @@ mod tests {
             (
                 Kind::RegisterNode(register),
                 6,
-                [&said[..], &[26, 1, b'a', 34, 1, b'b', 42, 4, 8, 1, 16, 2, 50, 1, b'x']].concat(),
+                [&node_info[..], &[26, 1, b'a', 34, 1, b'b', 42, 4, 8, 1, 16, 2, 50, 1, b'x']].concat(),
             ),
-            (Kind::Heartbeat(heartbeat), 7, [&said[..], &[26, 4, 8, 1, 16, 2, 34, 1, b'x', 40, 1]].concat()),
+            (Kind::Heartbeat(heartbeat), 7, [&node_info[..], &[26, 4, 8, 1, 16, 2, 34, 1, b'x', 40, 1]].concat()),
             (Kind::DrainNode { node, on: true }, 8, vec![8, 2, 16, 1]),
             (Kind::RemoveNode { node }, 9, vec![8, 2]),
             (Kind::AddReplica { group, node }, 10, vec![8, 1, 16, 2]),
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_encoder_writes_is_refused() {
+    fn malformed_catalog_commands_are_rejected() {
         let good = encode(&CatalogCommand {
             request_id: RequestId([7; 16]),
             actor: "a".to_owned(),
@@ -276,18 +276,21 @@ mod tests {
         });
         let remove = |node_ids| Some(Kind::RemoveReplicas(pb::RemoveReplicas { group_id: 1, node_ids }));
         let version = pb::SoftwareVersion { major: 1 << 16, minor: 0 };
-        let said = |store_id: &'static [u8], version| {
+        let node_info = |store_id: &'static [u8], version| {
             Some(Kind::Heartbeat(pb::NodeHeartbeat { store_id: store_id.into(), version, ..Default::default() }))
         };
         let table = [
             (pb::CatalogCommand { request_id: "short".into(), ..good.clone() }, "the request id has 5 bytes"),
             (pb::CatalogCommand { now_ms: 1 << 48, ..good.clone() }, "48 bits"),
             (pb::CatalogCommand { kind: None, ..good.clone() }, "the kind of a catalog command is missing"),
-            (pb::CatalogCommand { kind: remove(vec![2, 1]), ..good.clone() }, "the nodes do not ascend"),
-            (pb::CatalogCommand { kind: remove(vec![2, 2]), ..good.clone() }, "the nodes do not ascend"),
-            (pb::CatalogCommand { kind: said(b"", Some(version)), ..good.clone() }, "id has 0 bytes"),
-            (pb::CatalogCommand { kind: said(&[1; 16], Some(version)), ..good.clone() }, "65536.0 is not a version"),
-            (pb::CatalogCommand { kind: said(&[1; 16], None), ..good }, "the version is missing"),
+            (pb::CatalogCommand { kind: remove(vec![2, 1]), ..good.clone() }, "the nodes are not strictly ascending"),
+            (pb::CatalogCommand { kind: remove(vec![2, 2]), ..good.clone() }, "the nodes are not strictly ascending"),
+            (pb::CatalogCommand { kind: node_info(b"", Some(version)), ..good.clone() }, "id has 0 bytes"),
+            (
+                pb::CatalogCommand { kind: node_info(&[1; 16], Some(version)), ..good.clone() },
+                "65536.0 is not a version",
+            ),
+            (pb::CatalogCommand { kind: node_info(&[1; 16], None), ..good }, "the version is missing"),
         ];
         for (message, words) in table {
             let error = decode(message.clone()).unwrap_err();

@@ -73,7 +73,7 @@ fn simple(event: Simple) -> Event {
 }
 
 pub(super) fn decode_event(command: pb::JobEventCommand) -> Result<CatalogCommandKind, String> {
-    let event = match command.event.ok_or_else(missing("what happens to the job"))? {
+    let event = match command.event.ok_or_else(missing("the job event"))? {
         Event::Scanned(base) => JobEvent::Scanned(decode_base_sum(&base)),
         Event::HandOver(terms) => JobEvent::HandOver(decode_terms(terms)),
         Event::Fail(why) => JobEvent::Fail { why },
@@ -98,7 +98,7 @@ pub(super) fn decode_event(command: pb::JobEventCommand) -> Result<CatalogComman
             Ok(Simple::Abandoned) => JobEvent::Abandoned,
             Ok(Simple::Pause) => JobEvent::Pause,
             Ok(Simple::Resume) => JobEvent::Resume,
-            Ok(Simple::Unspecified) | Err(_) => return Err(format!("the unknown event {raw} of a job")),
+            Ok(Simple::Unspecified) | Err(_) => return Err(format!("unknown job event {raw}")),
         },
     };
     Ok(CatalogCommandKind::JobEvent { job: JobId(command.job_id), epoch: command.epoch.map(JobEpoch), event })
@@ -144,7 +144,7 @@ pub(super) fn encode(job: &SplitJob) -> pb::SplitJob {
 
 pub(super) fn decode(job: pb::SplitJob) -> Result<SplitJob, String> {
     let handover = |handover: pb::JobHandover| {
-        let terms = handover.terms.ok_or_else(missing("what the new owner begins with"))?;
+        let terms = handover.terms.ok_or_else(missing("the handover terms field"))?;
         Ok::<_, String>(Handover { version: CatalogVersion(handover.version), terms: decode_terms(terms) })
     };
     let failure = |failure: pb::JobFailure| {
@@ -208,7 +208,7 @@ fn encode_options(options: &JobOptions) -> pb::JobOptions {
 }
 
 fn decode_options(options: Option<pb::JobOptions>) -> Result<JobOptions, String> {
-    let pb::JobOptions { max_pause_ms, max_bytes_per_second } = options.ok_or_else(missing("the options of a job"))?;
+    let pb::JobOptions { max_pause_ms, max_bytes_per_second } = options.ok_or_else(missing("the job options field"))?;
     Ok(JobOptions { max_pause_ms, max_bytes_per_second })
 }
 
@@ -258,7 +258,7 @@ fn decode_phase(raw: i32) -> Result<JobPhase, String> {
         Ok(Phase::Abandoning) => JobPhase::Abandoning,
         Ok(Phase::Abandoned) => JobPhase::Abandoned,
         Ok(Phase::Failed) => JobPhase::Failed,
-        Ok(Phase::Unspecified) | Err(_) => return Err(format!("the unknown phase {raw} of a job")),
+        Ok(Phase::Unspecified) | Err(_) => return Err(format!("unknown job phase {raw}")),
     })
 }
 
@@ -273,7 +273,7 @@ mod tests {
     const GOLDEN: [u8; 8] = [0x08, 0x02, 0x10, 0xac, 0x02, 0x18, 0xad, 0x02];
 
     #[test]
-    fn golden_bytes_of_a_pause_an_adjustment_and_a_record_from_before_there_were_any() {
+    fn golden_bytes_of_pauses_adjustments_and_legacy_jobs() {
         let event = encode_event(JobId(5), Some(JobEpoch(6)), &JobEvent::Held(PAUSE)).encode_to_vec();
         assert_eq!(event, [&[0x08, 0x05, 0x10, 0x06, 0x3a, 0x08], &GOLDEN[..]].concat());
         let adjust = JobAdjustment { max_pause_ms: Some(300), max_bytes_per_second: Some(0) };
@@ -281,7 +281,7 @@ mod tests {
         assert_eq!(
             event,
             [0x08, 0x05, 0x42, 0x05, 0x08, 0xac, 0x02, 0x10, 0x00],
-            "no limit is not the same as no option"
+            "an explicit zero (unlimited) differs from an unset option"
         );
         let before = pb::SplitJob {
             job_id: 5,
@@ -291,7 +291,7 @@ mod tests {
             ..pb::SplitJob::default()
         };
         let old = decode(pb::SplitJob::decode(before.encode_to_vec().as_slice()).unwrap()).unwrap();
-        assert_eq!(old.pauses, Vec::new(), "of its pauses nothing is known");
+        assert_eq!(old.pauses, Vec::new(), "an old record has no pauses");
         let new = SplitJob { pauses: vec![PAUSE], ..old };
         let bytes = encode(&new).encode_to_vec();
         assert!(bytes.ends_with(&[&[0xa2, 0x01, 0x08], &GOLDEN[..]].concat()));
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn golden_bytes_of_a_fence_with_and_without_what_the_copy_took_until_then() {
+    fn golden_bytes_of_a_fence_with_and_without_copy_time() {
         let copied = Some(CopyTime { bytes: 300, ms: 301 });
         let time: [u8; 6] = [0x08, 0xac, 0x02, 0x10, 0xad, 0x02];
         let fence: [u8; 6] = [0x08, 0x05, 0x10, 0x06, 0x18, 0x03];

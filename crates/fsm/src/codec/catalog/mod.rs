@@ -1,7 +1,8 @@
-//! The catalog: commands in the log of the default group, and rows in its state.
+//! Catalog encodings: commands in the default group's log, and rows in its store.
 //!
-//! Sets and maps stand in ascending order; anything else is damage. So is a number of a later build, except for whole
-//! commands of an unknown kind, which the caller tells apart.
+//! Sets and maps are encoded in ascending order, and decoders treat any other order as corruption. The same applies to
+//! enum values and variants from a newer build. The exception is an unknown command kind, which the caller reports
+//! separately.
 
 pub mod command;
 mod job;
@@ -20,7 +21,7 @@ use drover_wire::CatalogPart;
 use drover_wire::proto::storage::v1 as pb;
 use prost::Message;
 
-/// A command as one node sends it to another: an encoded `drover.storage.v1.CatalogCommand`.
+/// Encodes a command as a `drover.storage.v1.CatalogCommand` to send to another node.
 ///
 /// # Errors
 /// [`Reason::InvalidArgument`], definite, for a command that no catalog would accept.
@@ -29,19 +30,19 @@ pub fn encode_catalog_command(sent: &CatalogCommand) -> Result<Bytes, Error> {
     Ok(command::encode(sent).encode_to_vec().into())
 }
 
-/// A command that another node has sent.
+/// Decodes a command from another node.
 ///
 /// # Errors
-/// [`Reason::InvalidArgument`], definite, if the bytes are no command that this build knows.
+/// [`Reason::InvalidArgument`], definite, if the bytes are not a command that this build knows.
 pub fn decode_catalog_command(bytes: Bytes) -> Result<CatalogCommand, Error> {
     let message = pb::CatalogCommand::decode(bytes).map_err(|error| error.to_string());
     message.and_then(command::decode).map_err(|why| {
-        let message = format!("the command for the catalog cannot be read: {why}; nothing was changed");
+        let message = format!("cannot decode the catalog command: {why}; nothing was changed");
         Error::definite(Reason::InvalidArgument, message)
     })
 }
 
-/// Key and value of those rows of `catalog` that belong to `part`, as they stand in the store; at most `limit`.
+/// Returns up to `limit` rows from `part` of `catalog`, as stored key-value pairs.
 pub fn catalog_rows(catalog: &Catalog, part: CatalogPart, limit: usize) -> Vec<(Bytes, Bytes)> {
     let stored = |row: CatalogRow| (Bytes::from(row::encode_key(&row.key())), row::encode(&row));
     match part {
@@ -63,27 +64,27 @@ pub fn catalog_rows(catalog: &Catalog, part: CatalogPart, limit: usize) -> Vec<(
     }
 }
 
-/// A row that another node has sent.
+/// Decodes a row from another node.
 ///
 /// # Errors
-/// [`Reason::Internal`], definite, if it is none that this build knows: reading changes nothing.
+/// [`Reason::Internal`] if this build cannot decode the row. The error is definite because reads change nothing.
 pub fn decode_catalog_row(key: &[u8], value: Bytes) -> Result<CatalogRow, Error> {
     row::decode(key, value).map_err(|error| Error::definite(Reason::Internal, error.to_string()))
 }
 
-/// A reply as one node sends it to another: an encoded `drover.storage.v1.CatalogReply`.
+/// Encodes a reply as a `drover.storage.v1.CatalogReply` to send to another node.
 pub fn encode_catalog_reply(sent: &CatalogReply) -> Bytes {
     reply::encode(sent).encode_to_vec().into()
 }
 
-/// A reply that another node has sent.
+/// Decodes a reply from another node.
 ///
 /// # Errors
-/// [`Reason::Internal`], of unknown certainty, if the bytes are no reply that this build knows.
+/// [`Reason::Internal`], with an unknown outcome, if the bytes are not a reply that this build knows.
 pub fn decode_catalog_reply(bytes: Bytes) -> Result<CatalogReply, Error> {
     let message = pb::CatalogReply::decode(bytes).map_err(|error| error.to_string());
     message.and_then(|message| reply::decode(Some(message))).map_err(|why| {
-        let message = format!("the catalog's answer cannot be read: {why}; the command may have been carried out");
+        let message = format!("cannot decode the catalog's reply: {why}; the command may have been applied");
         Error::unknown(Reason::Internal, message)
     })
 }

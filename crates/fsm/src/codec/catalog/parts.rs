@@ -1,4 +1,4 @@
-//! What commands, rows and replies have in common.
+//! Encodings shared by catalog commands, rows and replies.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,13 +13,13 @@ use drover_wire::{decode_range, encode_range};
 use pb::catalog_route::State;
 use pb::group_replica::{Role as PbRole, State as PbState};
 
-/// What a field lacks.
+/// Builds the error message for a missing or unknown field.
 pub(super) fn missing(what: &'static str) -> impl Fn() -> String {
     move || format!("{what} is missing or unknown")
 }
 
-/// Sixteen bytes.
-pub(super) fn sixteen(what: &'static str, bytes: &Bytes) -> Result<[u8; 16], String> {
+/// Decodes a field of exactly 16 bytes.
+pub(super) fn bytes16(what: &'static str, bytes: &Bytes) -> Result<[u8; 16], String> {
     <[u8; 16]>::try_from(bytes.as_ref()).map_err(|_| format!("{what} has {} bytes, not 16", bytes.len()))
 }
 
@@ -27,13 +27,13 @@ pub(super) fn time(ms: u64) -> Result<PhysicalMs, String> {
     PhysicalMs::new(ms).map_err(|error| error.to_string())
 }
 
-/// The set of what stands in ascending order.
+/// Collects items into a set. Fails unless they are strictly ascending.
 pub(super) fn set<T: Ord>(what: &'static str, items: impl IntoIterator<Item = T>) -> Result<BTreeSet<T>, String> {
     let map = map(what, items.into_iter().map(|item| Ok((item, ()))))?;
     Ok(map.into_keys().collect())
 }
 
-/// The map of what stands in ascending order of its keys.
+/// Collects items into a map. Fails unless their keys are strictly ascending.
 pub(super) fn map<K: Ord, V>(
     what: &'static str,
     items: impl IntoIterator<Item = Result<(K, V), String>>,
@@ -42,7 +42,7 @@ pub(super) fn map<K: Ord, V>(
     for item in items {
         let (key, value) = item?;
         if map.last_key_value().is_some_and(|(last, _)| *last >= key) {
-            return Err(format!("{what} do not ascend"));
+            return Err(format!("{what} are not strictly ascending"));
         }
         map.insert(key, value);
     }
@@ -61,7 +61,7 @@ pub(super) fn decode_version(version: Option<pb::SoftwareVersion>) -> Result<Ver
     }
 }
 
-/// `None` if there is none.
+/// Decodes an optional version.
 pub(super) fn decode_known_version(version: Option<pb::SoftwareVersion>) -> Result<Option<Version>, String> {
     version.map(|version| decode_version(Some(version))).transpose()
 }
@@ -87,7 +87,7 @@ pub(super) fn encode_settings(settings: &CatalogSettings) -> pb::CatalogSettings
 }
 
 pub(super) fn decode_settings(settings: Option<pb::CatalogSettings>) -> Result<CatalogSettings, String> {
-    let settings = settings.ok_or_else(missing("the settings"))?;
+    let settings = settings.ok_or_else(missing("the settings field"))?;
     Ok(CatalogSettings {
         node_ttl_ms: settings.node_ttl_ms,
         settle_ms: settings.settle_ms,

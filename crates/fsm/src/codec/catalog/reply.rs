@@ -1,4 +1,4 @@
-//! `drover.storage.v1.CatalogReply`: answers that are kept for retries.
+//! `drover.storage.v1.CatalogReply`: replies, which the catalog stores for retries.
 
 use drover_catalog::{CatalogReply, CompatNode, CompatOutcome, CompatState, Split};
 use drover_keys::{CatalogVersion, NodeId};
@@ -41,8 +41,9 @@ pub(super) fn encode(reply: &CatalogReply) -> pb::CatalogReply {
 }
 
 pub(super) fn decode(reply: Option<pb::CatalogReply>) -> Result<CatalogReply, String> {
-    let route = |route: Option<pb::CatalogRoute>| decode_route(route.ok_or_else(missing("a half of a route"))?);
-    Ok(match reply.and_then(|reply| reply.reply).ok_or_else(missing("an answer"))? {
+    let route =
+        |route: Option<pb::CatalogRoute>| decode_route(route.ok_or_else(missing("one half of the split route"))?);
+    Ok(match reply.and_then(|reply| reply.reply).ok_or_else(missing("the reply"))? {
         Reply::Bootstrapped(reply) => CatalogReply::Bootstrapped { version: CatalogVersion(reply.version) },
         Reply::Split(split) => CatalogReply::Split(Box::new(Split {
             version: CatalogVersion(split.version),
@@ -127,9 +128,9 @@ mod tests {
     use super::*;
     use crate::state::tests::interval;
 
-    /// The answer about a group is in the row's golden bytes.
+    /// The golden test for rows covers the group reply.
     #[test]
-    fn golden_bytes_of_every_answer() {
+    fn golden_bytes_of_every_reply() {
         let (node, high_water, cluster_version) = (NodeId(1), Version::new(1, 2), Some(Version::new(1, 2)));
         let version = CatalogVersion(1);
         let left = Route {

@@ -1,4 +1,4 @@
-//! Arbitrary values, whether a catalog would accept them or not.
+//! Proptest strategies for catalog values, including values that a catalog would refuse.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -88,7 +88,7 @@ fn any_kind() -> impl Strategy<Value = CatalogCommandKind> {
     use CatalogCommandKind as Kind;
     let node = || any::<u64>().prop_map(NodeId);
     let group = || any::<u64>().prop_map(GroupId);
-    let said = || (any::<[u8; 16]>().prop_map(StoreId), any_version(), any_names());
+    let node_info = || (any::<[u8; 16]>().prop_map(StoreId), any_version(), any_names());
     let replica = || (group(), node(), any::<u64>().prop_map(ReplicaId));
     prop_oneof![
         any_bootstrap().prop_map(|bootstrap| Kind::Bootstrap(Box::new(bootstrap))),
@@ -97,12 +97,12 @@ fn any_kind() -> impl Strategy<Value = CatalogCommandKind> {
             route: RouteId(route),
             key: key.into(),
         }),
-        (option::of((1..u64::MAX).prop_map(NodeId)), said(), "[a-z]{0,4}", "[a-z]{0,4}").prop_map(
+        (option::of((1..u64::MAX).prop_map(NodeId)), node_info(), "[a-z]{0,4}", "[a-z]{0,4}").prop_map(
             |(node, (store, version, capabilities), address, admin_address)| {
                 Kind::RegisterNode(RegisterNode { node, store, address, admin_address, version, capabilities })
             }
         ),
-        (node(), said(), any::<bool>()).prop_map(|(node, (store, version, capabilities), serving)| {
+        (node(), node_info(), any::<bool>()).prop_map(|(node, (store, version, capabilities), serving)| {
             Kind::Heartbeat(Heartbeat { node, store, version, capabilities, serving })
         }),
         (node(), any::<bool>()).prop_map(|(node, on)| Kind::DrainNode { node, on }),

@@ -1,4 +1,4 @@
-//! A range moves from one group to another: every step, in and out of order, with what is written meanwhile.
+//! Tests each step of a range move, in and out of order, with concurrent writes.
 
 mod random;
 mod range;
@@ -22,7 +22,7 @@ fn a_range_moves_with_all_its_rows_and_nothing_is_left_behind() {
     }
     this.source.write(at(20, delete("d"))).unwrap();
     this.begin();
-    assert_eq!(this.source.state.owned.len(), 4, "what moves is an interval by itself");
+    assert_eq!(this.source.state.owned.len(), 4, "the moving range has its own interval");
     this.source.write(at(30, put("c", "new"))).unwrap();
     this.source.write(at(31, put("b", "beside it"))).unwrap();
     this.finish_copy();
@@ -40,14 +40,14 @@ fn a_range_moves_with_all_its_rows_and_nothing_is_left_behind() {
     assert!(tracked.rows.is_empty() && this.source.state.moves.sources.is_empty());
     assert!(this.target.state.moves.imports.is_empty());
 
-    // Who comes late to the former owner is told where to go; the new one goes on above the floor.
+    // The previous owner redirects late writes. The new owner accepts writes above the floor.
     let gone = this.source.write(at(50, put("c", "x"))).unwrap_err();
     assert!(matches!(gone, Refusal::RouteMoved { hint: Some(hint) } if hint.group == GroupId(4)));
     assert_eq!(this.target.write(at_v8(40, "c", "x")), Err(Refusal::TimestampTooLow { floor: ts(40) }));
     this.target.write(at_v8(41, "c", "x")).unwrap();
     let stale = this.target.write(at(42, put("c", "x")));
     assert_eq!(stale, Err(Refusal::StaleRoute { acquired_version: CatalogVersion(8) }));
-    // A retry of what was written before the move gets its first answer.
+    // A retry of a write from before the move returns its original outcome.
     let mut again = once(60, put("e", "old"), "e", 900);
     again.op.observed_version = Some(CatalogVersion(8));
     assert_eq!(this.target.write(again), Ok(Outcome::Written { commit_ts: ts(13) }));
@@ -55,7 +55,7 @@ fn a_range_moves_with_all_its_rows_and_nothing_is_left_behind() {
 }
 
 #[test]
-fn what_changes_of_ownership_is_told_once_by_each_group_and_the_sums_agree() {
+fn each_ownership_change_is_reported_once_and_checksums_agree() {
     let mut this = Move::begun();
     this.source.write(at(10, put("d", "x"))).unwrap();
     this.finish_copy();
@@ -83,16 +83,16 @@ fn what_changes_of_ownership_is_told_once_by_each_group_and_the_sums_agree() {
 }
 
 #[test]
-fn every_step_may_be_made_twice_and_none_before_its_time() {
+fn move_steps_are_idempotent_and_refused_out_of_order() {
     let mut this = Move::new();
     for step in [MoveStep::ApplyWriteFence, MoveStep::Seal, MoveStep::ArmReadFence, MoveStep::Clear] {
-        assert!(matches!(this.at_source(step), ControlReply::Refused(why) if why.contains("not been begun")));
+        assert!(matches!(this.at_source(step), ControlReply::Refused(why) if why.contains("not started")));
     }
     this.begin();
     assert_eq!(this.at_target(this.prepare()), ControlReply::AlreadyDone);
     assert_eq!(this.at_source(this.arm()), ControlReply::AlreadyDone);
     let other = MoveStep::ArmMigration { interval: interval("c", "e"), target: GroupId(4) };
-    assert!(matches!(this.at_source(other), ControlReply::Refused(why) if why.contains("another interval")));
+    assert!(matches!(this.at_source(other), ControlReply::Refused(why) if why.contains("different interval")));
     for step in [MoveStep::Seal, MoveStep::ArmReadFence, MoveStep::Release { version: CatalogVersion(2) }] {
         assert!(matches!(this.at_source(step), ControlReply::Refused(_)));
     }
@@ -104,7 +104,7 @@ fn every_step_may_be_made_twice_and_none_before_its_time() {
 }
 
 #[test]
-fn what_cannot_move_is_refused() {
+fn invalid_move_intervals_and_shards_are_refused() {
     let mut this = Move::begun();
     let arm = |job, start: &str, end: &str| {
         let step = MoveStep::ArmMigration { interval: interval(start, end), target: GroupId(4) };
@@ -116,22 +116,22 @@ fn what_cannot_move_is_refused() {
     };
     let refused =
         |reply, text: &str| assert!(matches!(&reply, ControlReply::Refused(why) if why.contains(text)), "{reply:?}");
-    refused(this.source.control(arm(6, "e", "g")), "overlaps with that of job 5");
-    refused(this.source.control(arm(6, "k", "n")), "does not lie within one interval");
-    refused(this.source.control(arm(6, "", "b")), "does not lie within one interval");
-    refused(this.target.control(prepare(6, "e", "g", 91)), "overlaps with that of job 5");
+    refused(this.source.control(arm(6, "e", "g")), "overlaps the interval of job 5");
+    refused(this.source.control(arm(6, "k", "n")), "is not contained in a single interval");
+    refused(this.source.control(arm(6, "", "b")), "is not contained in a single interval");
+    refused(this.target.control(prepare(6, "e", "g", 91)), "overlaps the interval of job 5");
     refused(this.target.control(prepare(6, "x", "y", 90)), "shard 90 is in use");
-    refused(this.source.control(prepare(6, "a", "b", 91)), "is owned by this group");
+    refused(this.source.control(prepare(6, "a", "b", 91)), "is already owned by this group");
     assert_eq!(this.source.control(arm(6, "m", "")), ControlReply::Done, "the whole of an owned interval");
 }
 
 #[test]
-fn h11_behind_the_fence_nothing_new_is_written() {
+fn h11_a_write_fence_refuses_new_writes() {
     let mut this = Move::begun();
     this.source.write(at(10, put("d", "x"))).unwrap();
     assert_eq!(this.at_source(MoveStep::ApplyWriteFence), ControlReply::Done);
     let source = this.source.state.moves.source(JOB).unwrap();
-    assert_eq!((source.fence, source.sealed_at), (Fence::Sealed, source.fenced_at), "nothing was to be drained");
+    assert_eq!((source.fence, source.sealed_at), (Fence::Sealed, source.fenced_at), "there were no locks to drain");
     let kinds = [put("d", "y"), delete("d"), delete_range("a", "d"), settle("d")];
     for (n, kind) in kinds.into_iter().enumerate() {
         assert!(fenced(&this.source.write(once(20 + n as u64, kind, "n", 900))));
@@ -143,7 +143,7 @@ fn h11_behind_the_fence_nothing_new_is_written() {
     assert_eq!(this.source.state.moves.source(JOB).unwrap().tracked_rows, 1);
 }
 
-/// Counts what is done to rows, and to whole intervals of them.
+/// Counts operations on single rows and on whole intervals.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Touched {
     rows: usize,
@@ -174,14 +174,14 @@ impl MovedRows for Touched {
 }
 
 #[test]
-fn h7_handing_over_takes_the_same_few_steps_for_one_row_and_for_a_thousand() {
-    let hand_over = |rows: u64| {
+fn h7_cutover_work_is_independent_of_the_row_count() {
+    let cut_over = |rows: u64| {
         let mut this = Move::new();
         for n in 0..rows {
             this.source.write(once(10 + n, put(&format!("d{n}"), "value"), "op", 1 << 40)).unwrap();
         }
         this.begin();
-        while this.copy_portion() {}
+        while this.copy_chunk() {}
         this.scan();
         let (mut source, mut target) = (this.source.state.as_ref().clone(), this.target.state.as_ref().clone());
         let (mut log, mut touched) = (Vec::new(), Touched::default());
@@ -207,13 +207,13 @@ fn h7_handing_over_takes_the_same_few_steps_for_one_row_and_for_a_thousand() {
         assert!(target.owner_of(&moving()).is_some() && source.owner_of(&moving()).is_none());
         (log, touched)
     };
-    let one = hand_over(1);
-    assert_eq!(one.1, Touched { rows: 0, intervals: 2 }, "the old rows and their list go, each as a whole");
-    assert_eq!(one, hand_over(1_000));
+    let one = cut_over(1);
+    assert_eq!(one.1, Touched { rows: 0, intervals: 2 }, "one range deletion each for the rows and the tracker");
+    assert_eq!(one, cut_over(1_000));
 }
 
 #[test]
-fn h21_a_range_delete_is_judged_by_all_that_it_reaches_into() {
+fn h21_a_range_delete_is_checked_against_every_range_it_overlaps() {
     let mut this = Move::begun();
     this.source.write(at(10, put("d", "x"))).unwrap();
     let mut now = 20;
@@ -222,7 +222,7 @@ fn h21_a_range_delete_is_judged_by_all_that_it_reaches_into() {
         this.source.write(at(now, delete_range("a", "e")))
     };
     delete_from_the_left(&mut this).unwrap();
-    assert_eq!(this.source.state.moves.source(JOB).unwrap().tracked_rows, 2, "it is listed: the write, and its end");
+    assert_eq!(this.source.state.moves.source(JOB).unwrap().tracked_rows, 2, "the put and tombstone are tracked");
     this.finish_copy();
     assert!(fenced(&delete_from_the_left(&mut this)));
     assert_eq!(this.at_source(MoveStep::ArmReadFence), ControlReply::Done);
@@ -233,19 +233,19 @@ fn h21_a_range_delete_is_judged_by_all_that_it_reaches_into() {
 }
 
 #[test]
-fn h49_what_was_read_is_not_validated_where_reads_are_over() {
+fn h49_a_read_fenced_range_cannot_validate_reads() {
     let mut this = Move::begun();
     this.source.write(at(10, put("d", "x"))).unwrap();
     this.finish_copy();
     let mut id = 0;
-    // Writes beside the range what depends on a key of it, or on a part.
+    // Commits transactions that write outside the range after reading a key or an interval inside it.
     let mut read_and_write_beside = |this: &mut Move| {
         [reads(&["d"], &[]), reads(&[], &[("d", "e")])].map(|read| {
             id += 1;
             this.source.write(step(20 + u64::from(id), commit(txn(id, 1), 15, puts(&[("k", "y")]), read)))
         })
     };
-    assert!(read_and_write_beside(&mut this).iter().all(|result| result.is_ok()), "nothing is written there any more");
+    assert!(read_and_write_beside(&mut this).iter().all(|result| result.is_ok()), "a sealed range can be validated");
     assert_eq!(this.at_source(MoveStep::ArmReadFence), ControlReply::Done);
     assert_eq!(this.at_target(this.activation(40)), ControlReply::Done);
     this.target.write(at_v8(41, "d", "changed elsewhere")).unwrap();
@@ -265,17 +265,18 @@ fn h12_a_range_is_sealed_when_the_last_prepared_transaction_is_resolved() {
     this.source.write(step(11, prepare(txn(2, 1), 9, "a", puts(&[("e", "2")])))).unwrap();
     this.source.write(step(12, prepare(txn(3, 1), 9, "k", puts(&[("k", "3")])))).unwrap();
     assert_eq!(this.at_source(MoveStep::ApplyWriteFence), ControlReply::Done);
-    let stands =
+    let assert_locked =
         |reply| assert!(matches!(&reply, ControlReply::Refused(why) if why.contains("hold locks")), "{reply:?}");
-    stands(this.at_source(MoveStep::Seal));
+    assert_locked(this.at_source(MoveStep::Seal));
     assert!(fenced(&this.source.write(at(20, put("c", "x")))));
-    // The end of what has prepared passes: a decision here, a secondary whose primary is elsewhere, both below the fence.
+    // Prepared transactions can still finish: first a local primary, then a secondary whose primary is outside the
+    // range. Both commit at timestamps from before the fence.
     this.source.write(step(21, decide(txn(1, 1), 9, 15, &["d"], &[]))).unwrap();
-    stands(this.at_source(MoveStep::Seal));
+    assert_locked(this.at_source(MoveStep::Seal));
     this.source.write(step(22, resolve(txn(2, 1), 9, Some(16), &["e"]))).unwrap();
     assert_eq!(this.at_source(MoveStep::Seal), ControlReply::Done);
-    assert_eq!(locks(&this.source, ShardId(1)), 1, "the lock beside the range holds nobody up");
-    assert!(fenced(&this.source.write(step(23, rollback(txn(9, 1), 9, "d", None)))), "no marker comes behind the seal");
+    assert_eq!(locks(&this.source, ShardId(1)), 1, "a lock outside the range does not block the seal");
+    assert!(fenced(&this.source.write(step(23, rollback(txn(9, 1), 9, "d", None)))), "the seal blocks rollbacks too");
     this.scan();
     this.finish_copy();
     assert_eq!(this.phase(), ImportPhase::Closed);
@@ -304,16 +305,16 @@ fn h16_nothing_is_collected_or_removed_while_a_range_is_copied() {
     this.source.store.flush().unwrap();
     this.source.store.compact().unwrap();
     let left = |start, end| rows(&this.source, ShardId(1), &interval(start, end)).len();
-    assert_eq!((left("b", "c"), left("c", "f")), (1, 4), "beside it all went that may");
+    assert_eq!((left("b", "c"), left("c", "f")), (1, 4), "only rows outside the range are collected");
     this.finish_copy();
     this.cut_over(60);
     assert_eq!(rows(&this.target, COPY, &Interval::all()).len(), 4);
     let owned = &this.target.state.owned[0];
-    assert_eq!((owned.history_start, owned.safe_point), (ts(0), ts(0)), "its history came along");
+    assert_eq!((owned.history_start, owned.safe_point), (ts(0), ts(0)), "the history moved with the range");
 }
 
 #[test]
-fn h20_what_may_have_been_forgotten_at_the_source_is_not_settled_at_the_target() {
+fn h20_the_target_does_not_settle_records_the_source_may_have_removed() {
     let mut this = Move::new();
     this.source.write(once(10, put("d", "1"), "op", 20)).unwrap();
     assert_eq!(this.source.control(Command::AdvanceRecordHorizon(ts(50))), ControlReply::Done);
@@ -322,24 +323,24 @@ fn h20_what_may_have_been_forgotten_at_the_source_is_not_settled_at_the_target()
     this.begin();
     this.finish_copy();
     this.cut_over(60);
-    let mut ask = once(70, settle("d"), "op", 20);
-    ask.op.observed_version = Some(CatalogVersion(8));
-    assert_eq!(this.target.write(ask), Err(Refusal::IdempotencyExpired { not_after: ts(20) }));
+    let mut request = once(70, settle("d"), "op", 20);
+    request.op.observed_version = Some(CatalogVersion(8));
+    assert_eq!(this.target.write(request), Err(Refusal::IdempotencyExpired { not_after: ts(20) }));
 }
 
 #[test]
-fn a_group_that_was_not_given_its_own_yet_takes_nothing_in() {
+fn a_group_refuses_imports_before_its_initial_grant() {
     let mut this = Move::new();
     let dir = tempfile::tempdir().unwrap();
     this.target = Replica::open_group(&env(), &dir.path().join("store"), GroupId(4));
-    assert!(matches!(this.at_target(this.prepare()), ControlReply::Refused(why) if why.contains("from the start")));
+    assert!(matches!(this.at_target(this.prepare()), ControlReply::Refused(why) if why.contains("initial grant")));
     assert_eq!(this.target.control(Command::GrantRange(vec![grant("x", "z", 7)])), ControlReply::Done);
     assert_eq!(this.at_target(this.prepare()), ControlReply::Done);
     drop(this);
 }
 
 #[tokio::test]
-async fn h26_a_replica_that_knows_an_older_seal_does_not_pass_for_sealed() {
+async fn h26_a_replica_with_an_older_seal_refuses_the_final_export() {
     let dir = tempfile::tempdir().unwrap();
     let mut machine = Machine::bootstrapped(&env(), &dir.path().join("group")).await;
     let command = |epoch, step| Command::Move(Box::new(MoveCommand { job: JOB, epoch: JobEpoch(epoch), step }));
@@ -355,14 +356,14 @@ async fn h26_a_replica_that_knows_an_older_seal_does_not_pass_for_sealed() {
         view.export_tracked(JOB, source.armed_at, 0, Some(source.sealed_at), &CopyMarks::default(), BUDGET)
     };
     assert_eq!(delta(&current).unwrap().rows.len(), 1);
-    assert!(delta(&lagging).is_err(), "it would say that nothing is left");
+    assert!(delta(&lagging).is_err(), "the lagging view would miss a write");
 }
 
 #[test]
 fn h33_a_copy_that_differs_is_never_activated() {
     let mut this = Move::begun();
     this.source.write(at(10, put("d", "x"))).unwrap();
-    while this.copy_portion() {}
+    while this.copy_chunk() {}
     this.scan();
     this.base = this.base.map(|base| base.plus(RowSum { hash: 1, rows: 0 }));
     this.finish_copy();
@@ -377,19 +378,19 @@ fn h33_a_copy_that_differs_is_never_activated() {
 #[test]
 fn only_a_closed_import_is_activated() {
     let mut this = Move::begun();
-    while this.copy_portion() {}
+    while this.copy_chunk() {}
     assert!(matches!(this.at_target(this.activation(20)), ControlReply::Refused(why) if why.contains("is open")));
     this.finish_copy();
     this.epoch = 2;
     assert!(
         matches!(this.at_target(this.activation(20)), ControlReply::Refused(_)),
-        "what an older course has closed is not what this one relies on"
+        "an import closed in an older epoch cannot be activated"
     );
     assert!(this.target.state.owned.is_empty());
 }
 
 #[test]
-fn only_a_range_that_serves_nobody_is_released() {
+fn only_a_read_fenced_range_is_released() {
     let mut this = Move::begun();
     this.source.write(at(10, put("d", "x"))).unwrap();
     this.finish_copy();
@@ -427,10 +428,10 @@ fn a_step_that_is_refused_changes_nothing_not_even_the_epoch() {
 }
 
 #[test]
-fn h26_a_change_of_course_lifts_the_fences_of_older_ones_and_a_late_step_none() {
+fn h26_a_new_epoch_lifts_old_fences_but_a_late_step_does_not() {
     let mut this = Move::begun();
     this.finish_copy();
-    assert_eq!(this.at_source(MoveStep::Clear), ControlReply::AlreadyDone, "the course that fenced relies on it");
+    assert_eq!(this.at_source(MoveStep::Clear), ControlReply::AlreadyDone, "an epoch cannot clear its own fence");
     this.epoch = 2;
     assert_eq!(this.at_source(MoveStep::Clear), ControlReply::Done);
     assert_eq!(this.at_target(MoveStep::Clear), ControlReply::Done);
@@ -446,10 +447,10 @@ fn h26_a_change_of_course_lifts_the_fences_of_older_ones_and_a_late_step_none() 
 }
 
 #[test]
-fn h35_a_job_that_is_over_refuses_every_step() {
+fn h35_a_retired_job_refuses_every_step() {
     let mut this = Move::begun();
     this.source.write(at(10, put("d", "x"))).unwrap();
-    this.copy_portion();
+    this.copy_chunk();
     assert_eq!(this.at_source(MoveStep::ApplyWriteFence), ControlReply::Done);
     for _ in 0..2 {
         assert!(is_done(&this.at_source(MoveStep::Retire)) && is_done(&this.at_target(MoveStep::Retire)));
@@ -459,33 +460,33 @@ fn h35_a_job_that_is_over_refuses_every_step() {
     this.epoch = 9;
     let chunk = Chunk { armed_at: 1, rows: ChunkRows::Tracked { from: 0, to: 0, rows: Vec::new() }, close: None };
     for step in [this.arm(), MoveStep::ApplyWriteFence, MoveStep::Seal, MoveStep::ArmReadFence, MoveStep::Clear] {
-        assert!(matches!(this.at_source(step), ControlReply::Refused(why) if why.contains("is over")));
+        assert!(matches!(this.at_source(step), ControlReply::Refused(why) if why.contains("has ended")));
     }
     let release = MoveStep::Release { version: CatalogVersion(2) };
     for step in [this.prepare(), MoveStep::ImportChunk(chunk), MoveStep::Clear, this.activation(9), release] {
-        assert!(matches!(this.at_target(step), ControlReply::Refused(why) if why.contains("is over")));
+        assert!(matches!(this.at_target(step), ControlReply::Refused(why) if why.contains("has ended")));
     }
-    // Also of one that was never begun here.
+    // The same holds for a job that never started in this group.
     let never = |step| Command::Move(Box::new(MoveCommand { job: JobId(8), epoch: JobEpoch(1), step }));
     assert_eq!(this.source.control(never(MoveStep::Retire)), ControlReply::Done);
     assert!(matches!(this.source.control(never(this.arm())), ControlReply::Refused(_)));
-    // What was cut for it is whole again when its neighbours are as it is.
+    // The split intervals coalesce once their safe points match.
     assert_eq!(this.source.control(Command::AdvanceSafePoint(ts(5))), ControlReply::Done);
     assert_eq!(this.source.state.owned.len(), 2);
-    // The marks go behind the horizon, and the jobs stay over.
+    // Advancing the horizon drops the markers, and the jobs stay retired.
     assert_eq!(this.source.control(Command::AdvanceJobHorizon(JobId(9))), ControlReply::Done);
     assert!(this.source.state.moves.retired.is_empty());
-    assert!(matches!(this.at_source(this.arm()), ControlReply::Refused(why) if why.contains("is over")));
+    assert!(matches!(this.at_source(this.arm()), ControlReply::Refused(why) if why.contains("has ended")));
 }
 
 #[test]
-fn h27_a_range_moves_away_and_back_and_late_steps_of_the_first_move_do_nothing() {
+fn h27_late_steps_have_no_effect_after_a_range_moves_back() {
     let mut there = Move::begun();
     there.source.write(at(10, put("d", "1"))).unwrap();
     there.finish_copy();
     there.cut_over(20);
     there.target.write(at_v8(30, "d", "2")).unwrap();
-    // Back, as another job, into another shard.
+    // Move the range back with a new job and a new shard.
     let Move { source: target, target: source, _dirs, .. } = there;
     let back = |step| Command::Move(Box::new(MoveCommand { job: JobId(6), epoch: JobEpoch(1), step }));
     let (mut source, mut target) = (source, target);
@@ -499,8 +500,8 @@ fn h27_a_range_moves_away_and_back_and_late_steps_of_the_first_move_do_nothing()
     assert_eq!(source.control(back(MoveStep::ApplyWriteFence)), ControlReply::Done);
     let sum = snapshot.sum(COPY, &moving(), job.safe_point).unwrap();
     for (kind, close) in [(RowKind::Version, None), (RowKind::Record, Some(sum))] {
-        let portion = snapshot.export(kind, COPY, &moving(), job.safe_point, b"", all).unwrap();
-        let rows = ChunkRows::Copied { kind, from: Bytes::new(), to: portion.cursor, done: true, rows: portion.rows };
+        let exported = snapshot.export(kind, COPY, &moving(), job.safe_point, b"", all).unwrap();
+        let rows = ChunkRows::Copied { kind, from: Bytes::new(), to: exported.cursor, done: true, rows: exported.rows };
         let chunk = Chunk { armed_at: job.armed_at, rows, close };
         assert_eq!(target.control(back(MoveStep::ImportChunk(chunk))), ControlReply::Done);
     }
@@ -516,14 +517,15 @@ fn h27_a_range_moves_away_and_back_and_late_steps_of_the_first_move_do_nothing()
     assert_eq!(target.control(back(MoveStep::Activate(activation))), ControlReply::Done);
     assert_eq!(source.control(back(MoveStep::Release { version: CatalogVersion(9) })), ControlReply::Done);
     assert_eq!(newest(&target, ShardId(91), "d").unwrap().0, ts(30));
-    // A late step of the first move meets the mark of its end, and a stale coordinator the version of the new ownership.
+    // The retirement marker refuses late steps of the first move, and the new acquired version refuses a stale
+    // coordinator.
     let first = |step| Command::Move(Box::new(MoveCommand { job: JOB, epoch: JobEpoch(1), step }));
     for late in [MoveStep::ArmReadFence, MoveStep::Release { version: CatalogVersion(8) }, MoveStep::ApplyWriteFence] {
         assert!(matches!(target.control(first(late)), ControlReply::Refused(_)));
     }
     let stale = target.write(at_v8(50, "d", "3"));
     assert_eq!(stale, Err(Refusal::StaleRoute { acquired_version: CatalogVersion(9) }));
-    assert!(target.state.moves.gone(&moving()).is_none(), "the hint of its leaving is of the past");
+    assert!(target.state.moves.last_release(&moving()).is_none(), "the obsolete routing hint is dropped");
     drop(_dirs);
 }
 
@@ -535,7 +537,7 @@ fn replies_to_steps_are_control_replies() {
 }
 
 #[tokio::test]
-async fn a_copy_reads_rows_tracker_and_state_of_one_moment() {
+async fn a_copy_reads_rows_tracker_and_state_from_one_snapshot() {
     let dir = tempfile::tempdir().unwrap();
     let mut machine = Machine::bootstrapped(&env(), &dir.path().join("group")).await;
     let command = |step| Command::Move(Box::new(MoveCommand { job: JOB, epoch: JobEpoch(1), step }));
@@ -548,15 +550,15 @@ async fn a_copy_reads_rows_tracker_and_state_of_one_moment() {
     machine.command(Command::Write(vec![step(22, prepare(txn(1, 1), 9, "d", puts(&[("c", "p")])))])).await;
     let after = machine.handle.move_view().unwrap();
     let sum = |view: &drover_fsm::MoveView, bytes| {
-        let mut summing = view.summing(JOB, armed_at).unwrap();
-        std::iter::from_fn(|| Some(view.base_sum(JOB, armed_at, &mut summing, bytes).unwrap()))
+        let mut summing = view.start_checksum(JOB, armed_at).unwrap();
+        std::iter::from_fn(|| Some(view.base_checksum(JOB, armed_at, &mut summing, bytes).unwrap()))
             .flatten()
             .next()
             .unwrap()
     };
     let base = sum(&before, usize::MAX);
-    assert_eq!((base.rows, base), (1, sum(&after, usize::MAX)), "it does not matter when it is summed");
-    assert_eq!(sum(&after, 1), base, "nor in how many steps");
+    assert_eq!((base.rows, base), (1, sum(&after, usize::MAX)), "the checksum is the same in both views");
+    assert_eq!(sum(&after, 1), base, "the checksum does not depend on the step size");
     let tracked = |view: &drover_fsm::MoveView, sealed_at| {
         view.export_tracked(JOB, armed_at, 0, sealed_at, &CopyMarks::default(), BUDGET)
     };
@@ -568,7 +570,7 @@ async fn a_copy_reads_rows_tracker_and_state_of_one_moment() {
     };
     refused(tracked(&after, Some(0)).map(drop));
     refused(after.export(JOB, armed_at + 1, RowKind::Version, b"", BUDGET).map(drop));
-    refused(after.summing(JobId(6), armed_at).map(drop));
+    refused(after.start_checksum(JobId(6), armed_at).map(drop));
     let locks = after.locks(JOB, 10).unwrap();
     assert_eq!((locks.first, locks.oldest), (vec![(key("c"), ts(9))], Some(ts(9))));
     assert_eq!(before.locks(JOB, 10).unwrap(), drover_fsm::RangeLocks::default());
@@ -581,6 +583,6 @@ async fn a_copy_reads_rows_tracker_and_state_of_one_moment() {
     assert_eq!(
         before.export(JOB, armed_at, RowKind::Version, b"", BUDGET).unwrap().rows.len(),
         1,
-        "it is of its moment"
+        "the earlier view does not see later writes"
     );
 }

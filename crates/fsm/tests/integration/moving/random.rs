@@ -1,4 +1,4 @@
-//! Clients who do anything while a range moves.
+//! Property tests with random client operations during a move.
 
 use drover_fsm::moving::{ImportPhase, MoveStep};
 use drover_fsm::{Command, MoveCommand};
@@ -10,9 +10,9 @@ use super::range::*;
 
 use crate::support::*;
 
-/// What happens at the source between two portions.
+/// A client operation at the source between two chunks.
 #[derive(Debug, Clone)]
-enum Doing {
+enum ClientOp {
     Put(u8),
     PutExpiring(u8),
     Delete(u8),
@@ -25,52 +25,52 @@ enum Doing {
 
 const NAMES: [&str; 8] = ["a", "b", "c", "cc", "d", "e", "ez", "f"];
 
-fn any_doing() -> impl Strategy<Value = Doing> {
+fn any_op() -> impl Strategy<Value = ClientOp> {
     let name = 0u8..8;
     prop_oneof![
-        4 => name.clone().prop_map(Doing::Put),
-        1 => name.clone().prop_map(Doing::PutExpiring),
-        2 => name.clone().prop_map(Doing::Delete),
-        1 => (name.clone(), name.clone()).prop_map(|(a, b)| Doing::DeleteRange(a, b)),
-        2 => name.clone().prop_map(Doing::Idempotent),
-        2 => (name.clone(), name.clone()).prop_map(|(a, b)| Doing::Commit(a, b)),
-        2 => name.prop_map(Doing::Prepare),
-        2 => any::<bool>().prop_map(|commits| Doing::Resolve { commits }),
+        4 => name.clone().prop_map(ClientOp::Put),
+        1 => name.clone().prop_map(ClientOp::PutExpiring),
+        2 => name.clone().prop_map(ClientOp::Delete),
+        1 => (name.clone(), name.clone()).prop_map(|(a, b)| ClientOp::DeleteRange(a, b)),
+        2 => name.clone().prop_map(ClientOp::Idempotent),
+        2 => (name.clone(), name.clone()).prop_map(|(a, b)| ClientOp::Commit(a, b)),
+        2 => name.prop_map(ClientOp::Prepare),
+        2 => any::<bool>().prop_map(|commits| ClientOp::Resolve { commits }),
     ]
 }
 
-/// Writes to the source as clients would, whatever is answered.
+/// Writes to the source like clients, ignoring refusals.
 struct Writers {
     now: u64,
-    /// Prepared and not resolved: id, start, key.
+    /// Unresolved prepared transactions: id, start timestamp and key.
     prepared: Vec<(u8, u64, &'static str)>,
 }
 
 impl Writers {
-    fn go(&mut self, replica: &mut Replica, doing: &Doing) {
+    fn run(&mut self, replica: &mut Replica, op: &ClientOp) {
         self.now += 10;
         let (now, id) = (self.now, (self.now / 10) as u8);
         let name = |n: u8| NAMES[n as usize];
-        let write = match doing {
-            Doing::Put(n) => at(now, put(name(*n), "v")),
-            Doing::PutExpiring(n) => at(now, put_ttl(name(*n), "v", 1)),
-            Doing::Delete(n) => at(now, delete(name(*n))),
-            Doing::DeleteRange(a, b) if name(*a) < name(*b) => at(now, delete_range(name(*a), name(*b))),
-            Doing::DeleteRange(..) => return,
-            Doing::Idempotent(n) => once(now, put(name(*n), "i"), &id.to_string(), 1 << 40),
-            Doing::Commit(a, b) if a != b => {
+        let write = match op {
+            ClientOp::Put(n) => at(now, put(name(*n), "v")),
+            ClientOp::PutExpiring(n) => at(now, put_ttl(name(*n), "v", 1)),
+            ClientOp::Delete(n) => at(now, delete(name(*n))),
+            ClientOp::DeleteRange(a, b) if name(*a) < name(*b) => at(now, delete_range(name(*a), name(*b))),
+            ClientOp::DeleteRange(..) => return,
+            ClientOp::Idempotent(n) => once(now, put(name(*n), "i"), &id.to_string(), 1 << 40),
+            ClientOp::Commit(a, b) if a != b => {
                 let mutations = puts(&[(name(*a), "t"), (name(*b), "t")]);
                 step(now, commit(txn(id, 1), now - 1, mutations, reads(&[], &[])))
             }
-            Doing::Commit(..) => return,
-            Doing::Prepare(n) => {
+            ClientOp::Commit(..) => return,
+            ClientOp::Prepare(n) => {
                 let write = step(now, prepare(txn(id, 1), now - 1, name(*n), puts(&[(name(*n), "p")])));
                 if replica.write(write).is_ok() {
                     self.prepared.push((id, now - 1, name(*n)));
                 }
                 return;
             }
-            Doing::Resolve { commits } => {
+            ClientOp::Resolve { commits } => {
                 let Some((id, start, key)) = self.prepared.pop() else { return };
                 match commits {
                     true => step(now, decide(txn(id, 1), start, start + 3, &[key], &[])),
@@ -81,10 +81,10 @@ impl Writers {
         let _ = replica.write(write);
     }
 
-    /// Ends what has prepared.
+    /// Resolves all prepared transactions.
     fn drain(&mut self, replica: &mut Replica) {
         while !self.prepared.is_empty() {
-            self.go(replica, &Doing::Resolve { commits: self.now.is_multiple_of(20) });
+            self.run(replica, &ClientOp::Resolve { commits: self.now.is_multiple_of(20) });
         }
     }
 }
@@ -92,29 +92,29 @@ impl Writers {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
 
-    /// Whatever clients do while a range is copied, also if the move starts over in between, the copy is equal when it is
-    /// closed; and what is answered as written is there.
+    /// The closed copy equals the source and contains every acknowledged write, for any concurrent client operations,
+    /// even if the move lifts its fence and retries.
     #[test]
-    fn h13_whatever_is_written_while_a_range_is_copied_arrives(
-        before in proptest::collection::vec(any_doing(), 0..20),
-        meanwhile in proptest::collection::vec((any_doing(), 0u8..4), 0..40),
+    fn h13_every_write_during_a_copy_reaches_the_target(
+        before in proptest::collection::vec(any_op(), 0..20),
+        meanwhile in proptest::collection::vec((any_op(), 0u8..4), 0..40),
         scan_at in 0usize..40,
         unfence in any::<bool>(),
     ) {
         let mut this = Move::new();
         let mut writers = Writers { now: 10, prepared: Vec::new() };
-        for doing in &before {
-            writers.go(&mut this.source, doing);
+        for op in &before {
+            writers.run(&mut this.source, op);
         }
         this.begin();
-        for (n, (doing, then)) in meanwhile.iter().enumerate() {
-            writers.go(&mut this.source, doing);
+        for (n, (op, then)) in meanwhile.iter().enumerate() {
+            writers.run(&mut this.source, op);
             if n == scan_at {
                 this.scan();
             }
             match then {
-                0 => drop(this.copy_portion()),
-                1 if !this.copy_portion() => drop(this.copy_tracked(None)),
+                0 => drop(this.copy_chunk()),
+                1 if !this.copy_chunk() => drop(this.copy_tracked(None)),
                 2 if unfence && n % 7 == 0 => {
                     this.at_source(MoveStep::ApplyWriteFence);
                     this.epoch += 1;
@@ -133,10 +133,10 @@ proptest! {
         prop_assert!(rows(&this.source, ShardId(1), &moving()).is_empty());
     }
 
-    /// The same log gives the same state, whatever its batches and restarts.
+    /// The same log produces the same state, regardless of batch boundaries and restarts.
     #[test]
-    fn steps_of_moves_are_applied_alike_however_the_log_is_cut(
-        meanwhile in proptest::collection::vec((any_doing(), 0u8..6), 1..30),
+    fn move_steps_do_not_depend_on_batch_boundaries(
+        meanwhile in proptest::collection::vec((any_op(), 0u8..6), 1..30),
         cuts in proptest::collection::vec(1usize..7, 1..10),
         restarts in any::<bool>(),
     ) {
@@ -145,7 +145,7 @@ proptest! {
         let mut log = Vec::new();
         let mut writers = Writers { now: 10, prepared: Vec::new() };
         let mut epoch = 1;
-        for (doing, then) in &meanwhile {
+        for (op, then) in &meanwhile {
             let step = match then {
                 0 => MoveStep::ArmMigration { interval: moving(), target: GroupId(4) },
                 1 => MoveStep::ApplyWriteFence,
@@ -161,9 +161,9 @@ proptest! {
             log.push(entry(1, index, &command));
             one.command(command);
             let before = one.next_index();
-            writers.go(&mut one, doing);
+            writers.run(&mut one, op);
             if one.next_index() > before {
-                // What was written is read back from what the first replica was given.
+                // Take the write's entry from the first replica's log.
                 log.push(one.log.last().cloned().unwrap());
             }
         }

@@ -1,4 +1,4 @@
-//! A source, a target, and the range that moves between them, step by step.
+//! A fixture that moves a range from a source to a target, step by step.
 
 use std::ops::ControlFlow;
 
@@ -16,12 +16,12 @@ pub const JOB: JobId = JobId(5);
 pub const COPY: ShardId = ShardId(90);
 pub const BUDGET: ExportBudget = ExportBudget { bytes: 120, scanned_bytes: 400 };
 
-/// The source owns everything from "a" on; c..f moves to a target that owns nothing.
+/// The source owns all keys from "a". The range c..f moves to a target that owns nothing.
 pub struct Move {
     pub source: Replica,
     pub target: Replica,
     pub epoch: u64,
-    /// Sum of the source's rows as they were when its tracker was armed.
+    /// The checksum of the source's rows when its tracker was armed.
     pub base: Option<RowSum>,
     pub _dirs: [tempfile::TempDir; 2],
 }
@@ -82,8 +82,8 @@ impl Move {
         self.source.state.moves.source(JOB).unwrap().armed_at
     }
 
-    /// Copies one portion of what is left; false if nothing is left of versions and records.
-    pub fn copy_portion(&mut self) -> bool {
+    /// Copies the next chunk. Returns false if all versions and records were already copied.
+    pub fn copy_chunk(&mut self) -> bool {
         let import = self.target.state.moves.import(JOB).unwrap();
         let (kind, from) = match (&import.versions, &import.records) {
             (versions, _) if !versions.done => (RowKind::Version, versions.cursor.clone()),
@@ -92,36 +92,36 @@ impl Move {
         };
         let source = self.source.state.moves.source(JOB).unwrap();
         let snapshot = self.source.store.snapshot();
-        let portion = snapshot.export(kind, source.shard, &moving(), source.safe_point, &from, BUDGET).unwrap();
-        let rows = ChunkRows::Copied { kind, from, to: portion.cursor, done: portion.done, rows: portion.rows };
+        let exported = snapshot.export(kind, source.shard, &moving(), source.safe_point, &from, BUDGET).unwrap();
+        let rows = ChunkRows::Copied { kind, from, to: exported.cursor, done: exported.done, rows: exported.rows };
         let chunk = Chunk { armed_at: self.armed_at(), rows, close: None };
         assert_eq!(self.at_target(MoveStep::ImportChunk(chunk)), ControlReply::Done);
         true
     }
 
-    /// Copies a portion of what was written meanwhile; false if nothing is left.
+    /// Copies one chunk of tracked writes. Returns whether more remain.
     pub fn copy_tracked(&mut self, close: Option<RowSum>) -> bool {
         let from = self.target.state.moves.import(JOB).unwrap().tracked;
         let source = self.source.state.moves.source(JOB).unwrap();
         let (snapshot, marks) = (self.source.store.snapshot(), CopyMarks::default());
-        let portion = snapshot.export_tracked(source.shard, JOB, from, &marks, BUDGET).unwrap();
-        let rows = ChunkRows::Tracked { from, to: portion.next, rows: portion.rows };
-        let close = close.filter(|_| portion.done);
+        let exported = snapshot.export_tracked(source.shard, JOB, from, &marks, BUDGET).unwrap();
+        let rows = ChunkRows::Tracked { from, to: exported.next, rows: exported.rows };
+        let close = close.filter(|_| exported.done);
         let chunk = Chunk { armed_at: self.armed_at(), rows, close };
         assert_eq!(self.at_target(MoveStep::ImportChunk(chunk)), ControlReply::Done);
-        !portion.done
+        !exported.done
     }
 
-    /// The source's own scan.
+    /// Scans the source to compute the base checksum.
     pub fn scan(&mut self) {
         let source = self.source.state.moves.source(JOB).unwrap();
         let sum = self.source.store.snapshot().sum(source.shard, &moving(), source.safe_point).unwrap();
         self.base = Some(sum.minus(source.change));
     }
 
-    /// From the fence to the closed import.
+    /// Copies the remaining rows, fences and seals the source, and closes the import.
     pub fn finish_copy(&mut self) {
-        while self.copy_portion() {}
+        while self.copy_chunk() {}
         if self.base.is_none() {
             self.scan();
         }
@@ -154,7 +154,7 @@ impl Move {
     }
 }
 
-/// All that stands in a shard, as it would be exported.
+/// Exports all rows in an interval of a shard.
 pub fn rows(replica: &Replica, shard: ShardId, interval: &Interval) -> Vec<RawRow> {
     let all = ExportBudget { bytes: usize::MAX, scanned_bytes: usize::MAX };
     let rows = |kind| replica.store.snapshot().export(kind, shard, interval, ts(0), b"", all).unwrap().rows;

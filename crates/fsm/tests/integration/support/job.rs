@@ -1,4 +1,4 @@
-//! A job, the source and the target of its range, and somebody who drives it.
+//! A test driver for a job, with its source and target replicas.
 
 use drover_catalog::job::{
     BaseSum, Handover, HandoverTerms, JobEvent, JobOptions, JobRefusal, JobStep, NewJob, Observed, SplitJob,
@@ -16,14 +16,14 @@ use crate::support::*;
 pub const JOB: JobId = JobId(5);
 const BUDGET: ExportBudget = ExportBudget { bytes: 150, scanned_bytes: 500 };
 
-/// Who got a command.
+/// The recipient of a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Side {
     Source,
     Target,
 }
 
-pub struct Drive {
+pub struct Driver {
     pub source: Replica,
     pub target: Replica,
     pub job: SplitJob,
@@ -31,9 +31,9 @@ pub struct Drive {
     next_shard: u64,
     /// The catalog's version.
     pub version: u64,
-    /// Highest timestamp that was given out.
+    /// The highest timestamp issued so far.
     pub now: u64,
-    /// Every command that was sent, in case it comes again.
+    /// Every command sent so far, for redelivery.
     pub sent: Vec<(Side, Command)>,
     pub pause_fits: bool,
     pub overrun: bool,
@@ -44,7 +44,7 @@ pub fn moving() -> Interval {
     interval("c", "f")
 }
 
-impl Drive {
+impl Driver {
     pub fn new() -> Self {
         let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
         let source = Replica::bootstrapped(dirs[0].path());
@@ -92,14 +92,14 @@ impl Drive {
         }
     }
 
-    /// Looks and takes the next step; what it was.
+    /// Observes both groups, takes the next step and returns it.
     pub fn drive(&mut self) -> JobStep {
         let step = next_step(&self.job, &self.observe());
         self.take(&step);
         step
     }
 
-    /// Asks the catalog; whether it agreed.
+    /// Applies an event to the job as the catalog would, or returns the refusal.
     pub fn event(&mut self, epoch: Option<JobEpoch>, event: JobEvent) -> Result<(), JobRefusal> {
         let around = Surroundings {
             now: PhysicalMs::new(self.now).unwrap(),
@@ -214,8 +214,8 @@ impl Drive {
         };
         let source = self.source.state.moves.source(JOB).unwrap();
         let (armed_at, snapshot) = (source.armed_at, self.source.store.snapshot());
-        let portion = snapshot.export(kind, source.shard, &moving(), source.safe_point, &from, BUDGET).unwrap();
-        let rows = ChunkRows::Copied { kind, from, to: portion.cursor, done: portion.done, rows: portion.rows };
+        let exported = snapshot.export(kind, source.shard, &moving(), source.safe_point, &from, BUDGET).unwrap();
+        let rows = ChunkRows::Copied { kind, from, to: exported.cursor, done: exported.done, rows: exported.rows };
         self.step(Side::Target, MoveStep::ImportChunk(Chunk { armed_at, rows, close: None }));
     }
 
@@ -224,16 +224,16 @@ impl Drive {
         let source = self.source.state.moves.source(JOB).unwrap();
         let (armed_at, change) = (source.armed_at, source.change);
         let (snapshot, marks) = (self.source.store.snapshot(), CopyMarks::default());
-        let portion = snapshot.export_tracked(source.shard, JOB, from, &marks, BUDGET).unwrap();
-        let rows = ChunkRows::Tracked { from, to: portion.next, rows: portion.rows };
+        let exported = snapshot.export_tracked(source.shard, JOB, from, &marks, BUDGET).unwrap();
+        let rows = ChunkRows::Tracked { from, to: exported.next, rows: exported.rows };
         let base = self.job.base.map(|base| RowSum { hash: base.hash, rows: base.rows });
-        let close = base.filter(|_| close && portion.done).map(|base| base.plus(change));
+        let close = base.filter(|_| close && exported.done).map(|base| base.plus(change));
         self.step(Side::Target, MoveStep::ImportChunk(Chunk { armed_at, rows, close }));
     }
 
     /// Whether a group would serve the range.
     pub fn serves(state: &GroupState) -> bool {
-        drover_fsm::gate::owner::judge(state, &moving()).is_ok()
+        drover_fsm::gate::owner::check(state, &moving()).is_ok()
     }
 }
 

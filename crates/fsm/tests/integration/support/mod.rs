@@ -1,4 +1,4 @@
-//! Replicas on real stores, fed with log entries by hand.
+//! Test replicas on real stores, which receive log entries directly instead of through Raft.
 
 pub mod job;
 
@@ -36,7 +36,7 @@ pub fn log_id(term: u64, index: u64) -> LogId {
     decode_log_id(&pb::LogId { term, index })
 }
 
-/// `[start, end)`; an empty `end` stands for "unbounded".
+/// Returns `[start, end)`. An empty `end` means unbounded.
 pub fn interval(start: &str, end: &str) -> Interval {
     let end = if end.is_empty() { End::Unbounded } else { End::Key(key(end)) };
     Interval::new(key(start), end).unwrap()
@@ -55,7 +55,7 @@ pub fn grant(start: &str, end: &str, shard: u64) -> Grant {
     }
 }
 
-/// Everything from "a" to "m" in shard 1, and from "m" on in shard 2.
+/// Grants the keys from "a" to "m" in shard 1, and all keys from "m" in shard 2.
 pub fn bootstrap() -> Command {
     Command::GrantRange(vec![grant("a", "m", 1), grant("m", "", 2)])
 }
@@ -104,7 +104,7 @@ pub fn env() -> StoreEnv {
     StoreEnv::new(StoreEnvOptions::default()).unwrap()
 }
 
-/// Apply without the driver: what it answers can be looked at.
+/// Runs apply without the driver, so that tests can inspect the replies.
 pub struct Replica {
     pub env: StoreEnv,
     pub store: Arc<GroupStore>,
@@ -112,9 +112,9 @@ pub struct Replica {
     pub catalog: Arc<Catalog>,
     pub applied: Applied,
     pub term: u64,
-    /// All entries that were applied since it was made.
+    /// All entries applied since the replica was created.
     pub log: Vec<Entry>,
-    /// What they changed of ownership.
+    /// The ownership changes made by those entries.
     pub changes: Vec<OwnershipChange>,
 }
 
@@ -166,7 +166,7 @@ impl Replica {
         replies
     }
 
-    /// Is killed, and goes on from what was durable and from its log; its state is the same then.
+    /// Simulates a crash, recovers from the durable state and the log, and asserts that the state is unchanged.
     pub fn restart(&mut self) {
         let (dir, group) = (self.store.dir().to_owned(), self.applied.group);
         let nowhere = tempfile::tempdir().unwrap();
@@ -227,7 +227,7 @@ impl Replica {
     }
 }
 
-/// A replica with its driver and read door.
+/// A replica with its driver and read handle.
 pub struct Machine {
     pub machine: FsmStateMachine,
     pub handle: FsmHandle,
@@ -260,7 +260,7 @@ impl Machine {
         self.apply(vec![entry]).await.unwrap();
     }
 
-    /// A snapshot of all that was applied.
+    /// Flushes and returns a snapshot that includes every applied entry.
     pub async fn latest_snapshot(&mut self) -> SnapshotOf<TypeConfig, SnapshotDir> {
         self.handle.flush().await.unwrap();
         self.machine.get_current_snapshot().await.unwrap().unwrap()
@@ -275,7 +275,7 @@ pub fn raw_entry(term: u64, index: u64, bytes: &'static [u8]) -> Entry {
     Entry { log_id: log_id(term, index), payload: Payload::Normal(CommandBytes(bytes.into())) }
 }
 
-/// Attempt `number` of the transaction whose id is all `id`.
+/// Returns attempt `number` of the transaction whose id repeats the byte `id`.
 pub fn txn(id: u8, number: u32) -> TxnRef {
     TxnRef { id: TxnId([id; 16]), attempt: attempt(number) }
 }
@@ -284,7 +284,7 @@ pub fn attempt(number: u32) -> Attempt {
     Attempt { number, coordinator: 0 }
 }
 
-/// Puts these values to these keys.
+/// Builds a put mutation for each key-value pair.
 pub fn puts(rows: &[(&str, &str)]) -> Vec<Mutation> {
     let put = |(name, value): &(&str, &str)| Mutation {
         key: key(name),
@@ -308,7 +308,7 @@ pub fn commit(txn: TxnRef, start_ts: u64, mutations: Vec<Mutation>, reads: ReadS
     TxnWrite::Commit(TxnCommit { txn, start_ts: ts(start_ts), mutations, reads })
 }
 
-/// A first prepare, with a fingerprint that is the transaction's start.
+/// Builds a prepare that uses `start_ts` as its fingerprint.
 pub fn prepare(txn: TxnRef, start_ts: u64, primary: &str, mutations: Vec<Mutation>) -> TxnWrite {
     let supersedes = txn.attempt.number > 1;
     let (primary, start_ts, fingerprint) = (key(primary), ts(start_ts), start_ts);
@@ -328,14 +328,14 @@ pub fn decide(txn: TxnRef, start_ts: u64, commit_ts: u64, keys: &[&str], remote:
     })
 }
 
-/// `commit_ts`: `None` for a rollback.
+/// Builds a resolve step. `commit_ts` is `None` for a rollback.
 pub fn resolve(txn: TxnRef, start_ts: u64, commit_ts: Option<u64>, keys: &[&str]) -> TxnWrite {
     let verdict = commit_ts.map_or(Verdict::RolledBack, |raw| Verdict::Committed { commit_ts: ts(raw) });
     let keys = keys.iter().map(|name| key(name)).collect();
     TxnWrite::Resolve(TxnResolve { txn, start_ts: ts(start_ts), verdict, keys })
 }
 
-/// `seen`: when the lock expires that was met; `None` if the rollback was asked for.
+/// Builds a rollback. `seen` is the expiry of the lock that the caller found, or `None` for an explicit rollback.
 pub fn rollback(txn: TxnRef, start_ts: u64, primary: &str, seen: Option<u64>) -> TxnWrite {
     let cause = seen.map_or(RollbackCause::Asked, |raw| RollbackCause::Expired { seen: ts(raw) });
     TxnWrite::Rollback(TxnRollback { txn, start_ts: ts(start_ts), primary: key(primary), cause })

@@ -1,13 +1,13 @@
-//! `drover.storage.v1.CatalogRow`, and the keys that rows stand under.
+//! `drover.storage.v1.CatalogRow` and its storage keys.
 //!
 //! ```text
-//! key = 1                       the one of its kind
+//! key = 1                       the single metadata row
 //!     | 2 | start of the route  routes, in key order
 //!     | tag (1) | number (8, BE)
-//!         3 version of a delta, 4 node, 5 removed node, 6 group, 7 audit event, 8 answer to a request, 9 job
+//!         3 delta version, 4 node, 5 removed node, 6 group, 7 audit event, 8 request record, 9 job
 //! ```
 //!
-//! The tags are those of the messages. Rows sort as [`RowKey`] does. A tag is never reused.
+//! Tags match the protobuf field numbers and are never reused. Encoded keys sort in [`RowKey`] order.
 
 use std::sync::Arc;
 
@@ -21,13 +21,13 @@ use pb::catalog_row::Row;
 use prost::Message;
 
 use super::parts::{
-    decode_freeze, decode_group, decode_known_version, decode_route, decode_routes, decode_settings, decode_version,
-    encode_freeze, encode_group, encode_route, encode_settings, encode_version, missing, set, sixteen, time,
+    bytes16, decode_freeze, decode_group, decode_known_version, decode_route, decode_routes, decode_settings,
+    decode_version, encode_freeze, encode_group, encode_route, encode_settings, encode_version, missing, set, time,
 };
 use super::{job, reply};
 use crate::ApplyError;
 
-/// The bytes that a row stands under.
+/// Encodes a row's storage key.
 pub fn encode_key(key: &RowKey) -> Vec<u8> {
     let numbered = |tag: u8, number: u64| [&[tag][..], &number.to_be_bytes()].concat();
     match key {
@@ -43,7 +43,7 @@ pub fn encode_key(key: &RowKey) -> Vec<u8> {
     }
 }
 
-/// The stored bytes.
+/// Encodes a row for storage.
 pub fn encode(row: &CatalogRow) -> Bytes {
     let row = match row {
         CatalogRow::Meta(meta) => Row::Meta(encode_meta(meta)),
@@ -79,16 +79,16 @@ pub fn encode(row: &CatalogRow) -> Bytes {
     pb::CatalogRow { row: Some(row) }.encode_to_vec().into()
 }
 
-/// Reads a row from stored bytes and those it stands under.
+/// Decodes a row from its stored key and value.
 ///
 /// # Errors
-/// [`ApplyError::Corrupt`] if the bytes are no row, or one that belongs elsewhere.
+/// [`ApplyError::Corrupt`] if the value is not a valid row or does not match the key.
 pub fn decode(key: &[u8], bytes: Bytes) -> Result<CatalogRow, ApplyError> {
     let corrupt = |why: String| ApplyError::Corrupt { what: "catalog row", why };
     let message = pb::CatalogRow::decode(bytes).map_err(|e| corrupt(e.to_string()))?;
     let row = decode_row(message.row.ok_or_else(|| corrupt(missing("its content")()))?).map_err(corrupt)?;
     if encode_key(&row.key()) != key {
-        return Err(corrupt(format!("{:?} stands under {:?}", row.key(), drover_keys::escape(key))));
+        return Err(corrupt(format!("{:?} is stored under the wrong key {:?}", row.key(), drover_keys::escape(key))));
     }
     Ok(row)
 }
@@ -107,7 +107,7 @@ fn decode_row(row: Row) -> Result<CatalogRow, String> {
             id: NodeId(node.node_id),
             store: match node.store_id.is_empty() {
                 true => None,
-                false => Some(StoreId(sixteen("the data directory's id", &node.store_id)?)),
+                false => Some(StoreId(bytes16("the data directory's id", &node.store_id)?)),
             },
             at: time(node.at_ms)?,
         }),
@@ -122,8 +122,8 @@ fn decode_row(row: Row) -> Result<CatalogRow, String> {
         })),
         Row::Request(request) => CatalogRow::Request(Arc::new(RequestRecord {
             seq: request.seq,
-            id: RequestId(sixteen("the request id", &request.request_id)?),
-            fingerprint: u128::from_be_bytes(sixteen("the fingerprint", &request.fingerprint)?),
+            id: RequestId(bytes16("the request id", &request.request_id)?),
+            fingerprint: u128::from_be_bytes(bytes16("the fingerprint", &request.fingerprint)?),
             reply: reply::decode(request.reply)?,
         })),
         Row::Job(job) => CatalogRow::Job(Arc::new(job::decode(job)?)),
@@ -153,7 +153,7 @@ fn encode_meta(meta: &Meta) -> pb::CatalogMeta {
 fn decode_meta(meta: pb::CatalogMeta) -> Result<Meta, String> {
     Ok(Meta {
         settings: decode_settings(meta.settings)?,
-        bootstrap: u128::from_be_bytes(sixteen("the bootstrap's fingerprint", &meta.bootstrap)?),
+        bootstrap: u128::from_be_bytes(bytes16("the bootstrap's fingerprint", &meta.bootstrap)?),
         version: CatalogVersion(meta.version),
         revision: meta.revision,
         next_route: RouteId(meta.next_route),
@@ -190,7 +190,7 @@ fn encode_node(node: &NodeEntry) -> pb::CatalogNode {
 fn decode_node(node: pb::CatalogNode) -> Result<NodeEntry, String> {
     let presence = |presence: pb::NodePresence| -> Result<Presence, String> {
         Ok(Presence {
-            store: StoreId(sixteen("the data directory's id", &presence.store_id)?),
+            store: StoreId(bytes16("the data directory's id", &presence.store_id)?),
             version: decode_version(presence.version)?,
             capabilities: set("the capabilities", presence.capabilities)?,
             renewed: time(presence.renewed_ms)?,

@@ -104,7 +104,7 @@ fn golden_bytes_of_every_row() {
     ];
     for (row, key, content) in table {
         assert_eq!(encode_key(&row.key()), key, "{row:?}");
-        // The number of the field is the tag of the key.
+        // The protobuf field number equals the key's tag.
         let golden = [&[key[0] << 3 | 2, u8::try_from(content.len()).unwrap()][..], &content].concat();
         assert_eq!(encode(&row), golden, "{row:?}");
         assert_eq!(decode(&key, golden.into()).unwrap(), row);
@@ -112,7 +112,7 @@ fn golden_bytes_of_every_row() {
 }
 
 #[test]
-fn a_row_that_stands_elsewhere_or_says_what_no_build_writes_is_damage() {
+fn a_misplaced_or_malformed_row_is_corruption() {
     let group = CatalogRow::Group(GroupDescriptor::new(GroupId(1), &BTreeSet::from([NodeId(2), NodeId(3)])));
     let (key, bytes) = (encode_key(&group.key()), encode(&group));
     let refuse = |key: &[u8], bytes: &[u8]| {
@@ -120,13 +120,13 @@ fn a_row_that_stands_elsewhere_or_says_what_no_build_writes_is_damage() {
         assert!(matches!(error, ApplyError::Corrupt { what: "catalog row", .. }), "{error}");
         error.to_string()
     };
-    assert!(refuse(&encode_key(&RowKey::Group(GroupId(2))), &bytes).contains("stands under"));
+    assert!(refuse(&encode_key(&RowKey::Group(GroupId(2))), &bytes).contains("is stored under the wrong key"));
     assert!(refuse(&key, b"").contains("its content is missing or unknown"));
-    assert!(refuse(&key, &[0x7a, 0]).contains("its content is missing or unknown"), "a row of a later build");
+    assert!(refuse(&key, &[0x7a, 0]).contains("its content is missing or unknown"), "a row from a newer build");
     let mut message = pb::CatalogRow::decode(bytes).unwrap();
     let Some(Row::Group(group)) = &mut message.row else { panic!("not a group") };
     group.replicas.swap(0, 1);
-    assert!(refuse(&key, &message.encode_to_vec()).contains("do not ascend"));
+    assert!(refuse(&key, &message.encode_to_vec()).contains("are not strictly ascending"));
     let Some(Row::Group(group)) = &mut message.row else { panic!("not a group") };
     group.replicas.truncate(1);
     group.replicas[0].role = 7;

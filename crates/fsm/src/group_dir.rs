@@ -1,16 +1,17 @@
-//! The folder of a group replica, and which store in it is the live one.
+//! A replica's directory, and the selection of its live store.
 //!
 //! ```text
-//! ACTIVE            version of this file, 1; number of the live store, 0 before there is one; XXH3 (64 bits) of what stands before
-//! store-N/          a store; every other one than the live one is left over and removed at start
-//! snapshots/N/      checkpoints being sent; all removed at start
+//! ACTIVE            format version (1), live store number (0 if there is none yet), XXH3-64 of the preceding text
+//! store-N/          a store; startup removes all but the live one
+//! snapshots/N/      checkpoints being sent; startup removes them all
 //! ```
 //!
-//! A received snapshot becomes `store-(N+1)` first; replacing `ACTIVE` by a rename is the moment at which it counts. A
-//! crash before leaves the old store live, a crash after the new one. Nothing is removed before it is certain that what `ACTIVE`
-//! names is there: a damaged or missing file must not cost the store itself.
+//! The replica installs a received snapshot as `store-(N+1)`, then switches to it by atomically replacing `ACTIVE`. A
+//! crash before the rename leaves the old store live, and a crash after it leaves the new one live. Startup removes
+//! nothing until it has verified that the store named in `ACTIVE` exists, so a corrupt or missing `ACTIVE` never
+//! destroys a store.
 
-#![expect(clippy::disallowed_methods, reason = "the folder is what this is about; apply never looks at it")]
+#![expect(clippy::disallowed_methods, reason = "this module manages the directory; apply never reads it")]
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -25,12 +26,12 @@ const ACTIVE: &str = "ACTIVE";
 const SNAPSHOTS: &str = "snapshots";
 const STORE_PREFIX: &str = "store-";
 const VERSION: &str = "1";
-/// In place of the number of a store that is yet to be made.
+/// The store number in `ACTIVE` before the first store is created.
 const NONE: u64 = 0;
-/// The store of a replica that never installed a snapshot.
+/// The store number of a replica that has never installed a snapshot.
 const FIRST: u64 = 1;
 
-/// One open store and its folder. The folder is removed after the last user of a retired store is gone.
+/// An open store and its directory. Dropping the last reference to a retired store removes the directory.
 pub struct StoreHome {
     /// `None` only while dropping.
     store: Option<Arc<GroupStore>>,
@@ -41,12 +42,12 @@ pub struct StoreHome {
 }
 
 impl StoreHome {
-    /// The store.
+    /// Returns the store.
     pub fn store(&self) -> &Arc<GroupStore> {
-        self.store.as_ref().expect("the store is taken out in drop only")
+        self.store.as_ref().expect("only drop takes the store")
     }
 
-    /// Says that another store is live now.
+    /// Marks the store as replaced, so that dropping it removes its directory.
     pub fn retire(&self) {
         self.retired.store(true, Ordering::Release);
     }
@@ -59,12 +60,12 @@ impl Drop for StoreHome {
             && let Err(error) = self.env.destroy(&self.dir)
         {
             let dir = self.dir.display();
-            tracing::warn!(%dir, %error, "a replaced store was not removed; the next start will try again");
+            tracing::warn!(%dir, %error, "failed to remove a replaced store; will retry at the next startup");
         }
     }
 }
 
-/// The folder of a group replica.
+/// The directory of a group replica.
 pub struct GroupDir {
     env: StoreEnv,
     root: PathBuf,
@@ -72,11 +73,11 @@ pub struct GroupDir {
 }
 
 impl GroupDir {
-    /// Opens the folder, creating it if need be, removes what is left over, and opens the live store.
+    /// Opens or creates the directory, removes leftover files, and opens the live store.
     ///
     /// # Errors
-    /// If the file system or the store fails, `ACTIVE` is damaged, or it or the store that it names is missing. Nothing was changed
-    /// in the last two cases.
+    /// If the file system or the store fails. Also fails, without changing anything, if `ACTIVE` is corrupt or missing,
+    /// or the store that it names is missing.
     pub fn open(env: StoreEnv, root: &Path) -> io::Result<(Self, Arc<StoreHome>)> {
         fs::create_dir_all(root)?;
         let dir = Self { env, root: root.to_owned(), next_snapshot: AtomicU64::new(1) };
@@ -92,7 +93,7 @@ impl GroupDir {
                 NONE
             }
             None => {
-                let why = format!("{} is missing beside a store; {rebuild}", dir.root.join(ACTIVE).display());
+                let why = format!("{} is missing but a store exists; {rebuild}", dir.root.join(ACTIVE).display());
                 return Err(io::Error::new(io::ErrorKind::NotFound, why));
             }
         };
@@ -106,25 +107,25 @@ impl GroupDir {
         Ok((dir, home))
     }
 
-    /// A path for one checkpoint, on the same file system as the store. Nothing is there yet.
+    /// Returns an unused path for a checkpoint, on the same file system as the store.
     pub fn snapshot_path(&self) -> PathBuf {
         let number = self.next_snapshot.fetch_add(1, Ordering::Relaxed);
         self.root.join(SNAPSHOTS).join(number.to_string())
     }
 
-    /// Makes a checked checkpoint the live store, durably, and opens it. `live` stays usable until its last user is
-    /// gone.
+    /// Durably installs a verified checkpoint as the live store and opens it. `live` stays usable until its last
+    /// reference is dropped.
     ///
     /// # Errors
-    /// If the file system or the store fails. The caller must stop then: which store is live is decided at the next
-    /// start, and both are complete.
+    /// If the file system or the store fails. The caller must then stop. The next startup determines which store is
+    /// live, and either one is complete.
     pub fn install(&self, checkpoint: &Path, live: &StoreHome) -> io::Result<Arc<StoreHome>> {
         let number = live.number + 1;
         let path = self.store_path(number);
         self.env.destroy(&path).map_err(io::Error::other)?;
         self.env.install(checkpoint, &path).map_err(io::Error::other)?;
         let home = self.open_store(number)?;
-        // Should this fail, nobody knows which store is live after a restart: both folders stay.
+        // If this fails, either store may be live after a restart, so both directories must remain.
         self.activate(number)?;
         live.retire();
         Ok(home)
@@ -151,8 +152,8 @@ impl GroupDir {
         parse_active(&bytes).map(Some).ok_or_else(|| {
             let text = String::from_utf8_lossy(&bytes);
             let why = format!(
-                "{} is damaged or of a newer version: it holds {text:?}; nothing was changed, replace this replica: drover group remove-replica, \
-                 then add-replica",
+                "{} is damaged or from a newer version: it contains {text:?}; nothing was changed, replace this \
+                 replica: drover group remove-replica, then add-replica",
                 path.display()
             );
             io::Error::new(io::ErrorKind::InvalidData, why)
@@ -160,11 +161,11 @@ impl GroupDir {
     }
 
     fn activate(&self, number: u64) -> io::Result<()> {
-        let draft = self.root.join(format!("{ACTIVE}.new"));
-        let mut file = File::create(&draft)?;
+        let temp_path = self.root.join(format!("{ACTIVE}.new"));
+        let mut file = File::create(&temp_path)?;
         file.write_all(render_active(number).as_bytes())?;
         file.sync_all()?;
-        fs::rename(&draft, self.root.join(ACTIVE))?;
+        fs::rename(&temp_path, self.root.join(ACTIVE))?;
         File::open(&self.root)?.sync_all()
     }
 
@@ -180,12 +181,12 @@ impl GroupDir {
         Ok(())
     }
 
-    /// The numbers of the stores that are there, whole or in part.
+    /// Lists the numbers of all stores in the directory, including partial ones.
     fn stores(&self) -> io::Result<Vec<u64>> {
         let mut numbers = Vec::new();
         for entry in fs::read_dir(&self.root)? {
             let name = entry?.file_name();
-            // A suffix marks what an interrupted removal left of a store.
+            // A suffix marks the remains of an interrupted removal.
             let number = name.to_str().and_then(|name| name.strip_prefix(STORE_PREFIX)?.split('.').next());
             numbers.extend(number.and_then(|number| number.parse::<u64>().ok()));
         }
@@ -193,14 +194,14 @@ impl GroupDir {
     }
 }
 
-/// The number in an `ACTIVE` file.
+/// Parses the store number from an `ACTIVE` file.
 pub(crate) fn parse_active(bytes: &[u8]) -> Option<u64> {
     let text = std::str::from_utf8(bytes).ok()?;
     let number = text.strip_prefix(VERSION)?.strip_prefix(' ')?.split(' ').next()?.parse().ok()?;
     (text == render_active(number)).then_some(number)
 }
 
-/// The content of an `ACTIVE` file.
+/// Renders the contents of an `ACTIVE` file.
 pub(crate) fn render_active(number: u64) -> String {
     let content = format!("{VERSION} {number}");
     let checksum = xxh3_64(content.as_bytes());
@@ -226,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_an_active_file_is_not_taken_for_one() {
+    fn malformed_active_files_are_rejected() {
         let newer = render_active(7).replacen('1', "2", 1);
         for text in ["", "\n", "7\n", "1 7\n", "1 7 0000000000000000\n", "1 seven 0\n", &newer] {
             assert_eq!(parse_active(text.as_bytes()), None, "{text:?}");
@@ -235,12 +236,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn numbers_survive_writing_and_reading(number: u64) {
+        fn store_numbers_round_trip(number: u64) {
             prop_assert_eq!(parse_active(render_active(number).as_bytes()), Some(number));
         }
 
         #[test]
-        fn a_flipped_bit_or_a_cut_is_noticed(number: u64, at: prop::sample::Index, bit in 0..8_u32) {
+        fn a_corrupt_or_truncated_active_file_is_detected(number: u64, at: prop::sample::Index, bit in 0..8_u32) {
             let mut bytes = render_active(number).into_bytes();
             let at = at.index(bytes.len());
             prop_assert_eq!(parse_active(&bytes[..at]), None);
