@@ -1,7 +1,7 @@
 //! A micro-benchmark of one store: `cargo run -p drover-mvcc --example mvcc_bench [DIR]`.
 //!
-//! Keys of 16 bytes, values of 128 bytes, one thread. Prints microseconds per operation. Figures and the machine they
-//! come from are in `docs/design/0001-storage-format.md`.
+//! Uses 16-byte keys, 128-byte values and one thread, and prints microseconds per operation. Results and hardware are
+//! in `docs/design/0001-storage-format.md`.
 #![allow(clippy::print_stdout)]
 
 use std::error::Error;
@@ -30,9 +30,9 @@ fn main() -> Result<(), Box<dyn Error>> {
     memtable(&env, root.path())?;
     let store = env.open(&root.path().join("bench"))?;
     for batch_rows in [1, 10, 100, 1_000] {
-        measure(&format!("blind puts, {batch_rows} a batch"), KEYS, || puts(&store, batch_rows, false))?;
+        measure(&format!("blind puts, {batch_rows} per batch"), KEYS, || puts(&store, batch_rows, false))?;
     }
-    measure("puts that read the newest version first, 100 a batch", KEYS, || puts(&store, 100, true))?;
+    measure("puts that read the newest version first, 100 per batch", KEYS, || puts(&store, 100, true))?;
     reads("before compaction", &store)?;
     let start = Instant::now();
     store.compact()?;
@@ -59,8 +59,7 @@ fn key(n: u64) -> LogicalKey {
     LogicalKey::plain(format!("user{n:012}"))
 }
 
-/// Each number below [`KEYS`] once, in an order far from theirs, the same each time. The factor has no divisor in common
-/// with [`KEYS`].
+/// A fixed permutation of `0..KEYS` that scatters consecutive numbers. The factor is coprime to [`KEYS`].
 fn shuffled(n: u64) -> u64 {
     n * 104_729 % KEYS
 }
@@ -84,7 +83,7 @@ fn puts(store: &Arc<GroupStore>, batch_rows: u64, read_first: bool) -> Outcome {
     Ok(())
 }
 
-/// Reads of rows that were never flushed.
+/// Measures reads of unflushed rows.
 fn memtable(env: &StoreEnv, root: &Path) -> Outcome {
     let store = env.open(&root.join("memtable"))?;
     let mut batch = store.batch();
@@ -186,5 +185,5 @@ fn idle_groups(env: &StoreEnv, root: &Path) -> Outcome {
 fn resident_kib() -> Result<u64, Box<dyn Error>> {
     let status = std::fs::read_to_string("/proc/self/status")?;
     let line = status.lines().find(|line| line.starts_with("VmRSS:")).ok_or("no VmRSS")?;
-    Ok(line.split_whitespace().nth(1).ok_or("no figure")?.parse()?)
+    Ok(line.split_whitespace().nth(1).ok_or("VmRSS has no value")?.parse()?)
 }

@@ -1,4 +1,4 @@
-//! Writes that are collected in memory, seen by the reads that follow them, and written as one.
+//! Write batches: writes are buffered in memory, visible to the batch's own reads, and committed atomically.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -14,26 +14,26 @@ use crate::bounds::PhysicalRange;
 use crate::cursor::{MergedCursor, OverlayCursor};
 use crate::engine::{Family, handle};
 use crate::error::StoreError;
-use crate::lock::{LockVisit, show_lock};
+use crate::lock::{LockVisit, visit_lock};
 use crate::meta::{APPLIED_KEY, MetaKey, catalog_key};
 use crate::record::{RecordKind, record_key};
-use crate::row::{RawRow, RowKind, RowSum, with_shard, without_shard};
+use crate::row::{RawRow, RowChecksum, RowKind, with_shard, without_shard};
 use crate::scan::{self, Visit, decode_value, version_key, version_stamp};
 use crate::store::GroupStore;
 use crate::tracker::{Tracking, encode_entry, tracker_key, tracker_range};
-use crate::value::{Stored, dies_at};
+use crate::value::{Stored, absent_from};
 use crate::view::{Caching, View};
 
-/// Longer than any key: they are limited to a few KiB.
+/// A length that exceeds that of any key. Keys are limited to a few KiB.
 const HIGHEST_KEY_BYTES: usize = 64 << 10;
 
-/// Rows of a family without versions; `None` deletes.
+/// Pending writes to an unversioned column family. `None` is a deletion.
 type Overlay = BTreeMap<Vec<u8>, Option<Bytes>>;
 
-/// What applying entries reads and writes. Reads see the committed state with the batch's own writes on top. Dropped
-/// without [`Batch::commit`] it leaves no trace.
+/// The batch through which Raft apply reads and writes. Reads see the committed state overlaid with the batch's own
+/// writes. Dropping the batch without [`Batch::commit`] discards the writes.
 ///
-/// Reads fail with [`StoreError::Corruption`] or a kind for the disk; writes touch memory only.
+/// Reads fail with [`StoreError::Corruption`] or a disk error. Writes only touch memory.
 pub struct Batch<'a> {
     store: &'a GroupStore,
     base: View<'a>,
@@ -43,12 +43,13 @@ pub struct Batch<'a> {
     records: Overlay,
     meta: Overlay,
     tracker: Overlay,
-    /// Ranges that are emptied before anything of the batch is written.
-    emptied: Vec<(Family, PhysicalRange)>,
+    /// Ranges to delete at commit, before the batch's other writes.
+    deleted_ranges: Vec<(Family, PhysicalRange)>,
     tracking: Vec<Tracking>,
-    /// No version of the committed state is younger.
-    youngest: Timestamp,
-    /// The last record that was looked for and is not in the committed state. It is the one that is written next, as a rule.
+    /// Upper bound on the timestamps of all committed versions.
+    max_commit_ts: Timestamp,
+    /// Key of the last record that a lookup did not find in the committed state. That record is usually written next,
+    /// so this saves a second lookup.
     absent_record: Mutex<Vec<u8>>,
     bytes: usize,
 }
@@ -75,25 +76,25 @@ impl<'a> Batch<'a> {
             records: Overlay::new(),
             meta: Overlay::new(),
             tracker: Overlay::new(),
-            emptied: Vec::new(),
+            deleted_ranges: Vec::new(),
             tracking: Vec::new(),
-            youngest: Timestamp::MAX,
+            max_commit_ts: Timestamp::MAX,
             absent_record: Mutex::default(),
             bytes: 0,
         }
     }
 
-    /// Bytes of keys and values collected so far.
+    /// Returns the size of the buffered keys and values, in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// The newest version of a row, tombstones and expired ones included.
+    /// Returns the newest version of a row, even if it is a tombstone or has expired.
     pub fn newest(&self, shard: ShardId, key: &LogicalKey) -> Result<Option<(Timestamp, Stored)>, StoreError> {
         self.visible(shard, key, Timestamp::MAX)
     }
 
-    /// The newest version of a row at or below `at`, tombstones and expired ones included.
+    /// Returns the newest version of a row at or below `at`, even if it is a tombstone or has expired.
     pub fn visible(
         &self,
         shard: ShardId,
@@ -123,8 +124,8 @@ impl<'a> Batch<'a> {
         }
     }
 
-    /// Shows, for each plain key of `interval` in ascending order, the newest version at or below `at`, tombstones and
-    /// expired ones included, until `visit` breaks.
+    /// Visits the newest version at or below `at` of each plain key in `interval`, in ascending order, until `visit`
+    /// breaks. Includes tombstones and expired versions.
     pub fn scan_visible(
         &self,
         shard: ShardId,
@@ -135,15 +136,23 @@ impl<'a> Batch<'a> {
         let range = PhysicalRange::new(shard, interval);
         let under = self.base.rows(Family::Data, &range, Caching::Fill);
         let mut rows = MergedCursor { over: OverlayCursor::new(&self.data), under };
-        scan::forward(&mut rows, &range, at, &mut |key, version| scan::show(visit, key, version))
+        scan::forward(&mut rows, &range, at, &mut |key, version| scan::visit_version(visit, key, version))
     }
 
-    /// Says that no committed version is younger than this: what is written above it replaces nothing, and is not looked for.
-    pub fn set_youngest(&mut self, youngest: Timestamp) {
-        self.youngest = youngest;
+    /// Declares that no committed version is newer than `max_commit_ts`. A write above it cannot replace a committed
+    /// version, so the batch skips that lookup.
+    pub fn set_max_commit_ts(&mut self, max_commit_ts: Timestamp) {
+        self.max_commit_ts = max_commit_ts;
     }
 
-    /// Adds a version; reads only if its row is tracked and it is no younger than all others. A version of the same row and timestamp is replaced.
+    // Name in release 0.2.
+    #[doc(hidden)]
+    pub fn set_youngest(&mut self, max_commit_ts: Timestamp) {
+        self.set_max_commit_ts(max_commit_ts);
+    }
+
+    /// Adds a version, replacing any version of the same row and timestamp. Reads the store only if the row is tracked
+    /// and `at` does not exceed the bound from [`Batch::set_max_commit_ts`].
     pub fn put_version(
         &mut self,
         shard: ShardId,
@@ -155,7 +164,7 @@ impl<'a> Batch<'a> {
         row.extend_from_slice(&version_stamp(at));
         let stored = value.encode();
         if self.is_tracked(shard, &key.route_key) {
-            let old = match at > self.youngest {
+            let old = match at > self.max_commit_ts {
                 true => self.data.get(&row).map(|own| Bytes::copy_from_slice(own)),
                 false => self.stored(RowKind::Version, &row)?,
             };
@@ -173,12 +182,12 @@ impl<'a> Batch<'a> {
         self.data.insert(row, stored);
     }
 
-    /// Lists, from now on, every row written into these intervals; the lists go on where they are said to stand.
+    /// Tracks all further writes to these intervals. Each tracker resumes from the position in its [`Tracking`].
     pub fn set_tracking(&mut self, tracking: Vec<Tracking>) {
         self.tracking = tracking;
     }
 
-    /// How far the lists have come.
+    /// Returns the current state of the trackers.
     pub fn tracking(&self) -> &[Tracking] {
         &self.tracking
     }
@@ -201,7 +210,7 @@ impl<'a> Batch<'a> {
         Ok(())
     }
 
-    /// Lists a row that is about to be written, for every job in whose interval it lies.
+    /// Appends a row that is about to be written to the tracker of every job whose interval contains it.
     fn track(
         &mut self,
         shard: ShardId,
@@ -212,7 +221,7 @@ impl<'a> Batch<'a> {
         new: Option<&[u8]>,
     ) {
         let key = without_shard(row);
-        let change = RowSum::of_change(kind, key, old, new);
+        let change = RowChecksum::of_change(kind, key, old, new);
         for tracking in self.tracking.iter_mut().filter(|tracking| tracking.covers(shard, route_key)) {
             self.tracker.insert(tracker_key(shard, tracking.job, tracking.rows), Some(encode_entry(kind, key)));
             tracking.rows += 1;
@@ -222,7 +231,7 @@ impl<'a> Batch<'a> {
         }
     }
 
-    /// The stored bytes of a row.
+    /// Returns the stored bytes of a row, taking the batch's own writes into account.
     fn stored(&self, kind: RowKind, row: &[u8]) -> Result<Option<Bytes>, StoreError> {
         match kind {
             RowKind::Record => match self.records.get(row) {
@@ -237,16 +246,16 @@ impl<'a> Batch<'a> {
         }
     }
 
-    /// Takes in a row that was checked with [`RawRow::check`], as it is; what that adds to the sum of the shard's rows. One that
-    /// `is_new` is known not to be there, and is not looked for.
-    pub fn import(&mut self, shard: ShardId, row: &RawRow, is_new: bool) -> Result<RowSum, StoreError> {
+    /// Imports a row verbatim and returns the change to the checksum of the shard's rows. The row must have passed
+    /// [`RawRow::check`]. With `is_new`, the caller guarantees that the row does not exist, which saves a lookup.
+    pub fn import(&mut self, shard: ShardId, row: &RawRow, is_new: bool) -> Result<RowChecksum, StoreError> {
         let key = with_shard(shard, &row.key);
         let old = if is_new { None } else { self.stored(row.kind, &key)? };
-        let change = RowSum::of_change(row.kind, &row.key, old.as_deref(), row.value.as_deref());
+        let change = RowChecksum::of_change(row.kind, &row.key, old.as_deref(), row.value.as_deref());
         match (row.kind, &row.value) {
             (RowKind::Version, Some(value)) => self.put_data(key, value.to_vec()),
             (RowKind::Version, None) => {
-                return Err(StoreError::bad_row(Family::Data.name(), &key, "a version that is to be taken away"));
+                return Err(StoreError::bad_row(Family::Data.name(), &key, "an import cannot delete a version"));
             }
             (RowKind::Record, value) => {
                 self.bytes += key.len() + value.as_ref().map_or(0, Bytes::len);
@@ -256,48 +265,61 @@ impl<'a> Batch<'a> {
         Ok(change)
     }
 
-    /// Takes away all rows, locks and records of an interval, and of a shard the whole with [`Interval::all`]. Nothing may
-    /// be read or written there in this batch any more.
-    pub fn empty(&mut self, shard: ShardId, interval: &Interval) {
+    /// Deletes all versions, locks and records in an interval, or in the whole shard with [`Interval::all`]. The caller
+    /// must not read or write the interval again in this batch.
+    pub fn delete_range(&mut self, shard: ShardId, interval: &Interval) {
         let range = PhysicalRange::new(shard, interval);
-        let is_outside = |key: &Vec<u8>| *key < range.lower || !range.is_above(key);
+        let is_outside = |key: &Vec<u8>| *key < range.lower || !range.ends_after(key);
         self.data.retain(|key, _| is_outside(key));
         self.locks.retain(|key, _| is_outside(key));
         self.records.retain(|key, _| is_outside(key));
-        self.emptied.extend([Family::Data, Family::Locks, Family::Records].map(|family| (family, range.clone())));
+        self.deleted_ranges
+            .extend([Family::Data, Family::Locks, Family::Records].map(|family| (family, range.clone())));
     }
 
-    /// Takes away a job's list.
-    pub fn empty_tracker(&mut self, shard: ShardId, job: JobId) {
+    // Name in release 0.2.
+    #[doc(hidden)]
+    pub fn empty(&mut self, shard: ShardId, interval: &Interval) {
+        self.delete_range(shard, interval);
+    }
+
+    /// Deletes a job's tracker.
+    pub fn delete_tracker(&mut self, shard: ShardId, job: JobId) {
         let range = tracker_range(shard, job, 0);
-        self.tracker.retain(|key, _| *key < range.lower || !range.is_above(key));
-        self.emptied.push((Family::Tracker, range));
+        self.tracker.retain(|key, _| *key < range.lower || !range.ends_after(key));
+        self.deleted_ranges.push((Family::Tracker, range));
     }
 
-    /// The lock on a row.
+    // Name in release 0.2.
+    #[doc(hidden)]
+    pub fn empty_tracker(&mut self, shard: ShardId, job: JobId) {
+        self.delete_tracker(shard, job);
+    }
+
+    /// Returns the lock on a row.
     pub fn lock(&self, shard: ShardId, key: &LogicalKey) -> Result<Option<Bytes>, StoreError> {
         self.get(Family::Locks, &self.locks, &key_prefix(shard, key))
     }
 
-    /// Shows the locks on rows whose route key lies in `interval`, in key order, until `visit` breaks.
+    /// Visits the locks on rows whose route key is in `interval`, in key order, until `visit` breaks.
     pub fn scan_locks(&self, shard: ShardId, interval: &Interval, visit: &mut LockVisit<'_>) -> Result<(), StoreError> {
         let range = PhysicalRange::new(shard, interval);
-        let mut own = self.locks.range(range.lower.clone()..).take_while(|(key, _)| range.is_above(key)).peekable();
-        let broken = self.base.each(Family::Locks, &range, Caching::Fill, |key, value| {
+        let mut own = self.locks.range(range.lower.clone()..).take_while(|(key, _)| range.ends_after(key)).peekable();
+        let stopped = self.base.each(Family::Locks, &range, Caching::Fill, |key, value| {
             while let Some((key, lock)) = own.next_if(|(own, _)| own.as_slice() < key) {
-                if show_lock(key, lock.clone(), visit)?.is_break() {
+                if visit_lock(key, lock.clone(), visit)?.is_break() {
                     return Ok(ControlFlow::Break(()));
                 }
             }
-            // Own changes stand for what they replace.
+            // The batch's own writes shadow committed locks.
             match own.peek().is_some_and(|(own, _)| own.as_slice() == key) {
                 true => Ok(ControlFlow::Continue(())),
-                false => show_lock(key, Some(Bytes::copy_from_slice(value)), visit),
+                false => visit_lock(key, Some(Bytes::copy_from_slice(value)), visit),
             }
         })?;
-        if broken.is_none() {
+        if stopped.is_none() {
             for (key, lock) in own {
-                if show_lock(key, lock.clone(), visit)?.is_break() {
+                if visit_lock(key, lock.clone(), visit)?.is_break() {
                     break;
                 }
             }
@@ -316,7 +338,7 @@ impl<'a> Batch<'a> {
         self.locks.insert(key_prefix(shard, key), None);
     }
 
-    /// The record of this name.
+    /// Returns the record with this kind and name.
     pub fn record(
         &self,
         shard: ShardId,
@@ -348,7 +370,7 @@ impl<'a> Batch<'a> {
         Ok(())
     }
 
-    /// Removes a record, if it is there.
+    /// Deletes a record if it exists.
     pub fn delete_record(
         &mut self,
         shard: ShardId,
@@ -362,7 +384,7 @@ impl<'a> Batch<'a> {
         Ok(())
     }
 
-    /// A control row.
+    /// Returns a control row.
     pub fn meta(&self, key: MetaKey) -> Result<Option<Bytes>, StoreError> {
         self.get(Family::Meta, &self.meta, key.as_bytes())
     }
@@ -372,13 +394,13 @@ impl<'a> Batch<'a> {
         self.meta.insert(key.as_bytes().to_vec(), Some(value));
     }
 
-    /// Writes a row of the catalog, or removes it.
+    /// Writes a catalog row, or deletes it if `value` is `None`.
     pub fn put_catalog_row(&mut self, name: &[u8], value: Option<Bytes>) {
         self.bytes += name.len() + value.as_ref().map_or(0, Bytes::len);
         self.meta.insert(catalog_key(name), value);
     }
 
-    /// Notes what is applied with this batch: an encoded `AppliedState`.
+    /// Sets the encoded `AppliedState`, which is committed with this batch.
     pub fn put_applied_state(&mut self, state: Bytes) {
         self.meta.insert(APPLIED_KEY.to_vec(), Some(state));
     }
@@ -390,24 +412,23 @@ impl<'a> Batch<'a> {
         }
     }
 
-    /// Writes everything at once. Visible to snapshots taken from now on; durable after the next flush.
+    /// Commits the batch atomically. Its writes are visible to later snapshots and durable after the next flush.
     ///
     /// # Errors
-    /// Those of the disk, from this write or from a flush in the background before it. Nothing of the batch is visible
-    /// then.
+    /// Disk errors from this write or from an earlier background flush. None of the batch's writes become visible.
     pub fn commit(self) -> Result<(), StoreError> {
         let db = self.store.db();
         let mut batch = WriteBatch::with_capacity_bytes(self.bytes + 64 * self.data.len());
-        for (family, range) in &self.emptied {
-            // The highest shard has no end; no key is longer than this and as high.
+        for (family, range) in &self.deleted_ranges {
+            // The highest shard has no upper bound, so use a key that sorts after every real key.
             let end = range.upper.clone().unwrap_or_else(|| vec![u8::MAX; HIGHEST_KEY_BYTES]);
             batch.delete_range_cf(handle(db, *family), &range.lower, &end);
         }
-        let (data, mut first_death) = (handle(db, Family::Data), Timestamp::MAX);
+        let (data, mut earliest_garbage) = (handle(db, Family::Data), Timestamp::MAX);
         for (key, value) in &self.data {
             batch.put_cf(data, key, value);
-            if let Some(dies_at) = dies_at(value) {
-                first_death = first_death.min(dies_at.max(scan::split(key)?.1));
+            if let Some(absent_from) = absent_from(value) {
+                earliest_garbage = earliest_garbage.min(absent_from.max(scan::split(key)?.1));
             }
         }
         let overlays = [
@@ -426,8 +447,8 @@ impl<'a> Batch<'a> {
             }
         }
         self.store.write(batch)?;
-        if first_death < Timestamp::MAX {
-            self.store.expect_death(first_death);
+        if earliest_garbage < Timestamp::MAX {
+            self.store.schedule_sweep(earliest_garbage);
         }
         Ok(())
     }

@@ -1,11 +1,11 @@
-//! Physical key ranges of an interval. Every column family that holds rows of routes is keyed by
-//! `shard | memcomparable(route_key)` first, so one range serves all of them.
+//! Physical key ranges of intervals. Keys in every column family with routed rows start with
+//! `shard | memcomparable(route_key)`, so one range applies to all of those families.
 
 use drover_keys::{End, Interval, ShardId, shard_end, shard_prefix};
 
 use crate::meta::CATALOG_TAG;
 
-/// `[lower, upper)` of physical keys; without `upper` to the end of the column family.
+/// The physical keys in `[lower, upper)`. Without `upper`, the range extends to the end of the column family.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct PhysicalRange {
     pub lower: Vec<u8>,
@@ -13,7 +13,7 @@ pub(crate) struct PhysicalRange {
 }
 
 impl PhysicalRange {
-    /// All rows of `shard` whose route key lies in `interval`.
+    /// The range of all rows in `shard` whose route key is in `interval`.
     pub fn new(shard: ShardId, interval: &Interval) -> Self {
         let lower = shard_prefix(shard, interval.start());
         let upper = match interval.end() {
@@ -23,13 +23,13 @@ impl PhysicalRange {
         Self { lower, upper }
     }
 
-    /// The rows of the catalog in the family of control rows.
+    /// The range of the catalog rows in the meta column family.
     pub fn catalog() -> Self {
         Self { lower: vec![CATALOG_TAG], upper: Some(vec![CATALOG_TAG + 1]) }
     }
 
-    /// Whether `key` lies below the upper bound.
-    pub fn is_above(&self, key: &[u8]) -> bool {
+    /// Whether `key` is below the upper bound.
+    pub fn ends_after(&self, key: &[u8]) -> bool {
         self.upper.as_deref().is_none_or(|upper| key < upper)
     }
 }

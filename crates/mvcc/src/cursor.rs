@@ -1,19 +1,19 @@
-//! Positions in ordered rows: of RocksDB, of a batch that is not written yet, and of the two as one.
+//! Cursors over sorted rows: in RocksDB, in an uncommitted batch, or merged from both.
 
 use std::collections::{BTreeMap, btree_map};
 
 use crate::engine::RawIter;
 use crate::error::StoreError;
 
-/// A position in rows that are sorted by key.
+/// A cursor over rows sorted by key.
 pub(crate) trait Cursor {
     /// Moves to the first row at or above `target`.
     fn seek(&mut self, target: &[u8]);
-    /// Moves to the next row. Must stand on one.
+    /// Moves to the next row. The cursor must be on a row.
     fn next(&mut self);
-    /// Key and stored value of the row it stands on.
+    /// Returns the key and stored value of the current row.
     fn entry(&self) -> Option<(&[u8], &[u8])>;
-    /// Why it stands nowhere, if that is because of a failure.
+    /// Returns the error that invalidated the cursor, if any.
     fn status(&self) -> Result<(), StoreError>;
 }
 
@@ -35,7 +35,7 @@ impl Cursor for RawIter<'_> {
     }
 }
 
-/// A position in the rows of a batch.
+/// A cursor over the rows of a batch.
 pub(crate) struct OverlayCursor<'b> {
     rows: &'b BTreeMap<Vec<u8>, Vec<u8>>,
     rest: btree_map::Range<'b, Vec<u8>, Vec<u8>>,
@@ -67,7 +67,7 @@ impl Cursor for OverlayCursor<'_> {
     }
 }
 
-/// Two cursors as one; where both have a key, `over` hides `under`.
+/// Merges two cursors. If both have a key, `over` shadows `under`.
 pub(crate) struct MergedCursor<O, U> {
     pub over: O,
     pub under: U,
@@ -113,7 +113,7 @@ impl<O: Cursor, U: Cursor> Cursor for MergedCursor<O, U> {
     }
 
     fn entry(&self) -> Option<(&[u8], &[u8])> {
-        // A failed side must not pass for an exhausted one.
+        // Do not mistake a failed cursor for an exhausted one.
         self.status().ok()?;
         match self.side()? {
             Side::Over | Side::Both => self.over.entry(),

@@ -1,4 +1,5 @@
-//! RocksDB as this store sets it up. The layout (families, their names, the prefix rule) is part of the format.
+//! RocksDB configuration. The layout (column families, their names and the prefix extractor) is part of the store
+//! format.
 
 use std::ffi::CStr;
 use std::path::Path;
@@ -20,42 +21,45 @@ pub(crate) type Snapshot<'a> = SnapshotWithThreadMode<'a, Db>;
 
 /// Bytes of the version stamp at the end of a data key.
 const STAMP_BYTES: usize = 8;
-/// Largest memtable of a family. Families flush together, so none may be much smaller than the others: a small one
-/// would make all of them flush. Memory is taken as it fills.
+/// Maximum memtable size of a column family. Families flush together, so a much smaller limit on one would force all of
+/// them to flush early. Memory is allocated as the memtable fills.
 const MEMTABLE_BYTES: usize = 32 << 20;
-/// Step in which a memtable takes memory.
+/// Allocation unit of a memtable.
 const ARENA_BLOCK_BYTES: usize = 256 << 10;
-/// Part of a data memtable that is a filter over its keys. Taken at once, so it counts for idle groups.
+/// Size of a data memtable's Bloom filter, as a fraction of the memtable. It is allocated up front, so idle groups pay
+/// for it too.
 const MEMTABLE_FILTER_RATIO: f64 = 0.01;
 const MEMTABLES_PER_FAMILY: i32 = 4;
-/// Flushed files of a family that are compacted together. Each compaction of them rewrites all of the level below; twice RocksDB's number,
-/// as the stores of a node share their write buffers, and flush files of a third of the size that it reckons with.
+/// Number of L0 files in a column family that triggers a compaction. Each such compaction rewrites the whole level
+/// below. This is twice RocksDB's default because a node's stores share their write buffers, so flushed files are a
+/// third of the size that RocksDB assumes.
 pub(crate) const COMPACTION_FILES: u64 = 8;
-/// Largest level that flushed files are compacted into: about as much as they have together.
+/// Maximum size of the base level, about the combined size of the L0 files that are compacted into it.
 const BASE_LEVEL_BYTES: u64 = 128 << 20;
-/// Files that compactions write into the base level and the one below it. One at a time is compacted further, with those that it lies over.
+/// Target file size in the base level and the level below it. RocksDB compacts these files further down one at a time,
+/// together with the files they overlap.
 const FILE_BYTES: u64 = 16 << 20;
-/// They are so many times as large in each level further down, so that a large store does not have too many of them.
+/// File size multiplier for each deeper level. Limits the number of files in a large store.
 const FILE_GROWTH: i32 = 2;
-/// Of zstd, for the lowest level. In a store of a few hundred megabytes every compaction writes that one.
+/// Zstd level for the bottommost level. In a store of a few hundred megabytes, every compaction writes that level.
 const ZSTD_LEVEL: i32 = 1;
-/// RocksDB's default, which only zlib looks at.
+/// RocksDB's default. Only zlib uses it.
 const WINDOW_BITS: i32 = -14;
-/// A file of which at least this part are deletions is compacted with what lies below it: they make room only there. Where all that is
-/// written is removed again, sooner or later, half of each file are deletions; files must not be marked for that, as each of them lies over
-/// all the others.
-const DELETIONS: f64 = 0.9;
+/// Fraction of deletions at which a file is marked for compaction. Deletions only free space once they are compacted
+/// with the levels below. If a workload eventually deletes everything it writes, half of each file is deletions. Such
+/// files must not be marked, because each of them overlaps all the others.
+const DELETION_RATIO: f64 = 0.9;
 const BLOCK_BYTES: usize = 8 << 10;
 const FILTER_BITS_PER_KEY: f64 = 10.0;
 const INFO_LOG_BYTES: usize = 2 << 20;
 const INFO_LOG_FILES: usize = 2;
 const MANIFEST_BYTES: usize = 16 << 20;
-/// Written bytes after which the kernel is asked to start writing back, so that an fsync has less to do.
+/// Bytes to write before asking the kernel to start writeback, which shortens the later fsync.
 const BYTES_PER_SYNC: u64 = 1 << 20;
-/// From format 6 on, block checksums cover the position of the block: a block in the wrong place is found out.
+/// Since format 6, a block's checksum covers its position, so RocksDB detects a misplaced block.
 const TABLE_FORMAT: i32 = 6;
 
-/// Column families. User keys reach `Data`, `Locks` and `Records` only, behind a shard.
+/// Column families. User keys only address `Data`, `Locks` and `Records`, always with a shard prefix.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Family {
     Data,
@@ -68,7 +72,7 @@ pub(crate) enum Family {
 impl Family {
     pub const ALL: [Family; 5] = [Family::Data, Family::Locks, Family::Records, Family::Meta, Family::Tracker];
 
-    /// The name on disk.
+    /// The column family's name on disk.
     pub fn name(self) -> &'static str {
         match self {
             Family::Data => "data",
@@ -82,7 +86,7 @@ impl Family {
 
 /// The handle of `family`.
 pub(crate) fn handle(db: &Db, family: Family) -> &ColumnFamily {
-    db.cf_handle(family.name()).expect("every family was named when the database was opened")
+    db.cf_handle(family.name()).expect("the database was opened with all column families")
 }
 
 /// Opens or creates the database in `dir`.
@@ -94,7 +98,7 @@ pub(crate) fn open(dir: &Path, env: &EnvResources, gc: &Arc<GcState>) -> Result<
     Ok(Db::open_cf_descriptors(&options, dir, families)?)
 }
 
-/// Opens the database in `dir` without the right to change it. `thorough`: with every file looked at.
+/// Opens the database in `dir` read-only. With `thorough`, RocksDB opens and checks every file up front.
 pub(crate) fn open_read_only(dir: &Path, env: &EnvResources, thorough: bool) -> Result<Db, StoreError> {
     let mut options = database_options(env)?;
     if thorough {
@@ -104,14 +108,14 @@ pub(crate) fn open_read_only(dir: &Path, env: &EnvResources, thorough: bool) -> 
     Ok(Db::open_cf_descriptors_read_only(&options, dir, families, false)?)
 }
 
-/// Options of every write: the log is the Raft log.
-pub(crate) fn without_log() -> WriteOptions {
+/// Options for every write. The write-ahead log is disabled because the Raft log replaces it.
+pub(crate) fn without_wal() -> WriteOptions {
     let mut options = WriteOptions::default();
     options.disable_wal(true);
     options
 }
 
-/// Rewrites all rows, through the garbage collector.
+/// Compacts all rows, passing versions through the garbage collection filter.
 pub(crate) fn compact(db: &Db) {
     let mut options = CompactOptions::default();
     options.set_bottommost_level_compaction(BottommostLevelCompaction::Force);
@@ -121,32 +125,32 @@ pub(crate) fn compact(db: &Db) {
     }
 }
 
-/// Compacts the families in which as many flushed files have come together as RocksDB itself would wait for.
+/// Compacts the column families whose L0 file count has reached the compaction trigger.
 pub(crate) fn compact_due(db: &Db) {
     for family in Family::ALL.into_iter().filter(|&family| flushed_files(db, family) >= COMPACTION_FILES) {
         db.compact_range_cf(handle(db, family), None::<&[u8]>, None::<&[u8]>);
     }
 }
 
-/// Files of one family that were flushed and not compacted since.
+/// Returns the number of L0 files in a column family.
 pub(crate) fn flushed_files(db: &Db, family: Family) -> u64 {
     property(db, family, &properties::num_files_at_level(0))
 }
 
-/// An integer property of one family; 0 if RocksDB does not tell.
+/// Returns an integer property of a column family, or 0 if RocksDB does not report it.
 pub(crate) fn property(db: &Db, family: Family, name: &CStr) -> u64 {
     db.property_int_value_cf(handle(db, family), name).ok().flatten().unwrap_or(0)
 }
 
-/// What RocksDB says of all table files of a family together: names and numbers.
+/// Returns the aggregated table properties of a column family, as `name=value` pairs.
 pub(crate) fn table_properties(db: &Db, family: Family) -> String {
     let name = properties::AGGREGATED_TABLE_PROPERTIES;
     db.property_value_cf(handle(db, family), name).ok().flatten().unwrap_or_default()
 }
 
 fn database_options(env: &EnvResources) -> Result<Options, StoreError> {
-    // The log is the Raft log: what was not flushed when the process ends is replayed from there, and must vanish from
-    // here as a whole. There is no setter for this option in the bindings.
+    // Unflushed writes are replayed from the Raft log after a restart, so shutdown must discard all of them. The
+    // bindings have no setter for this option.
     let mut options = env.common.clone().get_options_from_string("avoid_flush_during_shutdown=true")?;
     options.set_atomic_flush(true);
     options.set_paranoid_checks(true);
@@ -155,7 +159,7 @@ fn database_options(env: &EnvResources) -> Result<Options, StoreError> {
     options.set_max_open_files(i32::try_from(env.options.max_open_files).unwrap_or(i32::MAX));
     options.set_max_background_jobs(i32::try_from(env.options.background_threads).unwrap_or(i32::MAX));
     options.set_max_file_opening_threads(1);
-    // A collector must see all versions of a key in one go; a subcompaction may start between two of them.
+    // The GC filter must see a key's versions in one pass, but a subcompaction may start between two of them.
     options.set_max_subcompactions(1);
     options.set_bytes_per_sync(BYTES_PER_SYNC);
     options.set_avoid_unnecessary_blocking_io(true);
@@ -194,14 +198,15 @@ fn descriptor(family: Family, env: &EnvResources, gc: Option<&Arc<GcState>>) -> 
     options.set_bottommost_compression_type(DBCompressionType::Zstd);
     options.set_bottommost_compression_options(WINDOW_BITS, ZSTD_LEVEL, 0, 0, true);
     if family == Family::Data {
-        // Filters are over rows, since a read of a key asks for any version of it; and over versions, since each one that is
-        // written into a range that moves, or copied, is looked for first, and is not there.
+        // Bloom filters cover row prefixes, because a point read seeks any version of its key. They also cover whole
+        // keys, because a version that is imported or written to a moving range is looked up first and is normally
+        // absent.
         options.set_prefix_extractor(SliceTransform::create("drover.row", strip_stamp, Some(has_stamp)));
         options.set_memtable_prefix_bloom_ratio(MEMTABLE_FILTER_RATIO);
         options.set_memtable_whole_key_filtering(true);
         if let Some(gc) = gc {
             options.set_compaction_filter_factory(GcFilterFactory::new(gc.clone()));
-            options.add_compact_on_deletion_collector_factory(0, 0, DELETIONS);
+            options.add_compact_on_deletion_collector_factory(0, 0, DELETION_RATIO);
         }
     }
     options.set_block_based_table_factory(&table);

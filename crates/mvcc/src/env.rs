@@ -1,4 +1,4 @@
-//! What the stores of one node share, and the directories they live in.
+//! Resources shared by a node's stores, and management of the stores' directories.
 
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
@@ -12,22 +12,22 @@ use crate::error::StoreError;
 use crate::install;
 use crate::store::GroupStore;
 
-/// Limits of all stores of a node together, except where said.
+/// Resource limits. Each applies to all of a node's stores combined, unless stated otherwise.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoreEnvOptions {
-    /// Memory for blocks read from disk, their indexes and filters, and for rows that are not flushed.
+    /// Memory for cached data, index and filter blocks, and for memtables.
     pub block_cache_bytes: usize,
-    /// The part of it that rows which are not flushed may take; beyond it the store that writes is flushed.
+    /// The share of the block cache that memtables may use. Above it, a write triggers a flush of its store.
     pub write_buffer_bytes: usize,
-    /// Threads that flush, and as many that compact.
+    /// Number of flush threads, and also of compaction threads.
     pub background_threads: u32,
-    /// How fast flushes and compactions write. A disk that gets as much as it takes keeps those waiting who sync a few bytes, as a log
-    /// does: for 100 ms and more, where half as much costs them nothing.
+    /// Write rate limit for flushes and compactions. A saturated disk delays small syncs, such as the Raft log's, by
+    /// 100 ms or more. At half that rate they are not delayed.
     pub background_bytes_per_second: u64,
-    /// Table files each store keeps open.
+    /// Maximum number of open table files per store.
     pub max_open_files: u32,
-    /// Whether stores do nothing by themselves: they compact in [`GroupStore::flush`], before it returns. Which files there are
-    /// and how large they are follows from what was written and flushed then. For simulations.
+    /// Deterministic mode, for simulations. Stores compact synchronously in [`GroupStore::flush`] instead of in the
+    /// background, so the set of files and their sizes depend only on the writes and flushes.
     pub in_step: bool,
 }
 
@@ -44,33 +44,33 @@ impl Default for StoreEnvOptions {
     }
 }
 
-/// The shared parts as RocksDB takes them.
+/// The RocksDB objects that stores share.
 pub(crate) struct EnvResources {
     pub options: StoreEnvOptions,
     pub block_cache: Cache,
     pub write_buffers: WriteBufferManager,
     pub env: Env,
-    /// Those of every store begin as a copy of these: so all share one limit for what is written in the background.
+    /// Every store's options start as a copy of these, so all stores share one background write rate limiter.
     pub common: Options,
 }
 
-/// How often a part of what may be written in the background is set free: in small parts, so that no queue builds up at the disk.
+/// Refill period of the rate limiter. Small, frequent refills keep a queue from building up at the disk.
 const REFILL_US: i64 = 10_000;
-/// Compactions go before flushes once in so many times.
+/// The rate limiter serves compactions before flushes one time in this many.
 const FAIRNESS: i32 = 10;
 
 impl EnvResources {
     pub fn new(options: StoreEnvOptions) -> Result<Self, StoreError> {
         let block_cache = Cache::new_lru_cache(options.block_cache_bytes);
         let mut common = Options::default();
-        // In step nothing may depend on time.
+        // In deterministic mode, nothing may depend on time.
         if let Ok(rate) = i64::try_from(options.background_bytes_per_second)
             && !options.in_step
         {
             common.set_ratelimiter(rate, REFILL_US, FAIRNESS);
         }
         Ok(Self {
-            // Stalls are per store, by its own memtables: a busy group does not stop the others.
+            // Each store stalls only on its own memtables, so a busy group does not block the others.
             write_buffers: WriteBufferManager::new_write_buffer_manager_with_cache(
                 options.write_buffer_bytes,
                 false,
@@ -91,7 +91,7 @@ struct OpenDirs {
     closed: Condvar,
 }
 
-/// Marks a directory as open; held by the store in it, and let go when all of the store is closed.
+/// Marks a directory as in use. The store holds it until it is completely closed.
 pub(crate) struct OpenDir {
     path: PathBuf,
     registry: Arc<OpenDirs>,
@@ -110,7 +110,7 @@ impl Drop for OpenDir {
     }
 }
 
-/// Opens, replaces and removes the stores of one node. Cheap to clone; clones are the same environment.
+/// Opens, replaces and removes a node's stores. Clones are cheap and refer to the same environment.
 #[derive(Clone)]
 pub struct StoreEnv {
     resources: Arc<EnvResources>,
@@ -118,7 +118,7 @@ pub struct StoreEnv {
 }
 
 impl StoreEnv {
-    /// An environment without stores. Thread pools are those of the process: environments of one process share them.
+    /// Creates an environment with no open stores. All environments in a process share the same thread pools.
     ///
     /// # Errors
     /// If RocksDB cannot be set up.
@@ -130,41 +130,40 @@ impl StoreEnv {
         Ok(Self { resources: Arc::new(resources), open: Arc::default() })
     }
 
-    /// Opens the store in `dir`, or creates it; the parent of `dir` exists. Completes an interrupted
-    /// [`StoreEnv::install`] or [`StoreEnv::destroy`] first. Blocks on the disk.
+    /// Opens or creates the store in `dir`, whose parent must exist. First recovers from any interrupted
+    /// [`StoreEnv::install`] or [`StoreEnv::destroy`]. Blocks on disk I/O.
     ///
     /// # Errors
-    /// [`StoreError::InUse`] if it is open, [`StoreError::NewerFormat`], [`StoreError::NotAStore`],
-    /// [`StoreError::Corruption`], and those of the disk.
+    /// [`StoreError::InUse`] if the store is already open, [`StoreError::NewerFormat`], [`StoreError::NotAStore`],
+    /// [`StoreError::Corruption`], or a disk error.
     pub fn open(&self, dir: &Path) -> Result<Arc<GroupStore>, StoreError> {
         let mark = self.mark_open(dir)?;
         install::recover(mark.path())?;
         GroupStore::open(mark, &self.resources)
     }
 
-    /// Puts the checkpoint in `checkpoint_dir` in the place of the store at `live_dir`, if there is one. After a crash
-    /// at any point, [`StoreEnv::open`] finds the old store or the new one. `checkpoint_dir` is gone afterwards; it lies
-    /// on the same file system.
+    /// Moves the checkpoint in `checkpoint_dir` to `live_dir`, replacing any store there. Both must be on the same file
+    /// system. After a crash at any point, [`StoreEnv::open`] finds either the old store or the new one.
     ///
     /// # Errors
-    /// [`StoreError::InUse`] if the store at `live_dir` is open, [`StoreError::NotAStore`] and
-    /// [`StoreError::NewerFormat`] if the checkpoint cannot be used, and those of the disk.
+    /// [`StoreError::InUse`] if the store at `live_dir` is open, [`StoreError::NotAStore`] or
+    /// [`StoreError::NewerFormat`] if the checkpoint is unusable, or a disk error.
     pub fn install(&self, checkpoint_dir: &Path, live_dir: &Path) -> Result<(), StoreError> {
         let mark = self.mark_open(live_dir)?;
         install::replace(checkpoint_dir, mark.path(), |_| Ok(()))
     }
 
-    /// Removes the store at `dir`, if there is one. A crash does not bring it back.
+    /// Durably removes the store at `dir`, if there is one.
     ///
     /// # Errors
-    /// [`StoreError::InUse`] if it is open, and those of the disk.
+    /// [`StoreError::InUse`] if the store is open, or a disk error.
     pub fn destroy(&self, dir: &Path) -> Result<(), StoreError> {
         let mark = self.mark_open(dir)?;
         install::remove(mark.path())
     }
 
-    /// Blocks until every handle and snapshot of the stores at `dir` and below is gone, at most for `timeout`. Whether all
-    /// are closed.
+    /// Blocks for up to `timeout` until all handles and snapshots of the stores in or under `dir` are dropped. Returns
+    /// whether all of those stores are closed.
     pub fn wait_closed(&self, dir: &Path, timeout: Duration) -> bool {
         let path = absolute(dir);
         let deadline = Instant::now() + timeout;

@@ -1,51 +1,51 @@
-//! Why the store failed, in the few kinds that a caller treats differently.
+//! Store errors, grouped into the few kinds that callers handle differently.
 
 use std::path::{Path, PathBuf};
 
 use drover_keys::escape;
 
-/// Why an operation on a store failed. Unless the kind says otherwise nothing was changed on disk. For a state machine
-/// all of these are fatal: the replica stops and tells its operator.
+/// An error from a store operation. Nothing was changed on disk unless the variant states otherwise. All of these
+/// errors are fatal to a state machine: the replica stops and reports the error to the operator.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
-    /// Bytes on disk are not what was written. Discard this replica's store and let it be rebuilt from its peers.
+    /// Data on disk is corrupt. Discard this replica's store and rebuild it from its peers.
     #[error(
         "store is corrupt: {message}; nothing was changed; replace this replica: drover group remove-replica, then add-replica"
     )]
     Corruption {
-        /// What is wrong; names the file and offset, or the row.
+        /// Describes the corruption, including the file and offset, or the row.
         message: String,
     },
-    /// The disk is full. What the failed call wrote is not durable; free space and restart the replica.
+    /// The disk is full and the failed write is not durable. Free space and restart the replica.
     #[error("no space left on the device: {message}; the write is not durable; free space and restart")]
     NoSpace {
-        /// RocksDB's or the system's words, with the file.
+        /// The message from RocksDB or the operating system, including the file name.
         message: String,
     },
-    /// The disk or file system failed. What the failed call wrote may not be durable; restart the replica.
-    #[error("I/O error: {message}; the write, if it was one, may not be durable; check the disk and restart")]
+    /// The disk or file system failed, and a failed write may not be durable. Restart the replica.
+    #[error("I/O error: {message}; a failed write may not be durable; check the disk and restart")]
     Io {
-        /// RocksDB's or the system's words, with the file.
+        /// The message from RocksDB or the operating system, including the file name.
         message: String,
     },
     /// The store was written by a newer build. Nothing was changed; run that build.
     #[error(
-        "{path:?} has store format {found}, this build knows formats up to {known}; run a newer build; nothing was changed"
+        "{path:?} has store format {found}, but this build supports up to {known}; run a newer build; nothing was changed"
     )]
     NewerFormat {
         /// The store's directory.
         path: PathBuf,
-        /// Format of the store.
+        /// The store's format version.
         found: u32,
-        /// Newest format of this build.
+        /// The newest format version that this build supports.
         known: u32,
     },
-    /// The directory is not a store, or only a part of one. Nothing was changed.
+    /// The directory does not contain a complete store. Nothing was changed.
     #[error("{path:?} is not a store: {message}; nothing was changed")]
     NotAStore {
         /// The directory.
         path: PathBuf,
-        /// What is missing or foreign.
+        /// Describes the missing or unrecognized content.
         message: String,
     },
     /// The store in this directory is still open. Nothing was changed; drop every handle and snapshot of it first.
@@ -54,16 +54,16 @@ pub enum StoreError {
         /// The directory.
         path: PathBuf,
     },
-    /// RocksDB refused for another reason: a defect of this build or its options. Nothing was changed.
-    #[error("storage engine: {message}; this is a defect, please report it")]
+    /// RocksDB failed for another reason, which indicates a bug in this build or its options. Nothing was changed.
+    #[error("storage engine: {message}; this is a bug, please report it")]
     Engine {
-        /// RocksDB's words.
+        /// The message from RocksDB.
         message: String,
     },
 }
 
 impl StoreError {
-    /// Whether the bytes on disk are wrong, so that only a new copy helps.
+    /// Whether data on disk is corrupt, so the store must be replaced.
     pub fn is_corruption(&self) -> bool {
         matches!(self, StoreError::Corruption { .. })
     }
@@ -73,12 +73,12 @@ impl StoreError {
         matches!(self, StoreError::NoSpace { .. })
     }
 
-    /// A stored row that cannot be read.
+    /// Creates the error for a stored row that cannot be decoded.
     pub(crate) fn bad_row(family: &str, key: &[u8], reason: impl std::fmt::Display) -> Self {
         StoreError::Corruption { message: format!("row {} of {family}: {reason}", escape(key)) }
     }
 
-    /// A failed system call on `path`.
+    /// Creates the error for a failed system call on `path`.
     pub(crate) fn io(what: &str, path: &Path, error: &std::io::Error) -> Self {
         let message = format!("{what} {}: {error}", path.display());
         match error.kind() {
@@ -94,32 +94,33 @@ impl From<rocksdb::Error> for StoreError {
     }
 }
 
-/// RocksDB appends strerror(3) to what its file layer reports; its C interface passes on no code.
+/// Message fragments that indicate a full disk. RocksDB's C API exposes no error code, but its I/O error messages
+/// include the strerror(3) text.
 const DISK_FULL: [&str; 3] = ["No space left on device", "Disk quota exceeded", "Space limit reached"];
 
 fn classify(kind: rocksdb::ErrorKind, message: String) -> StoreError {
     match kind {
-        rocksdb::ErrorKind::Corruption => match cut_off(&message) {
-            Some(place) => StoreError::Corruption { message: format!("{place}: {message}") },
+        rocksdb::ErrorKind::Corruption => match describe_size_mismatch(&message) {
+            Some(location) => StoreError::Corruption { message: format!("{location}: {message}") },
             None => StoreError::Corruption { message },
         },
-        _ if DISK_FULL.iter().any(|words| message.contains(words)) => StoreError::NoSpace { message },
+        _ if DISK_FULL.iter().any(|fragment| message.contains(fragment)) => StoreError::NoSpace { message },
         rocksdb::ErrorKind::IOError => StoreError::Io { message },
         _ => StoreError::Engine { message },
     }
 }
 
-/// File and place of a table file that has another length than it was written with. RocksDB tells both lengths, and then suspects its
-/// manifest, which has a checksum.
-fn cut_off(message: &str) -> Option<String> {
+/// Describes a table file size mismatch by file and offset. RocksDB reports both sizes but then blames its manifest,
+/// which is misleading because the manifest has a checksum.
+fn describe_size_mismatch(message: &str) -> Option<String> {
     let (_, lengths) = message.split_once("Sst file size mismatch between expected ")?;
     let (expected, rest) = lengths.split_once(" and file system ")?;
     let (found, rest) = rest.split_once(" sstable: ")?;
     let file = &rest[..rest.find(".sst")? + ".sst".len()];
     let (expected, found): (u64, u64) = (expected.parse().ok()?, found.parse().ok()?);
     Some(match found < expected {
-        true => format!("{file} was cut off at offset {found} of {expected}"),
-        false => format!("{file} goes on behind offset {expected}, where it had ended, up to {found}"),
+        true => format!("{file} was truncated at offset {found} of {expected}"),
+        false => format!("{file} has unexpected data from offset {expected} to {found}"),
     })
 }
 
@@ -130,29 +131,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_table_file_that_was_cut_off_is_told_by_its_place() {
-        let says = |expected, found| {
+    fn table_size_mismatch_reports_file_and_offset() {
+        let render = |expected, found| {
             let lengths = format!("between expected {expected} and file system {found}");
             let message = format!(
                 "Corruption: Sst file size mismatch {lengths} sstable: /d e/000027.sst The file /d e/MANIFEST-1 may be corrupted."
             );
             classify(ErrorKind::Corruption, message.clone()).to_string().replace(&message, "…")
         };
-        assert!(says(90, 40).starts_with("store is corrupt: /d e/000027.sst was cut off at offset 40 of 90: …;"));
-        assert!(says(90, 95).starts_with(
-            "store is corrupt: /d e/000027.sst goes on behind offset 90, where it had ended, up to 95: …;"
-        ));
+        assert!(render(90, 40).starts_with("store is corrupt: /d e/000027.sst was truncated at offset 40 of 90: …;"));
+        assert!(
+            render(90, 95)
+                .starts_with("store is corrupt: /d e/000027.sst has unexpected data from offset 90 to 95: …;")
+        );
         for other in [
             "",
             "Sst file size mismatch",
             "Sst file size mismatch between expected x and file system 4 sstable: /1.sst",
         ] {
-            assert_eq!(cut_off(other), None);
+            assert_eq!(describe_size_mismatch(other), None);
         }
     }
 
     #[test]
-    fn each_failure_of_the_engine_has_its_kind_and_keeps_its_words() {
+    fn rocksdb_errors_are_classified_and_keep_their_message() {
         let table = [
             (
                 ErrorKind::Corruption,
@@ -173,11 +175,11 @@ mod tests {
             ),
             (ErrorKind::InvalidArgument, "Invalid argument: Column families not opened: later", "storage engine"),
         ];
-        for (kind, message, words) in table {
+        for (kind, message, fragment) in table {
             let error = classify(kind, message.to_owned());
-            assert!(error.to_string().contains(words) && error.to_string().contains(message), "{error}");
-            assert_eq!(error.is_corruption(), words == "corrupt", "{error}");
-            assert_eq!(error.is_no_space(), words == "no space", "{error}");
+            assert!(error.to_string().contains(fragment) && error.to_string().contains(message), "{error}");
+            assert_eq!(error.is_corruption(), fragment == "corrupt", "{error}");
+            assert_eq!(error.is_no_space(), fragment == "no space", "{error}");
         }
     }
 }

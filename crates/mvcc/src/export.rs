@@ -1,4 +1,4 @@
-//! What a moving interval holds, in portions: versions and records as they are stored, then what was written meanwhile.
+//! Exports a moving interval in chunks: first the stored versions and records, then the rows written during the copy.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -14,63 +14,64 @@ use crate::engine::Family;
 use crate::error::StoreError;
 use crate::marks::CopyMarks;
 use crate::retention::{Rank, Ranker};
-use crate::row::{RawRow, RowKind, RowSum, with_shard, without_shard};
+use crate::row::{RawRow, RowChecksum, RowKind, with_shard, without_shard};
 use crate::scan::split;
 use crate::tracker::{decode_entry, tracker_range};
 use crate::value::{is_absent_at, is_tombstone};
 use crate::view::{Caching, View};
 
-/// When a portion ends.
+/// Limits on the size of a chunk and on the work to produce it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ExportBudget {
-    /// After this many bytes of rows; a portion holds at least one row all the same, if there is one.
+    /// Maximum bytes of exported rows. A chunk's first row is exported even if it exceeds this limit.
     pub bytes: usize,
-    /// After this many bytes of rows were looked at.
+    /// The chunk ends once this many bytes have been scanned.
     pub scanned_bytes: usize,
 }
 
-/// A portion of one kind of row.
+/// A chunk of exported rows of one kind.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Portion {
-    /// In key order.
+pub struct ExportChunk {
+    /// The rows, in key order.
     pub rows: Vec<RawRow>,
-    /// The last row that was looked at, from which the next portion goes on; it need not be among `rows`.
+    /// Key of the last scanned row, which need not be in `rows`. The next chunk starts after it.
     pub cursor: Bytes,
-    /// There is nothing behind it.
+    /// Whether this is the last chunk.
     pub done: bool,
 }
 
-/// A portion of what was written since a job's tracker was armed.
+/// A chunk of the rows written since a job's tracker was armed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct TrackedPortion {
-    /// As they are now, each once.
+pub struct TrackedChunk {
+    /// The rows with their current values, without duplicates.
     pub rows: Vec<RawRow>,
-    /// The number of the first entry of the list that is not among them.
+    /// Sequence number of the first tracker entry that this chunk does not cover.
     pub next: u64,
-    /// There is nothing behind it.
+    /// Whether the chunk reaches the end of the tracker.
     pub done: bool,
 }
 
-/// Tells which versions are exported. Of each key: all above the safe point, and the newest at or below it unless that is
-/// a tombstone or has expired by then. So two replicas export the same, whatever each has collected.
-struct Chooser {
+/// Selects the versions to export. For each key, these are all versions above the safe point, plus the newest one at or
+/// below it unless that is a tombstone or has expired by the safe point. Replicas therefore export the same rows
+/// regardless of their garbage collection progress.
+struct VersionSelector {
     ranker: Ranker,
     safe_point: Timestamp,
 }
 
-impl Chooser {
+impl VersionSelector {
     fn new(safe_point: Timestamp) -> Self {
         Self { ranker: Ranker::default(), safe_point }
     }
 
-    /// Goes on behind a version that another portion has ended with. It need not be there any more.
-    fn behind(&mut self, physical: &[u8]) -> Result<(), StoreError> {
+    /// Resumes after the version that ended the previous chunk. That version may no longer exist.
+    fn resume_after(&mut self, physical: &[u8]) -> Result<(), StoreError> {
         let (prefix, commit_ts) = split(physical)?;
         self.ranker.rank(prefix, commit_ts, |_| Some(self.safe_point));
         Ok(())
     }
 
-    fn takes(&mut self, physical: &[u8], value: &[u8]) -> Result<bool, StoreError> {
+    fn selects(&mut self, physical: &[u8], value: &[u8]) -> Result<bool, StoreError> {
         let (prefix, commit_ts) = split(physical)?;
         Ok(match self.ranker.rank(prefix, commit_ts, |_| Some(self.safe_point)) {
             Rank::Live => guards::on(Guard::TombstonesTravel) || !is_tombstone(value),
@@ -80,8 +81,8 @@ impl Chooser {
     }
 }
 
-/// The rows of `kind` behind `after` (empty: from the start), until the budget is used up.
-pub(crate) fn portion(
+/// Exports the rows of `kind` that follow `after` (from the start if it is empty) until the budget is exhausted.
+pub(crate) fn chunk(
     view: &View<'_>,
     kind: RowKind,
     shard: ShardId,
@@ -89,17 +90,17 @@ pub(crate) fn portion(
     safe_point: Timestamp,
     after: &[u8],
     budget: ExportBudget,
-) -> Result<Portion, StoreError> {
+) -> Result<ExportChunk, StoreError> {
     let range = PhysicalRange::new(shard, interval);
-    cut(view.rows(kind.family(), &range, Caching::Bypass), kind, shard, &range.lower, safe_point, after, budget)
+    read_chunk(view.rows(kind.family(), &range, Caching::Bypass), kind, shard, &range.lower, safe_point, after, budget)
 }
 
-impl Portion {
-    /// The portion that a store exports behind `after` whose interval holds just these `rows` of one kind, by their keys without a
-    /// shard. For models, which keep rows in memory.
+impl ExportChunk {
+    /// Returns the chunk following `after` that a store would export if its interval contained exactly `rows`. The rows
+    /// are of one kind and their keys have no shard prefix. For models, which keep rows in memory.
     ///
     /// # Errors
-    /// For a key that is none of a version.
+    /// If a version's key is malformed.
     pub fn of<'a>(
         rows: impl IntoIterator<Item = (&'a Bytes, &'a Bytes)>,
         kind: RowKind,
@@ -110,12 +111,12 @@ impl Portion {
         let shard = ShardId(0);
         let rows: BTreeMap<_, _> =
             rows.into_iter().map(|(key, value)| (with_shard(shard, key), value.to_vec())).collect();
-        cut(OverlayCursor::new(&rows), kind, shard, &[], safe_point, after, budget)
+        read_chunk(OverlayCursor::new(&rows), kind, shard, &[], safe_point, after, budget)
     }
 }
 
-/// A portion of `rows`, which begin at `lower` and end with their interval.
-fn cut(
+/// Reads one chunk from `rows`. The interval starts at `lower`, and the cursor must stop at its end.
+fn read_chunk(
     mut rows: impl Cursor,
     kind: RowKind,
     shard: ShardId,
@@ -123,49 +124,50 @@ fn cut(
     safe_point: Timestamp,
     after: &[u8],
     budget: ExportBudget,
-) -> Result<Portion, StoreError> {
-    let mut chooser = Chooser::new(safe_point);
+) -> Result<ExportChunk, StoreError> {
+    let mut selector = VersionSelector::new(safe_point);
     if after.is_empty() {
         rows.seek(lower);
     } else {
-        let mut behind = with_shard(shard, after);
+        let mut resume_key = with_shard(shard, after);
         if kind == RowKind::Version {
-            chooser.behind(&behind)?;
+            selector.resume_after(&resume_key)?;
             if !guards::on(Guard::CursorNamesVersion) {
-                behind = [split(&behind)?.0, &[u8::MAX; 8]].concat();
+                resume_key = [split(&resume_key)?.0, &[u8::MAX; 8]].concat();
             }
         }
-        behind.push(0);
-        rows.seek(&behind);
+        resume_key.push(0);
+        rows.seek(&resume_key);
     }
-    let mut portion = Portion { rows: Vec::new(), cursor: Bytes::copy_from_slice(after), done: false };
+    let mut chunk = ExportChunk { rows: Vec::new(), cursor: Bytes::copy_from_slice(after), done: false };
     let (mut bytes, mut scanned) = (0, 0);
     while let Some((key, value)) = rows.entry() {
         let size = key.len() + value.len();
-        let takes = kind == RowKind::Record || chooser.takes(key, value)?;
-        if takes && bytes + size > budget.bytes && !portion.rows.is_empty() {
-            return Ok(portion);
+        let selected = kind == RowKind::Record || selector.selects(key, value)?;
+        if selected && bytes + size > budget.bytes && !chunk.rows.is_empty() {
+            return Ok(chunk);
         }
-        if takes || guards::on(Guard::ProgressWithoutRows) {
-            portion.cursor = Bytes::copy_from_slice(without_shard(key));
+        if selected || guards::on(Guard::ProgressWithoutRows) {
+            chunk.cursor = Bytes::copy_from_slice(without_shard(key));
         }
         scanned += size;
-        if takes {
+        if selected {
             bytes += size;
             let value = Some(Bytes::copy_from_slice(value));
-            portion.rows.push(RawRow { kind, key: portion.cursor.clone(), value });
+            chunk.rows.push(RawRow { kind, key: chunk.cursor.clone(), value });
         }
         rows.next();
         if bytes >= budget.bytes || (scanned >= budget.scanned_bytes && guards::on(Guard::ScanBudget)) {
-            return Ok(portion);
+            return Ok(chunk);
         }
     }
     rows.status()?;
-    portion.done = true;
-    Ok(portion)
+    chunk.done = true;
+    Ok(chunk)
 }
 
-/// The rows named by a job's list from entry `from` on, as they are now, without those that the copy has by its marks.
+/// Exports the current values of the rows in a job's tracker, starting at entry `from`. Skips entries that `marks` show
+/// were already copied.
 pub(crate) fn tracked(
     view: &View<'_>,
     shard: ShardId,
@@ -173,69 +175,76 @@ pub(crate) fn tracked(
     from: u64,
     marks: &CopyMarks,
     budget: ExportBudget,
-) -> Result<TrackedPortion, StoreError> {
-    let mut portion = TrackedPortion { next: from, done: true, ..TrackedPortion::default() };
+) -> Result<TrackedChunk, StoreError> {
+    let mut chunk = TrackedChunk { next: from, done: true, ..TrackedChunk::default() };
     let (mut bytes, mut scanned) = (0, 0);
     let mut seen = std::collections::BTreeSet::new();
     view.each(Family::Tracker, &tracker_range(shard, job, from), Caching::Bypass, |key, entry| {
         if bytes >= budget.bytes || scanned >= budget.scanned_bytes {
-            portion.done = false;
+            chunk.done = false;
             return Ok(ControlFlow::Break(()));
         }
         let (number, kind, row) = decode_entry(key, entry)?;
-        portion.next = number + 1;
+        chunk.next = number + 1;
         scanned += key.len() + entry.len();
         if !marks.cover(kind, row, number) && seen.insert((kind, Bytes::copy_from_slice(row))) {
-            let value = view.get_once(kind.family(), &with_shard(shard, row))?;
+            let value = view.get_uncached(kind.family(), &with_shard(shard, row))?;
             let row = RawRow { kind, key: Bytes::copy_from_slice(row), value };
             bytes += row.bytes();
-            portion.rows.push(row);
+            chunk.rows.push(row);
         }
         Ok(ControlFlow::Continue(()))
     })?;
-    Ok(portion)
+    Ok(chunk)
 }
 
-/// The sum of everything that is exported of an interval, as far as it has come. Where it goes on it knows by itself: it takes no part in
-/// how portions of a copy are cut, which it is there to judge.
-pub struct Summing {
+/// An incremental checksum of all exported rows in an interval. It keeps its own position and does not use the chunking
+/// code, because its purpose is to verify that code's output.
+pub struct ChecksumScan {
     range: PhysicalRange,
-    chooser: Chooser,
+    selector: VersionSelector,
     kind: RowKind,
-    /// The first row that was not looked at.
+    /// Key of the next row to scan.
     next: Vec<u8>,
-    sum: RowSum,
+    checksum: RowChecksum,
 }
 
-impl Summing {
-    /// Of a shard's interval, with what is to be left out below `safe_point`.
+impl ChecksumScan {
+    /// Starts a checksum of an interval, excluding the versions that are collectable at `safe_point`.
     pub fn new(shard: ShardId, interval: &Interval, safe_point: Timestamp) -> Self {
         let range = PhysicalRange::new(shard, interval);
         let next = range.lower.clone();
-        Self { range, chooser: Chooser::new(safe_point), kind: RowKind::Version, next, sum: RowSum::default() }
+        Self {
+            range,
+            selector: VersionSelector::new(safe_point),
+            kind: RowKind::Version,
+            next,
+            checksum: RowChecksum::default(),
+        }
     }
 
-    /// Looks at `bytes` more, or a little more than that; the sum, if that was all. The view is the same each time.
-    pub(crate) fn go_on(&mut self, view: &View<'_>, bytes: usize) -> Result<Option<RowSum>, StoreError> {
-        let mut left = bytes;
+    /// Scans another `bytes`, rounded up to a whole row, and returns the checksum if the scan is complete. Every call
+    /// must pass the same view.
+    pub(crate) fn advance(&mut self, view: &View<'_>, bytes: usize) -> Result<Option<RowChecksum>, StoreError> {
+        let mut remaining = bytes;
         loop {
             let mut rows = view.rows(self.kind.family(), &self.range, Caching::Bypass);
             rows.seek(&self.next);
             while let Some((key, value)) = rows.entry() {
-                if left == 0 {
+                if remaining == 0 {
                     self.next = key.to_vec();
                     return Ok(None);
                 }
-                if self.kind == RowKind::Record || self.chooser.takes(key, value)? {
-                    self.sum = self.sum.plus(RowSum::of(self.kind, without_shard(key), value));
+                if self.kind == RowKind::Record || self.selector.selects(key, value)? {
+                    self.checksum = self.checksum.plus(RowChecksum::of(self.kind, without_shard(key), value));
                 }
-                left = left.saturating_sub(key.len() + value.len());
+                remaining = remaining.saturating_sub(key.len() + value.len());
                 rows.next();
             }
             rows.status()?;
             match self.kind {
                 RowKind::Version => (self.kind, self.next) = (RowKind::Record, self.range.lower.clone()),
-                RowKind::Record => return Ok(Some(self.sum)),
+                RowKind::Record => return Ok(Some(self.checksum)),
             }
         }
     }

@@ -1,12 +1,12 @@
-//! The version of the layout of a store as a whole: a file `FORMAT` beside RocksDB's files, so that it can be judged
-//! before anything is opened, and the same number inside, so that a lost or foreign file is noticed.
+//! The store's format version. It is kept in a `FORMAT` file next to RocksDB's files, so it can be checked before the
+//! database is opened. The database holds the same number, which reveals a lost or mismatched file.
 //!
 //! ```text
 //! FORMAT: "drover-store 1\n"
 //! ```
 //!
-//! The file is written before the database is created and after a checkpoint is complete: a directory with RocksDB files
-//! and no `FORMAT` is not a store.
+//! The file is written before a database is created and after a checkpoint is complete, so a directory with RocksDB
+//! files but no `FORMAT` is not a store.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -19,40 +19,40 @@ use crate::install::sync_dir;
 pub(crate) const CURRENT: u32 = 1;
 const FILE: &str = "FORMAT";
 const MAGIC: &str = "drover-store ";
-/// RocksDB's pointer to its manifest: present when there is a database.
+/// RocksDB's pointer to its manifest. Its presence means that a database exists.
 const DATABASE_MARK: &str = "CURRENT";
 
-/// What a directory holds.
+/// The contents of a directory.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Contents {
-    /// Nothing, or a store whose creation was cut short.
+    /// No store, or a store whose creation was interrupted.
     Nothing,
     /// A store this build can read.
     Store,
 }
 
-/// Judges a directory without opening the database.
+/// Checks a directory without opening the database.
 pub(crate) fn check(dir: &Path) -> Result<Contents, StoreError> {
-    let foreign = |message: &str| StoreError::NotAStore { path: dir.to_owned(), message: message.to_owned() };
+    let not_a_store = |message: &str| StoreError::NotAStore { path: dir.to_owned(), message: message.to_owned() };
     let has_database = dir.join(DATABASE_MARK).exists();
     let file = dir.join(FILE);
     match fs::read(&file) {
         Ok(bytes) => {
-            let found = parse(&bytes).ok_or_else(|| foreign("its FORMAT file is damaged"))?;
+            let found = parse(&bytes).ok_or_else(|| not_a_store("its FORMAT file is damaged"))?;
             check_version(dir, found)?;
             match has_database {
                 true => Ok(Contents::Store),
-                // Nothing was ever flushed if creation was cut short. With tables there was a database, and to create
-                // one over it would lose them without a word.
+                // An interrupted creation leaves no table files. If there are any, a database existed here, and
+                // creating a new one would silently lose them.
                 false if has_tables(dir)? => {
-                    let message = format!("{} holds tables, but its {DATABASE_MARK} file is missing", dir.display());
+                    let message = format!("{} has table files, but its {DATABASE_MARK} file is missing", dir.display());
                     Err(StoreError::Corruption { message })
                 }
                 false => Ok(Contents::Nothing),
             }
         }
         Err(e) if e.kind() == std::io::ErrorKind::NotFound && has_database => {
-            Err(foreign("its FORMAT file is missing"))
+            Err(not_a_store("its FORMAT file is missing"))
         }
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(Contents::Nothing),
         Err(e) => Err(StoreError::io("reading", &file, &e)),
@@ -69,18 +69,18 @@ fn has_tables(dir: &Path) -> Result<bool, StoreError> {
     Ok(false)
 }
 
-/// Refuses versions this build does not know.
+/// Rejects format versions that this build does not support.
 pub(crate) fn check_version(dir: &Path, found: u32) -> Result<(), StoreError> {
     match found {
         CURRENT => Ok(()),
         newer if newer > CURRENT => Err(StoreError::NewerFormat { path: dir.to_owned(), found: newer, known: CURRENT }),
         older => {
-            Err(StoreError::NotAStore { path: dir.to_owned(), message: format!("format {older} was never written") })
+            Err(StoreError::NotAStore { path: dir.to_owned(), message: format!("invalid format version {older}") })
         }
     }
 }
 
-/// Writes the file, durably.
+/// Durably writes the `FORMAT` file.
 pub(crate) fn write(dir: &Path) -> Result<(), StoreError> {
     let path = dir.join(FILE);
     let temporary = dir.join("FORMAT.tmp");
@@ -93,12 +93,12 @@ pub(crate) fn write(dir: &Path) -> Result<(), StoreError> {
     sync_dir(dir)
 }
 
-/// The content of the file that this build writes.
+/// Returns the contents of the `FORMAT` file that this build writes.
 pub(crate) fn current() -> String {
     format!("{MAGIC}{CURRENT}\n")
 }
 
-/// The version that a file names.
+/// Parses the version from the contents of a `FORMAT` file.
 pub(crate) fn parse(bytes: &[u8]) -> Option<u32> {
     std::str::from_utf8(bytes).ok()?.strip_prefix(MAGIC)?.strip_suffix('\n')?.parse().ok()
 }
@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_file_holds_golden_bytes_and_is_read_back() {
+    fn format_file_matches_golden_bytes() {
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(check(dir.path()), Ok(Contents::Nothing));
         write(dir.path()).unwrap();
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn newer_damaged_and_missing_files_are_told_apart() {
+    fn newer_damaged_and_missing_format_files_are_distinguished() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("CURRENT"), "x").unwrap();
         assert!(check(dir.path()).unwrap_err().to_string().contains("FORMAT file is missing"));

@@ -1,4 +1,4 @@
-//! What the fuzz targets run of this crate's private decoders. No part of the API.
+//! Fuzzing entry points for this crate's private decoders. Not part of the API.
 
 use std::ops::ControlFlow;
 
@@ -7,17 +7,17 @@ use drover_hlc::Timestamp;
 use drover_keys::{DataKey, End, Interval, JobId, KeyFamily, LogicalKey, ShardId};
 
 use crate::format;
-use crate::lock::show_lock;
+use crate::lock::visit_lock;
 use crate::record::{RecordKind, decode_record_key, record_key};
 use crate::row::{BadRow, RawRow, RowKind, with_shard, without_shard};
-use crate::scan::{RowName, split};
+use crate::scan::{RowPrefix, split};
 use crate::tracker::{decode_entry, encode_entry, tracker_key};
 use crate::value::Stored;
 
 /// Whether the bytes are the key of a record.
 ///
 /// # Panics
-/// If a key that was read is not written with the same bytes.
+/// If a decoded key does not re-encode to the same bytes.
 pub fn record(bytes: &[u8]) -> bool {
     let Ok((route_key, kind, name)) = decode_record_key(bytes) else { return false };
     let shard = bytes.first_chunk().map_or(0, |shard| u64::from_be_bytes(*shard));
@@ -25,7 +25,7 @@ pub fn record(bytes: &[u8]) -> bool {
     true
 }
 
-/// Keys of records.
+/// Seed inputs: record keys.
 pub fn records() -> Vec<Vec<u8>> {
     let key = |route_key: &[u8], name: &[u8]| record_key(ShardId(3), route_key, RecordKind::Idempotency, name);
     vec![key(b"a\0b", b"n\0"), key(b"", b"")]
@@ -36,7 +36,7 @@ pub fn store_format(bytes: &[u8]) -> bool {
     format::parse(bytes).is_some()
 }
 
-/// The `FORMAT` file that this build writes.
+/// Seed inputs: the `FORMAT` file that this build writes.
 pub fn store_formats() -> Vec<Vec<u8>> {
     vec![format::current().into_bytes()]
 }
@@ -44,48 +44,49 @@ pub fn store_formats() -> Vec<Vec<u8>> {
 /// Whether the bytes are the key of a stored version or of a lock.
 ///
 /// # Panics
-/// If scans find another route key in it than whoever reads the whole key, or an end of the route key's rows that is not behind it.
+/// If the scan decoder and the full key decoder disagree, or if the upper bound of the route key's rows does not sort
+/// after the key.
 pub fn stored_key(bytes: &[u8]) -> bool {
     let mut locked = None;
-    let shown = show_lock(bytes, Some(Bytes::new()), &mut |route_key, _| {
+    let visited = visit_lock(bytes, Some(Bytes::new()), &mut |route_key, _| {
         locked = Some(route_key);
         ControlFlow::Continue(())
     });
-    assert_eq!(shown.is_ok(), locked.is_some());
-    let whole = DataKey::decode(bytes);
+    assert_eq!(visited.is_ok(), locked.is_some());
+    let decoded = DataKey::decode(bytes);
     let Ok((prefix, commit_ts)) = split(bytes) else {
-        assert!(whole.is_err());
+        assert!(decoded.is_err());
         return locked.is_some();
     };
-    match RowName::decode(prefix) {
+    match RowPrefix::decode(prefix) {
         Ok(name) => {
             assert!(*name.route_end(prefix) > *prefix);
-            if let Ok(whole) = whole {
-                assert_eq!((&name.route_key[..], commit_ts.raw()), (&whole.key.route_key[..], whole.commit_ts));
+            if let Ok(decoded) = decoded {
+                assert_eq!((&name.route_key[..], commit_ts.raw()), (&decoded.key.route_key[..], decoded.commit_ts));
             }
             true
         }
         Err(_) => {
-            assert!(whole.is_err());
+            assert!(decoded.is_err());
             locked.is_some()
         }
     }
 }
 
-/// Keys of versions and of locks.
+/// Seed inputs: version and lock keys.
 pub fn stored_keys() -> Vec<Vec<u8>> {
     let row = LogicalKey { route_key: "k".into(), family: KeyFamily(2), suffix: "s\0".into() };
     let key = |key| DataKey { shard: ShardId(3), key, commit_ts: 9 }.encode();
     let plain = key(LogicalKey::plain("a\0b"));
-    // A lock stands under shard and route key alone.
+    // The lock decoder only needs the shard and the route key.
     let lock = b"\0\0\0\0\0\0\0\x03a\0\xffb\0\x01".to_vec();
     vec![plain, key(row), lock]
 }
 
-/// Whether the bytes are an entry of a tracker: its key of 24 bytes, and its value.
+/// Whether the bytes are a tracker entry: a 24-byte key followed by its value.
 ///
 /// # Panics
-/// If an entry that was read is not written with the same bytes.
+/// If a decoded entry does not re-encode to the same bytes.
 pub fn tracker_row(bytes: &[u8]) -> bool {
     let (key, value) = bytes.split_at(bytes.len().min(24));
     let Ok((number, kind, row)) = decode_entry(key, value) else { return false };
@@ -95,18 +96,18 @@ pub fn tracker_row(bytes: &[u8]) -> bool {
     true
 }
 
-/// Entries of trackers.
+/// Seed inputs: tracker entries.
 pub fn tracker_rows() -> Vec<Vec<u8>> {
     let entry =
         |number, kind, row: &[u8]| [&tracker_key(ShardId(1), JobId(2), number)[..], &encode_entry(kind, row)].concat();
     vec![entry(0, RowKind::Version, b"a\0\x01"), entry(u64::MAX - 1, RowKind::Record, b"")]
 }
 
-/// Whether the bytes are a row as it travels from store to store: `kind (1) | length of the key (2, BE) | key | value`, without a
-/// value if the highest bit of the kind is set. The key is also read as the cursor at which a copy goes on.
+/// Whether the bytes are an exported row: `kind (1) | key length (2, BE) | key | value`. The row has no value if the
+/// top bit of the kind is set. Also decodes the key as a copy cursor.
 ///
 /// # Panics
-/// If a key that was read is not written with the same bytes, or the interval decides more than whether the row is in it.
+/// If a decoded key does not re-encode to the same bytes, or if the interval affects anything but the bounds check.
 pub fn copied_row(bytes: &[u8]) -> bool {
     let Some((row, interval)) = parse_row(bytes) else { return false };
     let physical = with_shard(ShardId(0), &row.key);
@@ -115,13 +116,13 @@ pub fn copied_row(bytes: &[u8]) -> bool {
     let route_key = match (&checked, row.kind) {
         (Err(_), _) => None,
         (Ok(commit_ts), RowKind::Version) => {
-            let key = DataKey::decode(&physical).expect("it was just read");
+            let key = DataKey::decode(&physical).expect("the row passed validation");
             assert_eq!(key.encode(), physical);
             assert_eq!((commit_ts.map(Timestamp::raw), cursor.is_ok()), (Some(key.commit_ts), true));
             Some(key.key.route_key)
         }
         (Ok(commit_ts), RowKind::Record) => {
-            let (route_key, kind, name) = decode_record_key(&physical).expect("it was just read");
+            let (route_key, kind, name) = decode_record_key(&physical).expect("the row passed validation");
             assert_eq!((record_key(ShardId(0), &route_key, kind, name), *commit_ts), (physical.clone(), None));
             Some(route_key.into())
         }
@@ -141,10 +142,10 @@ fn parse_row(bytes: &[u8]) -> Option<(RawRow, Interval)> {
     let (key, value) = rest.split_at_checked(usize::from(u16::from_be_bytes(*length)))?;
     let value = (tag & 0x80 == 0).then(|| Bytes::copy_from_slice(value));
     let row = RawRow { kind: RowKind::from_tag(tag & 0x7f)?, key: Bytes::copy_from_slice(key), value };
-    Some((row, Interval::new("b", End::Key("d".into())).expect("its bounds are in order")))
+    Some((row, Interval::new("b", End::Key("d".into())).expect("the bounds are in order")))
 }
 
-/// Rows that travel.
+/// Seed inputs: exported rows.
 pub fn copied_rows() -> Vec<Vec<u8>> {
     let row = |tag: u8, physical: Vec<u8>, value: &[u8]| {
         let key = without_shard(&physical);

@@ -1,15 +1,16 @@
-//! Garbage collection of versions, as a filter on what compactions write.
+//! Garbage collection of old versions, implemented as a compaction filter.
 //!
 //! # Invariants
 //!
-//! - A rule acts only when a flush that began after [`GcState::publish`] has ended: a crash can then no longer forget the
-//!   safe point, and replay never judges against a lower one (a replayed entry would miss what was collected).
-//! - A pin acts at once.
-//! - A compaction may see only some of a key's versions. What it sees as newest at or below the safe point stays, be it a tombstone:
-//!   an older value would come back to life that lies elsewhere. See `sweep` for those. If it has expired by then, a tombstone takes its
-//!   place: that says the same in fewer bytes.
-//! - RocksDB asks the filter without regard to its own snapshots. Readers compare their timestamp with the safe point
-//!   again after they have read.
+//! - A rule takes effect only once a flush that started after [`GcState::publish`] has completed. A crash can then no
+//!   longer lose the safe point, so replay never evaluates an entry against a lower one and misses collected versions.
+//! - A pin takes effect immediately.
+//! - A compaction may see only some of a key's versions. It keeps the newest one it sees at or below the safe point,
+//!   even a tombstone, because dropping it could resurrect an older value in another file. `sweep` removes such
+//!   tombstones. If that version has expired by the safe point, the filter replaces it with a tombstone, which is
+//!   equivalent and smaller.
+//! - RocksDB ignores its own snapshots when it runs the filter. Readers must therefore check their timestamp against
+//!   the safe point again after reading.
 
 use std::ffi::CStr;
 use std::sync::Arc;
@@ -26,20 +27,21 @@ use crate::bounds::PhysicalRange;
 use crate::retention::{Rank, Ranker, SafePoints};
 use crate::value::{ABSENT, is_absent_at};
 
-/// What may be collected in one interval of one shard.
+/// The garbage collection rule for one interval of one shard.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GcRule {
     /// Physical keyspace.
     pub shard: ShardId,
     /// Interval of route keys.
     pub interval: Interval,
-    /// No read below it is permitted any more. As applied, that is: part of a committed batch.
+    /// Reads below this timestamp are no longer permitted. Must come from a committed batch.
     pub safe_point: Timestamp,
-    /// Nothing at all may be collected.
+    /// Whether garbage collection is suspended for this interval.
     pub pinned: bool,
 }
 
-/// The whole set of rules. Rows outside every rule are never collected. Intervals of one shard are disjoint.
+/// A store's complete set of rules. Rows outside every rule are never collected. Intervals within a shard must be
+/// disjoint.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct GcRules(pub Vec<GcRule>);
 
@@ -49,17 +51,17 @@ impl GcRules {
     }
 }
 
-/// The rules of one store.
+/// The published and active rules of one store.
 #[derive(Debug, Default)]
 pub(crate) struct GcState {
-    /// As last published.
+    /// The most recently published rules.
     latest: ArcSwap<SafePoints>,
-    /// As of the last flush.
+    /// The rules as of the last flush.
     active: ArcSwap<SafePoints>,
 }
 
 impl GcState {
-    /// Takes new rules. `durable`: whether what they follow from is on disk already.
+    /// Publishes new rules. `durable` means that the state they derive from is already on disk.
     pub fn publish(&self, rules: &GcRules, durable: bool) {
         let points = Arc::new(rules.safe_points());
         if durable {
@@ -68,55 +70,56 @@ impl GcState {
         self.latest.store(points);
     }
 
-    /// What a flush that begins now will make durable; pass it to [`GcState::activate`] when it has ended.
+    /// Returns the rules that a flush starting now will make durable. Pass them to [`GcState::activate`] after the
+    /// flush.
     pub fn latest(&self) -> Arc<SafePoints> {
         self.latest.load_full()
     }
 
-    /// The rules that act now.
-    pub fn acting(&self) -> Acting {
-        Acting { active: self.active.load_full(), latest: self.latest.load_full() }
+    /// Returns the rules currently in effect.
+    pub fn effective(&self) -> EffectiveRules {
+        EffectiveRules { active: self.active.load_full(), latest: self.latest.load_full() }
     }
 
-    /// Whether the rules that were published last do not act yet.
+    /// Whether the most recently published rules are not yet in effect.
     pub fn awaits_flush(&self) -> bool {
         !Arc::ptr_eq(&self.active.load(), &self.latest.load())
     }
 
-    /// Lets rules act.
+    /// Puts rules into effect.
     pub fn activate(&self, points: Arc<SafePoints>) {
         self.active.store(points);
     }
 }
 
-/// Up to where versions may be removed that a compaction, or a sweep, sees from now on.
-pub(crate) struct Acting {
+/// The safe points that a compaction or sweep starting now may use.
+pub(crate) struct EffectiveRules {
     active: Arc<SafePoints>,
     latest: Arc<SafePoints>,
 }
 
-impl Acting {
+impl EffectiveRules {
     /// The safe point of the rows whose keys start with `prefix`.
     pub fn of(&self, prefix: &[u8]) -> Option<Timestamp> {
-        // Lower of the two: a pin, or an interval that went away, shows in the newer rules first.
+        // Take the lower of the two, because a pin or a removed interval appears in the latest rules first.
         match guards::on(Guard::PinsAtOnce) {
             true => Some(self.active.of(prefix)?.min(self.latest.of(prefix)?)),
             false => self.active.of(prefix),
         }
     }
 
-    /// None is above it.
+    /// Returns an upper bound on all effective safe points.
     pub fn highest(&self) -> Option<Timestamp> {
         self.active.highest()
     }
 
-    /// What they are of. While that stays the same, rows without a safe point stay without one.
+    /// Returns the ranges that have safe points. While these stay the same, no other row gains a safe point.
     pub fn ranges(&self) -> Vec<PhysicalRange> {
         self.active.ranges().chain(self.latest.ranges()).cloned().collect()
     }
 }
 
-/// Makes one filter per compaction.
+/// Creates one filter per compaction.
 pub(crate) struct GcFilterFactory {
     state: Arc<GcState>,
 }
@@ -133,7 +136,7 @@ impl CompactionFilterFactory for GcFilterFactory {
     type Filter = GcFilter;
 
     fn create(&mut self, _context: CompactionFilterContext) -> GcFilter {
-        GcFilter { rules: self.state.acting(), ranker: Ranker::default() }
+        GcFilter { rules: self.state.effective(), ranker: Ranker::default() }
     }
 
     fn name(&self) -> &CStr {
@@ -141,15 +144,15 @@ impl CompactionFilterFactory for GcFilterFactory {
     }
 }
 
-/// Judges the rows of one compaction, in key order.
+/// Filters the rows of one compaction, in key order.
 pub(crate) struct GcFilter {
-    rules: Acting,
+    rules: EffectiveRules,
     ranker: Ranker,
 }
 
 impl GcFilter {
-    fn judge(&mut self, key: &[u8], value: &[u8]) -> CompactionDecision {
-        // Rows that cannot be read are for readers to complain about.
+    fn decide(&mut self, key: &[u8], value: &[u8]) -> CompactionDecision {
+        // Keep undecodable rows, so that readers report them.
         let Ok((prefix, raw)) = split_versioned_key(key) else { return CompactionDecision::Keep };
         match self.ranker.rank(prefix, Timestamp::from_raw(raw), |prefix| self.rules.of(prefix)) {
             Rank::Superseded => CompactionDecision::Remove,
@@ -163,7 +166,7 @@ impl GcFilter {
 
 impl CompactionFilter for GcFilter {
     fn filter(&mut self, _level: u32, key: &[u8], value: &[u8]) -> CompactionDecision {
-        self.judge(key, value)
+        self.decide(key, value)
     }
 
     fn name(&self) -> &CStr {
@@ -209,7 +212,7 @@ mod tests {
     }
 
     fn compacted(mut filter: GcFilter, rows: &Rows) -> Rows {
-        let left = |(key, stored): (&Vec<u8>, &Stored)| match filter.judge(key, &stored.encode()) {
+        let left = |(key, stored): (&Vec<u8>, &Stored)| match filter.decide(key, &stored.encode()) {
             CompactionDecision::Keep => Some((key.clone(), stored.clone())),
             CompactionDecision::Remove => None,
             CompactionDecision::Change(to) => Some((key.clone(), Stored::decode(to).unwrap())),
@@ -217,14 +220,14 @@ mod tests {
         rows.iter().filter_map(left).collect()
     }
 
-    /// The version a read at `at` answers with; `None` for a tombstone, for what has expired and for nothing alike.
+    /// Returns the key of the version that a read at `at` sees, or `None` if it is deleted, expired or missing.
     fn read(rows: &Rows, key: u8, at: u64) -> Option<Vec<u8>> {
         let (found, stored) = rows.range(row(key, at)..=row(key, 0)).next()?;
         (!stored.is_absent_at(Timestamp::from_raw(at))).then(|| found.clone())
     }
 
     #[test]
-    fn a_rule_acts_after_a_flush_that_began_after_it_and_a_pin_at_once() {
+    fn rules_apply_after_the_next_flush_and_pins_apply_immediately() {
         let state = Arc::new(GcState::default());
         let rows = Rows::from([(row(1, 1), put(None)), (row(1, 2), put(None))]);
         let left = |state: &Arc<GcState>| compacted(filter(state), &rows).len();
@@ -244,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_hide_something_older_stays() {
+    fn compaction_keeps_tombstones_that_may_hide_older_versions() {
         let state = Arc::new(GcState::default());
         state.publish(&rules(9, false), true);
         for gone in [Stored::Tombstone, put(Some(9))] {
@@ -255,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_has_expired_gives_its_bytes_back() {
+    fn compaction_replaces_expired_values_with_tombstones() {
         let state = Arc::new(GcState::default());
         state.publish(&rules(9, false), true);
         let rows = Rows::from([(row(1, 10), put(Some(11))), (row(2, 5), put(Some(9))), (row(3, 5), put(Some(10)))]);
@@ -300,7 +303,7 @@ mod tests {
         fn arbitrary_rows_never_panic(key: Vec<u8>, value: Vec<u8>) {
             let state = Arc::new(GcState::default());
             state.publish(&rules(u64::MAX, false), true);
-            filter(&state).judge(&key, &value);
+            filter(&state).decide(&key, &value);
         }
     }
 }

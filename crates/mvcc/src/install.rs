@@ -1,12 +1,13 @@
-//! Replacing and removing whole stores, so that a crash at any point leaves the old store or the new one.
+//! Atomic replacement and removal of stores. A crash at any point leaves either the old store or the new one.
 //!
 //! ```text
 //! replace:  LIVE -> LIVE.old;  CHECKPOINT -> LIVE;  remove LIVE.old
 //! remove:   LIVE -> LIVE.gone; remove LIVE.gone
 //! ```
 //!
-//! Each arrow is a rename followed by an fsync of the parent. [`recover`] runs before every other operation on a
-//! directory: `LIVE.old` without `LIVE` means that the new store never arrived, and the old one comes back.
+//! Each arrow is a rename followed by an fsync of the parent directory. [`recover`] runs before any other operation on
+//! a directory. If it finds `LIVE.old` without `LIVE`, the new store was never moved into place, so it restores the old
+//! one.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -14,18 +15,18 @@ use std::path::{Path, PathBuf};
 use crate::error::StoreError;
 use crate::format;
 
-/// A point between two durable steps of [`replace`], where a crash can cut it short.
+/// A point between two durable steps at which a crash can interrupt [`replace`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Step {
     /// The checkpoint's files are on disk.
     Synced,
-    /// The old store has its other name; there is no store under the live name.
+    /// The old store has been renamed, and no store has the live name.
     OldAside,
     /// The new store has the live name.
     NewInPlace,
 }
 
-/// Completes what a crash cut short.
+/// Completes or rolls back an operation that a crash interrupted.
 pub(crate) fn recover(live: &Path) -> Result<(), StoreError> {
     remove_tree(&sibling(live, "gone"))?;
     let old = sibling(live, "old");
@@ -35,7 +36,7 @@ pub(crate) fn recover(live: &Path) -> Result<(), StoreError> {
     if exists(live)? { remove_tree(&old) } else { rename(&old, live) }
 }
 
-/// Puts `checkpoint` in the place of `live`. `reached` is told of each step, and may cut the work short there.
+/// Replaces `live` with `checkpoint`. Calls `reached` after each step and stops if it returns an error.
 pub(crate) fn replace(
     checkpoint: &Path,
     live: &Path,
@@ -43,7 +44,7 @@ pub(crate) fn replace(
 ) -> Result<(), StoreError> {
     recover(live)?;
     if format::check(checkpoint)? == format::Contents::Nothing {
-        let message = "it holds no database".to_owned();
+        let message = "the directory contains no database".to_owned();
         return Err(StoreError::NotAStore { path: checkpoint.to_owned(), message });
     }
     sync_tree(checkpoint)?;
@@ -69,12 +70,12 @@ pub(crate) fn remove(live: &Path) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Makes the names in `dir` durable.
+/// Makes the directory entries of `dir` durable.
 pub(crate) fn sync_dir(dir: &Path) -> Result<(), StoreError> {
     File::open(dir).and_then(|d| d.sync_all()).map_err(|e| StoreError::io("syncing", dir, &e))
 }
 
-/// The directory a path lies in.
+/// Returns the directory that contains `path`.
 pub(crate) fn parent(path: &Path) -> &Path {
     match path.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => parent,
@@ -90,7 +91,7 @@ fn sibling(live: &Path, suffix: &str) -> PathBuf {
 }
 
 fn exists(path: &Path) -> Result<bool, StoreError> {
-    path.try_exists().map_err(|e| StoreError::io("looking at", path, &e))
+    path.try_exists().map_err(|e| StoreError::io("checking", path, &e))
 }
 
 fn rename(from: &Path, to: &Path) -> Result<(), StoreError> {
@@ -123,7 +124,7 @@ fn sync_tree(dir: &Path) -> Result<(), StoreError> {
 mod tests {
     use super::*;
 
-    /// A directory that passes for a store, with `name` in it.
+    /// Creates a fake store labelled with `name`.
     fn store(path: &Path, name: &str) {
         fs::create_dir(path).unwrap();
         fs::write(path.join("CURRENT"), name).unwrap();
@@ -142,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replacement_cut_short_anywhere_recovers_to_the_old_store_or_the_new_one() {
+    fn interrupted_replacement_recovers_to_the_old_or_new_store() {
         let table = [(Step::Synced, "old"), (Step::OldAside, "old"), (Step::NewInPlace, "new")];
         for (stop, expect) in table {
             let root = tempfile::tempdir().unwrap();
@@ -154,7 +155,7 @@ mod tests {
             assert_eq!(got, Err(crash), "{stop:?}");
             recover(&live).unwrap();
             assert_eq!(name_of(&live).as_deref(), Some(expect), "{stop:?}");
-            // And it can be done again, or is done.
+            // An incomplete replacement can be retried.
             if expect == "old" {
                 replace(&checkpoint, &live, |_| Ok(())).unwrap();
             }
@@ -164,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_that_is_no_store_replaces_nothing() {
+    fn invalid_checkpoint_does_not_replace_the_store() {
         let root = tempfile::tempdir().unwrap();
         let (live, checkpoint) = (root.path().join("live"), root.path().join("received"));
         store(&live, "old");
@@ -174,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_removal_cut_short_does_not_bring_the_store_back() {
+    fn interrupted_removal_does_not_restore_the_store() {
         let root = tempfile::tempdir().unwrap();
         let live = root.path().join("live");
         store(&root.path().join("live.gone"), "old");

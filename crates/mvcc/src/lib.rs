@@ -1,38 +1,38 @@
-//! The state of one group replica on disk: versions of rows, locks, records and control state, in one RocksDB.
+//! Multi-version storage for one group replica: row versions, locks, records and control state in one RocksDB database.
 //!
 //! # Model
 //!
-//! A [`StoreEnv`] holds what the stores of a node share (block cache, memtable budget, threads). [`StoreEnv::open`] gives
-//! the [`GroupStore`] of one group. The state machine writes through a [`Batch`], one at a time, which sees its own
-//! writes and is written as a whole together with the applied log id. Readers take a [`StoreSnapshot`].
+//! A [`StoreEnv`] holds the resources that a node's stores share: block cache, memtable budget and threads.
+//! [`StoreEnv::open`] returns one group's [`GroupStore`]. The state machine writes through one [`Batch`] at a time. A
+//! batch sees its own writes and commits atomically with the applied log id. Readers take a [`StoreSnapshot`].
 //!
 //! # Formats
 //!
-//! Five column families, each keyed by shard first except the control state:
+//! There are five column families. Keys start with the shard in all but `meta`, which holds the control state:
 //!
 //! ```text
 //! data     drover_keys::DataKey                                   value header, expiry, bytes (see `value`)
 //! locks    shard | memcomparable(route_key) | family | suffix'    opaque
 //! records  shard | memcomparable(route_key) | kind | name         opaque
 //! meta     one tag byte                                           store format, applied state, group state, catalog
-//! tracker  shard | job | number                                   row of a moving interval that was written meanwhile
+//! tracker  shard | job | number                                   key of a row written during a move
 //! ```
 //!
-//! Beside them lies a file `FORMAT`. The design record is `docs/design/0001-storage-format.md`.
+//! A `FORMAT` file in the same directory holds the format version. See `docs/design/0001-storage-format.md`.
 //!
 //! # Invariants
 //!
-//! - There is no write-ahead log here. A crash, and closing, forgets what came after some atomic flush: all of it, over
-//!   all families, applied state included. The Raft log is replayed from there, and may be purged only behind
+//! - The store has no write-ahead log. A crash or close reverts all column families, including the applied state, to
+//!   the same atomic flush. The replica replays the Raft log from there, so it may only purge the log up to
 //!   [`GroupStore::durable_applied_state`].
-//! - Garbage collection uses safe points that a crash cannot forget, and removes nothing that a read at or above them, or
-//!   the digest, could tell (see `gc`).
-//! - Every block is checked against its checksum when it is read. Bad bytes are a [`StoreError::Corruption`], never a
-//!   panic and never a wrong answer.
-//! - Control state has families of its own: no key of a user reaches it, whatever its bytes.
+//! - Garbage collection only uses durable safe points. It never changes the digest or the result of a read at or above
+//!   the safe point (see `gc`).
+//! - Every block's checksum is verified when the block is read. Corrupt data causes a [`StoreError::Corruption`], never
+//!   a panic or a wrong result.
+//! - Control state has its own column families, so no user key can collide with it.
 //!
-//! Knows nothing of ownership, clocks, Raft, protobuf or the network; what it stores for the state machine is opaque
-//! bytes. Expiry is stored here and judged by callers.
+//! This crate knows nothing about ownership, clocks, Raft, protobuf or the network, and treats the state machine's data
+//! as opaque bytes. It stores expiry timestamps, but callers evaluate them on reads.
 
 mod batch;
 mod bounds;
@@ -69,16 +69,35 @@ pub use checkpoint::{CheckpointInfo, inspect_checkpoint};
 pub use digest::{Digest, DigestScope};
 pub use env::{StoreEnv, StoreEnvOptions};
 pub use error::StoreError;
-pub use export::{ExportBudget, Portion, Summing, TrackedPortion};
+pub use export::{ChecksumScan, ExportBudget, ExportChunk, TrackedChunk};
 pub use gc::{GcRule, GcRules};
 pub use lock::LockVisit;
 pub use marks::{CopyMark, CopyMarks};
 pub use meta::MetaKey;
-pub use record::{RecordKind, RecordPlace, RecordRow};
-pub use row::{BadRow, RawRow, RowKind, RowSum};
+pub use record::{RecordKind, RecordPosition, RecordRow};
+pub use row::{BadRow, RawRow, RowChecksum, RowKind};
 pub use snapshot::StoreSnapshot;
 pub use stats::{IntervalSize, StoreStats};
 pub use store::GroupStore;
-pub use sweep::Swept;
+pub use sweep::SweepProgress;
 pub use tracker::Tracking;
 pub use value::Stored;
+
+// Name in release 0.2.
+#[doc(hidden)]
+pub use export::ExportChunk as Portion;
+// Name in release 0.2.
+#[doc(hidden)]
+pub use export::TrackedChunk as TrackedPortion;
+// Name in release 0.2.
+#[doc(hidden)]
+pub use export::ChecksumScan as Summing;
+// Name in release 0.2.
+#[doc(hidden)]
+pub use row::RowChecksum as RowSum;
+// Name in release 0.2.
+#[doc(hidden)]
+pub use record::RecordPosition as RecordPlace;
+// Name in release 0.2.
+#[doc(hidden)]
+pub use sweep::SweepProgress as Swept;

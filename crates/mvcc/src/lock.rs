@@ -1,4 +1,4 @@
-//! Rows of the locks family, as scans give them.
+//! Decodes rows of the locks column family for scans.
 
 use std::ops::ControlFlow;
 
@@ -10,11 +10,11 @@ use crate::error::StoreError;
 
 const SHARD_BYTES: usize = 8;
 
-/// Is shown route key and content of a lock.
+/// A visitor that receives each lock's route key and value.
 pub type LockVisit<'a> = dyn FnMut(Bytes, Bytes) -> ControlFlow<()> + 'a;
 
-/// Shows the lock stored under `key`; what was deleted is passed over.
-pub(crate) fn show_lock(
+/// Passes the lock stored under `key` to `visit`, unless the lock is deleted.
+pub(crate) fn visit_lock(
     key: &[u8],
     lock: Option<Bytes>,
     visit: &mut LockVisit<'_>,

@@ -1,23 +1,24 @@
-//! How far the list of what was written meanwhile has come with a copy already.
+//! Copy marks record which tracker entries the initial copy of a range already includes.
 //!
-//! Whoever copies the rows of a range in the order of their keys reads each as it is by then: with all that was written until that
-//! moment, although the list names that as well. So nothing of it has to come again which the list had named before.
+//! The copy proceeds in key order, and each chunk reflects all writes up to the moment it was read. The tracker lists
+//! those writes too. A tracker entry that predates the read of its row's chunk therefore need not be copied again.
 
 use bytes::Bytes;
 
 use crate::row::RowKind;
 
-/// Most marks of one kind of row. Beyond that each stands for twice as many parts, and covers a little less.
-const MOST: usize = 256;
-/// Most bytes of their keys: they go with every request for what is listed.
-const MOST_BYTES: usize = 64 << 10;
+/// Maximum number of marks per row kind. Above it, adjacent marks are merged in pairs, which covers slightly fewer
+/// entries.
+const MAX_MARKS: usize = 256;
+/// Maximum total size of the marks' keys. Every request for tracked rows carries the marks.
+const MAX_KEY_BYTES: usize = 64 << 10;
 
-/// A part of a copy, which begins where the one before it ends.
+/// A copied key span, which starts where the previous one ends.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CopyMark {
-    /// Its last row, without its shard; `None`: the last one that there is.
+    /// The span's last key, without the shard prefix. `None` means the end of the interval.
     pub to: Option<Bytes>,
-    /// Rows that the source had listed when this part was read.
+    /// Number of entries in the source's tracker when the span was read.
     pub listed: u64,
 }
 
@@ -27,76 +28,76 @@ impl CopyMark {
     }
 }
 
-/// A mark, and how many parts it stands for.
-type Joined = (CopyMark, u32);
+/// A mark and the number of spans merged into it.
+type MergedMark = (CopyMark, u32);
 
-/// The parts of a copy, for each kind of row in the order of keys. Where nothing is known, nothing is covered.
+/// The copied spans of each row kind, in key order. Rows outside all spans are not covered.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CopyMarks {
-    versions: Vec<Joined>,
-    records: Vec<Joined>,
+    versions: Vec<MergedMark>,
+    records: Vec<MergedMark>,
 }
 
-fn is_too_much(marks: &[Joined]) -> bool {
+fn exceeds_limits(marks: &[MergedMark]) -> bool {
     let bytes = marks.iter().map(|(mark, _)| mark.to.as_ref().map_or(0, Bytes::len)).sum::<usize>();
-    marks.len() > MOST || (marks.len() > 1 && bytes > MOST_BYTES)
+    marks.len() > MAX_MARKS || (marks.len() > 1 && bytes > MAX_KEY_BYTES)
 }
 
-/// A key as it comes is a part of a whole portion, and would keep all of that in memory.
-fn own(key: &Bytes) -> Bytes {
+/// Copies a key. The original is a slice of a chunk's buffer and would keep the whole chunk in memory.
+fn detach(key: &Bytes) -> Bytes {
     Bytes::copy_from_slice(key)
 }
 
-/// One mark for two parts that follow each other.
-fn joined((one, parts): &Joined, (other, more): &Joined) -> Joined {
-    (CopyMark { to: other.to.clone(), listed: one.listed.min(other.listed) }, parts + more)
+/// Merges two adjacent marks.
+fn merge((one, spans): &MergedMark, (other, other_spans): &MergedMark) -> MergedMark {
+    (CopyMark { to: other.to.clone(), listed: one.listed.min(other.listed) }, spans + other_spans)
 }
 
 impl CopyMarks {
-    /// Those of one kind.
+    /// Returns the marks for one row kind.
     pub fn of(&self, kind: RowKind) -> impl DoubleEndedIterator<Item = &CopyMark> {
         self.all(kind).iter().map(|(mark, _)| mark)
     }
 
-    fn all(&self, kind: RowKind) -> &[Joined] {
+    fn all(&self, kind: RowKind) -> &[MergedMark] {
         match kind {
             RowKind::Version => &self.versions,
             RowKind::Record => &self.records,
         }
     }
 
-    fn all_mut(&mut self, kind: RowKind) -> &mut Vec<Joined> {
+    fn all_mut(&mut self, kind: RowKind) -> &mut Vec<MergedMark> {
         match kind {
             RowKind::Version => &mut self.versions,
             RowKind::Record => &mut self.records,
         }
     }
 
-    /// The rows behind `from` were copied up to a mark. What lies between the last mark and `from` was copied by somebody else, who may
-    /// have read it at any time.
+    /// Records that the rows after `from` were copied up to `mark`. Any gap between the last mark and `from` was copied
+    /// by another driver at an unknown time, so it covers no entries.
     pub fn copied(&mut self, kind: RowKind, from: &Bytes, mark: CopyMark) {
-        let mark = CopyMark { to: mark.to.as_ref().map(own), ..mark };
+        let mark = CopyMark { to: mark.to.as_ref().map(detach), ..mark };
         let marks = self.all_mut(kind);
         marks.retain(|(known, _)| known.to.as_ref().is_some_and(|to| to <= from));
-        let ends_there = marks.last().map_or(from.is_empty(), |(last, _)| last.to.as_ref() == Some(from));
-        if !ends_there {
-            marks.push((CopyMark { to: Some(own(from)), listed: 0 }, 1));
+        let contiguous = marks.last().map_or(from.is_empty(), |(last, _)| last.to.as_ref() == Some(from));
+        if !contiguous {
+            marks.push((CopyMark { to: Some(detach(from)), listed: 0 }, 1));
         }
-        let most = marks.iter().map(|(_, parts)| *parts).max().unwrap_or(1);
-        match marks.last_mut().filter(|(_, parts)| *parts < most) {
-            Some(last) => *last = joined(last, &(mark, 1)),
+        let max_spans = marks.iter().map(|(_, spans)| *spans).max().unwrap_or(1);
+        match marks.last_mut().filter(|(_, spans)| *spans < max_spans) {
+            Some(last) => *last = merge(last, &(mark, 1)),
             None => marks.push((mark, 1)),
         }
-        while is_too_much(marks) {
+        while exceeds_limits(marks) {
             let pairs = marks.chunks(2).map(|pair| match pair {
-                [one, other] => joined(one, other),
+                [one, other] => merge(one, other),
                 _ => pair[0].clone(),
             });
             *marks = pairs.collect();
         }
     }
 
-    /// Whether the copy has what entry `number` of the list stands for, which names this row.
+    /// Whether the copy already includes the write to `row` that tracker entry `number` records.
     pub fn cover(&self, kind: RowKind, row: &[u8], number: u64) -> bool {
         let marks = self.all(kind);
         let at = marks.partition_point(|(mark, _)| !mark.reaches(row));
@@ -113,13 +114,13 @@ mod tests {
     }
 
     #[test]
-    fn what_was_listed_before_a_part_was_read_has_come_with_it() {
+    fn marks_cover_entries_tracked_before_the_span_was_read() {
         let mut marks = CopyMarks::default();
         assert!(!marks.cover(RowKind::Version, b"a", 0), "nothing was copied");
         marks.copied(RowKind::Version, &"".into(), mark(Some("f"), 0));
         marks.copied(RowKind::Version, &"f".into(), mark(Some("m"), 7));
         marks.copied(RowKind::Version, &"m".into(), mark(None, 9));
-        // Row, number of the entry, whether it has come.
+        // Row, entry number, and whether the entry is covered.
         let table = [
             ("a", 0, false),
             ("f", 0, false),
@@ -133,12 +134,12 @@ mod tests {
         ];
         for (row, number, expect) in table {
             assert_eq!(marks.cover(RowKind::Version, row.as_bytes(), number), expect, "{row} {number}");
-            assert!(!marks.cover(RowKind::Record, row.as_bytes(), number), "of records nothing was copied");
+            assert!(!marks.cover(RowKind::Record, row.as_bytes(), number), "no records were copied");
         }
     }
 
     #[test]
-    fn what_somebody_else_has_copied_is_not_covered_and_what_is_copied_again_counts_anew() {
+    fn unmarked_spans_are_not_covered_and_recopying_replaces_marks() {
         let mut marks = CopyMarks::default();
         marks.copied(RowKind::Record, &"d".into(), mark(Some("h"), 5));
         marks.copied(RowKind::Record, &"k".into(), mark(Some("p"), 8));
@@ -152,43 +153,43 @@ mod tests {
     }
 
     #[test]
-    fn marks_keep_nothing_of_the_portions_that_they_are_of() {
-        let (mut marks, portion) = (CopyMarks::default(), Bytes::from(vec![7; 1 << 10]));
-        marks.copied(RowKind::Version, &portion.slice(..3), CopyMark { to: Some(portion.slice(..8)), listed: 1 });
+    fn marks_do_not_retain_chunk_buffers() {
+        let (mut marks, chunk) = (CopyMarks::default(), Bytes::from(vec![7; 1 << 10]));
+        marks.copied(RowKind::Version, &chunk.slice(..3), CopyMark { to: Some(chunk.slice(..8)), listed: 1 });
         assert_eq!(marks.of(RowKind::Version).count(), 2);
-        assert!(portion.is_unique());
+        assert!(chunk.is_unique());
     }
 
     #[test]
-    fn marks_of_long_keys_are_fewer() {
+    fn marks_with_long_keys_stay_within_the_byte_limit() {
         let (mut marks, mut from) = (CopyMarks::default(), Bytes::new());
         for n in 1..=200u8 {
             let to = Bytes::from(vec![n; 4 << 10]);
             marks.copied(RowKind::Record, &from, CopyMark { to: Some(to.clone()), listed: n.into() });
             from = to;
             let bytes = marks.of(RowKind::Record).filter_map(|mark| Some(mark.to.as_ref()?.len())).sum::<usize>();
-            assert!(bytes <= MOST_BYTES, "{bytes} after {n}");
+            assert!(bytes <= MAX_KEY_BYTES, "{bytes} after {n}");
         }
         assert!(marks.cover(RowKind::Record, &[190; 9], 100) && !marks.cover(RowKind::Record, &[190; 9], 190));
-        let one = CopyMark { to: Some(vec![201; MOST_BYTES + 1].into()), listed: 1 };
+        let one = CopyMark { to: Some(vec![201; MAX_KEY_BYTES + 1].into()), listed: 1 };
         marks.copied(RowKind::Record, &from, one);
         assert_eq!(marks.of(RowKind::Record).count(), 1);
     }
 
     #[test]
-    fn many_parts_become_fewer_that_cover_no_more() {
+    fn merging_marks_never_increases_coverage() {
         let (mut marks, mut from) = (CopyMarks::default(), Bytes::new());
         let row = |n: u64| Bytes::copy_from_slice(&n.to_be_bytes());
         for n in 1..=10_000 {
             marks.copied(RowKind::Version, &from, CopyMark { to: Some(row(n)), listed: n });
             from = row(n);
         }
-        assert!(marks.of(RowKind::Version).count() <= MOST);
+        assert!(marks.of(RowKind::Version).count() <= MAX_MARKS);
         let covered = |n: u64, number| marks.cover(RowKind::Version, &row(n), number);
-        assert!((1..=10_000).all(|n| !covered(n, n)), "what was listed later has not come");
+        assert!((1..=10_000).all(|n| !covered(n, n)), "later entries must not be covered");
         assert!(
             (1..=10_000).filter(|n| covered(*n, n.saturating_sub(200))).count() > 9_700,
-            "most of what was listed before has"
+            "most earlier entries must be covered"
         );
     }
 }

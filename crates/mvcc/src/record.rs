@@ -1,11 +1,11 @@
-//! Keys of the records family: outcomes of operations, filed under the route key of the operation so that they move
-//! with its range.
+//! Keys of the records column family. A record holds the outcome of an operation. It is stored under the operation's
+//! route key, so it moves with that key's range.
 //!
 //! ```text
 //! shard (8, BE) | memcomparable(route_key) | kind (1) | name
 //! ```
 //!
-//! The name is last and there are no versions behind it, so it needs no escape.
+//! The name needs no escaping because it comes last and has no version suffix.
 
 use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
@@ -13,14 +13,15 @@ use drover_keys::{DecodeError, ShardId, memcomparable, shard_prefix};
 
 const SHARD_BYTES: usize = 8;
 
-/// What a record is about; one byte on disk.
+/// The kind of a record, stored as one byte.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RecordKind {
     /// The first outcome of an operation with an idempotency key; the name is that key. Byte 1.
     Idempotency,
-    /// What became of a transaction, under its primary; the name is its id. Byte 2.
+    /// A transaction's outcome, stored under its primary key; the name is the transaction id. Byte 2.
     TxnOutcome,
-    /// What a participant remembers of a transaction, under its first key there; the name is its id. Byte 3.
+    /// A participant's marker for a transaction, stored under the transaction's first key in that participant; the name
+    /// is the transaction id. Byte 3.
     TxnMarker,
 }
 
@@ -43,38 +44,44 @@ impl RecordKind {
     }
 }
 
-/// One record, as scans give it.
+/// A record returned by a scan.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecordRow {
-    /// Whose route key the record is filed under.
+    /// The route key that the record is stored under.
     pub route_key: Bytes,
-    /// What it is about.
+    /// The record's kind.
     pub kind: RecordKind,
-    /// Tells apart records of one kind under one route key.
+    /// Distinguishes records with the same kind and route key.
     pub name: Bytes,
-    /// Opaque to the store.
+    /// The record's value, opaque to the store.
     pub value: Bytes,
 }
 
 impl RecordRow {
-    /// Where it stands.
-    pub fn place(&self) -> RecordPlace {
-        RecordPlace { route_key: self.route_key.clone(), kind: self.kind, name: self.name.clone() }
+    /// Returns the record's position within its shard.
+    pub fn position(&self) -> RecordPosition {
+        RecordPosition { route_key: self.route_key.clone(), kind: self.kind, name: self.name.clone() }
+    }
+
+    // Name in release 0.2.
+    #[doc(hidden)]
+    pub fn place(&self) -> RecordPosition {
+        self.position()
     }
 }
 
-/// Where a record stands among those of its shard, which are in this order.
+/// A record's position within its shard. Positions sort in storage order.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct RecordPlace {
-    /// Whose route key the record is filed under.
+pub struct RecordPosition {
+    /// The route key that the record is stored under.
     pub route_key: Bytes,
-    /// What it is about.
+    /// The record's kind.
     pub kind: RecordKind,
-    /// Its name.
+    /// The record's name.
     pub name: Bytes,
 }
 
-/// The bytes a record is stored under.
+/// Encodes a record's physical key.
 pub(crate) fn record_key(shard: ShardId, route_key: &[u8], kind: RecordKind, name: &[u8]) -> Vec<u8> {
     let mut out = shard_prefix(shard, route_key);
     out.reserve_exact(1 + name.len());
@@ -83,7 +90,7 @@ pub(crate) fn record_key(shard: ShardId, route_key: &[u8], kind: RecordKind, nam
     out
 }
 
-/// Route key, kind and name of a stored record.
+/// Decodes a record's physical key into route key, kind and name.
 pub(crate) fn decode_record_key(bytes: &[u8]) -> Result<(Vec<u8>, RecordKind, &[u8]), DecodeError> {
     let truncated = |field| DecodeError::Truncated { field, at: bytes.len() };
     let rest = bytes.get(SHARD_BYTES..).ok_or(truncated("shard"))?;
@@ -110,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_kinds_and_cut_keys_are_refused() {
+    fn unknown_kinds_and_truncated_keys_are_rejected() {
         for bad in [&b""[..], b"\0\0\0\0\0\0\0\x01", b"\0\0\0\0\0\0\0\x01a\0\x01", b"\0\0\0\0\0\0\0\x01a\0\x01\x09n"] {
             assert!(decode_record_key(bad).is_err(), "{bad:?}");
         }

@@ -1,22 +1,22 @@
-//! Which versions of a key must stay, as a pure decision shared by garbage collection, the digest and the copy.
+//! Decides which versions of a key to retain. Garbage collection, the digest and export share this pure logic.
 //!
-//! Per key and safe point: everything above the safe point stays, of the rest the newest version alone counts, and that
-//! one only if a read at the safe point sees a value in it. A tombstone in that place, a value that has expired by the safe
-//! point and nothing at all answer every permitted read alike.
+//! All versions above the safe point are retained. Of the rest, only the newest matters, and only if a read at the safe
+//! point sees a value in it. To every permitted read, a tombstone in that position, a value that has expired by the
+//! safe point and no version at all are equivalent.
 
 use drover_hlc::Timestamp;
 use drover_keys::{Interval, ShardId};
 
 use crate::bounds::PhysicalRange;
 
-/// What one version is to its key, given that its versions come newest first.
+/// A version's rank among the versions of its key, which are scanned newest first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Rank {
-    /// Above the safe point, or in no interval that has one.
+    /// Above the safe point, or outside all intervals with a safe point.
     Live,
-    /// The newest at or below the safe point, which it names, among those that were shown.
+    /// The newest scanned version at or below the safe point. Holds that safe point.
     Base(Timestamp),
-    /// Below another version at or below the safe point: no permitted read can see it.
+    /// Older than another version at or below the safe point, so no permitted read can see it.
     Superseded,
 }
 
@@ -34,17 +34,17 @@ impl SafePoints {
         let mut spans: Vec<_> = rules.map(|(shard, interval, at)| (PhysicalRange::new(shard, interval), at)).collect();
         spans.sort_by(|(a, _), (b, _)| a.lower.cmp(&b.lower));
         for pair in spans.windows(2) {
-            assert!(!pair[0].0.is_above(&pair[1].0.lower), "intervals with safe points overlap: {pair:?}");
+            assert!(!pair[0].0.ends_after(&pair[1].0.lower), "intervals with safe points overlap: {pair:?}");
         }
         Self { spans }
     }
 
-    /// None is above it.
+    /// Returns the highest safe point.
     pub fn highest(&self) -> Option<Timestamp> {
         self.spans.iter().map(|(_, safe_point)| *safe_point).max()
     }
 
-    /// What they are of.
+    /// Returns the ranges that have safe points.
     pub fn ranges(&self) -> impl Iterator<Item = &PhysicalRange> {
         self.spans.iter().map(|(range, _)| range)
     }
@@ -53,12 +53,12 @@ impl SafePoints {
     pub fn of(&self, prefix: &[u8]) -> Option<Timestamp> {
         let after = self.spans.partition_point(|(range, _)| range.lower.as_slice() <= prefix);
         let (range, safe_point) = self.spans.get(after.checked_sub(1)?)?;
-        range.is_above(prefix).then_some(*safe_point)
+        range.ends_after(prefix).then_some(*safe_point)
     }
 }
 
-/// Ranks versions that come in physical key order. May start and end anywhere: seeing only a part of the versions of a
-/// key makes it keep more, never less.
+/// Ranks versions in physical key order. A scan may start and end anywhere: seeing only some of a key's versions can
+/// only make it retain more.
 #[derive(Debug, Default)]
 pub(crate) struct Ranker {
     prefix: Vec<u8>,
@@ -67,12 +67,12 @@ pub(crate) struct Ranker {
 }
 
 impl Ranker {
-    /// Whether the key of the last version has a safe point.
+    /// Whether the most recently ranked key has a safe point.
     pub fn has_safe_point(&self) -> bool {
         self.safe_point.is_some()
     }
 
-    /// Ranks the next version; `safe_point_of` is asked once per key.
+    /// Ranks the next version. Calls `safe_point_of` once per key.
     pub fn rank(
         &mut self,
         prefix: &[u8],
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_version_at_or_below_the_safe_point_is_the_base_and_all_under_it_are_superseded() {
+    fn newest_version_at_the_safe_point_supersedes_older_ones() {
         let base = |raw| Rank::Base(ts(raw));
         let table: [(Option<u64>, [Rank; 4]); 6] = [
             (None, [Rank::Live; 4]),
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn each_key_starts_anew() {
+    fn ranking_restarts_for_each_key() {
         let mut ranker = Ranker::default();
         let got = [&b"a"[..], b"a", b"b", b"b", b""].map(|key| ranker.rank(key, ts(1), |_| Some(ts(1))));
         let base = Rank::Base(ts(1));
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_safe_point_holds_for_its_shard_and_interval_only() {
+    fn safe_point_applies_only_to_its_shard_and_interval() {
         let interval = Interval::new("b", End::Key("d".into())).unwrap();
         let tail = Interval::new("d", End::Unbounded).unwrap();
         let points = SafePoints::new([(ShardId(2), &tail, ts(9)), (ShardId(2), &interval, ts(5))].into_iter());

@@ -1,4 +1,4 @@
-//! Rows as they travel between stores: without their shard, which differs, and with everything else as it is stored.
+//! Rows as they are copied between stores: the stored bytes without the shard prefix, which differs between stores.
 
 use bytes::Bytes;
 use drover_hlc::Timestamp;
@@ -11,7 +11,7 @@ use crate::value::unframed;
 
 const SHARD_BYTES: usize = 8;
 
-/// What kind of row it is; one byte on disk and on the wire.
+/// The kind of a row, encoded as one byte on disk and on the wire.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RowKind {
     /// A version of a key. Byte 1.
@@ -21,7 +21,7 @@ pub enum RowKind {
 }
 
 impl RowKind {
-    /// The byte that stands for it.
+    /// Returns the kind's tag byte.
     pub fn tag(self) -> u8 {
         match self {
             RowKind::Version => 1,
@@ -29,7 +29,7 @@ impl RowKind {
         }
     }
 
-    /// What a byte stands for.
+    /// Decodes a tag byte.
     pub fn from_tag(tag: u8) -> Option<Self> {
         match tag {
             1 => Some(RowKind::Version),
@@ -46,43 +46,43 @@ impl RowKind {
     }
 }
 
-/// One row, as it travels.
+/// A row being copied between stores.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct RawRow {
-    /// What kind of row it is.
+    /// The row's kind.
     pub kind: RowKind,
-    /// Its physical key without the shard.
+    /// The physical key without the shard prefix.
     pub key: Bytes,
-    /// Its stored bytes; `None` if there is no such record any more. Versions are never taken away one by one.
+    /// The stored value, or `None` for a deleted record. A copy never deletes individual versions.
     pub value: Option<Bytes>,
 }
 
-/// Why a row cannot be taken in.
+/// The reason a row cannot be imported.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadRow {
-    /// The key or the value is no stored form that this build knows.
-    #[error("a row of an unknown form: {0}")]
+    /// The key or value is not in a format that this build supports.
+    #[error("malformed row: {0}")]
     Malformed(String),
-    /// It belongs to a route key outside the interval.
-    #[error("a row of route key {0:?}, which lies outside the interval")]
+    /// The row's route key is outside the interval.
+    #[error("route key {0:?} is outside the interval")]
     Outside(Bytes),
-    /// Versions are never taken away one by one.
-    #[error("a version without a value")]
+    /// A version has no value, but a copy never deletes individual versions.
+    #[error("a version has no value")]
     VersionWithoutValue,
 }
 
 impl RawRow {
-    /// Bytes of key and value.
+    /// Returns the combined size of the key and value.
     pub fn bytes(&self) -> usize {
         self.key.len() + self.value.as_ref().map_or(0, Bytes::len)
     }
 
-    /// Checks that it is a row of `interval`; the commit timestamp of a version.
+    /// Checks that the row is well formed and in `interval`. Returns the commit timestamp if the row is a version.
     ///
     /// # Errors
-    /// [`BadRow`].
+    /// [`BadRow`] if either check fails.
     pub fn check(&self, interval: &Interval) -> Result<Option<Timestamp>, BadRow> {
-        let malformed = |why: &dyn std::fmt::Display| BadRow::Malformed(why.to_string());
+        let malformed = |reason: &dyn std::fmt::Display| BadRow::Malformed(reason.to_string());
         let physical = with_shard(ShardId(0), &self.key);
         let (route_key, commit_ts) = match self.kind {
             RowKind::Version => {
@@ -100,56 +100,57 @@ impl RawRow {
     }
 }
 
-/// The physical key in `shard` of a row that travels under `key`.
+/// Prepends the shard prefix to an exported key.
 pub(crate) fn with_shard(shard: ShardId, key: &[u8]) -> Vec<u8> {
     [&shard.0.to_be_bytes()[..], key].concat()
 }
 
-/// What a physical key is without its shard.
+/// Strips the shard prefix from a physical key.
 pub(crate) fn without_shard(physical: &[u8]) -> &[u8] {
     physical.get(SHARD_BYTES..).unwrap_or_default()
 }
 
-/// Sum of the hashes of rows, whatever their order and their shard: rows can be added to it and taken from it one by one,
-/// modulo 2^128. It tells an honest copy apart from one that differs; it is no protection against an adversary.
+/// A checksum of a set of rows: the sum of their hashes modulo 2^128. It is independent of row order and shard, and can
+/// be updated one row at a time. It detects accidental differences between copies but does not protect against an
+/// adversary.
 ///
 /// A hash is XXH3-128 over `kind (1) | key length (4, BE) | key | value`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
-pub struct RowSum {
+pub struct RowChecksum {
     /// Sum of the hashes.
     pub hash: u128,
-    /// How many rows there are in it, modulo 2^64.
+    /// Number of rows, modulo 2^64.
     pub rows: u64,
 }
 
-impl RowSum {
-    /// The sum of one row.
-    pub fn of(kind: RowKind, key: &[u8], value: &[u8]) -> RowSum {
+impl RowChecksum {
+    /// Returns the checksum of one row.
+    pub fn of(kind: RowKind, key: &[u8], value: &[u8]) -> RowChecksum {
         let mut buffer = Vec::with_capacity(5 + key.len() + value.len());
         buffer.push(kind.tag());
         // Keys are far below 4 GiB: requests are limited to a few KiB.
         buffer.extend_from_slice(&(key.len() as u32).to_be_bytes());
         buffer.extend_from_slice(key);
         buffer.extend_from_slice(value);
-        RowSum { hash: xxh3_128(&buffer), rows: 1 }
+        RowChecksum { hash: xxh3_128(&buffer), rows: 1 }
     }
 
-    /// What a row that becomes another adds to a sum: the new one less the old one.
-    pub fn of_change(kind: RowKind, key: &[u8], old: Option<&[u8]>, new: Option<&[u8]>) -> RowSum {
-        let of = |value: Option<&[u8]>| value.map_or(RowSum::default(), |value| RowSum::of(kind, key, value));
+    /// Returns the checksum delta of changing a row from `old` to `new`.
+    pub fn of_change(kind: RowKind, key: &[u8], old: Option<&[u8]>, new: Option<&[u8]>) -> RowChecksum {
+        let of = |value: Option<&[u8]>| value.map_or(RowChecksum::default(), |value| RowChecksum::of(kind, key, value));
         of(new).minus(of(old))
     }
 
-    /// Both together.
+    /// Adds the rows of `other` to the checksum.
     #[must_use]
-    pub fn plus(self, other: RowSum) -> RowSum {
-        RowSum { hash: self.hash.wrapping_add(other.hash), rows: self.rows.wrapping_add(other.rows) }
+    pub fn plus(self, other: RowChecksum) -> RowChecksum {
+        RowChecksum { hash: self.hash.wrapping_add(other.hash), rows: self.rows.wrapping_add(other.rows) }
     }
 
-    /// This without the other.
+    /// Removes the rows of `other` from the checksum.
     #[must_use]
-    pub fn minus(self, other: RowSum) -> RowSum {
-        RowSum { hash: self.hash.wrapping_sub(other.hash), rows: self.rows.wrapping_sub(other.rows) }
+    pub fn minus(self, other: RowChecksum) -> RowChecksum {
+        RowChecksum { hash: self.hash.wrapping_sub(other.hash), rows: self.rows.wrapping_sub(other.rows) }
     }
 }
 
@@ -176,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn only_rows_of_the_interval_in_a_known_form_are_taken() {
+    fn only_well_formed_rows_in_the_interval_are_accepted() {
         let interval = Interval::new("b", End::Key("d".into())).unwrap();
         let outside = |key: &'static str| Err(BadRow::Outside(key.into()));
         let at = Some(Timestamp::from_raw(9));
@@ -186,7 +187,7 @@ mod tests {
             ("at the end", version("d", Some(b"\x13")), outside("d")),
             ("without a value", version("b", None), Err(BadRow::VersionWithoutValue)),
             ("a record", record("c", Some(b"x")), Ok(None)),
-            ("a record that went", record("c", None), Ok(None)),
+            ("a deleted record", record("c", None), Ok(None)),
             ("a record outside", record("d", Some(b"x")), outside("d")),
         ];
         for (case, row, expect) in table {
@@ -204,22 +205,22 @@ mod tests {
     }
 
     #[test]
-    fn golden_sum_of_one_row() {
-        let sum = RowSum::of(RowKind::Version, b"key", b"value");
-        assert_eq!(sum, RowSum { hash: xxh3_128(b"\x01\0\0\0\x03keyvalue"), rows: 1 });
-        assert_eq!(format!("{:032x}", sum.hash), "9e632f348f38c449e7f07867ed3897ed");
+    fn golden_checksum_of_one_row() {
+        let checksum = RowChecksum::of(RowKind::Version, b"key", b"value");
+        assert_eq!(checksum, RowChecksum { hash: xxh3_128(b"\x01\0\0\0\x03keyvalue"), rows: 1 });
+        assert_eq!(format!("{:032x}", checksum.hash), "9e632f348f38c449e7f07867ed3897ed");
     }
 
     #[test]
-    fn sums_do_not_depend_on_order_and_tell_kinds_keys_and_values_apart() {
-        let (a, b) = (RowSum::of(RowKind::Version, b"ab", b"c"), RowSum::of(RowKind::Version, b"a", b"bc"));
+    fn checksum_depends_on_kind_key_and_value_but_not_on_order() {
+        let (a, b) = (RowChecksum::of(RowKind::Version, b"ab", b"c"), RowChecksum::of(RowKind::Version, b"a", b"bc"));
         assert_ne!(a, b);
-        assert_ne!(a, RowSum::of(RowKind::Record, b"ab", b"c"));
+        assert_ne!(a, RowChecksum::of(RowKind::Record, b"ab", b"c"));
         assert_eq!(a.plus(b), b.plus(a));
         assert_eq!(a.plus(b).minus(a), b);
-        let change = RowSum::of_change(RowKind::Record, b"k", Some(b"1"), Some(b"2"));
-        let (old, new) = (RowSum::of(RowKind::Record, b"k", b"1"), RowSum::of(RowKind::Record, b"k", b"2"));
+        let change = RowChecksum::of_change(RowKind::Record, b"k", Some(b"1"), Some(b"2"));
+        let (old, new) = (RowChecksum::of(RowKind::Record, b"k", b"1"), RowChecksum::of(RowKind::Record, b"k", b"2"));
         assert_eq!(old.plus(change), new);
-        assert_eq!(RowSum::of_change(RowKind::Record, b"k", Some(b"1"), None).plus(old), RowSum::default());
+        assert_eq!(RowChecksum::of_change(RowKind::Record, b"k", Some(b"1"), None).plus(old), RowChecksum::default());
     }
 }

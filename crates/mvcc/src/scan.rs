@@ -1,7 +1,7 @@
 //! Scans for the visible version of each plain key.
 //!
-//! Versions of a key are adjacent, newest first. A scan steps over a few rows, since most keys have few versions, and
-//! seeks when that does not get it past: a key with 100,000 versions costs a handful of steps and a seek.
+//! A key's versions are adjacent, newest first. Most keys have few versions, so a scan first steps over a few rows and
+//! only then falls back to a seek. A key with 100,000 versions costs a handful of steps and a seek.
 
 use std::ops::ControlFlow;
 
@@ -19,29 +19,34 @@ use crate::value::Stored;
 const STEPS: usize = 4;
 const SHARD_BYTES: usize = 8;
 
-/// Takes `(route key, commit timestamp, version)`; breaks to stop the scan.
+/// A visitor that receives `(route key, commit timestamp, version)`. It breaks to stop the scan.
 pub(crate) type Visit<'v> = dyn FnMut(Bytes, Timestamp, Stored) -> ControlFlow<()> + 'v;
 
-/// Takes a route key and its visible version, `None` if all of its versions are younger; breaks to stop the scan.
+/// A visitor that receives a route key and its visible version, or `None` if all its versions are too new. It breaks to
+/// stop the scan.
 pub(crate) type VisitKey<'v> = dyn FnMut(Bytes, Option<(Timestamp, Stored)>) -> ControlFlow<()> + 'v;
 
-/// Shows a key to a visitor of versions, if it has one.
-pub(crate) fn show(visit: &mut Visit<'_>, key: Bytes, version: Option<(Timestamp, Stored)>) -> ControlFlow<()> {
+/// Calls `visit` if the key has a visible version.
+pub(crate) fn visit_version(
+    visit: &mut Visit<'_>,
+    key: Bytes,
+    version: Option<(Timestamp, Stored)>,
+) -> ControlFlow<()> {
     match version {
         Some((commit_ts, stored)) => visit(key, commit_ts, stored),
         None => ControlFlow::Continue(()),
     }
 }
 
-/// The part of a physical key that all versions share, taken apart.
-pub(crate) struct RowName {
+/// The decoded key prefix that all versions of a row share.
+pub(crate) struct RowPrefix {
     pub(crate) route_key: Vec<u8>,
     /// Length of `shard | memcomparable(route_key)`.
     route_len: usize,
     family: KeyFamily,
 }
 
-impl RowName {
+impl RowPrefix {
     pub(crate) fn decode(prefix: &[u8]) -> Result<Self, StoreError> {
         let bad = |reason: &dyn std::fmt::Display| StoreError::bad_row(Family::Data.name(), prefix, reason);
         let rest = prefix.get(SHARD_BYTES..).ok_or_else(|| bad(&"key ends inside the shard"))?;
@@ -53,8 +58,8 @@ impl RowName {
         Ok(Self { route_key, route_len: SHARD_BYTES + used, family: KeyFamily(family) })
     }
 
-    /// The least physical key above every row under this route key, whatever its family: the terminator `00 01` of
-    /// the route key becomes `00 02`, which no encoding holds.
+    /// Returns the exclusive upper bound of all rows under this route key, in any key family. It replaces the route
+    /// key's terminator `00 01` with `00 02`, which no encoded key contains.
     pub(crate) fn route_end(&self, prefix: &[u8]) -> Vec<u8> {
         let mut end = prefix[..self.route_len].to_vec();
         *end.last_mut().expect("an encoded route key ends with its terminator") += 1;
@@ -68,7 +73,8 @@ pub(crate) fn split(key: &[u8]) -> Result<(&[u8], Timestamp), StoreError> {
     Ok((prefix, Timestamp::from_raw(raw)))
 }
 
-/// The physical key of the version of `prefix` at `at`; the first at or after it is the newest version at or below `at`.
+/// Returns the physical key of the version of `prefix` at `at`. Seeking to it finds the newest version at or below
+/// `at`.
 pub(crate) fn version_key(prefix: &[u8], at: Timestamp) -> Vec<u8> {
     let mut key = Vec::with_capacity(prefix.len() + 8);
     key.extend_from_slice(prefix);
@@ -76,24 +82,24 @@ pub(crate) fn version_key(prefix: &[u8], at: Timestamp) -> Vec<u8> {
     key
 }
 
-/// What stands behind the prefix in the physical key of a version: the newest first.
+/// Returns the timestamp suffix of a version's key, inverted so that newer versions sort first.
 pub(crate) fn version_stamp(at: Timestamp) -> [u8; 8] {
     (!at.raw()).to_be_bytes()
 }
 
-/// Reads a stored value; `key` is for the error message.
+/// Decodes a stored value. `key` is only used in the error message.
 pub(crate) fn decode_value(key: &[u8], value: &[u8]) -> Result<Stored, StoreError> {
     Stored::decode(value).map_err(|reason| StoreError::bad_row(Family::Data.name(), key, reason))
 }
 
-/// Whether the cursor stands on a version of `prefix`; its timestamp then.
+/// Returns the current row's timestamp if the cursor is on a version of `prefix`.
 fn version_of<C: Cursor>(cursor: &C, prefix: &[u8]) -> Option<Timestamp> {
     let (key, _) = cursor.entry()?;
     let (head, raw) = split_versioned_key(key).ok()?;
     (head == prefix).then(|| Timestamp::from_raw(raw))
 }
 
-/// Shows each plain key in `range` with its newest version at or below `at`, in key order.
+/// Visits each plain key in `range` with its newest version at or below `at`, in key order.
 pub(crate) fn forward<C: Cursor>(
     cursor: &mut C,
     range: &PhysicalRange,
@@ -103,19 +109,19 @@ pub(crate) fn forward<C: Cursor>(
     let mut prefix = Vec::new();
     cursor.seek(&range.lower);
     while let Some((key, value)) = cursor.entry() {
-        if !range.is_above(key) {
+        if !range.ends_after(key) {
             break;
         }
         let (head, commit_ts) = split(key)?;
         prefix.clear();
         prefix.extend_from_slice(head);
-        let row = RowName::decode(head)?;
+        let row = RowPrefix::decode(head)?;
         if row.family != KeyFamily::PLAIN {
             cursor.seek(&row.route_end(&prefix));
         } else if commit_ts > at {
             descend(cursor, &prefix, at);
             if version_of(cursor, &prefix).is_none() {
-                // A cursor that has failed is off the key, too.
+                // The cursor may also have left the key because it failed.
                 cursor.status()?;
                 if visit(row.route_key.into(), None).is_break() {
                     return Ok(());
@@ -126,13 +132,13 @@ pub(crate) fn forward<C: Cursor>(
             if visit(row.route_key.into(), Some((commit_ts, stored))).is_break() {
                 return Ok(());
             }
-            leave(cursor, &prefix);
+            skip_versions(cursor, &prefix);
         }
     }
     cursor.status()
 }
 
-/// From a version of `prefix` above `at` to the newest at or below, or off the key if there is none.
+/// Moves from a version of `prefix` above `at` to the newest one at or below it, or past the key if there is none.
 fn descend<C: Cursor>(cursor: &mut C, prefix: &[u8], at: Timestamp) {
     for _ in 0..STEPS {
         cursor.next();
@@ -143,29 +149,29 @@ fn descend<C: Cursor>(cursor: &mut C, prefix: &[u8], at: Timestamp) {
     cursor.seek(&version_key(prefix, at));
 }
 
-/// To the first row behind all versions of `prefix`.
-fn leave<C: Cursor>(cursor: &mut C, prefix: &[u8]) {
+/// Moves to the first row after all versions of `prefix`.
+fn skip_versions<C: Cursor>(cursor: &mut C, prefix: &[u8]) {
     for _ in 0..STEPS {
         cursor.next();
         if version_of(cursor, prefix).is_none() {
             return;
         }
     }
-    let mut behind = version_key(prefix, Timestamp::ZERO);
-    behind.push(0);
-    cursor.seek(&behind);
+    let mut past_end = version_key(prefix, Timestamp::ZERO);
+    past_end.push(0);
+    cursor.seek(&past_end);
 }
 
-/// Shows each plain key within the bounds of `rows` with its newest version at or below `at`, in descending key order.
+/// Visits each plain key within the bounds of `rows` with its newest version at or below `at`, in descending key order.
 pub(crate) fn reverse(rows: &mut RawIter<'_>, at: Timestamp, visit: &mut VisitKey<'_>) -> Result<(), StoreError> {
     let mut prefix = Vec::new();
     rows.seek_to_last();
-    // Here the cursor stands on the oldest row of what is left.
+    // Each iteration starts on the oldest version of the highest remaining key.
     while let Some((key, _)) = rows.item() {
         let (head, commit_ts) = split(key)?;
         prefix.clear();
         prefix.extend_from_slice(head);
-        let row = RowName::decode(head)?;
+        let row = RowPrefix::decode(head)?;
         if row.family != KeyFamily::PLAIN {
             prefix.truncate(row.route_len);
             prefix.push(KeyFamily::PLAIN.0);
@@ -185,7 +191,8 @@ pub(crate) fn reverse(rows: &mut RawIter<'_>, at: Timestamp, visit: &mut VisitKe
     Ok(rows.status()?)
 }
 
-/// From the oldest version of `prefix`, which is at or below `at`, to the newest at or below; then off the key.
+/// Returns the newest version of `prefix` at or below `at` and moves to the previous key. The cursor must be on the
+/// oldest version, which must be at or below `at`.
 fn ascend(
     rows: &mut RawIter<'_>,
     prefix: &[u8],
@@ -213,7 +220,7 @@ fn ascend(
     rows.seek(version_key(prefix, at));
     let Some(commit_ts) = version_of(rows, prefix) else {
         rows.status()?;
-        return Err(StoreError::bad_row(Family::Data.name(), prefix, "a version is gone within one snapshot"));
+        return Err(StoreError::bad_row(Family::Data.name(), prefix, "a version disappeared from a snapshot"));
     };
     let stored = decode_value(prefix, rows.value().unwrap_or_default())?;
     rows.seek_for_prev(prefix);

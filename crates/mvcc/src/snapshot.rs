@@ -1,4 +1,4 @@
-//! Reads of one consistent state of a store.
+//! Consistent point-in-time reads of a store.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -12,12 +12,12 @@ use crate::bounds::PhysicalRange;
 use crate::digest::{self, Digest, DigestScope};
 use crate::engine::Family;
 use crate::error::StoreError;
-use crate::export::{self, ExportBudget, Portion, Summing, TrackedPortion};
-use crate::lock::{LockVisit, show_lock};
+use crate::export::{self, ChecksumScan, ExportBudget, ExportChunk, TrackedChunk};
+use crate::lock::{LockVisit, visit_lock};
 use crate::marks::CopyMarks;
 use crate::meta::{APPLIED_KEY, MetaKey};
-use crate::record::{RecordKind, RecordPlace, RecordRow, decode_record_key, record_key};
-use crate::row::{RowKind, RowSum};
+use crate::record::{RecordKind, RecordPosition, RecordRow, decode_record_key, record_key};
+use crate::row::{RowChecksum, RowKind};
 use crate::scan::{self, Visit, VisitKey};
 use crate::store::GroupStore;
 use crate::strays;
@@ -32,13 +32,11 @@ self_cell!(
     }
 );
 
-/// Everything that was committed when it was taken, and nothing later. Keeps the store open.
+/// A view of exactly the batches that were committed when the snapshot was taken. Keeps the store open.
 ///
-/// Garbage collection does not respect snapshots: after reading at a timestamp, compare it with the *present* safe point
-/// once more.
+/// Garbage collection ignores snapshots. After reading at a timestamp, check it against the *current* safe point again.
 ///
-/// All methods block on the disk if what they need is not in memory; all fail with [`StoreError::Corruption`] or a kind
-/// for the disk.
+/// All methods may block on disk I/O, and may fail with [`StoreError::Corruption`] or a disk error.
 pub struct StoreSnapshot {
     view: OwnedView,
 }
@@ -58,12 +56,12 @@ impl StoreSnapshot {
         self.view.with_dependent(|_, view| read(view))
     }
 
-    /// The newest version of a row, tombstones and expired ones included.
+    /// Returns the newest version of a row, even if it is a tombstone or has expired.
     pub fn newest(&self, shard: ShardId, key: &LogicalKey) -> Result<Option<(Timestamp, Stored)>, StoreError> {
         self.visible(shard, key, Timestamp::MAX)
     }
 
-    /// The newest version of a row at or below `at`, tombstones and expired ones included.
+    /// Returns the newest version of a row at or below `at`, even if it is a tombstone or has expired.
     pub fn visible(
         &self,
         shard: ShardId,
@@ -73,8 +71,8 @@ impl StoreSnapshot {
         self.view(|view| view.version(&key_prefix(shard, key), at))
     }
 
-    /// Shows, for each plain key of `interval` in ascending (or, with `reverse`, descending) order, the newest version at
-    /// or below `at`, tombstones and expired ones included, until `visit` breaks.
+    /// Visits the newest version at or below `at` of each plain key in `interval`, in ascending order (descending with
+    /// `reverse`), until `visit` breaks. Includes tombstones and expired versions.
     pub fn scan(
         &self,
         shard: ShardId,
@@ -83,11 +81,11 @@ impl StoreSnapshot {
         reverse: bool,
         visit: &mut Visit<'_>,
     ) -> Result<(), StoreError> {
-        self.scan_keys(shard, interval, at, reverse, &mut |key, version| scan::show(visit, key, version))
+        self.scan_keys(shard, interval, at, reverse, &mut |key, version| scan::visit_version(visit, key, version))
     }
 
-    /// As [`StoreSnapshot::scan`], but shows keys whose versions are all above `at` as well, with `None`, so that
-    /// `visit` can bound how many are looked at.
+    /// Like [`StoreSnapshot::scan`], but also visits keys whose versions are all above `at`, passing `None`. This lets
+    /// `visit` limit the number of keys scanned.
     pub fn scan_keys(
         &self,
         shard: ShardId,
@@ -103,19 +101,19 @@ impl StoreSnapshot {
         })
     }
 
-    /// The lock on a row.
+    /// Returns the lock on a row.
     pub fn lock(&self, shard: ShardId, key: &LogicalKey) -> Result<Option<Bytes>, StoreError> {
         self.view(|view| view.get(Family::Locks, &key_prefix(shard, key)))
     }
 
-    /// Shows the locks on rows whose route key lies in `interval`, in key order, until `visit` breaks.
+    /// Visits the locks on rows whose route key is in `interval`, in key order, until `visit` breaks.
     pub fn scan_locks(&self, shard: ShardId, interval: &Interval, visit: &mut LockVisit<'_>) -> Result<(), StoreError> {
         let range = PhysicalRange::new(shard, interval);
-        let show = |key: &[u8], value: &[u8]| show_lock(key, Some(Bytes::copy_from_slice(value)), visit);
-        self.view(|view| view.each(Family::Locks, &range, Caching::Fill, show)).map(|_| ())
+        let on_row = |key: &[u8], value: &[u8]| visit_lock(key, Some(Bytes::copy_from_slice(value)), visit);
+        self.view(|view| view.each(Family::Locks, &range, Caching::Fill, on_row)).map(|_| ())
     }
 
-    /// The record of this name.
+    /// Returns the record with this kind and name.
     pub fn record(
         &self,
         shard: ShardId,
@@ -126,17 +124,17 @@ impl StoreSnapshot {
         self.view(|view| view.get(Family::Records, &record_key(shard, route_key, kind, name)))
     }
 
-    /// Shows the records filed under route keys of `interval`, in the order `(route key, kind, name)`, until `visit` breaks:
-    /// all of them, or those at `from` and behind it.
+    /// Visits the records whose route key is in `interval`, in `(route key, kind, name)` order, until `visit` breaks.
+    /// Starts at `from` (inclusive) if it is given.
     pub fn scan_records(
         &self,
         shard: ShardId,
         interval: &Interval,
-        from: Option<&RecordPlace>,
+        from: Option<&RecordPosition>,
         visit: &mut dyn FnMut(RecordRow) -> ControlFlow<()>,
     ) -> Result<(), StoreError> {
         let mut range = PhysicalRange::new(shard, interval);
-        if let Some(RecordPlace { route_key, kind, name }) = from {
+        if let Some(RecordPosition { route_key, kind, name }) = from {
             range.lower = range.lower.max(record_key(shard, route_key, *kind, name));
         }
         self.view(|view| {
@@ -154,9 +152,9 @@ impl StoreSnapshot {
         Ok(())
     }
 
-    /// The rows of one kind in `interval`, as they are stored, behind the row `after` (empty: from the first), until the
-    /// budget is used up. Of versions, those that nobody may read at or above `safe_point` are left out: what one replica has
-    /// collected and another has not makes no difference.
+    /// Exports the stored rows of one kind in `interval` that follow `after` (from the start if it is empty), until the
+    /// budget is exhausted. Omits versions that no read at or above `safe_point` can see, so the exported rows do not
+    /// depend on the replica's garbage collection progress.
     pub fn export(
         &self,
         kind: RowKind,
@@ -165,12 +163,12 @@ impl StoreSnapshot {
         safe_point: Timestamp,
         after: &[u8],
         budget: ExportBudget,
-    ) -> Result<Portion, StoreError> {
-        self.view(|view| export::portion(view, kind, shard, interval, safe_point, after, budget))
+    ) -> Result<ExportChunk, StoreError> {
+        self.view(|view| export::chunk(view, kind, shard, interval, safe_point, after, budget))
     }
 
-    /// The rows that were written since a job's tracker was armed, from entry `from` of its list on, as they are now, without those
-    /// that the copy has by its `marks`.
+    /// Exports the current values of the rows written since a job's tracker was armed, starting at tracker entry
+    /// `from`. Skips entries that `marks` show were already copied.
     pub fn export_tracked(
         &self,
         shard: ShardId,
@@ -178,26 +176,48 @@ impl StoreSnapshot {
         from: u64,
         marks: &CopyMarks,
         budget: ExportBudget,
-    ) -> Result<TrackedPortion, StoreError> {
+    ) -> Result<TrackedChunk, StoreError> {
         self.view(|view| export::tracked(view, shard, job, from, marks, budget))
     }
 
-    /// The sum of all that [`StoreSnapshot::export`] gives for an interval. Reads all of it.
-    pub fn sum(&self, shard: ShardId, interval: &Interval, safe_point: Timestamp) -> Result<RowSum, StoreError> {
-        let mut summing = Summing::new(shard, interval, safe_point);
+    /// Returns the checksum of all rows that [`StoreSnapshot::export`] yields for an interval. Reads the whole
+    /// interval.
+    pub fn checksum(
+        &self,
+        shard: ShardId,
+        interval: &Interval,
+        safe_point: Timestamp,
+    ) -> Result<RowChecksum, StoreError> {
+        let mut checksum_scan = ChecksumScan::new(shard, interval, safe_point);
         loop {
-            if let Some(sum) = self.sum_on(&mut summing, usize::MAX)? {
-                return Ok(sum);
+            if let Some(checksum) = self.advance_checksum(&mut checksum_scan, usize::MAX)? {
+                return Ok(checksum);
             }
         }
     }
 
-    /// Adds up `bytes` more of that; the sum, if that was all.
-    pub fn sum_on(&self, summing: &mut Summing, bytes: usize) -> Result<Option<RowSum>, StoreError> {
-        self.view(|view| summing.go_on(view, bytes))
+    // Name in release 0.2.
+    #[doc(hidden)]
+    pub fn sum(&self, shard: ShardId, interval: &Interval, safe_point: Timestamp) -> Result<RowChecksum, StoreError> {
+        self.checksum(shard, interval, safe_point)
     }
 
-    /// A control row.
+    /// Advances an incremental checksum by about `bytes`. Returns the checksum once it is complete.
+    pub fn advance_checksum(
+        &self,
+        checksum_scan: &mut ChecksumScan,
+        bytes: usize,
+    ) -> Result<Option<RowChecksum>, StoreError> {
+        self.view(|view| checksum_scan.advance(view, bytes))
+    }
+
+    // Name in release 0.2.
+    #[doc(hidden)]
+    pub fn sum_on(&self, checksum_scan: &mut ChecksumScan, bytes: usize) -> Result<Option<RowChecksum>, StoreError> {
+        self.advance_checksum(checksum_scan, bytes)
+    }
+
+    /// Returns a control row.
     pub fn meta(&self, key: MetaKey) -> Result<Option<Bytes>, StoreError> {
         self.view(|view| view.get(Family::Meta, key.as_bytes()))
     }
@@ -207,16 +227,18 @@ impl StoreSnapshot {
         self.view(|view| view.get(Family::Meta, APPLIED_KEY))
     }
 
-    /// How many places outside of the intervals `kept`, and of the lists of the jobs `lists`, hold rows, although nothing should
-    /// be there. Cheap: it looks at a few rows for each interval.
-    pub fn strays(&self, kept: &[(ShardId, Interval)], lists: &[(ShardId, JobId)]) -> Result<u64, StoreError> {
-        self.view(|view| strays::count(view, kept, lists))
+    /// Counts the key spans that contain orphaned rows: rows outside the `kept` intervals and the given `trackers`.
+    /// This is cheap, as it only reads a few rows per interval.
+    pub fn strays(&self, kept: &[(ShardId, Interval)], trackers: &[(ShardId, JobId)]) -> Result<u64, StoreError> {
+        self.view(|view| strays::count(view, kept, trackers))
     }
 
-    /// Hash and number of all logical rows: data, locks, records, catalog, and the control rows named by `meta`. Replicas that
-    /// applied the same entries agree on it, whatever each has collected: in the intervals of `scopes` only those
-    /// versions count that no rule at or below the scope's safe point permits to collect. Elsewhere all count. Reads the
-    /// whole store.
+    /// Returns the hash and count of all logical rows: data, locks, records, trackers, the catalog, and the control
+    /// rows in `meta`. Reads the whole store.
+    ///
+    /// Replicas that applied the same entries have the same digest, regardless of their garbage collection progress.
+    /// Within `scopes`, the digest ignores versions that are collectable at the scope's safe point. Elsewhere it
+    /// includes all versions.
     ///
     /// # Panics
     /// If intervals of `scopes` overlap.

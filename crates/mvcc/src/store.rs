@@ -24,24 +24,24 @@ use crate::install::{parent, sync_dir};
 use crate::meta::{APPLIED_KEY, FORMAT_KEY, MetaKey};
 use crate::snapshot::StoreSnapshot;
 use crate::stats::{IntervalSize, StoreStats};
-use crate::sweep::{Sweeper, Swept};
+use crate::sweep::{SweepProgress, Sweeper};
 use crate::view::{Caching, View};
 
-/// One RocksDB, the state of one group replica. Closed when the last handle and snapshot is dropped; what was not flushed
-/// is gone then, as after a crash.
+/// The RocksDB database that holds one group replica's state. It closes when the last handle or snapshot is dropped.
+/// Closing discards unflushed writes, just like a crash.
 pub struct GroupStore {
     db: Db,
     gc: Arc<GcState>,
     sweeper: Sweeper,
-    /// The applied state as of the last flush that this store waited for.
+    /// The applied state as of the last explicit flush.
     durable: Mutex<Option<Bytes>>,
-    /// Batches written, and how many of them a flush has covered for sure.
+    /// Number of committed batches, and how many of them are known to be flushed.
     commits: AtomicU64,
     durable_commits: AtomicU64,
     flushing: Mutex<()>,
     writing: AtomicBool,
     resources: Arc<EnvResources>,
-    /// Last: the directory is free when everything else is gone.
+    /// Declared last, so the directory is released after all other fields are dropped.
     dir: OpenDir,
 }
 
@@ -73,18 +73,18 @@ impl GroupStore {
             resources: resources.clone(),
             dir,
         };
-        store.check_format_inside()?;
+        store.check_stored_format()?;
         *store.durable.lock() = store.applied_state()?;
         Ok(Arc::new(store))
     }
 
-    /// The number inside agrees with the file, or is written if the database is new.
-    fn check_format_inside(&self) -> Result<(), StoreError> {
+    /// Validates the format version stored in the database, or writes it if the database is new.
+    fn check_stored_format(&self) -> Result<(), StoreError> {
         match self.meta_row(FORMAT_KEY)? {
             Some(bytes) => checkpoint::check_format(self.dir.path(), &bytes),
-            None if self.applied_state()?.is_some() => {
-                Err(StoreError::Corruption { message: "the format number is missing from the meta family".to_owned() })
-            }
+            None if self.applied_state()?.is_some() => Err(StoreError::Corruption {
+                message: "the format version is missing from the meta column family".to_owned(),
+            }),
             None => {
                 let mut batch = WriteBatch::default();
                 batch.put_cf(handle(&self.db, Family::Meta), FORMAT_KEY, format::CURRENT.to_be_bytes());
@@ -94,37 +94,37 @@ impl GroupStore {
         }
     }
 
-    /// Where it lives.
+    /// Returns the store's directory.
     pub fn dir(&self) -> &Path {
         self.dir.path()
     }
 
-    /// Everything committed until now, for as long as it is held. Cheap; holding it long keeps old files on disk.
+    /// Takes a snapshot of the committed state. This is cheap, but a long-lived snapshot keeps old files on disk.
     pub fn snapshot(self: &Arc<Self>) -> StoreSnapshot {
         StoreSnapshot::new(self.clone())
     }
 
-    /// A batch of writes that sees itself. Nothing is written before [`Batch::commit`].
+    /// Starts a batch that sees its own writes. Nothing is written before [`Batch::commit`].
     ///
     /// # Panics
     /// If another batch of this store exists: apply is the only writer.
     pub fn batch(&self) -> Batch<'_> {
-        assert!(!self.writing.swap(true, Ordering::Acquire), "a store has one writer, and that one batch at a time");
+        assert!(!self.writing.swap(true, Ordering::Acquire), "a store allows only one batch at a time");
         Batch::new(self)
     }
 
-    /// A control row as last committed.
+    /// Returns the committed value of a control row.
     ///
     /// # Errors
-    /// Those of the disk.
+    /// If the read from disk fails.
     pub fn meta(&self, key: MetaKey) -> Result<Option<Bytes>, StoreError> {
         self.meta_row(key.as_bytes())
     }
 
-    /// All rows of the catalog as last committed, name and value, in the order of their names.
+    /// Returns all committed catalog rows as `(name, value)` pairs, sorted by name.
     ///
     /// # Errors
-    /// Those of the disk.
+    /// If the read from disk fails.
     pub fn catalog_rows(&self) -> Result<Vec<(Bytes, Bytes)>, StoreError> {
         let mut rows = Vec::new();
         View::frozen(self.db()).each(Family::Meta, &PhysicalRange::catalog(), Caching::Bypass, |key, value| {
@@ -134,35 +134,36 @@ impl GroupStore {
         Ok(rows)
     }
 
-    /// The encoded `AppliedState` as last committed; `None` if nothing was applied.
+    /// Returns the committed, encoded `AppliedState`, or `None` if nothing was applied.
     ///
     /// # Errors
-    /// Those of the disk.
+    /// If the read from disk fails.
     pub fn applied_state(&self) -> Result<Option<Bytes>, StoreError> {
         self.meta_row(APPLIED_KEY)
     }
 
-    /// The encoded `AppliedState` that a crash cannot take away any more: as of the last [`GroupStore::flush`], or of the
-    /// opening. What is on disk may be newer, never older.
+    /// Returns the encoded `AppliedState` that is known to survive a crash: the state as of the last
+    /// [`GroupStore::flush`], or as of opening the store. The state on disk may be newer, but never older.
     pub fn durable_applied_state(&self) -> Option<Bytes> {
         self.durable.lock().clone()
     }
 
-    /// Makes everything committed so far durable, over all families at once, and returns the applied state that is
-    /// durable now. Lets garbage collection act on the rules set so far. Blocks on the disk; commits may go on.
+    /// Atomically flushes all column families and returns the applied state that is now durable. Activates the garbage
+    /// collection rules set so far. Blocks on disk I/O, but commits may run concurrently.
     ///
     /// # Errors
-    /// Those of the disk. What is durable is then what was durable before, or more.
+    /// If the disk fails. Data that was already durable remains so.
     pub fn flush(&self) -> Result<Option<Bytes>, StoreError> {
         let _one_at_a_time = self.flushing.lock();
-        // Taken before the flush begins: what is committed meanwhile may or may not be covered.
+        // Read these first, because the flush may or may not cover concurrent commits.
         let commits = self.commits.load(Ordering::Acquire);
         let rules = self.gc.latest();
         let applied = self.applied_state()?;
         let mut options = FlushOptions::default();
         options.set_wait(true);
         match self.resources.options.in_step {
-            // All at once are numbered by where they lie in memory. Nothing can happen between two of them.
+            // A combined flush numbers its files in memory address order, which is not deterministic. Separate flushes
+            // are safe in this mode because nothing runs between them.
             true => Family::ALL
                 .into_iter()
                 .try_for_each(|family| self.db.flush_cf_opt(handle(&self.db, family), &options))?,
@@ -177,12 +178,14 @@ impl GroupStore {
         Ok(applied)
     }
 
-    /// Makes a copy of the store in `dir`, which does not exist and whose parent does, on the same file system; files are
-    /// hard links. Returns the applied state inside, which is at or above that of the last flush: only a store of which nothing is on the
-    /// disk is flushed for it. RocksDB puts a flush off while compactions are behind, for as long as that takes.
+    /// Creates a checkpoint in `dir` using hard links. `dir` must not exist, and its parent must exist on the same file
+    /// system. Returns the checkpoint's applied state, which is at or above that of the last flush.
+    ///
+    /// Flushes only if no applied state is durable yet, because RocksDB delays a flush for as long as compactions are
+    /// behind.
     ///
     /// # Errors
-    /// Those of the disk. `dir` is then not a store, if it exists.
+    /// If the disk fails. `dir` may then exist but is not a valid store.
     pub fn checkpoint(&self, dir: &Path) -> Result<Option<Bytes>, StoreError> {
         if self.durable_applied_state().is_none() {
             self.flush()?;
@@ -190,31 +193,45 @@ impl GroupStore {
         checkpoint::create(&self.db, dir, &self.resources)
     }
 
-    /// Whether RocksDB keeps writers waiting, as flushes or compactions do not keep up with them.
+    /// Whether RocksDB is stalling writes because flushes or compactions cannot keep up.
+    pub fn is_write_stalled(&self) -> bool {
+        let is_nonzero = |name| engine::property(&self.db, Family::Data, name) != 0;
+        is_nonzero(properties::IS_WRITE_STOPPED) || is_nonzero(properties::ACTUAL_DELAYED_WRITE_RATE)
+    }
+
+    // Name in release 0.2.
+    #[doc(hidden)]
     pub fn holds_writers_up(&self) -> bool {
-        let tells = |name| engine::property(&self.db, Family::Data, name) != 0;
-        tells(properties::IS_WRITE_STOPPED) || tells(properties::ACTUAL_DELAYED_WRITE_RATE)
+        self.is_write_stalled()
     }
 
-    /// Whether a flush or a compaction is under way; a compaction is until the files that it has replaced are deleted.
+    /// Whether a flush or compaction is running. A compaction counts until its input files are deleted.
     pub fn is_busy(&self) -> bool {
-        let tells = |name| engine::property(&self.db, Family::Data, name) != 0;
-        // In step nothing may depend on time, and RocksDB's threads count themselves out only after they have woken who waits for them.
+        let is_nonzero = |name| engine::property(&self.db, Family::Data, name) != 0;
+        // In deterministic mode, nothing may depend on timing, and RocksDB's threads decrement these counters only
+        // after waking their waiters.
         !self.resources.options.in_step
-            && (tells(properties::NUM_RUNNING_FLUSHES) || tells(properties::NUM_RUNNING_COMPACTIONS))
+            && (is_nonzero(properties::NUM_RUNNING_FLUSHES) || is_nonzero(properties::NUM_RUNNING_COMPACTIONS))
     }
 
-    /// Waits for as long as RocksDB has the next writer wait. Whoever writes then goes on at once.
+    /// Waits out any stall that RocksDB would impose on the next write, so that write can proceed immediately.
     ///
     /// # Errors
-    /// Those of the disk, from a flush in the background.
-    pub fn wait_for_room(&self) -> Result<(), StoreError> {
-        // A writer waits for what the one before has written, which is nothing then.
-        Ok(self.db.write_opt(WriteBatch::default(), &engine::without_log())?)
+    /// Disk errors from a background flush.
+    pub fn wait_until_writable(&self) -> Result<(), StoreError> {
+        // RocksDB delays a write by the size of the previous one, so an empty write absorbs the delay.
+        Ok(self.db.write_opt(WriteBatch::default(), &engine::without_wal())?)
     }
 
-    /// Replaces the rules of garbage collection. They follow from what is committed, and act once a flush covers that;
-    /// a pin, or a rule that is left out, holds at once for compactions that begin later.
+    // Name in release 0.2.
+    #[doc(hidden)]
+    pub fn wait_for_room(&self) -> Result<(), StoreError> {
+        self.wait_until_writable()
+    }
+
+    /// Replaces the garbage collection rules. The rules must derive from committed state and take effect once that
+    /// state is flushed. Pinning an interval or omitting its rule immediately applies to all compactions that start
+    /// later.
     ///
     /// # Panics
     /// If intervals overlap.
@@ -223,31 +240,33 @@ impl GroupStore {
         self.gc.publish(&rules, durable || !guards::on(Guard::CollectBehindFlush));
     }
 
-    /// Whether rules of garbage collection were set that act only after another flush. That may be so although all that is committed is
-    /// durable: a flush that begins between a commit and its [`GroupStore::set_gc`] covers the one and not the other.
+    /// Whether the latest garbage collection rules need another flush to take effect. This can be true even if all
+    /// commits are durable: a flush that starts between a commit and its [`GroupStore::set_gc`] covers the commit but
+    /// not the rules.
     pub fn gc_awaits_flush(&self) -> bool {
         self.gc.awaits_flush()
     }
 
-    /// Goes over the rows, on from where the last call stopped, for `bytes` of them, and removes keys that were deleted or have expired, as
-    /// far as the rules permit. One call at a time; commits may go on.
+    /// Scans about `bytes` of rows from where the previous call stopped, and removes deleted and expired keys as the
+    /// rules permit. Calls are serialized, but commits may run concurrently.
     ///
     /// # Errors
-    /// [`StoreError::Corruption`], and those of the disk. What was removed by then stays so, and the next call begins anew.
-    pub fn sweep(&self, bytes: usize) -> Result<Swept, StoreError> {
-        self.sweeper.go_on(&self.db, &self.gc, bytes)
+    /// [`StoreError::Corruption`] or a disk error. Earlier removals are kept, and the next call restarts the sweep.
+    pub fn sweep(&self, bytes: usize) -> Result<SweepProgress, StoreError> {
+        self.sweeper.advance(&self.db, &self.gc, bytes)
     }
 
-    /// A row was written that nobody will see once a safe point has reached `dies_at`.
-    pub(crate) fn expect_death(&self, dies_at: Timestamp) {
-        self.sweeper.expect(dies_at);
+    /// Notifies the sweeper of a new row that becomes garbage once its safe point reaches `absent_from`.
+    pub(crate) fn schedule_sweep(&self, absent_from: Timestamp) {
+        self.sweeper.schedule(absent_from);
     }
 
-    /// Removes all that the rules permit to remove, and rewrites the rest. Blocks for as long as it takes to copy the store.
+    /// Removes all garbage that the rules permit and rewrites the remaining rows. Blocks until the whole store is
+    /// rewritten.
     ///
     /// # Errors
-    /// Those of [`GroupStore::flush`] and [`GroupStore::sweep`]. Failures of the rewriting show in [`GroupStore::stats`] and fail later
-    /// commits.
+    /// See [`GroupStore::flush`] and [`GroupStore::sweep`]. A failed compaction appears in [`GroupStore::stats`] and
+    /// causes later commits to fail.
     pub fn compact(&self) -> Result<(), StoreError> {
         self.flush()?;
         while self.sweep(usize::MAX)?.more {}
@@ -255,7 +274,7 @@ impl GroupStore {
         Ok(())
     }
 
-    /// How large the versions of an interval are; an estimate, without what is only in memory yet.
+    /// Estimates the size of an interval's versions, excluding memtables.
     pub fn approximate_size(&self, shard: ShardId, interval: &Interval) -> IntervalSize {
         let PhysicalRange { lower, upper } = PhysicalRange::new(shard, interval);
         let Some(upper) = upper else { return IntervalSize::default() };
@@ -264,7 +283,7 @@ impl GroupStore {
         IntervalSize::of(file_bytes, &engine::table_properties(&self.db, Family::Data))
     }
 
-    /// Figures for metrics.
+    /// Returns statistics for metrics.
     pub fn stats(&self) -> StoreStats {
         StoreStats::of(&self.db)
     }
@@ -273,15 +292,15 @@ impl GroupStore {
         &self.db
     }
 
-    /// Writes a batch, not durably.
+    /// Writes a batch without making it durable.
     pub(crate) fn write(&self, batch: WriteBatch) -> Result<(), StoreError> {
-        self.db.write_opt(batch, &engine::without_log())?;
-        // After the write: a flush that reads the counter covers what it counts.
+        self.db.write_opt(batch, &engine::without_wal())?;
+        // Increment after the write, so a flush covers every commit that it has counted.
         self.commits.fetch_add(1, Ordering::Release);
         Ok(())
     }
 
-    /// The batch that was handed out is gone.
+    /// Allows a new batch after the current one is dropped.
     pub(crate) fn writer_done(&self) {
         self.writing.store(false, Ordering::Release);
     }
@@ -291,7 +310,8 @@ impl GroupStore {
     }
 }
 
-/// RocksDB's lock file is held by another process, or by an environment of its own in this one.
+/// Maps an error on RocksDB's lock file to [`StoreError::InUse`]. Another process, or another environment in this
+/// process, holds the lock.
 fn locked_elsewhere(path: &Path, error: StoreError) -> StoreError {
     match error {
         StoreError::Io { message } if message.contains("/LOCK:") => StoreError::InUse { path: path.to_owned() },
@@ -308,7 +328,7 @@ mod tests {
     use crate::{GcRule, StoreEnv, StoreEnvOptions, Stored};
 
     #[test]
-    fn collection_waits_for_a_flush_that_covers_the_safe_point_whatever_rocksdb_flushes_by_itself() {
+    fn gc_waits_for_an_explicit_flush_of_the_safe_point() {
         let root = tempfile::tempdir().unwrap();
         let env = StoreEnv::new(StoreEnvOptions::default()).unwrap();
         let store = env.open(&root.path().join("live")).unwrap();
@@ -322,14 +342,14 @@ mod tests {
         let safe_point = Timestamp::from_raw(3);
         store.set_gc(GcRules(vec![GcRule { shard, interval: Interval::all(), safe_point, pinned: false }]));
         engine::compact(&store.db);
-        assert!(oldest().is_some(), "a crash could still forget the safe point");
+        assert!(oldest().is_some(), "the safe point is not durable yet");
         store.flush().unwrap();
         engine::compact(&store.db);
         assert_eq!(oldest(), None);
     }
 
     #[test]
-    fn stores_in_step_that_are_written_alike_have_the_same_files_and_no_compaction_is_due() {
+    fn deterministic_stores_compact_on_flush_and_produce_identical_files() {
         let root = tempfile::tempdir().unwrap();
         let env = StoreEnv::new(StoreEnvOptions { in_step: true, ..StoreEnvOptions::default() }).unwrap();
         let stores = ["one", "other"].map(|name| env.open(&root.path().join(name)).unwrap());

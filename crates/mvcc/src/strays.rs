@@ -1,4 +1,4 @@
-//! Rows that lie where nothing should be: what a move has left behind.
+//! Detects orphaned rows that a move has left behind.
 
 use drover_keys::{Interval, JobId, ShardId};
 
@@ -8,18 +8,18 @@ use crate::error::StoreError;
 use crate::tracker::tracker_range;
 use crate::view::{Caching, View};
 
-/// Counts the gaps between what is `kept` in which rows lie, over all families, and those between the lists of jobs that are
-/// kept (`lists`). Looks at one row of each gap and of each part between two gaps, however many there are.
+/// Counts the non-empty gaps between the `kept` intervals in each column family, and between the given `trackers`.
+/// Reads at most one row per gap and per kept range, regardless of how many rows they contain.
 pub(crate) fn count(
     view: &View<'_>,
     kept: &[(ShardId, Interval)],
-    lists: &[(ShardId, JobId)],
+    trackers: &[(ShardId, JobId)],
 ) -> Result<u64, StoreError> {
     let kept = sorted(kept.iter().map(|(shard, interval)| PhysicalRange::new(*shard, interval)).collect());
-    let lists = sorted(lists.iter().map(|(shard, job)| tracker_range(*shard, *job, 0)).collect());
+    let trackers = sorted(trackers.iter().map(|(shard, job)| tracker_range(*shard, *job, 0)).collect());
     let mut strays = 0;
     for (family, ranges) in
-        [(Family::Data, &kept), (Family::Locks, &kept), (Family::Records, &kept), (Family::Tracker, &lists)]
+        [(Family::Data, &kept), (Family::Locks, &kept), (Family::Records, &kept), (Family::Tracker, &trackers)]
     {
         strays += gaps_with_rows(view, family, ranges)?;
     }
@@ -37,13 +37,13 @@ fn gaps_with_rows(view: &View<'_>, family: Family, ranges: &[PhysicalRange]) -> 
     let mut found = 0;
     rows.seek_to_first();
     while let Some(key) = rows.key() {
-        let behind = ranges.partition_point(|range| range.lower.as_slice() <= key);
-        let holder = behind.checked_sub(1).map(|at| &ranges[at]).filter(|range| range.is_above(key));
-        let next = match holder {
+        let next_index = ranges.partition_point(|range| range.lower.as_slice() <= key);
+        let containing = next_index.checked_sub(1).map(|at| &ranges[at]).filter(|range| range.ends_after(key));
+        let next = match containing {
             Some(range) => range.upper.as_deref(),
             None => {
                 found += 1;
-                ranges.get(behind).map(|range| range.lower.as_slice())
+                ranges.get(next_index).map(|range| range.lower.as_slice())
             }
         };
         match next {

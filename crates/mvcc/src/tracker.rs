@@ -1,11 +1,11 @@
-//! Which rows of a moving interval were written since its move was armed, in the order of the log.
+//! A tracker lists, in log order, the rows written to a moving interval since the move was armed.
 //!
 //! ```text
 //! shard (8, BE) | job (8, BE) | number (8, BE)      kind (1) | key of the row without its shard
 //! ```
 //!
-//! A row that is written again is listed again. The list names rows and holds no values: whoever copies it reads the rows as
-//! they are by then.
+//! Every write adds an entry, even if the row is already listed. Entries hold keys but no values, so an export reads
+//! each row's current value.
 
 use bytes::Bytes;
 use drover_keys::{Interval, JobId, ShardId};
@@ -13,66 +13,65 @@ use drover_keys::{Interval, JobId, ShardId};
 use crate::bounds::PhysicalRange;
 use crate::engine::Family;
 use crate::error::StoreError;
-use crate::row::{RowKind, RowSum};
+use crate::row::{RowChecksum, RowKind};
 
-/// Shard, job and number.
+/// Length of a tracker key: shard, job and sequence number.
 const KEY_BYTES: usize = 24;
 
-/// What is tracked for one job, and what has come together so far.
+/// The interval that a job tracks, and the tracker's running totals.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Tracking {
-    /// Whose list it is.
+    /// The job that owns the tracker.
     pub job: JobId,
     /// Physical keyspace of the interval.
     pub shard: ShardId,
-    /// Route keys.
+    /// The tracked interval of route keys.
     pub interval: Interval,
-    /// Rows listed so far, which is the number that the next one gets.
+    /// Number of entries so far, which is also the next entry's sequence number.
     pub rows: u64,
-    /// Bytes of their keys and values when they were written.
+    /// Total size of the tracked keys and values at the time they were written.
     pub bytes: u64,
-    /// What was written since, less what it replaced.
-    pub change: RowSum,
+    /// Checksum delta of the tracked writes: the new rows minus the rows they replaced.
+    pub change: RowChecksum,
 }
 
 impl Tracking {
-    /// Whether a row of this route key is listed.
+    /// Whether writes to this route key are tracked.
     pub fn covers(&self, shard: ShardId, route_key: &[u8]) -> bool {
         self.shard == shard && self.interval.contains(route_key)
     }
 }
 
-/// The key of entry `number` of a job's list.
+/// Returns the key of entry `number` in a job's tracker.
 pub(crate) fn tracker_key(shard: ShardId, job: JobId, number: u64) -> Vec<u8> {
     [shard.0.to_be_bytes(), job.0.to_be_bytes(), number.to_be_bytes()].concat()
 }
 
-/// Entries of a job's list from `number` on.
+/// Returns the range of a job's tracker entries starting at `number`.
 pub(crate) fn tracker_range(shard: ShardId, job: JobId, number: u64) -> PhysicalRange {
     PhysicalRange {
         lower: tracker_key(shard, job, number),
-        // A job's id is below the highest: the catalog counts up from one.
+        // Job ids never reach `u64::MAX`, because the catalog counts up from one.
         upper: Some(tracker_key(shard, JobId(job.0.saturating_add(1)), 0)),
     }
 }
 
-/// What an entry says.
+/// Encodes the value of a tracker entry.
 pub(crate) fn encode_entry(kind: RowKind, key: &[u8]) -> Bytes {
     [&[kind.tag()], key].concat().into()
 }
 
-/// The number of an entry, and the row that it names.
+/// Decodes a tracker entry into its sequence number and the row's kind and key.
 pub(crate) fn decode_entry<'v>(key: &[u8], value: &'v [u8]) -> Result<(u64, RowKind, &'v [u8]), StoreError> {
-    let bad = |why: &str| StoreError::bad_row(Family::Tracker.name(), key, why);
-    let number =
-        key.last_chunk().filter(|_| key.len() == KEY_BYTES).ok_or_else(|| bad("its key has another length"))?;
+    let bad = |reason: &str| StoreError::bad_row(Family::Tracker.name(), key, reason);
+    let number = key.last_chunk().filter(|_| key.len() == KEY_BYTES).ok_or_else(|| bad("invalid key length"))?;
     let number = u64::from_be_bytes(*number);
-    // Whoever reads on starts behind it.
+    // Readers resume at `number + 1`, which must not overflow.
     if number == u64::MAX {
-        return Err(bad("no entry could follow it"));
+        return Err(bad("sequence number out of range"));
     }
-    let (tag, row) = value.split_first().ok_or_else(|| bad("it names no row"))?;
-    let kind = RowKind::from_tag(*tag).ok_or_else(|| bad("it names a row of an unknown kind"))?;
+    let (tag, row) = value.split_first().ok_or_else(|| bad("empty tracker entry"))?;
+    let kind = RowKind::from_tag(*tag).ok_or_else(|| bad("unknown row kind"))?;
     Ok((number, kind, row))
 }
 
@@ -90,8 +89,8 @@ mod tests {
         assert_eq!(&entry[..], b"\x02row");
         assert_eq!(decode_entry(&key, &entry).unwrap(), (3, RowKind::Record, &b"row"[..]));
         let range = tracker_range(ShardId(1), JobId(2), 3);
-        assert!(range.lower <= key && range.is_above(&tracker_key(ShardId(1), JobId(2), u64::MAX)));
-        assert!(!range.is_above(&tracker_key(ShardId(1), JobId(3), 0)));
+        assert!(range.lower <= key && range.ends_after(&tracker_key(ShardId(1), JobId(2), u64::MAX)));
+        assert!(!range.ends_after(&tracker_key(ShardId(1), JobId(3), 0)));
     }
 
     #[test]
@@ -120,7 +119,7 @@ mod tests {
         }
 
         #[test]
-        fn arbitrary_bytes_never_panic_and_are_read_in_one_way(
+        fn arbitrary_entries_never_panic_and_decode_unambiguously(
             key in proptest::collection::vec(any::<u8>(), 22..26),
             value in proptest::collection::vec(0u8..4, 0..4),
         ) {

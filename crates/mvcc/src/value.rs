@@ -1,4 +1,4 @@
-//! The stored form of one version: a header byte, the expiry timestamp if there is one, the client's bytes.
+//! The value encoding of a version: a header byte, an optional expiry timestamp, and the client's bytes.
 //!
 //! ```text
 //! 0x11 | value                    put without expiry
@@ -6,8 +6,8 @@
 //! 0x13                            tombstone
 //! ```
 //!
-//! The high half of the header byte is the format (1), the low half the kind. A header byte that was retired is never
-//! used again; one that is not in the table is corruption or a newer format, and is refused.
+//! The header's high nibble is the format (1) and its low nibble is the kind. Retired header bytes are never reused.
+//! The decoder rejects any other header, which indicates corruption or a newer format.
 
 use bytes::Bytes;
 use drover_hlc::Timestamp;
@@ -15,7 +15,7 @@ use drover_hlc::Timestamp;
 const PUT: u8 = 0x11;
 const PUT_EXPIRING: u8 = 0x12;
 const TOMBSTONE: u8 = 0x13;
-/// A tombstone, as it is stored.
+/// An encoded tombstone.
 pub(crate) const ABSENT: &[u8] = &[TOMBSTONE];
 
 /// One version of a key, as the state machine sees it.
@@ -41,7 +41,7 @@ impl Stored {
         }
     }
 
-    /// The stored bytes.
+    /// Encodes the version for storage.
     pub fn encode(&self) -> Vec<u8> {
         match self {
             Stored::Put { value, expire_at: None } => framed(PUT, &[], value),
@@ -50,7 +50,7 @@ impl Stored {
         }
     }
 
-    /// Reads stored bytes; the error says what is wrong with them.
+    /// Decodes a stored value. The error describes why it is malformed.
     pub fn decode(bytes: &[u8]) -> Result<Self, String> {
         Ok(match unframed(bytes)? {
             Some((value, expire_at)) => Stored::Put { value: Bytes::copy_from_slice(value), expire_at },
@@ -59,10 +59,11 @@ impl Stored {
     }
 }
 
-/// The client's bytes, and when they expire.
+/// The client's bytes and their expiry timestamp.
 type Unframed<'a> = (&'a [u8], Option<Timestamp>);
 
-/// What stored bytes hold, without a copy of it; `None`: a tombstone. The error says what is wrong with them.
+/// Decodes a stored value without copying it. Returns `None` for a tombstone. The error describes why the value is
+/// malformed.
 pub(crate) fn unframed(bytes: &[u8]) -> Result<Option<Unframed<'_>>, String> {
     match bytes.split_first() {
         Some((&PUT, value)) => Ok(Some((value, None))),
@@ -77,18 +78,20 @@ pub(crate) fn unframed(bytes: &[u8]) -> Result<Option<Unframed<'_>>, String> {
     }
 }
 
-/// Whether stored bytes are a tombstone, without reading the rest.
+/// Whether a stored value is a tombstone. Does not decode the value.
 pub(crate) fn is_tombstone(bytes: &[u8]) -> bool {
     bytes == [TOMBSTONE]
 }
 
-/// [`Stored::is_absent_at`] of stored bytes, without reading the rest. What cannot be read is there.
+/// Like [`Stored::is_absent_at`], but only reads the header and expiry of a stored value. A malformed value counts as
+/// present.
 pub(crate) fn is_absent_at(bytes: &[u8], at: Timestamp) -> bool {
-    dies_at(bytes).is_some_and(|dies_at| dies_at <= at)
+    absent_from(bytes).is_some_and(|absent_from| absent_from <= at)
 }
 
-/// From when on stored bytes are an absent key to everybody: a tombstone always, a value since it expires; `None`: never.
-pub(crate) fn dies_at(bytes: &[u8]) -> Option<Timestamp> {
+/// Returns the timestamp from which reads treat a stored value as absent: zero for a tombstone, the expiry for an
+/// expiring value, and `None` otherwise.
+pub(crate) fn absent_from(bytes: &[u8]) -> Option<Timestamp> {
     match bytes.split_first() {
         Some((&PUT_EXPIRING, rest)) => Some(Timestamp::from_raw(u64::from_be_bytes(*rest.first_chunk()?))),
         _ => is_tombstone(bytes).then_some(Timestamp::ZERO),
@@ -129,14 +132,14 @@ mod tests {
     }
 
     #[test]
-    fn foreign_headers_and_cut_values_are_refused() {
+    fn unknown_headers_and_truncated_values_are_rejected() {
         for bad in [&b""[..], b"\0", b"\x10", b"\x14", b"\x21x", b"\x13x", b"\x12", b"\x12\0\0\0\0\0\0\0"] {
             assert!(Stored::decode(bad).is_err(), "{bad:?}");
         }
     }
 
     #[test]
-    fn a_version_is_absent_from_its_expiry_on() {
+    fn version_is_absent_at_and_after_its_expiry() {
         let at = Timestamp::from_raw;
         assert!(!put("x", Some(5)).is_absent_at(at(4)));
         assert!(put("x", Some(5)).is_absent_at(at(5)));

@@ -1,4 +1,4 @@
-//! Reads of one database, now or as of a snapshot: what batches and snapshots have in common.
+//! The read path that batches and snapshots share. It reads either the latest state or a RocksDB snapshot.
 
 use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
@@ -13,31 +13,31 @@ use crate::error::StoreError;
 use crate::scan::{decode_value, version_key};
 use crate::value::Stored;
 
-/// Whether a scan leaves the blocks it reads in the cache.
+/// Whether a scan adds the blocks it reads to the block cache.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Caching {
     Fill,
-    /// For scans over everything, which would push out what point reads need.
+    /// For large scans, which would evict the blocks that point reads need.
     Bypass,
 }
 
-/// A database and the state of it that is read.
+/// A read view of a database.
 pub(crate) struct View<'a> {
-    /// An iterator for point reads, made by the first and kept for the next ones. Declared first: it refers to the
-    /// snapshot.
+    /// A lazily created iterator that point reads reuse. Declared first because it refers to the snapshot and must be
+    /// dropped before it.
     point: Mutex<Option<RawIter<'a>>>,
     snapshot: Option<Snapshot<'a>>,
     db: &'a Db,
 }
 
 impl<'a> View<'a> {
-    /// Everything committed until now, and nothing later.
+    /// Creates a snapshot view that ignores later commits.
     pub fn frozen(db: &'a Db) -> Self {
         let snapshot = guards::on(Guard::SnapshotsHeld).then(|| db.snapshot());
         Self { point: Mutex::new(None), snapshot, db }
     }
 
-    /// The present state. Nobody else may write while it is in use, or reads disagree with each other.
+    /// Creates a view of the latest state. Its reads are only consistent if there are no concurrent writes.
     pub fn latest(db: &'a Db) -> Self {
         Self { point: Mutex::new(None), snapshot: None, db }
     }
@@ -50,7 +50,7 @@ impl<'a> View<'a> {
         options
     }
 
-    /// One row of a family without versions.
+    /// Reads a row by its exact physical key.
     pub fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         let cf = handle(self.db, family);
         let found: Option<DBPinnableSlice<'_>> = match &self.snapshot {
@@ -60,8 +60,8 @@ impl<'a> View<'a> {
         Ok(found.map(|value| Bytes::copy_from_slice(&value)))
     }
 
-    /// One row as it is stored, for who reads many and none again: its block pushes nothing out of the cache.
-    pub fn get_once(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+    /// Like [`View::get`], but does not fill the block cache. For callers that read many rows once each.
+    pub fn get_uncached(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         let mut options = self.read_options();
         options.fill_cache(false);
         let found = self.db.get_pinned_cf_opt(handle(self.db, family), key, &options)?;
@@ -89,14 +89,15 @@ impl<'a> View<'a> {
         Ok(found)
     }
 
-    /// Over versions of single rows: filters answer for the row, and the end of its versions is the end.
+    /// Creates an iterator over the versions of one row at a time. It uses the prefix Bloom filters and stops after the
+    /// row's last version.
     fn point_iterator(&self) -> RawIter<'a> {
         let mut options = self.read_options();
         options.set_prefix_same_as_start(true);
         self.db.raw_iterator_cf_opt(handle(self.db, Family::Data), options)
     }
 
-    /// Over all rows of `range`, in key order.
+    /// Creates an iterator over all rows in `range`, in key order.
     pub fn rows(&self, family: Family, range: &PhysicalRange, caching: Caching) -> RawIter<'a> {
         let mut options = self.read_options();
         options.set_total_order_seek(true);
@@ -108,7 +109,7 @@ impl<'a> View<'a> {
         self.db.raw_iterator_cf_opt(handle(self.db, family), options)
     }
 
-    /// Shows every row of `range` until `visit` breaks or fails.
+    /// Visits every row in `range` until `visit` breaks or fails.
     pub fn each<B>(
         &self,
         family: Family,

@@ -1,4 +1,4 @@
-//! Garbage collection in a real store: what goes, what stays, and that nobody can tell.
+//! Tests which versions garbage collection removes from a real store, and that reads are unaffected.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use drover_keys::{Interval, LogicalKey, ShardId};
 use drover_mvcc::{
-    Digest, DigestScope, ExportBudget, GcRule, GcRules, GroupStore, MetaKey, RawRow, RecordKind, RowKind, RowSum,
+    Digest, DigestScope, ExportBudget, GcRule, GcRules, GroupStore, MetaKey, RawRow, RecordKind, RowChecksum, RowKind,
     Stored,
 };
 use proptest::prelude::*;
@@ -18,16 +18,16 @@ fn digest(store: &Arc<GroupStore>, safe_point: u64) -> Digest {
     store.snapshot().digest(&[scope], &[MetaKey::GroupState]).unwrap()
 }
 
-/// What replicas are compared by, and what a copy of the range holds: neither may depend on what was collected.
-fn shown(store: &Arc<GroupStore>, safe_point: u64) -> (Digest, RowSum, Vec<RawRow>) {
+/// Returns the digest, checksum and exported rows. None of them may depend on garbage collection progress.
+fn observable_state(store: &Arc<GroupStore>, safe_point: u64) -> (Digest, RowChecksum, Vec<RawRow>) {
     let (snapshot, all) = (store.snapshot(), Interval::all());
     let budget = ExportBudget { bytes: usize::MAX, scanned_bytes: usize::MAX };
     let copied = snapshot.export(RowKind::Version, SHARD, &all, ts(safe_point), b"", budget).unwrap();
-    let sum = snapshot.sum(SHARD, &all, ts(safe_point)).unwrap();
-    (digest(store, safe_point), sum, copied.rows)
+    let checksum = snapshot.checksum(SHARD, &all, ts(safe_point)).unwrap();
+    (digest(store, safe_point), checksum, copied.rows)
 }
 
-/// Looks at so many bytes at a time; how many versions were removed.
+/// Runs a full sweep in steps of `bytes` and returns the number of versions removed.
 fn sweep(store: &GroupStore, bytes: usize) -> u64 {
     let mut removed = 0;
     loop {
@@ -64,19 +64,19 @@ fn history() -> Vec<(&'static str, u64, Stored)> {
 fn compaction_keeps_the_newest_version_at_or_below_the_safe_point_and_all_above_it() {
     let fixture = Fixture::new();
     put(&fixture.store, &history());
-    let before = shown(&fixture.store, 10);
+    let before = observable_state(&fixture.store, 10);
     fixture.store.set_gc(rule(Interval::all(), 10, false));
     fixture.store.compact().unwrap();
     assert_eq!(versions(&fixture.store, "alive"), [12, 7]);
-    assert_eq!(versions(&fixture.store, "dead"), [0; 0], "tombstone and all under it");
+    assert_eq!(versions(&fixture.store, "dead"), [0; 0], "the tombstone and older versions are removed");
     assert_eq!(versions(&fixture.store, "revived"), [11]);
-    assert_eq!(versions(&fixture.store, "expired"), [0; 0], "no read that is permitted sees it, or what it replaced");
+    assert_eq!(versions(&fixture.store, "expired"), [0; 0], "no permitted read sees any version");
     assert_eq!(versions(&fixture.store, "expires"), [3], "a read at the safe point sees it");
-    assert_eq!(shown(&fixture.store, 10), before);
+    assert_eq!(observable_state(&fixture.store, 10), before);
 }
 
 #[test]
-fn h9_a_tombstone_goes_together_with_all_that_it_hides() {
+fn h9_tombstone_is_removed_together_with_the_versions_it_hides() {
     let fixture = Fixture::new();
     put(&fixture.store, &[("k", 2, value("2"))]);
     fixture.store.flush().unwrap();
@@ -88,7 +88,7 @@ fn h9_a_tombstone_goes_together_with_all_that_it_hides() {
 }
 
 #[test]
-fn a_sweep_comes_past_whatever_is_larger_than_what_it_looks_at_in_one_go() {
+fn sweep_advances_past_keys_larger_than_its_budget() {
     let fixture = Fixture::new();
     let mut batch = fixture.store.batch();
     for at in 1..=3_000 {
@@ -96,7 +96,7 @@ fn a_sweep_comes_past_whatever_is_larger_than_what_it_looks_at_in_one_go() {
         batch.put_version(SHARD, &key("hotter"), ts(at), &expiring("x", at + 1)).unwrap();
     }
     batch.put_version(SHARD, &key("hot"), ts(3_001), &Stored::Tombstone).unwrap();
-    batch.put_version(SHARD, &key("large"), ts(1), &expiring("of some more bytes than one portion has", 2)).unwrap();
+    batch.put_version(SHARD, &key("large"), ts(1), &expiring("of some more bytes than one step covers", 2)).unwrap();
     batch.put_version(SHARD, &key("left"), ts(1), &value("x")).unwrap();
     batch.commit().unwrap();
     fixture.store.set_gc(rule(Interval::all(), 4_000, false));
@@ -106,9 +106,9 @@ fn a_sweep_comes_past_whatever_is_larger_than_what_it_looks_at_in_one_go() {
 }
 
 #[test]
-fn a_sweep_begins_only_when_something_may_be_removed() {
+fn sweep_starts_only_when_there_may_be_garbage() {
     let fixture = Fixture::new();
-    let looked_at = |safe_point| {
+    let run_sweep = |safe_point| {
         fixture.store.set_gc(rule(Interval::all(), safe_point, false));
         fixture.store.flush().unwrap();
         let swept = fixture.store.sweep(usize::MAX).unwrap();
@@ -116,19 +116,19 @@ fn a_sweep_begins_only_when_something_may_be_removed() {
         (swept.bytes > 0, swept.removed)
     };
     put(&fixture.store, &[("a", 1, value("1"))]);
-    assert_eq!(looked_at(1), (true, 0), "nothing is known of a store that was opened");
+    assert_eq!(run_sweep(1), (true, 0), "a newly opened store is always swept");
     put(&fixture.store, &[("a", 2, value("2")), ("b", 20, Stored::Tombstone), ("c", 2, expiring("2", 30))]);
-    for (safe_point, looks, removed) in [(5, false, 0), (19, false, 0), (20, true, 1), (29, false, 0), (30, true, 1)] {
-        assert_eq!(looked_at(safe_point), (looks, removed), "{safe_point}");
+    for (safe_point, scans, removed) in [(5, false, 0), (19, false, 0), (20, true, 1), (29, false, 0), (30, true, 1)] {
+        assert_eq!(run_sweep(safe_point), (scans, removed), "{safe_point}");
     }
-    assert_eq!(looked_at(99), (false, 0));
+    assert_eq!(run_sweep(99), (false, 0));
 }
 
 #[test]
-fn a_range_that_is_pinned_or_let_go_is_reason_for_a_sweep_only_if_something_in_it_was_spared() {
+fn pin_change_triggers_a_sweep_only_if_garbage_was_skipped() {
     let fixture = Fixture::new();
-    // All keys before `m` have a safe point; the others too, unless they are pinned.
-    let looked_at = |pinned| {
+    // Keys before `m` always have a safe point. The others have one unless they are pinned.
+    let run_sweep = |pinned| {
         let (stays, moves) = (rule(interval("", Some("m")), 10, false), rule(interval("m", None), 10, pinned));
         fixture.store.set_gc(GcRules([stays.0, moves.0].concat()));
         fixture.store.flush().unwrap();
@@ -136,15 +136,15 @@ fn a_range_that_is_pinned_or_let_go_is_reason_for_a_sweep_only_if_something_in_i
         (swept.bytes > 0, swept.removed)
     };
     put(&fixture.store, &[("a", 1, value("1")), ("x", 1, value("1"))]);
-    assert_eq!(looked_at(false), (true, 0), "nothing is known of a store that was opened");
-    assert_eq!([true, false, true].map(looked_at), [(false, 0); 3], "nothing in it dies");
+    assert_eq!(run_sweep(false), (true, 0), "a newly opened store is always swept");
+    assert_eq!([true, false, true].map(run_sweep), [(false, 0); 3], "the range has no garbage");
     put(&fixture.store, &[("x", 2, Stored::Tombstone)]);
-    assert_eq!([true, true].map(looked_at), [(true, 0), (false, 0)], "it is found to be pinned, once");
-    assert_eq!([false, true].map(looked_at), [(true, 2), (false, 0)]);
+    assert_eq!([true, true].map(run_sweep), [(true, 0), (false, 0)], "a pinned range is scanned only once");
+    assert_eq!([false, true].map(run_sweep), [(true, 2), (false, 0)]);
 }
 
 #[test]
-fn the_space_of_what_was_deleted_is_given_back_though_nothing_else_is_written() {
+fn deleted_space_is_reclaimed_without_further_writes() {
     const KEYS: u64 = 2_000;
     let fixture = Fixture::new();
     let write = |at, stored: &dyn Fn(u64) -> Stored| {
@@ -170,11 +170,11 @@ fn the_space_of_what_was_deleted_is_given_back_though_nothing_else_is_written() 
     }
 }
 
-/// Files lie over all that is below them, so that one that is compacted has all of that written again.
+/// An L0 file overlaps everything below it, so compacting it rewrites all of that data.
 #[test]
-fn a_file_is_not_compacted_for_as_many_deletions_as_rows() {
+fn file_with_half_deletions_is_not_marked_for_compaction() {
     const KEYS: u64 = 2_000;
-    // The first file is of rows that expire; the second one of as many deletions, and of rows that stay or of nothing else.
+    // The first file holds expiring rows. The second holds their deletions and `stay` live rows.
     let swept = |stay: u64| {
         let fixture = Fixture::new();
         let write = |range: std::ops::Range<u64>, at, stored: &Stored| {
@@ -200,7 +200,7 @@ fn a_file_is_not_compacted_for_as_many_deletions_as_rows() {
 }
 
 #[test]
-fn rows_outside_every_rule_and_in_pinned_intervals_stay_as_they_are() {
+fn rows_that_are_pinned_or_have_no_rule_are_not_collected() {
     let fixture = Fixture::new();
     for (rules, why) in [
         (GcRules::default(), "no rule"),
@@ -241,16 +241,16 @@ fn a_digest_covers_rows_of_every_kind() {
     change(&|batch| batch.put_meta(MetaKey::GroupState, "x".into()));
     for (n, digest) in digests.iter().enumerate() {
         assert_eq!(digest.rows, n as u64);
-        assert!(!digests[..n].iter().any(|d| d.hash == digest.hash), "change {n} shows");
+        assert!(!digests[..n].iter().any(|d| d.hash == digest.hash), "change {n} must alter the digest");
     }
-    // Where replicas stand in their logs is no part of their state.
+    // The digest excludes the replica's log position.
     let mut batch = fixture.store.batch();
     batch.put_applied_state("x".into());
     batch.commit().unwrap();
     assert_eq!(digest(&fixture.store, 0), *digests.last().unwrap());
 }
 
-/// What is put is a tombstone, or a value that expires after `ttl`, if it does.
+/// A test step. `Put` writes a tombstone or a value with an optional `ttl`.
 #[derive(Debug, Clone)]
 enum Action {
     Put { key: u8, tombstone: bool, ttl: Option<u64> },
@@ -275,10 +275,10 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(40))]
 
     #[test]
-    fn nobody_can_tell_a_store_that_collects_from_one_that_does_not(
+    fn gc_does_not_affect_reads_digests_or_exports(
         actions in proptest::collection::vec(an_action(), 1..80), reopen: bool,
     ) {
-        let (mut fixture, hoarder) = (Fixture::new(), Fixture::new());
+        let (mut fixture, reference) = (Fixture::new(), Fixture::new());
         let mut model: BTreeMap<(u8, u64), Stored> = BTreeMap::new();
         let (mut now, mut safe_point) = (1u64, 0u64);
         for action in actions {
@@ -287,7 +287,7 @@ proptest! {
                     now += 1;
                     let (value, expire_at) = (now.to_be_bytes().to_vec().into(), ttl.map(|ttl| ts(now + ttl)));
                     let stored = if tombstone { Stored::Tombstone } else { Stored::Put { value, expire_at } };
-                    for store in [&fixture.store, &hoarder.store] {
+                    for store in [&fixture.store, &reference.store] {
                         let mut batch = store.batch();
                         batch.put_version(SHARD, &key(vec![name]), ts(now), &stored).unwrap();
                         batch.commit().unwrap();
@@ -303,30 +303,31 @@ proptest! {
                 }
             }
         }
-        prop_assert_eq!(shown(&fixture.store, safe_point), shown(&hoarder.store, safe_point));
+        prop_assert_eq!(observable_state(&fixture.store, safe_point), observable_state(&reference.store, safe_point));
         if reopen {
             fixture.store.flush().unwrap();
             fixture = fixture.reopen();
-            prop_assert_eq!(shown(&fixture.store, safe_point), shown(&hoarder.store, safe_point));
+            let reopened = observable_state(&fixture.store, safe_point);
+            prop_assert_eq!(reopened, observable_state(&reference.store, safe_point));
         }
         let snapshot = fixture.store.snapshot();
-        // Beyond the last commit as well: there the last values expire.
+        // Also read past the last commit, where the last values expire.
         for at in safe_point..=now + 4 {
-            // A tombstone, what has expired and nothing are alike.
-            let is_there = |stored: &Stored| !stored.is_absent_at(ts(at));
+            // Deleted, expired and missing keys are equivalent.
+            let is_present = |stored: &Stored| !stored.is_absent_at(ts(at));
             for name in 0..4u8 {
                 let newest = model.range((name, 0)..=(name, at)).next_back().map(|(_, stored)| stored.clone());
                 let row: LogicalKey = key(vec![name]);
                 let got = snapshot.visible(SHARD, &row, ts(at)).unwrap().map(|(_, stored)| stored);
-                prop_assert_eq!(got.filter(is_there), newest.filter(is_there), "key {} at {}", name, at);
+                prop_assert_eq!(got.filter(is_present), newest.filter(is_present), "key {} at {}", name, at);
             }
             let live = |store: &Arc<GroupStore>, reverse| {
                 let mut rows = collect(store, &Interval::all(), at, reverse);
-                rows.retain(|(_, _, stored)| is_there(stored));
+                rows.retain(|(_, _, stored)| is_present(stored));
                 rows
             };
             for reverse in [false, true] {
-                prop_assert_eq!(live(&fixture.store, reverse), live(&hoarder.store, reverse));
+                prop_assert_eq!(live(&fixture.store, reverse), live(&reference.store, reverse));
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Bad bytes on disk: an error that names the place, or the right answer; nothing else.
+//! Tests that corruption on disk yields either an error that locates it or the correct result.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,12 +14,12 @@ const KEYS: u32 = 200;
 const STRIDE: usize = 211;
 
 fn body(n: u32) -> Stored {
-    // Half of it does not compress, so that the file has some length.
+    // Half of the value is incompressible, which keeps the file from being tiny.
     let noise: Vec<u8> = (0..24u32).map(|i| (n.wrapping_mul(2_654_435_761) >> (i % 25)) as u8).collect();
     value(noise)
 }
 
-/// A closed store, and its table files.
+/// Creates and closes a store. Returns its directory and table files.
 fn closed_store(root: &Path) -> (PathBuf, Vec<PathBuf>) {
     let env = env();
     let dir = root.join("live");
@@ -38,7 +38,7 @@ fn closed_store(root: &Path) -> (PathBuf, Vec<PathBuf>) {
     (dir, tables)
 }
 
-/// A copy of a closed store in which `damage` was done to one file.
+/// Copies a closed store and applies `damage` to one file of the copy.
 fn damaged(dir: &Path, file: &Path, damage: impl FnOnce(&Path)) -> (tempfile::TempDir, PathBuf) {
     let root = tempfile::tempdir().unwrap();
     let copy = root.path().join("live");
@@ -50,7 +50,7 @@ fn damaged(dir: &Path, file: &Path, damage: impl FnOnce(&Path)) -> (tempfile::Te
     (root, copy)
 }
 
-/// Opens the store and reads everything in every way. Fails on a wrong answer.
+/// Opens the store and reads all keys with point reads and scans. Panics on a wrong result.
 fn read_all(dir: &Path) -> Result<(), StoreError> {
     let store = env().open(dir)?;
     let snapshot = store.snapshot();
@@ -76,7 +76,7 @@ fn read_all(dir: &Path) -> Result<(), StoreError> {
 }
 
 #[test]
-fn a_flipped_byte_anywhere_in_a_table_is_found_or_does_no_harm() {
+fn flipped_table_byte_is_detected_or_harmless() {
     let root = tempfile::tempdir().unwrap();
     let (dir, tables) = closed_store(root.path());
     let (mut found, mut tried) = (0, 0);
@@ -94,11 +94,11 @@ fn a_flipped_byte_anywhere_in_a_table_is_found_or_does_no_harm() {
             if let Err(error) = read_all(&copy) {
                 found += 1;
                 assert!(error.is_corruption(), "{} byte {at}: {error}", table.display());
-                // Of faults found while opening RocksDB names the manifest that lists the table.
+                // For corruption found during open, RocksDB names the manifest that lists the table.
                 let table = table.file_name().unwrap().to_str().unwrap();
                 let named = [table, "MANIFEST-"].iter().any(|name| error.to_string().contains(name));
                 assert!(named, "{error} names no file");
-                assert!(inspected.is_err(), "the check of checkpoints overlooks what reads find: {error}");
+                assert!(inspected.is_err(), "inspection missed corruption that reads detect: {error}");
             }
         }
     }
@@ -107,7 +107,7 @@ fn a_flipped_byte_anywhere_in_a_table_is_found_or_does_no_harm() {
 }
 
 #[test]
-fn tables_that_are_cut_or_gone_are_corruption() {
+fn truncated_or_missing_tables_are_reported_as_corruption() {
     let root = tempfile::tempdir().unwrap();
     let (dir, tables) = closed_store(root.path());
     for table in &tables {
@@ -127,7 +127,7 @@ fn tables_that_are_cut_or_gone_are_corruption() {
 }
 
 #[test]
-fn a_pointer_to_the_manifest_that_leads_nowhere_is_an_error_and_the_store_is_left_alone() {
+fn invalid_current_file_fails_open_without_damaging_the_store() {
     let root = tempfile::tempdir().unwrap();
     let (dir, _) = closed_store(root.path());
     let current = dir.join("CURRENT");

@@ -1,4 +1,4 @@
-//! What survives crashes, and how checkpoints travel.
+//! Tests crash durability and the creation and installation of checkpoints.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -14,7 +14,7 @@ fn word(n: u64) -> Option<Bytes> {
 }
 
 #[test]
-fn closing_without_a_flush_forgets_everything_after_the_last_one_in_all_families_alike() {
+fn closing_discards_unflushed_writes_in_all_column_families() {
     let fixture = Fixture::new();
     apply(&fixture.store, 1, 0);
     assert_eq!(fixture.store.durable_applied_state(), None);
@@ -29,7 +29,7 @@ fn closing_without_a_flush_forgets_everything_after_the_last_one_in_all_families
 }
 
 #[test]
-fn rows_of_the_catalog_are_written_removed_kept_and_counted() {
+fn catalog_rows_are_persisted_and_included_in_the_digest() {
     let fixture = Fixture::new();
     let row = |name: &'static str, value: &'static str| (Bytes::from(name), Bytes::from(value));
     let put = |rows: &[(&str, Option<&'static str>)]| {
@@ -58,7 +58,7 @@ fn rows_of_the_catalog_are_written_removed_kept_and_counted() {
 }
 
 #[test]
-fn a_store_that_was_never_flushed_comes_back_empty() {
+fn unflushed_store_reopens_empty() {
     let fixture = Fixture::new();
     apply(&fixture.store, 1, 0);
     let fixture = fixture.reopen();
@@ -66,23 +66,23 @@ fn a_store_that_was_never_flushed_comes_back_empty() {
 }
 
 #[test]
-fn flushes_in_the_background_are_atomic_too() {
+fn background_flushes_are_atomic() {
     let fixture = Fixture::new();
     let created = fixture.store.stats().live_sst_bytes;
-    // Until RocksDB has flushed by itself, because the data memtable is full; those of the other families stay tiny. It
-    // holds writers up when four memtables wait, so this ends.
+    // Write until a full data memtable triggers a background flush. The other memtables stay tiny. The loop terminates
+    // because RocksDB stalls writes when four memtables are waiting.
     let mut written = 0;
     while fixture.store.stats().live_sst_bytes == created {
         written += 1;
         apply(&fixture.store, written, 1 << 20);
     }
     let fixture = fixture.reopen();
-    let at = state(&fixture.store).expect("a flush has ended");
+    let at = state(&fixture.store).expect("a flush has completed");
     assert!(at <= written);
     assert_eq!(versions(&fixture.store, "filler"), (1..=at).rev().collect::<Vec<_>>());
 }
 
-/// Says that it is over, also when a check fails: the other thread would go on for good.
+/// Sets the stop flag on drop, so the writer thread also stops if an assertion fails.
 struct SetOnDrop<'a>(&'a AtomicBool);
 
 impl Drop for SetOnDrop<'_> {
@@ -92,7 +92,7 @@ impl Drop for SetOnDrop<'_> {
 }
 
 #[test]
-fn a_flush_beside_a_writer_reports_no_more_than_it_made_durable() {
+fn flush_during_writes_reports_only_durable_state() {
     let fixture = Fixture::new();
     let done = AtomicBool::new(false);
     std::thread::scope(|scope| {
@@ -103,7 +103,7 @@ fn a_flush_beside_a_writer_reports_no_more_than_it_made_durable() {
                 apply(&fixture.store, n, 0);
             }
         });
-        let _over = SetOnDrop(&done);
+        let _stop = SetOnDrop(&done);
         for round in 0..5 {
             let reported = fixture.store.flush().unwrap();
             let (crashed, copied) = (fixture.path(&format!("crash-{round}")), fixture.path(&format!("copy-{round}")));
@@ -117,7 +117,7 @@ fn a_flush_beside_a_writer_reports_no_more_than_it_made_durable() {
 }
 
 #[test]
-fn a_checkpoint_is_a_store_of_its_own_that_later_writes_do_not_touch() {
+fn checkpoint_is_unaffected_by_later_writes() {
     let fixture = Fixture::new();
     for n in 1..=7 {
         apply(&fixture.store, n, 0);
@@ -125,7 +125,7 @@ fn a_checkpoint_is_a_store_of_its_own_that_later_writes_do_not_touch() {
     let copy = fixture.path("copy");
     fixture.store.flush().unwrap();
     apply(&fixture.store, 8, 0);
-    assert_eq!(fixture.store.checkpoint(&copy).unwrap(), word(7), "nothing was flushed for it");
+    assert_eq!(fixture.store.checkpoint(&copy).unwrap(), word(7), "the checkpoint must not flush");
     assert_eq!(fixture.store.durable_applied_state(), word(7));
     fixture.store.compact().unwrap();
 
@@ -134,7 +134,7 @@ fn a_checkpoint_is_a_store_of_its_own_that_later_writes_do_not_touch() {
     assert_eq!(info.applied_state, word(7));
     assert_eq!(info.rows, 7 + 1 + 1 + 3, "versions, lock, record, control rows");
     assert!(info.files >= 4 && info.bytes > 0, "{info:?}");
-    assert_eq!(names(&copy), before, "looking changes nothing");
+    assert_eq!(names(&copy), before, "inspection must not change files");
     assert_eq!(state(&fixture.env.open(&copy).unwrap()), Some(7));
 }
 
@@ -143,7 +143,7 @@ fn names(dir: &std::path::Path) -> Vec<std::path::PathBuf> {
 }
 
 #[test]
-fn a_received_checkpoint_takes_the_place_of_a_closed_store_only() {
+fn installing_a_checkpoint_requires_a_closed_store() {
     let Fixture { root, env, store } = Fixture::new();
     let (live, copy) = (store.dir().to_owned(), root.path().join("copy"));
     apply(&store, 1, 0);
@@ -152,7 +152,7 @@ fn a_received_checkpoint_takes_the_place_of_a_closed_store_only() {
     store.flush().unwrap();
     let snapshot = store.snapshot();
     drop(store);
-    // A reader still has it.
+    // The snapshot keeps the store open.
     assert!(matches!(env.install(&copy, &live), Err(StoreError::InUse { .. })));
     assert!(matches!(env.destroy(&live), Err(StoreError::InUse { .. })));
     assert!(matches!(env.open(&live), Err(StoreError::InUse { .. })));
@@ -171,17 +171,17 @@ fn a_received_checkpoint_takes_the_place_of_a_closed_store_only() {
 }
 
 #[test]
-fn a_store_is_open_once_even_across_environments() {
+fn store_cannot_be_opened_twice_even_across_environments() {
     let fixture = Fixture::new();
     assert!(matches!(fixture.env.open(fixture.store.dir()), Err(StoreError::InUse { .. })));
     let other = env().open(fixture.store.dir());
     assert!(matches!(other, Err(StoreError::InUse { .. })), "{other:?}");
     apply(&fixture.store, 1, 0);
-    assert_eq!(state(&fixture.store), Some(1), "the first is not disturbed");
+    assert_eq!(state(&fixture.store), Some(1), "the open store still works");
 }
 
 #[test]
-fn stores_of_a_newer_format_and_foreign_directories_are_refused_untouched() {
+fn newer_formats_and_non_store_directories_are_rejected_unchanged() {
     let Fixture { root, env, store } = Fixture::new();
     let dir = store.dir().to_owned();
     apply(&store, 1, 0);
@@ -204,7 +204,7 @@ fn stores_of_a_newer_format_and_foreign_directories_are_refused_untouched() {
 }
 
 #[test]
-fn statistics_follow_what_happens() {
+fn statistics_reflect_writes_snapshots_and_flushes() {
     let fixture = Fixture::new();
     let mut batch = fixture.store.batch();
     batch.put_version(SHARD, &key("a"), ts(1), &value(vec![1; 1 << 20])).unwrap();
@@ -236,9 +236,9 @@ fn reads_of_an_empty_store_find_nothing() {
     }
 }
 
-/// A disk that is written to faster would be no fault of the stores, so this holds on any machine.
+/// Only asserts a lower bound on the duration, so the test passes at any disk speed.
 #[test]
-fn all_stores_together_write_no_faster_in_the_background_than_they_may() {
+fn stores_share_the_background_write_rate_limit() {
     const RATE: u64 = 4 << 20;
     let root = tempfile::tempdir().unwrap();
     let options = StoreEnvOptions { background_bytes_per_second: RATE, ..StoreEnvOptions::default() };
@@ -248,11 +248,11 @@ fn all_stores_together_write_no_faster_in_the_background_than_they_may() {
     for store in &stores {
         put(store, &[("k", 1, value(noise.clone()))]);
     }
-    let began = Instant::now();
+    let started = Instant::now();
     std::thread::scope(|scope| {
         for store in &stores {
             scope.spawn(|| store.flush().unwrap());
         }
     });
-    assert!(began.elapsed() >= Duration::from_millis(800), "{:?} for what may take a second", began.elapsed());
+    assert!(started.elapsed() >= Duration::from_millis(800), "took {:?}, expected about a second", started.elapsed());
 }

@@ -3,7 +3,7 @@
 use crate::support::*;
 
 const GROUPS: usize = 8;
-/// Far above what is measured (see the design record), far below what would hurt the node's 150 MiB.
+/// Well above the measured usage (see `docs/design/0001-storage-format.md`) and well below the node's 150 MiB budget.
 const LIMIT_BYTES: u64 = 64 << 20;
 
 /// Resident memory of this process.
@@ -15,7 +15,7 @@ fn resident_bytes() -> u64 {
 }
 
 #[test]
-fn eight_idle_groups_fit_beside_everything_else_of_a_node() {
+fn eight_idle_groups_fit_in_the_memory_budget() {
     drover_subprocess::isolated(|| {
         let root = tempfile::tempdir().unwrap();
         let env = env();

@@ -1,4 +1,5 @@
-//! A process that writes is killed, again and again; what it reported as durable is there, and families agree.
+//! Repeatedly kills a writing process, then checks that state reported as durable survives and that column families
+//! agree.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -12,7 +13,7 @@ const FLUSHES_PER_ROUND: usize = 4;
 const ENTRIES_PER_FLUSH: u64 = 37;
 const CHILD_DIR: &str = "MVCC_TEST_DIR";
 
-/// Applies entries on top of what is there, and says after each flush what is durable.
+/// Applies entries on top of the existing state and prints the durable entry number after each flush.
 fn write_forever(dir: &Path) -> ! {
     let store = env().open(dir).unwrap();
     let mut n = state(&store).unwrap_or(0);
@@ -43,7 +44,7 @@ fn flushed_state_survives_a_kill_and_column_families_agree() {
             .filter_map(|line| Some(line.unwrap().strip_prefix("durable ")?.parse().unwrap()))
             .take(FLUSHES_PER_ROUND)
             .collect();
-        // Still listening, and it still writes.
+        // The pipe is still open, so the child is still writing when it is killed.
         writer.kill().unwrap();
         writer.wait().unwrap();
         let store = env().open(&dir).unwrap();

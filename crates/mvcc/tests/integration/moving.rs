@@ -1,13 +1,12 @@
-//! Copying a live interval from one store to another: portions, the list of what was written meanwhile, and the sum that
-//! both sides keep.
+//! Tests copying a live interval between stores: chunks, the tracker of concurrent writes, and both sides' checksums.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use drover_keys::{Interval, JobId, LogicalKey, ShardId};
 use drover_mvcc::{
-    CopyMark, CopyMarks, ExportBudget, GcRule, GcRules, GroupStore, RawRow, RecordKind, RowKind, RowSum, Stored,
-    Summing, Tracking,
+    ChecksumScan, CopyMark, CopyMarks, ExportBudget, GcRule, GcRules, GroupStore, RawRow, RecordKind, RowChecksum,
+    RowKind, Stored, Tracking,
 };
 use proptest::prelude::*;
 
@@ -16,9 +15,9 @@ use crate::support::*;
 const JOB: JobId = JobId(5);
 const TARGET: ShardId = ShardId(90);
 
-/// Like what a state machine keeps of the source's job.
+/// Returns the tracking state of a newly armed job, as the source's state machine would keep it.
 fn armed(interval: &Interval) -> Vec<Tracking> {
-    let change = RowSum::default();
+    let change = RowChecksum::default();
     vec![Tracking { job: JOB, shard: SHARD, interval: interval.clone(), rows: 0, bytes: 0, change }]
 }
 
@@ -34,8 +33,8 @@ enum Write {
         family: u8,
         put: bool,
     },
-    /// The version that was written last, once more.
-    Again {
+    /// Overwrites the most recently written version.
+    Overwrite {
         put: bool,
     },
     Record {
@@ -43,7 +42,7 @@ enum Write {
         name: u8,
         value: u8,
     },
-    RecordGone {
+    DeleteRecord {
         key: u8,
         name: u8,
     },
@@ -52,13 +51,13 @@ enum Write {
 fn any_write() -> impl Strategy<Value = Write> {
     prop_oneof![
         6 => (0u8..8, 0u8..2, any::<bool>()).prop_map(|(key, family, put)| Write::Version { key, family, put }),
-        1 => any::<bool>().prop_map(|put| Write::Again { put }),
+        1 => any::<bool>().prop_map(|put| Write::Overwrite { put }),
         3 => (0u8..8, 0u8..3, any::<u8>()).prop_map(|(key, name, value)| Write::Record { key, name, value }),
-        1 => (0u8..8, 0u8..3).prop_map(|(key, name)| Write::RecordGone { key, name }),
+        1 => (0u8..8, 0u8..3).prop_map(|(key, name)| Write::DeleteRecord { key, name }),
     ]
 }
 
-/// What happens between two steps of the copy.
+/// Generates the writes that happen between steps of the copy.
 fn any_history() -> impl Strategy<Value = Vec<Vec<Write>>> {
     proptest::collection::vec(proptest::collection::vec(any_write(), 0..6), 1..12)
 }
@@ -74,7 +73,7 @@ impl Source {
     fn write(&mut self, writes: &[Write]) {
         let mut batch = self.fixture.store.batch();
         batch.set_tracking(self.tracking.clone());
-        batch.set_youngest(ts(self.now));
+        batch.set_max_commit_ts(ts(self.now));
         for write in writes {
             // Every third value expires soon.
             let expiry = |n: u64| (n % 3 == 1).then(|| ts(n + 2));
@@ -91,7 +90,7 @@ impl Source {
                     batch.put_version(SHARD, &key, ts(self.now), &stored(*put, self.now)).unwrap();
                     self.last = Some(key);
                 }
-                Write::Again { put } => {
+                Write::Overwrite { put } => {
                     if let Some(key) = &self.last {
                         batch.put_version(SHARD, key, ts(self.now), &stored(*put, self.now + 100)).unwrap();
                     }
@@ -100,7 +99,7 @@ impl Source {
                     let value = Bytes::from(vec![*value; 2]);
                     batch.put_record(SHARD, &[*key], RecordKind::TxnOutcome, &[*name], value).unwrap();
                 }
-                Write::RecordGone { key, name } => {
+                Write::DeleteRecord { key, name } => {
                     batch.delete_record(SHARD, &[*key], RecordKind::TxnOutcome, &[*name]).unwrap();
                 }
             }
@@ -110,24 +109,30 @@ impl Source {
     }
 }
 
-/// Imports rows in one batch; what the sum becomes. Those of a part of a copy that comes in the order of keys are new.
-fn import(store: &GroupStore, rows: &[RawRow], are_new: bool, interval: &Interval, sum: RowSum) -> RowSum {
+/// Imports rows in one batch and returns the updated checksum. Rows from the initial, key-ordered copy are new.
+fn import(
+    store: &GroupStore,
+    rows: &[RawRow],
+    are_new: bool,
+    interval: &Interval,
+    checksum: RowChecksum,
+) -> RowChecksum {
     let mut batch = store.batch();
-    let sum = rows.iter().fold(sum, |sum, row| {
+    let checksum = rows.iter().fold(checksum, |checksum, row| {
         row.check(interval).unwrap();
-        sum.plus(batch.import(TARGET, row, are_new).unwrap())
+        checksum.plus(batch.import(TARGET, row, are_new).unwrap())
     });
     batch.commit().unwrap();
-    sum
+    checksum
 }
 
-/// All rows that a store would export, in one go.
-fn everything(store: &std::sync::Arc<GroupStore>, shard: ShardId, interval: &Interval, safe_point: u64) -> Vec<RawRow> {
+/// Exports all rows of an interval without a size limit.
+fn export_all(store: &std::sync::Arc<GroupStore>, shard: ShardId, interval: &Interval, safe_point: u64) -> Vec<RawRow> {
     let snapshot = store.snapshot();
     let all = |kind| {
-        let portion = snapshot.export(kind, shard, interval, ts(safe_point), b"", budget(usize::MAX)).unwrap();
-        assert!(portion.done);
-        portion.rows
+        let chunk = snapshot.export(kind, shard, interval, ts(safe_point), b"", budget(usize::MAX)).unwrap();
+        assert!(chunk.done);
+        chunk.rows
     };
     [all(RowKind::Version), all(RowKind::Record)].concat()
 }
@@ -135,10 +140,10 @@ fn everything(store: &std::sync::Arc<GroupStore>, shard: ShardId, interval: &Int
 proptest! {
     #![proptest_config(ProptestConfig { cases: 96, ..ProptestConfig::default() })]
 
-    /// Whatever is written between the portions, and however they are cut, the copy ends as the source does, and both sums
-    /// say so; it does not matter when the source's own scan was made, nor what its replicas have collected.
+    /// The copy and its checksum end up equal to the source's, regardless of concurrent writes, chunk boundaries, the
+    /// time of the source's checksum scan and its garbage collection progress.
     #[test]
-    fn a_copy_with_what_was_written_meanwhile_is_equal(
+    fn copy_matches_the_source_despite_concurrent_writes(
         before in proptest::collection::vec(any_write(), 0..40),
         history in any_history(),
         (from, len) in (0u8..7, 1u8..8),
@@ -147,7 +152,7 @@ proptest! {
         bytes in 1usize..200,
         scanned in 1usize..200,
         collects: bool,
-        told: u16,
+        marked_steps: u16,
         scan_at in 0usize..12,
     ) {
         let end = if open { drover_keys::End::Unbounded } else { drover_keys::End::Key(vec![from + len].into()) };
@@ -156,7 +161,7 @@ proptest! {
         let target = Fixture::new();
         source.write(&before);
         let safe_point = source.now.saturating_sub(safe_back);
-        // The gates let nothing be written at or below the safe point, so neither is the last version written again.
+        // The gates reject writes at or below the safe point, so do not overwrite a version there.
         source.last = source.last.filter(|_| source.now > safe_point);
         if collects {
             source.fixture.store.flush().unwrap();
@@ -169,7 +174,7 @@ proptest! {
         let budget = ExportBudget { bytes, scanned_bytes: scanned };
         let mut cursors: BTreeMap<RowKind, (Bytes, bool)> =
             [RowKind::Version, RowKind::Record].map(|kind| (kind, (Bytes::new(), false))).into();
-        let (mut next, mut base, mut sum, mut marks) = (0, None, RowSum::default(), CopyMarks::default());
+        let (mut next, mut base, mut checksum, mut marks) = (0, None, RowChecksum::default(), CopyMarks::default());
         for step in 0.. {
             if let Some(writes) = history.get(step) {
                 source.write(writes);
@@ -177,50 +182,50 @@ proptest! {
             let snapshot = source.fixture.store.snapshot();
             if step == scan_at {
                 let change = source.tracking[0].change;
-                let sum = snapshot.sum(SHARD, &interval, ts(safe_point)).unwrap();
-                let mut summing = Summing::new(SHARD, &interval, ts(safe_point));
-                let steps = std::iter::from_fn(|| Some(snapshot.sum_on(&mut summing, scanned).unwrap()));
-                prop_assert_eq!(steps.flatten().next(), Some(sum), "the sum does not depend on its steps");
-                base = Some(sum.minus(change));
+                let checksum = snapshot.checksum(SHARD, &interval, ts(safe_point)).unwrap();
+                let mut scan = ChecksumScan::new(SHARD, &interval, ts(safe_point));
+                let steps = std::iter::from_fn(|| Some(snapshot.advance_checksum(&mut scan, scanned).unwrap()));
+                prop_assert_eq!(steps.flatten().next(), Some(checksum), "the checksum must not depend on step size");
+                base = Some(checksum.minus(change));
             }
             if let Some((kind, (cursor, done))) = cursors.iter_mut().find(|(_, (_, done))| !done) {
-                let portion = snapshot.export(*kind, SHARD, &interval, ts(safe_point), cursor, budget).unwrap();
-                prop_assert!(portion.done || portion.cursor > *cursor, "no progress");
-                sum = import(&target.store, &portion.rows, true, &interval, sum);
-                // Some parts are copied by somebody who does not say when they were read.
-                if told >> (step % 16) & 1 == 1 {
-                    let to = (!portion.done).then(|| portion.cursor.clone());
+                let chunk = snapshot.export(*kind, SHARD, &interval, ts(safe_point), cursor, budget).unwrap();
+                prop_assert!(chunk.done || chunk.cursor > *cursor, "no progress");
+                checksum = import(&target.store, &chunk.rows, true, &interval, checksum);
+                // Leave some chunks unmarked, as if another driver had copied them.
+                if marked_steps >> (step % 16) & 1 == 1 {
+                    let to = (!chunk.done).then(|| chunk.cursor.clone());
                     marks.copied(*kind, cursor, CopyMark { to, listed: source.tracking[0].rows });
                 }
-                (*cursor, *done) = (portion.cursor, portion.done);
+                (*cursor, *done) = (chunk.cursor, chunk.done);
             } else {
-                let portion = snapshot.export_tracked(SHARD, JOB, next, &marks, budget).unwrap();
-                sum = import(&target.store, &portion.rows, false, &interval, sum);
-                next = portion.next;
-                if portion.done && step >= history.len() && step > scan_at {
+                let chunk = snapshot.export_tracked(SHARD, JOB, next, &marks, budget).unwrap();
+                checksum = import(&target.store, &chunk.rows, false, &interval, checksum);
+                next = chunk.next;
+                if chunk.done && step >= history.len() && step > scan_at {
                     break;
                 }
             }
         }
         prop_assert_eq!(next, source.tracking[0].rows);
-        prop_assert_eq!(base.unwrap().plus(source.tracking[0].change), sum, "the sums differ");
-        let ours = everything(&source.fixture.store, SHARD, &interval, safe_point);
-        prop_assert_eq!(&ours, &everything(&target.store, TARGET, &interval, 0));
-        prop_assert_eq!(target.store.snapshot().sum(TARGET, &Interval::all(), ts(0)).unwrap(), sum);
+        prop_assert_eq!(base.unwrap().plus(source.tracking[0].change), checksum, "the checksums differ");
+        let ours = export_all(&source.fixture.store, SHARD, &interval, safe_point);
+        prop_assert_eq!(&ours, &export_all(&target.store, TARGET, &interval, 0));
+        prop_assert_eq!(target.store.snapshot().checksum(TARGET, &Interval::all(), ts(0)).unwrap(), checksum);
     }
 }
 
 #[test]
-fn h5_a_key_with_many_versions_is_cut_anywhere() {
+fn h5_versions_of_one_key_can_span_chunks() {
     let (source, target) = (Fixture::new(), Fixture::new());
     let mut batch = source.store.batch();
     for at in 1..=10_000 {
         batch.put_version(SHARD, &key("hot"), ts(at), &value("x")).unwrap();
     }
     batch.commit().unwrap();
-    let (mut cursor, mut portions, mut sum) = (Bytes::new(), 0, RowSum::default());
+    let (mut cursor, mut chunks, mut checksum) = (Bytes::new(), 0, RowChecksum::default());
     loop {
-        let portion = source.store.snapshot().export(
+        let chunk = source.store.snapshot().export(
             RowKind::Version,
             SHARD,
             &Interval::all(),
@@ -228,21 +233,21 @@ fn h5_a_key_with_many_versions_is_cut_anywhere() {
             &cursor,
             budget(4_000),
         );
-        let portion = portion.unwrap();
-        assert!(portion.rows.iter().map(RawRow::bytes).sum::<usize>() <= 4_000);
-        sum = import(&target.store, &portion.rows, true, &Interval::all(), sum);
-        (cursor, portions) = (portion.cursor, portions + 1);
-        if portion.done {
+        let chunk = chunk.unwrap();
+        assert!(chunk.rows.iter().map(RawRow::bytes).sum::<usize>() <= 4_000);
+        checksum = import(&target.store, &chunk.rows, true, &Interval::all(), checksum);
+        (cursor, chunks) = (chunk.cursor, chunks + 1);
+        if chunk.done {
             break;
         }
     }
-    // All above the safe point, and the newest at it.
-    assert_eq!((sum.rows, portions > 20), (5_001, true));
-    assert_eq!(sum, source.store.snapshot().sum(SHARD, &Interval::all(), ts(5_000)).unwrap());
+    // The copy has all versions above the safe point, plus the one at it.
+    assert_eq!((checksum.rows, chunks > 20), (5_001, true));
+    assert_eq!(checksum, source.store.snapshot().checksum(SHARD, &Interval::all(), ts(5_000)).unwrap());
 }
 
 #[test]
-fn h15_a_portion_without_rows_still_makes_progress() {
+fn h15_empty_chunk_still_makes_progress() {
     let fixture = Fixture::new();
     put(&fixture.store, &[("a", 3, Stored::Tombstone), ("a", 2, value("x")), ("b", 1, value("y"))]);
     let small = ExportBudget { bytes: 1_000, scanned_bytes: 1 };
@@ -252,22 +257,22 @@ fn h15_a_portion_without_rows_still_makes_progress() {
     let mut cursor = Bytes::new();
     let mut rows = Vec::new();
     for _ in 0..3 {
-        let portion = export(&cursor);
-        assert!(portion.cursor > cursor && !portion.done);
-        (cursor, rows) = (portion.cursor, [rows, portion.rows].concat());
+        let chunk = export(&cursor);
+        assert!(chunk.cursor > cursor && !chunk.done);
+        (cursor, rows) = (chunk.cursor, [rows, chunk.rows].concat());
     }
-    assert_eq!((rows.len(), export(&cursor).done), (1, true), "of a, only what is below its tombstone would be left");
+    assert_eq!((rows.len(), export(&cursor).done), (1, true), "no version of the deleted key is exported");
 }
 
 #[test]
-fn h9_deletes_and_expiries_travel_and_hide_at_the_target_what_they_hid_at_the_source() {
+fn h9_tombstones_and_expiries_are_copied_to_the_target() {
     let (source, target) = (Fixture::new(), Fixture::new());
     let expiring = Stored::Put { value: "x".into(), expire_at: Some(ts(8)) };
     put(&source.store, &[("deleted", 3, value("x")), ("expires", 4, expiring), ("stays", 5, value("y"))]);
     put(&source.store, &[("deleted", 6, Stored::Tombstone)]);
     let whole = Interval::all();
-    // Snapshots from 2 on are kept.
-    import(&target.store, &everything(&source.store, SHARD, &whole, 2), true, &whole, RowSum::default());
+    // Retain history from timestamp 2 onward.
+    import(&target.store, &export_all(&source.store, SHARD, &whole, 2), true, &whole, RowChecksum::default());
     let seen = |fixture: &Fixture, shard, at| {
         let snapshot = fixture.store.snapshot();
         ["deleted", "expires", "stays"].map(|name| snapshot.visible(shard, &key(name), ts(at)).unwrap())
@@ -279,7 +284,7 @@ fn h9_deletes_and_expiries_travel_and_hide_at_the_target_what_they_hid_at_the_so
 }
 
 #[test]
-fn h19_what_was_cleared_up_is_there_for_a_read_that_has_begun() {
+fn h19_open_snapshot_still_sees_a_deleted_range() {
     let fixture = Fixture::new();
     put(&fixture.store, &[("a", 1, value("x")), ("b", 1, value("y")), ("b", 2, value("z"))]);
     let mut batch = fixture.store.batch();
@@ -287,7 +292,7 @@ fn h19_what_was_cleared_up_is_there_for_a_read_that_has_begun() {
     batch.put_lock(SHARD, &key("b"), "l".into());
     batch.commit().unwrap();
     fixture.store.flush().unwrap();
-    let begun = fixture.store.snapshot();
+    let earlier_snapshot = fixture.store.snapshot();
     let rows = |snapshot: &drover_mvcc::StoreSnapshot| {
         let export =
             |kind| snapshot.export(kind, SHARD, &Interval::all(), ts(0), b"", budget(usize::MAX)).unwrap().rows;
@@ -295,23 +300,23 @@ fn h19_what_was_cleared_up_is_there_for_a_read_that_has_begun() {
     };
 
     let mut batch = fixture.store.batch();
-    batch.empty(SHARD, &interval("b", None));
+    batch.delete_range(SHARD, &interval("b", None));
     batch.commit().unwrap();
     fixture.store.flush().unwrap();
     fixture.store.compact().unwrap();
-    assert_eq!(rows(&fixture.store.snapshot()), 1, "it is cleared up");
-    assert_eq!(rows(&begun), 4);
-    assert_eq!(begun.visible(SHARD, &key("b"), ts(2)).unwrap(), Some((ts(2), value("z"))));
-    assert_eq!(begun.lock(SHARD, &key("b")).unwrap(), Some("l".into()));
+    assert_eq!(rows(&fixture.store.snapshot()), 1, "the range is deleted");
+    assert_eq!(rows(&earlier_snapshot), 4);
+    assert_eq!(earlier_snapshot.visible(SHARD, &key("b"), ts(2)).unwrap(), Some((ts(2), value("z"))));
+    assert_eq!(earlier_snapshot.lock(SHARD, &key("b")).unwrap(), Some("l".into()));
 }
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]
 
-    /// Rows of every kind are sorted by their route key before anything else, so an interval of route keys holds all that belongs
-    /// to them: what is copied, and what is cleared up.
+    /// Rows of every kind sort by route key first, so copying or deleting an interval covers all rows of its route
+    /// keys.
     #[test]
-    fn h10_an_interval_holds_the_rows_of_every_kind_of_its_route_keys_and_of_no_others(
+    fn h10_interval_contains_exactly_the_rows_of_its_route_keys(
         mut names in proptest::collection::btree_set(proptest::collection::vec(any::<u8>(), 0..4), 1..6),
         (start, end) in (proptest::collection::vec(any::<u8>(), 0..3), proptest::collection::vec(any::<u8>(), 1..3)),
         family in 1u8..,
@@ -319,7 +324,7 @@ proptest! {
         name in proptest::collection::vec(any::<u8>(), 0..4),
     ) {
         let end = if start < end { drover_keys::End::Key(end.into()) } else { drover_keys::End::Unbounded };
-        // Something lies inside, whatever was drawn.
+        // Ensure that the interval contains at least one key.
         names.insert(start.clone());
         let interval = Interval::new(start, end).unwrap();
         let fixture = Fixture::new();
@@ -339,13 +344,13 @@ proptest! {
         batch.commit().unwrap();
         let inside = names.iter().filter(|name| interval.contains(name)).count();
         let of = |keys: usize| keys * (2 + kinds.len());
-        prop_assert_eq!(everything(&fixture.store, SHARD, &interval, 0).len(), of(inside));
+        prop_assert_eq!(export_all(&fixture.store, SHARD, &interval, 0).len(), of(inside));
 
         let mut batch = fixture.store.batch();
-        batch.empty(SHARD, &interval);
+        batch.delete_range(SHARD, &interval);
         batch.commit().unwrap();
-        prop_assert!(everything(&fixture.store, SHARD, &interval, 0).is_empty());
-        prop_assert_eq!(everything(&fixture.store, SHARD, &Interval::all(), 0).len(), of(names.len() - inside));
+        prop_assert!(export_all(&fixture.store, SHARD, &interval, 0).is_empty());
+        prop_assert_eq!(export_all(&fixture.store, SHARD, &Interval::all(), 0).len(), of(names.len() - inside));
         for route_key in &names {
             let lock = fixture.store.snapshot().lock(SHARD, &key(route_key.clone())).unwrap();
             prop_assert_eq!(lock.is_none(), interval.contains(route_key));
@@ -354,18 +359,18 @@ proptest! {
 }
 
 #[test]
-fn a_row_larger_than_the_budget_travels_alone() {
+fn row_larger_than_the_budget_gets_its_own_chunk() {
     let fixture = Fixture::new();
     put(&fixture.store, &[("a", 1, value(vec![1; 9_000])), ("b", 1, value("y"))]);
-    let portion =
+    let chunk =
         fixture.store.snapshot().export(RowKind::Version, SHARD, &Interval::all(), ts(0), b"", budget(10)).unwrap();
-    assert_eq!((portion.rows.len(), portion.done), (1, false));
+    assert_eq!((chunk.rows.len(), chunk.done), (1, false));
 }
 
 #[test]
-fn what_is_emptied_is_gone_and_its_neighbours_stay() {
+fn deleting_a_range_preserves_adjacent_keys() {
     let fixture = Fixture::new();
-    let rows = |fixture: &Fixture| everything(&fixture.store, SHARD, &Interval::all(), 0).len();
+    let rows = |fixture: &Fixture| export_all(&fixture.store, SHARD, &Interval::all(), 0).len();
     put(&fixture.store, &[("a", 1, value("x")), ("b", 1, value("x")), ("c", 1, value("x"))]);
     let mut batch = fixture.store.batch();
     batch.set_tracking(armed(&interval("b", Some("c"))));
@@ -380,8 +385,8 @@ fn what_is_emptied_is_gone_and_its_neighbours_stay() {
 
     let mut batch = fixture.store.batch();
     batch.put_version(SHARD, &key("b"), ts(2), &value("late")).unwrap();
-    batch.empty(SHARD, &interval("b", Some("c")));
-    batch.empty_tracker(SHARD, JOB);
+    batch.delete_range(SHARD, &interval("b", Some("c")));
+    batch.delete_tracker(SHARD, JOB);
     batch.put_version(SHARD, &key("a"), ts(2), &value("next to it")).unwrap();
     batch.commit().unwrap();
     assert_eq!((rows(&fixture), tracked(&fixture)), (3, 0));
@@ -391,13 +396,13 @@ fn what_is_emptied_is_gone_and_its_neighbours_stay() {
     assert_eq!((rows(&fixture), tracked(&fixture)), (3, 0));
 
     let mut batch = fixture.store.batch();
-    batch.empty(SHARD, &Interval::all());
+    batch.delete_range(SHARD, &Interval::all());
     batch.commit().unwrap();
     assert_eq!(rows(&fixture), 0);
 }
 
 #[test]
-fn rows_outside_of_all_that_is_kept_are_found_in_every_family() {
+fn orphaned_rows_are_detected_in_every_column_family() {
     let fixture = Fixture::new();
     let store = &fixture.store;
     put(store, &[("b", 1, value("v")), ("d", 1, value("v")), ("d", 2, value("v")), ("h", 1, Stored::Tombstone)]);
@@ -416,7 +421,7 @@ fn rows_outside_of_all_that_is_kept_are_found_in_every_family() {
     ] {
         assert_eq!(strays(&in_shard(kept)), expect, "{kept:?}");
     }
-    assert_eq!(strays(&[(TARGET, Interval::all())]), 1, "of another shard");
+    assert_eq!(strays(&[(TARGET, Interval::all())]), 1, "only another shard is kept");
 
     let kept = [(SHARD, interval("a", Some("p")))];
     let mut batch = store.batch();
@@ -428,10 +433,10 @@ fn rows_outside_of_all_that_is_kept_are_found_in_every_family() {
     batch.commit().unwrap();
     assert_eq!(strays(&kept), 2, "a record as well");
     let mut batch = store.batch();
-    batch.empty(SHARD, &interval("p", None));
+    batch.delete_range(SHARD, &interval("p", None));
     batch.set_tracking(armed(&Interval::all()));
     batch.put_version(SHARD, &key("b"), ts(3), &value("w")).unwrap();
     batch.commit().unwrap();
-    assert_eq!(strays(&kept), 1, "the list of a job that is over");
+    assert_eq!(strays(&kept), 1, "the tracker of a finished job");
     assert_eq!(store.snapshot().strays(&kept, &[(SHARD, JOB)]).unwrap(), 0);
 }

@@ -1,4 +1,4 @@
-//! Reads of batches and snapshots against a model, and the work they cost.
+//! Checks batch and snapshot reads against a model, and bounds their cost.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
@@ -6,13 +6,13 @@ use std::ops::{Bound, ControlFlow};
 use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_keys::{End, Interval, KeyFamily, LogicalKey, ShardId};
-use drover_mvcc::{Batch, LockVisit, MetaKey, RecordKind, RecordPlace, RecordRow, StoreError, Stored};
+use drover_mvcc::{Batch, LockVisit, MetaKey, RecordKind, RecordPosition, RecordRow, StoreError, Stored};
 use proptest::prelude::*;
 use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
 
 use crate::support::*;
 
-/// Versions by row and descending timestamp.
+/// Versions by row and timestamp.
 type Model = BTreeMap<(u64, LogicalKey), BTreeMap<u64, Stored>>;
 
 #[derive(Debug, Clone)]
@@ -85,7 +85,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(60))]
 
     #[test]
-    fn batches_and_snapshots_answer_like_a_map_of_versions(
+    fn batch_and_snapshot_reads_match_the_model(
         actions in proptest::collection::vec(an_action(), 1..60),
         shard in a_shard(), interval in an_interval(), at in 0u64..26,
     ) {
@@ -113,7 +113,7 @@ proptest! {
                         let got = batch.visible(ShardId(*shard), key, ts(at)).unwrap();
                         prop_assert_eq!(got, visible(&seen, *shard, key, at));
                     }
-                    // Snapshots know nothing of a batch that is not committed.
+                    // A snapshot does not see a batch that commits later.
                     let before = fixture.store.snapshot();
                     batch.commit().unwrap();
                     for (shard, key) in seen.keys() {
@@ -152,11 +152,11 @@ proptest! {
 }
 
 #[test]
-fn a_scan_of_keys_shows_those_that_are_younger_than_its_snapshot_too() {
+fn key_scan_visits_keys_newer_than_its_timestamp() {
     let fixture = Fixture::new();
     put(&fixture.store, &[("a", 1, value("")), ("a", 7, value("")), ("b", 7, value("")), ("d", 5, value(""))]);
-    let often: Vec<_> = (6..16u64).map(|at| ("c", at, value(""))).collect();
-    put(&fixture.store, &often);
+    let hot_versions: Vec<_> = (6..16u64).map(|at| ("c", at, value(""))).collect();
+    put(&fixture.store, &hot_versions);
     let mut expect = [("a", Some(1u64)), ("b", None), ("c", None), ("d", Some(5))].map(|(k, at)| (Bytes::from(k), at));
     for reverse in [false, true] {
         let mut seen = Vec::new();
@@ -171,7 +171,7 @@ fn a_scan_of_keys_shows_those_that_are_younger_than_its_snapshot_too() {
 }
 
 #[test]
-fn a_scan_stops_where_its_visitor_says() {
+fn scan_stops_when_the_visitor_breaks() {
     let fixture = Fixture::new();
     put(&fixture.store, &[("a", 1, value("1")), ("b", 1, value("2")), ("c", 1, value("3"))]);
     for (reverse, expect) in [(false, "a"), (true, "c")] {
@@ -192,7 +192,7 @@ fn a_scan_stops_where_its_visitor_says() {
     assert_eq!(count, 1);
 }
 
-/// Rows that RocksDB's iterators went over.
+/// Counts the rows that RocksDB's iterators touch during `read`.
 fn rows_touched(read: impl FnOnce()) -> u64 {
     set_perf_stats(PerfStatsLevel::EnableCount);
     let mut perf = PerfContext::default();
@@ -206,7 +206,7 @@ fn rows_touched(read: impl FnOnce()) -> u64 {
 }
 
 #[test]
-fn a_key_with_many_versions_costs_reads_and_scans_a_handful_of_steps() {
+fn reading_a_key_with_many_versions_takes_few_steps() {
     const VERSIONS: u64 = 100_000;
     let fixture = Fixture::new();
     let mut batch = fixture.store.batch();
@@ -239,7 +239,7 @@ fn a_key_with_many_versions_costs_reads_and_scans_a_handful_of_steps() {
 }
 
 #[test]
-fn reads_of_absent_keys_are_answered_by_the_row_filter() {
+fn bloom_filter_serves_reads_of_absent_keys() {
     let fixture = Fixture::new();
     let mut batch = fixture.store.batch();
     for n in 0..2_000u32 {
@@ -254,12 +254,12 @@ fn reads_of_absent_keys_are_answered_by_the_row_filter() {
     for n in 10_000..11_000u32 {
         assert_eq!(snapshot.newest(SHARD, &key(n.to_be_bytes().to_vec())).unwrap(), None);
     }
-    let (answered, passed) = (perf.metric(PerfMetric::BloomSstMissCount), perf.metric(PerfMetric::BloomSstHitCount));
-    assert!(answered > 900, "the filter answered {answered} of 1,000 reads, and let {passed} pass");
+    let (rejected, passed) = (perf.metric(PerfMetric::BloomSstMissCount), perf.metric(PerfMetric::BloomSstHitCount));
+    assert!(rejected > 900, "the filter rejected {rejected} of 1,000 reads and passed {passed}");
 }
 
 #[test]
-fn control_state_is_out_of_reach_of_every_key_record_and_lock() {
+fn user_writes_cannot_overwrite_control_state() {
     let fixture = Fixture::new();
     let mut batch = fixture.store.batch();
     batch.put_applied_state("applied".into());
@@ -282,7 +282,7 @@ fn control_state_is_out_of_reach_of_every_key_record_and_lock() {
     assert_eq!(fixture.store.meta(MetaKey::GroupState).unwrap().unwrap(), "group");
 }
 
-/// What a scan of locks shows, as `key=lock`.
+/// Runs a lock scan and formats each result as `key=lock`.
 fn locks(scan: &mut dyn FnMut(&mut LockVisit<'_>) -> Result<(), StoreError>) -> Vec<String> {
     let mut found = Vec::new();
     scan(&mut |key, lock| {
@@ -295,7 +295,7 @@ fn locks(scan: &mut dyn FnMut(&mut LockVisit<'_>) -> Result<(), StoreError>) -> 
 }
 
 #[test]
-fn locks_and_records_of_a_batch_shadow_what_is_committed() {
+fn batch_locks_and_records_shadow_committed_ones() {
     let fixture = Fixture::new();
     let (a, b) = (key("a"), key("b"));
     let outcome = RecordKind::Idempotency;
@@ -349,28 +349,28 @@ fn records_are_listed_by_route_key_within_their_interval() {
     }
     batch.put_record(ShardId(8), b"b", RecordKind::Idempotency, b"x", "v".into()).unwrap();
     batch.commit().unwrap();
-    let look = |from: Option<&RecordPlace>| {
+    let scan_from = |from: Option<&RecordPosition>| {
         let mut seen = Vec::new();
         let snapshot = fixture.store.snapshot();
         let mut visit = |row: RecordRow| {
-            seen.push((row.route_key.clone(), row.name.clone(), row.place()));
+            seen.push((row.route_key.clone(), row.name.clone(), row.position()));
             ControlFlow::Continue(())
         };
         snapshot.scan_records(SHARD, &interval("a", Some("c")), from, &mut visit).unwrap();
         seen
     };
-    let all = look(None);
+    let all = scan_from(None);
     let seen: Vec<(Bytes, Bytes)> = all.iter().map(|(key, name, _)| (key.clone(), name.clone())).collect();
     let expect: Vec<(Bytes, Bytes)> = [("a", "1"), ("b", "1"), ("b", "2")].map(|(k, n)| (k.into(), n.into())).into();
     assert_eq!(seen, expect);
-    // From each of them on, that one included.
-    for (at, (_, _, place)) in all.iter().enumerate() {
-        assert_eq!(look(Some(place)), all[at..], "{place:?}");
+    // A scan can start at any record, inclusively.
+    for (at, (_, _, position)) in all.iter().enumerate() {
+        assert_eq!(scan_from(Some(position)), all[at..], "{position:?}");
     }
 }
 
 #[test]
-fn a_batch_that_is_dropped_leaves_no_trace_and_makes_room_for_the_next() {
+fn dropping_a_batch_discards_it_and_allows_a_new_one() {
     let fixture = Fixture::new();
     let mut batch = fixture.store.batch();
     batch.put_version(SHARD, &key("a"), ts(1), &value("x")).unwrap();
@@ -383,7 +383,7 @@ fn a_batch_that_is_dropped_leaves_no_trace_and_makes_room_for_the_next() {
 
 #[test]
 #[should_panic(expected = "one batch at a time")]
-fn a_second_batch_beside_the_first_is_a_defect_of_the_caller() {
+fn second_concurrent_batch_panics() {
     let fixture = Fixture::new();
     let _first = fixture.store.batch();
     let _second = fixture.store.batch();

@@ -1,4 +1,4 @@
-//! What the tests of the store share. Each test binary uses a part of it.
+//! Shared helpers for the store tests.
 
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ pub fn env() -> StoreEnv {
     StoreEnv::new(StoreEnvOptions { block_cache_bytes: 8 << 20, ..StoreEnvOptions::default() }).unwrap()
 }
 
-/// Fields are dropped in this order: the store is closed before its directory goes.
+/// Fields are dropped in order, so the store closes before its directory is removed.
 pub struct Fixture {
     pub store: Arc<GroupStore>,
     pub env: StoreEnv,
@@ -60,7 +60,7 @@ pub fn value(text: impl Into<Bytes>) -> Stored {
     Stored::Put { value: text.into(), expire_at: None }
 }
 
-/// Bytes that no codec makes fewer.
+/// Returns incompressible bytes.
 pub fn noise(seed: u64, bytes: usize) -> Vec<u8> {
     let parts =
         (0..).flat_map(|part: u64| xxhash_rust::xxh3::xxh3_64_with_seed(&part.to_be_bytes(), seed).to_be_bytes());
@@ -119,8 +119,8 @@ pub fn files_ending(dir: &Path, suffix: &str) -> Vec<PathBuf> {
     files
 }
 
-/// Applies entry `n`: one row, one lock, one record, one control row and the applied state, all saying `n`, and a filler
-/// of `filler_bytes` if that is not 0.
+/// Applies entry `n` by writing `n` to a row, a lock, a record, a control row and the applied state. Also writes a
+/// filler value of `filler_bytes`, unless that is 0.
 pub fn apply(store: &GroupStore, n: u64, filler_bytes: usize) {
     let word = Bytes::copy_from_slice(&n.to_be_bytes());
     let mut batch = store.batch();
@@ -135,7 +135,7 @@ pub fn apply(store: &GroupStore, n: u64, filler_bytes: usize) {
     batch.commit().unwrap();
 }
 
-/// The entry that the store as a whole is at; fails if families disagree.
+/// Returns the last applied entry. Panics if the column families disagree.
 pub fn state(store: &Arc<GroupStore>) -> Option<u64> {
     let snapshot = store.snapshot();
     let number = |bytes: Option<Bytes>| bytes.map(|b| u64::from_be_bytes(b.as_ref().try_into().unwrap()));
