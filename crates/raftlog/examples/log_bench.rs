@@ -19,7 +19,7 @@ use openraft::type_config::TypeConfigExt;
 use tokio::sync::Mutex;
 
 const ENTRY_BYTES: usize = 256;
-/// Entries of a group that are kept when it purges, and how often it does.
+/// Number of entries that a group keeps when it purges, and the number of appends between purges.
 const KEEP: u64 = 10_000;
 const PURGE_EVERY: u64 = 1_000;
 
@@ -31,7 +31,7 @@ fn log_id(index: u64) -> LogId {
     decode_log_id(&pb::LogId { term: 1, index })
 }
 
-/// An entry that does not compress.
+/// Creates an incompressible entry.
 fn entry(index: u64) -> Entry {
     let mut state = index.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     let mut command = Vec::with_capacity(ENTRY_BYTES);
@@ -50,7 +50,7 @@ struct Group {
 }
 
 impl Group {
-    /// Appends one entry; the receiver tells when it is durable.
+    /// Appends one entry. The returned future completes when the entry is durable.
     async fn append(&mut self) -> impl Future<Output = ()> + use<> {
         let (tx, rx) = TypeConfig::oneshot();
         self.log.append([entry(self.next)], IOFlushed::signal(tx)).await.unwrap();

@@ -1,24 +1,26 @@
+//! The in-memory cache of a log's newest entries.
+
 use std::collections::VecDeque;
 
 use drover_rafttypes::Entry;
 
 use crate::record::weight;
 
-/// Entries for which room is kept in any case.
-const ROOM: usize = 256;
+/// The cache never shrinks its capacity below this many entries.
+const MIN_CAPACITY: usize = 256;
 
 #[derive(Debug)]
 struct Cached {
     entry: Entry,
     weight: usize,
-    /// Number of the write that stores it.
+    /// Sequence number of the write that stores the entry.
     write: u64,
 }
 
-/// The newest entries of one log, without gaps up to its end.
+/// A contiguous suffix of one group's log.
 ///
-/// An entry is dropped only when the write that stores it is durable. Writes are counted, rather than compared by index,
-/// because an index may be written again after a truncation while its first write is still on its way.
+/// An entry is only evicted once its write is durable. Durability is tracked by write sequence number rather than log
+/// index, because after a truncation an index may be rewritten while its first write is still in flight.
 #[derive(Debug, Default)]
 pub struct EntryCache {
     entries: VecDeque<Cached>,
@@ -33,12 +35,12 @@ impl EntryCache {
         Self { limit_bytes, ..Self::default() }
     }
 
-    /// The lowest index it holds.
+    /// Returns the lowest cached index.
     pub fn first_index(&self) -> Option<u64> {
         self.entries.front().map(|cached| cached.entry.log_id.index)
     }
 
-    /// Adds the entry that follows, and returns its weight.
+    /// Appends the next entry and returns its weight.
     pub fn push(&mut self, entry: Entry, write: u64) -> usize {
         debug_assert!(self.entries.back().is_none_or(|last| last.entry.log_id.index + 1 == entry.log_id.index));
         let weight = weight(&entry);
@@ -47,7 +49,7 @@ impl EntryCache {
         weight
     }
 
-    /// Notes that writes up to `write` are durable, and makes room.
+    /// Marks writes up to `write` as durable and evicts durable entries while the cache exceeds its limit.
     pub fn written(&mut self, write: u64) {
         self.durable_write = self.durable_write.max(write);
         while self.bytes > self.limit_bytes && self.entries.front().is_some_and(|c| c.write <= self.durable_write) {
@@ -55,7 +57,7 @@ impl EntryCache {
         }
     }
 
-    /// Drops everything behind `index`, or everything.
+    /// Drops the entries after `index`, or all entries if it is `None`.
     pub fn truncate_after(&mut self, index: Option<u64>) {
         while self.entries.back().is_some_and(|c| Some(c.entry.log_id.index) > index) {
             if let Some(dropped) = self.entries.pop_back() {
@@ -64,26 +66,26 @@ impl EntryCache {
         }
     }
 
-    /// Drops everything up to `index`.
+    /// Drops the entries up to and including `index`.
     pub fn purge(&mut self, index: u64) {
         while self.first_index().is_some_and(|first| first <= index) {
             self.pop_front();
         }
     }
 
-    /// Drops what is durable up to `index`: nobody is about to read it.
-    pub fn forget(&mut self, index: u64) {
+    /// Evicts durable entries up to `index`, which the caller does not expect to be read soon.
+    pub fn evict(&mut self, index: u64) {
         let durable = self.durable_write;
         while self.entries.front().is_some_and(|c| c.entry.log_id.index <= index && c.write <= durable) {
             self.pop_front();
         }
-        if self.entries.capacity() > ROOM.max(4 * self.entries.len()) {
-            self.entries.shrink_to(ROOM.max(2 * self.entries.len()));
+        if self.entries.capacity() > MIN_CAPACITY.max(4 * self.entries.len()) {
+            self.entries.shrink_to(MIN_CAPACITY.max(2 * self.entries.len()));
         }
     }
 
-    /// Entries from `start`, which it holds, up to `end`, no more once they weigh `max_bytes`; at least one if
-    /// `start < end`. Returns their weight.
+    /// Copies the entries in `start..end`, stopping once their weight reaches `max_bytes`, and returns that weight.
+    /// `start` must be cached. Copies at least one entry if `start < end`.
     pub fn copy(&self, start: u64, end: u64, max_bytes: usize, into: &mut Vec<Entry>) -> usize {
         let Some(first) = self.first_index() else { return 0 };
         let from = usize::try_from(start - first).unwrap_or(usize::MAX).min(self.entries.len());
@@ -135,21 +137,21 @@ mod tests {
     }
 
     #[test]
-    fn what_is_durable_and_read_by_nobody_takes_no_room() {
+    fn evicting_durable_entries_frees_memory() {
         let mut cache = EntryCache::new(1 << 30);
         for index in 1..=50_000 {
             cache.push(blank(index), index);
         }
         cache.written(49_998);
-        cache.forget(49_997);
+        cache.evict(49_997);
         assert_eq!(held(&cache), [49_998, 49_999, 50_000]);
         assert!(cache.entries.capacity() < 1_000, "{}", cache.entries.capacity());
-        cache.forget(50_000);
+        cache.evict(50_000);
         assert_eq!(held(&cache), [49_999, 50_000]);
     }
 
     #[test]
-    fn the_write_of_a_truncated_entry_does_not_make_its_successor_droppable() {
+    fn replacement_entry_stays_cached_until_its_own_write_is_durable() {
         let mut cache = EntryCache::new(0);
         cache.push(blank(1), 1);
         cache.push(blank(2), 1);
@@ -174,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn purge_and_truncation_cut_both_ends() {
+    fn purge_and_truncation_trim_the_cache() {
         let mut cache = EntryCache::new(1 << 20);
         for index in 1..=6 {
             cache.push(blank(index), 1);

@@ -1,3 +1,5 @@
+//! Log store errors and their locations.
+
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -5,14 +7,14 @@ use std::sync::Arc;
 
 use drover_keys::GroupId;
 
-/// Where in the store something was found, as far as it is known.
+/// The location of an error in the store, as far as it is known.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Place {
-    /// The group it belongs to.
+    /// The affected group.
     pub group: Option<GroupId>,
-    /// The file.
+    /// The affected file or directory.
     pub file: Option<PathBuf>,
-    /// Bytes from the start of the file.
+    /// Byte offset in the file.
     pub offset: Option<u64>,
 }
 
@@ -46,88 +48,88 @@ impl fmt::Display for Place {
     }
 }
 
-/// Why the log store could not do what it was asked.
+/// An error from the log store.
 ///
 /// Only [`LogError::Hole`], [`LogError::Purged`] and [`LogError::Removed`] leave the store usable.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum LogError {
-    /// Files are damaged or of a newer version. Nothing was changed. Replace this replica from its group.
-    #[error("{place}: damaged: {detail}; nothing was changed, replace this replica's data from the other replicas")]
+    /// Files are corrupt or were written by a newer version. Nothing was changed. Rebuild this replica from its peers.
+    #[error("{place}: damaged: {detail}; nothing was changed; replace this replica's data from the other replicas")]
     Corrupt {
-        /// Where.
+        /// Location of the corruption.
         place: Place,
-        /// What was found there.
+        /// Description of the corruption.
         detail: String,
     },
-    /// What was durable is missing at the end of the log. Nothing that can be read was changed. Replace this replica from its
-    /// group.
+    /// Durable batches are missing from the end of the log. No readable data was changed. Rebuild this replica from its
+    /// peers.
     #[error(
-        "{place}: cut off or damaged: the log ends here with batch {found}, and batch {durable} was durable; nothing that can be \
-         read was changed, replace this replica's data from the other replicas"
+        "{place}: truncated or damaged: the log ends here with batch {found}, but batch {durable} was durable; \
+         no readable data was changed; replace this replica's data from the other replicas"
     )]
     CutOff {
-        /// Where it ends.
+        /// Location of the end of the log.
         place: Place,
-        /// The last batch that is there; zero if there is none.
+        /// The last batch found, or zero if there is none.
         found: u64,
-        /// The last one that was durable.
+        /// The last batch known to have been durable.
         durable: u64,
     },
-    /// The operating system refused a read or write. A write that fails is not in the log; earlier ones are.
-    #[error("{place}: {doing} failed: {source}; what was reported durable still is")]
+    /// A read or write failed in the operating system. A failed write is not in the log, but earlier writes are.
+    #[error("{place}: {doing} failed: {source}; acknowledged writes remain durable")]
     Io {
-        /// Where.
+        /// Location of the failure.
         place: Place,
-        /// What was being done.
+        /// The operation that failed.
         doing: &'static str,
-        /// What the operating system said.
+        /// The operating system's error.
         source: Arc<io::Error>,
     },
-    /// The disk is full. What was being written is not in the log; earlier writes are. Free space and restart the node.
+    /// The disk is full. The failed write is not in the log, but earlier writes are. Free space and restart the node.
     #[error(
-        "{place}: the disk is full: {detail}; the write was not made, earlier ones are safe, free space and restart the node"
+        "{place}: the disk is full: {detail}; this write was not stored, earlier writes are safe; free space and restart the node"
     )]
     DiskFull {
-        /// Where.
+        /// Location of the failure.
         place: Place,
-        /// What the operating system said: the disk, a quota or a limit on files.
+        /// The operating system's message: a full disk, an exceeded quota or a file size limit.
         detail: String,
     },
     /// The storage engine failed in another way.
-    #[error("{place}: {doing} failed: {detail}; what was reported durable still is")]
+    #[error("{place}: {doing} failed: {detail}; acknowledged writes remain durable")]
     Engine {
-        /// Where.
+        /// Location of the failure.
         place: Place,
-        /// What was being done.
+        /// The operation that failed.
         doing: &'static str,
-        /// What the engine said.
+        /// The engine's message.
         detail: String,
     },
-    /// An earlier write failed, so the store takes no more. Restart the node.
-    #[error("the log store has stopped after a failed write, restart the node; the cause: {0}")]
+    /// An earlier write failed, so the store accepts no more requests. Restart the node.
+    #[error("the log store has stopped after a failed write; restart the node; cause: {0}")]
     Stopped(Arc<LogError>),
     /// The store was closed. Nothing was changed.
     #[error("the log store is closed; nothing was changed")]
     Closed,
     /// The group's log was removed from this node through this or another handle. Nothing was changed.
-    #[error("log of group {0}: it was removed; nothing was changed, ask the store for the group anew")]
+    #[error("log of group {0}: the log was removed; nothing was changed; get a new handle from the store")]
     Removed(GroupId),
-    /// The entries do not continue the log. Nothing was changed.
-    #[error("log of group {group}: entry {got} does not follow, {expected} is next; nothing was changed")]
+    /// The entries would leave a gap in the log. Nothing was changed.
+    #[error("log of group {group}: cannot append entry {got}, expected entry {expected}; nothing was changed")]
     Hole {
         /// The group.
         group: GroupId,
-        /// The index that is next.
+        /// The expected next index.
         expected: u64,
-        /// The index that was given.
+        /// The index that the caller passed.
         got: u64,
     },
-    /// The entries to be cut off have been purged. Nothing was changed.
+    /// The truncation reaches into purged entries. Nothing was changed.
     #[error("log of group {group}: entry {index} has been purged; nothing was changed")]
     Purged {
         /// The group.
         group: GroupId,
-        /// The first index that is gone.
+        /// The highest purged index.
         index: u64,
     },
 }
@@ -150,8 +152,8 @@ impl LogError {
         }
     }
 
-    /// The same error about a group, if it names none yet.
-    pub(crate) fn of_group(mut self, group: GroupId) -> Self {
+    /// Adds a group to the error's location, unless it already has one.
+    pub(crate) fn with_group(mut self, group: GroupId) -> Self {
         match &mut self {
             Self::Corrupt { place, .. }
             | Self::CutOff { place, .. }

@@ -1,4 +1,4 @@
-//! What the fuzz targets run of this crate's private decoders. No part of the API.
+//! Fuzzing entry points for this crate's private decoders. Not part of the API.
 
 use bytes::Bytes;
 use drover_rafttypes::{CommandBytes, Entry, Payload, Vote, decode_log_id, decode_vote};
@@ -12,7 +12,7 @@ use crate::record::{
 /// Whether the bytes are a record of any kind.
 ///
 /// # Panics
-/// If one that was read does not survive being written and read again.
+/// If a decoded record does not round-trip.
 pub fn record(bytes: &[u8]) -> bool {
     let bytes = Bytes::copy_from_slice(bytes);
     let entry = entry_from_record(bytes.clone()).is_ok_and(|entry| {
@@ -32,7 +32,7 @@ pub fn record(bytes: &[u8]) -> bool {
     entry || vote || window
 }
 
-/// Records of every kind.
+/// Seed inputs: one record of each kind.
 pub fn records() -> Vec<Vec<u8>> {
     let log_id = decode_log_id(&pb::LogId { term: 2, index: 300 });
     let entry = Entry { log_id, payload: Payload::Normal(CommandBytes("ab".into())) };
@@ -43,46 +43,46 @@ pub fn records() -> Vec<Vec<u8>> {
     entries.chain([vote_to_record(&vote), window_to_record(&window)]).collect()
 }
 
-/// Whether the bytes are a note of how far the log is durable.
+/// Whether the bytes are a valid `DURABLE` file.
 pub fn mark(bytes: &[u8]) -> bool {
     mark::is_mark(bytes)
 }
 
-/// Such a note.
+/// Seed inputs: a `DURABLE` file.
 pub fn marks() -> Vec<Vec<u8>> {
     vec![mark::example()]
 }
 
-/// Whether the end of a log file passes for whole or torn, and not for damaged. It is also read with the right checksums in its
-/// batches: hardly any other bytes would come past them.
+/// Whether a log file is classified as intact or torn rather than corrupt. Also checks a copy with valid checksums,
+/// because random input would rarely get past them.
 ///
 /// # Panics
-/// If the damage is not where a message could point to, or not the first.
+/// If the reported corruption is out of bounds or is not the first in the file.
 pub fn tail(bytes: &[u8]) -> bool {
-    let mut sealed = bytes.to_vec();
-    torn::seal(&mut sealed, FILE_NUMBER);
-    undamaged(&sealed);
+    let mut checksummed = bytes.to_vec();
+    torn::write_checksums(&mut checksummed, FILE_NUMBER);
+    undamaged(&checksummed);
     undamaged(bytes)
 }
 
 fn undamaged(bytes: &[u8]) -> bool {
-    let first = torn::end_of_whole(bytes, FILE_NUMBER);
+    let first = torn::first_invalid_offset(bytes, FILE_NUMBER);
     match torn::check(bytes, FILE_NUMBER) {
         Ok(()) => true,
         Err(damage) => {
-            assert!(damage.offset < damage.next_whole && damage.next_whole < bytes.len(), "{damage:?}");
+            assert!(damage.offset < damage.next_intact && damage.next_intact < bytes.len(), "{damage:?}");
             assert_eq!(first, Some(damage.offset));
             false
         }
     }
 }
 
-/// A log file with two batches, and one whose second batch is torn.
+/// Seed inputs: a log file with two batches, and one whose second batch is torn.
 pub fn tails() -> Vec<Vec<u8>> {
-    let whole = torn::file_of(&[b"first", b"second"], FILE_NUMBER);
-    let torn = whole[..whole.len() - 3].to_vec();
-    vec![whole, torn]
+    let intact = torn::build_file(&[b"first", b"second"], FILE_NUMBER);
+    let torn = intact[..intact.len() - 3].to_vec();
+    vec![intact, torn]
 }
 
-/// The number of the file, which is part of its checksums.
+/// The file number, which is an input to the checksums.
 const FILE_NUMBER: u32 = 1;

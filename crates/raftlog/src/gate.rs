@@ -1,4 +1,4 @@
-//! A log whose writes to disk a test holds back. No part of the API.
+//! Lets a test block a log's disk writes. Not part of the API.
 
 use std::ops::Range;
 use std::path::Path;
@@ -14,29 +14,35 @@ use crate::error::LogError;
 use crate::node_log::NodeLog;
 use crate::options::LogOptions;
 
-/// Stands between the thread that writes and the engine, so in front of each write and its fsync.
+/// A gate between the writer thread and the engine. Every batch passes it before its write and fsync.
 pub struct FsyncGate {
     closed: Mutex<bool>,
     opened: Condvar,
-    /// How many batches have come to the gate, and how many have passed it.
+    /// Number of batches that have reached the gate, and number that have passed it.
     batches: watch::Sender<(usize, usize)>,
 }
 
 impl FsyncGate {
-    /// Lets no batch through until what it returns is dropped.
+    /// Blocks all batches until the returned value is dropped.
     pub fn close(self: &Arc<Self>) -> Closed {
         *self.closed.lock() = true;
         Closed(Arc::clone(self))
     }
 
-    /// Waits until a batch stands at the gate, and returns how many have passed it before.
-    pub async fn stands(&self) -> usize {
+    /// Waits until a batch is blocked at the gate, and returns the number of batches that passed before it.
+    pub async fn wait_for_batch(&self) -> usize {
         let mut batches = self.batches.subscribe();
-        let standing = batches.wait_for(|(arrived, passed)| arrived > passed).await;
-        standing.map_or(0, |batches| batches.1)
+        let blocked = batches.wait_for(|(arrived, passed)| arrived > passed).await;
+        blocked.map_or(0, |batches| batches.1)
     }
 
-    /// How many batches have passed.
+    // Name in release 0.2.
+    #[doc(hidden)]
+    pub async fn stands(&self) -> usize {
+        self.wait_for_batch().await
+    }
+
+    /// Returns the number of batches that have passed.
     pub fn passed(&self) -> usize {
         self.batches.borrow().1
     }
@@ -52,8 +58,8 @@ impl FsyncGate {
     }
 }
 
-/// A gate that is closed.
-#[must_use = "the gate is open again when this is dropped"]
+/// Keeps the gate closed until dropped.
+#[must_use = "the gate reopens when this is dropped"]
 pub struct Closed(Arc<FsyncGate>);
 
 impl Drop for Closed {
@@ -63,7 +69,7 @@ impl Drop for Closed {
     }
 }
 
-/// Opens the store in `dir` as [`NodeLog::open`] does, with a gate, which is open.
+/// Like [`NodeLog::open`], but adds a gate, which is initially open.
 ///
 /// # Errors
 /// As [`NodeLog::open`].

@@ -1,3 +1,5 @@
+//! The write interface of one group's log.
+
 use std::io;
 
 use drover_guards::{Place, crash_point};
@@ -13,9 +15,9 @@ use crate::queue::{Request, Work};
 use crate::reader::GroupLogReader;
 use crate::record::Records;
 
-/// One group's log and vote: openraft's log store.
+/// One group's log and vote. Implements openraft's log storage.
 ///
-/// Every method answers [`LogError`], wrapped in an [`io::Error`], once a write of any group has failed.
+/// After a write fails for any group, every fallible method returns a [`LogError`] wrapped in an [`io::Error`].
 #[derive(Debug)]
 pub struct GroupLog {
     reader: GroupLogReader,
@@ -26,12 +28,13 @@ impl GroupLog {
         Self { reader }
     }
 
-    /// The group.
+    /// Returns the group's id.
     pub fn id(&self) -> GroupId {
         self.reader.cell.id
     }
 
-    /// Changes the state and queues what `change` makes of it, so that both happen in the same order.
+    /// Applies `change` and queues the work it returns under one lock, so the queue order matches the order of state
+    /// changes.
     fn change(&self, change: impl FnOnce(&mut GroupState) -> Result<Option<Work>, LogError>) -> Result<(), LogError> {
         self.reader.shared.check()?;
         let mut state = self.reader.cell.state.lock();
@@ -84,18 +87,18 @@ impl RaftLogStorage<TypeConfig> for GroupLog {
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
         let records = Records::encode(&entries);
-        let room = self.reader.shared.room(records.bytes()).await?;
+        let permit = self.reader.shared.reserve(records.bytes()).await?;
         let last = entries.last().map(|entry| entry.log_id);
         self.change(|state| {
             let write = self.reader.shared.next_write();
             state.append(self.reader.cell.id, entries, write)?;
-            Ok(Some(Work::Append { records, last, write, flushed, room }))
+            Ok(Some(Work::Append { records, last, write, flushed, permit }))
         })?;
         Ok(())
     }
 
-    /// Returns when it is durable. What replaces the entries may be committed a moment later, and neither that, nor a flush of the state
-    /// machine behind it, may be found after a crash together with the entries that were there before.
+    /// Returns once the truncation is durable. The replacement entries may be committed right afterwards. After a
+    /// crash, the old entries must never coexist with that commit or with a state machine flush that follows it.
     async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
         let (done, truncated) = oneshot::channel();
         let mut changed = false;
@@ -106,7 +109,7 @@ impl RaftLogStorage<TypeConfig> for GroupLog {
         if changed {
             self.reader.shared.outcome(truncated).await?;
             let (group, last_index) = (self.reader.cell.id, last.map_or(0, |last| last.index));
-            tracing::info!(%group, last_index, "entries that were never committed are removed from the log");
+            tracing::info!(%group, last_index, "truncated uncommitted log entries");
             crash_point(Place::LogTruncated);
         }
         Ok(())

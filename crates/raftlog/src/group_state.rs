@@ -1,3 +1,5 @@
+//! The in-memory state of one group's log.
+
 use std::ops::Range;
 
 use drover_keys::GroupId;
@@ -10,7 +12,7 @@ use crate::engine::Recovered;
 use crate::error::LogError;
 use crate::sizes::Sizes;
 
-/// One group's log as its handles see it: what was asked for, durable or not.
+/// One group's log as its handles see it, including changes that are not durable yet.
 #[derive(Debug)]
 pub struct GroupState {
     /// The last durable vote.
@@ -20,13 +22,13 @@ pub struct GroupState {
     pub first: u64,
     /// The last entry, or `purged`.
     pub last: Option<LogId>,
-    /// The committed log id that was saved last; may not be written yet.
+    /// The most recently saved committed log id, which may not be written yet.
     pub committed: Option<LogId>,
     pub cache: EntryCache,
     pub sizes: Sizes,
-    /// Changes whenever entries disappear, so that a read that took several steps can tell.
+    /// Incremented whenever entries are removed, so a multi-step read can detect the removal.
     pub generation: u64,
-    /// The group was removed from this node: its handles are void.
+    /// Whether the group was removed from this node, which invalidates its handles.
     pub removed: bool,
 }
 
@@ -45,7 +47,7 @@ impl GroupState {
         }
     }
 
-    /// The indexes that are present.
+    /// Returns the range of indexes in the log.
     pub fn range(&self) -> Range<u64> {
         match self.last {
             Some(last) if self.last != self.purged => self.first..last.index + 1,
@@ -53,10 +55,10 @@ impl GroupState {
         }
     }
 
-    /// Adds entries that follow the log. A log that never had an entry may start anywhere.
+    /// Appends entries. A log that never had an entry may start at any index.
     ///
     /// # Errors
-    /// If they leave a hole; nothing is added then.
+    /// If the entries would leave a gap. Nothing is appended in that case.
     pub fn append(&mut self, group: GroupId, entries: Vec<Entry>, write: u64) -> Result<(), LogError> {
         let first = entries.first().map_or(0, |entry| entry.log_id.index);
         let expected = self.last.map_or(first, |id| id.index + 1);
@@ -75,10 +77,10 @@ impl GroupState {
         Ok(())
     }
 
-    /// Drops everything behind `last`. Returns whether there was anything.
+    /// Drops the entries after `last`. Returns whether there were any.
     ///
     /// # Errors
-    /// If that would cut into what was purged.
+    /// If the truncation reaches into purged entries.
     pub fn truncate_after(&mut self, group: GroupId, last: Option<LogId>) -> Result<bool, LogError> {
         let keep = last.map(|id| id.index);
         let purged = self.purged.map(|id| id.index);
@@ -95,7 +97,7 @@ impl GroupState {
         Ok(true)
     }
 
-    /// Drops everything up to `upto`, which may lie behind the end. Returns whether that is news.
+    /// Drops the entries up to `upto`, which may be past the end of the log. Returns whether the purge point advanced.
     pub fn purge(&mut self, upto: LogId) -> bool {
         if Some(upto.index) <= self.purged.map(|id| id.index) {
             return false;
@@ -117,6 +119,6 @@ impl GroupState {
 pub struct GroupCell {
     pub id: GroupId,
     pub state: Mutex<GroupState>,
-    /// Told when the engine finds old entries of the group in its way.
-    pub in_the_way: Notify,
+    /// Notified when the group's old entries keep the engine from reclaiming files.
+    pub blocks_reclaim: Notify,
 }

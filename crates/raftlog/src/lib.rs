@@ -1,47 +1,48 @@
-//! The Raft log and the votes of all groups of a node, in one store with one writer.
+//! Stores the Raft logs and votes of all of a node's groups, with a single writer.
 //!
 //! # Model
 //!
-//! A [`NodeLog`] is opened once per node. [`NodeLog::group`] gives the [`GroupLog`] of a group: what openraft calls a
-//! `RaftLogStorage`. Appends, votes, truncations and purges of all groups go, in the order in which they were issued,
-//! through one queue to one thread, which writes all that has gathered there as **one batch with one fsync**. While an
-//! fsync runs the next batch gathers: the busier the node, the more entries share one.
+//! Each node opens one [`NodeLog`]. [`NodeLog::group`] returns a group's [`GroupLog`], which implements openraft's
+//! `RaftLogStorage`. Appends, votes, truncations and purges from all groups pass in order through one queue to one
+//! thread, which writes the queued requests as **one batch with one fsync**. The next batch accumulates during that
+//! fsync, so the busier the node is, the more entries share an fsync.
 //!
-//! - An entry is readable when `append` returns: it stands in the group's cache. It is durable when openraft's
-//!   callback is called. The cache holds the newest entries, and always those that are not durable yet.
-//! - The queue is bounded in bytes; a full queue makes `append` wait.
-//! - Votes and log share the queue, so they are never reordered. `save_vote` returns when the vote is durable.
-//! - `save_committed` stays in memory. It is written with the next append, and only if it then points into the
-//!   written log: after a crash it never names an entry that the log does not have.
-//! - Any failed write stops the store for good: nothing more is written, every later call is told the cause. What was
-//!   reported durable stays so and is found when the node starts again.
+//! - An entry is readable from the group's cache when `append` returns, and durable when openraft's callback runs. The
+//!   cache holds the newest entries, including all that are not durable yet.
+//! - The queue is bounded in bytes. `append` waits while it is full.
+//! - Votes and entries share the queue, so they are never reordered. `save_vote` returns once the vote is durable.
+//! - `save_committed` only updates memory. The writer stores the committed id with the next append, provided the
+//!   written log then contains it. After a crash, the committed id therefore never refers to a missing entry.
+//! - A failed write stops the store permanently: it writes nothing more, and every later call returns the cause. Writes
+//!   that were acknowledged as durable are recovered when the node restarts.
 //!
 //! # Formats
 //!
-//! Everything stored starts with a format byte; `src/record.rs` describes the rest. Both engines protect each record
-//! with a checksum of their own, so there is none here.
+//! Every record starts with a format byte, and `src/record.rs` describes the rest. Records have no checksum because
+//! both engines add their own.
 //!
-//! What belongs to a log is decided by one record per group that is rewritten with every batch: first and last log id
-//! and the committed one. Entries outside of this *window* do not exist, whatever the engine still holds. So
-//! truncation and purge are one small record, and an engine may bring removed entries back after a crash without harm.
+//! One record per group defines the contents of its log: the first, last and committed log ids. Every batch that
+//! changes the log rewrites this *window*. Entries outside it are ignored, even if the engine still holds them. A
+//! truncation or purge therefore only needs one small record, and it is harmless if an engine resurrects removed
+//! entries after a crash.
 //!
 //! # Engines
 //!
-//! [`EngineKind`] names two: TiKV's raft-engine and RocksDB. `docs/design/0002-log-store.md` tells which one the
-//! product uses and why; both pass the same tests. Simulations use a third one, in memory, whose writer is a task:
+//! [`EngineKind`] selects TiKV's raft-engine or RocksDB. Both pass the same tests, and `docs/design/0002-log-store.md`
+//! explains which one Drover uses and why. Simulations use an in-memory engine with an async task as the writer: see
 //! [`NodeLog::in_memory`].
 //!
 //! # Invariants
 //!
-//! - Indexes of a group are consecutive. An append that would leave a hole is refused and changes nothing.
-//! - A batch is on disk completely or not at all.
-//! - Damaged files, and files that were cut off, are an error that names file and place, never a panic and never a shorter
-//!   log. What a crash has left of a batch whose fsync never ended was never reported durable, and is dropped; a small file
-//!   beside the log (`DURABLE`, `src/engine/mark.rs`) tells it from what was.
+//! - A group's indexes are consecutive. An append that would leave a gap is rejected and changes nothing.
+//! - Batches are atomic.
+//! - A corrupt or truncated file causes an error that names the file and offset, never a panic or a silently shortened
+//!   log. Recovery drops a batch whose fsync was interrupted by a crash, since it was never acknowledged. A small file
+//!   next to the log (`DURABLE`, see `src/engine/mark.rs`) distinguishes such a batch from one that was durable.
 //!
-//! # What it must never know
+//! # Out of scope
 //!
-//! What a command means, who leads, what has been applied.
+//! This crate must not know what commands mean, which node is the leader, or which entries have been applied.
 
 mod cache;
 mod engine;

@@ -1,3 +1,5 @@
+//! The node-wide log store: its lifecycle, shared state and reclaimer thread.
+
 use std::collections::HashMap;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,40 +21,40 @@ use crate::reader::GroupLogReader;
 use crate::stats::{Counters, LogStats};
 use crate::writer::{Pace, Writer};
 
-/// The log store of a node. Dropping it writes what is queued and closes the files; handles of groups that outlive it
-/// answer [`LogError::Closed`].
+/// A node's log store. Dropping it writes the queued requests and closes the files. Group handles that outlive it
+/// return [`LogError::Closed`].
 #[derive(Debug)]
 pub struct NodeLog {
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
 }
 
-/// What is known of the log in a folder.
+/// The state of a log directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogDir {
-    /// No log was ever opened there, or it is gone.
+    /// No log was ever created in the directory, or it was deleted.
     Nothing,
-    /// A log in which nothing has become durable.
+    /// The log has no durable batch.
     Unused,
-    /// A log with something in it.
+    /// The log has at least one durable batch.
     Used,
 }
 
 impl NodeLog {
-    /// Opens or creates the store in `dir`, whose parent exists. Blocks while files are read.
+    /// Opens or creates the store in `dir`, whose parent must exist. Blocks on disk I/O.
     ///
     /// # Errors
-    /// [`LogError::Corrupt`] if files are damaged, others if they cannot be read or another process has them open.
+    /// [`LogError::Corrupt`] if files are corrupt, or another error if they are unreadable or open in another process.
     pub fn open(dir: &Path, options: LogOptions) -> Result<Self, LogError> {
         let engine = engine::open(dir, &options)?;
         Self::with_engine(engine, options)
     }
 
-    /// What a folder tells of the log in it, without opening it.
+    /// Returns the state of the log in `dir` without opening the log.
     ///
     /// # Errors
-    /// If what tells it is damaged or cannot be read.
-    pub fn look(dir: &Path) -> Result<LogDir, LogError> {
+    /// If the `DURABLE` file is corrupt or unreadable.
+    pub fn inspect(dir: &Path) -> Result<LogDir, LogError> {
         Ok(match Mark::open(dir)? {
             None => LogDir::Nothing,
             Some(mark) if mark.batch() == 0 => LogDir::Unused,
@@ -60,13 +62,19 @@ impl NodeLog {
         })
     }
 
-    /// Opens or creates a store for a simulated node, without threads. What `disk` has taken when the node's runtime is
-    /// dropped is there when it is opened again, and nothing else is. Needs a tokio runtime.
+    // Name in release 0.2.
+    #[doc(hidden)]
+    pub fn look(dir: &Path) -> Result<LogDir, LogError> {
+        Self::inspect(dir)
+    }
+
+    /// Opens or creates a store for a simulated node. Starts no threads but requires a tokio runtime. When the runtime
+    /// is dropped, exactly the batches already written to `disk` survive.
     ///
     /// # Errors
     /// If `disk` is in use.
     pub fn in_memory(disk: &MemoryDisk, options: LogOptions, pace: Pace) -> Result<Self, LogError> {
-        let (shared, writer) = Self::parts(Box::new(disk.open()?), options, Queue::of_task())?;
+        let (shared, writer) = Self::parts(Box::new(disk.open()?), options, Queue::for_task())?;
         tokio::spawn(writer.run_paced(pace));
         Ok(Self { shared, threads: Vec::new() })
     }
@@ -85,13 +93,13 @@ impl NodeLog {
         let mut cells = HashMap::new();
         let mut windows = HashMap::new();
         for id in engine.groups()? {
-            let recovered = engine.recover(id).map_err(|e| e.of_group(id))?;
-            engine::verify(engine.as_ref(), id, &recovered.window).map_err(|e| e.of_group(id))?;
+            let recovered = engine.recover(id).map_err(|e| e.with_group(id))?;
+            engine::verify(engine.as_ref(), id, &recovered.window).map_err(|e| e.with_group(id))?;
             windows.insert(id, recovered.window);
             cells.insert(id, new_cell(id, &recovered, &options));
         }
         let shared = Arc::new(Shared {
-            room: Arc::new(Semaphore::new(options.queue_bytes as usize)),
+            capacity: Arc::new(Semaphore::new(options.queue_bytes as usize)),
             engine: RwLock::new(Some(engine)),
             options,
             queue,
@@ -104,21 +112,21 @@ impl NodeLog {
         Ok((shared.clone(), Writer::new(shared, windows)))
     }
 
-    /// The log of a group, empty if the store has not met it before. There may be several handles.
+    /// Returns a handle to a group's log, which is empty if the group is new. A group may have several handles.
     pub fn group(&self, id: GroupId) -> GroupLog {
         let mut cells = self.shared.cells.lock();
         let cell = cells.entry(id).or_insert_with(|| new_cell(id, &Recovered::default(), &self.shared.options));
         GroupLog::new(GroupLogReader { shared: self.shared.clone(), cell: cell.clone() })
     }
 
-    /// Groups that have a vote or a log, or have been asked for, in ascending order.
+    /// Returns the groups that have a vote or a log, or were passed to [`NodeLog::group`], in ascending order.
     pub fn groups(&self) -> Vec<GroupId> {
         let mut ids: Vec<GroupId> = self.shared.cells.lock().keys().copied().collect();
         ids.sort_unstable();
         ids
     }
 
-    /// Forgets vote and log of a group. They are gone for good when this returns.
+    /// Deletes a group's vote and log. The deletion is durable when this returns.
     ///
     /// # Errors
     /// If the store has stopped or the removal could not be written.
@@ -136,44 +144,47 @@ impl NodeLog {
         self.shared.outcome(removed).await
     }
 
-    /// What it has done so far.
+    /// Returns the store's cumulative statistics.
     pub fn stats(&self) -> LogStats {
         self.shared.counters.snapshot()
     }
 
-    /// Bytes of entries that wait for the writer.
+    /// Returns the size of the entries waiting for the writer.
     pub fn queued_bytes(&self) -> usize {
-        (self.shared.options.queue_bytes as usize).saturating_sub(self.shared.room.available_permits())
+        (self.shared.options.queue_bytes as usize).saturating_sub(self.shared.capacity.available_permits())
     }
 
-    /// Why the store takes no more writes, if a write has failed.
+    /// Returns the error that stopped the store, if any.
     pub fn failure(&self) -> Option<Arc<LogError>> {
         self.shared.cause.get().cloned()
     }
 
-    /// Writes what is queued, takes no more and closes the files, whatever handles of groups are left. Blocks until that is done.
+    /// Rejects new requests, writes the queued ones and closes the files, even if group handles still exist. Blocks
+    /// until done.
     ///
     /// # Errors
-    /// If a write has failed, now or before.
+    /// If this or any earlier write failed.
     pub fn close(mut self) -> Result<(), LogError> {
         self.finish();
         self.shared.check()
     }
 
     fn finish(&mut self) {
-        self.shared.room.close();
+        self.shared.capacity.close();
         self.shared.queue.close();
         self.shared.reclaim.close();
-        // On a simulated disk the writer is a task, which nobody can wait for here: it needs the engine for what is queued.
+        // In a simulation, the writer is a task that cannot be joined here. It still needs the engine to drain the
+        // queue.
         if self.threads.is_empty() {
             return;
         }
         for thread in self.threads.drain(..) {
             if thread.join().is_err() {
-                tracing::error!("a thread of the log store panicked");
+                tracing::error!("a log store thread panicked");
             }
         }
-        // Not with the last handle: tasks of openraft hold some for a while after it has shut down.
+        // Close the engine now rather than with the last handle. openraft's tasks keep handles for a while after
+        // shutdown.
         drop(self.shared.engine.write().take());
     }
 }
@@ -186,12 +197,12 @@ impl Drop for NodeLog {
 
 fn new_cell(id: GroupId, recovered: &Recovered, options: &LogOptions) -> Arc<GroupCell> {
     let state = GroupState::new(recovered, options.cache_bytes_per_group);
-    Arc::new(GroupCell { id, state: Mutex::new(state), in_the_way: Notify::new() })
+    Arc::new(GroupCell { id, state: Mutex::new(state), blocks_reclaim: Notify::new() })
 }
 
 fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> Result<JoinHandle<()>, LogError> {
     let thread = std::thread::Builder::new().name(name.to_owned()).spawn(run);
-    thread.map_err(|e| LogError::io(Place::default(), "start a thread", e))
+    thread.map_err(|e| LogError::io(Place::default(), "starting a thread", e))
 }
 
 #[derive(Debug, Default)]
@@ -203,10 +214,10 @@ struct Reclaim {
 #[derive(Debug, Default)]
 struct ReclaimState {
     written_bytes: u64,
-    /// Of entries that were purged, or removed with their group.
-    gone_bytes: u64,
-    /// The engine is at it.
-    runs: bool,
+    /// Size of the entries that were purged or removed with their group.
+    removed_bytes: u64,
+    /// Whether the engine is currently reclaiming space.
+    running: bool,
     closed: bool,
 }
 
@@ -217,14 +228,14 @@ impl Reclaim {
     }
 }
 
-/// What the store, the handles of groups and the threads share.
+/// State shared by the store, the group handles and the background threads.
 pub struct Shared {
     /// `None` once the store is closed.
     engine: RwLock<Option<Box<dyn LogEngine>>>,
     pub options: LogOptions,
     pub queue: Queue,
     pub counters: Counters,
-    room: Arc<Semaphore>,
+    capacity: Arc<Semaphore>,
     cells: Mutex<HashMap<GroupId, Arc<GroupCell>>>,
     cause: OnceLock<Arc<LogError>>,
     writes: AtomicU64,
@@ -238,7 +249,7 @@ impl std::fmt::Debug for Shared {
 }
 
 impl Shared {
-    /// Whether the store still takes requests.
+    /// Returns an error if the store has stopped after a failure.
     pub fn check(&self) -> Result<(), LogError> {
         match self.cause.get() {
             Some(cause) => Err(LogError::Stopped(cause.clone())),
@@ -246,17 +257,17 @@ impl Shared {
         }
     }
 
-    /// Does something with the engine, which is not closed meanwhile. Blocks as `work` does.
+    /// Runs `work`, which may block, while keeping the engine open.
     pub fn with_engine<T>(&self, work: impl FnOnce(&dyn LogEngine) -> Result<T, LogError>) -> Result<T, LogError> {
         work(self.engine.read().as_deref().ok_or(LogError::Closed)?)
     }
 
-    /// Stops the store for good because of `error`: everything queued fails with what this returns.
+    /// Stops the store permanently, fails all queued requests with [`LogError::Stopped`], and returns `error`.
     pub fn stop(&self, error: LogError) -> LogError {
         if self.cause.set(Arc::new(error.clone())).is_ok() {
-            tracing::error!(%error, "the log store has stopped, this node must be restarted");
+            tracing::error!(%error, "the log store has stopped; restart this node");
         }
-        self.room.close();
+        self.capacity.close();
         self.reclaim.close();
         let stopped = self.refusal();
         for request in self.queue.close_and_drain() {
@@ -265,14 +276,15 @@ impl Shared {
         error
     }
 
-    /// Waits for room for `bytes` in the queue.
-    pub async fn room(&self, bytes: usize) -> Result<OwnedSemaphorePermit, LogError> {
-        // An append larger than the queue waits until it is alone.
+    /// Reserves `bytes` of queue capacity, waiting if necessary.
+    pub async fn reserve(&self, bytes: usize) -> Result<OwnedSemaphorePermit, LogError> {
+        // An append larger than the queue waits until the queue is empty.
         let permits = u32::try_from(bytes).unwrap_or(u32::MAX).min(self.options.queue_bytes);
-        self.room.clone().acquire_many_owned(permits).await.map_err(|_| self.refusal())
+        self.capacity.clone().acquire_many_owned(permits).await.map_err(|_| self.refusal())
     }
 
-    /// Queues a request. The caller holds the lock of the group's state, so requests stand in the order of its changes.
+    /// Queues a request. The caller must hold the group's state lock, so the queue order matches the order of state
+    /// changes.
     pub fn submit(&self, request: Request) -> Result<(), LogError> {
         if self.queue.push(request) { Ok(()) } else { Err(self.refusal()) }
     }
@@ -282,34 +294,35 @@ impl Shared {
         done.await.unwrap_or_else(|_| Err(self.refusal()))
     }
 
-    /// A number for the next write, higher than any before.
+    /// Allocates the next write sequence number.
     pub fn next_write(&self) -> u64 {
         self.writes.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// All groups.
+    /// Returns the cells of all groups.
     pub fn cells(&self) -> Vec<Arc<GroupCell>> {
         self.cells.lock().values().cloned().collect()
     }
 
-    /// Lets the reclaimer run once enough has been written since it last did, or enough is gone: a node whose disk is full writes
-    /// next to nothing. Not for less, since raft-engine moves what is still needed when it has been asked a few times.
-    pub fn wake_reclaimer(&self, written_bytes: u64, gone_bytes: u64) {
+    /// Wakes the reclaimer once a file's worth of data has been written or purged since its last run. Purges count
+    /// because a node with a full disk writes almost nothing. The reclaimer must not run more often, because
+    /// raft-engine rewrites live entries after a few runs.
+    pub fn wake_reclaimer(&self, written_bytes: u64, removed_bytes: u64) {
         let mut state = self.reclaim.state.lock();
         state.written_bytes += written_bytes;
-        state.gone_bytes = state.gone_bytes.saturating_add(gone_bytes);
+        state.removed_bytes = state.removed_bytes.saturating_add(removed_bytes);
         if self.is_reclaim_due(&state) {
             self.reclaim.changed.notify_one();
         }
     }
 
-    /// Whether files are being given back just now.
+    /// Whether the engine is currently reclaiming files.
     pub fn is_reclaiming(&self) -> bool {
-        self.reclaim.state.lock().runs
+        self.reclaim.state.lock().running
     }
 
     fn is_reclaim_due(&self, state: &ReclaimState) -> bool {
-        state.written_bytes.max(state.gone_bytes) >= self.options.file_bytes
+        state.written_bytes.max(state.removed_bytes) >= self.options.file_bytes
     }
 
     fn refusal(&self) -> LogError {
@@ -319,19 +332,22 @@ impl Shared {
     fn reclaim_until_closed(&self) {
         loop {
             let mut state = self.reclaim.state.lock();
-            state.runs = false;
+            state.running = false;
             while !self.is_reclaim_due(&state) && !state.closed {
                 self.reclaim.changed.wait(&mut state);
             }
             if state.closed {
                 return;
             }
-            (state.written_bytes, state.gone_bytes, state.runs) = (0, 0, true);
+            (state.written_bytes, state.removed_bytes, state.running) = (0, 0, true);
             drop(state);
             match self.with_engine(|engine| engine.reclaim()) {
-                Ok(in_the_way) => {
+                Ok(blocking_groups) => {
                     let cells = self.cells.lock();
-                    in_the_way.iter().filter_map(|id| cells.get(id)).for_each(|cell| cell.in_the_way.notify_one());
+                    blocking_groups
+                        .iter()
+                        .filter_map(|id| cells.get(id))
+                        .for_each(|cell| cell.blocks_reclaim.notify_one());
                 }
                 Err(error) => {
                     self.stop(error);

@@ -1,4 +1,6 @@
-/// Which storage engine keeps the log.
+//! Log store configuration.
+
+/// The storage engine that holds the log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum EngineKind {
     /// TiKV's raft-engine: an append-only log with an index in memory.
@@ -8,22 +10,22 @@ pub enum EngineKind {
     RocksDb,
 }
 
-/// Sizes of a [`crate::NodeLog`].
+/// The engine and size limits of a [`crate::NodeLog`].
 #[derive(Debug, Clone)]
 pub struct LogOptions {
-    /// The engine. A directory stays with the engine that created it.
+    /// The storage engine. A directory must always be opened with the engine that created it.
     pub engine: EngineKind,
-    /// Bytes of entries that may wait for the writer, over all groups. A full queue makes `append` wait.
+    /// Maximum size of the entries waiting for the writer, across all groups. `append` waits while the queue is full.
     pub queue_bytes: u32,
-    /// Bytes of entries that one batch takes from the queue, at least one append.
+    /// Maximum size of the entries in one batch. A batch always takes at least one request.
     pub batch_bytes: usize,
-    /// Bytes of entries kept in memory for each group. Entries that are not durable yet come on top.
+    /// Size of each group's entry cache. Entries that are not durable yet may exceed it.
     pub cache_bytes_per_group: usize,
-    /// Bytes of entries that one bounded read returns, at least one entry.
+    /// Size limit of a bounded read, which still returns at least one entry.
     pub read_bytes: usize,
-    /// Bytes that the engine may keep on disk before it reclaims what was purged.
+    /// Disk usage above which the engine reclaims the space of purged entries.
     pub reclaim_bytes: u64,
-    /// Bytes of one log file of the engine, at most `reclaim_bytes`.
+    /// Target size of one log file, capped at `reclaim_bytes`.
     pub file_bytes: u64,
 }
 

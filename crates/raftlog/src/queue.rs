@@ -1,3 +1,5 @@
+//! The queue of write requests from all groups to the writer.
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -11,17 +13,17 @@ use crate::error::LogError;
 use crate::group_state::GroupCell;
 use crate::record::Records;
 
-/// Tells who waits for a write how it ended.
+/// Sends a write's result to the waiting caller.
 pub type Done = oneshot::Sender<Result<(), LogError>>;
 
-/// One thing a group wants written.
+/// A write operation on one group's log.
 pub enum Work {
     Append {
         records: Records,
         last: Option<LogId>,
         write: u64,
         flushed: IOFlushed<TypeConfig>,
-        room: OwnedSemaphorePermit,
+        permit: OwnedSemaphorePermit,
     },
     Truncate {
         last: Option<LogId>,
@@ -53,13 +55,13 @@ impl Request {
         }
     }
 
-    /// Tells whoever waits that it was not done.
+    /// Fails the request and notifies its caller.
     pub fn fail(self, error: &LogError) {
         match self.work {
-            Work::Append { flushed, .. } => flushed.io_completed(Err(error.clone().of_group(self.group.id).into())),
+            Work::Append { flushed, .. } => flushed.io_completed(Err(error.clone().with_group(self.group.id).into())),
             Work::Truncate { done, .. } | Work::Vote { done, .. } | Work::Remove { done } => {
-                // A caller that went away does not care.
-                let _ = done.send(Err(error.clone().of_group(self.group.id)));
+                // The caller may have stopped waiting.
+                let _ = done.send(Err(error.clone().with_group(self.group.id)));
             }
             Work::Purge { .. } => {}
         }
@@ -73,7 +75,7 @@ struct Inner {
 }
 
 impl Inner {
-    /// The first requests, up to `max_bytes`, at least one. There is one.
+    /// Takes requests from the front up to `max_bytes`, but at least one. The queue must not be empty.
     fn take(&mut self, max_bytes: usize) -> Vec<Request> {
         let mut bytes = 0;
         let fits = |request: &Request| {
@@ -85,22 +87,22 @@ impl Inner {
     }
 }
 
-/// Requests of all groups in the order in which they were made.
+/// A FIFO queue of requests from all groups.
 #[derive(Default)]
 pub struct Queue {
     inner: Mutex<Inner>,
     changed: Condvar,
-    /// Is told of changes where a task takes the requests, not a thread.
+    /// Wakes the consumer if it is an async task rather than a thread.
     task: Option<Notify>,
 }
 
 impl Queue {
-    /// A queue whose requests a task takes, with [`Queue::taken`].
-    pub fn of_task() -> Self {
+    /// Creates a queue that an async task consumes with [`Queue::take_async`].
+    pub fn for_task() -> Self {
         Self { task: Some(Notify::new()), ..Self::default() }
     }
 
-    /// Adds a request. Returns whether it did: a closed queue drops it.
+    /// Adds a request. If the queue is closed, drops the request and returns false.
     pub fn push(&self, request: Request) -> bool {
         let mut inner = self.inner.lock();
         if inner.closed {
@@ -125,7 +127,8 @@ impl Queue {
         }
     }
 
-    /// Waits for requests and takes them up to `max_bytes`, at least one. `None` when it is closed and empty.
+    /// Waits for requests and takes up to `max_bytes` of them, but at least one. Returns `None` once the queue is
+    /// closed and empty.
     pub fn take(&self, max_bytes: usize) -> Option<Vec<Request>> {
         let mut inner = self.inner.lock();
         while inner.requests.is_empty() {
@@ -137,8 +140,8 @@ impl Queue {
         Some(inner.take(max_bytes))
     }
 
-    /// As [`Queue::take`], of a queue for a task.
-    pub async fn taken(&self, max_bytes: usize) -> Option<Vec<Request>> {
+    /// The async version of [`Queue::take`], for a queue created with [`Queue::for_task`].
+    pub async fn take_async(&self, max_bytes: usize) -> Option<Vec<Request>> {
         loop {
             {
                 let mut inner = self.inner.lock();
@@ -153,13 +156,13 @@ impl Queue {
         }
     }
 
-    /// Takes no more requests. Those that are in it are still given out.
+    /// Rejects new requests. The consumer can still take the queued ones.
     pub fn close(&self) {
         self.inner.lock().closed = true;
         self.notify();
     }
 
-    /// Takes no more requests and gives out what is in it.
+    /// Rejects new requests and returns the queued ones.
     pub fn close_and_drain(&self) -> Vec<Request> {
         let mut inner = self.inner.lock();
         inner.closed = true;

@@ -1,3 +1,5 @@
+//! Reads a group's log from the cache, falling back to the engine.
+
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, Range, RangeBounds};
@@ -21,44 +23,58 @@ pub struct GroupLogReader {
     pub(crate) cell: Arc<GroupCell>,
 }
 
-/// What one look at a group's state gives to a read.
+/// The result of one read step under the group's state lock.
 enum Step {
-    /// It has all it needs.
+    /// The read is complete.
     Done,
-    /// Entries have disappeared since it began.
-    StartAgain,
-    /// These are not in the cache.
+    /// Entries were removed after the read started.
+    Restart,
+    /// These entries are not cached.
     FromEngine(Range<u64>),
 }
 
 impl GroupLogReader {
-    /// The last entry behind which the log holds at least `bytes`, as far as they were written since this node has started; zero if
-    /// there is none.
+    /// Returns the index of the last entry that is followed by at least `bytes` of log, or zero if there is none. Only
+    /// counts entries written since the node started.
     pub fn followed_by(&self, bytes: u64) -> u64 {
         self.cell.state.lock().sizes.followed_by(bytes)
     }
 
-    /// Waits until old entries of this group keep files of the node's log from being given back. Unless they are purged soon they are written
-    /// once more, with all that the group has in the older files. Returns about how many bytes its log holds, as far as they were written since
-    /// this node has started. Is told again, to one caller, for about each file that is written or purged while that lasts; cancel safe.
-    pub async fn in_the_way(&self) -> u64 {
-        self.cell.in_the_way.notified().await;
+    /// Waits until this group's old entries keep the node from reclaiming log files. Unless they are purged soon, the
+    /// engine rewrites them along with all of the group's other data in the older files. Returns the approximate size
+    /// of the group's log in bytes, counting only entries written since the node started.
+    ///
+    /// While the condition lasts, one caller is woken about once per file written or purged. Cancel safe.
+    pub async fn wait_until_blocking_reclaim(&self) -> u64 {
+        self.cell.blocks_reclaim.notified().await;
         self.cell.state.lock().sizes.held()
     }
 
-    /// Whether the log of the node gives files back just now: it deletes many at a time, and writes once more what they still hold. Its syncs
-    /// may have to wait for that.
+    // Name in release 0.2.
+    #[doc(hidden)]
+    pub async fn in_the_way(&self) -> u64 {
+        self.wait_until_blocking_reclaim().await
+    }
+
+    /// Whether the node's log is currently reclaiming files. Reclamation deletes many files at a time and rewrites
+    /// their live entries, which may delay log syncs.
     pub fn is_reclaiming(&self) -> bool {
         self.shared.is_reclaiming()
     }
 
-    /// Keeps entries up to `index` no longer in memory, if they are on disk. They can be read all the same.
-    pub fn forget(&self, index: u64) {
-        self.cell.state.lock().cache.forget(index);
+    /// Evicts durable entries up to `index` from the cache. They remain readable from disk.
+    pub fn evict(&self, index: u64) {
+        self.cell.state.lock().cache.evict(index);
     }
 
-    /// Entries of the log within `range`, no more once they weigh `max_bytes`, at least one if there are any. As of
-    /// one moment: a purge or truncation while it reads makes it start again.
+    // Name in release 0.2.
+    #[doc(hidden)]
+    pub fn forget(&self, index: u64) {
+        self.evict(index);
+    }
+
+    /// Reads the entries in `range`, stopping once they reach `max_bytes`. Returns at least one entry if there are any.
+    /// The result is consistent, because a concurrent purge or truncation restarts the read.
     pub(crate) async fn read(&self, range: Range<u64>, max_bytes: usize) -> Result<Vec<Entry>, LogError> {
         self.shared.check()?;
         'again: loop {
@@ -75,7 +91,7 @@ impl GroupLogReader {
             loop {
                 match self.step(generation, &range, max_bytes, &mut bytes, &mut entries) {
                     Step::Done => return Ok(entries),
-                    Step::StartAgain => continue 'again,
+                    Step::Restart => continue 'again,
                     Step::FromEngine(missing) => {
                         let read = self.read_engine(missing, max_bytes - bytes).await;
                         if self.cell.state.lock().generation != generation {
@@ -105,7 +121,7 @@ impl GroupLogReader {
         }
         let state = self.cell.state.lock();
         if state.generation != generation {
-            return Step::StartAgain;
+            return Step::Restart;
         }
         match state.cache.first_index() {
             Some(first) if first <= next => {
@@ -126,7 +142,7 @@ impl GroupLogReader {
     }
 }
 
-/// `start..end` of any range.
+/// Converts any range to the form `start..end`.
 fn bounds(range: &impl RangeBounds<u64>) -> Range<u64> {
     let start = match range.start_bound() {
         Bound::Included(start) => *start,
@@ -149,18 +165,18 @@ impl RaftLogReader<TypeConfig> for GroupLogReader {
         Ok(self.read(bounds(&range), usize::MAX).await?)
     }
 
-    /// Streams in pieces of [`crate::LogOptions::read_bytes`]: a log replayed at start need not fit into memory.
+    /// Streams in chunks of [`crate::LogOptions::read_bytes`], so a log replayed at startup need not fit in memory.
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = Result<Entry, io::Error>> + OptionalSend
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        let pieces = futures::stream::try_unfold((self.clone(), bounds(&range)), |(reader, rest)| async move {
-            let piece = reader.read(rest.clone(), reader.shared.options.read_bytes).await?;
-            let Some(last) = piece.last() else { return Ok::<_, io::Error>(None) };
+        let chunks = futures::stream::try_unfold((self.clone(), bounds(&range)), |(reader, rest)| async move {
+            let chunk = reader.read(rest.clone(), reader.shared.options.read_bytes).await?;
+            let Some(last) = chunk.last() else { return Ok::<_, io::Error>(None) };
             let rest = last.log_id.index + 1..rest.end;
-            Ok(Some((futures::stream::iter(piece.into_iter().map(Ok)), (reader, rest))))
+            Ok(Some((futures::stream::iter(chunk.into_iter().map(Ok)), (reader, rest))))
         });
-        Box::pin(futures::TryStreamExt::try_flatten(pieces))
+        Box::pin(futures::TryStreamExt::try_flatten(chunks))
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
@@ -168,9 +184,11 @@ impl RaftLogReader<TypeConfig> for GroupLogReader {
         Ok(self.cell.state.lock().vote)
     }
 
-    /// Entries from `start` on, no more once they weigh [`crate::LogOptions::read_bytes`], at least one. Nothing if the
-    /// entry at `start` is gone, which only a replication that has lost its leadership can meet: openraft sends a
-    /// heartbeat then. The rest without it would be a hole in the follower's log, and an error would stop the group.
+    /// Reads at least one entry from `start`, stopping at [`crate::LogOptions::read_bytes`].
+    ///
+    /// Returns no entries if the entry at `start` was removed, and openraft then sends a heartbeat. This only happens
+    /// to a deposed leader's replication task. Returning the later entries would leave a gap in the follower's log, and
+    /// an error would stop the group.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
         let mut entries = self.read(start..end, self.shared.options.read_bytes).await?;
         if entries.first().is_some_and(|first| first.log_id.index != start) {

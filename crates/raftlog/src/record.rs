@@ -1,4 +1,4 @@
-//! How entries, votes and the window of a log stand on disk.
+//! The on-disk encoding of entries, votes and log windows.
 //!
 //! | record | bytes |
 //! |---|---|
@@ -6,7 +6,7 @@
 //! | vote | `1`, then `drover.storage.v1.Vote` |
 //! | window | `1`, then a message: three `drover.storage.v1.LogId` purged = 1, last = 2, committed = 3; `uint64` first = 4 |
 //!
-//! The first byte is the format; a byte that was ever used is never given another meaning.
+//! The first byte identifies the format. Format bytes are never reused.
 
 use bytes::Bytes;
 use drover_rafttypes::{
@@ -17,51 +17,52 @@ use prost::Message;
 
 const FORMAT: u8 = 1;
 
-/// Why bytes are not a record.
+/// An error from decoding a record.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
     #[error("the record is empty")]
     Empty,
-    #[error("format {0} is unknown: a newer version wrote it")]
+    #[error("unknown record format {0}, written by a newer version")]
     Format(u8),
     #[error("{0}")]
     Malformed(String),
 }
 
-/// What a group's log consists of, whatever else the engine holds.
+/// The bounds of a group's log. Any entries that the engine holds outside them are ignored.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Window {
-    /// Everything up to here is gone.
+    /// The last purged entry.
     pub purged: Option<LogId>,
-    /// Index of the first entry, if there is one. It follows `purged`; a log without that may start anywhere.
+    /// Index of the first entry, if there is one. It directly follows `purged`. A log that was never purged may start
+    /// at any index.
     pub first: u64,
     /// The last entry, or `purged` if there is none.
     pub last: Option<LogId>,
-    /// The committed log id that was saved last, never behind the end of the log.
+    /// The most recently saved committed log id. Never past the end of the log.
     pub committed: Option<LogId>,
 }
 
 impl Window {
-    /// Whether it holds no entry.
+    /// Whether the log has no entries.
     pub fn is_empty(&self) -> bool {
         self.last == self.purged
     }
 
-    /// Whether it can be true.
+    /// Checks that the bounds are consistent.
     pub fn validate(&self) -> Result<(), String> {
         let end = self.last.map(|id| id.index);
         if end == Some(u64::MAX) {
-            return Err("it ends at the highest index there is".into());
+            return Err("the last log index is out of range".into());
         }
         if self.purged.map(|id| id.index) > end {
-            return Err(format!("purged up to {:?}, behind the last entry {end:?}", self.purged));
+            return Err(format!("purged up to {:?}, past the last entry {end:?}", self.purged));
         }
         let first = self.purged.map_or(self.first, |id| id.index.saturating_add(1));
         if !self.is_empty() && (self.first != first || Some(first) > end) {
-            return Err(format!("it starts at {}, after {:?} and before {end:?}", self.first, self.purged));
+            return Err(format!("first index {} does not match purged {:?} and last {end:?}", self.first, self.purged));
         }
         if self.committed.map(|id| id.index) > end {
-            return Err(format!("committed up to {:?}, behind the last entry {end:?}", self.committed));
+            return Err(format!("committed up to {:?}, past the last entry {end:?}", self.committed));
         }
         Ok(())
     }
@@ -98,17 +99,17 @@ fn decode<M: Message + Default>(record: Bytes) -> Result<M, RecordError> {
     M::decode(body(record)?).map_err(|e| RecordError::Malformed(e.to_string()))
 }
 
-/// The record of a vote.
+/// Encodes a vote.
 pub fn vote_to_record(vote: &Vote) -> Vec<u8> {
     encode(&encode_vote(vote))
 }
 
-/// The vote in a record.
+/// Decodes a vote.
 pub fn vote_from_record(record: Bytes) -> Result<Vote, RecordError> {
     Ok(decode_vote(&decode(record)?))
 }
 
-/// The record of a window.
+/// Encodes a window.
 pub fn window_to_record(window: &Window) -> Vec<u8> {
     encode(&PbWindow {
         purged: window.purged.as_ref().map(encode_log_id),
@@ -118,7 +119,7 @@ pub fn window_to_record(window: &Window) -> Vec<u8> {
     })
 }
 
-/// The window in a record.
+/// Decodes and validates a window.
 pub fn window_from_record(record: Bytes) -> Result<Window, RecordError> {
     let message: PbWindow = decode(record)?;
     let window = Window {
@@ -131,12 +132,12 @@ pub fn window_from_record(record: Bytes) -> Result<Window, RecordError> {
     Ok(window)
 }
 
-/// The entry in a record. Its command shares the record's memory.
+/// Decodes an entry. Its command shares the record's memory.
 pub fn entry_from_record(record: Bytes) -> Result<Entry, RecordError> {
     decode_entry(decode(record)?).map_err(|e| RecordError::Malformed(e.to_string()))
 }
 
-/// Bytes an entry is counted with, in caches, queues and bounded reads: about what its record needs.
+/// Returns an entry's weight: its approximate encoded size in bytes, used for size limits.
 pub fn weight(entry: &Entry) -> usize {
     const LOG_ID_AND_TAGS: usize = 32;
     match &entry.payload {
@@ -171,7 +172,7 @@ impl Records {
         Self { first: entries.first().map_or(0, |e| e.log_id.index), buf: buf.into(), ends }
     }
 
-    /// Indexes and records.
+    /// Iterates over `(index, record)` pairs.
     pub fn iter(&self) -> impl Iterator<Item = (u64, Bytes)> + '_ {
         let starts = std::iter::once(0).chain(self.ends.iter().copied());
         let spans = starts.zip(&self.ends).map(|(start, end)| self.buf.slice(start..*end));
@@ -183,7 +184,7 @@ impl Records {
         self.first
     }
 
-    /// Bytes of all records.
+    /// Total size of the records.
     pub fn bytes(&self) -> usize {
         self.buf.len()
     }
@@ -214,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_on_disk_are_these() {
+    fn records_match_golden_bytes() {
         let entry = Entry { log_id: log_id(2, 300), payload: Payload::Normal(CommandBytes("ab".into())) };
         let records = Records::encode(&[entry]);
         let golden = [1, 0x0a, 5, 8, 2, 16, 0xac, 2, 0x1a, 2, b'a', b'b'];
@@ -231,13 +232,13 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_format_byte_is_refused_by_name() {
+    fn unknown_format_byte_is_reported() {
         assert_eq!(vote_from_record(Bytes::from_static(&[9, 8, 7])), Err(RecordError::Format(9)));
         assert_eq!(window_from_record(Bytes::new()), Err(RecordError::Empty));
     }
 
     #[test]
-    fn a_window_that_ends_before_it_starts_is_refused() {
+    fn inconsistent_windows_are_rejected() {
         let (purged, last) = (Some(log_id(1, 4)), Some(log_id(1, 9)));
         let bad = [
             Window { purged, first: 5, last: Some(log_id(1, 3)), committed: None },

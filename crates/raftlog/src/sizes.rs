@@ -1,18 +1,20 @@
+//! Approximate size accounting for a group's log.
+
 use std::collections::VecDeque;
 
 /// Bytes between two marks.
 const STEP: u64 = 1 << 20;
 
-/// How many bytes one log holds behind which entry, known every [`STEP`] bytes.
+/// Maps log indexes to cumulative bytes, sampled every [`STEP`] bytes.
 ///
-/// Only of what was written since the node has started. What is truncated stays counted until it lies behind.
+/// Only covers entries written since the node started. Truncated entries keep counting until a purge passes them.
 #[derive(Debug, Default)]
 pub struct Sizes {
     written: u64,
     marks: VecDeque<Mark>,
 }
 
-/// What had been written with an entry.
+/// The total bytes written up to and including an entry.
 #[derive(Debug)]
 struct Mark {
     index: u64,
@@ -20,7 +22,7 @@ struct Mark {
 }
 
 impl Sizes {
-    /// The next entry was written.
+    /// Records an appended entry.
     pub fn push(&mut self, index: u64, bytes: usize) {
         self.written += bytes as u64;
         if self.written - self.marks.back().map_or(0, |mark| mark.written) >= STEP {
@@ -28,30 +30,30 @@ impl Sizes {
         }
     }
 
-    /// Everything behind `index`, or everything, was removed.
+    /// Records that the entries after `index` were removed, or all entries if it is `None`.
     pub fn truncate_after(&mut self, index: Option<u64>) {
         while self.marks.back().is_some_and(|mark| Some(mark.index) > index) {
             self.marks.pop_back();
         }
     }
 
-    /// Everything up to `index` was removed.
+    /// Records that the entries up to `index` were removed.
     pub fn purge(&mut self, index: u64) {
-        // The last one tells how much of the present step was written.
+        // Keep the last mark, which is needed to measure the current step.
         while self.marks.len() > 1 && self.marks.front().is_some_and(|mark| mark.index <= index) {
             self.marks.pop_front();
         }
     }
 
-    /// Bytes of the entries that are there, give or take a step.
+    /// Returns the size of the retained entries, accurate to one step.
     pub fn held(&self) -> u64 {
         self.marks.front().map_or(0, |first| self.written - first.written)
     }
 
-    /// The last entry behind which at least `bytes` were written; zero if there is none.
+    /// Returns the index of the last sampled entry that is followed by at least `bytes`, or zero if there is none.
     pub fn followed_by(&self, bytes: u64) -> u64 {
-        let behind = self.marks.partition_point(|mark| self.written - mark.written >= bytes);
-        behind.checked_sub(1).map_or(0, |last| self.marks[last].index)
+        let count = self.marks.partition_point(|mark| self.written - mark.written >= bytes);
+        count.checked_sub(1).map_or(0, |last| self.marks[last].index)
     }
 }
 
@@ -68,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn it_tells_which_entries_lie_behind_so_many_bytes() {
+    fn followed_by_finds_the_entry_at_a_byte_distance_from_the_end() {
         let sizes = of(1..=10);
         let table = [(0, 10), (1, 8), (STEP, 8), (STEP + 1, 6), (4 * STEP, 2), (4 * STEP + 1, 0), (u64::MAX, 0)];
         for (bytes, index) in table {
@@ -78,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_removed_is_not_named_again() {
+    fn sizes_reflect_purges_and_truncations() {
         let mut sizes = of(1..=10);
         assert_eq!(sizes.held(), 4 * STEP);
         sizes.purge(4);
@@ -87,7 +89,7 @@ mod tests {
         sizes.truncate_after(Some(7));
         assert_eq!(sizes.followed_by(0), 6);
         sizes.push(8, HALF);
-        assert_eq!(sizes.followed_by(0), 8, "what was truncated counts");
+        assert_eq!(sizes.followed_by(0), 8, "truncated bytes still count");
         sizes.purge(9);
         assert_eq!(sizes.followed_by(1), 0, "{sizes:?}");
         sizes.truncate_after(None);

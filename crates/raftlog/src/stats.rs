@@ -1,30 +1,32 @@
+//! Log store statistics for metrics.
+
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Buckets of [`LogStats::batch_sizes`].
+/// Number of buckets in [`LogStats::batch_sizes`].
 pub const BATCH_BUCKETS: usize = 12;
 
-/// What a log store has done since it was opened. All counters only grow.
+/// Monotonic counters of a log store's activity since it was opened.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LogStats {
     /// Batches written, each with one fsync.
     pub fsyncs: u64,
-    /// Calls of `append` that are durable.
+    /// Number of durable `append` calls.
     pub appends: u64,
-    /// Entries that are durable.
+    /// Number of entries made durable.
     pub entries: u64,
-    /// Bytes of the records of these entries.
+    /// Encoded size of those entries.
     pub entry_bytes: u64,
-    /// Bytes handed to the engine: records, votes, windows and framing, before compression by RocksDB, after compression
-    /// by raft-engine.
+    /// Bytes passed to the engine, including records, votes, windows and framing. Measured before compression for
+    /// RocksDB and after compression for raft-engine.
     pub written_bytes: u64,
-    /// Votes that are durable.
+    /// Number of votes made durable.
     pub votes: u64,
     /// Microseconds spent writing and syncing batches.
     pub write_micros: u64,
     /// Entries read from the engine because the cache did not hold them.
     pub engine_reads: u64,
-    /// Batches by their number of requests: bucket `i` counts batches of up to `2^i`, the last one all larger ones.
+    /// Histogram of requests per batch. Bucket `i` has the upper bound `2^i`, and the last bucket is unbounded.
     pub batch_sizes: [u64; BATCH_BUCKETS],
 }
 
@@ -48,7 +50,7 @@ pub fn add(counter: &AtomicU64, n: u64) {
 }
 
 impl Counters {
-    /// Counts a batch of `requests` that was written.
+    /// Records a written batch of `requests` requests.
     pub fn batch(&self, requests: usize, written_bytes: u64, took: Duration) {
         add(&self.fsyncs, 1);
         add(&self.written_bytes, written_bytes);

@@ -1,4 +1,5 @@
-//! The thread that writes: everything the queue holds becomes one batch, one write, one fsync. In a simulation it is a task.
+//! The writer thread, which combines queued requests into one batch with one write and one fsync. In simulations it
+//! runs as an async task.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,48 +20,49 @@ use crate::queue::{Done, Request, Work};
 use crate::record::Window;
 use crate::stats::add;
 
-/// What is done for a request once its batch is durable.
-enum Then {
-    Flushed { write: u64, flushed: IOFlushed<TypeConfig>, entries: usize, bytes: usize, _room: OwnedSemaphorePermit },
+/// The action that completes a request once its batch is durable.
+enum Completion {
+    Flushed { write: u64, flushed: IOFlushed<TypeConfig>, entries: usize, bytes: usize, _permit: OwnedSemaphorePermit },
     Voted { vote: Vote, done: Done },
     Done { done: Done },
 }
 
-/// A batch in the making.
+/// A batch being assembled.
 #[derive(Default)]
 struct Batch {
     changes: Vec<(GroupId, Change)>,
-    then: Vec<(Arc<GroupCell>, Then)>,
-    /// Groups whose window is to be written, in the order of their first request.
+    completions: Vec<(Arc<GroupCell>, Completion)>,
+    /// Groups whose window must be written, in the order of their first request.
     touched: Vec<Arc<GroupCell>>,
     requests: usize,
-    /// Entries that were purged, or removed with their group.
-    gone: u64,
+    /// Number of entries purged or removed with their group.
+    removed: u64,
 }
 
-/// How long a simulated disk takes for a batch.
+/// A simulated disk's latency for one batch.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Delay {
-    /// Until the batch is durable. A crash before loses it.
+    /// Time until the batch is durable. A crash during this time loses the batch.
     pub durable: Duration,
-    /// From then until the writer is told. A crash before loses nothing, but nobody has been told.
+    /// Additional time until the writer sees the completion. A crash during this time leaves the batch durable but
+    /// unacknowledged.
     pub reported: Duration,
 }
 
-/// Says how long a simulated disk takes for the next batch.
+/// Returns a simulated disk's latency for the next batch.
 pub type Pace = Box<dyn FnMut() -> Delay + Send>;
 
-/// The writer's own state: the windows as they are on disk.
+/// The writer's private state, including each group's window as stored on disk.
 pub struct Writer {
     shared: Arc<Shared>,
     windows: HashMap<GroupId, Window>,
-    /// About how many bytes the entries of all windows take.
+    /// Approximate total size of the entries in all windows.
     bytes: u64,
 }
 
 impl Writer {
     pub fn new(shared: Arc<Shared>, windows: HashMap<GroupId, Window>) -> Self {
-        // How much was found is not known. Of a log that is smaller than this the engine gives nothing back.
+        // The size of the recovered log is unknown. Assume the smallest size at which the engine reclaims space.
         let bytes = shared.options.reclaim_bytes;
         Self { shared, windows, bytes }
     }
@@ -69,31 +71,31 @@ impl Writer {
     pub fn run(mut self) {
         while let Some(requests) = self.shared.queue.take(self.shared.options.batch_bytes) {
             reached(Place::LogTaken);
-            let mut batch = self.gather(requests);
+            let mut batch = self.build_batch(requests);
             let Ok(written_bytes) = self.store(&mut batch) else { return };
             crash_point(Place::LogWritten);
-            self.complete(batch.then);
-            let gone_bytes = self.take_out(batch.gone);
-            self.shared.wake_reclaimer(written_bytes, gone_bytes);
+            self.complete(batch.completions);
+            let removed_bytes = self.subtract_removed(batch.removed);
+            self.shared.wake_reclaimer(written_bytes, removed_bytes);
         }
         self.write_committed();
     }
 
-    /// As [`Writer::run`], as a task, on a disk that takes as long as `pace` says.
+    /// Like [`Writer::run`], but as an async task with simulated disk latencies from `pace`.
     pub async fn run_paced(mut self, mut pace: Pace) {
-        while let Some(requests) = self.shared.queue.taken(self.shared.options.batch_bytes).await {
-            let (mut batch, delay) = (self.gather(requests), pace());
+        while let Some(requests) = self.shared.queue.take_async(self.shared.options.batch_bytes).await {
+            let (mut batch, delay) = (self.build_batch(requests), pace());
             tokio::time::sleep(delay.durable).await;
             if self.store(&mut batch).is_err() {
                 return;
             }
             tokio::time::sleep(delay.reported).await;
-            self.complete(batch.then);
+            self.complete(batch.completions);
         }
     }
 
-    /// Makes a batch of requests.
-    fn gather(&mut self, requests: Vec<Request>) -> Batch {
+    /// Builds a batch from requests.
+    fn build_batch(&mut self, requests: Vec<Request>) -> Batch {
         let mut batch = Batch { requests: requests.len(), ..Batch::default() };
         for Request { group, work } in requests {
             self.add(&mut batch, group, work);
@@ -102,12 +104,13 @@ impl Writer {
             self.add_window(&mut batch, &group);
         }
         if !guards::on(Guard::ReportedWhenDurable) {
-            self.complete(std::mem::take(&mut batch.then));
+            self.complete(std::mem::take(&mut batch.completions));
         }
         batch
     }
 
-    /// Makes a batch durable; the bytes that were written. If it cannot be, everybody who waits for it has been told.
+    /// Writes a batch durably and returns the bytes written. On failure, stops the store and notifies all waiting
+    /// callers.
     fn store(&self, batch: &mut Batch) -> Result<u64, ()> {
         let started = Instant::now();
         match self.shared.with_engine(|engine| engine.write(&batch.changes)) {
@@ -117,8 +120,8 @@ impl Writer {
             }
             Err(error) => {
                 let error = self.shared.stop(error);
-                for (group, then) in std::mem::take(&mut batch.then) {
-                    then.fail(&group, &error);
+                for (group, completion) in std::mem::take(&mut batch.completions) {
+                    completion.fail(&group, &error);
                 }
                 Err(())
             }
@@ -128,13 +131,14 @@ impl Writer {
     fn add(&mut self, batch: &mut Batch, group: Arc<GroupCell>, work: Work) {
         let window = self.windows.entry(group.id).or_default();
         match work {
-            Work::Append { records, last, write, flushed, room } => {
+            Work::Append { records, last, write, flushed, permit } => {
                 let (entries, bytes) = (records.len(), records.bytes());
                 self.bytes = self.bytes.saturating_add(bytes as u64);
                 if last.is_some() {
                     if window.is_empty() {
                         window.first = records.first();
-                        // An engine may hold older entries again since it was opened, and refuses a hole behind them.
+                        // The engine may have resurrected older entries during recovery, and it rejects a gap after
+                        // them.
                         if let Some(through) = window.first.checked_sub(1) {
                             batch.changes.push((group.id, Change::Purge { through }));
                         }
@@ -143,39 +147,39 @@ impl Writer {
                     batch.changes.push((group.id, Change::Append(records)));
                     batch.touch(&group);
                 }
-                let then = Then::Flushed { write, flushed, entries, bytes, _room: room };
-                batch.then.push((group, then));
+                let completion = Completion::Flushed { write, flushed, entries, bytes, _permit: permit };
+                batch.completions.push((group, completion));
             }
             Work::Truncate { last, done } => {
                 if guards::on(Guard::TruncatedStaysGone) {
                     window.last = last;
                     batch.touch(&group);
                 }
-                batch.then.push((group, Then::Done { done }));
+                batch.completions.push((group, Completion::Done { done }));
             }
             Work::Purge { upto } => {
-                let before = entries_of(window);
+                let before = entry_count(window);
                 window.purged = Some(upto);
                 window.first = upto.index + 1;
                 window.last = window.last.filter(|last| last.index > upto.index).or(Some(upto));
-                batch.gone += before.saturating_sub(entries_of(window));
+                batch.removed += before.saturating_sub(entry_count(window));
                 batch.changes.push((group.id, Change::Purge { through: upto.index }));
                 batch.touch(&group);
             }
             Work::Vote { vote, done } => {
                 batch.changes.push((group.id, Change::Vote(vote)));
-                batch.then.push((group, Then::Voted { vote, done }));
+                batch.completions.push((group, Completion::Voted { vote, done }));
             }
             Work::Remove { done } => {
-                batch.gone += self.windows.remove(&group.id).as_ref().map_or(0, entries_of);
+                batch.removed += self.windows.remove(&group.id).as_ref().map_or(0, entry_count);
                 batch.touched.retain(|touched| touched.id != group.id);
                 batch.changes.push((group.id, Change::Remove));
-                batch.then.push((group, Then::Done { done }));
+                batch.completions.push((group, Completion::Done { done }));
             }
         }
     }
 
-    /// The window of a group as of the end of the batch. What is committed goes along if the log then reaches it.
+    /// Adds a group's window as of the end of the batch. Updates the committed id if the log then contains it.
     fn add_window(&mut self, batch: &mut Batch, group: &GroupCell) {
         let window = self.windows.entry(group.id).or_default();
         let committed = group.state.lock().committed;
@@ -185,43 +189,44 @@ impl Writer {
         batch.changes.push((group.id, Change::Window(*window)));
     }
 
-    /// Counts entries out that are gone. Returns about how many bytes they take: their share of all.
-    fn take_out(&mut self, gone: u64) -> u64 {
-        if gone == 0 {
+    /// Subtracts removed entries from the size estimate. Returns their approximate size, as a proportional share of the
+    /// total.
+    fn subtract_removed(&mut self, removed: u64) -> u64 {
+        if removed == 0 {
             return 0;
         }
-        let left: u64 = self.windows.values().map(entries_of).sum();
-        let bytes = (u128::from(self.bytes) * u128::from(gone) / u128::from(gone + left)) as u64;
+        let left: u64 = self.windows.values().map(entry_count).sum();
+        let bytes = (u128::from(self.bytes) * u128::from(removed) / u128::from(removed + left)) as u64;
         self.bytes -= bytes;
         bytes
     }
 
-    fn complete(&self, then: Vec<(Arc<GroupCell>, Then)>) {
+    fn complete(&self, completions: Vec<(Arc<GroupCell>, Completion)>) {
         let counters = &self.shared.counters;
-        for (group, then) in then {
-            match then {
-                Then::Flushed { write, flushed, entries, bytes, _room } => {
+        for (group, completion) in completions {
+            match completion {
+                Completion::Flushed { write, flushed, entries, bytes, _permit } => {
                     group.state.lock().cache.written(write);
                     add(&counters.appends, 1);
                     add(&counters.entries, entries as u64);
                     add(&counters.entry_bytes, bytes as u64);
                     flushed.io_completed(Ok(()));
                 }
-                Then::Voted { vote, done } => {
+                Completion::Voted { vote, done } => {
                     crash_point(Place::LogVoted);
                     group.state.lock().vote = Some(vote);
                     add(&counters.votes, 1);
-                    // A caller that went away does not care.
+                    // The caller may have stopped waiting.
                     let _ = done.send(Ok(()));
                 }
-                Then::Done { done } => {
+                Completion::Done { done } => {
                     let _ = done.send(Ok(()));
                 }
             }
         }
     }
 
-    /// At an orderly end, what is committed is written even without an append to ride on.
+    /// On a clean shutdown, writes the committed ids that no append has persisted yet.
     fn write_committed(&mut self) {
         let mut batch = Batch::default();
         for group in self.shared.cells() {
@@ -239,8 +244,8 @@ impl Writer {
     }
 }
 
-/// How many entries a log has.
-fn entries_of(window: &Window) -> u64 {
+/// Returns the number of entries in a window.
+fn entry_count(window: &Window) -> u64 {
     window.last.filter(|_| !window.is_empty()).map_or(0, |last| (last.index + 1).saturating_sub(window.first))
 }
 
@@ -251,19 +256,19 @@ fn reaches(last: Option<LogId>, committed: Option<LogId>) -> bool {
 
 impl Batch {
     fn touch(&mut self, group: &Arc<GroupCell>) {
-        // Most batches are of few groups, most requests of the group just before.
+        // Search backwards: most batches have few groups, and most requests are for the same group as the previous one.
         if !self.touched.iter().rev().any(|touched| touched.id == group.id) {
             self.touched.push(group.clone());
         }
     }
 }
 
-impl Then {
+impl Completion {
     fn fail(self, group: &GroupCell, error: &LogError) {
-        let error = error.clone().of_group(group.id);
+        let error = error.clone().with_group(group.id);
         match self {
-            Then::Flushed { flushed, .. } => flushed.io_completed(Err(error.into())),
-            Then::Voted { done, .. } | Then::Done { done } => {
+            Completion::Flushed { flushed, .. } => flushed.io_completed(Err(error.into())),
+            Completion::Voted { done, .. } | Completion::Done { done } => {
                 let _ = done.send(Err(error));
             }
         }

@@ -1,4 +1,4 @@
-//! What the writer promises, seen through an engine that can be held, watched and made to fail.
+//! Tests the writer's guarantees with an engine wrapper that can block, record and fail writes.
 
 use std::io;
 use std::ops::Range;
@@ -30,12 +30,12 @@ struct Control {
     changed: Condvar,
     failure: Mutex<Option<LogError>>,
     batches: Mutex<Vec<Vec<(GroupId, Change)>>>,
-    /// Nothing is reclaimed while this is locked.
+    /// Holding this lock blocks reclamation.
     reclaiming: tokio::sync::Mutex<()>,
 }
 
 impl Control {
-    /// Lets no write go on until what it returns is dropped.
+    /// Blocks writes until the returned value is dropped.
     fn hold(self: &Arc<Self>) -> Held {
         *self.held.lock() = true;
         Held(self.clone())
@@ -53,7 +53,7 @@ impl Control {
         *self.failure.lock() = Some(LogError::io(Place::default(), "write", error));
     }
 
-    /// Names of the changes of each batch.
+    /// Describes the changes in each batch.
     fn written(&self) -> Vec<Vec<String>> {
         let name = |(group, change): &(GroupId, Change)| match change {
             Change::Append(records) => format!("{group}: append {}", records.len()),
@@ -75,7 +75,7 @@ impl Drop for Held {
     }
 }
 
-/// A real engine behind the controls.
+/// A real engine wrapped with a [`Control`].
 struct Controlled {
     engine: Box<dyn LogEngine>,
     control: Arc<Control>,
@@ -108,7 +108,7 @@ impl LogEngine for Controlled {
     }
 
     fn reclaim(&self) -> Result<Vec<GroupId>, LogError> {
-        let _turn = self.control.reclaiming.blocking_lock();
+        let _lock = self.control.reclaiming.blocking_lock();
         self.engine.reclaim()
     }
 }
@@ -138,8 +138,8 @@ async fn append(log: &mut GroupLog, index: u64) -> OneshotReceiverOf<TypeConfig,
     rx
 }
 
-/// Makes the writer stand in the middle of a write of an entry of a group of its own.
-async fn occupy(node: &NodeLog, control: &Arc<Control>) -> Held {
+/// Blocks the writer in the middle of a write for an unrelated group.
+async fn block_writer(node: &NodeLog, control: &Arc<Control>) -> Held {
     let holding = control.hold();
     drop(append(&mut node.group(GroupId(99)), 0).await);
     control.wait_for_a_batch();
@@ -151,10 +151,10 @@ fn cause(error: io::Error) -> LogError {
 }
 
 #[tokio::test]
-async fn entries_are_readable_before_they_are_durable_and_reported_after() {
+async fn entries_are_readable_immediately_and_acknowledged_when_durable() {
     let dir = tempfile::tempdir().unwrap();
     let (node, control) = open(dir.path(), LogOptions::default());
-    let held = occupy(&node, &control).await;
+    let held = block_writer(&node, &control).await;
     let mut log = node.group(G);
     let mut flushed = append(&mut log, 0).await;
     assert_eq!(log.get_log_reader().await.try_get_log_entries(..).await.unwrap(), [blank(0)]);
@@ -164,7 +164,7 @@ async fn entries_are_readable_before_they_are_durable_and_reported_after() {
 }
 
 #[tokio::test]
-async fn an_append_is_not_reported_while_it_is_being_written() {
+async fn append_is_not_acknowledged_during_its_write() {
     let dir = tempfile::tempdir().unwrap();
     let (node, control) = open(dir.path(), LogOptions::default());
     let holding = control.hold();
@@ -177,7 +177,7 @@ async fn an_append_is_not_reported_while_it_is_being_written() {
 }
 
 #[tokio::test]
-async fn a_truncation_ends_when_it_is_durable() {
+async fn truncation_returns_only_when_durable() {
     let dir = tempfile::tempdir().unwrap();
     let (node, control) = open(dir.path(), LogOptions::default());
     let mut log = node.group(G);
@@ -185,21 +185,18 @@ async fn a_truncation_ends_when_it_is_durable() {
         append(&mut log, index).await.await.unwrap().unwrap();
     }
     control.batches.lock().clear();
-    let held = occupy(&node, &control).await;
+    let held = block_writer(&node, &control).await;
     let mut truncating = Box::pin(log.truncate_after(Some(log_id(0))));
-    assert!(
-        (&mut truncating).now_or_never().is_none(),
-        "what is appended behind it may be committed before it is durable"
-    );
+    assert!((&mut truncating).now_or_never().is_none(), "the truncation returned before it was durable");
     drop(held);
     truncating.await.unwrap();
 }
 
 #[tokio::test]
-async fn what_gathers_during_a_write_shares_the_next_one() {
+async fn appends_queued_during_a_write_share_the_next_fsync() {
     let dir = tempfile::tempdir().unwrap();
     let (node, control) = open(dir.path(), LogOptions::default());
-    let held = occupy(&node, &control).await;
+    let held = block_writer(&node, &control).await;
     let mut flushed = Vec::new();
     for group in 1..=20 {
         flushed.push(append(&mut node.group(GroupId(group)), 0).await);
@@ -213,10 +210,10 @@ async fn what_gathers_during_a_write_shares_the_next_one() {
 }
 
 #[tokio::test]
-async fn votes_and_entries_are_written_in_the_order_in_which_they_came() {
+async fn votes_and_entries_are_written_in_submission_order() {
     let dir = tempfile::tempdir().unwrap();
     let (node, control) = open(dir.path(), LogOptions::default());
-    let held = occupy(&node, &control).await;
+    let held = block_writer(&node, &control).await;
     let mut log = node.group(G);
     let first = append(&mut log, 0).await;
     let mut voter = node.group(G);
@@ -236,7 +233,7 @@ async fn votes_and_entries_are_written_in_the_order_in_which_they_came() {
 async fn a_full_queue_makes_append_wait() {
     let dir = tempfile::tempdir().unwrap();
     let (node, control) = open(dir.path(), LogOptions { queue_bytes: 10, ..LogOptions::default() });
-    let held = occupy(&node, &control).await;
+    let held = block_writer(&node, &control).await;
     let mut log = node.group(G);
     let mut waiting = Box::pin(append(&mut log, 0));
     assert!((&mut waiting).now_or_never().is_none());
@@ -254,10 +251,10 @@ async fn an_append_larger_than_the_queue_is_written_alone() {
 }
 
 #[tokio::test]
-async fn committed_rides_on_the_next_append_once_the_written_log_reaches_it() {
+async fn committed_id_is_written_once_the_log_contains_it() {
     let dir = tempfile::tempdir().unwrap();
     let (node, control) = open(dir.path(), LogOptions { batch_bytes: 1, ..LogOptions::default() });
-    let held = occupy(&node, &control).await;
+    let held = block_writer(&node, &control).await;
     let mut log = node.group(G);
     let flushed = [append(&mut log, 0).await, append(&mut log, 1).await, append(&mut log, 2).await];
     log.save_committed(Some(log_id(1))).await.unwrap();
@@ -276,7 +273,7 @@ async fn committed_rides_on_the_next_append_once_the_written_log_reaches_it() {
 }
 
 #[tokio::test]
-async fn an_append_that_leaves_a_hole_is_refused_and_changes_nothing() {
+async fn append_with_a_gap_is_rejected_and_changes_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let (node, _) = open(dir.path(), LogOptions::default());
     let mut log = node.group(G);
@@ -290,7 +287,7 @@ async fn an_append_that_leaves_a_hole_is_refused_and_changes_nothing() {
 }
 
 #[tokio::test]
-async fn a_failed_write_stops_the_store_and_loses_nothing_that_was_durable() {
+async fn failed_write_stops_the_store_and_preserves_durable_data() {
     for (failure, kind) in [
         (io::Error::from(io::ErrorKind::StorageFull), io::ErrorKind::StorageFull),
         (io::Error::other("fsync failed"), io::ErrorKind::Other),
@@ -325,7 +322,7 @@ async fn a_failed_write_stops_the_store_and_loses_nothing_that_was_durable() {
 }
 
 #[tokio::test]
-async fn handles_of_a_removed_group_are_void_and_the_group_starts_anew() {
+async fn removing_a_group_invalidates_its_handles_and_resets_its_log() {
     let dir = tempfile::tempdir().unwrap();
     let (node, _) = open(dir.path(), LogOptions::default());
     let mut old = node.group(G);
@@ -341,7 +338,7 @@ async fn handles_of_a_removed_group_are_void_and_the_group_starts_anew() {
 }
 
 #[tokio::test]
-async fn closing_writes_what_is_queued_and_handles_say_so_afterwards() {
+async fn closing_drains_the_queue_and_rejects_later_writes() {
     let dir = tempfile::tempdir().unwrap();
     let (node, _) = open(dir.path(), LogOptions::default());
     let mut log = node.group(G);
@@ -352,13 +349,13 @@ async fn closing_writes_what_is_queued_and_handles_say_so_afterwards() {
 }
 
 #[tokio::test]
-async fn a_closed_log_can_be_opened_again_although_a_handle_is_left() {
+async fn closed_log_can_be_reopened_while_an_old_handle_exists() {
     let dir = tempfile::tempdir().unwrap();
     let (node, _) = open(dir.path(), LogOptions::default());
     let mut log = node.group(G);
     log.blocking_append([blank(0)]).await.unwrap();
     let mut left = log.get_log_reader().await;
-    left.forget(0);
+    left.evict(0);
     node.close().unwrap();
     let (node, _) = open(dir.path(), LogOptions::default());
     assert_eq!(node.group(G).get_log_reader().await.try_get_log_entries(..).await.unwrap(), [blank(0)]);
@@ -366,7 +363,7 @@ async fn a_closed_log_can_be_opened_again_although_a_handle_is_left() {
 }
 
 #[tokio::test]
-async fn a_bounded_read_gives_nothing_rather_than_a_hole() {
+async fn bounded_read_returns_nothing_if_its_start_was_purged() {
     let dir = tempfile::tempdir().unwrap();
     let (node, _) = open(dir.path(), LogOptions { read_bytes: 1, ..LogOptions::default() });
     let mut log = node.group(G);
@@ -379,7 +376,7 @@ async fn a_bounded_read_gives_nothing_rather_than_a_hole() {
 }
 
 #[tokio::test]
-async fn what_was_purged_is_given_back_although_nothing_more_is_written() {
+async fn purged_files_are_reclaimed_without_further_writes() {
     let dir = tempfile::tempdir().unwrap();
     let options = LogOptions { file_bytes: 8 << 10, reclaim_bytes: 16 << 10, ..LogOptions::default() };
     let node = NodeLog::open(&dir.path().join("log"), options).unwrap();
@@ -394,11 +391,11 @@ async fn what_was_purged_is_given_back_although_nothing_more_is_written() {
         next += 50;
     }
     log.purge(log_id(next - 1)).await.unwrap();
-    until(|| files() <= 2, "the files stay").await;
+    until(|| files() <= 2, "the files were not reclaimed").await;
 }
 
 #[tokio::test]
-async fn it_is_told_while_files_are_given_back_and_no_longer() {
+async fn is_reclaiming_is_true_only_during_reclamation() {
     let dir = tempfile::tempdir().unwrap();
     let (node, control) = open(dir.path(), LogOptions { file_bytes: 8 << 10, ..LogOptions::default() });
     let mut log = node.group(G);
@@ -410,16 +407,16 @@ async fn it_is_told_while_files_are_given_back_and_no_longer() {
         log.blocking_append((next..next + 50).map(blank)).await.unwrap();
         next += 50;
     }
-    until(|| reader.is_reclaiming(), "it is not told").await;
+    until(|| reader.is_reclaiming(), "reclamation was never reported").await;
     drop(held);
-    until(|| !reader.is_reclaiming(), "it is told for ever").await;
+    until(|| !reader.is_reclaiming(), "reclamation is still reported").await;
 }
 
-async fn until(is_so: impl Fn() -> bool, otherwise: &str) {
+async fn until(condition: impl Fn() -> bool, message: &str) {
     let waiting = async {
-        while !is_so() {
+        while !condition() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(30), waiting).await.expect(otherwise);
+    tokio::time::timeout(Duration::from_secs(30), waiting).await.expect(message);
 }

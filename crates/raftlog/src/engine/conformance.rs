@@ -1,4 +1,4 @@
-//! What every engine must do, run on each.
+//! The conformance suite that every engine must pass.
 
 use std::path::{Path, PathBuf};
 
@@ -51,7 +51,7 @@ fn vote(term: u64) -> Vote {
     Vote { leader_id: LeaderId { term, voted_for: 2 }, committed: true }
 }
 
-/// Which engine.
+/// The engine under test.
 enum Kind {
     Files(EngineKind),
     Memory,
@@ -91,7 +91,7 @@ fn read(engine: &dyn LogEngine, range: std::ops::Range<u64>) -> Vec<Entry> {
     engine.read(G, range, usize::MAX).unwrap()
 }
 
-fn a_batch_of_everything_survives_a_restart(on: &Fixture) {
+fn entries_votes_and_windows_survive_a_restart(on: &Fixture) {
     let engine = on.open();
     let changes =
         [append(1, 0..5), window(None, log_id(1, 4)), (G, Change::Vote(vote(3))), (OTHER, Change::Vote(vote(9)))];
@@ -124,7 +124,7 @@ fn appends_of_one_batch_take_effect_in_order(on: &Fixture) {
     assert_eq!(read(&*engine, 0..4), [entries(1, 0..2), entries(2, 2..4)].concat());
 }
 
-fn purged_entries_go_and_the_rest_stays(on: &Fixture) {
+fn purge_removes_only_the_prefix(on: &Fixture) {
     let engine = on.open();
     engine.write(&[append(1, 0..9)]).unwrap();
     engine.write(&[(G, Change::Purge { through: 3 })]).unwrap();
@@ -134,7 +134,7 @@ fn purged_entries_go_and_the_rest_stays(on: &Fixture) {
     assert_eq!(read(&*on.open(), 4..9), entries(1, 4..9));
 }
 
-fn a_log_may_go_on_behind_a_purge_that_passed_its_end(on: &Fixture) {
+fn append_succeeds_after_a_purge_past_the_end(on: &Fixture) {
     let engine = on.open();
     engine.write(&[append(1, 0..9)]).unwrap();
     engine.write(&[(G, Change::Purge { through: 99 })]).unwrap();
@@ -144,9 +144,9 @@ fn a_log_may_go_on_behind_a_purge_that_passed_its_end(on: &Fixture) {
     assert_eq!(read(&*on.open(), 100..103), entries(2, 100..103));
 }
 
-/// raft-engine moves the last few entries out of a file that it gives back. When it has given back the one with the purge, too, they are there
-/// again after a restart.
-fn a_log_goes_on_behind_a_purge_whatever_a_restart_brings_back(on: &Fixture) {
+/// raft-engine rewrites the last few live entries of a file before deleting it. Once it also deletes the file with the
+/// purge command, those entries reappear after a restart.
+fn append_succeeds_after_a_restart_resurrects_purged_entries(on: &Fixture) {
     let engine = on.open();
     let mut next = 0_u64;
     let mut replace_files = || {
@@ -171,7 +171,7 @@ fn a_log_goes_on_behind_a_purge_whatever_a_restart_brings_back(on: &Fixture) {
     assert_eq!(read(&*on.open(), 81..83), entries(2, 81..83));
 }
 
-fn a_removed_group_is_gone_and_may_come_back(on: &Fixture) {
+fn removed_group_is_deleted_and_can_be_recreated(on: &Fixture) {
     let engine = on.open();
     engine.write(&[append(1, 0..9), (G, Change::Vote(vote(3))), (OTHER, Change::Vote(vote(1)))]).unwrap();
     engine.write(&[(G, Change::Remove)]).unwrap();
@@ -194,7 +194,7 @@ fn a_read_is_bounded_but_never_empty(on: &Fixture) {
     assert_eq!(engine.read(G, 2..4, 1 << 20).unwrap(), entries(1, 2..4));
 }
 
-fn what_is_missing_is_an_error_and_no_panic(on: &Fixture) {
+fn missing_entries_return_an_error(on: &Fixture) {
     let engine = on.open();
     assert!(engine.read(G, 0..1, 1).is_err());
     engine.write(&[append(1, 5..9)]).unwrap();
@@ -208,12 +208,12 @@ fn what_is_missing_is_an_error_and_no_panic(on: &Fixture) {
     assert!(matches!(verify(&*engine, G, &starts_earlier), Err(LogError::Corrupt { .. })));
 }
 
-fn a_directory_is_open_only_once(on: &Fixture) {
+fn log_cannot_be_opened_twice(on: &Fixture) {
     let _engine = on.open();
     assert!(on.try_open().is_err());
 }
 
-fn reclaiming_loses_nothing_that_is_live(on: &Fixture) {
+fn reclaiming_preserves_live_data(on: &Fixture) {
     let engine = on.open();
     let other = |range| (OTHER, Change::Append(Records::encode(&entries(1, range))));
     engine.write(&[other(0..40), (OTHER, Change::Vote(vote(4)))]).unwrap();
@@ -265,15 +265,15 @@ fn run(kind: Kind, behaviour: fn(&Fixture)) {
 }
 
 conformance!(
-    a_batch_of_everything_survives_a_restart,
+    entries_votes_and_windows_survive_a_restart,
     an_append_replaces_entries_from_its_first_index_on,
     appends_of_one_batch_take_effect_in_order,
-    purged_entries_go_and_the_rest_stays,
-    a_log_may_go_on_behind_a_purge_that_passed_its_end,
-    a_log_goes_on_behind_a_purge_whatever_a_restart_brings_back,
-    a_removed_group_is_gone_and_may_come_back,
+    purge_removes_only_the_prefix,
+    append_succeeds_after_a_purge_past_the_end,
+    append_succeeds_after_a_restart_resurrects_purged_entries,
+    removed_group_is_deleted_and_can_be_recreated,
     a_read_is_bounded_but_never_empty,
-    what_is_missing_is_an_error_and_no_panic,
-    a_directory_is_open_only_once,
-    reclaiming_loses_nothing_that_is_live,
+    missing_entries_return_an_error,
+    log_cannot_be_opened_twice,
+    reclaiming_preserves_live_data,
 );

@@ -1,6 +1,6 @@
-//! A log in memory for simulations: what was written outlives the engine, as on a disk, for as long as the [`MemoryDisk`].
+//! An in-memory log engine for simulations. Written data outlives the engine for as long as its [`MemoryDisk`] exists.
 //!
-//! Records stand in it as they do on disk. What has not been written when a simulated node crashes is lost with the node: see
+//! Records use the on-disk encoding. Unwritten data is lost when a simulated node crashes: see
 //! [`crate::NodeLog::in_memory`].
 
 use std::collections::BTreeMap;
@@ -32,7 +32,7 @@ struct Disk {
     opened: AtomicBool,
 }
 
-/// Where the logs of a simulated node are while the node is up and while it is not. Clones are the same disk.
+/// Holds a simulated node's logs across restarts. Clones refer to the same disk.
 #[derive(Debug, Clone, Default)]
 pub struct MemoryDisk(Arc<Disk>);
 
@@ -40,16 +40,16 @@ impl MemoryDisk {
     /// Opens the log.
     ///
     /// # Errors
-    /// If it is open.
+    /// If the log is already open.
     pub(crate) fn open(&self) -> Result<MemoryLog, LogError> {
         if self.0.opened.swap(true, Ordering::SeqCst) {
-            return Err(LogError::engine(Place::default(), "open", "it is open already"));
+            return Err(LogError::engine(Place::default(), "open", "the log is already open"));
         }
         Ok(MemoryLog(Arc::clone(&self.0)))
     }
 }
 
-/// The engine over a [`MemoryDisk`].
+/// A log engine backed by a [`MemoryDisk`].
 #[derive(Debug)]
 pub struct MemoryLog(Arc<Disk>);
 

@@ -1,11 +1,11 @@
-//! What the log store asks of a storage engine, the two that can do it, and one in memory for simulations.
+//! The log store's engine interface, with two on-disk implementations and an in-memory one for simulations.
 
+mod file_system;
 pub(crate) mod mark;
+mod marked;
 mod memory;
-mod noted;
 mod raft_engine;
 mod rocks;
-mod told;
 pub(crate) mod torn;
 
 #[cfg(test)]
@@ -17,8 +17,8 @@ use std::path::Path;
 use drover_keys::GroupId;
 use drover_rafttypes::{Entry, Vote};
 
+use self::marked::MarkedEngine;
 pub use self::memory::MemoryDisk;
-use self::noted::Noted;
 pub use self::raft_engine::RaftEngineLog;
 pub use self::rocks::RocksLog;
 use crate::error::{LogError, Place};
@@ -28,66 +28,66 @@ use crate::record::{Records, Window};
 /// One change to one group.
 #[derive(Debug, Clone)]
 pub enum Change {
-    /// Store entries; those already stored from the first one's index on are replaced.
+    /// Store entries, replacing existing ones from the first new index onward.
     Append(Records),
-    /// Entries up to here are not needed any more.
+    /// Discard entries up to and including this index.
     Purge { through: u64 },
     /// Replace the window.
     Window(Window),
     /// Replace the vote.
     Vote(Vote),
-    /// Forget the group altogether.
+    /// Delete all of the group's data.
     Remove,
 }
 
-/// What an engine knows of a group besides its entries.
+/// A group's stored state other than its entries.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Recovered {
     pub vote: Option<Vote>,
     pub window: Window,
 }
 
-/// Synchronous storage of logs. One thread writes; any thread reads at the same time.
+/// Synchronous log storage. One thread writes, and any thread may read concurrently.
 pub trait LogEngine: Send + Sync {
-    /// Makes all changes, in their order, atomically and durably: when this returns they survive a loss of power.
-    /// Returns the bytes written.
+    /// Applies all changes in order, atomically and durably: once this returns, they survive a power loss. Returns the
+    /// number of bytes written.
     ///
     /// # Errors
     /// After an error the engine must not be written to again.
     fn write(&self, changes: &[(GroupId, Change)]) -> Result<u64, LogError>;
 
-    /// Entries from the start of `range`, consecutive, at least one, and no more once they weigh `max_bytes`.
-    /// The range is not empty and lies within the group's window.
+    /// Reads consecutive entries from the start of `range`, stopping once they reach `max_bytes`. Returns at least one
+    /// entry. The range must be non-empty and within the group's window.
     fn read(&self, group: GroupId, range: Range<u64>, max_bytes: usize) -> Result<Vec<Entry>, LogError>;
 
-    /// Groups that have a vote or a window.
+    /// Returns the groups that have a vote or a window.
     fn groups(&self) -> Result<Vec<GroupId>, LogError>;
 
-    /// Vote and window of a group.
+    /// Returns a group's vote and window.
     fn recover(&self, group: GroupId) -> Result<Recovered, LogError>;
 
-    /// Gives disk space of purged entries back, if there is enough of it to be worth the work. Returns the groups whose old entries are in
-    /// the way of that, and will be written once more unless they are purged soon.
+    /// Reclaims the disk space of purged entries if enough has accumulated. Returns the groups whose old entries block
+    /// reclamation. The engine rewrites those entries unless they are purged soon.
     fn reclaim(&self) -> Result<Vec<GroupId>, LogError> {
         Ok(Vec::new())
     }
 }
 
-/// Opens the engine that `options` name.
+/// Opens the engine selected in `options`.
 ///
 /// # Errors
 /// If files are damaged or cannot be read, or another process has the directory open.
 pub fn open(dir: &Path, options: &LogOptions) -> Result<Box<dyn LogEngine>, LogError> {
     Ok(match options.engine {
-        EngineKind::RaftEngine => Box::new(Noted::open(dir, || RaftEngineLog::open(dir, options))?),
-        EngineKind::RocksDb => Box::new(Noted::open(dir, || RocksLog::open(dir))?),
+        EngineKind::RaftEngine => Box::new(MarkedEngine::open(dir, || RaftEngineLog::open(dir, options))?),
+        EngineKind::RocksDb => Box::new(MarkedEngine::open(dir, || RocksLog::open(dir))?),
     })
 }
 
-/// Reads what a log must contain if its window tells the truth, and compares.
+/// Checks that the log contains the first and last entries of its window.
 ///
 /// # Errors
-/// If the first or last entry is missing, damaged or another than the window says.
+/// If either entry is missing, is corrupt or does not match the window.
 pub fn verify(engine: &dyn LogEngine, group: GroupId, window: &Window) -> Result<(), LogError> {
     let Some(last) = window.last.filter(|_| !window.is_empty()) else { return Ok(()) };
     let tail = engine.read(group, last.index..last.index + 1, 1)?;
@@ -100,7 +100,7 @@ pub fn verify(engine: &dyn LogEngine, group: GroupId, window: &Window) -> Result
     Ok(())
 }
 
-/// Checks that `entries` answers a read of `range`.
+/// Checks that `entries` is non-empty and consecutive from the start of `range`.
 fn check_read(group: GroupId, range: &Range<u64>, entries: &[Entry]) -> Result<(), LogError> {
     let consecutive = entries.iter().zip(range.start..).all(|(entry, index)| entry.log_id.index == index);
     if entries.is_empty() || !consecutive {

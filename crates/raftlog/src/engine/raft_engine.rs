@@ -1,20 +1,21 @@
-//! The log in TiKV's raft-engine.
+//! A log engine backed by TiKV's raft-engine.
 //!
-//! Entries are raft-engine entries of the region with the group's number; vote and window are its key-values `v` and
-//! `w`. A batch is one raft-engine log batch, written and synced before it is reported.
+//! Each group maps to the raft-engine region with the same id. The vote and window are that region's key-value pairs
+//! `v` and `w`. Each batch is one raft-engine log batch, written and synced before it is acknowledged.
 //!
-//! What raft-engine does not do by itself, and what is done about it here:
+//! This crate works around the following limitations of raft-engine:
 //!
-//! - It has no truncation, and what was removed may come back after files were rewritten: the window, which is written
-//!   with every batch and never deleted, decides what the log contains.
-//! - It panics on a hole, also behind what came back: a purge goes in front of the first entry of an empty log.
-//! - Deleting a key-value may be undone by a restart: nothing is deleted, only overwritten.
-//! - It panics on a failed fsync and on damage it did not expect: panics are caught. After one in a write the engine
-//!   is leaked, since closing it would write again.
-//! - It drops whatever follows a damaged batch in its newest file: see `torn.rs` and `noted.rs`.
-//! - Of an error of the operating system it keeps little: see `told.rs`.
-//! - A read may meet a file that is being given back: it is repeated while nothing is given back.
-//! - It keeps disk space until [`RawEngine::reclaim`] is called.
+//! - It has no truncation, and removed entries may reappear after files are rewritten. The window, which is written
+//!   with every batch and never deleted, therefore defines the log's contents.
+//! - It panics on a gap, including a gap after entries that reappeared. The writer therefore issues a purge before the
+//!   first entry of an empty log.
+//! - A restart may undo the deletion of a key-value pair, so pairs are only ever overwritten.
+//! - It panics on a failed fsync and on unexpected corruption, so this module catches panics. After a panic in a write,
+//!   it leaks the engine, because closing it would write again.
+//! - It drops everything after a corrupt batch in its newest file: see `torn.rs` and `marked.rs`.
+//! - It discards most details of operating system errors: see `file_system.rs`.
+//! - A read may hit a file that is being reclaimed, so a failed read is retried with reclamation locked out.
+//! - It only frees disk space when [`RawEngine::reclaim`] is called.
 
 use std::fmt;
 use std::ops::Range;
@@ -32,9 +33,9 @@ use protobuf2::{Clear, CodedInputStream, CodedOutputStream, Message, ProtobufErr
 use raft_engine::internals::FilePipeLog;
 use raft_engine::{Command, Config, Engine, LogBatch, MessageExt, ReadableSize, RecoveryMode};
 
+use super::file_system::CheckedFileSystem;
 use super::mark::RewrittenEnd;
-use super::noted::{OF_ALL, RawEngine, batch_from_record};
-use super::told::ToldFiles;
+use super::marked::{META_GROUP, RawEngine, batch_from_record};
 use super::torn::{check_newest_files, first_damage, newest_end};
 use super::{Change, Recovered, check_read};
 use crate::error::{LogError, Place};
@@ -43,18 +44,18 @@ use crate::record::{entry_from_record, vote_from_record, vote_to_record, window_
 
 const VOTE: &[u8] = b"v";
 const WINDOW: &[u8] = b"w";
-/// The number of the last batch, in a region of its own.
+/// Key of the last batch number, which is stored in a reserved region.
 const BATCH: &[u8] = b"b";
 
-type FileEngine = Engine<ToldFiles, FilePipeLog<ToldFiles>>;
+type FileEngine = Engine<CheckedFileSystem, FilePipeLog<CheckedFileSystem>>;
 
-/// See the module's description.
+/// A log engine backed by raft-engine.
 pub struct RaftEngineLog {
-    /// `None` only while it is being dropped.
+    /// `None` only during drop.
     engine: Option<FileEngine>,
     dir: PathBuf,
-    /// The batch that was written last, empty: its memory serves the next one, which would grow to the same size again, step by step.
-    emptied: Mutex<Option<LogBatch>>,
+    /// The previous batch, now empty. The next write reuses its buffers to avoid growing new ones.
+    spare_batch: Mutex<Option<LogBatch>>,
     reclaiming: Mutex<()>,
     broken: AtomicBool,
 }
@@ -63,7 +64,7 @@ impl RaftEngineLog {
     /// Opens or creates the log in `dir`.
     ///
     /// # Errors
-    /// If it is damaged, cannot be read, or open elsewhere.
+    /// If the log is corrupt, unreadable or open elsewhere.
     pub fn open(dir: &Path, options: &LogOptions) -> Result<Self, LogError> {
         let path = dir.to_str().ok_or_else(|| LogError::engine(Place::file(dir), "open", "the path is not UTF-8"))?;
         check_newest_files(dir)?;
@@ -73,11 +74,12 @@ impl RaftEngineLog {
             recovery_threads: 2,
             target_file_size: ReadableSize(options.file_bytes.min(options.reclaim_bytes)),
             purge_threshold: ReadableSize(options.reclaim_bytes),
-            // A reused file holds old batches behind its end, which would look like damage.
+            // A recycled file has stale batches past its end, which would look like corruption.
             enable_log_recycle: false,
             ..Config::default()
         };
-        let engine = guarded(Place::file(dir), "open", || Engine::open_with_file_system(config, Arc::new(ToldFiles)));
+        let engine =
+            guarded(Place::file(dir), "open", || Engine::open_with_file_system(config, Arc::new(CheckedFileSystem)));
         let engine = engine.map_err(|error| match error {
             LogError::Corrupt { place, detail } => {
                 LogError::Corrupt { place: first_damage(dir).unwrap_or(place), detail }
@@ -87,14 +89,14 @@ impl RaftEngineLog {
         Ok(Self {
             engine: Some(engine),
             dir: dir.to_owned(),
-            emptied: Mutex::new(None),
+            spare_batch: Mutex::new(None),
             reclaiming: Mutex::new(()),
             broken: AtomicBool::new(false),
         })
     }
 
     fn engine(&self) -> &FileEngine {
-        self.engine.as_ref().expect("it is taken in drop only")
+        self.engine.as_ref().expect("the engine is only taken in drop")
     }
 
     fn place(&self, group: GroupId) -> Place {
@@ -118,12 +120,12 @@ impl Drop for RaftEngineLog {
         if self.broken.load(Ordering::Acquire) {
             std::mem::forget(engine);
         } else if catch_unwind(AssertUnwindSafe(|| drop(engine))).is_err() {
-            tracing::error!(dir = %self.dir.display(), "closing the log store failed; what was durable still is");
+            tracing::error!(dir = %self.dir.display(), "closing the log store failed; acknowledged writes remain durable");
         }
     }
 }
 
-/// Runs a call into raft-engine and turns its errors and panics into ours.
+/// Calls into raft-engine and converts its errors and panics to [`LogError`].
 fn guarded<T>(place: Place, doing: &'static str, call: impl FnOnce() -> raft_engine::Result<T>) -> Result<T, LogError> {
     match catch_unwind(AssertUnwindSafe(call)) {
         Ok(Ok(value)) => Ok(value),
@@ -165,13 +167,13 @@ fn add(batch: &mut LogBatch, group: GroupId, change: &Change) -> raft_engine::Re
 impl RawEngine for RaftEngineLog {
     fn write(&self, changes: &[(GroupId, Change)], number: u64) -> Result<u64, LogError> {
         let written = guarded(Place::file(&self.dir), "write", || {
-            let mut batch = self.emptied.lock().take().unwrap_or_default();
+            let mut batch = self.spare_batch.lock().take().unwrap_or_default();
             for (group, change) in changes {
                 add(&mut batch, *group, change)?;
             }
-            batch.put(OF_ALL.0, BATCH.to_vec(), number.to_le_bytes().to_vec())?;
+            batch.put(META_GROUP.0, BATCH.to_vec(), number.to_le_bytes().to_vec())?;
             let written = self.engine().write(&mut batch, true)?;
-            *self.emptied.lock() = Some(batch);
+            *self.spare_batch.lock() = Some(batch);
             Ok(written)
         });
         if written.is_err() {
@@ -182,7 +184,7 @@ impl RawEngine for RaftEngineLog {
 
     fn read(&self, group: GroupId, range: Range<u64>, max_bytes: usize) -> Result<Vec<Entry>, LogError> {
         self.fetch(group, &range, max_bytes).or_else(|_| {
-            let _quiet = self.reclaiming.lock();
+            let _reclaim_lock = self.reclaiming.lock();
             self.fetch(group, &range, max_bytes)
         })
     }
@@ -202,14 +204,15 @@ impl RawEngine for RaftEngineLog {
 
     fn reclaim(&self) -> Result<Vec<GroupId>, LogError> {
         let _reclaiming = self.reclaiming.lock();
-        // The groups it returns are those that keep old files alive. It rewrites them when it has named them nine times.
-        let named = guarded(Place::file(&self.dir), "reclaim", || self.engine().purge_expired_files())?;
-        Ok(named.into_iter().map(GroupId).collect())
+        // raft-engine returns the groups that keep old files alive. It rewrites a group's entries after returning it
+        // nine times.
+        let blocking_groups = guarded(Place::file(&self.dir), "reclaim", || self.engine().purge_expired_files())?;
+        Ok(blocking_groups.into_iter().map(GroupId).collect())
     }
 
     fn last_batch(&self) -> Result<u64, LogError> {
-        let Some(record) = self.engine().get(OF_ALL.0, BATCH) else { return Ok(0) };
-        batch_from_record(&record).ok_or_else(|| LogError::corrupt(Place::file(&self.dir), "a batch without a number"))
+        let Some(record) = self.engine().get(META_GROUP.0, BATCH) else { return Ok(0) };
+        batch_from_record(&record).ok_or_else(|| LogError::corrupt(Place::file(&self.dir), "invalid batch number"))
     }
 
     fn end(&self) -> Place {
@@ -225,7 +228,7 @@ impl RawEngine for RaftEngineLog {
     }
 }
 
-/// An entry as raft-engine wants it: a rust-protobuf message that is nothing but the record's bytes.
+/// Adapts an entry to the rust-protobuf message that raft-engine requires. It serializes to exactly the record's bytes.
 #[derive(Clone, Default, PartialEq)]
 struct Slot {
     index: u64,
@@ -318,14 +321,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_panic_of_raft_engine_becomes_an_error_that_keeps_its_words() {
+    fn raft_engine_panic_becomes_an_error_with_its_message() {
         let place = Place::file(Path::new("x"));
         let error = guarded::<()>(place, "write", || panic!("pipe::sync(): {}", "no")).unwrap_err();
         assert!(matches!(&error, LogError::Engine { detail, .. } if detail == "pipe::sync(): no"), "{error}");
     }
 
     #[test]
-    fn a_record_that_is_none_is_an_error_of_the_message() {
+    fn invalid_record_fails_to_parse() {
         assert!(<Slot as Message>::parse_from_bytes(&[]).is_err());
         assert!(<Slot as Message>::parse_from_bytes(&[7, 7, 7]).is_err());
     }

@@ -1,4 +1,4 @@
-//! The log in a RocksDB of its own.
+//! A log engine backed by a dedicated RocksDB database.
 //!
 //! | key | value |
 //! |---|---|
@@ -7,9 +7,8 @@
 //! | group, `2`, index (8 bytes, big-endian) | entry |
 //! | zeros (9 bytes) | number of the last batch (8 bytes, little-endian) |
 //!
-//! A batch is one write to the write-ahead log with one `fdatasync`. Recovery accepts an incomplete last record of the
-//! write-ahead log and nothing else that is wrong with it. RocksDB checks a checksum for every record of its
-//! write-ahead log and every block of its tables.
+//! Each batch is one write-ahead log write with one `fdatasync`. Recovery only tolerates an incomplete last record in
+//! the write-ahead log. RocksDB verifies the checksum of every write-ahead log record and every table block.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -21,7 +20,7 @@ use rocksdb::{DB, DBCompressionType, DBRecoveryMode, Direction, IteratorMode, Op
 use rocksdb::{ErrorKind, WriteOptions};
 
 use super::mark::RewrittenEnd;
-use super::noted::{OF_ALL, RawEngine, batch_from_record};
+use super::marked::{META_GROUP, RawEngine, batch_from_record};
 use super::{Change, Recovered, check_read};
 use crate::error::{LogError, Place};
 use crate::record::{
@@ -31,11 +30,11 @@ use crate::record::{
 const VOTE: u8 = 0;
 const WINDOW: u8 = 1;
 const ENTRY: u8 = 2;
-/// The number of the last batch, under a group that does not exist.
+/// Key tag of the last batch number, which is stored under a reserved group id.
 const BATCH: u8 = 0;
 const PAST_ALL: u8 = 3;
 
-/// See the module's description.
+/// A log engine backed by RocksDB.
 pub struct RocksLog {
     db: DB,
     dir: PathBuf,
@@ -45,7 +44,7 @@ impl RocksLog {
     /// Opens or creates the database in `dir`.
     ///
     /// # Errors
-    /// If it is damaged, cannot be read, or open elsewhere.
+    /// If the database is corrupt, unreadable or open elsewhere.
     pub fn open(dir: &Path) -> Result<Self, LogError> {
         let db = DB::open(&options(), dir).map_err(|e| convert(Place::file(dir), "open", &e))?;
         Ok(Self { db, dir: dir.to_owned() })
@@ -118,7 +117,7 @@ impl RawEngine for RocksLog {
         for (group, change) in changes {
             add(&mut batch, *group, change);
         }
-        batch.put(key(OF_ALL, BATCH), number.to_le_bytes());
+        batch.put(key(META_GROUP, BATCH), number.to_le_bytes());
         let bytes = batch.size_in_bytes() as u64;
         let mut durably = WriteOptions::default();
         durably.set_sync(true);
@@ -148,14 +147,14 @@ impl RawEngine for RocksLog {
 
     fn groups(&self) -> Result<Vec<GroupId>, LogError> {
         let mut groups = Vec::new();
-        let mut next = Some(OF_ALL.0 + 1);
+        let mut next = Some(META_GROUP.0 + 1);
         while let Some(from) = next {
             let start = key(GroupId(from), VOTE);
             let Some(item) = self.db.iterator(IteratorMode::From(&start, Direction::Forward)).next() else { break };
             let (found, _) = item.map_err(|e| convert(Place::file(&self.dir), "read", &e))?;
             let id = found.first_chunk::<8>().map(|bytes| u64::from_be_bytes(*bytes));
             let Some(id) = id else {
-                return Err(LogError::corrupt(Place::file(&self.dir), "a key is too short to be one of the log's"));
+                return Err(LogError::corrupt(Place::file(&self.dir), "a key is too short to contain a group id"));
             };
             groups.push(GroupId(id));
             next = id.checked_add(1);
@@ -171,8 +170,8 @@ impl RawEngine for RocksLog {
     }
 
     fn last_batch(&self) -> Result<u64, LogError> {
-        let Some(record) = self.get(OF_ALL, BATCH)? else { return Ok(0) };
-        batch_from_record(&record).ok_or_else(|| LogError::corrupt(Place::file(&self.dir), "a batch without a number"))
+        let Some(record) = self.get(META_GROUP, BATCH)? else { return Ok(0) };
+        batch_from_record(&record).ok_or_else(|| LogError::corrupt(Place::file(&self.dir), "invalid batch number"))
     }
 
     fn end(&self) -> Place {
@@ -180,7 +179,7 @@ impl RawEngine for RocksLog {
     }
 
     fn rewritten_end(_: &Path) -> Result<RewrittenEnd, LogError> {
-        // RocksDB knows its tables by a manifest.
+        // RocksDB tracks its table files in its own manifest.
         Ok(RewrittenEnd::default())
     }
 }

@@ -1,17 +1,17 @@
-//! Tells a torn last write of raft-engine from damage.
+//! Distinguishes a torn final write from corruption in raft-engine's files.
 //!
-//! raft-engine recovers its newest files up to the first batch that is wrong and drops the rest. That is right for a
-//! batch whose fsync was cut short, and silently loses durable batches if a byte in their midst has flipped. Every batch
-//! is synced before the next one is written, so **behind a torn batch there is none that is whole**. Before raft-engine
-//! opens the directory, its newest append file and its newest rewrite file are read here; a batch that is wrong with a
-//! whole one somewhere behind it is reported as damage.
+//! raft-engine recovers its newest files up to the first invalid batch and drops the rest. That is correct if the
+//! batch's fsync was interrupted, but it silently loses durable batches if a byte in the middle of the file has
+//! flipped. Every batch is synced before the next one is written, so **no intact batch can follow a torn one**. Before
+//! raft-engine opens the directory, this module scans the newest append file and the newest rewrite file. It reports
+//! corruption if an intact batch appears anywhere after an invalid one.
 //!
-//! The layout that is read (raft-engine 0.4, file format 2):
+//! The file layout (raft-engine 0.4, file format 2):
 //!
 //! - file: a magic of 53 bytes, version (8 bytes, big-endian), alignment (8 bytes), then batches without gaps; zeros at
 //!   the end are preallocated space;
-//! - batch: `length << 8 | compression` (8 bytes, big-endian), offset of its items (8 bytes, big-endian), entries and their
-//!   CRC-32 (little-endian) if there are any, items and their CRC-32 xor the file's number.
+//! - batch: `length << 8 | compression` (8 bytes, big-endian), offset of the items (8 bytes, big-endian), any entries
+//!   with their CRC-32 (little-endian), then the items with their CRC-32 XORed with the file number.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -30,25 +30,25 @@ const CHECKSUM_LEN: usize = 4;
 /// If a file is damaged before its last batch, or cannot be read.
 pub fn check_newest_files(dir: &Path) -> Result<(), LogError> {
     for suffix in [".raftlog", ".rewrite"] {
-        let Some((number, path)) = numbered(dir, suffix)?.into_iter().max() else { continue };
+        let Some((number, path)) = numbered_files(dir, suffix)?.into_iter().max() else { continue };
         let bytes = fs::read(&path).map_err(|e| LogError::io(Place::file(&path), "read", e))?;
-        // The number is xored into checksums with its low half.
+        // raft-engine XORs the low 32 bits of the file number into checksums.
         check(&bytes, number as u32).map_err(|damage| {
-            let detail = format!("whole batches follow, the next one at byte {}", damage.next_whole);
+            let detail = format!("invalid data is followed by an intact batch at byte {}", damage.next_intact);
             LogError::corrupt(Place::at(&path, damage.offset as u64), detail)
         })?;
     }
     Ok(())
 }
 
-/// Where the first batch that is wrong begins, oldest file first, to say so after raft-engine has refused the directory.
-/// Reads the files whole.
+/// Locates the first invalid batch, searching the oldest file first. Used for the error message after raft-engine fails
+/// to open the directory. Reads each file in full.
 pub fn first_damage(dir: &Path) -> Option<Place> {
     for suffix in [".raftlog", ".rewrite"] {
-        let mut files = numbered(dir, suffix).ok()?;
+        let mut files = numbered_files(dir, suffix).ok()?;
         files.sort();
         for (number, path) in files {
-            if let Some(offset) = end_of_whole(&fs::read(&path).ok()?, number as u32) {
+            if let Some(offset) = first_invalid_offset(&fs::read(&path).ok()?, number as u32) {
                 return Some(Place::at(&path, offset as u64));
             }
         }
@@ -56,37 +56,37 @@ pub fn first_damage(dir: &Path) -> Option<Place> {
     None
 }
 
-/// The newest file of a kind: its number, its path, and where its last whole batch ends.
+/// Returns the number and path of the newest file of a kind, and the end offset of its last intact batch.
 ///
 /// # Errors
-/// If it cannot be read.
+/// If the file cannot be read.
 pub fn newest_end(dir: &Path, suffix: &str) -> Result<Option<(u64, PathBuf, u64)>, LogError> {
-    let Some((number, path)) = numbered(dir, suffix)?.into_iter().max() else { return Ok(None) };
+    let Some((number, path)) = numbered_files(dir, suffix)?.into_iter().max() else { return Ok(None) };
     let bytes = fs::read(&path).map_err(|e| LogError::io(Place::file(&path), "read", e))?;
-    let end = whole_len(&bytes, number as u32);
+    let end = intact_len(&bytes, number as u32);
     Ok(Some((number, path, end as u64)))
 }
 
-/// Where a file stops to be whole batches; `None` if it is whole.
-pub(crate) fn end_of_whole(file: &[u8], signature: u32) -> Option<usize> {
-    let offset = whole_len(file, signature);
+/// Returns the offset of the first invalid header or batch, or `None` if the file is intact.
+pub(crate) fn first_invalid_offset(file: &[u8], signature: u32) -> Option<usize> {
+    let offset = intact_len(file, signature);
     (offset == 0 || file[offset..].iter().any(|byte| *byte != 0)).then_some(offset)
 }
 
-/// How much of a file is its header and whole batches.
-fn whole_len(file: &[u8], signature: u32) -> usize {
-    if !header_is_whole(file) {
+/// Returns the length of the file's valid prefix: the header and the intact batches that follow it.
+fn intact_len(file: &[u8], signature: u32) -> usize {
+    if !header_is_intact(file) {
         return 0;
     }
     let mut offset = FILE_HEADER_LEN;
-    while let Some(len) = whole_batch(&file[offset..], signature) {
+    while let Some(len) = intact_batch(&file[offset..], signature) {
         offset += len;
     }
     offset
 }
 
-/// The files of one kind with their numbers, in any order. `dir` need not exist.
-fn numbered(dir: &Path, suffix: &str) -> Result<Vec<(u64, PathBuf)>, LogError> {
+/// Lists the files of one kind with their numbers, in no particular order. `dir` need not exist.
+fn numbered_files(dir: &Path, suffix: &str) -> Result<Vec<(u64, PathBuf)>, LogError> {
     if !dir.exists() {
         return Ok(Vec::new());
     }
@@ -104,44 +104,46 @@ fn numbered(dir: &Path, suffix: &str) -> Result<Vec<(u64, PathBuf)>, LogError> {
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Damage {
-    /// Where the batch, or the file's header, that is wrong begins.
+    /// Offset of the invalid batch or file header.
     pub(crate) offset: usize,
-    /// Where a whole batch begins behind it.
-    pub(crate) next_whole: usize,
+    /// Offset of the next intact batch.
+    pub(crate) next_intact: usize,
 }
 
-/// Checks the content of a file. `signature` is the low half of its number.
+/// Checks a file's contents. `signature` is the low 32 bits of the file number.
 pub(crate) fn check(file: &[u8], signature: u32) -> Result<(), Damage> {
-    let mut offset = if header_is_whole(file) { FILE_HEADER_LEN } else { 0 };
+    let mut offset = if header_is_intact(file) { FILE_HEADER_LEN } else { 0 };
     while offset > 0 && offset < file.len() {
-        match whole_batch(&file[offset..], signature) {
+        match intact_batch(&file[offset..], signature) {
             Some(len) => offset += len,
             None => break,
         }
     }
-    let behind = (offset + 1)..file.len().saturating_sub(BATCH_HEADER_LEN);
-    match behind.into_iter().find(|at| whole_batch(&file[*at..], signature).is_some()) {
-        Some(next_whole) => Err(Damage { offset, next_whole }),
+    let following = (offset + 1)..file.len().saturating_sub(BATCH_HEADER_LEN);
+    match following.into_iter().find(|at| intact_batch(&file[*at..], signature).is_some()) {
+        Some(next_intact) => Err(Damage { offset, next_intact }),
         None => Ok(()),
     }
 }
 
-fn header_is_whole(file: &[u8]) -> bool {
+fn header_is_intact(file: &[u8]) -> bool {
     file.len() >= FILE_HEADER_LEN
         && file.starts_with(MAGIC)
         && be_u64(&file[MAGIC.len()..]) == Some(FORMAT_VERSION)
         && be_u64(&file[MAGIC.len() + 8..]) == Some(0)
 }
 
-/// Length of the batch at the start of `bytes`, if it is one and undamaged.
-fn whole_batch(bytes: &[u8], signature: u32) -> Option<usize> {
+/// Returns the length of the batch at the start of `bytes`, if it is intact.
+fn intact_batch(bytes: &[u8], signature: u32) -> Option<usize> {
     let (items, len) = extent(bytes)?;
     let entries = &bytes[BATCH_HEADER_LEN..items];
-    let whole = (entries.is_empty() || sealed(entries, 0)) && sealed(&bytes[items..len], signature);
-    whole.then_some(len)
+    let intact =
+        (entries.is_empty() || has_valid_checksum(entries, 0)) && has_valid_checksum(&bytes[items..len], signature);
+    intact.then_some(len)
 }
 
-/// Where the items of the batch at the start of `bytes` begin, and its length, as its header says; if that can be.
+/// Parses the batch header at the start of `bytes`. Returns the items offset and the batch length if they are
+/// plausible.
 fn extent(bytes: &[u8]) -> Option<(usize, usize)> {
     let header = be_u64(bytes)?;
     let (compression, len) = (header & 0xff, usize::try_from(header >> 8).ok()?);
@@ -150,15 +152,15 @@ fn extent(bytes: &[u8]) -> Option<(usize, usize)> {
     plausible.then_some((items, len))
 }
 
-/// Whether `bytes` ends with the checksum of what stands before it.
-fn sealed(bytes: &[u8], signature: u32) -> bool {
+/// Whether `bytes` ends with the checksum of the preceding bytes.
+fn has_valid_checksum(bytes: &[u8], signature: u32) -> bool {
     bytes
         .split_last_chunk::<CHECKSUM_LEN>()
         .is_some_and(|(content, checksum)| crc32fast::hash(content) == u32::from_le_bytes(*checksum) ^ signature)
 }
 
-/// A file with a batch for each content, as [`check`] reads it.
-pub(crate) fn file_of(contents: &[&[u8]], signature: u32) -> Vec<u8> {
+/// Builds a file that passes [`check`], with one batch per element of `contents`.
+pub(crate) fn build_file(contents: &[&[u8]], signature: u32) -> Vec<u8> {
     let mut file = [MAGIC, &FORMAT_VERSION.to_be_bytes(), &0_u64.to_be_bytes()].concat();
     for items in contents {
         let len = (BATCH_HEADER_LEN + items.len() + CHECKSUM_LEN) as u64;
@@ -167,22 +169,22 @@ pub(crate) fn file_of(contents: &[&[u8]], signature: u32) -> Vec<u8> {
         file.extend_from_slice(items);
         file.extend_from_slice(&[0; CHECKSUM_LEN]);
     }
-    seal(&mut file, signature);
+    write_checksums(&mut file, signature);
     file
 }
 
-/// Puts the right checksums into the batches of a file, as far as their headers can be followed.
-pub(crate) fn seal(file: &mut [u8], signature: u32) {
+/// Writes valid checksums into a file's batches, up to the first implausible header.
+pub(crate) fn write_checksums(file: &mut [u8], signature: u32) {
     let mut rest = file.get_mut(FILE_HEADER_LEN..).unwrap_or_default();
     while let Some((items, len)) = extent(rest) {
-        let (batch, behind) = rest.split_at_mut(len);
+        let (batch, following) = rest.split_at_mut(len);
         let (entries, items) = batch[BATCH_HEADER_LEN..].split_at_mut(items - BATCH_HEADER_LEN);
         for (part, signature) in [(entries, 0), (items, signature)] {
             if let Some((content, checksum)) = part.split_last_chunk_mut::<CHECKSUM_LEN>() {
                 *checksum = (crc32fast::hash(content) ^ signature).to_le_bytes();
             }
         }
-        rest = behind;
+        rest = following;
     }
 }
 
@@ -197,12 +199,12 @@ mod tests {
     use drover_wire::proto::storage::v1 as pb;
 
     use super::*;
-    use crate::engine::noted::RawEngine;
+    use crate::engine::marked::RawEngine;
     use crate::engine::{Change, RaftEngineLog};
     use crate::options::LogOptions;
     use crate::record::{Records, Window};
 
-    /// A file of raft-engine with five batches, and where each begins; the last item is the end.
+    /// Returns a raft-engine file with five batches, and their start offsets followed by the end offset.
     fn five_batches() -> (Vec<u8>, Vec<usize>) {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("log");
@@ -210,7 +212,7 @@ mod tests {
         let mut starts = vec![FILE_HEADER_LEN];
         for index in 0..5 {
             let log_id = decode_log_id(&pb::LogId { term: 1, index });
-            // The middle one is large enough to be compressed.
+            // The middle batch is large enough to be compressed.
             let bytes = if index == 2 { 20_000 } else { 50 };
             let entry = Entry { log_id, payload: Payload::Normal(CommandBytes(vec![index as u8; bytes].into())) };
             let window = Window { last: Some(log_id), ..Window::default() };
@@ -219,14 +221,14 @@ mod tests {
             let len = engine.write(&changes, index + 1).unwrap() as usize;
             starts.push(starts.last().unwrap() + len);
         }
-        let (number, file) = numbered(&path, ".raftlog").unwrap().pop().unwrap();
+        let (number, file) = numbered_files(&path, ".raftlog").unwrap().pop().unwrap();
         assert_eq!(number, 1);
-        // Without close: preallocated zeros stand at the end.
+        // The engine is still open, so the file ends with preallocated zeros.
         (fs::read(file).unwrap(), starts)
     }
 
     #[test]
-    fn a_flipped_byte_before_the_last_batch_is_damage_and_in_it_a_torn_write() {
+    fn flipped_byte_is_a_torn_write_only_in_the_last_batch() {
         let (file, starts) = five_batches();
         assert_eq!(check(&file, 1), Ok(()));
         for at in (0..starts[5]).filter(|at| *at < 200 || *at % 7 == 0 || *at > starts[4]) {
@@ -234,16 +236,16 @@ mod tests {
             flipped[at] ^= 0x10;
             let batch = starts.iter().rposition(|start| *start <= at);
             let expected = match batch {
-                None => Err(Damage { offset: 0, next_whole: starts[0] }),
+                None => Err(Damage { offset: 0, next_intact: starts[0] }),
                 Some(4) => Ok(()),
-                Some(batch) => Err(Damage { offset: starts[batch], next_whole: starts[batch + 1] }),
+                Some(batch) => Err(Damage { offset: starts[batch], next_intact: starts[batch + 1] }),
             };
             assert_eq!(check(&flipped, 1), expected, "byte {at}");
         }
     }
 
     #[test]
-    fn a_file_cut_off_anywhere_is_a_torn_write() {
+    fn truncation_at_any_offset_is_a_torn_write() {
         let (file, starts) = five_batches();
         for len in (0..starts[5] + 10).step_by(11) {
             assert_eq!(check(&file[..len], 1), Ok(()), "{len} bytes");
@@ -251,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn batches_of_another_file_do_not_count() {
+    fn batches_from_another_file_are_ignored() {
         let (file, starts) = five_batches();
         let mut torn = file[..starts[3] + 5].to_vec();
         torn.extend_from_slice(&file[starts[3]..starts[5]]);

@@ -1,4 +1,4 @@
-//! Nothing that was reported durable is lost, whenever the process dies.
+//! Tests that a crash at any time loses no acknowledged write.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
@@ -14,26 +14,26 @@ const G: GroupId = GroupId(3);
 const CHILD_DIR: &str = "RAFTLOG_TEST_DIR";
 const CHILD_ENGINE: &str = "RAFTLOG_TEST_ENGINE";
 const CHILD_GROUPS: u64 = 4;
-const PURGE_BEHIND: u64 = 40;
+const RETAINED_ENTRIES: u64 = 40;
 
-/// Opens what a kill at this moment would leave behind.
+/// Simulates a kill by opening a copy of the current files.
 fn killed(dir: &tempfile::TempDir, node: NodeLog, engine: EngineKind) -> (tempfile::TempDir, NodeLog) {
-    let left_behind = tempfile::tempdir().unwrap();
-    copy_dir(dir.path(), left_behind.path());
+    let crash_image = tempfile::tempdir().unwrap();
+    copy_dir(dir.path(), crash_image.path());
     drop(node);
-    let reopened = open(left_behind.path(), &small(engine)).unwrap();
-    (left_behind, reopened)
+    let reopened = open(crash_image.path(), &small(engine)).unwrap();
+    (crash_image, reopened)
 }
 
 #[tokio::test]
-async fn a_truncated_tail_does_not_come_back() {
+async fn truncation_survives_a_crash() {
     for engine in ENGINES {
         let dir = tempfile::tempdir().unwrap();
         let node = open(dir.path(), &small(engine)).unwrap();
         let mut log = node.group(G);
         append(&mut log, entries(1, 0..9)).await;
         log.truncate_after(Some(log_id(1, 4))).await.unwrap();
-        settle(&node).await;
+        wait_durable(&node).await;
         let (dir, node) = killed(&dir, node, engine);
         let mut log = node.group(G);
         assert_eq!(ends(&mut log).await, (None, Some(log_id(1, 4))), "{engine:?}");
@@ -52,7 +52,7 @@ async fn a_log_truncated_to_nothing_stays_empty() {
         let mut log = node.group(G);
         append(&mut log, entries(1, 0..9)).await;
         log.truncate_after(None).await.unwrap();
-        settle(&node).await;
+        wait_durable(&node).await;
         let (_dir, node) = killed(&dir, node, engine);
         let mut log = node.group(G);
         assert_eq!(ends(&mut log).await, (None, None), "{engine:?}");
@@ -61,19 +61,19 @@ async fn a_log_truncated_to_nothing_stays_empty() {
 }
 
 #[tokio::test]
-async fn purged_entries_stay_gone_and_the_log_goes_on_behind_them() {
+async fn purge_survives_a_crash_and_allows_later_appends() {
     for engine in ENGINES {
         let dir = tempfile::tempdir().unwrap();
         let node = open(dir.path(), &small(engine)).unwrap();
         let mut log = node.group(G);
         append(&mut log, entries(1, 0..9)).await;
         log.purge(log_id(1, 3)).await.unwrap();
-        settle(&node).await;
+        wait_durable(&node).await;
         let (dir, node) = killed(&dir, node, engine);
         let mut log = node.group(G);
         assert_eq!(ends(&mut log).await, (Some(log_id(1, 3)), Some(log_id(1, 8))), "{engine:?}");
         assert_eq!(read_all(&mut log).await, entries(1, 4..9), "{engine:?}");
-        // A snapshot that is ahead of the log.
+        // Simulate installing a snapshot that is ahead of the log.
         log.purge(log_id(4, 90)).await.unwrap();
         append(&mut log, entries(4, 91..93)).await;
         let (_dir, node) = killed(&dir, node, engine);
@@ -84,7 +84,7 @@ async fn purged_entries_stay_gone_and_the_log_goes_on_behind_them() {
 }
 
 #[tokio::test]
-async fn many_groups_in_one_store_do_not_mix() {
+async fn groups_in_one_store_are_isolated() {
     for engine in ENGINES {
         let dir = tempfile::tempdir().unwrap();
         let node = open(dir.path(), &small(engine)).unwrap();
@@ -96,9 +96,9 @@ async fn many_groups_in_one_store_do_not_mix() {
                     .unwrap();
             }
         }
-        settle(&node).await;
+        wait_durable(&node).await;
         let (_dir, node) = killed(&dir, node, engine);
-        assert_eq!(node.groups().len(), 51, "and the one that settled");
+        assert_eq!(node.groups().len(), 51, "50 groups plus the one used by wait_durable");
         for group in 1..=50_u64 {
             assert_eq!(read_all(&mut node.group(GroupId(group))).await, entries(group, 0..15), "{engine:?}");
         }
@@ -106,7 +106,7 @@ async fn many_groups_in_one_store_do_not_mix() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_killed_process_loses_nothing_it_reported() {
+async fn killed_process_loses_no_acknowledged_writes() {
     if let Some(dir) = std::env::var_os(CHILD_DIR) {
         return write_until_killed(dir.as_ref()).await;
     }
@@ -121,7 +121,10 @@ async fn a_killed_process_loses_nothing_it_reported() {
                 let last = last.unwrap().index;
                 assert!(last >= durable, "{engine:?}: group {group} ends at {last}, {durable} was durable");
                 let first = purged.map_or(0, |id| id.index + 1);
-                assert!(first == 0 || first + PURGE_BEHIND <= last + 1, "{engine:?}: group {group} starts at {first}");
+                assert!(
+                    first == 0 || first + RETAINED_ENTRIES <= last + 1,
+                    "{engine:?}: group {group} starts at {first}"
+                );
                 assert_eq!(read_all(&mut log).await, entries(1, first..last + 1), "{engine:?}");
                 assert!(saved_vote(&mut log).await.unwrap().leader_id.term > durable, "{engine:?}");
             }
@@ -129,8 +132,7 @@ async fn a_killed_process_loses_nothing_it_reported() {
     }
 }
 
-/// Lets a child write until it has reported `reports` times, kills it, and returns the last index it reported for each
-/// group.
+/// Kills a writing child process after `reports` acknowledgements. Returns the last acknowledged index of each group.
 fn run_and_kill(dir: &std::path::Path, engine: EngineKind, reports: usize) -> BTreeMap<u64, u64> {
     let mut child = drover_subprocess::this_test()
         .env(CHILD_DIR, dir)
@@ -169,7 +171,7 @@ async fn write_until_killed(dir: &std::path::Path) {
                     log.save_vote(&vote(index + 1, group)).await.unwrap();
                     append(&mut log, entries(1, index..index + 1)).await;
                     report(group, index);
-                    if let Some(upto) = index.checked_sub(PURGE_BEHIND) {
+                    if let Some(upto) = index.checked_sub(RETAINED_ENTRIES) {
                         log.purge(log_id(1, upto)).await.unwrap();
                     }
                 }

@@ -1,4 +1,4 @@
-//! Damaged files, and a disk that is full: errors that say where, no panic, no wrong answer.
+//! Tests that corrupt files and a full disk cause errors with a location, never a panic or a wrong result.
 
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -16,8 +16,8 @@ const CHILD_DIR: &str = "RAFTLOG_TEST_DIR";
 
 type Contents = Vec<(Option<Vote>, Vec<Entry>)>;
 
-/// Writes `rounds` rounds of a vote and an append to each group, and returns a copy of the files as a kill would leave
-/// them, with the contents before the first and after each batch.
+/// Writes a vote and an append to each group, `rounds` times. Returns a copy of the files as a kill would leave them,
+/// and the expected contents before the first batch and after each batch.
 async fn history(options: &LogOptions, rounds: u64) -> (tempfile::TempDir, Vec<Contents>) {
     let dir = tempfile::tempdir().unwrap();
     let node = open(dir.path(), options).unwrap();
@@ -34,9 +34,9 @@ async fn history(options: &LogOptions, rounds: u64) -> (tempfile::TempDir, Vec<C
             after.push(now.clone());
         }
     }
-    let left_behind = tempfile::tempdir().unwrap();
-    copy_dir(dir.path(), left_behind.path());
-    (left_behind, after)
+    let crash_image = tempfile::tempdir().unwrap();
+    copy_dir(dir.path(), crash_image.path());
+    (crash_image, after)
 }
 
 async fn contents(node: &NodeLog) -> Result<Contents, std::io::Error> {
@@ -48,7 +48,7 @@ async fn contents(node: &NodeLog) -> Result<Contents, std::io::Error> {
     Ok(found)
 }
 
-/// What a store with one damaged file turned out to be.
+/// The result of opening a store with one damaged file.
 #[derive(Debug, PartialEq)]
 enum Found {
     /// An error, at open or at the first read.
@@ -78,7 +78,8 @@ async fn damage(
         Ok(found) => {
             let batches = after.iter().position(|contents| *contents == found);
             let outline = || found.iter().map(|(vote, log)| (vote.map(|v| v.leader_id.term), log.len()));
-            let wrong = || panic!("{}: it was never like this: {:?}", file.display(), outline().collect::<Vec<_>>());
+            let wrong =
+                || panic!("{}: contents match no past state: {:?}", file.display(), outline().collect::<Vec<_>>());
             Found::After(batches.unwrap_or_else(wrong))
         }
         Err(error) => Found::Refused(error.to_string()),
@@ -92,7 +93,7 @@ fn log_files(dir: &Path, suffixes: &[&str]) -> Vec<(PathBuf, u64)> {
 }
 
 #[tokio::test]
-async fn raft_engine_refuses_flipped_bytes_wherever_they_lie() {
+async fn raft_engine_detects_flipped_bytes_at_any_offset() {
     let options = LogOptions { reclaim_bytes: 1 << 20, file_bytes: 4 << 10, ..small(EngineKind::RaftEngine) };
     let (dir, after) = history(&options, 16).await;
     let files = log_files(dir.path(), &[".raftlog"]);
@@ -105,21 +106,21 @@ async fn raft_engine_refuses_flipped_bytes_wherever_they_lie() {
                     assert!(error.contains("log"), "{error}");
                     refused += 1;
                 }
-                // It lies in preallocated space, behind everything.
+                // The flipped byte is in preallocated space after the last batch.
                 Found::After(batches) => assert!(
                     batches + 1 == after.len(),
-                    "{}: byte {at}: silently back to batch {batches} of {}",
+                    "{}: byte {at}: silently reverted to batch {batches} of {}",
                     file.display(),
                     after.len() - 1
                 ),
             }
         }
     }
-    assert!(refused > 100, "only {refused} damages were noticed");
+    assert!(refused > 100, "only {refused} corruptions were detected");
 }
 
 #[tokio::test]
-async fn the_error_of_a_flipped_byte_names_file_and_offset() {
+async fn flipped_byte_error_names_file_and_offset() {
     let options = LogOptions { engine: EngineKind::RaftEngine, ..LogOptions::default() };
     let (dir, after) = history(&options, 4).await;
     let (file, _) = log_files(dir.path(), &[".raftlog"]).remove(0);
@@ -130,42 +131,42 @@ async fn the_error_of_a_flipped_byte_names_file_and_offset() {
 }
 
 #[tokio::test]
-async fn a_file_cut_off_is_refused_unless_nothing_is_missing() {
+async fn truncated_file_is_rejected_if_data_is_missing() {
     for engine in ENGINES {
         let options = LogOptions { reclaim_bytes: 1 << 20, file_bytes: 4 << 10, ..small(engine) };
         let (dir, after) = history(&options, 16).await;
-        let (mut refused, mut whole) = (0, 0);
+        let (mut refused, mut intact) = (0, 0);
         for (file, bytes) in log_files(dir.path(), &[".raftlog", ".log"]) {
             for len in (1..bytes as usize).step_by(1 + bytes as usize / 25) {
                 match damage(dir.path(), &options, &after, &file, |bytes| bytes.truncate(len)).await {
                     Found::Refused(_) => refused += 1,
-                    // Only preallocated space was cut off.
+                    // The truncation only removed preallocated space.
                     Found::After(batches) => {
                         assert_eq!(batches + 1, after.len(), "{engine:?}: {len} bytes of {}", file.display());
-                        whole += 1;
+                        intact += 1;
                     }
                 }
             }
         }
-        assert!(refused > whole, "{engine:?}: {refused} refused, {whole} whole");
+        assert!(refused > intact, "{engine:?}: {refused} refused, {intact} intact");
     }
 }
 
 #[tokio::test]
-async fn the_error_of_the_newest_file_that_was_cut_off_names_file_and_offset() {
+async fn truncated_newest_file_error_names_file_and_offset() {
     let options = LogOptions { engine: EngineKind::RaftEngine, ..LogOptions::default() };
     let (dir, after) = history(&options, 4).await;
     let (file, _) = log_files(dir.path(), &[".raftlog"]).remove(0);
     let found = damage(dir.path(), &options, &after, &file, |content| content.truncate(500)).await;
     let Found::Refused(error) = found else { panic!("{found:?}") };
     assert!(error.contains("0000000000000001.raftlog at byte "), "{error}");
-    assert!(error.contains(" with batch ") && error.contains(", and batch 16 was durable"), "{error}");
-    assert!(error.contains("nothing that can be read was changed"), "{error}");
+    assert!(error.contains(" with batch ") && error.contains(", but batch 16 was durable"), "{error}");
+    assert!(error.contains("no readable data was changed"), "{error}");
 }
 
-/// Writes until what one idle group has in old files was rewritten.
+/// Writes until the engine rewrites an idle group's old entries, then damages the rewrite file.
 #[tokio::test]
-async fn a_rewritten_file_cut_off_or_damaged_is_refused_unless_nothing_is_missing() {
+async fn damaged_rewrite_file_is_rejected_if_data_is_missing() {
     let options = small(EngineKind::RaftEngine);
     let dir = tempfile::tempdir().unwrap();
     let node = open(dir.path(), &options).unwrap();
@@ -174,7 +175,7 @@ async fn a_rewritten_file_cut_off_or_damaged_is_refused_unless_nothing_is_missin
     append(&mut idle, entries(1, 0..40)).await;
     let rewritten = || log_files(dir.path(), &[".rewrite"]).pop();
     let mut next = 0;
-    // More than its header.
+    // Wait until the file has more than a header.
     while rewritten().is_none_or(|(_, bytes)| bytes < 500) {
         append(&mut busy, entries(2, next..next + 50)).await;
         next += 50;
@@ -182,45 +183,45 @@ async fn a_rewritten_file_cut_off_or_damaged_is_refused_unless_nothing_is_missin
         assert!(next < 1_000_000, "nothing is ever rewritten");
     }
     drop((idle, busy));
-    // Ends what is being rewritten.
+    // Closing waits for any running rewrite.
     node.close().unwrap();
     let after = {
         let node = open(dir.path(), &options).unwrap();
         vec![contents(&node).await.unwrap()]
     };
     let (file, bytes) = rewritten().unwrap();
-    let (mut refused, mut whole) = (0, 0);
+    let (mut refused, mut intact) = (0, 0);
     for at in (0..bytes as usize).step_by(1 + bytes as usize / 60) {
         for flip in [false, true] {
-            let harm = |content: &mut Vec<u8>| if flip { content[at] ^= 0x20 } else { content.truncate(at) };
-            match damage(dir.path(), &options, &after, &file, harm).await {
+            let corrupt = |content: &mut Vec<u8>| if flip { content[at] ^= 0x20 } else { content.truncate(at) };
+            match damage(dir.path(), &options, &after, &file, corrupt).await {
                 Found::Refused(error) => {
                     assert!(error.contains(".rewrite"), "{error}");
                     refused += 1;
                 }
-                Found::After(_) => whole += 1,
+                Found::After(_) => intact += 1,
             }
         }
     }
-    assert!(refused > whole, "{refused} refused, {whole} whole");
+    assert!(refused > intact, "{refused} refused, {intact} intact");
 }
 
 #[tokio::test]
-async fn a_log_without_its_note_is_refused_and_so_is_a_damaged_note() {
+async fn missing_or_damaged_durability_mark_is_rejected() {
     for engine in ENGINES {
         let options = small(engine);
         let (dir, after) = history(&options, 2).await;
-        let note = log_files(dir.path(), &["DURABLE"]).remove(0).0;
-        let found = damage(dir.path(), &options, &after, &note, |bytes| bytes.truncate(100)).await;
+        let mark = log_files(dir.path(), &["DURABLE"]).remove(0).0;
+        let found = damage(dir.path(), &options, &after, &mark, |bytes| bytes.truncate(100)).await;
         assert!(matches!(&found, Found::Refused(error) if error.contains("DURABLE: damaged")), "{engine:?}: {found:?}");
-        std::fs::remove_file(dir.path().join(&note)).unwrap();
+        std::fs::remove_file(dir.path().join(&mark)).unwrap();
         let error = open(dir.path(), &options).unwrap_err().to_string();
-        assert!(error.contains("is missing beside it"), "{engine:?}: {error}");
+        assert!(error.contains("the DURABLE file is missing"), "{engine:?}: {error}");
     }
 }
 
 #[tokio::test]
-async fn the_error_of_an_older_file_that_was_cut_off_names_file_and_offset() {
+async fn truncated_older_file_error_names_file_and_offset() {
     let kind = EngineKind::RaftEngine;
     let options = LogOptions { reclaim_bytes: 1 << 20, file_bytes: 4 << 10, ..small(kind) };
     let (dir, after) = history(&options, 16).await;
@@ -233,33 +234,34 @@ async fn the_error_of_an_older_file_that_was_cut_off_names_file_and_offset() {
 }
 
 #[tokio::test]
-async fn rocksdb_never_gives_a_wrong_answer_for_a_flipped_byte_in_its_write_ahead_log() {
+async fn flipped_byte_in_the_rocksdb_wal_never_yields_wrong_data() {
     let options = small(EngineKind::RocksDb);
     let (dir, after) = history(&options, 8).await;
     for (file, bytes) in log_files(dir.path(), &[".log"]) {
         for at in (0..bytes as usize).step_by(1 + bytes as usize / 25) {
-            // The contents of some earlier batch, or an error: what `damage` checks.
+            // `damage` asserts that the result is an error or the contents after some batch.
             damage(dir.path(), &options, &after, &file, |bytes| bytes[at] ^= 0x04).await;
         }
     }
 }
 
-/// Its recovery takes that for a torn write, one of the reasons why it is not the default; what was noted tells better.
+/// RocksDB's recovery mistakes this for a torn write, which is one reason it is not the default engine. The durability
+/// mark detects the loss.
 #[tokio::test]
-async fn a_damaged_length_in_the_write_ahead_log_of_rocksdb_is_refused() {
+async fn damaged_length_in_the_rocksdb_wal_is_rejected() {
     let options = small(EngineKind::RocksDb);
     let (dir, after) = history(&options, 8).await;
     let (wal, _) = log_files(dir.path(), &[".log"]).remove(0);
-    // The high byte of the first record's length, behind its checksum.
+    // Flip a bit in the high byte of the first record's length, which follows its checksum.
     let found = damage(dir.path(), &options, &after, &wal, |bytes| bytes[5] ^= 0x40).await;
     assert!(matches!(&found, Found::Refused(error) if error.contains("with batch 0")), "{found:?}");
 }
 
-/// The child may write files of this size only, and is not killed for trying more: to it the disk is full.
+/// The child's file size limit. The child ignores SIGXFSZ, so exceeding the limit looks like a full disk.
 const LIMIT_KIB: u32 = 64;
 
 #[test]
-fn a_full_disk_is_an_error_that_harms_nothing_durable() {
+fn full_disk_returns_an_error_and_preserves_durable_entries() {
     if let Some(dir) = std::env::var_os(CHILD_DIR) {
         return fill_the_disk(dir.into());
     }
@@ -267,7 +269,7 @@ fn a_full_disk_is_an_error_that_harms_nothing_durable() {
     for engine in ENGINES {
         let dir = tempfile::tempdir().unwrap();
         let script = format!("trap '' XFSZ; ulimit -f {LIMIT_KIB}; exec \"$0\" \"$@\"");
-        // Through pipes: the limit is on files, and what the tests print may go into one.
+        // Capture output through pipes. The test's own output may go to a file, which would be subject to the limit.
         let child = Command::new("bash")
             .args(["-c", &script])
             .arg(this_test.get_program())
@@ -306,7 +308,7 @@ async fn fill_the_disk(dir: PathBuf) {
     }
     let failure = node.failure().unwrap();
     assert!(matches!(*failure, LogError::DiskFull { .. }), "{failure:?}");
-    // What the operating system said: here it is the limit on files.
+    // The error includes the operating system's message, here about the file size limit.
     assert!(failure.to_string().contains("File too large"), "{failure}");
     std::fs::write(dir.join("durable"), durable.to_string()).unwrap();
 }

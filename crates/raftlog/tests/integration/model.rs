@@ -1,4 +1,4 @@
-//! Random histories against a model that fits on a screen, with restarts and simulated kills.
+//! Checks random histories, including restarts and simulated kills, against a small model.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ enum Op {
         bytes: usize,
         wait: bool,
     },
-    /// Cuts off this share of the log, then a new term begins.
+    /// Truncates the log to this percentage and starts a new term.
     Truncate {
         group: u64,
         keep_percent: u64,
@@ -28,8 +28,8 @@ enum Op {
         group: u64,
         percent: u64,
     },
-    /// As a snapshot does that is installed over a shorter log.
-    PurgeBehindEnd {
+    /// Purges past the end of the log, as when a snapshot is installed over a shorter log.
+    PurgePastEnd {
         group: u64,
         by: u64,
     },
@@ -53,7 +53,7 @@ fn op() -> impl Strategy<Value = Op> {
             .prop_map(|(group, count, bytes, wait)| Op::Append { group, count, bytes, wait }),
         3 => (group.clone(), 0..=100_u64).prop_map(|(group, keep_percent)| Op::Truncate { group, keep_percent }),
         3 => (group.clone(), 0..=100_u64).prop_map(|(group, percent)| Op::Purge { group, percent }),
-        1 => (group.clone(), 1..50_u64).prop_map(|(group, by)| Op::PurgeBehindEnd { group, by }),
+        1 => (group.clone(), 1..50_u64).prop_map(|(group, by)| Op::PurgePastEnd { group, by }),
         2 => group.clone().prop_map(|group| Op::Vote { group }),
         2 => group.clone().prop_map(|group| Op::Commit { group }),
         1 => group.prop_map(|group| Op::Remove { group }),
@@ -80,7 +80,7 @@ impl Model {
         self.entries.last().map(|entry| entry.log_id).or(self.purged)
     }
 
-    /// The log id that `percent` of the entries reach.
+    /// Returns the last log id in the first `percent` of the entries.
     fn at(&self, percent: u64) -> Option<LogId> {
         let count = self.entries.len() * percent as usize / 100;
         self.entries[..count].last().map(|entry| entry.log_id).or(self.purged)
@@ -136,7 +136,7 @@ impl World {
                 model.purged = Some(upto);
                 model.entries.retain(|entry| entry.log_id > upto);
             }
-            Op::PurgeBehindEnd { group, by } => {
+            Op::PurgePastEnd { group, by } => {
                 let mut log = self.node().group(GroupId(group));
                 let model = self.models.entry(group).or_default();
                 model.term += 1;
@@ -167,23 +167,23 @@ impl World {
                 self.reopen(true).await;
             }
             Op::Kill => {
-                settle(self.node()).await;
-                let left_behind = tempfile::tempdir().unwrap();
-                copy_dir(self.dir.path(), left_behind.path());
+                wait_durable(self.node()).await;
+                let crash_image = tempfile::tempdir().unwrap();
+                copy_dir(self.dir.path(), crash_image.path());
                 self.node = None;
-                self.dir = left_behind;
+                self.dir = crash_image;
                 self.reopen(false).await;
             }
         }
         self.compare().await;
     }
 
-    async fn reopen(&mut self, orderly: bool) {
+    async fn reopen(&mut self, clean_shutdown: bool) {
         self.node = Some(open(self.dir.path(), &small(self.engine)).unwrap());
         for (group, model) in &mut self.models {
             let committed = self.node.as_ref().unwrap().group(GroupId(*group)).read_committed().await.unwrap();
-            if orderly {
-                assert_eq!(committed, model.committed, "an orderly end saves what is committed");
+            if clean_shutdown {
+                assert_eq!(committed, model.committed, "a clean shutdown saves the committed id");
             }
             assert!(committed <= model.committed.max(model.last()), "{committed:?} is past {:?}", model.committed);
             model.committed = committed;

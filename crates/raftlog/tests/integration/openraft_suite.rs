@@ -1,4 +1,4 @@
-//! openraft's own suite for log stores, with a state machine in memory beside it.
+//! Runs openraft's log store test suite with an in-memory state machine.
 
 use std::io;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::support::{ENGINES, open, small};
 struct MemoryState {
     applied: Option<LogId>,
     membership: StoredMembership,
-    /// Shared with the builders.
+    /// Shared with the snapshot builders.
     snapshot: Arc<Mutex<Option<SnapshotMeta>>>,
 }
 

@@ -1,4 +1,4 @@
-//! What the tests of the log store share. Each test binary uses a part of it.
+//! Shared helpers for the log store tests.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use openraft::storage::{RaftLogReader, RaftLogStorage, RaftLogStorageExt};
 
 pub const ENGINES: [EngineKind; 2] = [EngineKind::RaftEngine, EngineKind::RocksDb];
 
-/// Small files and no cache to speak of, so that rotation, reclaiming and reads from disk happen all the time.
+/// Options with small files and a tiny cache, so that rotation, reclamation and disk reads are frequent.
 pub fn small(engine: EngineKind) -> LogOptions {
     LogOptions {
         engine,
@@ -34,7 +34,7 @@ pub fn log_id(term: u64, index: u64) -> LogId {
     decode_log_id(&pb::LogId { term, index })
 }
 
-/// An entry whose content tells its term and index, of about `bytes` bytes.
+/// Creates an entry of about `bytes` bytes whose payload contains its term and index.
 pub fn entry(term: u64, index: u64, bytes: usize) -> Entry {
     let mut command = format!("{term}-{index}-").into_bytes();
     command.resize(command.len().max(bytes), b'.');
@@ -49,7 +49,7 @@ pub fn vote(term: u64, node: u64) -> Vote {
     Vote { leader_id: LeaderId { term, voted_for: node }, committed: false }
 }
 
-/// Appends and waits until it is durable.
+/// Appends entries and waits until they are durable.
 pub async fn append(log: &mut GroupLog, entries: Vec<Entry>) {
     log.blocking_append(entries).await.expect("the append is durable");
 }
@@ -62,7 +62,7 @@ pub async fn read_all(log: &mut GroupLog) -> Vec<Entry> {
     read(log, 0..u64::MAX).await
 }
 
-/// First purged and last log id.
+/// Returns the last purged log id and the last log id.
 pub async fn ends(log: &mut GroupLog) -> (Option<LogId>, Option<LogId>) {
     let state: openraft::storage::LogState<TypeConfig> = log.get_log_state().await.expect("the state can be read");
     (state.last_purged_log_id, state.last_log_id)
@@ -72,13 +72,13 @@ pub async fn saved_vote(log: &mut GroupLog) -> Option<Vote> {
     log.get_log_reader().await.read_vote().await.expect("the vote can be read")
 }
 
-/// Waits until everything issued before for any group is durable.
-pub async fn settle(node: &NodeLog) {
+/// Waits until all earlier requests from all groups are durable.
+pub async fn wait_durable(node: &NodeLog) {
     node.group(GroupId(u64::MAX)).save_vote(&vote(1, 1)).await.expect("the store works");
 }
 
-/// What a killed process would leave behind: the files as they are at one moment. The engines may be moving files
-/// about in the background, so it copies until nothing has changed meanwhile.
+/// Takes a point-in-time copy of the files, as a killed process would leave them. The engines may change files in the
+/// background, so this retries until nothing changes during the copy.
 pub fn copy_dir(from: &Path, to: &Path) {
     loop {
         let before = listing(from);
@@ -113,7 +113,7 @@ fn listing(dir: &Path) -> Vec<(PathBuf, u64, SystemTime)> {
     found
 }
 
-/// All files below `dir`, with their sizes.
+/// Lists all files under `dir` with their sizes.
 pub fn files(dir: &Path) -> Vec<(PathBuf, u64)> {
     listing(dir).into_iter().map(|(path, bytes, _)| (path, bytes)).collect()
 }

@@ -1,4 +1,4 @@
-//! An engine that notices when its newest files have become shorter than they were.
+//! An engine wrapper that uses the durability mark to detect data loss at the end of the log.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -12,12 +12,12 @@ use super::mark::{Mark, RewrittenEnd};
 use super::{Change, LogEngine, Recovered};
 use crate::error::{LogError, Place};
 
-/// Engines keep the number of the last batch under this group, which does not exist: groups are counted from one.
-pub const OF_ALL: GroupId = GroupId(0);
+/// The reserved group id under which engines store the last batch number. Real group ids start at one.
+pub const META_GROUP: GroupId = GroupId(0);
 
-/// Synchronous storage of logs whose batches are numbered. As [`LogEngine`] in all else.
+/// Like [`LogEngine`], but stores a sequence number with each batch.
 pub trait RawEngine: Send + Sync {
-    /// As [`LogEngine::write`], with the number of the batch.
+    /// Like [`LogEngine::write`], but also stores the batch number.
     ///
     /// # Errors
     /// As [`LogEngine::write`].
@@ -49,60 +49,60 @@ pub trait RawEngine: Send + Sync {
         Ok(Vec::new())
     }
 
-    /// The number of the last batch that is there; zero if there is none.
+    /// Returns the number of the last stored batch, or zero if there is none.
     ///
     /// # Errors
-    /// If what stands there is no number, or it cannot be read.
+    /// If the stored number is malformed or unreadable.
     fn last_batch(&self) -> Result<u64, LogError>;
 
-    /// Where the last batch ends.
+    /// Returns the location of the end of the last batch.
     fn end(&self) -> Place;
 
-    /// Where the rewritten files in `dir` end, which nobody writes to.
+    /// Returns the end of the rewrite files in `dir`. They must not be written to during the call.
     ///
     /// # Errors
-    /// If they cannot be read.
+    /// If the files cannot be read.
     fn rewritten_end(dir: &Path) -> Result<RewrittenEnd, LogError>
     where
         Self: Sized;
 }
 
-/// The number of a batch as an engine stores it.
+/// Decodes a stored batch number.
 pub fn batch_from_record(record: &[u8]) -> Option<u64> {
     record.try_into().ok().map(u64::from_le_bytes)
 }
 
-/// See the module's description.
-pub struct Noted<E> {
+/// A [`RawEngine`] together with its durability [`Mark`].
+pub struct MarkedEngine<E> {
     engine: E,
     dir: PathBuf,
     mark: Mark,
     batches: AtomicU64,
 }
 
-impl<E: RawEngine> Noted<E> {
-    /// Opens an engine with `open` and compares what it finds with what was noted.
+impl<E: RawEngine> MarkedEngine<E> {
+    /// Opens an engine with `open` and checks the recovered log against the mark.
     ///
     /// # Errors
-    /// [`LogError::CutOff`] if something that was durable is missing at its end; [`LogError::Corrupt`] if the note is damaged or
-    /// missing; as `open`.
+    /// [`LogError::CutOff`] if durable batches are missing from the end of the log, [`LogError::Corrupt`] if the mark
+    /// is corrupt or missing, or any error from `open`.
     pub fn open(dir: &Path, open: impl FnOnce() -> Result<E, LogError>) -> Result<Self, LogError> {
-        let noted = Mark::open(dir)?;
+        let recorded = Mark::open(dir)?;
         if guards::on(Guard::LogEndNoted)
-            && let Some(mark) = &noted
+            && let Some(mark) = &recorded
         {
             check_rewritten(dir, mark.rewritten(), E::rewritten_end(dir)?)?;
         }
         let engine = open()?;
         let found = engine.last_batch()?;
-        let mark = match noted {
+        let mark = match recorded {
             Some(mark) if found < mark.batch() && guards::on(Guard::LogEndNoted) => {
                 return Err(LogError::CutOff { place: engine.end(), found, durable: mark.batch() });
             }
             Some(mark) => mark,
             None if found == 0 => Mark::create(dir)?,
             None => {
-                let detail = "the note of how far the log is durable is missing beside it";
+                let detail = "the DURABLE file is missing";
                 return Err(LogError::corrupt(Place::file(dir), detail));
             }
         };
@@ -110,23 +110,23 @@ impl<E: RawEngine> Noted<E> {
     }
 }
 
-fn check_rewritten(dir: &Path, noted: RewrittenEnd, found: RewrittenEnd) -> Result<(), LogError> {
-    if (found.file, found.offset) >= (noted.file, noted.offset) {
+fn check_rewritten(dir: &Path, recorded: RewrittenEnd, found: RewrittenEnd) -> Result<(), LogError> {
+    if (found.file, found.offset) >= (recorded.file, recorded.offset) {
         return Ok(());
     }
-    let path = dir.join(format!("{:016}.rewrite", noted.file));
-    if found.file < noted.file {
+    let path = dir.join(format!("{:016}.rewrite", recorded.file));
+    if found.file < recorded.file {
         return Err(LogError::corrupt(Place::file(&path), "the file is missing"));
     }
-    let detail = format!("what follows is damaged or cut off, and it was durable up to byte {}", noted.offset);
+    let detail = format!("the file is corrupt or truncated here, but was durable up to byte {}", recorded.offset);
     Err(LogError::corrupt(Place::at(&path, found.offset), detail))
 }
 
-impl<E: RawEngine> LogEngine for Noted<E> {
+impl<E: RawEngine> LogEngine for MarkedEngine<E> {
     fn write(&self, changes: &[(GroupId, Change)]) -> Result<u64, LogError> {
         let number = self.batches.fetch_add(1, Ordering::Relaxed) + 1;
         let bytes = self.engine.write(changes, number)?;
-        self.mark.note_batch(number)?;
+        self.mark.record_batch(number)?;
         Ok(bytes)
     }
 
@@ -143,8 +143,8 @@ impl<E: RawEngine> LogEngine for Noted<E> {
     }
 
     fn reclaim(&self) -> Result<Vec<GroupId>, LogError> {
-        let in_the_way = self.engine.reclaim()?;
-        self.mark.note_rewritten(E::rewritten_end(&self.dir)?)?;
-        Ok(in_the_way)
+        let blocking_groups = self.engine.reclaim()?;
+        self.mark.record_rewritten(E::rewritten_end(&self.dir)?)?;
+        Ok(blocking_groups)
     }
 }

@@ -1,0 +1,197 @@
+//! A file system wrapper for raft-engine that preserves OS errors and prevents truncation after a failed read.
+//!
+//! raft-engine only keeps the name of the failed call and the error kind. Most error numbers, including EIO, have no
+//! distinct kind. `errno` is still set when the call returns, so the wrapper adds it to the error.
+//!
+//! During recovery, raft-engine treats any unreadable part of the newest file as a torn tail and truncates it. The
+//! wrapper refuses to truncate a file after a read error, so durable data survives a transient disk failure.
+
+use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use raft_engine::env::{DefaultFileSystem, FileSystem, Handle, Permission, WriteExt};
+
+type DefaultHandle = <DefaultFileSystem as FileSystem>::Handle;
+type DefaultReader = <DefaultFileSystem as FileSystem>::Reader;
+type DefaultWriter = <DefaultFileSystem as FileSystem>::Writer;
+
+/// Wraps raft-engine's default file system.
+pub struct CheckedFileSystem;
+
+/// A file writer that preserves OS errors.
+pub struct CheckedWriter<T>(T);
+
+/// A file handle that refuses truncation after a read error.
+pub struct CheckedFile {
+    file: Arc<DefaultHandle>,
+    /// Whether any read of this file has failed.
+    read_failed: Arc<AtomicBool>,
+}
+
+/// A file reader that records read errors on its handle.
+pub struct CheckedReader {
+    reader: DefaultReader,
+    read_failed: Arc<AtomicBool>,
+}
+
+/// Appends the last OS error to an error that was just derived from it.
+fn with_os_error<T>(result: io::Result<T>) -> io::Result<T> {
+    result.map_err(|error| {
+        let system = io::Error::last_os_error();
+        match error.raw_os_error().is_none() && error.kind() == system.kind() {
+            true => io::Error::new(error.kind(), format!("{error}: {system}")),
+            false => error,
+        }
+    })
+}
+
+impl FileSystem for CheckedFileSystem {
+    type Handle = CheckedFile;
+    type Reader = CheckedReader;
+    type Writer = CheckedWriter<DefaultWriter>;
+
+    fn create<P: AsRef<Path>>(&self, path: P) -> io::Result<Self::Handle> {
+        with_os_error(DefaultFileSystem.create(path)).map(CheckedFile::new)
+    }
+
+    fn open<P: AsRef<Path>>(&self, path: P, permission: Permission) -> io::Result<Self::Handle> {
+        with_os_error(DefaultFileSystem.open(path, permission)).map(CheckedFile::new)
+    }
+
+    fn delete<P: AsRef<Path>>(&self, path: P) -> io::Result<()> {
+        DefaultFileSystem.delete(path)
+    }
+
+    fn rename<P: AsRef<Path>>(&self, from: P, to: P) -> io::Result<()> {
+        DefaultFileSystem.rename(from, to)
+    }
+
+    fn new_reader(&self, handle: Arc<Self::Handle>) -> io::Result<Self::Reader> {
+        let read_failed = Arc::clone(&handle.read_failed);
+        DefaultFileSystem.new_reader(Arc::clone(&handle.file)).map(|reader| CheckedReader { reader, read_failed })
+    }
+
+    fn new_writer(&self, handle: Arc<Self::Handle>) -> io::Result<Self::Writer> {
+        DefaultFileSystem.new_writer(Arc::clone(&handle.file)).map(CheckedWriter)
+    }
+}
+
+impl CheckedFile {
+    fn new(file: DefaultHandle) -> Self {
+        Self { file: Arc::new(file), read_failed: Arc::default() }
+    }
+}
+
+impl Handle for CheckedFile {
+    fn truncate(&self, offset: usize) -> io::Result<()> {
+        match self.read_failed.load(Ordering::Relaxed) {
+            true => Err(io::Error::other("part of the file could not be read; the file was not truncated")),
+            false => with_os_error(self.file.truncate(offset)),
+        }
+    }
+
+    fn file_size(&self) -> io::Result<usize> {
+        with_os_error(self.file.file_size())
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        with_os_error(self.file.sync())
+    }
+}
+
+impl Read for CheckedReader {
+    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+        with_os_error(self.reader.read(buf)).inspect_err(|_| self.read_failed.store(true, Ordering::Relaxed))
+    }
+}
+
+impl Seek for CheckedReader {
+    fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
+        with_os_error(self.reader.seek(to))
+    }
+}
+
+impl<T: Write> Write for CheckedWriter<T> {
+    fn write(&mut self, buf: &[u8]) -> io::Result<usize> {
+        with_os_error(self.0.write(buf))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        with_os_error(self.0.flush())
+    }
+}
+
+impl<T: Seek> Seek for CheckedWriter<T> {
+    fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
+        with_os_error(self.0.seek(to))
+    }
+}
+
+impl<T: WriteExt> WriteExt for CheckedWriter<T> {
+    fn truncate(&mut self, offset: usize) -> io::Result<()> {
+        with_os_error(self.0.truncate(offset))
+    }
+
+    fn allocate(&mut self, offset: usize, size: usize) -> io::Result<()> {
+        with_os_error(self.0.allocate(offset, size))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn write(path: &Path, permission: Permission) -> io::Error {
+        let handle = Arc::new(CheckedFileSystem.open(path, permission).unwrap());
+        CheckedFileSystem.new_writer(handle).unwrap().write_all(b"x").unwrap_err()
+    }
+
+    #[test]
+    fn failed_call_includes_the_os_error() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let missing = file.path().with_extension("missing");
+        let handle = CheckedFileSystem.open(Path::new("/dev/null"), Permission::ReadWrite).unwrap();
+        let table = [
+            // This error number has no distinct kind.
+            (write(file.path(), Permission::ReadOnly), "pwrite: Bad file descriptor (os error 9)"),
+            // raft-engine checks the first word to decide whether to try another file.
+            (write(Path::new("/dev/full"), Permission::ReadWrite), "nospace: No space left on device (os error 28)"),
+            (
+                CheckedFileSystem.open(&missing, Permission::ReadOnly).err().unwrap(),
+                "open: No such file or directory (os error 2)",
+            ),
+            (handle.truncate(1).unwrap_err(), "ftruncate: Invalid argument (os error 22)"),
+            (CheckedFileSystem.delete(&missing).unwrap_err(), "No such file or directory (os error 2)"),
+        ];
+        for (error, text) in table {
+            assert_eq!(error.to_string(), text);
+        }
+        let full = write(Path::new("/dev/full"), Permission::ReadWrite);
+        assert_eq!(full.kind(), io::ErrorKind::StorageFull);
+    }
+
+    #[test]
+    fn file_is_not_truncated_after_a_read_error() {
+        // A directory can be opened, but reading it fails.
+        let dir = tempfile::tempdir().unwrap();
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (path, readable) in [(dir.path(), false), (file.path(), true)] {
+            let permission = if readable { Permission::ReadWrite } else { Permission::ReadOnly };
+            let handle = Arc::new(CheckedFileSystem.open(path, permission).unwrap());
+            let read = CheckedFileSystem.new_reader(Arc::clone(&handle)).unwrap().read(&mut [0; 8]);
+            assert_eq!(read.is_ok(), readable);
+            let truncated = handle.truncate(0).map_err(|error| error.to_string());
+            assert_eq!(truncated.is_ok(), readable, "{truncated:?}");
+            assert!(readable || truncated.unwrap_err().contains("was not truncated"));
+        }
+    }
+
+    #[test]
+    fn non_os_errors_are_unchanged() {
+        let error = with_os_error::<()>(Err(io::Error::new(io::ErrorKind::InvalidData, "odd"))).unwrap_err();
+        assert_eq!(error.to_string(), "odd");
+        assert!(with_os_error(Ok(7)).is_ok());
+    }
+}
