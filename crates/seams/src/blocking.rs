@@ -1,4 +1,4 @@
-//! Work that blocks the thread it runs on.
+//! Runs blocking work from async code.
 
 use drover_guards::{Place, pauses_at};
 use futures::future::{Either, Ready, ready};
@@ -6,16 +6,17 @@ use tokio::task::{JoinError, JoinHandle};
 
 use crate::is_simulated;
 
-/// The end of work that was begun [`aside`].
+/// A future for the result of work started with [`aside`].
 pub type Aside<T> = Either<JoinHandle<T>, Ready<Result<T, JoinError>>>;
 
-/// Does `work` on this thread, and lets others take over what else the thread would have done. See
+/// Runs `work` on the current thread and moves the thread's other tasks to another worker. See
 /// [`tokio::task::block_in_place`].
 pub fn here<T>(work: impl FnOnce() -> T) -> T {
     if is_simulated() { work() } else { tokio::task::block_in_place(work) }
 }
 
-/// Work that cannot yield has come to a place: ends the process, or blocks for as long as a test wants that here.
+/// Marks a crash point in code that cannot yield. Aborts the process if a test has armed the point, or blocks while a
+/// test holds it.
 #[inline]
 pub fn reached(place: Place) {
     if let Some(pauses) = pauses_at(place.into()) {
@@ -23,7 +24,8 @@ pub fn reached(place: Place) {
     }
 }
 
-/// Begins `work` on a thread that may block. Dropping what is returned does not end it. See [`tokio::task::spawn_blocking`].
+/// Runs `work` on the blocking thread pool. Dropping the returned future does not cancel it. See
+/// [`tokio::task::spawn_blocking`].
 pub fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Aside<T> {
     if is_simulated() { Either::Right(ready(Ok(work()))) } else { Either::Left(tokio::task::spawn_blocking(work)) }
 }

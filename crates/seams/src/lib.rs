@@ -1,17 +1,17 @@
-//! The places at which a simulation takes the place of the machine: work that blocks, and connections.
+//! Hooks that let a simulation replace blocking threads and network connections.
 //!
 //! # Model
 //!
-//! A simulation runs all nodes on one thread and calls [`simulate`] once, before it starts the first. From then on
-//! [`blocking`] runs work where it is called instead of on a thread of its own, and [`net`] connects over the network that was
-//! given instead of TCP. The product never calls it: there each of these functions is the one of tokio or tonic that it
-//! stands for, behind one load of an atomic.
+//! A simulation runs all nodes on one thread and calls [`simulate`] once, before it starts the first node. After that,
+//! [`blocking`] runs work inline instead of on a separate thread, and [`net`] connects over the simulated network
+//! instead of TCP. Production code never calls [`simulate`], so each function forwards to its tokio or tonic equivalent
+//! at the cost of one atomic load.
 //!
-//! What can be handed to a node when it is composed is not here: the wall clock, the log and the ports come with
-//! `drover_server::node::Surroundings`. The monotonic clock and randomness are replaced below the standard library
-//! (`tests/sim/src/machine.rs`).
+//! Dependencies that can be injected when a node is constructed are not here: `drover_server::node::Surroundings`
+//! provides the wall clock, the log and the ports. The simulator replaces the monotonic clock and randomness below the
+//! standard library (`tests/sim/src/machine.rs`).
 //!
-//! Knows nothing of what is computed, sent or stored.
+//! This crate knows nothing about the data that is computed, sent or stored.
 
 pub mod blocking;
 pub mod net;
@@ -22,20 +22,21 @@ use net::Network;
 
 static NETWORK: OnceLock<Arc<dyn Network>> = OnceLock::new();
 
-/// Lets this process simulate, for good: nothing leaves the calling thread, and connections go over `network`.
+/// Permanently switches this process to simulation: all work stays on the calling thread, and connections use
+/// `network`.
 ///
 /// # Panics
-/// If it simulates already.
+/// If called more than once.
 pub fn simulate(network: Arc<dyn Network>) {
-    assert!(NETWORK.set(network).is_ok(), "a process simulates once");
+    assert!(NETWORK.set(network).is_ok(), "simulate() must only be called once");
 }
 
-/// Whether this process simulates.
+/// Whether this process is running a simulation.
 pub fn is_simulated() -> bool {
     simulated().is_some()
 }
 
-/// The network of the simulation, if this process simulates.
+/// Returns the simulated network if this process is running a simulation.
 pub fn simulated() -> Option<&'static Arc<dyn Network>> {
     NETWORK.get()
 }

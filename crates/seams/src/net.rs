@@ -16,16 +16,16 @@ use tonic::transport::{Channel, Endpoint, Error, Uri};
 
 use crate::simulated;
 
-/// What a simulated network is.
+/// A simulated network.
 pub trait Network: Send + Sync + 'static {
-    /// Connects the node that asks to `address`, as `host:port`.
+    /// Connects the calling node to `address`, given as `host:port`.
     fn connect(&self, address: String) -> BoxFuture<'static, io::Result<Stream>>;
 
-    /// Opens a port of the node that asks, and gives what comes there.
+    /// Listens on a port of the calling node and returns the incoming connections.
     fn listen(&self, address: SocketAddr) -> BoxFuture<'static, io::Result<Incoming>>;
 }
 
-/// Connections that come to a port.
+/// A stream of incoming connections.
 pub type Incoming = BoxStream<'static, io::Result<Stream>>;
 
 trait Duplex: AsyncRead + AsyncWrite + Send {}
@@ -36,7 +36,7 @@ impl<T: AsyncRead + AsyncWrite + Send> Duplex for T {}
 pub struct Stream(Pin<Box<dyn Duplex>>);
 
 impl Stream {
-    /// A connection over `stream`.
+    /// Wraps `stream` as a connection.
     pub fn new(stream: impl AsyncRead + AsyncWrite + Send + 'static) -> Self {
         Self(Box::pin(stream))
     }
@@ -71,7 +71,7 @@ impl Connected for Stream {
 /// Connects a channel. See [`Endpoint::connect`].
 ///
 /// # Errors
-/// If nobody answers.
+/// If the connection fails.
 pub async fn connect(endpoint: Endpoint) -> Result<Channel, Error> {
     match simulated() {
         Some(network) => endpoint.connect_with_connector(connector(network)).await,
@@ -79,15 +79,15 @@ pub async fn connect(endpoint: Endpoint) -> Result<Channel, Error> {
     }
 }
 
-/// Connects a channel to `address`, as `host:port`.
+/// Connects a channel to `address`, given as `host:port`.
 ///
 /// # Errors
-/// If that is no address, or nobody answers.
+/// If the address is invalid or the connection fails.
 pub async fn connect_to(address: &str) -> Result<Channel, Error> {
     connect(Endpoint::from_shared(format!("http://{address}"))?).await
 }
 
-/// A channel that connects when it is used. See [`Endpoint::connect_lazy`].
+/// Creates a channel that connects on first use. See [`Endpoint::connect_lazy`].
 pub fn connect_lazy(endpoint: Endpoint) -> Channel {
     match simulated() {
         Some(network) => endpoint.connect_with_connector_lazy(connector(network)),
