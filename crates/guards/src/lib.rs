@@ -1,13 +1,14 @@
-//! The safety guards of the product by name, and a switch that takes each of them out.
+//! Drover's named safety guards, and a test-only switch that disables them.
 //!
-//! A guard is a decision without which the product would break one of its promises: a gate, an order of two steps, a
-//! margin. The code asks [`on`] at the place where it decides. In the product the answer is the constant `true`, and no
-//! environment variable is looked at. What is built together with all tests has the feature `fault-injection`: there the guards
-//! named in `DROVER_GUARDS_OFF` are out, and the tests that each [`Guard`] names have to fail. `cargo run -p xtask -- guards`
-//! sees to that, and `docs/hazards.md` lists which hazard is met by which guard. Release builds have no switch, whatever their
-//! features.
+//! A guard is a mechanism that one of Drover's guarantees depends on, such as a gate, the order of two steps or a
+//! safety margin. The code calls [`on`] where it enforces the guard. In production, [`on`] is the constant `true` and
+//! reads no environment variable.
 //!
-//! Knows nothing of the crates that ask.
+//! Workspace test builds have the `fault-injection` feature, which disables the guards listed in `DROVER_GUARDS_OFF`.
+//! Each [`Guard`] names tests that must then fail, and `cargo run -p xtask -- guards` verifies that they do.
+//! `docs/hazards.md` maps hazards to guards. Release builds never include the switch, regardless of their features.
+//!
+//! This crate knows nothing about its callers.
 
 mod crash;
 mod guard;
@@ -18,44 +19,44 @@ pub use crash::{
 };
 pub use guard::{Guard, Witness};
 
-/// The environment variable that names the guards to switch off, separated by commas.
+/// The environment variable with a comma-separated list of guards to disable.
 pub const VARIABLE: &str = "DROVER_GUARDS_OFF";
 
-/// Whether `guard` guards.
+/// Whether `guard` is enabled.
 #[cfg(not(all(feature = "fault-injection", debug_assertions)))]
 #[inline]
 pub const fn on(_guard: Guard) -> bool {
     true
 }
 
-/// The guards that are out.
+/// Returns the disabled guards.
 #[cfg(not(all(feature = "fault-injection", debug_assertions)))]
 #[must_use]
 pub const fn out() -> &'static [Guard] {
     &[]
 }
 
-/// Whether `guard` guards: it is not named in [`VARIABLE`], which is read once.
+/// Whether `guard` is enabled, meaning that [`VARIABLE`] does not list it. The variable is read only once.
 ///
 /// # Panics
-/// If the variable names something that is no guard.
+/// If the variable lists an unknown guard.
 #[cfg(all(feature = "fault-injection", debug_assertions))]
 #[inline]
 pub fn on(guard: Guard) -> bool {
     !out().contains(&guard)
 }
 
-/// The guards that are out.
+/// Returns the disabled guards.
 ///
 /// # Panics
-/// If [`VARIABLE`] names something that is no guard.
+/// If [`VARIABLE`] lists an unknown guard.
 #[cfg(all(feature = "fault-injection", debug_assertions))]
 #[must_use]
 pub fn out() -> &'static [Guard] {
     static OFF: std::sync::OnceLock<Vec<Guard>> = std::sync::OnceLock::new();
     let read = || {
         let names = std::env::var(VARIABLE).unwrap_or_default();
-        let named = |name: &str| Guard::by_name(name).unwrap_or_else(|| panic!("{VARIABLE}: there is no guard {name}"));
+        let named = |name: &str| Guard::by_name(name).unwrap_or_else(|| panic!("{VARIABLE}: unknown guard {name}"));
         names.split(',').filter(|name| !name.is_empty()).map(named).collect()
     };
     OFF.get_or_init(read)
@@ -66,12 +67,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_guard_is_on_unless_it_is_named() {
+    fn guards_are_enabled_by_default() {
         assert!(Guard::ALL.iter().all(|guard| on(*guard)));
     }
 
     #[test]
-    fn names_are_unique_and_found_again() {
+    fn guard_names_are_unique_and_round_trip() {
         for guard in Guard::ALL {
             assert_eq!(Guard::by_name(guard.name()), Some(*guard));
             assert!(!guard.witnesses().is_empty(), "{}", guard.name());

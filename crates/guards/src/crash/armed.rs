@@ -1,4 +1,4 @@
-//! Which points are armed.
+//! Tracks which crash points and injected bugs are armed.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -6,19 +6,20 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 
 use super::{CRASH_AT, CRASH_FILE, CrashPoint, HOLD, INJECT, InjectedBug, KEEP};
 
-/// Lines by which points are armed, and how often each is passed before. A line that goes and comes back counts anew.
+/// The active configuration lines and their remaining skip counts. Removing a line and adding it again resets its
+/// count.
 #[derive(Debug, Default)]
 struct Armed(BTreeMap<String, Line>);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Line {
-    /// The process ends there when it has passed so often.
+    /// Abort the process at the point after passing it `left` more times.
     Crash { point: CrashPoint, left: u64 },
-    /// Whoever comes there waits.
+    /// Pause every caller that reaches the point.
     Hold(CrashPoint),
-    /// Whoever waits there already goes on waiting.
+    /// Keep paused callers waiting, but let new ones pass.
     Keep(CrashPoint),
-    /// Whoever can makes this mistake.
+    /// Enable this bug.
     InjectedBug(InjectedBug),
 }
 
@@ -35,34 +36,34 @@ pub fn is_possible() -> bool {
 }
 
 pub fn is_due(point: CrashPoint) -> bool {
-    is_possible() && with_present_lines(|armed| armed.passes(point))
+    is_possible() && with_current_lines(|armed| armed.hit(point))
 }
 
 pub fn is_held(point: CrashPoint) -> bool {
-    is_possible() && with_present_lines(|armed| armed.0.values().any(|line| *line == Line::Hold(point)))
+    is_possible() && with_current_lines(|armed| armed.0.values().any(|line| *line == Line::Hold(point)))
 }
 
 pub fn is_kept(point: CrashPoint) -> bool {
     let keeps = |line: &Line| [Line::Hold(point), Line::Keep(point)].contains(line);
-    is_possible() && with_present_lines(|armed| armed.0.values().any(keeps))
+    is_possible() && with_current_lines(|armed| armed.0.values().any(keeps))
 }
 
 pub fn is_injected(bug: InjectedBug) -> bool {
-    is_possible() && with_present_lines(|armed| armed.0.values().any(|line| *line == Line::InjectedBug(bug)))
+    is_possible() && with_current_lines(|armed| armed.0.values().any(|line| *line == Line::InjectedBug(bug)))
 }
 
-fn with_present_lines<T>(look: impl FnOnce(&mut Armed) -> T) -> T {
+fn with_current_lines<T>(f: impl FnOnce(&mut Armed) -> T) -> T {
     let (at, file) = sources();
     let mut armed = ARMED.lock().unwrap_or_else(PoisonError::into_inner);
-    // It is put in place as a whole, and removed to arm nothing.
+    // Tests replace the file atomically, and delete it to disarm its points.
     let text = file.as_ref().and_then(|path| std::fs::read_to_string(Path::new(path)).ok()).unwrap_or_default();
-    armed.take(at.iter().map(String::as_str).chain(text.lines()));
-    look(&mut armed)
+    armed.reload(at.iter().map(String::as_str).chain(text.lines()));
+    f(&mut armed)
 }
 
 impl Armed {
-    /// What is armed now.
-    fn take<'t>(&mut self, lines: impl Iterator<Item = &'t str>) {
+    /// Replaces the active lines, keeping the skip counts of unchanged lines.
+    fn reload<'t>(&mut self, lines: impl Iterator<Item = &'t str>) {
         let mut before = std::mem::take(&mut self.0);
         self.0 = lines
             .map(|line| {
@@ -72,8 +73,8 @@ impl Armed {
             .collect();
     }
 
-    /// Whether the process has to end here.
-    fn passes(&mut self, here: CrashPoint) -> bool {
+    /// Counts one hit of a point and returns whether the process must abort.
+    fn hit(&mut self, here: CrashPoint) -> bool {
         let line = self.0.values_mut().find(|line| matches!(line, Line::Crash { point, .. } if *point == here));
         match line {
             Some(Line::Crash { left: 0, .. }) => true,
@@ -87,7 +88,7 @@ impl Armed {
 }
 
 /// # Panics
-/// If it is not a name, or a name, a colon and a number, or the name of a point to wait at, or that of a mistake.
+/// If the line is not `POINT`, `POINT:COUNT`, `hold POINT`, `keep POINT` or `inject BUG`.
 fn parse(line: &str) -> Line {
     let point = |name: &str| name.parse().unwrap_or_else(|why| panic!("{line}: {why}"));
     if let Some(name) = line.strip_prefix(HOLD) {
@@ -98,7 +99,7 @@ fn parse(line: &str) -> Line {
     }
     if let Some(name) = line.strip_prefix(INJECT) {
         let bug = InjectedBug::ALL.iter().find(|bug| bug.name() == name);
-        return Line::InjectedBug(*bug.unwrap_or_else(|| panic!("{line}: there is no such mistake")));
+        return Line::InjectedBug(*bug.unwrap_or_else(|| panic!("{line}: unknown injected bug")));
     }
     let (name, passes) = line.split_once(':').unwrap_or((line, "0"));
     let left = passes.parse().unwrap_or_else(|_| panic!("{line}: {passes} is not a number"));
@@ -114,28 +115,28 @@ mod tests {
     const REFRESHED: CrashPoint = CrashPoint::At(Place::TxnRefreshed);
 
     #[test]
-    fn a_point_may_be_passed_a_number_of_times_before() {
+    fn crash_point_skips_the_configured_number_of_hits() {
         let mut armed = Armed::default();
         let passes = [true, false].map(|_| {
-            armed.take(["txn.prepared:1", "txn.refreshed:9"].into_iter());
-            armed.passes(PREPARED)
+            armed.reload(["txn.prepared:1", "txn.refreshed:9"].into_iter());
+            armed.hit(PREPARED)
         });
         assert_eq!(passes, [false, true]);
-        assert!(!armed.passes(REFRESHED) && !armed.passes(CrashPoint::At(Place::TxnTimestamped)));
-        // A line that went and came back counts anew.
-        armed.take(std::iter::empty());
-        assert!(!armed.passes(PREPARED));
-        armed.take(["txn.prepared:1"].into_iter());
-        assert!(!armed.passes(PREPARED));
-        armed.take(["txn.prepared"].into_iter());
-        assert!(armed.passes(PREPARED));
+        assert!(!armed.hit(REFRESHED) && !armed.hit(CrashPoint::At(Place::TxnTimestamped)));
+        // Removing a line and adding it again resets its count.
+        armed.reload(std::iter::empty());
+        assert!(!armed.hit(PREPARED));
+        armed.reload(["txn.prepared:1"].into_iter());
+        assert!(!armed.hit(PREPARED));
+        armed.reload(["txn.prepared"].into_iter());
+        assert!(armed.hit(PREPARED));
     }
 
     #[test]
-    fn who_is_to_wait_at_a_point_does_not_end_there() {
+    fn held_point_does_not_abort() {
         let mut armed = Armed::default();
-        armed.take(["hold txn.prepared"].into_iter());
+        armed.reload(["hold txn.prepared"].into_iter());
         assert_eq!(armed.0.values().next(), Some(&Line::Hold(PREPARED)));
-        assert!(!armed.passes(PREPARED));
+        assert!(!armed.hit(PREPARED));
     }
 }

@@ -1,40 +1,41 @@
-//! Mistakes that a test can have the process make.
+//! Bugs that a test can inject into a running process.
 //!
-//! Some guards stand against what no correct caller does, so nothing shows that they work until a caller is wrong. A bug is such a
-//! defect, for as long as a test wants it: with its guard the cluster has to come to no harm, and without the harm has to be found.
+//! Some guards protect against actions that no correct caller takes, so only a faulty caller can exercise them. An
+//! injected bug makes a caller faulty for as long as the test requires. With the guard enabled, the cluster must stay
+//! correct. With the guard disabled, the test must detect the damage.
 
 use std::fmt;
 
-/// Begins a line of [`CRASH_FILE`](super::CRASH_FILE) that names a mistake to make for as long as the line stands.
+/// Prefix of a [`CRASH_FILE`](super::CRASH_FILE) line that enables a bug while the line is present.
 pub const INJECT: &str = "inject ";
 
-/// What the process writes to its standard error, followed by the name of the mistake, each time that it makes one.
-pub const BUG_MESSAGE: &str = "the process makes a mistake as a test has asked: ";
+/// The message written to standard error, followed by the bug's name, each time an injected bug triggers.
+pub const BUG_MESSAGE: &str = "fault injection: triggered bug ";
 
 named! {
-    /// A mistake.
+    /// A bug that a test can inject.
     InjectedBug {
-        /// A coordinator does not say by which map it has routed a write.
+        /// A coordinator omits the route map version from a write.
         NoVersion: "no-version";
-        /// A coordinator says of an earlier attempt of a transaction that its locks are resolved, before it resolves any.
+        /// A coordinator reports the locks of a transaction's earlier attempt as resolved before it resolves any.
         EarlierAttempt: "earlier-attempt";
-        /// A node loses the last route of a map that it is told.
+        /// A node drops the last route from a route map that it receives.
         MapCut: "map-cut";
-        /// The same of a change that divides a route.
+        /// A node drops the last route from a delta that splits a route.
         ChangeCut: "change-cut";
-        /// A leader grants its group what the catalog names, as if the group were new.
+        /// A leader grants its group the ranges listed in the catalog, as if the group were new.
         GrantAgain: "grant-again";
-        /// A replica asks for its log to be purged up to what it has applied, and does not flush.
+        /// A replica requests a log purge up to its applied index without flushing.
         PurgeUnflushed: "purge-unflushed";
-        /// Who drives a move has the copy put into a shard that the target serves from.
+        /// The migrator copies into a shard that the target is already serving.
         ShardInUse: "shard-in-use";
-        /// He has the target serve a range that is still copied.
+        /// The migrator activates a range on the target while it is still being copied.
         ActivateEarly: "activate-early";
-        /// He has the source give up a range that it still serves.
+        /// The migrator releases a range that the source is still serving.
         ReleaseEarly: "release-early";
-        /// He gives the move up in the name of an older course.
+        /// The migrator fails the job using a stale epoch.
         OldEpoch: "old-epoch";
-        /// He closes the import once more, by another sum, when the range is about to change hands.
+        /// The migrator closes the import again, with a different checksum, just before cutover.
         LateChunk: "late-chunk";
     }
 }
@@ -45,7 +46,7 @@ impl fmt::Display for InjectedBug {
     }
 }
 
-/// Whether a test wants the caller to make this mistake now. Never in a release build.
+/// Whether a test has enabled this bug. Always false in release builds.
 #[inline]
 #[cfg_attr(
     not(all(feature = "fault-injection", debug_assertions)),
@@ -54,7 +55,7 @@ impl fmt::Display for InjectedBug {
 pub fn is_injected(bug: InjectedBug) -> bool {
     #[cfg(all(feature = "fault-injection", debug_assertions))]
     if super::armed::is_injected(bug) {
-        super::say(BUG_MESSAGE, bug);
+        super::report(BUG_MESSAGE, bug);
         return true;
     }
     false

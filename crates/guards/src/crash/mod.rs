@@ -1,14 +1,15 @@
-//! Places at which a test can end the process, as SIGKILL would: nothing is flushed, no destructor runs.
+//! Crash points, at which a test can abort the process. As with SIGKILL, nothing is flushed and no destructors run.
 //!
-//! Only in debug builds with the `fault-injection` feature, and only those that are armed: the one that the environment variable [`CRASH_AT`]
-//! names, and those in the file that [`CRASH_FILE`] names, which may change while the process runs. (The crate `fail`
-//! would do, but its points can only be switched on for all dependencies at once, and raft-engine does not build with them.)
+//! Crash points only exist in debug builds with the `fault-injection` feature, and only trigger when armed. A test arms
+//! one point with the [`CRASH_AT`] environment variable, or several with the file named by [`CRASH_FILE`], which may
+//! change at runtime. The `fail` crate is not an option: its fail points can only be enabled for all dependencies
+//! together, and raft-engine does not build with them.
 //!
-//! [`CrashPoint::all`] is the table of all places: the code can crash nowhere else, and the tests in
-//! `txn_crashes.rs`, `replicas.rs` and `move_crashes.rs` in `tests/e2e/tests/e2e` crash at each that is a step of a transaction, of a
-//! replica or of a move. At the others `drover-jepsen` lets requests wait.
+//! [`CrashPoint::all`] lists every crash point. The tests in `txn_crashes.rs`, `replicas.rs` and `move_crashes.rs` in
+//! `tests/e2e/tests/e2e` crash at each step of a transaction, a replica's lifecycle and a move. `drover-jepsen` pauses
+//! requests at the remaining points.
 
-/// An enum whose values have names.
+/// Defines an enum with a string name for each variant.
 macro_rules! named {
     ($(#[doc = $what:literal])+ $list:ident { $($(#[doc = $doc:literal])+ $name:ident: $text:literal;)+ }) => {
         $(#[doc = $what])+
@@ -18,7 +19,7 @@ macro_rules! named {
         }
 
         impl $list {
-            /// All of them.
+            /// All variants.
             pub const ALL: &[$list] = &[$($list::$name),+];
 
             pub(super) const fn name(self) -> &'static str {
@@ -42,51 +43,51 @@ use std::time::Duration;
 pub use injected_bug::{BUG_MESSAGE, INJECT, InjectedBug, is_injected};
 pub use moving::{JobMark, MoveEntry};
 
-/// The environment variable that names the point to crash at, alone or with the number of times that it is passed before:
+/// The environment variable that names the point to crash at, optionally with the number of hits to skip first:
 /// `replica.add.recorded` or `txn.prepared:2`.
 pub const CRASH_AT: &str = "CRASH_AT";
 
-/// The environment variable that names a file with points, one in each line, as in [`CRASH_AT`]. A line may begin with
-/// [`HOLD`]: whoever comes to that point waits there for as long as the line stands.
+/// The environment variable that names a file with one point per line, in the format of [`CRASH_AT`]. If a line starts
+/// with [`HOLD`], callers that reach the point pause while the line is present.
 pub const CRASH_FILE: &str = "CRASH_FILE";
 
-/// Begins a line of [`CRASH_FILE`] that names a point to wait at.
+/// Prefix of a [`CRASH_FILE`] line that pauses callers at a point.
 pub const HOLD: &str = "hold ";
 
-/// Begins a line of [`CRASH_FILE`] that names a point where whoever waits already goes on waiting, while all others pass.
+/// Prefix of a [`CRASH_FILE`] line that keeps paused callers waiting at a point but lets new ones pass.
 pub const KEEP: &str = "keep ";
 
-/// What the process writes to its standard error, followed by the name of the point, when it begins to wait at one.
-pub const HOLD_MESSAGE: &str = "the process waits here as a test has asked: ";
+/// The message written to standard error, followed by the point's name, when a caller pauses.
+pub const HOLD_MESSAGE: &str = "fault injection: paused at ";
 
-/// What the process writes to its standard error, followed by the name of the point, before it ends.
-pub const CRASH_MESSAGE: &str = "the process ends here as a test has asked: ";
+/// The message written to standard error, followed by the point's name, before the process aborts.
+pub const CRASH_MESSAGE: &str = "fault injection: aborting at ";
 
-/// A log entry by which a transaction makes a step.
+/// A log entry that advances a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum TxnEntry {
-    /// All of a transaction of one group.
+    /// Commits a single-group transaction in one step.
     Commit,
-    /// Locks where the primary is.
+    /// Acquires the locks in the primary's group.
     PreparePrimary,
-    /// Locks elsewhere.
+    /// Acquires the locks in a secondary group.
     PrepareSecondary,
-    /// The commit point of a transaction of several groups.
+    /// The commit point of a multi-group transaction.
     Decide,
-    /// Makes the locks elsewhere versions.
+    /// Converts a secondary group's locks into versions.
     ResolveCommitted,
-    /// Removes locks of what was rolled back.
+    /// Removes the locks of a rolled-back transaction.
     ResolveRolledBack,
-    /// Records, where the primary is, that it is rolled back.
+    /// Records the rollback in the primary's group.
     Rollback,
     /// Keeps the lock on the primary alive.
     Heartbeat,
-    /// Notes, where the primary is, that no lock is left.
+    /// Records in the primary's group that all locks are resolved.
     Finish,
 }
 
 impl TxnEntry {
-    /// All of them.
+    /// All variants.
     pub const ALL: [TxnEntry; 9] = [
         TxnEntry::Commit,
         TxnEntry::PreparePrimary,
@@ -114,23 +115,23 @@ impl TxnEntry {
     }
 }
 
-/// How far an entry has come.
+/// A stage in the processing of a log entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Moment {
-    /// Its coordinator is about to send it.
+    /// The coordinator is about to send the entry.
     Unsent,
-    /// The leader of the group has a timestamp for it, and has not handed it to Raft.
+    /// The group's leader has a timestamp for the entry but has not proposed it.
     Unproposed,
-    /// A majority has it in the log; the leader has not applied it.
+    /// A majority has logged the entry, but the leader has not applied it.
     Committed,
-    /// The leader has applied it and told nobody.
+    /// The leader has applied the entry but has not responded.
     Applied,
-    /// Its coordinator has the answer and has told nobody.
+    /// The coordinator has received the response but has not passed it on.
     Answered,
 }
 
 impl Moment {
-    /// All of them, in their order.
+    /// All stages, in order.
     pub const ALL: [Moment; 5] =
         [Moment::Unsent, Moment::Unproposed, Moment::Committed, Moment::Applied, Moment::Answered];
 
@@ -144,87 +145,87 @@ impl Moment {
         }
     }
 
-    /// Whether it happens on the coordinator of the transaction, otherwise on the leader of the group.
+    /// Whether this stage runs on the transaction's coordinator rather than on the group's leader.
     pub const fn is_on_the_coordinator(self) -> bool {
         matches!(self, Moment::Unsent | Moment::Answered)
     }
 }
 
 named! {
-    /// A place to crash at, apart from those before and after the entries of transactions and moves.
+    /// A standalone crash point, not tied to a log entry of a transaction or move.
     Place {
-        /// A replica is to be added, and what lay in its place is gone.
+        /// The node is adding a replica and has deleted any leftover data.
         ReplicaAddCleared: "replica.add.cleared";
-        /// It is noted on disk that the replica is there.
+        /// The node has recorded the new replica on disk.
         ReplicaAddRecorded: "replica.add.recorded";
         /// The replica is open.
         ReplicaAddOpened: "replica.add.opened";
-        /// It is noted on disk that the replica is to go.
+        /// The node has recorded the replica's pending removal on disk.
         ReplicaRemoveRecorded: "replica.remove.recorded";
-        /// The replica's data is gone.
+        /// The replica's data is deleted.
         ReplicaRemoveCleared: "replica.remove.cleared";
-        /// The replica's log is gone, its state machine is not.
+        /// The replica's log is deleted, but its state machine is not.
         ReplicaClearStore: "replica.clear.store";
-        /// All locks of a transaction stand.
+        /// A transaction holds all of its locks.
         TxnPrepared: "txn.prepared";
         /// The transaction has its commit timestamp.
         TxnTimestamped: "txn.timestamped";
-        /// What it has read was found unchanged.
+        /// The transaction has validated its reads.
         TxnRefreshed: "txn.refreshed";
-        /// A coordinator knows by its map which group to ask, and has not asked it.
+        /// A coordinator has routed a request but has not sent it.
         RequestRouted: "request.routed";
-        /// The leader has timestamps for some writes, and has not handed them to Raft.
+        /// The leader has timestamps for some writes but has not proposed them.
         WriteTimestamped: "write.timestamped";
-        /// The leader may serve a read, and has not looked at the store.
+        /// The leader has admitted a read but has not read the store.
         ReadAdmitted: "read.admitted";
-        /// The oracle has proved that it leads, and has not issued what it was asked for.
+        /// The oracle has confirmed its leadership but has not issued the requested timestamps.
         OracleProven: "oracle.proven";
-        /// The oracle knows up to where it wants to issue timestamps, and has not asked its group to remember that.
+        /// The oracle has chosen a new timestamp ceiling but has not proposed it.
         OracleCeiling: "oracle.ceiling";
-        /// The node hears of newer routes than it knows. While a test wants it to wait here, it hears of none, and goes on with
-        /// those that it has.
+        /// The node receives a route update. While paused here, it receives no further updates and keeps using its
+        /// current routes.
         RoutesHeard: "routes.heard";
-        /// The same of where nodes and replicas are.
+        /// The node receives a topology update. While paused here, it keeps using its current topology.
         TopologyHeard: "topology.heard";
-        /// A leader has seen that the members of its group are not those that are wanted, and has not asked the catalog.
+        /// A leader has found that its group's membership differs from the desired one but has not queried the catalog.
         MembersDiffer: "members.differ";
-        /// Raft has another leader, and this replica has not ended its own leadership.
+        /// Raft has a new leader, but this replica has not ended its own leadership.
         LeadershipLost: "leadership.lost";
-        /// The leader has proved that it leads, and has not looked for writes that a read has to wait for.
+        /// The leader has confirmed its leadership but has not checked for pending writes that the read must wait for.
         ReadProven: "read.proven";
-        /// A scan has passed the gates, and has not looked at a row.
+        /// A scan has passed the gates but has not read a row.
         ScanAdmitted: "scan.admitted";
-        /// Entries are committed, and not applied.
+        /// Entries are committed but not applied.
         ApplyBegun: "apply.begun";
-        /// Entries that change what readers judge by are written to the store, and readers have not been told.
+        /// Apply has written entries that affect read validation but has not published the new state to readers.
         ApplyWritten: "apply.written";
-        /// It is time for a replica to flush its store.
+        /// A replica is about to flush its store.
         StoreFlush: "store.flush";
-        /// It is time for a replica to remove what was deleted.
+        /// A replica is about to sweep deleted keys.
         StoreSweep: "store.sweep";
-        /// The writer of the log has taken requests for a batch, and has not made it.
+        /// The log writer has dequeued requests but has not built the batch.
         LogTaken: "log.taken";
-        /// A batch of the log is durable, and nobody has been told.
+        /// A log batch is durable but not acknowledged.
         LogWritten: "log.written";
-        /// The same of a vote.
+        /// A vote is durable but not acknowledged.
         LogVoted: "log.voted";
-        /// The same of the removal of a log's end.
+        /// A log truncation is durable but not acknowledged.
         LogTruncated: "log.truncated";
-        /// The files of a snapshot have come and were found intact, and it is not installed.
+        /// A snapshot's files are received and verified but not installed.
         SnapshotReceived: "snapshot.received";
     }
 }
 
-/// A place in the code at which a test can end the process.
+/// A point in the code at which a test can abort the process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum CrashPoint {
-    /// A single one.
+    /// A standalone point.
     At(Place),
-    /// Before or after an entry of a transaction.
+    /// A stage of a transaction's log entry.
     Txn(TxnEntry, Moment),
-    /// Before or after an entry of a move in the log of its source or of its target.
+    /// A stage of a move's log entry in the source or target group.
     Move(MoveEntry, Moment),
-    /// Before or after an entry of a move in the catalog.
+    /// A stage of a move's log entry in the catalog.
     Job(JobMark, Moment),
 }
 
@@ -241,7 +242,7 @@ impl From<Place> for Option<CrashPoint> {
 }
 
 impl CrashPoint {
-    /// All of them.
+    /// Returns all crash points.
     pub fn all() -> impl Iterator<Item = CrashPoint> {
         let moments = || Moment::ALL.into_iter();
         let txns = TxnEntry::ALL.into_iter();
@@ -269,13 +270,11 @@ impl FromStr for CrashPoint {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        CrashPoint::all()
-            .find(|point| point.to_string() == text)
-            .ok_or_else(|| format!("there is no crash point {text}"))
+        CrashPoint::all().find(|point| point.to_string() == text).ok_or_else(|| format!("unknown crash point {text}"))
     }
 }
 
-/// Ends the process here if a test has armed `point`.
+/// Aborts the process if a test has armed `point`.
 #[inline]
 #[cfg_attr(
     not(all(feature = "fault-injection", debug_assertions)),
@@ -286,37 +285,38 @@ pub fn crash_point(point: impl Into<CrashPoint>) {
     if let point = point.into()
         && armed::is_due(point)
     {
-        // Whoever else comes to a point in that moment waits for the end and says nothing.
-        static END: std::sync::Once = std::sync::Once::new();
-        END.call_once(|| {
-            say(CRASH_MESSAGE, point);
+        // Other threads that hit a point concurrently block here silently until the process aborts.
+        static ABORT: std::sync::Once = std::sync::Once::new();
+        ABORT.call_once(|| {
+            report(CRASH_MESSAGE, point);
             std::process::abort();
         });
     }
 }
 
-/// Tells a test that the process came somewhere; without a reader there is nothing to tell. In one piece, so that nothing comes in between.
-fn say(words: &str, name: impl fmt::Display) {
-    let _ = std::io::Write::write_all(&mut std::io::stderr(), format!("{words}{name}\n").as_bytes());
+/// Reports an event to the test on standard error. Uses a single write so that output does not interleave, and ignores
+/// errors because there may be no reader.
+fn report(prefix: &str, name: impl fmt::Display) {
+    let _ = std::io::Write::write_all(&mut std::io::stderr(), format!("{prefix}{name}\n").as_bytes());
 }
 
-/// Somebody has come to `point`: ends the process if a test has armed it. If one wants him to wait, says so, and returns the pauses
-/// that he has to make, which come to an end when he is let go.
+/// Aborts the process if a test has armed `point`. If a test holds the point, reports that and returns the durations
+/// for the caller to sleep. The iterator ends when the test releases the point.
 #[inline]
 pub fn pauses_at(point: CrashPoint) -> Option<impl Iterator<Item = Duration> + Send> {
-    /// Between the first two looks at whether a test lets go on who waits; then twice as long each time.
-    const FIRST: Duration = Duration::from_millis(2);
-    /// Thousands may wait at one point.
-    const LAST: Duration = Duration::from_millis(512);
+    /// Initial interval between polls for release. It doubles after each poll.
+    const INITIAL_POLL: Duration = Duration::from_millis(2);
+    /// Maximum poll interval. It is long because thousands of callers may wait at one point.
+    const MAX_POLL: Duration = Duration::from_millis(512);
     crash_point(point);
     is_held_at(point).then(|| {
-        say(HOLD_MESSAGE, point);
-        let pauses = std::iter::successors(Some(FIRST), |pause| Some((*pause * 2).min(LAST)));
+        report(HOLD_MESSAGE, point);
+        let pauses = std::iter::successors(Some(INITIAL_POLL), |pause| Some((*pause * 2).min(MAX_POLL)));
         pauses.take_while(move |_| is_kept_at(point))
     })
 }
 
-/// Whether a test wants whoever comes to `point` to wait there.
+/// Whether callers that reach `point` must pause.
 #[inline]
 #[cfg_attr(
     not(all(feature = "fault-injection", debug_assertions)),
@@ -329,7 +329,7 @@ pub fn is_held_at(point: CrashPoint) -> bool {
     return false;
 }
 
-/// Whether a test wants whoever waits at `point` already to go on waiting.
+/// Whether callers already paused at `point` must keep waiting.
 #[inline]
 #[cfg_attr(
     not(all(feature = "fault-injection", debug_assertions)),
@@ -342,7 +342,7 @@ fn is_kept_at(point: CrashPoint) -> bool {
     return false;
 }
 
-/// Whether a test may have armed any point: to find out whether one is reached may take work.
+/// Whether a test may have armed any point. If not, callers can skip the work of determining which point they are at.
 #[inline]
 pub fn crashes_are_possible() -> bool {
     #[cfg(all(feature = "fault-injection", debug_assertions))]
@@ -358,7 +358,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn points_are_found_by_names_of_their_own() {
+    fn crash_point_names_are_unique_and_round_trip() {
         let names: BTreeSet<String> = CrashPoint::all().map(|point| point.to_string()).collect();
         assert_eq!(names.len(), CrashPoint::all().count());
         for point in CrashPoint::all() {
@@ -372,37 +372,37 @@ mod tests {
 
     #[test]
     #[cfg(all(feature = "fault-injection", debug_assertions))]
-    fn of_all_who_come_to_a_point_at_once_one_ends_the_process() {
+    fn only_one_thread_reports_a_concurrent_crash() {
         if std::env::var_os(CRASH_AT).is_some() {
-            let together = std::sync::Barrier::new(16);
+            let barrier = std::sync::Barrier::new(16);
             std::thread::scope(|scope| {
                 for _ in 0..16 {
                     scope.spawn(|| {
-                        together.wait();
+                        barrier.wait();
                         crash_point(Place::TxnPrepared);
                     });
                 }
             });
-            panic!("nobody ended the process");
+            panic!("no thread aborted the process");
         }
         for _ in 0..20 {
             let output = drover_subprocess::this_test().env(CRASH_AT, "txn.prepared").output().unwrap();
-            let said = String::from_utf8(output.stderr).unwrap();
-            assert_eq!(said, format!("{CRASH_MESSAGE}txn.prepared\n"), "{}", output.status);
+            let stderr = String::from_utf8(output.stderr).unwrap();
+            assert_eq!(stderr, format!("{CRASH_MESSAGE}txn.prepared\n"), "{}", output.status);
         }
     }
 
-    /// The text of all sources of the workspace but this file.
+    /// Concatenates the sources of all crates, except test directories, this file and `armed.rs`.
     fn sources() -> String {
-        // As cargo says when it runs the tests: what was said to the compiler may be a checkout that is gone.
+        // Read the variable at runtime, because its compile-time value may refer to a deleted checkout.
         let here = std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo runs the tests");
-        let mut folders = vec![std::path::Path::new(&here).join("..")];
+        let mut dirs = vec![std::path::Path::new(&here).join("..")];
         let mut text = String::new();
-        while let Some(folder) = folders.pop() {
-            for entry in std::fs::read_dir(folder).unwrap() {
+        while let Some(dir) = dirs.pop() {
+            for entry in std::fs::read_dir(dir).unwrap() {
                 let path = entry.unwrap().path();
                 match path.extension().and_then(|extension| extension.to_str()) {
-                    _ if path.is_dir() && !path.ends_with("tests") => folders.push(path),
+                    _ if path.is_dir() && !path.ends_with("tests") => dirs.push(path),
                     Some("rs") if !path.ends_with("guards/src/crash/mod.rs") && !path.ends_with("crash/armed.rs") => {
                         text.push_str(&std::fs::read_to_string(path).unwrap());
                     }
@@ -414,7 +414,7 @@ mod tests {
     }
 
     #[test]
-    fn the_code_comes_to_every_point_of_the_table_and_to_no_other() {
+    fn call_sites_match_the_list_of_crash_points() {
         let text = sources();
         for place in Place::ALL {
             let calls =
@@ -424,9 +424,9 @@ mod tests {
         for bug in InjectedBug::ALL {
             assert_eq!(text.matches(&format!("is_injected(InjectedBug::{bug:?})")).count(), 1, "{bug:?}");
         }
-        // The other calls are those of `TxnCrash` and `MoveCrash`, which take every entry and moment.
-        let of_places = text.matches("crash_point(Place::").count();
-        assert_eq!(text.matches("crash_point(").count(), of_places + 2);
+        // The other two calls are in `TxnCrash` and `MoveCrash`, which cover every entry and stage.
+        let place_calls = text.matches("crash_point(Place::").count();
+        assert_eq!(text.matches("crash_point(").count(), place_calls + 2);
         for moment in Moment::ALL {
             assert!(text.contains(&format!("Moment::{moment:?})")), "{moment:?}");
         }

@@ -1,71 +1,71 @@
-//! The steps of a move at which a test can end the process.
+//! The steps of a move at which a test can abort the process.
 
 named! {
-    /// A log entry by which a move makes a step, in its source or in its target.
+    /// A log entry that advances a move in its source or target group.
     MoveEntry {
-        /// Target: a shard for the copy.
+        /// The target creates a shard for the copy.
         PrepareImport: "prepare_import";
-        /// Source: what is written is listed from here on.
+        /// The source starts tracking writes.
         Arm: "arm";
-        /// Target: the first rows.
+        /// The target imports the first chunk.
         FirstChunk: "first_chunk";
-        /// Target: further rows of those that were there.
+        /// The target imports a later chunk of the initial copy.
         LaterChunk: "later_chunk";
-        /// Target: rows that were written meanwhile, while the source takes writes.
+        /// The target imports tracked writes while the source still accepts writes.
         ListedChunk: "listed_chunk";
-        /// Target: the rest; closes the import.
+        /// The target imports the remaining rows and closes the import.
         LastChunk: "last_chunk";
-        /// Source: new writes are refused.
+        /// The source starts rejecting new writes.
         FenceWrites: "fence_writes";
-        /// Source: all writes are refused.
+        /// The source starts rejecting all writes.
         Seal: "seal";
-        /// Source: reads are refused.
+        /// The source starts rejecting reads.
         FenceReads: "fence_reads";
-        /// Either: what an older course has closed is open again.
+        /// Either group lifts the fence or reopens the import of an older epoch.
         Clear: "clear";
-        /// Target: it owns the range.
+        /// The target takes ownership of the range.
         Activate: "activate";
-        /// Source: it gives the range up, and what it held of it.
+        /// The source releases the range and deletes its data.
         Release: "release";
-        /// Either: the job is called off; the target drops its copy.
+        /// Either group retires an abandoned job. The target drops its copy.
         Retire: "retire";
     }
 }
 
 named! {
-    /// A log entry of the catalog that takes note of how far a move is.
+    /// A catalog log entry that records a move's progress.
     JobMark {
         /// The copy begins.
         Begin: "begin";
-        /// The source's sum is known.
+        /// The source's checksum is known.
         Scanned: "scanned";
-        /// The range becomes a route of its own.
+        /// The range becomes a separate route.
         Carve: "carve";
-        /// Writes are held back.
+        /// Writes are fenced.
         Fence: "fence";
-        /// Nothing changes any more.
+        /// The range is sealed and can no longer change.
         Sealed: "sealed";
-        /// The range is about to change hands.
+        /// The cutover is about to happen.
         CutOver: "cut_over";
-        /// The catalog names the target.
+        /// The catalog assigns the range to the target.
         HandOver: "hand_over";
-        /// The target serves.
+        /// The target serves the range.
         Activated: "activated";
-        /// The job goes to the history.
+        /// The job moves to the history.
         Finish: "finish";
-        /// Writes are held back no longer.
+        /// The write fence is lifted.
         Unfence: "unfence";
-        /// The copy differs: everything once more.
+        /// The copy differs from the source, so the job restarts it.
         StartOver: "start_over";
-        /// It does not work for now.
+        /// The job fails but can be retried.
         Fail: "fail";
-        /// People want another attempt.
+        /// The operator requests a retry.
         Retry: "retry";
-        /// The job is called off.
+        /// The job is abandoned.
         Abandon: "abandon";
-        /// It was called off, and other jobs may have its range.
+        /// The abandoned job frees its range for other jobs.
         Freed: "freed";
-        /// The job that was called off goes to the history.
+        /// The abandoned job moves to the history.
         Abandoned: "abandoned";
     }
 }
