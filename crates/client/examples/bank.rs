@@ -1,4 +1,4 @@
-//! Moves money between accounts from ten tasks at once; the total never changes.
+//! Transfers money between accounts from ten concurrent tasks. The total never changes.
 //! `cargo run -p drover-client --example bank -- 127.0.0.1:7400`
 
 use std::time::Duration;
@@ -9,7 +9,7 @@ use drover_client::{Client, Error, Interval, Transaction};
 const ACCOUNTS: u64 = 20;
 const EACH: u64 = 100;
 
-/// Accounts lie all over the key space, so most transfers concern several groups.
+/// Accounts are spread over the key space, so most transfers span several groups.
 fn account(n: u64) -> String {
     format!("{:02x}/account", n * 256 / ACCOUNTS)
 }
@@ -19,7 +19,7 @@ async fn balance(txn: &Transaction, n: u64) -> Result<u64, Error> {
     Ok(value.and_then(|value| std::str::from_utf8(&value).ok()?.parse().ok()).unwrap_or(0))
 }
 
-/// Moves `amount` if it is there; whether it was.
+/// Transfers `amount` if the balance covers it, and returns whether it did.
 async fn transfer(client: &Client, from: u64, to: u64, amount: u64) -> Result<bool, Error> {
     client
         .transaction(|txn| async move {
@@ -67,11 +67,11 @@ async fn main() -> anyhow::Result<()> {
         total += text.parse::<u64>().with_context(|| format!("{key:?}"))?;
     }
     show(&format!("{moved} transfers, total {total}"));
-    ensure!(total == ACCOUNTS * EACH, "money was made or lost");
+    ensure!(total == ACCOUNTS * EACH, "the total balance changed");
     Ok(())
 }
 
-#[allow(clippy::print_stdout)] // An example talks to people.
+#[allow(clippy::print_stdout)] // Examples print their results.
 fn show(text: &str) {
     println!("{text}");
 }

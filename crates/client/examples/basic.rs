@@ -19,19 +19,21 @@ async fn main() -> anyhow::Result<()> {
     client.delete("greeting").await?;
     show(&format!("after the delete: {:?}", client.get("greeting").await?));
 
-    // A write whose outcome stays unknown can be settled under a name of the caller's choice.
-    let name = client.new_idempotency();
+    // Supply an idempotency key to be able to settle a write whose outcome is unknown.
+    let idempotency = client.new_idempotency();
     let kind = drover_client::WriteKind::Put { key: "order".into(), value: "1 kg".into(), ttl_ms: None };
-    let options = drover_client::WriteOptions { idempotency: Some(name.clone()), ..Default::default() };
+    let options = drover_client::WriteOptions { idempotency: Some(idempotency.clone()), ..Default::default() };
     match client.write(kind, options).await {
-        Ok(answer) => show(&format!("written: {answer:?}")),
-        Err(error) if error.is_unknown() => show(&format!("settled: {:?}", client.settle("order", &name).await?)),
+        Ok(response) => show(&format!("written: {response:?}")),
+        Err(error) if error.is_unknown() => {
+            show(&format!("settled: {:?}", client.settle("order", &idempotency).await?))
+        }
         Err(error) => return Err(error.into()),
     }
     Ok(())
 }
 
-#[allow(clippy::print_stdout)] // An example talks to people.
+#[allow(clippy::print_stdout)] // Examples print their results.
 fn show(text: &str) {
     println!("{text}");
 }

@@ -1,4 +1,4 @@
-//! Counts to 1,000 from ten tasks at once. `cargo run -p drover-client --example cas_counter -- 127.0.0.1:7400`
+//! Counts to 1,000 from ten concurrent tasks. `cargo run -p drover-client --example cas_counter -- 127.0.0.1:7400`
 
 use anyhow::Context;
 use drover_client::{Client, CompareAndSet, Expectation, Update};
@@ -12,11 +12,11 @@ async fn increment(client: &Client) -> anyhow::Result<()> {
             None => (Expectation::Absent, 0),
             Some(version) => {
                 let text = std::str::from_utf8(&version.value).context("the counter is not text")?;
-                (Expectation::Version(version.commit_ts), text.parse::<u64>().context("the counter is no number")?)
+                (Expectation::Version(version.commit_ts), text.parse::<u64>().context("the counter is not a number")?)
             }
         };
         let update = Update::Put { value: (count + 1).to_string().into(), ttl_ms: None };
-        // A failed comparison means that another task was faster: look again.
+        // A failed comparison means that another task wrote first, so read again.
         if let CompareAndSet::Written { .. } = client.compare_and_set(KEY, expect, update).await? {
             return Ok(());
         }
@@ -47,7 +47,7 @@ async fn main() -> anyhow::Result<()> {
     Ok(())
 }
 
-#[allow(clippy::print_stdout)] // An example talks to people.
+#[allow(clippy::print_stdout)] // Examples print their results.
 fn show(text: &str) {
     println!("{text}");
 }

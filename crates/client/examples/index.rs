@@ -1,11 +1,11 @@
-//! Keeps an index of users by city beside the users, and the two always agree.
+//! Maintains a secondary index of users by city that is always consistent with the user rows.
 //! `cargo run -p drover-client --example index -- 127.0.0.1:7400`
 
 use anyhow::ensure;
 use bytes::Bytes;
 use drover_client::{Client, End, Error, Interval};
 
-/// Moves a user to a city: the row, its entry in the index, and the entry that is no longer right.
+/// Moves a user to a city: updates the row, adds the new index entry and deletes the old one.
 async fn move_to(client: &Client, user: &str, city: &str) -> Result<(), Error> {
     client
         .transaction(|txn| async move {
@@ -24,7 +24,7 @@ fn entry(city: &[u8], user: &str) -> Bytes {
     [b"by-city/", city, b"/", user.as_bytes()].concat().into()
 }
 
-/// The users of a city, from the index alone.
+/// Lists a city's users, reading only the index.
 async fn users_in(client: &Client, city: &str) -> anyhow::Result<Vec<String>> {
     let prefix = format!("by-city/{city}/");
     // "0" follows "/".
@@ -43,11 +43,11 @@ async fn main() -> anyhow::Result<()> {
     }
     let boston = users_in(&client, "boston").await?;
     show(&format!("boston: {boston:?}, london: {:?}", users_in(&client, "london").await?));
-    ensure!(boston == ["ada", "grace"], "the index is not what the users say");
+    ensure!(boston == ["ada", "grace"], "the index does not match the user rows");
     Ok(())
 }
 
-#[allow(clippy::print_stdout)] // An example talks to people.
+#[allow(clippy::print_stdout)] // Examples print their results.
 fn show(text: &str) {
     println!("{text}");
 }

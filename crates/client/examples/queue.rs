@@ -1,4 +1,4 @@
-//! A queue: two tasks put jobs in, three take them out, and each job is taken exactly once.
+//! A queue with two producers and three consumers. Each job is consumed exactly once.
 //! `cargo run -p drover-client --example queue -- 127.0.0.1:7400`
 
 use std::time::Duration;
@@ -62,7 +62,7 @@ async fn main() -> anyhow::Result<()> {
     Ok(())
 }
 
-#[allow(clippy::print_stdout)] // An example talks to people.
+#[allow(clippy::print_stdout)] // Examples print their results.
 fn show(text: &str) {
     println!("{text}");
 }

@@ -11,18 +11,18 @@ async fn main() -> anyhow::Result<()> {
         client.put(format!("city/{city}"), city.len().to_string()).await?;
     }
 
-    // '0' is the character after '/': everything that starts with "city/".
+    // '0' follows '/', so this covers every key that starts with "city/".
     let cities = Interval::new("city/", End::Key("city0".into()))?;
     show(&format!("{} cities", client.count(cities.clone(), None).await?));
 
-    // One page after the other, all of one snapshot.
+    // Scan page by page. All pages read the same snapshot.
     let mut pages = client.scan(ScanQuery::new(cities.clone()).page(2, 0));
     while let Some(page) = pages.next_page().await? {
         let keys: Vec<_> = page.entries.iter().map(|row| String::from_utf8_lossy(&row.key)).collect();
         show(&format!("page as of {}: {keys:?}", page.read_ts));
     }
 
-    // Row by row, from the end.
+    // Stream rows in reverse order.
     let rows = client.scan(ScanQuery::new(cities.clone()).reverse().limit(3)).into_stream();
     let last: Vec<_> = rows.try_collect().await?;
     show(&format!(
@@ -35,7 +35,7 @@ async fn main() -> anyhow::Result<()> {
     Ok(())
 }
 
-#[allow(clippy::print_stdout)] // An example talks to people.
+#[allow(clippy::print_stdout)] // Examples print their results.
 fn show(text: &str) {
     println!("{text}");
 }

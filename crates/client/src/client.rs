@@ -12,15 +12,15 @@ use drover_wire::proto::v1::session_call::Call;
 use drover_wire::proto::v1::settle_response::Verdict;
 use tokio::time::Instant;
 
-use crate::drive::{Attempted, Inner, malformed};
-use crate::node::{Meant, Node, normalize};
+use crate::drive::{Inner, PendingCall, malformed};
+use crate::node::{ClusterPin, Node, normalize};
 use crate::range_delete::{self, RangeProgress};
 use crate::request::{read_options, write_call};
 use crate::topology::Topology;
 use crate::{Class, ClientBuilder, Scan, ScanQuery, refresh};
 
-/// No call waits longer, whatever its caller allows: the servers remember what became of a write for as long as it may be sent.
-const LONGEST_DEADLINE: Duration = Duration::from_secs(86_400);
+/// Upper bound on any deadline. Servers must keep a write's outcome for as long as the client may resend it.
+const MAX_DEADLINE: Duration = Duration::from_secs(86_400);
 
 /// A connection to a cluster. Cheap to clone; clones share connections. Must be used inside a tokio runtime.
 ///
@@ -31,65 +31,65 @@ pub struct Client {
     deadline: Duration,
 }
 
-/// What a compare-and-set came to. Both are answers, not errors.
+/// The result of a compare-and-set. A failed comparison is not an error.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CompareAndSet {
     /// The expectation held and the update was written.
     Written { commit_ts: Timestamp },
-    /// The expectation did not hold; `current` is what it met (the timestamps without the value if the answer to an
-    /// earlier attempt was lost). Nothing was written.
+    /// The expectation did not hold and nothing was written. `current` is the version found. It has the timestamps but
+    /// no value if the response to an earlier attempt was lost.
     Failed { current: Option<Versioned> },
 }
 
-/// The answer to [`Client::write`].
+/// The result of [`Client::write`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WriteAnswer {
     /// A put or a delete was written.
     Written { commit_ts: Timestamp },
-    /// What a compare-and-set came to.
+    /// The result of a compare-and-set.
     Compared(CompareAndSet),
     /// One batch of a range delete; `cursor` continues it.
     RangeDeleted { deleted: u64, cursor: Option<Bytes>, commit_ts: Option<Timestamp> },
-    /// A settle.
+    /// The result of a settle request.
     Settled(Settled),
 }
 
-/// What became of an operation whose outcome was unknown.
+/// The final outcome of an operation whose outcome was unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Settled {
-    /// It applied at `commit_ts`.
+    /// The operation applied at `commit_ts`.
     Applied { commit_ts: Timestamp },
-    /// It was a compare-and-set and its expectation did not hold. Nothing was written.
+    /// The operation was a compare-and-set whose expectation did not hold. Nothing was written.
     CompareFailed,
-    /// It did not apply and never will.
+    /// The operation did not apply and never will.
     Never,
 }
 
-/// The answer to [`Client::batch_get`].
+/// The result of [`Client::batch_get`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BatchGot {
-    /// One item for each key, in their order.
+    /// One entry per key, in request order.
     pub versions: Vec<Option<Versioned>>,
-    /// The snapshot they were read at.
+    /// The snapshot timestamp of the read.
     pub read_ts: Timestamp,
 }
 
-/// What [`Client::write`] can be told besides the write.
+/// Options for [`Client::write`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct WriteOptions {
-    /// The name of the intention, from [`Client::new_idempotency`], if the caller wants to settle it or to repeat it in
-    /// another call. Without it the client makes one if it may have to retry.
+    /// An idempotency key from [`Client::new_idempotency`]. Set it to settle the write or repeat it in a later call. If
+    /// unset, the client generates a key when it may need to retry.
     pub idempotency: Option<Idempotency>,
-    /// Continues a range delete. To settle a batch that was sent with a cursor: that one.
+    /// The cursor that continues a range delete. To settle a batch, pass the cursor that the batch was sent with.
     pub cursor: Bytes,
 }
 
-/// Takes the one kind of answer that fits a call.
-macro_rules! expect_answer {
-    ($answer:expr, $variant:ident) => {
-        match $answer {
-            Answer::$variant(answer) => Ok(answer),
-            _ => Err(malformed(Class::Read, concat!("an answer to something else than ", stringify!($variant)))),
+/// Unwraps the response variant that matches the call, or returns an error.
+macro_rules! expect_response {
+    ($response:expr, $variant:ident) => {
+        match $response {
+            Answer::$variant(response) => Ok(response),
+            _ => Err(malformed(Class::Read, concat!("an unexpected response to ", stringify!($variant)))),
         }
     };
 }
@@ -99,55 +99,55 @@ fn optional_ts(raw: u64) -> Option<Timestamp> {
 }
 
 impl Client {
-    /// Connects with default settings. `endpoints` as in [`ClientBuilder::endpoints`].
+    /// Connects with default settings. See [`ClientBuilder::endpoints`] for the address format.
     ///
     /// # Errors
-    /// As [`ClientBuilder::connect`].
+    /// See [`ClientBuilder::connect`].
     pub async fn connect<I: IntoIterator<Item = S>, S: Into<String>>(endpoints: I) -> Result<Client, Error> {
         Self::builder().endpoints(endpoints).connect().await
     }
 
-    /// Settings, then [`ClientBuilder::connect`].
+    /// Returns a builder with default settings. Finish it with [`ClientBuilder::connect`].
     pub fn builder() -> ClientBuilder {
         ClientBuilder::default()
     }
 
     pub(crate) async fn start(settings: ClientBuilder) -> Result<Client, Error> {
         let mut nodes: Vec<Arc<Node>> = Vec::with_capacity(settings.endpoints.len());
-        let meant = Meant::default();
+        let cluster_pin = ClusterPin::default();
         for address in &settings.endpoints {
             if !nodes.iter().any(|node| node.address() == normalize(address)) {
-                nodes.push(Node::new(address, None, settings.connect_timeout, &meant)?);
+                nodes.push(Node::new(address, None, settings.connect_timeout, &cluster_pin)?);
             }
         }
         if nodes.is_empty() {
-            return Err(Error::definite(Reason::InvalidArgument, "no endpoint is given; name at least one node"));
+            return Err(Error::definite(Reason::InvalidArgument, "no endpoint was given; specify at least one node"));
         }
-        let learned = refresh::learn_at_once(&nodes, &settings, &meant);
+        let learned = refresh::initial_topology(&nodes, &settings, &cluster_pin);
         let (topology, complete) = tokio::time::timeout(settings.connect_timeout, learned).await.map_err(|_| {
-            Error::definite(Reason::Unavailable, "no endpoint answered in time; nothing was sent or changed")
+            Error::definite(Reason::Unavailable, "no endpoint responded in time; nothing was sent or changed")
         })??;
-        let client = Self::over(settings, topology, meant);
+        let client = Self::with_topology(settings, topology, cluster_pin);
         if !complete {
             client.inner.refresh.notify_one();
         }
         Ok(client)
     }
 
-    fn over(settings: ClientBuilder, topology: Topology, meant: Meant) -> Client {
-        let deadline = settings.deadline.min(LONGEST_DEADLINE);
-        let inner = Arc::new(Inner::new(settings, topology, meant));
-        tokio::spawn(refresh::keep_learning(Arc::downgrade(&inner), inner.refresh.clone()));
+    fn with_topology(settings: ClientBuilder, topology: Topology, cluster_pin: ClusterPin) -> Client {
+        let deadline = settings.deadline.min(MAX_DEADLINE);
+        let inner = Arc::new(Inner::new(settings, topology, cluster_pin));
+        tokio::spawn(refresh::refresh_loop(Arc::downgrade(&inner), inner.refresh.clone()));
         Client { inner, deadline }
     }
 
-    /// This client with another deadline for each call, at most a day. Connections are shared.
+    /// Returns a client with a different per-call deadline, up to one day. Both clients share their connections.
     #[must_use]
     pub fn with_deadline(&self, deadline: Duration) -> Client {
-        Client { inner: self.inner.clone(), deadline: deadline.min(LONGEST_DEADLINE) }
+        Client { inner: self.inner.clone(), deadline: deadline.min(MAX_DEADLINE) }
     }
 
-    /// How long a call waits in all.
+    /// The total time allowed for a call, including retries.
     pub fn deadline(&self) -> Duration {
         self.deadline
     }
@@ -157,10 +157,10 @@ impl Client {
     }
 
     pub(crate) async fn read(&self, call: Call, key: Bytes) -> Result<Answer, Error> {
-        self.inner.drive(Attempted::read(call, key), self.due()).await
+        self.inner.drive(PendingCall::read(call, key), self.due()).await
     }
 
-    /// Whether a request keeps to the limits that the user of this library has set, if any.
+    /// Checks a request against the client-side limits, if the caller set any.
     pub(crate) fn check(&self, check: impl FnOnce(&Limits) -> Result<(), Error>) -> Result<(), Error> {
         self.inner.settings.limits.as_ref().map_or(Ok(()), check)
     }
@@ -169,18 +169,18 @@ impl Client {
         self.check(|limits| limits.check_key(key))
     }
 
-    /// The newest value of a key; `None` if it has none. Linearizable.
+    /// Reads the latest value of a key, or `None` if it has none. The read is linearizable.
     ///
     /// # Errors
-    /// Definite; nothing is changed by a read.
+    /// Always definite.
     pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<Versioned>, Error> {
         self.get_as_of(key.into(), None).await
     }
 
-    /// The value of a key as of `at`.
+    /// Reads the value of a key as of `at`.
     ///
     /// # Errors
-    /// `SNAPSHOT_TOO_OLD` below the safe point, `TIMESTAMP_IN_FUTURE` above all that was issued. Definite.
+    /// `SNAPSHOT_TOO_OLD` below the safe point, `TIMESTAMP_IN_FUTURE` above the highest issued timestamp. Definite.
     pub async fn get_at(&self, key: impl Into<Bytes>, at: Timestamp) -> Result<Option<Versioned>, Error> {
         self.get_as_of(key.into(), Some(at)).await
     }
@@ -188,25 +188,25 @@ impl Client {
     async fn get_as_of(&self, key: Bytes, at: Option<Timestamp>) -> Result<Option<Versioned>, Error> {
         self.check_key(&key)?;
         let call = Call::Get(v1::GetRequest { key: key.clone(), options: read_options(at)? });
-        let answer = expect_answer!(self.read(call, key).await?, Get)?;
-        Ok(answer.version.map(decode_version))
+        let response = expect_response!(self.read(call, key).await?, Get)?;
+        Ok(response.version.map(decode_version))
     }
 
-    /// The values of several keys as of one timestamp: `at`, or the latest.
+    /// Reads several keys from one snapshot: `at`, or the latest.
     ///
     /// # Errors
-    /// As [`get_at`](Self::get_at). Definite.
+    /// See [`get_at`](Self::get_at). Definite.
     pub async fn batch_get(&self, keys: Vec<Bytes>, at: Option<Timestamp>) -> Result<BatchGot, Error> {
         self.check(|limits| limits.check_read_keys(&keys))?;
         let first = keys.first().cloned().unwrap_or_default();
         let expected = keys.len();
         let call = Call::BatchGet(v1::BatchGetRequest { keys, options: read_options(at)? });
-        let answer = expect_answer!(self.read(call, first).await?, BatchGet)?;
-        if answer.versions.len() != expected {
-            return Err(malformed(Class::Read, "another number of values than keys were asked for"));
+        let response = expect_response!(self.read(call, first).await?, BatchGet)?;
+        if response.versions.len() != expected {
+            return Err(malformed(Class::Read, "the wrong number of values for the requested keys"));
         }
-        let versions = answer.versions.into_iter().map(|maybe| maybe.version.map(decode_version)).collect();
-        Ok(BatchGot { versions, read_ts: Timestamp::from_raw(answer.read_ts) })
+        let versions = response.versions.into_iter().map(|maybe| maybe.version.map(decode_version)).collect();
+        Ok(BatchGot { versions, read_ts: Timestamp::from_raw(response.read_ts) })
     }
 
     /// Writes a key; returns the commit timestamp.
@@ -217,10 +217,10 @@ impl Client {
         self.write_one(WriteKind::Put { key: key.into(), value: value.into(), ttl_ms: None }).await
     }
 
-    /// Writes a key that expires `ttl` after its commit. Whole milliseconds, at least one.
+    /// Writes a key that expires `ttl` after its commit. `ttl` is rounded down to milliseconds, with a minimum of one.
     ///
     /// # Errors
-    /// As [`put`](Self::put).
+    /// See [`put`](Self::put).
     pub async fn put_ttl(
         &self,
         key: impl Into<Bytes>,
@@ -234,7 +234,7 @@ impl Client {
     /// Deletes a key; returns the commit timestamp. Deleting an absent key succeeds.
     ///
     /// # Errors
-    /// As [`put`](Self::put).
+    /// See [`put`](Self::put).
     pub async fn delete(&self, key: impl Into<Bytes>) -> Result<Timestamp, Error> {
         self.write_one(WriteKind::Delete { key: key.into() }).await
     }
@@ -242,14 +242,14 @@ impl Client {
     async fn write_one(&self, kind: WriteKind) -> Result<Timestamp, Error> {
         match self.write(kind, WriteOptions::default()).await? {
             WriteAnswer::Written { commit_ts } => Ok(commit_ts),
-            _ => Err(malformed(Class::NamedWrite, "an answer to something else than a put or a delete")),
+            _ => Err(malformed(Class::NamedWrite, "an unexpected response to a put or a delete")),
         }
     }
 
     /// Writes a key if its value is as expected.
     ///
     /// # Errors
-    /// As [`put`](Self::put). A failed comparison is an answer.
+    /// See [`put`](Self::put). A failed comparison is not an error.
     pub async fn compare_and_set(
         &self,
         key: impl Into<Bytes>,
@@ -259,52 +259,53 @@ impl Client {
         let kind = WriteKind::CompareAndSet { key: key.into(), expect, update };
         match self.write(kind, WriteOptions::default()).await? {
             WriteAnswer::Compared(compared) => Ok(compared),
-            _ => Err(malformed(Class::NamedWrite, "an answer to something else than a compare-and-set")),
+            _ => Err(malformed(Class::NamedWrite, "an unexpected response to a compare-and-set")),
         }
     }
 
-    /// Any write, under a name of the caller's choice.
+    /// Performs any kind of write, optionally with the caller's idempotency key.
     ///
     /// # Errors
-    /// Unknown if the write may have happened; with [`WriteOptions::idempotency`] given it can then be
-    /// [settled](Self::settle), or sent again by the same call.
+    /// Unknown if the write may have applied. If [`WriteOptions::idempotency`] was set, the caller can then
+    /// [settle](Self::settle) the write or repeat the call.
     pub async fn write(&self, kind: WriteKind, options: WriteOptions) -> Result<WriteAnswer, Error> {
         self.check(|limits| limits.check_write(&kind))?;
         let foreign_key = options.idempotency.is_some();
-        let mut idempotency = options.idempotency.or_else(|| self.inner.names_writes().then(|| self.new_idempotency()));
+        let mut idempotency =
+            options.idempotency.or_else(|| self.inner.uses_idempotency_keys().then(|| self.new_idempotency()));
         let class = match idempotency {
             Some(_) => Class::NamedWrite,
             None => Class::BlindWrite,
         };
         let key = if options.cursor.is_empty() { kind.record_key() } else { &options.cursor };
-        let (due, mut renamed) = (self.due(), foreign_key);
+        let (due, mut key_is_final) = (self.due(), foreign_key);
         loop {
             let call = write_call(&kind, options.cursor.clone(), idempotency.as_ref());
-            let attempted = Attempted { call, key: key.clone(), class, foreign_key, sent: None };
-            let error = match self.inner.drive(attempted, due).await {
-                Ok(answer) => return self.decode_written(answer, !foreign_key),
+            let pending = PendingCall { call, key: key.clone(), class, foreign_key, sent: None };
+            let error = match self.inner.drive(pending, due).await {
+                Ok(response) => return self.decode_written(response, !foreign_key),
                 Err(error) if error.reason == Reason::IdempotencyExpired => error,
                 Err(error) => return Err(error),
             };
-            // It was named by a clock that is behind the cluster's, as are all names to come.
+            // The key came from a clock that lags the cluster's. Fetch the cluster time, or later keys expire too.
             let learned = self.with_deadline(due.saturating_duration_since(Instant::now())).begin_timestamp().await;
-            if error.is_unknown() || renamed || learned.is_err() {
+            if error.is_unknown() || key_is_final || learned.is_err() {
                 return Err(error);
             }
-            (renamed, idempotency) = (true, Some(self.new_idempotency()));
+            (key_is_final, idempotency) = (true, Some(self.new_idempotency()));
         }
     }
 
-    /// `is_new`: nobody has asked for it before this call, so that it happened now.
-    fn decode_written(&self, answer: Answer, is_new: bool) -> Result<WriteAnswer, Error> {
+    /// `is_new` means no earlier call sent this write, so its commit timestamp reflects the current cluster time.
+    fn decode_written(&self, response: Answer, is_new: bool) -> Result<WriteAnswer, Error> {
         let seen = |raw: u64| {
             let timestamp = Timestamp::from_raw(raw);
             if is_new {
-                self.inner.saw(timestamp);
+                self.inner.observe_timestamp(timestamp);
             }
             timestamp
         };
-        Ok(match answer {
+        Ok(match response {
             Answer::Put(put) => WriteAnswer::Written { commit_ts: seen(put.commit_ts) },
             Answer::Delete(delete) => WriteAnswer::Written { commit_ts: seen(delete.commit_ts) },
             Answer::CompareAndSet(cas) if cas.succeeded => {
@@ -325,53 +326,53 @@ impl Client {
             | Answer::Scan(_)
             | Answer::LatestCommitTs(_)
             | Answer::Commit(_) => {
-                return Err(malformed(Class::NamedWrite, "an answer to something else than the write"));
+                return Err(malformed(Class::NamedWrite, "an unexpected response to a write"));
             }
         })
     }
 
-    /// Asks for the cluster's time. Of use before [`new_idempotency`](Self::new_idempotency) where this machine's clock may be wrong, or
-    /// nothing was asked for a long time: a write is refused whose name has expired for the cluster.
+    /// Fetches the cluster time. Call this before [`new_idempotency`](Self::new_idempotency) if the local clock may be
+    /// wrong or the client has long been idle: the cluster refuses a key that has expired by its own clock.
     ///
     /// # Errors
-    /// Definite; nothing is changed.
+    /// Always definite.
     pub async fn learn_time(&self) -> Result<(), Error> {
         self.begin_timestamp().await.map(drop)
     }
 
-    /// A new name for one intention, valid for the deadline and the settle window from now on.
+    /// Generates an idempotency key for one write, valid from now for the deadline plus the settle window.
     pub fn new_idempotency(&self) -> Idempotency {
         self.inner.new_idempotency(self.deadline)
     }
 
-    /// Tells what became of the operation that was sent to `key` under `idempotency`, or makes sure that it never
-    /// applies. For a range delete `key` is the start of the range; one that went on from a cursor is for
-    /// [`settle_continued`](Self::settle_continued).
+    /// Returns the outcome of the operation sent to `key` with `idempotency`, or ensures that it never applies. For a
+    /// range delete, `key` is the start of the range. Use [`settle_continued`](Self::settle_continued) for a batch that
+    /// was sent with a cursor.
     ///
     /// # Errors
     /// `IDEMPOTENCY_EXPIRED` if the record may be gone: read the key instead. Any other error leaves the operation
     /// unsettled: call this again.
     pub async fn settle(&self, key: impl Into<Bytes>, idempotency: &Idempotency) -> Result<Settled, Error> {
-        self.settled(key.into(), Bytes::new(), idempotency).await
+        self.send_settle(key.into(), Bytes::new(), idempotency).await
     }
 
-    /// As [`settle`](Self::settle), for a batch of a range delete that was sent with `cursor`.
+    /// Like [`settle`](Self::settle), for a range delete batch that was sent with `cursor`.
     ///
     /// # Errors
-    /// As [`settle`](Self::settle).
+    /// See [`settle`](Self::settle).
     pub async fn settle_continued(
         &self,
         cursor: impl Into<Bytes>,
         idempotency: &Idempotency,
     ) -> Result<Settled, Error> {
-        self.settled(Bytes::new(), cursor.into(), idempotency).await
+        self.send_settle(Bytes::new(), cursor.into(), idempotency).await
     }
 
-    async fn settled(&self, key: Bytes, cursor: Bytes, idempotency: &Idempotency) -> Result<Settled, Error> {
+    async fn send_settle(&self, key: Bytes, cursor: Bytes, idempotency: &Idempotency) -> Result<Settled, Error> {
         let options = WriteOptions { idempotency: Some(idempotency.clone()), cursor };
         match self.write(WriteKind::Settle { key }, options).await? {
             WriteAnswer::Settled(settled) => Ok(settled),
-            _ => Err(malformed(Class::NamedWrite, "an answer to something else than a settle")),
+            _ => Err(malformed(Class::NamedWrite, "an unexpected response to a settle")),
         }
     }
 
@@ -380,11 +381,10 @@ impl Client {
         Scan::new(self.clone(), query)
     }
 
-    /// How many keys of the interval have a value as of `at`, or the latest snapshot. The deadline holds for each of
-    /// the pages that this takes.
+    /// Counts the live keys in the interval as of `at`, or at the latest snapshot. The deadline applies to each page.
     ///
     /// # Errors
-    /// As [`get_at`](Self::get_at). Definite.
+    /// See [`get_at`](Self::get_at). Definite.
     pub async fn count(&self, interval: Interval, at: Option<Timestamp>) -> Result<u64, Error> {
         let mut scan = self.scan(ScanQuery { at, ..ScanQuery::new(interval) }.count_only());
         let mut rows = 0;
@@ -394,12 +394,13 @@ impl Client {
         Ok(rows)
     }
 
-    /// Deletes every key of the interval, in batches that are atomic each; the whole is not. `progress` is called after
-    /// each batch; keys written meanwhile behind the present batch stay. The deadline holds for each batch.
+    /// Deletes every key in the interval, in batches. Each batch is atomic, but the whole delete is not: keys written
+    /// to an already deleted part of the interval remain. `progress` runs after each batch. The deadline applies to
+    /// each batch.
     ///
     /// # Errors
-    /// Certainty is that of the batch that failed; the batches before it, which `progress` was told of and the message
-    /// counts, are done. Calling it again goes on.
+    /// The certainty refers to the failed batch. Earlier batches stay applied; `progress` has reported them and the
+    /// message counts them. Call this again to delete the rest.
     pub async fn delete_range(
         &self,
         interval: Interval,
@@ -411,13 +412,13 @@ impl Client {
     /// The commit timestamp of the newest version of a key, deletions included; `None` if no version is known.
     ///
     /// # Errors
-    /// Definite.
+    /// Always definite.
     pub async fn latest_commit_ts(&self, key: impl Into<Bytes>) -> Result<Option<Timestamp>, Error> {
         let key = key.into();
         self.check_key(&key)?;
         let call = Call::LatestCommitTs(v1::LatestCommitTsRequest { key: key.clone(), options: read_options(None)? });
-        let answer = expect_answer!(self.read(call, key).await?, LatestCommitTs)?;
-        Ok(optional_ts(answer.commit_ts))
+        let response = expect_response!(self.read(call, key).await?, LatestCommitTs)?;
+        Ok(optional_ts(response.commit_ts))
     }
 }
 
@@ -428,6 +429,6 @@ fn decode_settled(settled: &v1::SettleResponse) -> Result<Settled, Error> {
         }
         Verdict::Applied => Ok(Settled::CompareFailed),
         Verdict::Never => Ok(Settled::Never),
-        Verdict::Unspecified => Err(malformed(Class::NamedWrite, "a verdict that this client does not know")),
+        Verdict::Unspecified => Err(malformed(Class::NamedWrite, "an unrecognized settle verdict")),
     }
 }

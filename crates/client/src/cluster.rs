@@ -15,51 +15,51 @@ use crate::node::Node;
 use crate::retry::sticky;
 use crate::session::describe;
 
-/// How long a node has for an answer at least, if there are others that can be asked: the status of the cluster takes one of them a second if
-/// another one hangs.
-const LEAST: Duration = Duration::from_secs(2);
+/// Minimum timeout for one node when others remain to be tried. A healthy node needs a second to report the cluster
+/// status if one of its peers hangs.
+const MIN_NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Who leads a group after a transfer.
+/// A group's leadership after a transfer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Leadership {
     /// The leader.
     pub leader: NodeId,
-    /// Its term.
+    /// The leader's term.
     pub term: u64,
 }
 
-/// What the replicas of a group computed at one log index.
+/// The state digests of a group's replicas at one log index.
 #[derive(Debug, Clone, PartialEq)]
 pub struct DigestComparison {
     /// The log index.
     pub index: u64,
-    /// One item for each voter.
+    /// One digest per voter.
     pub digests: Vec<ReplicaDigest>,
-    /// Whether every voter answered and all digests are equal.
+    /// Whether every voter responded and all digests are equal.
     pub equal: bool,
 }
 
 impl Client {
-    /// What the cluster looks like from a node that answers.
+    /// Returns the cluster status as seen by the first node that responds.
     ///
     /// # Errors
-    /// Definite; nothing is changed.
+    /// Always definite.
     pub async fn status(&self) -> Result<GetStatusResponse, Error> {
-        self.read_nodes(|node, _| {
+        self.read_any_node(|node, _| {
             let mut cluster = node.cluster();
             async move { cluster.get_status(GetStatusRequest {}).await }
         })
         .await
     }
 
-    /// Hands the leadership of a group over, and returns when the target leads.
+    /// Transfers a group's leadership and waits until the target is the leader.
     ///
     /// # Errors
-    /// `UNKNOWN_GROUP`, `UNKNOWN_NODE`, `FAILED_PRECONDITION` if the node is no voter. Unknown if the hand-over may still
-    /// happen; asking again does no harm.
+    /// `UNKNOWN_GROUP`, `UNKNOWN_NODE`, or `FAILED_PRECONDITION` if the node is not a voter. Unknown if the transfer
+    /// may still happen; retrying is safe.
     pub async fn transfer_leader(&self, group: GroupId, to: NodeId) -> Result<Leadership, Error> {
         let response = self
-            .ask_nodes(|node, timeout_ms| {
+            .call_any_node(|node, timeout_ms| {
                 let request = TransferLeaderRequest { group_id: group.0, to_node: to.0, timeout_ms };
                 let mut cluster = node.cluster();
                 async move { cluster.transfer_leader(request).await }
@@ -69,13 +69,13 @@ impl Client {
         Ok(Leadership { leader: NodeId(response.leader), term: response.term })
     }
 
-    /// Lets every replica of a group compute a digest of its state at one log index, and compares them.
+    /// Has every replica of a group compute a state digest at the same log index, and compares the digests.
     ///
     /// # Errors
-    /// Nothing is changed but the group's log, which gets one more entry.
+    /// A failed call changes nothing, except that it may append one entry to the group's log.
     pub async fn compare_digests(&self, group: GroupId) -> Result<DigestComparison, Error> {
         let response = self
-            .ask_nodes(|node, timeout_ms| {
+            .call_any_node(|node, timeout_ms| {
                 let request = CompareDigestsRequest { group_id: group.0, timeout_ms };
                 let mut cluster = node.cluster();
                 async move { cluster.compare_digests(request).await }
@@ -84,38 +84,40 @@ impl Client {
         Ok(DigestComparison { index: response.index, digests: response.digests, equal: response.equal })
     }
 
-    /// Asks the nodes one after the other for something that may change the cluster, until one gives an answer that does
-    /// not just say it is unavailable. Every attempt asks for the same under the same request id.
+    /// Sends a request that may change the cluster to each node in turn, until one succeeds or returns an error that is
+    /// not specific to that node. Every attempt sends the same request with the same request id.
     ///
     /// # Errors
-    /// Definite only if every attempt was: a node whose answer was lost may still pass the request on.
-    pub(crate) async fn ask_nodes<T, F>(&self, call: impl Fn(&Arc<Node>, u32) -> F) -> Result<T, Error>
+    /// Definite only if every attempt was definite: a node whose response was lost may still forward the request.
+    pub(crate) async fn call_any_node<T, F>(&self, call: impl Fn(&Arc<Node>, u32) -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        self.ask(false, sticky, is_this_nodes, call).await
+        self.try_nodes(false, sticky, is_node_specific, call).await
     }
 
-    /// As [`Client::ask_nodes`], for what changes nothing. So a node that hangs gets half of the time that is left, or [`LEAST`].
+    /// Like [`Client::call_any_node`], for read-only requests. Every node but the last gets half the remaining time,
+    /// and at least [`MIN_NODE_TIMEOUT`], so that one hung node cannot use up the deadline.
     ///
     /// # Errors
-    /// Definite.
-    pub(crate) async fn read_nodes<T, F>(&self, call: impl Fn(&Arc<Node>, u32) -> F) -> Result<T, Error>
+    /// Always definite.
+    pub(crate) async fn read_any_node<T, F>(&self, call: impl Fn(&Arc<Node>, u32) -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        // What changes nothing may be asked of the next node also if the answer was lost.
-        let passes = |error: &Error| is_this_nodes(error) || error.is_unknown() || error.reason == Reason::Timeout;
-        self.ask(true, |_, error| error.of_a_read(), passes, call).await
+        // A read is safe to retry on the next node even if the response was lost.
+        let is_retryable =
+            |error: &Error| is_node_specific(error) || error.is_unknown() || error.reason == Reason::Timeout;
+        self.try_nodes(true, |_, error| error.of_a_read(), is_retryable, call).await
     }
 
-    /// `shares` tells whether the nodes share the time, `after` what an error means behind the one before, `passes` whether the next node is
-    /// asked behind it.
-    async fn ask<T, F>(
+    /// Tries each node in turn. `split_deadline` divides the time among the nodes, `combine` merges an error with the
+    /// previous one, and `is_retryable` decides whether to try the next node.
+    async fn try_nodes<T, F>(
         &self,
-        shares: bool,
-        after: impl Fn(&Error, Error) -> Error,
-        passes: impl Fn(&Error) -> bool,
+        split_deadline: bool,
+        combine: impl Fn(&Error, Error) -> Error,
+        is_retryable: impl Fn(&Error) -> bool,
         call: impl Fn(&Arc<Node>, u32) -> F,
     ) -> Result<T, Error>
     where
@@ -129,22 +131,23 @@ impl Client {
             if remaining.is_zero() {
                 break;
             }
-            let remaining = if shares && left > 1 { remaining.min(LEAST.max(remaining / 2)) } else { remaining };
+            let remaining =
+                if split_deadline && left > 1 { remaining.min(MIN_NODE_TIMEOUT.max(remaining / 2)) } else { remaining };
             let timeout_ms = u32::try_from(remaining.as_millis()).unwrap_or(u32::MAX).max(1);
             let error = match tokio::time::timeout(remaining, call(node, timeout_ms)).await {
                 Ok(Ok(response)) => return Ok(response.into_inner()),
-                Ok(Err(status)) => explain(node, &status),
+                Ok(Err(status)) => node_error(node, &status),
                 Err(_) => {
-                    node.rest();
-                    too_late(node, remaining)
+                    node.back_off();
+                    timeout_error(node, remaining)
                 }
             };
-            let passing = passes(&error);
-            last = after(&last, error);
-            if !passing {
+            let retryable = is_retryable(&error);
+            last = combine(&last, error);
+            if !retryable {
                 return Err(last);
             }
-            node.rest();
+            node.back_off();
         }
         Err(last)
     }
@@ -152,33 +155,33 @@ impl Client {
     pub(crate) fn nodes_in_order(&self) -> Vec<Arc<Node>> {
         let topology = self.inner.topology.load();
         let mut nodes = topology.nodes().to_vec();
-        nodes.sort_by_key(|node| node.is_resting());
+        nodes.sort_by_key(|node| node.is_in_backoff());
         nodes
     }
 }
 
-/// Whether another node may say something else. One of another cluster has come to the address of one that there was.
-fn is_this_nodes(error: &Error) -> bool {
+/// Whether another node may respond differently. `WRONG_CLUSTER` means another cluster's node took over the address.
+fn is_node_specific(error: &Error) -> bool {
     error.is_transient() || error.reason == Reason::WrongCluster
 }
 
-pub(crate) fn explain(node: &Node, status: &Status) -> Error {
+pub(crate) fn node_error(node: &Node, status: &Status) -> Error {
     let (at, why) = (node.address(), describe(status));
     if was_not_sent(status) {
-        let message = format!("{at} cannot be reached ({why}); it was sent nothing");
+        let message = format!("{at} cannot be reached ({why}); nothing was sent to it");
         return Error::definite(Reason::Unavailable, message);
     }
     Error { message: format!("{at}: {why}"), ..status_to_error(status) }
 }
 
-/// Whether there was no connection on which the request could have left.
+/// Whether connecting failed, which proves that the request was never sent.
 fn was_not_sent(status: &Status) -> bool {
     let mut causes = std::iter::successors(std::error::Error::source(status), |cause| cause.source());
     causes.any(|cause| cause.is::<tonic::ConnectError>())
 }
 
-fn too_late(node: &Node, limit: Duration) -> Error {
-    let message = format!("{} did not answer within {} ms", node.address(), limit.as_millis());
+fn timeout_error(node: &Node, limit: Duration) -> Error {
+    let message = format!("{} did not respond within {} ms", node.address(), limit.as_millis());
     Error::unknown(Reason::TimeoutIndefinite, message)
 }
 
@@ -189,7 +192,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cluster_read_that_gets_no_answer_is_definite_all_the_same() {
+    fn a_cluster_read_without_a_response_is_definite() {
         let lost = status_to_error(&Status::unavailable("connection reset"));
         let late = Error::unknown(Reason::TimeoutIndefinite, "late");
         for (error, reason) in [(lost, Reason::Unavailable), (late, Reason::Timeout)] {

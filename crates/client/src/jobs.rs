@@ -1,4 +1,4 @@
-//! Jobs that move ranges: starting, following, calling off.
+//! Starts, watches and controls the jobs that move ranges.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -16,110 +16,110 @@ use drover_wire::proto::v1::{
 };
 
 use crate::Client;
-use crate::cluster::explain;
+use crate::cluster::node_error;
 use crate::membership::request_id;
 use crate::node::Node;
 
-/// What is to be moved out of a route.
+/// The part of a route to move.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MoveWhat {
-    /// Everything from this key on, which lies inside of the route and is not its first.
+    /// All keys from this one to the end of the route. The key must be inside the route and not its first key.
     From(Bytes),
-    /// Some of the route, or all of it.
+    /// A subrange of the route, or the whole route.
     Range(Interval),
 }
 
-/// A range that is to be moved to another group.
+/// A request to move a range to another group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MoveRequest {
-    /// The version of the map that the caller has looked at.
+    /// The catalog version that the caller last read.
     pub expected: CatalogVersion,
-    /// The route that holds it.
+    /// The route that contains the range.
     pub route: RouteId,
-    /// Which part of the route.
+    /// The part of the route to move.
     pub what: MoveWhat,
-    /// The group that is to serve it.
+    /// The group that will own the range.
     pub target: GroupId,
-    /// How long writes may be held back; `None`: 100 ms.
+    /// Maximum write pause. `None` means 100 ms.
     pub max_pause: Option<Duration>,
-    /// How fast it may be copied, zero for no limit; `None`: 50 MiB.
+    /// Maximum copy rate, or zero for no limit. `None` means 50 MiB/s.
     pub max_bytes_per_second: Option<u64>,
 }
 
-/// Which jobs are to be listed. By default all.
+/// Selects the jobs to list. The default selects all.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct JobFilter {
-    /// Whether they have ended; `None`: either.
+    /// Selects ended or unfinished jobs. `None` selects both.
     pub ended: Option<bool>,
-    /// In any of these phases; empty: whatever it is.
+    /// Selects jobs in any of these phases. Empty selects all phases.
     pub phases: Vec<Phase>,
-    /// Whose range moves.
+    /// Selects jobs with this source group.
     pub source: Option<GroupId>,
-    /// Where to.
+    /// Selects jobs with this target group.
     pub target: Option<GroupId>,
-    /// At most this many, the newest; `None`: all.
+    /// Returns only this many of the newest jobs. `None` returns all.
     pub limit: Option<usize>,
 }
 
-/// What to do about a job.
+/// An operator action on a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum JobAction {
-    /// Call it off; possible until the range was handed over.
+    /// Abandons the job. Possible until the catalog assigns the range to the target.
     Abandon,
-    /// Go on after it failed.
+    /// Retries a failed job.
     Retry,
-    /// Take no further step for now.
+    /// Pauses the job before its next step.
     Pause,
-    /// Go on.
+    /// Resumes a paused job.
     Resume,
-    /// Go on in another way, from the next step on; `None`: as it is.
+    /// Changes the job's options from its next step on. `None` leaves an option unchanged.
     Adjust {
-        /// How long writes may be held back.
+        /// Maximum write pause.
         max_pause: Option<Duration>,
-        /// How fast the range may be copied, zero for no limit.
+        /// Maximum copy rate, or zero for no limit.
         max_bytes_per_second: Option<u64>,
     },
 }
 
-/// A job as it changes.
+/// A stream of status updates for one job.
 pub struct JobWatch {
     node: Arc<Node>,
     events: tonic::Streaming<SplitJobStatus>,
 }
 
 impl JobWatch {
-    /// The job and how far it is, first as it is now; `None` if it has ended, or the node stops.
+    /// Returns the next status, starting with the current one, or `None` once the job has ended or the node stops.
     ///
     /// # Errors
-    /// If the connection fails. Watching again begins with the present.
+    /// Fails if the connection breaks. A new watch starts from the current status.
     pub async fn next(&mut self) -> Result<Option<SplitJobStatus>, Error> {
-        self.events.message().await.map_err(|status| explain(&self.node, &status).of_a_read())
+        self.events.message().await.map_err(|status| node_error(&self.node, &status).of_a_read())
     }
 }
 
-/// Whether a job is over: done or abandoned.
+/// Whether a job is done or abandoned.
 pub fn has_ended(phase: Phase) -> bool {
     matches!(phase, Phase::Done | Phase::Abandoned)
 }
 
-/// Options of a move by their names.
-fn named(max_pause: Option<Duration>, max_bytes_per_second: Option<u64>) -> HashMap<String, String> {
+/// Encodes move options as name-value pairs.
+fn encode_options(max_pause: Option<Duration>, max_bytes_per_second: Option<u64>) -> HashMap<String, String> {
     let pause = max_pause.map(|pause| ("max_pause_ms".to_owned(), pause.as_millis().to_string()));
     let rate = max_bytes_per_second.map(|rate| ("max_bytes_per_second".to_owned(), rate.to_string()));
     pause.into_iter().chain(rate).collect()
 }
 
-fn start_request(asked: &MoveRequest, actor: &str, dry_run: bool) -> StartSplitMigrationRequest {
-    let what = match &asked.what {
+fn start_request(spec: &MoveRequest, actor: &str, dry_run: bool) -> StartSplitMigrationRequest {
+    let what = match &spec.what {
         MoveWhat::From(key) => What::SplitKey(key.clone()),
         MoveWhat::Range(interval) => What::Range(encode_key_range(interval)),
     };
     StartSplitMigrationRequest {
-        expected_version: asked.expected.0,
-        route_id: asked.route.0,
+        expected_version: spec.expected.0,
+        route_id: spec.route.0,
         what: Some(what),
-        target_group: asked.target.0,
-        options: named(asked.max_pause, asked.max_bytes_per_second),
+        target_group: spec.target.0,
+        options: encode_options(spec.max_pause, spec.max_bytes_per_second),
         request_id: request_id(),
         actor: actor.to_owned(),
         dry_run,
@@ -127,49 +127,49 @@ fn start_request(asked: &MoveRequest, actor: &str, dry_run: bool) -> StartSplitM
     }
 }
 
-fn empty_answer() -> Error {
-    Error::unknown(Reason::Internal, "the answer has no job in it; it may have been started: list the jobs")
+fn empty_response() -> Error {
+    Error::unknown(Reason::Internal, "the response contains no job; the request may have been applied: list the jobs")
 }
 
 impl Client {
-    /// Begins to move a range to another group; the job as it is then. [`Client::job`] and [`Client::watch_job`] show how far
-    /// it is. Attempts carry the same request id, so one after an unknown outcome gets the first answer.
+    /// Starts moving a range to another group and returns the new job. [`Client::job`] and [`Client::watch_job`] report
+    /// its progress. All attempts share a request id, so a retry after an unknown outcome gets the original response.
     ///
     /// # Errors
-    /// `VERSION_MISMATCH`, `UNKNOWN_ROUTE`, `UNKNOWN_GROUP`, `INVALID_ARGUMENT` if the range is not part of the route or an
-    /// option makes no sense, `FAILED_PRECONDITION` if the move is not possible now; unknown if no attempt was answered.
-    pub async fn start_move(&self, asked: &MoveRequest, actor: &str) -> Result<SplitJob, Error> {
-        let request = start_request(asked, actor, false);
-        let answer = self.ask_nodes(|node, timeout_ms| start(node, &request, timeout_ms)).await?;
-        answer.job.ok_or_else(empty_answer)
+    /// `VERSION_MISMATCH`, `UNKNOWN_ROUTE`, `UNKNOWN_GROUP`, `INVALID_ARGUMENT` if the range is outside the route or an
+    /// option is invalid, `FAILED_PRECONDITION` if the move is not possible now. Unknown if a response was lost.
+    pub async fn start_move(&self, spec: &MoveRequest, actor: &str) -> Result<SplitJob, Error> {
+        let request = start_request(spec, actor, false);
+        let response = self.call_any_node(|node, timeout_ms| start(node, &request, timeout_ms)).await?;
+        response.job.ok_or_else(empty_response)
     }
 
-    /// What a move would come to. Nothing is created.
+    /// Plans a move as a dry run, without creating a job.
     ///
     /// # Errors
-    /// Definite. What [`Client::start_move`] would be refused for stands in the plan.
-    pub async fn plan_move(&self, asked: &MoveRequest, actor: &str) -> Result<MovePlan, Error> {
-        let request = start_request(asked, actor, true);
-        let answer = self.read_nodes(|node, timeout_ms| start(node, &request, timeout_ms)).await?;
-        answer.plan.ok_or_else(|| empty_answer().of_a_read())
+    /// Definite. If [`Client::start_move`] would be refused, the plan contains the refusal.
+    pub async fn plan_move(&self, spec: &MoveRequest, actor: &str) -> Result<MovePlan, Error> {
+        let request = start_request(spec, actor, true);
+        let response = self.read_any_node(|node, timeout_ms| start(node, &request, timeout_ms)).await?;
+        response.plan.ok_or_else(|| empty_response().of_a_read())
     }
 
-    /// A job, and how far it is.
+    /// Returns a job and its progress.
     ///
     /// # Errors
     /// `UNKNOWN_JOB`; definite.
     pub async fn job(&self, job: JobId) -> Result<SplitJobStatus, Error> {
-        self.read_nodes(|node, timeout_ms| {
+        self.read_any_node(|node, timeout_ms| {
             let mut distribution = node.distribution();
             async move { distribution.get_split_job(GetSplitJobRequest { job_id: job.0, timeout_ms }).await }
         })
         .await
     }
 
-    /// The jobs under way and those that have ended and are kept, the newest first.
+    /// Lists unfinished jobs and retained ended jobs, newest first.
     ///
     /// # Errors
-    /// Definite; nothing is changed.
+    /// Always definite.
     pub async fn jobs(&self, filter: &JobFilter) -> Result<Vec<SplitJobStatus>, Error> {
         let which = match filter.ended {
             None => Which::Unspecified,
@@ -179,7 +179,7 @@ impl Client {
         let limit = filter.limit.unwrap_or(usize::MAX);
         let (mut found, mut page_token) = (Vec::new(), Bytes::new());
         while found.len() < limit {
-            let page = self.read_nodes(|node, timeout_ms| {
+            let page = self.read_any_node(|node, timeout_ms| {
                 let request = ListSplitJobsRequest {
                     which: which.into(),
                     phases: filter.phases.iter().map(|phase| i32::from(*phase)).collect(),
@@ -202,10 +202,10 @@ impl Client {
         Ok(found)
     }
 
-    /// Follows a job until it has ended.
+    /// Watches a job until it ends.
     ///
     /// # Errors
-    /// `UNKNOWN_JOB`, or if no node answers; definite.
+    /// Fails with `UNKNOWN_JOB`, or if no node responds. Definite.
     pub async fn watch_job(&self, job: JobId) -> Result<JobWatch, Error> {
         let mut last = Error::definite(Reason::Unavailable, "no node is known");
         for node in self.nodes_in_order() {
@@ -213,25 +213,25 @@ impl Client {
             match tokio::time::timeout(self.deadline(), node.distribution().watch_split_job(request)).await {
                 Ok(Ok(events)) => return Ok(JobWatch { node, events: events.into_inner() }),
                 Ok(Err(status)) => {
-                    last = explain(&node, &status).of_a_read();
+                    last = node_error(&node, &status).of_a_read();
                     if !last.is_transient() {
                         return Err(last);
                     }
                 }
-                Err(_) => last = Error::definite(Reason::Timeout, format!("{} did not answer", node.address())),
+                Err(_) => last = Error::definite(Reason::Timeout, format!("{} did not respond", node.address())),
             }
         }
         Err(last)
     }
 
-    /// Does something about a job; the job as it is then.
+    /// Applies an action to a job and returns the updated job.
     ///
     /// # Errors
-    /// `UNKNOWN_JOB`, `FAILED_PRECONDITION` if it is in no phase for that, `INVALID_ARGUMENT` if an option makes no sense; unknown if
-    /// no attempt was answered.
+    /// `UNKNOWN_JOB`, `FAILED_PRECONDITION` if the job's phase does not allow the action, `INVALID_ARGUMENT` if an
+    /// option is invalid. Unknown if a response was lost.
     pub async fn change_job(&self, job: JobId, action: JobAction, actor: &str) -> Result<SplitJob, Error> {
         let request_id = request_id();
-        let asked = self.ask_nodes(|node, timeout_ms| {
+        let call = self.call_any_node(|node, timeout_ms| {
             let (request_id, actor) = (request_id.clone(), actor.to_owned());
             let request = ChangeSplitJobRequest { job_id: job.0, request_id, actor, timeout_ms };
             let mut distribution = node.distribution();
@@ -242,7 +242,7 @@ impl Client {
                     JobAction::Pause => distribution.pause_split_job(request).await,
                     JobAction::Resume => distribution.resume_split_job(request).await,
                     JobAction::Adjust { max_pause, max_bytes_per_second } => {
-                        let options = named(max_pause, max_bytes_per_second);
+                        let options = encode_options(max_pause, max_bytes_per_second);
                         let ChangeSplitJobRequest { job_id, request_id, actor, timeout_ms } = request;
                         let request = AdjustSplitJobRequest { job_id, options, request_id, actor, timeout_ms };
                         distribution.adjust_split_job(request).await
@@ -250,7 +250,7 @@ impl Client {
                 }
             }
         });
-        asked.await?.job.ok_or_else(empty_answer)
+        call.await?.job.ok_or_else(empty_response)
     }
 }
 

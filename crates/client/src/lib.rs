@@ -1,52 +1,51 @@
-//! The client library: what an application links to talk to a Drover cluster.
+//! The Rust client library for Drover.
 //!
 //! # Model
 //!
-//! A [`Client`] knows a few *endpoints* and learns the rest: which groups own which keys and which node leads each
-//! group. Any node accepts any request and passes it on, so what the client believes about leaders is only a guess
-//! that saves a hop; it is corrected by the hint in every answer. A client that was told to use
-//! [only its endpoints](ClientBuilder::only_these_endpoints) always lets them pass its requests on.
+//! A [`Client`] starts from a few *endpoints* and discovers which groups own which keys and which node leads each
+//! group. Any node accepts any request and forwards it, so the cached leaders only save a hop. The leader hint in each
+//! response corrects the cache. A client restricted to [its endpoints](ClientBuilder::only_these_endpoints) always
+//! relies on them to forward requests.
 //!
 //! ```text
 //! Client ── drive (retry loop) ── decide (pure) ─┐
 //!    │                                           └ Retry after … | Fail with …
-//!    ├─ Topology   key → group → believed leader → Node     (immutable snapshot, leaders are atomics)
+//!    ├─ Topology   key → group → cached leader → Node       (immutable snapshot, leaders are atomics)
 //!    └─ Node       one HTTP/2 connection, one Session
 //!         └─ Session   one bidirectional stream: calls are queued, packed into messages, matched by id
 //! ```
 //!
-//! Per node there is one connection and over it one `Kv.Session` stream. The stream's sending half is polled by the
-//! connection itself: whenever the network can take more, everything that queued up meanwhile leaves in one message.
-//! Batches therefore grow under load and are single calls without it; nothing waits for a batch to fill. (The idea is
-//! that of TiKV's `BatchCommands`.)
+//! The client keeps one connection and one `Kv.Session` stream per node. The connection polls the stream's sending half
+//! whenever it can send, and packs the queued calls into one message. Batches therefore grow under load, and no call
+//! waits for a batch to fill. The design follows TiKV's `BatchCommands`.
 //!
 //! # What an error means
 //!
-//! Every error is a [`drover_kv::Error`] with a [`Certainty`](drover_kv::Certainty). *Definite*: nothing happened and
-//! nothing will. *Unknown*: it may have happened or may still happen. Unknown is sticky: once one attempt of a write
-//! has ended without an answer, only an answer that comes from apply ends the write definitely; a later refusal does
+//! Every error is a [`drover_kv::Error`] with a [`Certainty`](drover_kv::Certainty). *Definite* means the operation did
+//! not apply and never will. *Unknown* means it may have applied or may still apply. Unknown is sticky: after one
+//! attempt of a write gets no response, only a result from Raft apply makes the outcome definite. A later refusal does
 //! not.
 //!
 //! # Retries and idempotency
 //!
-//! A write that may be sent more than once carries a random 16-byte idempotency key and a `not_after` timestamp, the
-//! same for all its attempts, so it applies at most once. Keeping a record per write costs the servers something, so
-//! the key is left out where it buys nothing: with [`RetryPolicy::max_attempts`] of one, and with
-//! [`Idempotency::Off`](IdempotencyKeys::Off), where an attempt with an unknown outcome is final.
+//! A write that may be retried carries a random 16-byte idempotency key and a `not_after` timestamp. All attempts share
+//! them, so the write applies at most once. The servers store a record for each key, so the client omits the key when
+//! [`RetryPolicy::max_attempts`] is one, and with [`IdempotencyKeys::Off`]. In both cases an attempt with an unknown
+//! outcome is final.
 //!
-//! The client reckons the cluster's time from the latest timestamp any answer carried, and before the first one it takes its
-//! own wall clock. It adds the deadline and a margin ([`ClientBuilder::settle_window`], two minutes by default), which is how
-//! long after the deadline an unknown outcome can still be settled. A write that is refused with `IDEMPOTENCY_EXPIRED` all the
-//! same, as that clock was wrong, is sent again under a new key once the cluster has told its time. Who names writes himself
-//! calls [`Client::learn_time`] before.
+//! `not_after` is the cluster time plus the deadline plus the [settle window](ClientBuilder::settle_window) (two
+//! minutes by default), during which an unknown outcome can still be settled. The client estimates cluster time from
+//! the latest timestamp in a response, and uses the local clock until it has seen one. If a wrong estimate causes
+//! `IDEMPOTENCY_EXPIRED`, the client fetches the cluster time and resends the write with a new key. Callers that supply
+//! their own keys should call [`Client::learn_time`] first.
 //!
 //! # Invariants
 //!
-//! - A call ends by its deadline, whatever the network does.
-//! - A call that was not handed to the network is never reported as unknown; one that was, and got no answer, always is.
-//! - Reads never end unknown: they change nothing.
+//! - A call returns by its deadline, whatever the network does.
+//! - A write that was never sent is never reported as unknown. A write that was sent and got no response always is.
+//! - Read errors are always definite, because reads change nothing.
 //!
-//! Knows nothing of Raft, storage or how a node finds the owner of a key.
+//! This crate knows nothing about Raft, storage or how a node finds the owner of a key.
 
 mod builder;
 mod client;
@@ -73,7 +72,7 @@ pub use drover_keys::{CatalogVersion, ClusterId, End, GroupId, Interval, JobId, 
 pub use drover_kv::{
     Certainty, Entry, Error, Expectation, Idempotency, Limits, Reason, ScanLimits, TxnId, Update, Versioned, WriteKind,
 };
-/// The messages in which nodes describe themselves, as generated from `drover/v1/cluster.proto`.
+/// Cluster status and administration messages, generated from `proto/drover/v1/`.
 pub use drover_wire::proto::v1::{
     AuditEvent, CompatFreeze, CompatResponse, GetRouteOwnershipResponse, GetStatusResponse as ClusterStatus, GroupInfo,
     GroupReplica, MovePlan, MoveRefusal, NodeRoom, NodeStatus, Ownership, RegisteredNode, ReplicaDigest, ReplicaStatus,

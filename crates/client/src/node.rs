@@ -22,44 +22,44 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 
 use crate::request::payload_bytes;
-use crate::session::{NoAnswer, Session};
+use crate::session::{NoResponse, Session};
 
-/// How long a node that failed is avoided while others are there.
-const REST: Duration = Duration::from_millis(500);
-/// How long a node that says nothing, while others answer, is avoided.
-const SILENT: Duration = Duration::from_secs(5);
-/// A node to which there is no connection after this time will hardly get one soon.
-const CONNECTS: Duration = Duration::from_millis(200);
-/// A connection that is silent for so long while calls wait is probed, and given up if the probe is not answered.
+/// How long to avoid a failed node while others are available.
+const FAILURE_BACKOFF: Duration = Duration::from_millis(500);
+/// How long to avoid a node that is unresponsive while others respond.
+const UNRESPONSIVE_BACKOFF: Duration = Duration::from_secs(5);
+/// A node that has not accepted a connection within this time counts as unresponsive.
+const SLOW_CONNECT: Duration = Duration::from_millis(200);
+/// The client pings a connection that is silent this long while calls wait, and closes it if the ping times out.
 const PROBE_AFTER: Duration = Duration::from_secs(1);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// A larger call has a session of its own. A node that does not read it, as it is too large, ends its session, and says so when all that
-/// came before is answered: nobody else is to wait for that.
+/// Larger calls get a dedicated session. A server rejects an oversized message by closing the session after it has
+/// responded to all earlier calls, and other calls must not wait for that.
 pub(crate) const LARGE_CALL_BYTES: usize = 1 << 20;
 /// Receive windows: large enough that flow control does not bound throughput on a fast network.
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 
-/// The cluster that a client is meant for, once it knows. All that it sends names that one: another cluster may have come to an address
-/// since, and must neither carry anything out nor answer from what it holds.
+/// The id of the client's cluster, once known. Every request carries it. If another cluster takes over an address, that
+/// cluster must neither apply the client's writes nor serve its reads.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Meant(Arc<OnceLock<AsciiMetadataValue>>);
+pub(crate) struct ClusterPin(Arc<OnceLock<AsciiMetadataValue>>);
 
-impl Meant {
-    /// Whether it is known.
-    pub(crate) fn is_settled(&self) -> bool {
+impl ClusterPin {
+    /// Whether the cluster id is known.
+    pub(crate) fn is_set(&self) -> bool {
         self.0.get().is_some()
     }
 
-    /// Counts once; a cluster keeps its id.
-    pub(crate) fn settle(&self, cluster: &str) {
+    /// Pins the cluster id. Only the first call takes effect, because a cluster's id never changes.
+    pub(crate) fn set(&self, cluster: &str) {
         if let Ok(value) = cluster.parse() {
             self.0.get_or_init(|| value);
         }
     }
 }
 
-impl Interceptor for Meant {
+impl Interceptor for ClusterPin {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         if let Some(cluster) = self.0.get() {
             request.metadata_mut().insert(drover_wire::CLUSTER_HEADER, cluster.clone());
@@ -68,40 +68,41 @@ impl Interceptor for Meant {
     }
 }
 
-/// What calls to a node go through.
-pub(crate) type Link = InterceptedService<Channel, Meant>;
+/// A channel to a node that adds the cluster id to each request.
+pub(crate) type Link = InterceptedService<Channel, ClusterPin>;
 
-/// One node: its connection and its session. Both come into being when they are needed and again after they broke.
+/// A node's connection and session. Both are opened on demand and reopened after a failure.
 pub(crate) struct Node {
     address: String,
-    /// Zero: not known yet.
+    /// The node id, or zero if not yet known.
     id: AtomicU64,
-    /// The cluster that it said it belongs to when it was first asked.
+    /// The cluster id that the node first reported.
     cluster_id: OnceLock<String>,
-    /// Named by the user, and kept whatever the cluster says of it.
+    /// Whether the user configured this address. An endpoint is kept even if the cluster does not advertise it.
     is_endpoint: bool,
     link: Link,
     session: ArcSwapOption<Session>,
     opening: Mutex<()>,
     started: Instant,
-    /// Milliseconds after `started`.
-    resting_until_ms: AtomicU64,
-    /// When it has last answered anything; milliseconds after `started`.
-    answered_ms: AtomicU64,
+    /// End of the current backoff, in milliseconds after `started`.
+    backoff_until_ms: AtomicU64,
+    /// Time of the last response, in milliseconds after `started`.
+    last_response_ms: AtomicU64,
 }
 
 impl Node {
-    /// The node at `address` (`host:port` or `http://host:port`), an endpoint of the user's if its id is not known. Does not connect.
+    /// Creates a node for `address` (`host:port` or `http://host:port`) without connecting. A node without an `id` is a
+    /// user-configured endpoint.
     pub(crate) fn new(
         address: &str,
         id: Option<NodeId>,
         connect_timeout: Duration,
-        meant: &Meant,
+        cluster_pin: &ClusterPin,
     ) -> Result<Arc<Node>, Error> {
         let invalid = |why: &dyn fmt::Display| {
             Error::definite(
                 Reason::InvalidArgument,
-                format!("{address:?} is no endpoint ({why}); write host:port; nothing was changed"),
+                format!("{address:?} is not a valid endpoint ({why}); use host:port; nothing was changed"),
             )
         };
         if address.starts_with("https://") {
@@ -124,12 +125,12 @@ impl Node {
             id: AtomicU64::new(id.map_or(0, |id| id.0)),
             cluster_id: OnceLock::new(),
             is_endpoint: id.is_none(),
-            link: InterceptedService::new(net::connect_lazy(endpoint), meant.clone()),
+            link: InterceptedService::new(net::connect_lazy(endpoint), cluster_pin.clone()),
             session: ArcSwapOption::empty(),
             opening: Mutex::new(()),
             started: Instant::now(),
-            resting_until_ms: AtomicU64::new(0),
-            answered_ms: AtomicU64::new(0),
+            backoff_until_ms: AtomicU64::new(0),
+            last_response_ms: AtomicU64::new(0),
         }))
     }
 
@@ -149,13 +150,13 @@ impl Node {
         self.is_endpoint
     }
 
-    /// The cluster that it belonged to when it was first asked.
+    /// The cluster id that the node first reported.
     pub(crate) fn cluster_id(&self) -> Option<&str> {
         self.cluster_id.get().map(String::as_str)
     }
 
     pub(crate) fn set_cluster_id(&self, cluster_id: String) {
-        // What it has said first is what counts.
+        // The first reported id wins.
         let _ = self.cluster_id.set(cluster_id);
     }
 
@@ -175,13 +176,13 @@ impl Node {
         TxnClient::new(self.link.clone()).max_decoding_message_size(crate::session::MAX_MESSAGE_BYTES)
     }
 
-    /// Sends one call and waits for the answer until `deadline`; without a connection only until `connected_by`.
+    /// Sends a call and waits for the response until `deadline`. Gives up at `connected_by` if there is no connection.
     pub(crate) async fn call(
         &self,
         call: Call,
         connected_by: Instant,
         deadline: Instant,
-    ) -> Result<SessionAnswer, NoAnswer> {
+    ) -> Result<SessionAnswer, NoResponse> {
         let began = Instant::now();
         let session = match payload_bytes(&call) > LARGE_CALL_BYTES {
             true => Arc::new(Session::open(self.link.clone())),
@@ -189,10 +190,10 @@ impl Node {
         };
         let reply = session.call(call, connected_by, deadline).await;
         match &reply {
-            Ok(_) => self.answered_ms.store(whole_ms(self.started.elapsed()), Ordering::Relaxed),
-            // It may lead all the same, and only this client does not reach it: others go on naming it.
-            Err(NoAnswer::Unconnected) if began.elapsed() >= CONNECTS => self.keep_away(began),
-            Err(NoAnswer::Unconnected | NoAnswer::NotSent(_) | NoAnswer::Lost(_)) => self.rest(),
+            Ok(_) => self.last_response_ms.store(whole_ms(self.started.elapsed()), Ordering::Relaxed),
+            // The node may be a leader that only this client cannot reach, so hints would keep pointing to it.
+            Err(NoResponse::Unconnected) if began.elapsed() >= SLOW_CONNECT => self.back_off_if_silent(began),
+            Err(NoResponse::Unconnected | NoResponse::NotSent(_) | NoResponse::Lost(_)) => self.back_off(),
             Err(_) => {}
         }
         reply
@@ -211,32 +212,32 @@ impl Node {
         })
     }
 
-    /// Avoids the node for a moment.
-    pub(crate) fn rest(&self) {
-        self.avoid_for(REST);
+    /// Avoids the node briefly after a failure.
+    pub(crate) fn back_off(&self) {
+        self.avoid_for(FAILURE_BACKOFF);
     }
 
-    /// Avoids the node for a while if it has said nothing since then.
-    pub(crate) fn keep_away(&self, since: Instant) {
+    /// Avoids the node for longer if it has not responded after `since`.
+    pub(crate) fn back_off_if_silent(&self, since: Instant) {
         let since = whole_ms(since.saturating_duration_since(self.started));
-        if self.answered_ms.load(Ordering::Relaxed) <= since {
-            self.avoid_for(SILENT);
+        if self.last_response_ms.load(Ordering::Relaxed) <= since {
+            self.avoid_for(UNRESPONSIVE_BACKOFF);
         }
     }
 
-    /// When it has last answered a call of a session, if it has.
-    pub(crate) fn last_answer(&self) -> Option<Instant> {
-        let answered = Some(self.answered_ms.load(Ordering::Relaxed)).filter(|ms| *ms != 0);
-        answered.map(|ms| self.started + Duration::from_millis(ms))
+    /// The time of the node's last session response, if any.
+    pub(crate) fn last_response(&self) -> Option<Instant> {
+        let responded = Some(self.last_response_ms.load(Ordering::Relaxed)).filter(|ms| *ms != 0);
+        responded.map(|ms| self.started + Duration::from_millis(ms))
     }
 
     fn avoid_for(&self, span: Duration) {
         let until = self.started.elapsed() + span;
-        self.resting_until_ms.fetch_max(whole_ms(until), Ordering::Relaxed);
+        self.backoff_until_ms.fetch_max(whole_ms(until), Ordering::Relaxed);
     }
 
-    pub(crate) fn is_resting(&self) -> bool {
-        let until = self.resting_until_ms.load(Ordering::Relaxed);
+    pub(crate) fn is_in_backoff(&self) -> bool {
+        let until = self.backoff_until_ms.load(Ordering::Relaxed);
         until != 0 && whole_ms(self.started.elapsed()) < until
     }
 }
@@ -251,7 +252,7 @@ impl fmt::Debug for Node {
     }
 }
 
-/// `host:port` of an endpoint in any accepted spelling, so that one node is not taken for two.
+/// Normalizes an endpoint to `host:port`, so that two spellings of an address do not count as two nodes.
 pub(crate) fn normalize(address: &str) -> String {
     address.trim().trim_start_matches("http://").trim_end_matches('/').to_owned()
 }
@@ -263,11 +264,11 @@ mod tests {
     #[tokio::test]
     async fn endpoints_are_host_and_port_with_or_without_scheme() {
         for (text, expect) in [("a:1", "a:1"), ("http://a:1/", "a:1"), (" 127.0.0.1:7000 ", "127.0.0.1:7000")] {
-            assert_eq!(Node::new(text, None, REST, &Meant::default()).unwrap().address(), expect);
+            assert_eq!(Node::new(text, None, FAILURE_BACKOFF, &ClusterPin::default()).unwrap().address(), expect);
         }
         for bad in ["", "a", "https://a:1", "a b:1", "http://"] {
             assert_eq!(
-                Node::new(bad, None, REST, &Meant::default()).unwrap_err().reason,
+                Node::new(bad, None, FAILURE_BACKOFF, &ClusterPin::default()).unwrap_err().reason,
                 Reason::InvalidArgument,
                 "{bad}"
             );

@@ -5,14 +5,14 @@ use drover_kv::{Error, WriteKind};
 use crate::drive::malformed;
 use crate::{Class, Client, WriteAnswer, WriteOptions};
 
-/// How far a range delete has come.
+/// The progress of a range delete.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RangeProgress {
     /// Keys deleted so far.
     pub deleted: u64,
     /// Batches done so far.
     pub batches: u64,
-    /// Where the next batch starts, for servers only; `None` at the end.
+    /// Opaque start position of the next batch, or `None` after the last batch.
     pub cursor: Option<Bytes>,
 }
 
@@ -25,13 +25,13 @@ pub(crate) async fn run(
     loop {
         let kind = WriteKind::DeleteRange { interval: interval.clone(), resume: None };
         let options = WriteOptions { idempotency: None, cursor: so_far.cursor.take().unwrap_or_default() };
-        match client.write(kind, options).await.map_err(|error| after(error, &so_far))? {
+        match client.write(kind, options).await.map_err(|error| with_progress(error, &so_far))? {
             WriteAnswer::RangeDeleted { deleted, cursor, .. } => {
                 so_far.deleted += deleted;
                 so_far.batches += 1;
                 so_far.cursor = cursor;
             }
-            _ => return Err(malformed(Class::NamedWrite, "an answer to something else than a range delete")),
+            _ => return Err(malformed(Class::NamedWrite, "an unexpected response to a range delete")),
         }
         progress(&so_far);
         if so_far.cursor.is_none() {
@@ -40,12 +40,12 @@ pub(crate) async fn run(
     }
 }
 
-fn after(error: Error, so_far: &RangeProgress) -> Error {
+fn with_progress(error: Error, so_far: &RangeProgress) -> Error {
     let RangeProgress { deleted, batches, .. } = so_far;
     match batches {
         0 => error,
         _ => {
-            let message = format!("{}; {deleted} keys were deleted by the {batches} batches before", error.message);
+            let message = format!("{}; {deleted} keys were deleted by {batches} earlier batches", error.message);
             Error { message, ..error }
         }
     }

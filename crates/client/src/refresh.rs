@@ -1,4 +1,4 @@
-//! Learns routes, leaders and the addresses of nodes.
+//! Discovers and refreshes routes, leaders and node addresses.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -15,58 +15,59 @@ use tonic::{Code, Status, Streaming};
 
 use crate::ClientBuilder;
 use crate::drive::Inner;
-use crate::node::{Meant, Node, normalize};
+use crate::node::{ClusterPin, Node, normalize};
 use crate::routes::all_routes;
 use crate::session::describe;
 use crate::topology::Topology;
 
-/// Routes are read again after this time even if nothing seems wrong.
+/// Interval between refreshes when nothing triggers one earlier.
 const INTERVAL: Duration = Duration::from_secs(30);
-/// Least time between two readings, however much goes wrong.
-const LEAST_INTERVAL: Duration = Duration::from_millis(200);
-/// Longest wait for one node's answer.
+/// Minimum interval between refreshes, however many calls fail.
+const MIN_INTERVAL: Duration = Duration::from_millis(200);
+/// Timeout for one node's response.
 const CALL_TIMEOUT_MS: u32 = 2_000;
 const CALL_TIMEOUT: Duration = Duration::from_millis(CALL_TIMEOUT_MS as u64);
 
-/// How long a client that is being made waits to hear from most of its endpoints which cluster they belong to.
-const AGREEMENT: Duration = Duration::from_secs(1);
+/// How long a new client waits for a majority of its endpoints to report their cluster id.
+const MAJORITY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long a client that is being made waits for each thing that it can do without: who its endpoints are, and which nodes there
-/// are besides. A node that hangs answers neither, and a cluster that has one takes its time to tell of the others.
-const FIRST_PATIENCE: Duration = Duration::from_millis(100);
+/// How long a new client waits for each optional step: identifying the remaining endpoints, and discovering other
+/// nodes. A hung node responds to neither, and also slows down the cluster's node listing.
+const DISCOVERY_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Reads routes from the first node that answers, and what can be had at once besides. Also says whether that was all. The client is
-/// for the cluster of that node from then on.
+/// Builds the initial topology from the first node to return routes, plus any node information that arrives quickly.
+/// Pins the client to that node's cluster. Also returns whether discovery was complete.
 ///
 /// # Errors
-/// `UNAVAILABLE`, definite, if no node answers; `WRONG_CLUSTER` if endpoints belong to different clusters.
-pub(crate) async fn learn_at_once(
+/// `UNAVAILABLE` (definite) if no node responds, `WRONG_CLUSTER` if the endpoints belong to different clusters.
+pub(crate) async fn initial_topology(
     known: &[Arc<Node>],
     settings: &ClientBuilder,
-    meant: &Meant,
+    cluster_pin: &ClusterPin,
 ) -> Result<(Topology, bool), Error> {
-    let (first, all_told) = tokio::join!(first_routes(known), most_identified(known, settings.connect_timeout));
+    let (first, complete) = tokio::join!(first_routes(known), identify_majority(known, settings.connect_timeout));
     let (from, routes) = first?;
-    settle_cluster(known, &from, meant).await?;
+    pin_cluster(known, &from, cluster_pin).await?;
     let topology = Topology::new(known.to_vec(), &routes);
     if settings.only_endpoints || topology.knows_all_leaders() {
-        return Ok((topology, all_told));
+        return Ok((topology, complete));
     }
-    match tokio::time::timeout(FIRST_PATIENCE, with_advertised(known, settings.connect_timeout, meant)).await {
-        Ok((nodes, _)) => Ok((topology.with_nodes(nodes), all_told)),
+    match tokio::time::timeout(DISCOVERY_TIMEOUT, with_advertised(known, settings.connect_timeout, cluster_pin)).await {
+        Ok((nodes, _)) => Ok((topology.with_nodes(nodes), complete)),
         Err(_) => Ok((topology, false)),
     }
 }
 
-/// Asks all endpoints who they are, and waits until most have said so, and for the others for a moment. Whether all were heard, or can
-/// not be reached.
-async fn most_identified(known: &[Arc<Node>], connect_timeout: Duration) -> bool {
+/// Requests every endpoint's identity. Waits for a majority, and only briefly for the rest. Returns whether every
+/// endpoint either responded or failed.
+async fn identify_majority(known: &[Arc<Node>], connect_timeout: Duration) -> bool {
     let began = Instant::now();
-    let mut asked: FuturesUnordered<_> = known.iter().map(|node| identify(std::slice::from_ref(node))).collect();
+    let mut calls: FuturesUnordered<_> = known.iter().map(|node| identify(std::slice::from_ref(node))).collect();
     loop {
-        let told = known.iter().filter(|node| node.cluster_id().is_some()).count();
-        let patience = if 2 * told > known.len() { FIRST_PATIENCE } else { AGREEMENT.min(connect_timeout / 2) };
-        match tokio::time::timeout_at(began + patience, asked.next()).await {
+        let identified = known.iter().filter(|node| node.cluster_id().is_some()).count();
+        let wait =
+            if 2 * identified > known.len() { DISCOVERY_TIMEOUT } else { MAJORITY_TIMEOUT.min(connect_timeout / 2) };
+        match tokio::time::timeout_at(began + wait, calls.next()).await {
             Ok(Some(())) => {}
             Ok(None) => return true,
             Err(_) => return false,
@@ -74,66 +75,66 @@ async fn most_identified(known: &[Arc<Node>], connect_timeout: Duration) -> bool
     }
 }
 
-/// The client is for the cluster of the node that has told the routes, from the first time on.
+/// Pins the client to the cluster of the node that returned the routes, unless it is already pinned.
 ///
 /// # Errors
-/// `WRONG_CLUSTER` if another endpoint belongs to another cluster: nobody can tell which one is meant.
-async fn settle_cluster(known: &[Arc<Node>], from: &Arc<Node>, meant: &Meant) -> Result<(), Error> {
-    if meant.is_settled() {
+/// `WRONG_CLUSTER` if another endpoint belongs to a different cluster, since the intended cluster is then ambiguous.
+async fn pin_cluster(known: &[Arc<Node>], from: &Arc<Node>, cluster_pin: &ClusterPin) -> Result<(), Error> {
+    if cluster_pin.is_set() {
         return Ok(());
     }
-    // Its number may be known all the same, from what the cluster advertises.
+    // `identify` skips nodes whose node id the cluster has advertised, so the cluster id may still be missing.
     if from.cluster_id().is_none() {
-        ask_who(from).await;
+        fetch_identity(from).await;
     }
-    // A node that did not say it is asked again the next time.
+    // If the node did not report a cluster id, the next refresh tries again.
     let Some(cluster) = from.cluster_id() else { return Ok(()) };
-    let mut strangers = known.iter().filter_map(|node| Some((node, node.cluster_id().filter(|id| *id != cluster)?)));
-    if let Some((node, other)) = strangers.next() {
+    let mut mismatched = known.iter().filter_map(|node| Some((node, node.cluster_id().filter(|id| *id != cluster)?)));
+    if let Some((node, other)) = mismatched.next() {
         let message = format!(
-            "{} belongs to cluster {cluster}, {} to {other}; nothing was sent or changed; name nodes of one cluster",
+            "{} belongs to cluster {cluster}, {} to {other}; nothing was sent or changed; use endpoints of one cluster",
             from.address(),
             node.address()
         );
         return Err(Error::definite(Reason::WrongCluster, message));
     }
-    meant.settle(cluster);
+    cluster_pin.set(cluster);
     Ok(())
 }
 
-/// Learns everything again. Returns what tells when nodes come, go, or move to other addresses.
+/// Refreshes the whole topology. Returns a stream that reports when nodes join, leave or change address.
 ///
 /// # Errors
-/// `UNAVAILABLE`, definite, if no node answers; then nothing has changed.
-async fn learn(inner: &Inner) -> Result<Option<Streaming<NodeMap>>, Error> {
+/// `UNAVAILABLE` (definite) if no node responds. The topology is then unchanged.
+async fn refresh(inner: &Inner) -> Result<Option<Streaming<NodeMap>>, Error> {
     let known = inner.topology.load_full();
     let (from, routes) = first_routes(known.nodes()).await?;
-    settle_cluster(known.nodes(), &from, &inner.meant).await?;
-    // In use before nodes that hang are waited for.
+    pin_cluster(known.nodes(), &from, &inner.cluster_pin).await?;
+    // Publish the routes before waiting for nodes that may hang.
     let topology = Arc::new(Topology::new(known.nodes().to_vec(), &routes));
     inner.topology.store(Arc::clone(&topology));
     identify(topology.nodes()).await;
     let (nodes, changes) = match inner.settings.only_endpoints {
         true => (topology.nodes().to_vec(), None),
-        false => with_advertised(topology.nodes(), inner.settings.connect_timeout, &inner.meant).await,
+        false => with_advertised(topology.nodes(), inner.settings.connect_timeout, &inner.cluster_pin).await,
     };
     inner.topology.store(Arc::new(topology.with_nodes(nodes)));
     Ok(changes)
 }
 
-/// Learns again whenever something hints at a change, until the client is gone.
-pub(crate) async fn keep_learning(inner: Weak<Inner>, hints: Arc<Notify>) {
-    // Soon for the first time, so that a client that lives for longer than a moment hears of changes.
-    let (mut changes, mut interval): (Option<Streaming<NodeMap>>, _) = (None, LEAST_INTERVAL);
+/// Refreshes the topology whenever it may have changed, until the client is dropped.
+pub(crate) async fn refresh_loop(inner: Weak<Inner>, hints: Arc<Notify>) {
+    // Run the first refresh early, so that all but the shortest-lived clients subscribe to node changes.
+    let (mut changes, mut interval): (Option<Streaming<NodeMap>>, _) = (None, MIN_INTERVAL);
     loop {
         let change = async {
             match &mut changes {
-                // The end of them says that the node stops which tells them.
+                // The end of the stream is a change too: the node that serves it is stopping.
                 Some(changes) => drop(changes.message().await),
                 None => std::future::pending().await,
             }
         };
-        // An interval without hints is as good a reason to look as a hint.
+        // Refresh periodically even without a hint.
         tokio::select! {
             () = hints.notified() => {}
             () = change => {}
@@ -141,25 +142,26 @@ pub(crate) async fn keep_learning(inner: Weak<Inner>, hints: Arc<Notify>) {
         }
         interval = INTERVAL;
         let Some(inner) = inner.upgrade() else { return };
-        changes = learn(&inner).await.unwrap_or_else(|error| {
-            tracing::debug!(%error, "routes cannot be read; the last ones stay");
+        changes = refresh(&inner).await.unwrap_or_else(|error| {
+            tracing::debug!(%error, "failed to refresh routes; keeping the cached routes");
             None
         });
         drop(inner);
-        tokio::time::sleep(LEAST_INTERVAL).await;
+        tokio::time::sleep(MIN_INTERVAL).await;
     }
 }
 
 async fn bounded<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
     match tokio::time::timeout(CALL_TIMEOUT, call).await {
         Ok(result) => result,
-        Err(_) => Err(Status::deadline_exceeded("no answer in time")),
+        Err(_) => Err(Status::deadline_exceeded("timed out")),
     }
 }
 
-/// Asks all nodes at once; the first answer counts, and whose it is. A server without the `Distribution` service has no routes to tell.
+/// Queries all nodes concurrently and returns the first to respond, with its routes. A server without the
+/// `Distribution` service counts as having no routes.
 async fn first_routes(nodes: &[Arc<Node>]) -> Result<(Arc<Node>, Vec<Route>), Error> {
-    let asked = nodes.iter().map(|node| {
+    let calls = nodes.iter().map(|node| {
         Box::pin(async move {
             match bounded(all_routes(node, false, CALL_TIMEOUT_MS)).await {
                 Ok(routes) => Ok((Arc::clone(node), routes.routes)),
@@ -168,27 +170,27 @@ async fn first_routes(nodes: &[Arc<Node>]) -> Result<(Arc<Node>, Vec<Route>), Er
             }
         })
     });
-    let mut asked: Vec<_> = asked.collect();
+    let mut calls: Vec<_> = calls.collect();
     let mut failures = Vec::new();
-    while !asked.is_empty() {
-        let (result, _, rest) = futures::future::select_all(asked).await;
+    while !calls.is_empty() {
+        let (result, _, rest) = futures::future::select_all(calls).await;
         match result {
             Ok(first) => return Ok(first),
             Err(failure) => failures.push(failure),
         }
-        asked = rest;
+        calls = rest;
     }
-    let message = format!("no endpoint answers ({}); nothing was sent or changed", failures.join("; "));
+    let message = format!("no endpoint responded ({}); nothing was sent or changed", failures.join("; "));
     Err(Error::definite(Reason::Unavailable, message))
 }
 
-/// Asks each node that has not said so yet who it is.
+/// Requests the identity of every node whose id is unknown.
 async fn identify(nodes: &[Arc<Node>]) {
-    let nameless = nodes.iter().filter(|node| node.id().is_none());
-    join_all(nameless.map(|node| ask_who(node))).await;
+    let unidentified = nodes.iter().filter(|node| node.id().is_none());
+    join_all(unidentified.map(|node| fetch_identity(node))).await;
 }
 
-async fn ask_who(node: &Node) {
+async fn fetch_identity(node: &Node) {
     let Ok(response) = bounded(node.cluster().get_node_status(GetNodeStatusRequest {})).await else { return };
     let response = response.into_inner();
     if !response.cluster_id.is_empty() {
@@ -199,30 +201,31 @@ async fn ask_who(node: &Node) {
     }
 }
 
-/// The nodes of the cluster at the addresses that they advertise, the user's endpoints, and who else still answers.
-/// Also what tells when that changes.
+/// Returns the advertised nodes, the user's endpoints and any other node that still responds, together with a stream of
+/// node changes.
 async fn with_advertised(
     known: &[Arc<Node>],
     connect_timeout: Duration,
-    meant: &Meant,
+    cluster_pin: &ClusterPin,
 ) -> (Vec<Arc<Node>>, Option<Streaming<NodeMap>>) {
-    let mut asked: Vec<&Arc<Node>> = known.iter().collect();
-    asked.sort_by_key(|node| node.is_resting());
-    for node in asked {
-        let Ok(Some((told, changes))) = bounded(addresses(node)).await else { continue };
-        let is_told = |node: &Node| told.iter().any(|(_, address)| node.address() == address);
-        let answers = |node: &Node| node.last_answer().is_some_and(|last| last.elapsed() < INTERVAL);
-        let stays =
-            |other: &Arc<Node>| other.is_endpoint() || is_told(other) || answers(other) || Arc::ptr_eq(other, node);
+    let mut candidates: Vec<&Arc<Node>> = known.iter().collect();
+    candidates.sort_by_key(|node| node.is_in_backoff());
+    for node in candidates {
+        let Ok(Some((advertised, changes))) = bounded(addresses(node)).await else { continue };
+        let is_advertised = |node: &Node| advertised.iter().any(|(_, address)| node.address() == address);
+        let is_responsive = |node: &Node| node.last_response().is_some_and(|last| last.elapsed() < INTERVAL);
+        let stays = |other: &Arc<Node>| {
+            other.is_endpoint() || is_advertised(other) || is_responsive(other) || Arc::ptr_eq(other, node)
+        };
         let mut nodes: Vec<Arc<Node>> = known.iter().filter(|node| stays(node)).cloned().collect();
-        for (id, address) in told {
+        for (id, address) in advertised {
             if let Some(node) = nodes.iter().find(|node| node.address() == address) {
-                // Another node may have taken the place of the one before.
+                // A different node may have taken over this address.
                 node.set_id(id);
-            } else if !is_elsewhere(&nodes, id).await {
-                match Node::new(&address, Some(id), connect_timeout, meant) {
+            } else if !is_reachable_elsewhere(&nodes, id).await {
+                match Node::new(&address, Some(id), connect_timeout, cluster_pin) {
                     Ok(node) => nodes.push(node),
-                    Err(error) => tracing::warn!(node = %id, %error, "the cluster advertises an address that is none"),
+                    Err(error) => tracing::warn!(node = %id, %error, "the cluster advertises an invalid address"),
                 }
             }
         }
@@ -232,23 +235,22 @@ async fn with_advertised(
 }
 
 /// Whether a node can be reached at an address that it does not advertise.
-async fn is_elsewhere(nodes: &[Arc<Node>], id: NodeId) -> bool {
+async fn is_reachable_elsewhere(nodes: &[Arc<Node>], id: NodeId) -> bool {
     for node in nodes.iter().filter(|node| node.id() == Some(id)) {
-        let asked = bounded(node.cluster().get_node_status(GetNodeStatusRequest {})).await;
-        if asked.is_ok_and(|told| told.into_inner().node.is_some_and(|told| told.node_id == id.0)) {
+        let result = bounded(node.cluster().get_node_status(GetNodeStatusRequest {})).await;
+        if result.is_ok_and(|response| response.into_inner().node.is_some_and(|status| status.node_id == id.0)) {
             return true;
         }
-        node.rest();
+        node.back_off();
     }
     false
 }
 
-/// Where a node believes that each node of the cluster is, and what tells when one comes, goes or moves; `None` if it stops in this
-/// moment.
+/// Returns one node's view of all node addresses and a stream of changes to them, or `None` if the node is stopping.
 async fn addresses(node: &Node) -> Result<Option<(Vec<(NodeId, String)>, Streaming<NodeMap>)>, Status> {
     let request = WatchTopologyRequest { only_nodes: true, ..WatchTopologyRequest::default() };
     let mut maps = node.cluster().watch_topology(request).await?.into_inner();
     let Some(map) = maps.message().await? else { return Ok(None) };
-    let told = map.nodes.into_iter().map(|node| (NodeId(node.node_id), normalize(&node.grpc_address)));
-    Ok(Some((told.collect(), maps)))
+    let advertised = map.nodes.into_iter().map(|node| (NodeId(node.node_id), normalize(&node.grpc_address)));
+    Ok(Some((advertised.collect(), maps)))
 }

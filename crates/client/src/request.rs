@@ -1,4 +1,4 @@
-//! Domain requests as the messages of a session.
+//! Encodes domain requests as session messages.
 
 use bytes::Bytes;
 use drover_hlc::Timestamp;
@@ -10,17 +10,17 @@ use drover_wire::proto::v1::{self, compare_and_set_request, expectation};
 /// The `Options` of a read.
 ///
 /// # Errors
-/// `SNAPSHOT_TOO_OLD` at zero, which would ask for the latest values.
+/// `SNAPSHOT_TOO_OLD` for timestamp zero, which on the wire would request the latest values.
 pub(crate) fn read_options(read_ts: Option<Timestamp>) -> Result<Option<v1::Options>, Error> {
     if read_ts == Some(Timestamp::ZERO) {
-        let message = "the snapshot at zero, which is before everything, is not kept; nothing was sent; read at a younger \
-                       timestamp, or name none to read the latest values";
+        let message = "there is no snapshot at timestamp zero; nothing was sent; read at a newer \
+                       timestamp, or omit it to read the latest values";
         return Err(Error::definite(Reason::SnapshotTooOld, message));
     }
     Ok(Some(v1::Options { read_ts: read_ts.map_or(0, Timestamp::raw), ..v1::Options::default() }))
 }
 
-/// Zero says that a value does not expire. One that has no time left lives for as short as there is.
+/// Encodes a TTL. Zero on the wire means no expiry, so a TTL of zero becomes the shortest one, 1 ms.
 fn encode_ttl(ttl_ms: Option<u64>) -> u64 {
     ttl_ms.map_or(0, |ttl_ms| ttl_ms.max(1))
 }
@@ -35,8 +35,7 @@ pub(crate) fn write_options(idempotency: Option<&Idempotency>) -> Option<v1::Opt
     Some(options)
 }
 
-/// A write as a message. `cursor` continues a range delete, or names one that went on from it to a settle; other
-/// writes ignore it.
+/// Encodes a write. `cursor` continues a range delete, or identifies the batch to settle. Other writes ignore it.
 pub(crate) fn write_call(kind: &WriteKind, cursor: Bytes, idempotency: Option<&Idempotency>) -> Call {
     let options = write_options(idempotency);
     match kind.clone() {
@@ -54,11 +53,11 @@ pub(crate) fn write_call(kind: &WriteKind, cursor: Bytes, idempotency: Option<&I
             Call::DeleteRange(v1::DeleteRangeRequest { range: Some(encode_key_range(&interval)), cursor, options })
         }
         WriteKind::Settle { key } => Call::Settle(v1::SettleRequest { key, options, cursor }),
-        WriteKind::Txn(_) => unreachable!("steps of transactions are for nodes alone"),
+        WriteKind::Txn(_) => unreachable!("only nodes send transaction steps"),
     }
 }
 
-/// What a transaction does to one key.
+/// Encodes a transaction's write to one key.
 pub(crate) fn encode_mutation(mutation: &Mutation) -> v1::Mutation {
     let update = match &mutation.update {
         Update::Put { value, ttl_ms } => {
@@ -87,7 +86,7 @@ fn encode_update(update: Update) -> compare_and_set_request::Update {
     }
 }
 
-/// Tells the servers how often a commit was sent. Other calls are the same each time.
+/// Sets a commit's attempt number. Other calls have none.
 pub(crate) fn set_attempt(call: &mut Call, attempt: u32) {
     if let Call::Commit(request) = call {
         request.attempt = attempt;
@@ -96,7 +95,7 @@ pub(crate) fn set_attempt(call: &mut Call, attempt: u32) {
 
 fn options_of(call: &mut Call) -> &mut Option<v1::Options> {
     match call {
-        Call::Commit(_) => unreachable!("a commit has its own field"),
+        Call::Commit(_) => unreachable!("a commit has no options field"),
         Call::Get(request) => &mut request.options,
         Call::BatchGet(request) => &mut request.options,
         Call::Put(request) => &mut request.options,
@@ -109,7 +108,7 @@ fn options_of(call: &mut Call) -> &mut Option<v1::Options> {
     }
 }
 
-/// Tells the server how long the caller still waits.
+/// Sets the call's server-side timeout.
 pub(crate) fn set_timeout(call: &mut Call, timeout_ms: u32) {
     match call {
         Call::Commit(request) => request.timeout_ms = timeout_ms,
@@ -117,7 +116,7 @@ pub(crate) fn set_timeout(call: &mut Call, timeout_ms: u32) {
     }
 }
 
-/// Payload of a call in bytes, for packing messages. Leaves out what every call has.
+/// The payload size of a call in bytes, used for batching. Excludes the fixed per-call overhead.
 pub(crate) fn payload_bytes(call: &Call) -> usize {
     match call {
         Call::Get(request) => request.key.len(),
@@ -162,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_server_decodes_is_what_was_asked() {
+    fn writes_round_trip_through_the_server_decoder() {
         let idempotency = Idempotency { key: "id".into(), not_after: Timestamp::from_raw(77) };
         let interval = Interval::new("a", End::Key("b".into())).unwrap();
         let kinds = [
@@ -200,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_has_no_time_left_expires_at_once_and_does_not_stay_for_good() {
+    fn a_zero_ttl_is_encoded_as_one_millisecond() {
         for (ttl_ms, expect) in [(None, None), (Some(0), Some(1)), (Some(1), Some(1)), (Some(9), Some(9))] {
             let update = |ttl_ms| Update::Put { value: "v".into(), ttl_ms };
             let put = |ttl_ms| WriteKind::Put { key: "k".into(), value: "v".into(), ttl_ms };
@@ -208,8 +207,8 @@ mod tests {
                 let (key, expect) = ("k".into(), Expectation::Present);
                 WriteKind::CompareAndSet { key, expect, update: update(ttl_ms) }
             };
-            for (asked, expect) in [(put(ttl_ms), put(expect)), (cas(ttl_ms), cas(expect))] {
-                let call = Some(write_call(&asked, Bytes::new(), None));
+            for (input, expect) in [(put(ttl_ms), put(expect)), (cas(ttl_ms), cas(expect))] {
+                let call = Some(write_call(&input, Bytes::new(), None));
                 let got = Request::try_from(v1::SessionCall { id: 1, call }).unwrap();
                 assert_eq!(got, Request::Write { kind: expect, options: WriteOptions::default() });
             }

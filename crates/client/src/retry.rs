@@ -1,4 +1,4 @@
-//! Whether a failed attempt is tried again: a pure function of what has happened so far.
+//! Decides whether to retry a failed attempt. The decision is a pure function of the call's history.
 
 use std::time::Duration;
 
@@ -8,11 +8,11 @@ use drover_kv::{Certainty, Error, Reason};
 /// How a client retries.
 #[derive(Debug, Clone, PartialEq)]
 pub struct RetryPolicy {
-    /// Attempts in all; `None`: as many as fit into the deadline. With `Some(1)` writes carry no idempotency key.
+    /// Maximum number of attempts. `None` retries until the deadline. With `Some(1)` writes carry no idempotency key.
     pub max_attempts: Option<u32>,
-    /// Pause before the second attempt; doubles with each further one.
+    /// Backoff before the second attempt. It doubles with each further attempt.
     pub first_backoff: Duration,
-    /// Longest pause.
+    /// Maximum backoff.
     pub max_backoff: Duration,
 }
 
@@ -33,8 +33,8 @@ impl RetryPolicy {
         self.max_attempts != Some(1)
     }
 
-    /// Half of the exponential pause plus a random share (`random` in `0..1`) of the other half, so that clients that
-    /// failed together do not come back together.
+    /// Exponential backoff with jitter: half is fixed, and `random` (in `0..1`) scales the other half, so that clients
+    /// that failed together do not retry together.
     fn backoff(&self, attempts: u32, random: f64) -> Duration {
         let doublings = attempts.saturating_sub(1).min(20);
         let full = self.first_backoff.saturating_mul(1 << doublings).min(self.max_backoff);
@@ -42,68 +42,68 @@ impl RetryPolicy {
     }
 }
 
-/// What is being tried.
+/// The retry class of a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Class {
-    /// Changes nothing: may be sent any number of times.
+    /// A read. It is always safe to resend.
     Read,
-    /// A write that names its intention: may be sent again even if an earlier attempt may have applied.
+    /// A write with an idempotency key. It is safe to resend even if an earlier attempt may have applied.
     NamedWrite,
-    /// A write without idempotency key: may be sent again only while every attempt so far has certainly not applied.
+    /// A write without an idempotency key. It is safe to resend only if every earlier attempt definitely failed.
     BlindWrite,
 }
 
-/// The attempts of one call so far, the one that has just failed included in `attempts`, but not in `unknown`.
+/// A call's attempts so far. The attempt that just failed counts in `attempts` but not in `unknown`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct History {
     /// How many attempts were made.
     pub attempts: u32,
-    /// Whether an attempt before the last one ended without a certain outcome.
+    /// Whether an attempt before the last had an unknown outcome.
     pub unknown: bool,
-    /// Whether the next attempt goes to a node that has not failed this call yet: then there is nothing to wait for.
+    /// Whether the next attempt goes to a node that has not failed this call, and so needs no backoff.
     pub fresh_target: bool,
-    /// Whether the idempotency key was given by the caller, who may have used it in an earlier call.
+    /// Whether the caller supplied the idempotency key, and so may have used it in an earlier call.
     pub foreign_key: bool,
 }
 
 /// What to do after a failed attempt.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Decision {
-    /// Pause for so long, then try again.
+    /// Retry after this delay.
     Retry { after: Duration },
-    /// Give up and tell the caller this.
+    /// Return this error to the caller.
     Fail(Error),
 }
 
-/// What an attempt's error says about the call as a whole.
+/// What one attempt's error implies for the whole call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Meaning {
-    /// Apply has spoken: the operation has not applied and never will, whatever became of earlier attempts.
+enum ErrorClass {
+    /// The result comes from Raft apply: no attempt of the operation has applied or ever will.
     Final,
-    /// The record of the operation may be gone: says nothing about earlier attempts, and never will again.
-    Forgotten,
-    /// Sending it again may help.
-    Passing,
-    /// Sending it again will not help.
-    Lasting,
+    /// The idempotency record may be gone, so the outcome of earlier attempts can no longer be determined.
+    Expired,
+    /// A retry may succeed.
+    Transient,
+    /// A retry will not help.
+    Permanent,
 }
 
-fn meaning(class: Class, error: &Error) -> Meaning {
+fn classify(class: Class, error: &Error) -> ErrorClass {
     match error.reason {
-        Reason::IdempotencySettled | Reason::IdempotencyReused => Meaning::Final,
-        // A node that is told of earlier attempts settles them before it says so.
-        Reason::TxnConflict | Reason::TxnAborted if !error.is_unknown() => Meaning::Final,
-        Reason::IdempotencyExpired => Meaning::Forgotten,
-        _ if error.is_transient() => Meaning::Passing,
-        _ if error.is_unknown() && class != Class::BlindWrite => Meaning::Passing,
-        _ => Meaning::Lasting,
+        Reason::IdempotencySettled | Reason::IdempotencyReused => ErrorClass::Final,
+        // A node that sees there were earlier attempts settles them before it returns these errors.
+        Reason::TxnConflict | Reason::TxnAborted if !error.is_unknown() => ErrorClass::Final,
+        Reason::IdempotencyExpired => ErrorClass::Expired,
+        _ if error.is_transient() => ErrorClass::Transient,
+        _ if error.is_unknown() && class != Class::BlindWrite => ErrorClass::Transient,
+        _ => ErrorClass::Permanent,
     }
 }
 
-/// Decides what follows the failure `error` of the last attempt. `remaining` is what is left of the deadline, `random`
-/// a number in `0..1`.
+/// Decides what to do after an attempt fails with `error`. `remaining` is the time until the deadline, and `random` is
+/// in `0..1`.
 ///
-/// The error of [`Decision::Fail`] is certain only if every attempt certainly did nothing, or apply itself said so.
+/// The error in [`Decision::Fail`] is definite only if every attempt definitely failed, or if it comes from Raft apply.
 pub fn decide(
     policy: &RetryPolicy,
     class: Class,
@@ -117,23 +117,25 @@ pub fn decide(
     let may_resend = class != Class::BlindWrite || !unknown || !guards::on(Guard::ClientBlindWriteOnce);
     let attempts_left = policy.max_attempts.is_none_or(|max| history.attempts < max);
     let pause = pause(policy, history, &error, random);
-    match meaning(class, &error) {
-        Meaning::Final => Decision::Fail(Error { certainty: Certainty::Definite, ..error }),
-        // A pause to the deadline would only cost the caller time.
-        Meaning::Passing if pause >= remaining => Decision::Fail(deadline_passed(history.attempts, unknown, &error)),
-        Meaning::Passing if may_resend && attempts_left => Decision::Retry { after: pause },
-        Meaning::Passing | Meaning::Lasting => Decision::Fail(given_up(error, unknown)),
-        // The server cannot know of earlier attempts; this client knows all of those under a key of its own.
-        Meaning::Forgotten => Decision::Fail(given_up(error, before || history.foreign_key)),
+    match classify(class, &error) {
+        ErrorClass::Final => Decision::Fail(Error { certainty: Certainty::Definite, ..error }),
+        // Backing off until the deadline would only waste the caller's time.
+        ErrorClass::Transient if pause >= remaining => {
+            Decision::Fail(deadline_passed(history.attempts, unknown, &error))
+        }
+        ErrorClass::Transient if may_resend && attempts_left => Decision::Retry { after: pause },
+        ErrorClass::Transient | ErrorClass::Permanent => Decision::Fail(final_error(error, unknown)),
+        // The server cannot rule out earlier attempts, but the client knows all attempts with a key it generated.
+        ErrorClass::Expired => Decision::Fail(final_error(error, before || history.foreign_key)),
     }
 }
 
 fn pause(policy: &RetryPolicy, history: History, error: &Error, random: f64) -> Duration {
-    let asked = error.retry_after_ms.map(Duration::from_millis);
-    match asked {
+    let requested = error.retry_after_ms.map(Duration::from_millis);
+    match requested {
         None if history.fresh_target => Duration::ZERO,
         None => policy.backoff(history.attempts, random),
-        Some(asked) => asked.max(policy.backoff(history.attempts, random)),
+        Some(requested) => requested.max(policy.backoff(history.attempts, random)),
     }
 }
 
@@ -143,20 +145,20 @@ fn deadline_passed(attempts: u32, unknown: bool, last: &Error) -> Error {
     } else {
         (Reason::Timeout, Certainty::Definite, "nothing was changed; try again with a longer deadline")
     };
-    let message = format!("the deadline leaves no time after {attempts} attempt(s); {effect}; last answer: {last}");
+    let message = format!("ran out of time after {attempts} attempt(s); {effect}; last error: {last}");
     Error { certainty, ..Error::definite(reason, message) }
 }
 
-/// What the last attempt of a request to the cluster means behind the one before, which went to another node. No answer
-/// of a node but success tells what became of an attempt that another one may still pass on.
+/// Keeps a cluster request's outcome unknown if the previous attempt's was. The previous node may still forward that
+/// attempt, so only a success from another node resolves it.
 pub(crate) fn sticky(before: &Error, error: Error) -> Error {
     if !before.is_unknown() || error.is_unknown() || !guards::on(Guard::ClientUnknownSticks) {
         return error;
     }
-    made_unknown(error, "but an earlier attempt may have been carried out or may still be: look, and ask again")
+    mark_unknown(error, "but an earlier attempt may have been applied or may still be: check the state, then retry")
 }
 
-fn made_unknown(error: Error, why: &str) -> Error {
+fn mark_unknown(error: Error, why: &str) -> Error {
     Error {
         reason: if error.reason == Reason::Timeout { Reason::TimeoutIndefinite } else { error.reason },
         certainty: Certainty::Unknown,
@@ -165,10 +167,10 @@ fn made_unknown(error: Error, why: &str) -> Error {
     }
 }
 
-/// What a call comes to that ends with `error`. `unknown`: an attempt may have been applied.
-pub(crate) fn given_up(error: Error, unknown: bool) -> Error {
+/// Builds the error that a failed call returns. `unknown` means that some attempt may have applied.
+pub(crate) fn final_error(error: Error, unknown: bool) -> Error {
     match (unknown, error.is_unknown()) {
-        (true, false) => made_unknown(error, "but an earlier attempt may have been applied: settle it"),
+        (true, false) => mark_unknown(error, "but an earlier attempt may have been applied: settle it"),
         (true, true) => error,
         (false, _) => Error { certainty: Certainty::Definite, ..error },
     }
@@ -199,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn every_combination_of_history_and_error_is_decided_as_the_table_says() {
+    fn retry_decisions_match_the_table() {
         let lost = || Error::unknown(Reason::Unavailable, "connection lost");
         let not_sent = || Error::definite(Reason::Unavailable, "not connected");
         let definite = |reason| Error::definite(reason, "x");
@@ -247,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn after_an_unknown_attempt_no_reason_but_an_answer_from_apply_makes_a_write_definite() {
+    fn only_an_apply_result_makes_an_unknown_write_definite() {
         for reason in Reason::ALL {
             let certain = matches!(
                 reason,
@@ -263,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn an_expired_key_of_the_callers_own_says_nothing_about_the_callers_earlier_calls() {
+    fn an_expired_caller_supplied_key_leaves_the_outcome_unknown() {
         let history = History { attempts: 1, foreign_key: true, ..History::default() };
         let error = Error::unknown(Reason::IdempotencyExpired, "x");
         let decision = decide(&RetryPolicy::default(), NamedWrite, history, error, LEFT, 0.0);
@@ -271,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_attempt_is_not_followed_by_another() {
+    fn retries_stop_at_max_attempts() {
         let policy = RetryPolicy { max_attempts: Some(3), ..RetryPolicy::default() };
         let run = |attempts| {
             let history = History { attempts, ..History::default() };
@@ -283,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_that_would_last_to_the_deadline_is_not_begun() {
+    fn a_backoff_that_reaches_the_deadline_fails_immediately() {
         let run = |left_ms| {
             let error = Error::definite(Reason::RouteFenced, "x").retry_after_ms(70);
             let history = History { attempts: 1, ..History::default() };
@@ -294,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn pauses_double_up_to_the_longest_and_are_spread_by_half() {
+    fn backoff_doubles_up_to_the_maximum_with_half_jitter() {
         let policy = RetryPolicy {
             max_attempts: None,
             first_backoff: Duration::from_millis(10),
@@ -307,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_obeys_the_server_and_is_skipped_for_another_node() {
+    fn backoff_honours_retry_after_and_is_skipped_for_a_new_node() {
         let after = |error: Error, fresh_target, left| {
             let history = History { attempts: 1, fresh_target, ..History::default() };
             match decide(&RetryPolicy::default(), Read, history, error, left, 0.0) {

@@ -1,4 +1,4 @@
-//! Routes: listing, following, splitting.
+//! Lists, watches and splits routes.
 
 use std::sync::Arc;
 
@@ -13,10 +13,10 @@ use rand::Rng;
 use tonic::Status;
 
 use crate::Client;
-use crate::cluster::explain;
+use crate::cluster::node_error;
 use crate::node::Node;
 
-/// The route map as one node knows it.
+/// One node's view of the route map.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Routes {
     /// Catalog version.
@@ -25,26 +25,26 @@ pub struct Routes {
     pub routes: Vec<Route>,
 }
 
-/// A stream of changes of the route map: first the whole map, then each change.
+/// A stream of route map events: a full snapshot, then each change.
 pub struct RouteWatch {
     node: Arc<Node>,
     events: tonic::Streaming<RouteEvent>,
 }
 
 impl RouteWatch {
-    /// The next event; `None` if the node ends the stream, because it stops.
+    /// Returns the next event, or `None` if the node closes the stream to shut down.
     ///
     /// # Errors
-    /// If the connection fails. Watching again from the version known goes on without a gap.
+    /// Fails if the connection breaks. A new watch from the last known version resumes without a gap.
     pub async fn next(&mut self) -> Result<Option<RouteEvent>, Error> {
-        self.events.message().await.map_err(|status| explain(&self.node, &status).of_a_read())
+        self.events.message().await.map_err(|status| node_error(&self.node, &status).of_a_read())
     }
 }
 
-/// Reads the map of one node.
+/// Reads the whole route map from one node.
 ///
 /// # Errors
-/// What the node answered.
+/// Returns the node's error status.
 pub(crate) async fn all_routes(node: &Node, with_sizes: bool, timeout_ms: u32) -> Result<Routes, Status> {
     let page = async |start| {
         let request = ListRoutesRequest { start, with_sizes, timeout_ms, ..ListRoutesRequest::default() };
@@ -54,43 +54,44 @@ pub(crate) async fn all_routes(node: &Node, with_sizes: bool, timeout_ms: u32) -
     if first.next.is_none() {
         return Ok(Routes { version: CatalogVersion(first.version), routes: first.routes });
     }
-    // Further pages may be of another map each, while routes are divided quickly. What a watch begins with is one map.
+    // During rapid splits each page may come from a different map version. A watch's initial snapshot is consistent.
     let mut map = snapshot(node).await?;
     if with_sizes {
-        // Read after the map, they have each of its routes, or what it was divided into since.
-        let (mut described, mut next) = (Vec::new(), Some(Bytes::new()));
+        // These pages are newer than the snapshot, so they contain each of its routes or the routes it split into.
+        let (mut details, mut next) = (Vec::new(), Some(Bytes::new()));
         while let Some(start) = next {
             let further = page(start).await?;
-            described.extend(further.routes);
+            details.extend(further.routes);
             next = further.next;
         }
-        describe(&mut map.routes, &described);
+        merge_details(&mut map.routes, &details);
     }
     Ok(map)
 }
 
-/// What a watch from the beginning starts with.
+/// Reads the initial snapshot of a route watch.
 async fn snapshot(node: &Node) -> Result<Routes, Status> {
     let mut events = node.distribution().watch_routes(WatchRoutesRequest::default()).await?.into_inner();
     let mut routes = Vec::new();
     while let Some(event) = events.message().await? {
         let Some(Event::Snapshot(part)) = event.event else {
-            return Err(Status::internal("the node began with something else than the whole map"));
+            return Err(Status::internal("the route watch did not start with a snapshot"));
         };
         routes.extend(part.routes);
         if !part.more {
             return Ok(Routes { version: CatalogVersion(part.version), routes });
         }
     }
-    Err(Status::unavailable("the node stopped before it had told all routes"))
+    Err(Status::unavailable("the node stopped before sending all routes"))
 }
 
-/// Gives each route what is known of those that start in it: it may have been divided since. Both are in key order.
-fn describe(routes: &mut [Route], described: &[Route]) {
+/// Merges into each route the size, acquired version and leader of the newer routes that start inside it, since it may
+/// have been split. Both slices are in key order.
+fn merge_details(routes: &mut [Route], details: &[Route]) {
     for route in routes {
-        let first = described.partition_point(|other| other.start < route.start);
+        let first = details.partition_point(|other| other.start < route.start);
         let ends = |other: &Route| route.end.as_ref().is_some_and(|end| other.start >= *end);
-        for other in described[first..].iter().take_while(|other| !ends(other)) {
+        for other in details[first..].iter().take_while(|other| !ends(other)) {
             let bytes = other.approximate_bytes.map(|bytes| bytes.saturating_add(route.approximate_bytes.unwrap_or(0)));
             route.approximate_bytes = bytes.or(route.approximate_bytes);
             route.acquired_version = route.acquired_version.max(other.acquired_version);
@@ -100,33 +101,34 @@ fn describe(routes: &mut [Route], described: &[Route]) {
 }
 
 impl Client {
-    /// The route map; with sizes, each group is asked how large its routes are, and since which version it has owned them.
+    /// Returns the route map. With `with_sizes`, each group also reports the size of its routes and the catalog version
+    /// at which it acquired them.
     ///
     /// # Errors
-    /// Definite; nothing is changed.
+    /// Always definite.
     pub async fn list_routes(&self, with_sizes: bool) -> Result<Routes, Error> {
-        self.read_nodes(|node, timeout_ms| {
+        self.read_any_node(|node, timeout_ms| {
             let node = node.clone();
             async move { all_routes(&node, with_sizes, timeout_ms).await.map(tonic::Response::new) }
         })
         .await
     }
 
-    /// The route map, without sizes.
+    /// Returns the route map without sizes.
     ///
     /// # Errors
-    /// Definite; nothing is changed.
+    /// Always definite.
     pub async fn routes(&self) -> Result<Routes, Error> {
         self.list_routes(false).await
     }
 
-    /// Who shall own a key by the catalog, and what the log of that group says.
+    /// Returns a key's owner according to the catalog, and the ownership recorded in that group's log.
     ///
     /// # Errors
-    /// Definite; nothing is changed.
+    /// Always definite.
     pub async fn route_ownership(&self, key: impl Into<Bytes>) -> Result<GetRouteOwnershipResponse, Error> {
         let key = key.into();
-        self.read_nodes(|node, timeout_ms| {
+        self.read_any_node(|node, timeout_ms| {
             let request = GetRouteOwnershipRequest { key: key.clone(), timeout_ms };
             let mut distribution = node.distribution();
             async move { distribution.get_route_ownership(request).await }
@@ -134,10 +136,10 @@ impl Client {
         .await
     }
 
-    /// Follows the route map from a version that is known, or from the whole map.
+    /// Watches the route map from a known version, or starting with a full snapshot.
     ///
     /// # Errors
-    /// If no node answers.
+    /// Fails if no node responds.
     pub async fn watch_routes(&self, known: Option<CatalogVersion>) -> Result<RouteWatch, Error> {
         let mut last = Error::definite(Reason::Unavailable, "no node is known");
         for node in self.nodes_in_order() {
@@ -145,20 +147,20 @@ impl Client {
                 WatchRoutesRequest { known_version: known.map_or(0, |version| version.0), cluster_id: String::new() };
             match tokio::time::timeout(self.deadline(), node.distribution().watch_routes(request)).await {
                 Ok(Ok(events)) => return Ok(RouteWatch { node, events: events.into_inner() }),
-                Ok(Err(status)) => last = explain(&node, &status),
-                Err(_) => last = Error::definite(Reason::Timeout, format!("{} did not answer", node.address())),
+                Ok(Err(status)) => last = node_error(&node, &status),
+                Err(_) => last = Error::definite(Reason::Timeout, format!("{} did not respond", node.address())),
             }
         }
         Err(last.of_a_read())
     }
 
-    /// Cuts a route in two at `key`, which becomes the first key of the right half; both stay in their group. The
-    /// catalog must be at `expected`. Attempts carry the same request id, so one after an unknown outcome gets the
-    /// first answer.
+    /// Splits a route at `key`, which becomes the first key of the right half. Both halves stay in the same group. The
+    /// catalog must be at version `expected`. All attempts share a request id, so a retry after an unknown outcome gets
+    /// the original response.
     ///
     /// # Errors
-    /// `VERSION_MISMATCH`, `UNKNOWN_ROUTE`, `INVALID_ARGUMENT` if the key is not inside the route or starts one,
-    /// `FAILED_PRECONDITION` if the route is fenced; unknown if no attempt was answered.
+    /// `VERSION_MISMATCH`, `UNKNOWN_ROUTE`, `INVALID_ARGUMENT` if the key is outside the route or already starts one,
+    /// `FAILED_PRECONDITION` if the route is fenced. Unknown if a response was lost.
     pub async fn split_route(
         &self,
         expected: CatalogVersion,
@@ -168,7 +170,7 @@ impl Client {
     ) -> Result<SplitRangeResponse, Error> {
         let key = key.into();
         let id: [u8; 16] = rand::rng().random();
-        self.ask_nodes(|node, timeout_ms| {
+        self.call_any_node(|node, timeout_ms| {
             let request = SplitRangeRequest {
                 expected_version: expected.0,
                 route_id: route.0,
@@ -189,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_route_is_as_large_as_what_became_of_it() {
+    fn a_route_sums_the_sizes_of_its_splits() {
         let route = |start: &'static str, end: Option<&'static str>, approximate_bytes: Option<u64>| Route {
             start: start.into(),
             end: end.map(Bytes::from),
@@ -206,7 +208,7 @@ mod tests {
             route("m", Some("x"), Some(8)),
             route("x", None, Some(16)),
         ];
-        describe(&mut map, &sized);
+        merge_details(&mut map, &sized);
         let facts = map.map(|route| (route.approximate_bytes, route.acquired_version, route.leader));
         assert_eq!(facts, [(Some(3), Some(2), 2), (None, None, 0), (Some(24), Some(16), 2)]);
     }

@@ -12,27 +12,27 @@ use crate::drive::malformed;
 use crate::request::read_options;
 use crate::{Class, Client};
 
-/// What to scan.
+/// The parameters of a scan.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ScanQuery {
-    /// Which keys.
+    /// The key range to scan.
     pub interval: Interval,
-    /// Snapshot; `None`: the latest when the first page is read. All pages read the same one.
+    /// The snapshot for all pages. `None` uses the latest snapshot when the first page is read.
     pub at: Option<Timestamp>,
-    /// From the highest key down.
+    /// Scans in descending key order.
     pub reverse: bool,
-    /// Leave the values out.
+    /// Omits the values.
     pub keys_only: bool,
-    /// Only count; pages have no entries.
+    /// Only counts rows. Pages have no entries.
     pub count_only: bool,
-    /// Rows in all; zero: no limit.
+    /// Maximum total number of rows. Zero means no limit.
     pub limit: u64,
-    /// Bounds of each page; zero: the server's.
+    /// Per-page limits. Zero uses the server's limit.
     pub page: ScanLimits,
 }
 
 impl ScanQuery {
-    /// Everything in `interval`, latest values, forward.
+    /// A forward scan of the latest values in `interval`.
     pub fn new(interval: Interval) -> Self {
         Self {
             interval,
@@ -45,42 +45,42 @@ impl ScanQuery {
         }
     }
 
-    /// As of `at`.
+    /// Reads the snapshot at `at`.
     #[must_use]
     pub fn at(mut self, at: Timestamp) -> Self {
         self.at = Some(at);
         self
     }
 
-    /// From the highest key down.
+    /// Scans in descending key order.
     #[must_use]
     pub fn reverse(mut self) -> Self {
         self.reverse = true;
         self
     }
 
-    /// Without values.
+    /// Omits the values.
     #[must_use]
     pub fn keys_only(mut self) -> Self {
         self.keys_only = true;
         self
     }
 
-    /// Only counts.
+    /// Only counts rows. Pages have no entries.
     #[must_use]
     pub fn count_only(mut self) -> Self {
         self.count_only = true;
         self
     }
 
-    /// At most `rows` rows in all; zero: no limit.
+    /// Returns at most `rows` rows in total. Zero means no limit.
     #[must_use]
     pub fn limit(mut self, rows: u64) -> Self {
         self.limit = rows;
         self
     }
 
-    /// At most this many rows and bytes of keys and values on one page; zero: the server's bounds.
+    /// Limits each page to `rows` rows and `bytes` bytes of keys and values. Zero uses the server's limit.
     #[must_use]
     pub fn page(mut self, rows: u64, bytes: u64) -> Self {
         self.page = ScanLimits { rows, bytes };
@@ -91,15 +91,15 @@ impl ScanQuery {
 /// One page of a scan.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Page {
-    /// Rows in scan order. May be empty although more pages follow.
+    /// Rows in scan order. May be empty even if more pages follow.
     pub entries: Vec<Entry>,
-    /// Rows of this page, also when only counting.
+    /// Number of rows in this page. Also set for count-only scans.
     pub count: u64,
-    /// The snapshot.
+    /// The snapshot timestamp.
     pub read_ts: Timestamp,
 }
 
-/// A scan under way. Nothing is fetched ahead; the deadline holds for each page.
+/// A running scan. It does not prefetch, and the deadline applies to each page.
 #[derive(Debug)]
 pub struct Scan {
     client: Client,
@@ -114,21 +114,21 @@ impl Scan {
         Self { client, query, cursor: Bytes::new(), rows: 0, finished: false }
     }
 
-    /// The next page; `None` after the last.
+    /// Fetches the next page, or returns `None` after the last.
     ///
     /// # Errors
-    /// Definite. The scan stands where it was: calling this again tries the same page.
+    /// Always definite. The scan keeps its position, so calling this again retries the same page.
     pub async fn next_page(&mut self) -> Result<Option<Page>, Error> {
         if self.finished {
             return Ok(None);
         }
-        // Routing by the bound where the scan enters: cursors are opaque. A wrong guess costs a hop.
+        // Cursors are opaque, so route by the bound where the scan starts. A wrong guess costs a hop.
         let key = match self.query.interval.end().as_key() {
             Some(end) if self.query.reverse => end.clone(),
             _ => self.query.interval.start().clone(),
         };
         let Answer::Scan(response) = self.client.read(self.request()?, key).await? else {
-            return Err(malformed(Class::Read, "an answer to something else than a scan"));
+            return Err(malformed(Class::Read, "an unexpected response to a scan"));
         };
         let page = decode_page(response.entries, response.count, response.read_ts)?;
         self.advance(&page, response.cursor);
@@ -154,13 +154,13 @@ impl Scan {
     fn advance(&mut self, page: &Page, cursor: Bytes) {
         self.rows += page.count;
         if self.query.at.is_none() {
-            self.client.inner.saw(page.read_ts);
+            self.client.inner.observe_timestamp(page.read_ts);
         }
         self.finished = cursor.is_empty() || (self.query.limit != 0 && self.rows >= self.query.limit);
         self.cursor = cursor;
     }
 
-    /// The rows of all pages one by one. Ends after the first error.
+    /// Converts the scan into a stream of rows. The stream ends after the first error.
     pub fn into_stream(self) -> impl Stream<Item = Result<Entry, Error>> + Send {
         futures::stream::try_unfold((self, Vec::new().into_iter()), |(mut scan, mut rows)| async move {
             loop {
@@ -180,7 +180,7 @@ fn decode_page(entries: Vec<KeyValue>, count: u64, read_ts: u64) -> Result<Page,
     let entries = entries
         .into_iter()
         .map(|row| {
-            let version = row.version.ok_or_else(|| malformed(Class::Read, "a row without version"))?;
+            let version = row.version.ok_or_else(|| malformed(Class::Read, "a row without a version"))?;
             Ok(Entry { key: row.key, version: decode_version(version) })
         })
         .collect::<Result<_, Error>>()?;

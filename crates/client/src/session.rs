@@ -1,9 +1,8 @@
-//! One `Kv.Session` stream: many calls at once over one HTTP/2 stream.
+//! A `Kv.Session` stream, which multiplexes concurrent calls over one HTTP/2 stream.
 //!
-//! Callers and the connection meet in one mutex-protected state. Its critical sections move a few words; it is taken
-//! once per call by the caller and once per message, not per call, by each half of the stream. A call is *queued* until
-//! the connection polls the sending half, then *sent*. Only that transition tells whether losing the stream leaves the
-//! call's outcome unknown.
+//! Callers and the connection share one mutex with short critical sections. A caller locks it once per call, and each
+//! half of the stream locks it once per message. A call is *queued* until the connection polls the sending half, and
+//! *sent* from then on. That transition alone decides whether losing the stream leaves the call's outcome unknown.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -25,39 +24,39 @@ use tokio::time::Instant;
 use crate::node::Link;
 use crate::request::payload_bytes;
 
-/// Calls in one message at most.
+/// Maximum number of calls in one message.
 const MAX_BATCH_CALLS: usize = 512;
-/// No call is added to a message that has reached this size. One call alone may be larger.
+/// A message takes no more calls once it reaches this size. A single call may be larger.
 const MAX_BATCH_BYTES: usize = 256 << 10;
 pub(crate) use drover_wire::MAX_MESSAGE_BYTES;
 
-/// Why there is no answer.
+/// Why a call got no response.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum NoAnswer {
+pub(crate) enum NoResponse {
     /// The call never reached the network.
     NotSent(Arc<str>),
-    /// The call was handed to the network, then the stream ended.
+    /// The call was sent, then the stream ended.
     Lost(Arc<str>),
-    /// The server does not read messages as large as the one of this call.
+    /// The call's message exceeded the server's size limit.
     Refused(Box<Error>),
-    /// There was no connection for too long. The call was not handed to the network, and never will be.
+    /// Connecting took too long. The call was not sent and never will be.
     Unconnected,
-    /// The deadline passed before the call was handed to the network. It never will be.
+    /// The deadline passed while the call was queued. It will never be sent.
     TimedOutUnsent,
-    /// The deadline passed without an answer to a call that was handed to the network.
+    /// The call was sent, but the deadline passed without a response.
     TimedOutSent,
 }
 
-type Reply = Result<SessionAnswer, NoAnswer>;
+type Reply = Result<SessionAnswer, NoResponse>;
 
-/// A call that waits to be sent or answered.
+/// A call that is queued or awaiting its response.
 #[derive(Debug)]
 struct Waiting {
     /// Distinguishes successive users of one slot: the upper half of the call's id.
     generation: u32,
     /// Taken when the call is sent.
     call: Option<Call>,
-    /// Of its keys and values, once it is sent.
+    /// Size of the call's keys and values. Set when the call is sent.
     bytes: usize,
     reply: oneshot::Sender<Reply>,
 }
@@ -68,7 +67,7 @@ struct State {
     /// Ids of calls that are not sent yet, oldest first. An id whose call was withdrawn is skipped.
     queue: VecDeque<u64>,
     generation: u32,
-    /// The connection's task, if it found nothing to send.
+    /// Wakes the connection's task if it last found nothing to send.
     sender: Option<Waker>,
     /// Why the stream ended, once it has.
     closed: Option<Arc<str>>,
@@ -101,7 +100,7 @@ impl State {
         self.waiting.try_remove(slot_of(id))
     }
 
-    /// The next message, or nothing if no call waits to be sent.
+    /// Builds the next message, or returns `None` if no call is queued.
     fn next_batch(&mut self) -> Option<SessionRequest> {
         let mut calls = Vec::with_capacity(self.queue.len().min(MAX_BATCH_CALLS));
         let mut bytes = 0;
@@ -117,39 +116,40 @@ impl State {
         (!calls.is_empty()).then_some(SessionRequest { calls })
     }
 
-    /// The server has not read a message, nor anything behind it, and has answered all before it: of the calls that wait none has
-    /// happened. The largest one was too large; what stands around a call in its message is small beside that.
-    fn refuse(&mut self, error: Error) {
+    /// Fails all waiting calls after the server rejected an oversized message. The server responded to every earlier
+    /// message and read no later one, so no waiting call has applied. The largest sent call gets the error, because the
+    /// rest of its message is small in comparison.
+    fn fail_oversized(&mut self, error: Error) {
         let sent = self.waiting.iter().filter(|(_, waiting)| waiting.call.is_none());
         let largest = sent.max_by_key(|(_, waiting)| waiting.bytes).map(|(slot, _)| slot);
         let why: Arc<str> = error.message.as_str().into();
         let mut error = Some(error);
         for (slot, waiting) in std::mem::take(&mut self.waiting) {
-            let refused = error.take_if(|_| Some(slot) == largest).map(|error| NoAnswer::Refused(Box::new(error)));
-            // A caller that has given up meanwhile needs no answer.
-            let _ = waiting.reply.send(Err(refused.unwrap_or_else(|| NoAnswer::NotSent(why.clone()))));
+            let refused = error.take_if(|_| Some(slot) == largest).map(|error| NoResponse::Refused(Box::new(error)));
+            // The caller may have stopped waiting.
+            let _ = waiting.reply.send(Err(refused.unwrap_or_else(|| NoResponse::NotSent(why.clone()))));
         }
         self.close(why);
     }
 
-    /// The server has read nothing at all, whatever was sent.
-    fn turn_away(&mut self, why: Arc<str>) {
+    /// Fails all waiting calls as unsent, because the server read none of them.
+    fn fail_unsent(&mut self, why: Arc<str>) {
         for waiting in self.waiting.drain() {
-            // A caller that has given up meanwhile needs no answer.
-            let _ = waiting.reply.send(Err(NoAnswer::NotSent(why.clone())));
+            // The caller may have stopped waiting.
+            let _ = waiting.reply.send(Err(NoResponse::NotSent(why.clone())));
         }
         self.close(why);
     }
 
-    /// Ends the stream: whoever waits learns whether the call was sent.
+    /// Closes the stream and reports to each waiting caller whether its call was sent.
     fn close(&mut self, why: Arc<str>) {
         self.queue.clear();
         for waiting in self.waiting.drain() {
             let reply = match waiting.call {
-                Some(_) => NoAnswer::NotSent(why.clone()),
-                None => NoAnswer::Lost(why.clone()),
+                Some(_) => NoResponse::NotSent(why.clone()),
+                None => NoResponse::Lost(why.clone()),
             };
-            // A caller that has given up meanwhile needs no answer.
+            // The caller may have stopped waiting.
             let _ = waiting.reply.send(Err(reply));
         }
         self.closed.get_or_insert(why);
@@ -164,8 +164,8 @@ enum End {
     Lost(Arc<str>),
     /// A message was too large for the server.
     Refused(Error),
-    /// Somebody else is there, and reads nothing.
-    Stranger(Arc<str>),
+    /// The server belongs to another cluster and read nothing.
+    WrongCluster(Arc<str>),
 }
 
 impl From<&str> for End {
@@ -179,20 +179,20 @@ impl From<&tonic::Status> for End {
         let error = status_to_error(status);
         match error.reason {
             Reason::BatchTooLarge if !error.is_unknown() => End::Refused(error),
-            Reason::WrongCluster if !error.is_unknown() => End::Stranger(error.message.into()),
+            Reason::WrongCluster if !error.is_unknown() => End::WrongCluster(error.message.into()),
             _ => End::Lost(describe(status).into()),
         }
     }
 }
 
-/// What callers and both halves of the stream share.
+/// State shared by the callers and both halves of the stream.
 #[derive(Debug, Default)]
 struct Shared {
     state: Mutex<State>,
-    /// Whether the stream has ended: a glance at `state.closed` without the lock.
+    /// Whether the stream has ended. Mirrors `state.closed` for lock-free reads.
     ended: AtomicBool,
-    /// Whether the server has answered that it takes calls.
-    stands: AtomicBool,
+    /// Whether the server has accepted the stream.
+    established: AtomicBool,
 }
 
 impl Shared {
@@ -200,8 +200,8 @@ impl Shared {
         self.ended.store(true, Ordering::Relaxed);
         match end {
             End::Lost(why) => self.state.lock().close(why),
-            End::Refused(error) => self.state.lock().refuse(error),
-            End::Stranger(why) => self.state.lock().turn_away(why),
+            End::Refused(error) => self.state.lock().fail_oversized(error),
+            End::WrongCluster(why) => self.state.lock().fail_unsent(why),
         }
     }
 }
@@ -213,48 +213,49 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    /// Opens a stream over `link` in the background. Calls may be made at once; they are sent when there is a connection.
+    /// Opens a stream over `link` in the background. Calls can be made immediately and queue until it connects.
     pub(crate) fn open(link: Link) -> Session {
         let shared = Arc::new(Shared::default());
         tokio::spawn(run(link, shared.clone()));
         Session { shared }
     }
 
-    /// Whether the stream has not ended, as far as is known.
+    /// Returns true until the stream is known to have ended.
     pub(crate) fn is_open(&self) -> bool {
         !self.shared.ended.load(Ordering::Relaxed)
     }
 
-    /// Sends one call and waits for its answer until `deadline`. If there is no connection by `connected_by` it is withdrawn.
+    /// Sends a call and waits for the response until `deadline`. Withdraws the call if there is no connection by
+    /// `connected_by`.
     pub(crate) async fn call(&self, call: Call, connected_by: Instant, deadline: Instant) -> Reply {
         let (reply, mut answer) = oneshot::channel();
         let (id, sender) = {
             let mut state = self.shared.state.lock();
             if let Some(why) = &state.closed {
-                return Err(NoAnswer::NotSent(why.clone()));
+                return Err(NoResponse::NotSent(why.clone()));
             }
             (state.enqueue(call, reply), state.sender.take())
         };
         if let Some(sender) = sender {
             sender.wake();
         }
-        let mut place = Place { state: &self.shared.state, id, held: true };
-        let mut answered = tokio::time::timeout_at(connected_by.min(deadline), &mut answer).await;
-        if answered.is_err() && connected_by < deadline {
-            // One that stands takes calls as fast as the server reads them.
-            if !self.shared.stands.load(Ordering::Relaxed) && place.withdraw() {
-                return Err(NoAnswer::Unconnected);
+        let mut slot_guard = SlotGuard { state: &self.shared.state, id, held: true };
+        let mut responded = tokio::time::timeout_at(connected_by.min(deadline), &mut answer).await;
+        if responded.is_err() && connected_by < deadline {
+            // On an established stream a queued call is only waiting for the server to read, so keep waiting.
+            if !self.shared.established.load(Ordering::Relaxed) && slot_guard.withdraw() {
+                return Err(NoResponse::Unconnected);
             }
-            answered = tokio::time::timeout_at(deadline, answer).await;
+            responded = tokio::time::timeout_at(deadline, answer).await;
         }
-        match answered {
+        match responded {
             Ok(Ok(reply)) => {
-                place.held = false;
+                slot_guard.held = false;
                 reply
             }
-            // The slot is dropped unanswered only by the end of the runtime.
-            Ok(Err(_)) => Err(NoAnswer::Lost("the client's runtime is shutting down".into())),
-            Err(_) => Err(place.give_up()),
+            // Only a runtime shutdown drops a slot without a reply.
+            Ok(Err(_)) => Err(NoResponse::Lost("the client's runtime is shutting down".into())),
+            Err(_) => Err(slot_guard.give_up()),
         }
     }
 }
@@ -265,15 +266,15 @@ impl Drop for Session {
     }
 }
 
-/// A caller's place among the waiting. Given back if the caller stops waiting, for whatever reason.
-struct Place<'a> {
+/// Releases a call's slot when the caller stops waiting for any reason.
+struct SlotGuard<'a> {
     state: &'a Mutex<State>,
     id: u64,
     held: bool,
 }
 
-impl Place<'_> {
-    /// Takes the call back unless it was sent. Whether it has.
+impl SlotGuard<'_> {
+    /// Withdraws the call if it is still queued, and returns whether it was.
     fn withdraw(&mut self) -> bool {
         let mut state = self.state.lock();
         let unsent = state.find(self.id).is_some_and(|waiting| waiting.call.is_some());
@@ -284,16 +285,16 @@ impl Place<'_> {
         unsent
     }
 
-    fn give_up(&mut self) -> NoAnswer {
+    fn give_up(&mut self) -> NoResponse {
         self.held = false;
         match self.state.lock().take(self.id) {
-            Some(Waiting { call: Some(_), .. }) => NoAnswer::TimedOutUnsent,
-            Some(_) | None => NoAnswer::TimedOutSent,
+            Some(Waiting { call: Some(_), .. }) => NoResponse::TimedOutUnsent,
+            Some(_) | None => NoResponse::TimedOutSent,
         }
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for SlotGuard<'_> {
     fn drop(&mut self) {
         if self.held {
             self.state.lock().take(self.id);
@@ -301,7 +302,7 @@ impl Drop for Place<'_> {
     }
 }
 
-/// The sending half, polled by the connection whenever it can take more.
+/// The sending half of the stream. The connection polls it whenever it can send.
 struct Outbound {
     shared: Arc<Shared>,
 }
@@ -324,13 +325,13 @@ impl Stream for Outbound {
     }
 }
 
-/// Runs the stream to its end and tells those who wait.
+/// Runs the stream until it ends, then fails the waiting calls.
 async fn run(link: Link, shared: Arc<Shared>) {
     let mut client = KvClient::new(link).max_decoding_message_size(MAX_MESSAGE_BYTES);
     let outbound = Outbound { shared: shared.clone() };
     let end = match client.session(outbound).await {
         Ok(response) => {
-            shared.stands.store(true, Ordering::Relaxed);
+            shared.established.store(true, Ordering::Relaxed);
             receive(response.into_inner(), &shared.state).await
         }
         Err(status) => End::from(&status),
@@ -351,7 +352,7 @@ async fn receive(mut inbound: tonic::Streaming<SessionResponse>, state: &Mutex<S
                     }));
                 }
                 for (reply, answer) in ready.drain(..) {
-                    // A caller that has given up meanwhile needs no answer.
+                    // The caller may have stopped waiting.
                     let _ = reply.send(Ok(answer));
                 }
             }
@@ -361,7 +362,7 @@ async fn receive(mut inbound: tonic::Streaming<SessionResponse>, state: &Mutex<S
     }
 }
 
-/// A status of the transport in one line, with the cause at the bottom, which is what helps.
+/// Formats a transport status on one line, including the root cause.
 pub(crate) fn describe(status: &tonic::Status) -> String {
     let mut text = status.message().to_owned();
     let mut source = std::error::Error::source(status);
@@ -404,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn of_the_calls_behind_a_message_that_was_not_read_the_largest_is_refused_and_the_others_may_be_sent_again() {
+    fn an_oversized_message_fails_the_largest_call_and_leaves_the_rest_retryable() {
         let mut state = State::default();
         let (_, mut small) = queued(&mut state, get(1));
         let (_, mut large) = queued(&mut state, get(MAX_BATCH_BYTES));
@@ -413,43 +414,43 @@ mod tests {
         state.next_batch().unwrap();
         let (_, mut unsent) = queued(&mut state, get(2 * MAX_BATCH_BYTES));
         let error = Error::definite(Reason::BatchTooLarge, "too large");
-        state.refuse(error.clone());
-        assert_eq!(large.try_recv().unwrap(), Err(NoAnswer::Refused(Box::new(error))));
+        state.fail_oversized(error.clone());
+        assert_eq!(large.try_recv().unwrap(), Err(NoResponse::Refused(Box::new(error))));
         for answer in [&mut small, &mut behind, &mut unsent] {
-            assert_eq!(answer.try_recv().unwrap(), Err(NoAnswer::NotSent("too large".into())));
+            assert_eq!(answer.try_recv().unwrap(), Err(NoResponse::NotSent("too large".into())));
         }
         assert!(state.closed.is_some() && state.next_batch().is_none());
     }
 
     #[test]
-    fn the_end_of_the_stream_tells_what_was_sent_from_what_was_not() {
+    fn closing_the_stream_distinguishes_sent_from_unsent_calls() {
         let mut state = State::default();
         let (_, mut sent) = queued(&mut state, get(1));
         state.next_batch().unwrap();
         let (_, mut unsent) = queued(&mut state, get(1));
         state.close("gone".into());
-        assert_eq!(sent.try_recv().unwrap(), Err(NoAnswer::Lost("gone".into())));
-        assert_eq!(unsent.try_recv().unwrap(), Err(NoAnswer::NotSent("gone".into())));
+        assert_eq!(sent.try_recv().unwrap(), Err(NoResponse::Lost("gone".into())));
+        assert_eq!(unsent.try_recv().unwrap(), Err(NoResponse::NotSent("gone".into())));
         assert!(state.next_batch().is_none());
     }
 
     #[test]
-    fn a_stranger_has_read_nothing() {
+    fn calls_to_the_wrong_cluster_count_as_unsent() {
         let mut state = State::default();
         let (_, mut sent) = queued(&mut state, get(1));
         state.next_batch().unwrap();
         let (_, mut unsent) = queued(&mut state, get(1));
         let refusal = drover_wire::error_to_status(&Error::definite(Reason::WrongCluster, "another one"));
-        let End::Stranger(why) = End::from(&refusal) else { panic!("{refusal:?}") };
-        state.turn_away(why);
+        let End::WrongCluster(why) = End::from(&refusal) else { panic!("{refusal:?}") };
+        state.fail_unsent(why);
         for answer in [&mut sent, &mut unsent] {
-            assert_eq!(answer.try_recv().unwrap(), Err(NoAnswer::NotSent("another one".into())));
+            assert_eq!(answer.try_recv().unwrap(), Err(NoResponse::NotSent("another one".into())));
         }
         assert!(state.closed.is_some());
     }
 
     #[test]
-    fn a_withdrawn_call_is_never_sent_and_its_slot_does_not_answer_for_the_next() {
+    fn a_withdrawn_call_is_never_sent_and_its_slot_is_safe_to_reuse() {
         let mut state = State::default();
         let (withdrawn, _answer) = queued(&mut state, get(1));
         assert!(state.take(withdrawn).unwrap().call.is_some());

@@ -1,4 +1,4 @@
-//! What the client believes about the cluster.
+//! The client's cached view of routes, leaders and nodes.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,19 +17,19 @@ struct RouteEntry {
     group: usize,
 }
 
-/// The nodes by their ids. Of two addresses of one node that at which it was last heard counts, if it has not just failed there.
+/// Indexes nodes by id. If a node has two addresses, prefers one that is not in backoff, then the last to respond.
 fn by_id(nodes: &[Arc<Node>]) -> HashMap<NodeId, Arc<Node>> {
     let mut named: Vec<_> = nodes.iter().filter_map(|node| Some((node.id()?, node.clone()))).collect();
-    named.sort_by_key(|(_, node)| (!node.is_resting(), node.last_answer()));
+    named.sort_by_key(|(_, node)| (!node.is_in_backoff(), node.last_response()));
     named.into_iter().collect()
 }
 
-/// An immutable snapshot of routes and nodes. Believed leaders change in place.
+/// An immutable snapshot of routes and nodes. Only the cached leaders change in place.
 #[derive(Debug, Default)]
 pub(crate) struct Topology {
-    /// Sorted by start; they tile the key space.
+    /// The routes, sorted by start key. They tile the key space.
     routes: Vec<RouteEntry>,
-    /// Believed leader of each group; zero: none.
+    /// The cached leader of each group, or zero if unknown.
     leaders: Vec<AtomicU64>,
     nodes: Vec<Arc<Node>>,
     by_id: HashMap<NodeId, Arc<Node>>,
@@ -37,8 +37,7 @@ pub(crate) struct Topology {
 }
 
 impl Topology {
-    /// A snapshot of these nodes and routes. Routes that do not start at the lowest key leave what is below them
-    /// without a believed leader.
+    /// Builds a snapshot. Keys below the first route have no cached leader.
     pub(crate) fn new(nodes: Vec<Arc<Node>>, routes: &[Route]) -> Self {
         let mut slots: HashMap<u64, usize> = HashMap::new();
         let mut leaders = Vec::new();
@@ -57,7 +56,7 @@ impl Topology {
         Self { routes: entries, leaders, nodes, by_id, next: AtomicUsize::new(0) }
     }
 
-    /// The same routes and believed leaders, and these nodes.
+    /// Returns a copy with the same routes and leaders but different nodes.
     pub(crate) fn with_nodes(&self, nodes: Vec<Arc<Node>>) -> Self {
         let leaders = self.leaders.iter().map(|leader| AtomicU64::new(leader.load(Ordering::Relaxed))).collect();
         let by_id = by_id(&nodes);
@@ -68,29 +67,29 @@ impl Topology {
         &self.nodes
     }
 
-    /// The believed leader of the group that owns `key`.
+    /// The cached leader of the group that owns `key`.
     fn leader_slot(&self, key: &[u8]) -> Option<&AtomicU64> {
         let after = self.routes.partition_point(|route| route.start.as_ref() <= key);
         self.routes.get(after.checked_sub(1)?).map(|route| &self.leaders[route.group])
     }
 
-    /// The node to ask about `key`: the believed leader unless it has just failed, else the nodes in turn.
+    /// Picks the node for `key`: the cached leader unless it just failed, otherwise the next node in round-robin order.
     pub(crate) fn pick(&self, key: &[u8], avoid: Option<&Arc<Node>>) -> Option<Arc<Node>> {
         let allowed = |node: &Arc<Node>| !avoid.is_some_and(|avoid| Arc::ptr_eq(avoid, node));
-        let usable = |node: &Arc<Node>| allowed(node) && !node.is_resting();
+        let usable = |node: &Arc<Node>| allowed(node) && !node.is_in_backoff();
         let leader = self.leader_slot(key).map(|slot| NodeId(slot.load(Ordering::Relaxed)));
         if let Some(node) = leader.and_then(|id| self.by_id.get(&id)).filter(|node| usable(node)) {
             return Some(node.clone());
         }
-        self.in_turn(usable).or_else(|| self.in_turn(allowed)).or_else(|| self.in_turn(|_| true)).cloned()
+        self.round_robin(usable).or_else(|| self.round_robin(allowed)).or_else(|| self.round_robin(|_| true)).cloned()
     }
 
-    fn in_turn(&self, usable: impl Fn(&Arc<Node>) -> bool) -> Option<&Arc<Node>> {
+    fn round_robin(&self, usable: impl Fn(&Arc<Node>) -> bool) -> Option<&Arc<Node>> {
         let first = self.next.fetch_add(1, Ordering::Relaxed);
         (0..self.nodes.len()).map(|i| &self.nodes[(first.wrapping_add(i)) % self.nodes.len()]).find(|node| usable(node))
     }
 
-    /// Takes note of who leads the group of `key`. False if that node is not known.
+    /// Caches the leader of the group that owns `key`. Returns false if the leader's address is unknown.
     pub(crate) fn learn_leader(&self, key: &[u8], leader: NodeId) -> bool {
         if let Some(slot) = self.leader_slot(key)
             && slot.load(Ordering::Relaxed) != leader.0
@@ -100,11 +99,11 @@ impl Topology {
         self.knows(leader)
     }
 
-    /// Takes note that a node has not answered for `key` in time. If it is believed to lead the group, it may do so no longer, and
-    /// not know it: others are asked until one of them says who does.
-    pub(crate) fn doubt_leader(&self, key: &[u8], node: NodeId) {
+    /// Clears the cached leader for `key` if it is `node`, which just timed out and may have been deposed without
+    /// knowing. Calls then go round-robin until a response names the leader.
+    pub(crate) fn invalidate_leader(&self, key: &[u8], node: NodeId) {
         if let Some(slot) = self.leader_slot(key) {
-            // Another one is believed to lead by now, or nobody is.
+            // The exchange fails harmlessly if the cached leader has already changed.
             let _ = slot.compare_exchange(node.0, 0, Ordering::Relaxed, Ordering::Relaxed);
         }
     }
@@ -114,7 +113,7 @@ impl Topology {
         self.by_id.contains_key(&node)
     }
 
-    /// Whether every believed leader is a node whose address is known.
+    /// Whether the address of every cached leader is known.
     pub(crate) fn knows_all_leaders(&self) -> bool {
         let known = |slot: &AtomicU64| match slot.load(Ordering::Relaxed) {
             0 => true,
@@ -129,14 +128,14 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::node::Meant;
+    use crate::node::ClusterPin;
 
     fn node(id: u64) -> Arc<Node> {
         at(&format!("host{id}:1"), id)
     }
 
     fn at(address: &str, id: u64) -> Arc<Node> {
-        Node::new(address, Some(NodeId(id)), Duration::from_secs(1), &Meant::default()).unwrap()
+        Node::new(address, Some(NodeId(id)), Duration::from_secs(1), &ClusterPin::default()).unwrap()
     }
 
     fn route(start: &str, group_id: u64, leader: u64) -> Route {
@@ -154,7 +153,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_key_goes_to_the_believed_leader_of_its_route() {
+    async fn a_key_goes_to_the_cached_leader_of_its_route() {
         let topology = three_groups();
         for (key, leader) in [("", 1), ("a", 1), ("lzz", 1), ("m", 2), ("o", 2), ("t", 1), ("zz", 1)] {
             assert_eq!(picked(&topology, key), leader, "{key}");
@@ -162,7 +161,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn without_a_believed_leader_the_nodes_take_turns() {
+    async fn nodes_are_picked_round_robin_without_a_cached_leader() {
         let topology = three_groups();
         let mut seen: Vec<u64> = (0..3).map(|_| picked(&topology, "p")).collect();
         seen.sort_unstable();
@@ -182,11 +181,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_leader_that_is_doubted_is_one_among_others_until_somebody_names_one() {
+    async fn invalidating_the_leader_falls_back_to_round_robin_until_a_hint() {
         let topology = three_groups();
-        topology.doubt_leader(b"a", NodeId(2));
-        assert_eq!(picked(&topology, "a"), 1, "another one is believed to lead");
-        topology.doubt_leader(b"a", NodeId(1));
+        topology.invalidate_leader(b"a", NodeId(2));
+        assert_eq!(picked(&topology, "a"), 1, "node 2 is not the cached leader");
+        topology.invalidate_leader(b"a", NodeId(1));
         let mut seen: Vec<u64> = (0..3).map(|_| picked(&topology, "a")).collect();
         seen.sort_unstable();
         assert_eq!((seen, picked(&topology, "m")), (vec![1, 2, 3], 2));
@@ -195,22 +194,22 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn of_two_addresses_of_a_node_the_one_that_works_is_used() {
+    async fn a_node_with_two_addresses_uses_the_working_one() {
         for (failed, works) in [(0, "new:1"), (1, "old:1")] {
             let both = [at("old:1", 1), at("new:1", 1)];
-            both[failed].rest();
+            both[failed].back_off();
             assert_eq!(by_id(&both)[&NodeId(1)].address(), works);
         }
     }
 
     #[tokio::test]
-    async fn a_node_that_failed_is_passed_over_while_there_is_another() {
+    async fn a_failed_node_is_skipped_while_another_is_available() {
         let topology = three_groups();
         let leader = topology.pick(b"m", None).unwrap();
         for _ in 0..6 {
             assert_ne!(topology.pick(b"m", Some(&leader)).unwrap().id(), leader.id());
         }
-        leader.rest();
+        leader.back_off();
         assert_ne!(topology.pick(b"m", None).unwrap().id(), leader.id());
         let alone = Topology::new(vec![leader.clone()], &[]);
         assert_eq!(alone.pick(b"m", Some(&leader)).unwrap().id(), leader.id());

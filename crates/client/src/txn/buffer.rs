@@ -5,30 +5,30 @@ use drover_hlc::Timestamp;
 use drover_keys::Interval;
 use drover_kv::{Error, Update};
 
-/// What a transaction has done so far.
+/// A transaction's read set and buffered writes.
 #[derive(Debug, Default)]
 pub(super) struct Buffer {
     pub start_ts: Option<Timestamp>,
     pub writes: BTreeMap<Bytes, Update>,
-    /// In the order of their first writes: the first is the primary.
+    /// The written keys, in order of first write. The first key is the primary.
     pub order: Vec<Bytes>,
-    /// Nothing is ever committed, so nobody asks what was read.
-    pub reads_only: bool,
+    /// Set for snapshots, which never commit and so need no read set.
+    pub read_only: bool,
     pub read_keys: BTreeSet<Bytes>,
     pub read_intervals: Vec<Interval>,
-    /// A read has failed in a way that a newer snapshot may mend.
+    /// A read error that a newer snapshot may avoid.
     pub stale: Option<Error>,
 }
 
 impl Buffer {
     pub fn read_key(&mut self, key: &Bytes) {
-        if !self.reads_only {
+        if !self.read_only {
             self.read_keys.insert(key.clone());
         }
     }
 
     pub fn read_interval(&mut self, interval: Interval) {
-        if !self.reads_only {
+        if !self.read_only {
             self.read_intervals.push(interval);
         }
     }

@@ -3,14 +3,14 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use drover_keys::Interval;
 
-/// Puts rows of the snapshot and own writes in order.
+/// Merges snapshot rows with the transaction's buffered writes, in scan order.
 #[derive(Debug)]
 pub(super) struct Merge {
-    /// Own writes in the interval, in scan order; `None` deletes.
+    /// The buffered writes in the interval, in scan order. `None` is a delete.
     pub own: VecDeque<(Bytes, Option<Bytes>)>,
     pub rows: Vec<(Bytes, Bytes)>,
     pub reverse: bool,
-    /// Zero: none.
+    /// Maximum number of rows, or zero for no limit.
     pub limit: usize,
 }
 
@@ -19,7 +19,7 @@ impl Merge {
         self.limit > 0 && self.rows.len() >= self.limit
     }
 
-    /// Takes the next row of the snapshot.
+    /// Merges the next snapshot row.
     pub fn row(&mut self, key: Bytes, value: Bytes) {
         while !self.is_full()
             && let Some((own, written)) =
@@ -36,7 +36,7 @@ impl Merge {
         }
     }
 
-    /// There are no more rows in the snapshot.
+    /// Appends the remaining buffered writes after the last snapshot row.
     pub fn finish(&mut self) {
         while !self.is_full()
             && let Some((own, written)) = self.own.pop_front()
@@ -45,7 +45,7 @@ impl Merge {
         }
     }
 
-    /// What was looked at: up to the last row if the limit ended the scan, otherwise everything.
+    /// The interval that the scan read: up to the last row if it hit the limit, otherwise the whole interval.
     pub fn seen(&self, interval: &Interval) -> Interval {
         let Some((last, _)) = self.rows.last().filter(|_| self.is_full()) else { return interval.clone() };
         let seen = match self.reverse {
@@ -56,7 +56,7 @@ impl Merge {
     }
 }
 
-/// Rows of the snapshot that are enough for `limit` rows in all, if each of `own` writes may hide one.
+/// The number of snapshot rows needed for `limit` results, given that each of `own` buffered writes may hide one.
 pub(super) fn page_rows(limit: usize, own: usize) -> u64 {
     u64::try_from(limit.saturating_add(own)).unwrap_or(u64::MAX)
 }
@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     proptest! {
-        /// Against a map that both were applied to.
+        /// Compares the merge with a map that holds the snapshot with the writes applied.
         #[test]
         fn a_scan_shows_the_snapshot_with_own_writes_on_top(
             rows in proptest::collection::btree_map(0u8..20, 0u8..3, 0..12),
@@ -108,7 +108,7 @@ mod tests {
             }
             merge.finish();
             prop_assert_eq!(&merge.rows, &expect);
-            // What was seen holds every row that was returned, and, if the limit ended it, none beyond.
+            // The read interval covers every returned row, and shrinks only if the scan hit the limit.
             let whole = Interval::all();
             let seen = merge.seen(&whole);
             prop_assert!(merge.rows.iter().all(|(key, _)| seen.contains(key)));
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_beyond_everything_that_there_is_is_none() {
+    fn a_huge_limit_behaves_like_no_limit() {
         assert_eq!([page_rows(1, 0), page_rows(2, 3)], [1, 5]);
         for limit in [usize::MAX - 1, usize::MAX] {
             assert_eq!(page_rows(limit, 2), u64::MAX);
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_limited_scan_has_seen_ends_with_its_last_row() {
+    fn the_read_interval_of_a_limited_scan_ends_at_its_last_row() {
         let merge = |reverse| Merge {
             own: Default::default(),
             rows: vec![("c".into(), "1".into()), ("d".into(), "1".into())],

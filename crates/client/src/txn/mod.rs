@@ -1,9 +1,9 @@
-//! Transactions: reads at one snapshot, writes kept here until the commit, which sends everything at once.
+//! Transactions. A transaction reads from one snapshot, buffers its writes, and sends them all in the commit request.
 //!
 //! ```text
 //! Client::transaction (run) ── Transaction ── commit
-//!                                 │    └ merge    rows of the snapshot with own writes on top
-//!                                 └ buffer        what was read and is to be written
+//!                                 │    └ merge    snapshot rows overlaid with buffered writes
+//!                                 └ buffer        the read set and the buffered writes
 //! ```
 
 mod buffer;

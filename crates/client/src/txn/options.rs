@@ -1,13 +1,13 @@
 use std::time::Duration;
 
-/// How often a transaction is run again, and how soon.
+/// Retry limits and backoff for a transaction.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct TransactionOptions {
-    /// Runs in all. Each reads a newer snapshot.
+    /// Maximum number of runs. Each run reads a newer snapshot.
     pub max_runs: u32,
-    /// Longest pause before the second run; doubles with each further one. Pauses are drawn at random up to it.
+    /// Upper bound of the random backoff before the second run. It doubles with each further run.
     pub first_backoff: Duration,
-    /// Longest pause.
+    /// Maximum backoff.
     pub max_backoff: Duration,
 }
 
@@ -18,7 +18,7 @@ impl Default for TransactionOptions {
 }
 
 impl TransactionOptions {
-    /// The pause behind a run, counted from 1. `random` is drawn from `0.0..1.0`.
+    /// The backoff after run number `run`, counted from 1. `random` is in `0.0..1.0`.
     pub(super) fn backoff(&self, run: u32, random: f64) -> Duration {
         let doublings = run.saturating_sub(1).min(20);
         self.first_backoff.saturating_mul(1 << doublings).min(self.max_backoff).mul_f64(random)
@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_between_runs_are_drawn_up_to_a_bound_that_doubles_up_to_the_longest() {
+    fn transaction_backoff_is_random_below_a_capped_exponential_bound() {
         let ms = Duration::from_millis;
         let options =
             TransactionOptions { first_backoff: ms(2), max_backoff: ms(100), ..TransactionOptions::default() };

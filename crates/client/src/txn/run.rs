@@ -1,23 +1,23 @@
-//! Transactions that are run until they are committed, and those that their callers commit.
+//! Entry points for automatically retried transactions, manually committed transactions and snapshots.
 
 use drover_hlc::Timestamp;
 use drover_kv::Error;
 use rand::Rng;
 use tokio::time::Instant;
 
-use super::commit::Ran;
+use super::commit::RunOutcome;
 use super::{Snapshot, Transaction, TransactionOptions};
 use crate::Client;
 
 impl Client {
-    /// Runs a transaction until it is committed: `work` reads and writes through the handle it is given. If something it has
-    /// read was changed before the commit, it is run again with a newer snapshot, up to the limits of
-    /// [`TransactionOptions::default`] and the deadline of the client. It may therefore be run several times, and must not have
-    /// effects of its own.
+    /// Runs `work` in a transaction and commits it. On a conflict, runs `work` again with a newer snapshot, within the
+    /// limits of [`TransactionOptions::default`] and the client's deadline. `work` may run several times, so it must
+    /// have no side effects outside the transaction.
     ///
     /// # Errors
-    /// What `work` returns, without a commit; `TXN_CONFLICT` if the runs or the time were not enough; as for writes otherwise. After
-    /// an unknown error the message names the transaction and its primary, for [`Client::transaction_status`].
+    /// An error from `work`, in which case nothing is committed; `TXN_CONFLICT` if the runs or the deadline are
+    /// exhausted; or any write error. If the outcome is unknown, the message gives the transaction id and primary key
+    /// for [`Client::transaction_status`].
     pub async fn transaction<T, E, W, F>(&self, work: W) -> Result<T, E>
     where
         W: Fn(Transaction) -> F,
@@ -27,10 +27,10 @@ impl Client {
         self.transaction_with(TransactionOptions::default(), work).await
     }
 
-    /// As [`Client::transaction`], with other limits.
+    /// Like [`Client::transaction`], with custom retry limits.
     ///
     /// # Errors
-    /// As [`Client::transaction`].
+    /// See [`Client::transaction`].
     pub async fn transaction_with<T, E, W, F>(&self, options: TransactionOptions, work: W) -> Result<T, E>
     where
         W: Fn(Transaction) -> F,
@@ -42,9 +42,9 @@ impl Client {
             let transaction = Transaction { due: Some(due), ..Transaction::new(self.clone(), None) };
             let conflict = match work(transaction.clone()).await {
                 Ok(done) => match transaction.commit_run().await {
-                    Ran::Committed(_) => return Ok(done),
-                    Ran::Failed(error) => return Err(error.into()),
-                    Ran::Conflict(error) => error,
+                    RunOutcome::Committed(_) => return Ok(done),
+                    RunOutcome::Failed(error) => return Err(error.into()),
+                    RunOutcome::Conflict(error) => error,
                 },
                 Err(error) => match transaction.inner.lock().stale.take() {
                     Some(stale) => stale,
@@ -58,24 +58,24 @@ impl Client {
             }
             tokio::time::sleep(pause).await;
         }
-        unreachable!("the runs have no end")
+        unreachable!("the loop exits only by returning")
     }
 
-    /// Begins a transaction that the caller commits. Nothing happens on the servers before that.
+    /// Begins a transaction that the caller commits. The servers hold no state for it until the commit.
     pub fn begin(&self) -> Transaction {
         Transaction::new(self.clone(), None)
     }
 
-    /// As [`Client::begin`], with a snapshot of the past: what was written to the keys that it reads since then is a conflict.
-    /// A snapshot in the future, or one that is too old, is refused by the first read or the commit.
+    /// Like [`Client::begin`], with a past snapshot. Any write after `at` to a key that the transaction reads is a
+    /// conflict. The first read or the commit fails if `at` is in the future or too old.
     pub fn begin_at(&self, at: Timestamp) -> Transaction {
         Transaction::new(self.clone(), Some(at))
     }
 
-    /// Reads at one timestamp: `at`, or that of the first read. What was read is not remembered.
+    /// Returns a read-only view at `at`, or at the timestamp of its first read. It keeps no read set.
     pub fn snapshot(&self, at: Option<Timestamp>) -> Snapshot {
         let transaction = Transaction::new(self.clone(), at);
-        transaction.inner.lock().reads_only = true;
+        transaction.inner.lock().read_only = true;
         Snapshot(transaction)
     }
 }

@@ -5,17 +5,17 @@ use drover_kv::Error;
 
 use super::Transaction;
 
-/// Reads at one timestamp.
+/// A read-only view at one timestamp.
 #[derive(Debug, Clone)]
 pub struct Snapshot(pub(super) Transaction);
 
 impl Snapshot {
-    /// The timestamp, once it is known.
+    /// The snapshot timestamp, once chosen.
     pub fn read_ts(&self) -> Option<Timestamp> {
         self.0.start_ts()
     }
 
-    /// As [`Transaction::get`].
+    /// See [`Transaction::get`].
     ///
     /// # Errors
     /// `SNAPSHOT_TOO_OLD`, `TIMESTAMP_IN_FUTURE`; definite.
@@ -23,10 +23,10 @@ impl Snapshot {
         self.0.get(key).await
     }
 
-    /// As [`Transaction::batch_get`].
+    /// See [`Transaction::batch_get`].
     ///
     /// # Errors
-    /// As [`Snapshot::get`].
+    /// See [`Snapshot::get`].
     pub async fn batch_get(
         &self,
         keys: impl IntoIterator<Item = impl Into<Bytes>>,
@@ -34,10 +34,10 @@ impl Snapshot {
         self.0.batch_get(keys).await
     }
 
-    /// As [`Transaction::scan`].
+    /// See [`Transaction::scan`].
     ///
     /// # Errors
-    /// As [`Snapshot::get`].
+    /// See [`Snapshot::get`].
     pub async fn scan(&self, interval: Interval, reverse: bool, limit: usize) -> Result<Vec<(Bytes, Bytes)>, Error> {
         self.0.scan(interval, reverse, limit).await
     }

@@ -1,4 +1,4 @@
-//! What became of transactions, and what settles those that were left behind.
+//! Queries transaction outcomes and resolves orphaned transactions.
 
 use bytes::Bytes;
 use drover_hlc::Timestamp;
@@ -13,31 +13,31 @@ use drover_wire::{decode_txn_id, encode_txn_id};
 use crate::drive::malformed;
 use crate::{Class, Client};
 
-/// What became of a transaction.
+/// The status of a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TransactionStatus {
-    /// Nothing is known: no commit has reached the servers, or everything is forgotten.
+    /// The servers have no record: either no commit reached them, or the record was removed.
     Nothing,
-    /// It holds locks and is not decided. They live until then at least.
+    /// The transaction is undecided and holds locks that last at least until `expire_at`.
     Prepared { expire_at: Timestamp },
-    /// It is committed.
+    /// The transaction committed.
     Committed { commit_ts: Timestamp },
-    /// Its attempts so far never commit; none ever does if that is `settled`.
+    /// No attempt so far can commit. If `settled`, no future attempt can either.
     RolledBack { settled: bool },
 }
 
 /// A transaction that holds locks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PreparedTransaction {
-    /// Its id.
+    /// The transaction id.
     pub id: TxnId,
-    /// The snapshot that it reads.
+    /// The snapshot timestamp.
     pub start_ts: Timestamp,
-    /// The key under which its outcome is recorded.
+    /// The key under which the outcome is recorded.
     pub primary: Bytes,
-    /// Keys that it has locked.
+    /// The locked keys.
     pub keys: Vec<Bytes>,
-    /// What is known of its outcome; `None` if the group that knows did not answer.
+    /// The status, or `None` if the primary's group did not respond.
     pub status: Option<TransactionStatus>,
 }
 
@@ -46,47 +46,47 @@ pub struct PreparedTransaction {
 pub struct PreparedPage {
     /// The transactions.
     pub transactions: Vec<PreparedTransaction>,
-    /// Where the next page begins, if there may be one.
+    /// The cursor for the next page, if there may be one.
     pub cursor: Option<Bytes>,
-    /// Groups that did not answer: the locks that they hold are left out.
+    /// Groups that did not respond. The page omits their locks.
     pub away: Vec<GroupId>,
 }
 
 impl PreparedPage {
-    /// The transactions, if no group is left out.
+    /// Returns the transactions if every group responded.
     ///
     /// # Errors
-    /// Which groups are.
+    /// `UNAVAILABLE`, listing the groups that did not respond.
     pub fn whole(self) -> Result<Vec<PreparedTransaction>, Error> {
         if self.away.is_empty() {
             return Ok(self.transactions);
         }
         let groups = self.away.iter().map(GroupId::to_string).collect::<Vec<_>>().join(", ");
-        let message =
-            format!("the leader of group {groups} does not answer: the locks that are held there are not shown");
+        let message = format!("the leader of group {groups} did not respond; its locks are not shown");
         Err(Error::definite(Reason::Unavailable, message))
     }
 }
 
 impl Client {
-    /// What became of a transaction whose first write was to `primary`.
+    /// Returns the status of a transaction. `primary` is the first key that it wrote.
     ///
     /// # Errors
-    /// Definite; nothing is changed.
+    /// Always definite.
     pub async fn transaction_status(&self, id: TxnId, primary: impl Into<Bytes>) -> Result<TransactionStatus, Error> {
         let primary = primary.into();
-        let asked = self.read_nodes(|node, timeout_ms| {
+        let call = self.read_any_node(|node, timeout_ms| {
             let request = TxnStatusRequest { txn_id: encode_txn_id(id), primary: primary.clone(), timeout_ms };
             let mut txn = node.txn();
             async move { txn.status(request).await }
         });
-        asked.await.and_then(|state| decode_status(Class::Read, &state)).map_err(Error::of_a_read)
+        call.await.and_then(|state| decode_status(Class::Read, &state)).map_err(Error::of_a_read)
     }
 
-    /// Makes sure that a transaction never commits, unless it has: what became of it. `start_ts` is its snapshot.
+    /// Permanently aborts a transaction unless it has committed, and returns its status. `start_ts` is its snapshot
+    /// timestamp.
     ///
     /// # Errors
-    /// As for writes; it may be sent again.
+    /// Any write error. Retrying is safe.
     pub async fn abort_transaction(
         &self,
         id: TxnId,
@@ -94,48 +94,48 @@ impl Client {
         start_ts: Timestamp,
     ) -> Result<TransactionStatus, Error> {
         let primary = primary.into();
-        let asked = self.ask_nodes(|node, timeout_ms| {
+        let call = self.call_any_node(|node, timeout_ms| {
             let (txn_id, primary) = (encode_txn_id(id), primary.clone());
             let request = TxnAbortRequest { txn_id, primary, start_ts: start_ts.raw(), timeout_ms };
             let mut txn = node.txn();
             async move { txn.abort(request).await }
         });
-        asked.await.and_then(|state| decode_status(Class::NamedWrite, &state))
+        call.await.and_then(|state| decode_status(Class::NamedWrite, &state))
     }
 
-    /// Keeps the locks of a transaction alive whose commit is under way; what is known of it.
+    /// Extends the lock TTL of a transaction whose commit is in flight, and returns its status.
     ///
     /// # Errors
-    /// As for writes; it may be sent again.
+    /// Any write error. Retrying is safe.
     pub async fn keep_transaction_alive(
         &self,
         id: TxnId,
         primary: impl Into<Bytes>,
     ) -> Result<TransactionStatus, Error> {
         let primary = primary.into();
-        let asked = self.ask_nodes(|node, timeout_ms| {
+        let call = self.call_any_node(|node, timeout_ms| {
             let request = TxnHeartbeatRequest { txn_id: encode_txn_id(id), primary: primary.clone(), timeout_ms };
             let mut txn = node.txn();
             async move { txn.heartbeat(request).await }
         });
-        asked.await.and_then(|state| decode_status(Class::NamedWrite, &state))
+        call.await.and_then(|state| decode_status(Class::NamedWrite, &state))
     }
 
-    /// One page of the transactions that hold locks, from the cursor of the one before on.
+    /// Lists one page of the transactions that hold locks, starting at the previous page's cursor.
     ///
     /// # Errors
-    /// Definite; nothing is changed.
+    /// Always definite.
     pub async fn prepared_transactions(&self, cursor: Option<Bytes>) -> Result<PreparedPage, Error> {
         let cursor = cursor.unwrap_or_default();
-        let asked = self.read_nodes(|node, timeout_ms| {
+        let call = self.read_any_node(|node, timeout_ms| {
             let request = ListPreparedRequest { limit_locks: 0, cursor: cursor.clone(), timeout_ms };
             let mut txn = node.txn();
             async move { txn.list_prepared(request).await }
         });
-        let page = asked.await?;
+        let page = call.await?;
         let decode = |txn: v1::PreparedTxn| {
             Ok(PreparedTransaction {
-                id: decode_txn_id(&txn.txn_id).map_err(|_| malformed(Class::Read, "a transaction without id"))?,
+                id: decode_txn_id(&txn.txn_id).map_err(|_| malformed(Class::Read, "a transaction without an id"))?,
                 start_ts: Timestamp::from_raw(txn.start_ts),
                 primary: txn.primary,
                 keys: txn.keys,
@@ -150,17 +150,17 @@ impl Client {
         })
     }
 
-    /// Settles a transaction that holds locks: what became of it. `force`: rolls it back although its time is not over.
+    /// Resolves a transaction that holds locks and returns its status. `force` rolls it back before its locks expire.
     ///
     /// # Errors
-    /// `FAILED_PRECONDITION` if it holds no lock, or may still be at work; as for writes otherwise.
+    /// `FAILED_PRECONDITION` if the transaction holds no locks or may still be running, or any write error.
     pub async fn resolve_transaction(&self, id: TxnId, force: bool) -> Result<TransactionStatus, Error> {
-        let asked = self.ask_nodes(|node, timeout_ms| {
+        let call = self.call_any_node(|node, timeout_ms| {
             let request = TxnResolveRequest { txn_id: encode_txn_id(id), force, timeout_ms };
             let mut txn = node.txn();
             async move { txn.resolve(request).await }
         });
-        asked.await.and_then(|state| decode_status(Class::NamedWrite, &state))
+        call.await.and_then(|state| decode_status(Class::NamedWrite, &state))
     }
 }
 
@@ -170,6 +170,6 @@ fn decode_status(class: Class, state: &TxnState) -> Result<TransactionStatus, Er
         Kind::Prepared => Ok(TransactionStatus::Prepared { expire_at: Timestamp::from_raw(state.expire_at) }),
         Kind::Committed => Ok(TransactionStatus::Committed { commit_ts: Timestamp::from_raw(state.commit_ts) }),
         Kind::RolledBack => Ok(TransactionStatus::RolledBack { settled: state.settled }),
-        Kind::Unspecified => Err(malformed(class, "a transaction in no state")),
+        Kind::Unspecified => Err(malformed(class, "a transaction without a state")),
     }
 }

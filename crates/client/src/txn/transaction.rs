@@ -12,38 +12,38 @@ use tokio::time::Instant;
 
 use super::buffer::Buffer;
 use super::merge::{Merge, page_rows};
-use crate::drive::Sent;
+use crate::drive::CommitAttempts;
 use crate::{Client, ScanQuery};
 
-/// A transaction under way. Clones are the same transaction.
+/// An open transaction. Clones refer to the same transaction.
 ///
-/// What it writes is seen by its own reads and scans, and by nobody else until it is committed. What it has read must not
-/// have changed when it commits, or it is run again.
+/// Its writes are visible only to its own reads and scans until it commits. If data that it read changes before the
+/// commit, the commit fails and the transaction must run again.
 #[derive(Debug, Clone)]
 pub struct Transaction {
     pub(super) client: Client,
-    /// When all of it has to be over; `None`: the client's deadline counts for each call.
+    /// Deadline for the whole transaction. If `None`, the client's deadline applies to each call.
     pub(super) due: Option<Instant>,
     pub(super) id: TxnId,
     pub(super) inner: Arc<Mutex<Buffer>>,
     /// Held by the read that takes the snapshot.
     pub(super) first_read: Arc<tokio::sync::Mutex<()>>,
-    /// Held by whoever commits: clones may do so as well, at once or after a commit whose outcome is unknown.
+    /// Serializes commits. Clones may commit concurrently, or again after an unknown outcome.
     pub(super) committing: Arc<tokio::sync::Mutex<()>>,
-    /// By all of them.
-    pub(super) sent: Arc<Sent>,
+    /// The commit attempts of all clones.
+    pub(super) sent: Arc<CommitAttempts>,
 }
 
-/// What a transaction has done so far, for people to look at.
+/// A transaction's reads and writes so far, for inspection.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TransactionContents {
-    /// The snapshot that it reads, once it has one.
+    /// The snapshot timestamp, once chosen.
     pub start_ts: Option<Timestamp>,
-    /// What it will write, in the order of the first writes: the first key is its primary.
+    /// The buffered writes, in order of first write. The first key is the primary.
     pub writes: Vec<(Bytes, Update)>,
-    /// The keys that it has read.
+    /// The keys read.
     pub read_keys: Vec<Bytes>,
-    /// The ranges that it has read, in the order of the reads.
+    /// The ranges read, in read order.
     pub read_intervals: Vec<Interval>,
 }
 
@@ -62,7 +62,7 @@ impl Transaction {
         }
     }
 
-    /// The client, with what is left of the time for a call.
+    /// Returns a client whose deadline is the time remaining for a call.
     pub(super) fn client(&self) -> Client {
         match self.due {
             Some(due) => self.client.with_deadline(due.saturating_duration_since(Instant::now())),
@@ -70,26 +70,27 @@ impl Transaction {
         }
     }
 
-    /// The snapshot to read at. Without one yet, whoever gets the turn takes it with its read; others wait for that.
+    /// Returns the snapshot timestamp. If there is none yet, one caller gets the lock and takes the snapshot with its
+    /// read while the others wait.
     pub(super) async fn read_at(&self) -> (Option<Timestamp>, Option<OwnedMutexGuard<()>>) {
         if let Some(start_ts) = self.start_ts() {
             return (Some(start_ts), None);
         }
-        let turn = Arc::clone(&self.first_read).lock_owned().await;
+        let snapshot_lock = Arc::clone(&self.first_read).lock_owned().await;
         match self.start_ts() {
             Some(start_ts) => (Some(start_ts), None),
-            None => (None, Some(turn)),
+            None => (None, Some(snapshot_lock)),
         }
     }
 }
 
 impl Transaction {
-    /// Its name, for [`Client::transaction_status`] after a commit with an unknown outcome.
+    /// The transaction id, for [`Client::transaction_status`] after a commit with an unknown outcome.
     pub fn id(&self) -> TxnId {
         self.id
     }
 
-    /// What it has read and written so far.
+    /// Returns the reads and writes so far.
     pub fn contents(&self) -> TransactionContents {
         let inner = self.inner.lock();
         TransactionContents {
@@ -100,24 +101,24 @@ impl Transaction {
         }
     }
 
-    /// The snapshot that it reads, once it has one: it takes it with its first read, or with its commit.
+    /// The snapshot timestamp, once the first read or the commit has chosen it.
     pub fn start_ts(&self) -> Option<Timestamp> {
         self.inner.lock().start_ts
     }
 
-    /// The value of a key: its own write, or what the snapshot shows.
+    /// Reads a key from the transaction's own writes, or else from the snapshot.
     ///
     /// # Errors
-    /// Definite.
+    /// Always definite.
     pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<Bytes>, Error> {
         let mut values = self.batch_get([key.into()]).await?;
         Ok(values.pop().flatten())
     }
 
-    /// The values of several keys, in their order.
+    /// Reads several keys and returns their values in the same order.
     ///
     /// # Errors
-    /// Definite.
+    /// Always definite.
     pub async fn batch_get(
         &self,
         keys: impl IntoIterator<Item = impl Into<Bytes>>,
@@ -132,13 +133,13 @@ impl Transaction {
                 }
             }
         }
-        let foreign: Vec<Bytes> = keys.iter().filter(|key| !found.contains_key(*key)).cloned().collect();
-        if !foreign.is_empty() {
-            let (start_ts, _turn) = self.read_at().await;
-            let got = self.noting_stale(self.client().batch_get(foreign.clone(), start_ts).await)?;
+        let unbuffered: Vec<Bytes> = keys.iter().filter(|key| !found.contains_key(*key)).cloned().collect();
+        if !unbuffered.is_empty() {
+            let (start_ts, _snapshot_lock) = self.read_at().await;
+            let got = self.record_if_stale(self.client().batch_get(unbuffered.clone(), start_ts).await)?;
             let mut inner = self.inner.lock();
             inner.start_ts.get_or_insert(got.read_ts);
-            for (key, version) in foreign.into_iter().zip(got.versions) {
+            for (key, version) in unbuffered.into_iter().zip(got.versions) {
                 inner.read_key(&key);
                 found.insert(key, version.map(|version| version.value));
             }
@@ -146,12 +147,13 @@ impl Transaction {
         Ok(keys.into_iter().map(|key| found.get(&key).cloned().flatten()).collect())
     }
 
-    /// Up to `limit` rows of an interval (zero: all), in key order or from the highest down, its own writes among them.
+    /// Scans up to `limit` rows (zero for all) in ascending or descending key order, including the transaction's own
+    /// writes.
     ///
     /// # Errors
-    /// Definite.
+    /// Always definite.
     pub async fn scan(&self, interval: Interval, reverse: bool, limit: usize) -> Result<Vec<(Bytes, Bytes)>, Error> {
-        let (start_ts, _turn) = self.read_at().await;
+        let (start_ts, _snapshot_lock) = self.read_at().await;
         let own = {
             let inner = self.inner.lock();
             let own = inner.writes.iter().filter(|(key, _)| interval.contains(key));
@@ -164,14 +166,14 @@ impl Transaction {
         };
         let mut query = ScanQuery { at: start_ts, reverse, ..ScanQuery::new(interval.clone()) };
         if limit > 0 {
-            // Own deletions may hide as many.
+            // Fetch extra rows, because each buffered write may delete one.
             query = query.page(page_rows(limit, own.len()), 0);
         }
         let mut scan = self.client().scan(query);
         let mut merge = Merge { own: own.into(), rows: Vec::new(), reverse, limit };
         let mut finished = false;
         while !merge.is_full() && !finished {
-            match self.noting_stale(scan.next_page().await)? {
+            match self.record_if_stale(scan.next_page().await)? {
                 Some(page) => {
                     self.inner.lock().start_ts.get_or_insert(page.read_ts);
                     for entry in page.entries {
@@ -189,38 +191,38 @@ impl Transaction {
         Ok(merge.rows)
     }
 
-    /// Writes a key when the transaction is committed.
+    /// Buffers a put until the commit.
     pub fn put(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) {
         self.inner.lock().write(key.into(), Update::Put { value: value.into(), ttl_ms: None });
     }
 
-    /// Writes a key that expires `ttl` after the commit. Whole milliseconds, at least one.
+    /// Buffers a put that expires `ttl` after the commit. `ttl` is rounded down to milliseconds, with a minimum of one.
     pub fn put_ttl(&self, key: impl Into<Bytes>, value: impl Into<Bytes>, ttl: Duration) {
         let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX).max(1);
         self.inner.lock().write(key.into(), Update::Put { value: value.into(), ttl_ms: Some(ttl_ms) });
     }
 
-    /// Writes or deletes a key when the transaction is committed.
+    /// Buffers a put or a delete until the commit.
     pub fn write(&self, key: impl Into<Bytes>, update: Update) {
         self.inner.lock().write(key.into(), update);
     }
 
-    /// Deletes a key when the transaction is committed.
+    /// Buffers a delete until the commit.
     pub fn delete(&self, key: impl Into<Bytes>) {
         self.inner.lock().write(key.into(), Update::Delete);
     }
 
-    /// Forgets everything that was to be written.
+    /// Discards all buffered writes.
     pub fn discard(&self) {
         let mut inner = self.inner.lock();
         inner.writes.clear();
         inner.order.clear();
     }
 
-    /// Writes a key if its value is as expected; whether it was. The key counts as read.
+    /// Buffers a write if the expectation holds, and returns whether it held. The key counts as read.
     ///
     /// # Errors
-    /// Definite. [`Expectation::Version`] is refused for a key that this transaction has written: it has no version yet.
+    /// Definite. [`Expectation::Version`] is refused for a key that this transaction wrote, which has no version yet.
     pub async fn update_if(&self, key: impl Into<Bytes>, expect: Expectation, update: Update) -> Result<bool, Error> {
         let key = key.into();
         let own = self.inner.lock().writes.get(&key).map(value_of);
@@ -250,16 +252,16 @@ impl Transaction {
     }
 
     async fn version(&self, key: &Bytes) -> Result<Option<Versioned>, Error> {
-        let (start_ts, _turn) = self.read_at().await;
-        let mut got = self.noting_stale(self.client().batch_get(vec![key.clone()], start_ts).await)?;
+        let (start_ts, _snapshot_lock) = self.read_at().await;
+        let mut got = self.record_if_stale(self.client().batch_get(vec![key.clone()], start_ts).await)?;
         let mut inner = self.inner.lock();
         inner.start_ts.get_or_insert(got.read_ts);
         inner.read_key(key);
         Ok(got.versions.pop().flatten())
     }
 
-    /// Takes note of a read that failed because its snapshot is too old: another run may come through.
-    fn noting_stale<T>(&self, read: Result<T, Error>) -> Result<T, Error> {
+    /// Records a `SNAPSHOT_TOO_OLD` failure, because a rerun with a newer snapshot may succeed.
+    fn record_if_stale<T>(&self, read: Result<T, Error>) -> Result<T, Error> {
         read.inspect_err(|error| {
             if error.reason == Reason::SnapshotTooOld {
                 self.inner.lock().stale = Some(error.clone());

@@ -1,4 +1,4 @@
-//! `docs/errors.md` against the code.
+//! Checks that `docs/errors.md` matches the code.
 
 use drover_client::Reason;
 
@@ -23,7 +23,7 @@ fn the_page_lists_every_reason_once_and_no_other() {
 }
 
 #[test]
-fn the_page_says_of_each_reason_what_it_means_what_was_changed_and_what_to_do() {
+fn every_reason_has_a_meaning_an_effect_and_an_action() {
     for (name, columns) in rows() {
         assert_eq!(columns.len(), 3, "{name}");
         assert!(columns.iter().all(|column| column.len() > 5 && column.ends_with('.')), "{name}: {columns:?}");
@@ -31,9 +31,9 @@ fn the_page_says_of_each_reason_what_it_means_what_was_changed_and_what_to_do() 
 }
 
 #[test]
-fn exactly_the_transient_reasons_stand_under_passing_states() {
+fn the_transient_section_lists_exactly_the_transient_reasons() {
     let page = include_str!("../../../../docs/errors.md");
-    let section = page.split("\n## ").find(|section| section.starts_with("Passing states")).unwrap();
+    let section = page.split("\n## ").find(|section| section.starts_with("Transient errors")).unwrap();
     for reason in Reason::ALL {
         let transient = drover_client::Error::definite(*reason, "").is_transient();
         assert_eq!(section.contains(&format!("| `{reason}` |")), transient, "{reason}");

@@ -1,4 +1,4 @@
-//! A server over a real socket that answers as a test tells it to.
+//! A scripted mock server that listens on a real socket.
 
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -20,57 +20,57 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use tonic::{Request, Response, Status, Streaming};
 
 /// What the server does with one call.
-pub enum Act {
-    /// Answers, naming this leader (zero: none).
+pub enum Action {
+    /// Responds with this leader hint (zero for none).
     Answer(Answer, u64),
-    /// Never answers.
+    /// Never responds.
     Silence,
-    /// Breaks the connection off without an answer.
+    /// Aborts the stream without a response.
     HangUp,
 }
 
-/// What a server says to those who ask for a change of the cluster, or about its members.
+/// The server's responses to administrative requests.
 #[derive(Clone)]
-pub struct Commands {
-    /// The answer to all of it, but for what follows.
+pub struct AdminResponses {
+    /// The error for every request that `outcome` does not cover.
     pub refusal: Status,
-    /// What became of the cluster's version, whatever was asked; a number, so that it can be one that nobody knows.
+    /// The outcome of every compat request. It is a raw number so that tests can send an unknown value.
     pub outcome: Option<i32>,
 }
 
-impl Default for Commands {
+impl Default for AdminResponses {
     fn default() -> Self {
         Self { refusal: Status::unimplemented("not in these tests"), outcome: None }
     }
 }
 
-/// The cluster of a server.
+/// A server's cluster identity.
 #[derive(Default)]
-pub struct Belongs {
-    /// Its id; until it is set the server does not say who it is.
+pub struct ClusterIdentity {
+    /// The cluster id. The server refuses to identify itself until this is set.
     pub id: OnceLock<String>,
-    /// A client has named it.
-    pub named: Notify,
+    /// Notified when a client sends the cluster header.
+    pub header_seen: Notify,
 }
 
-/// Decides about each call, in the order of arrival.
-pub type Script = Arc<dyn Fn(&Call) -> Act + Send + Sync>;
+/// Chooses the action for each call, in arrival order.
+pub type Script = Arc<dyn Fn(&Call) -> Action + Send + Sync>;
 
-pub fn written(commit_ts: u64) -> Act {
-    Act::Answer(Answer::Put(PutResponse { commit_ts }), 0)
+pub fn written(commit_ts: u64) -> Action {
+    Action::Answer(Answer::Put(PutResponse { commit_ts }), 0)
 }
 
-pub fn failed(error: &drover_kv::Error) -> Act {
-    Act::Answer(Answer::Error(drover_wire::error_to_status_bytes(error)), 0)
+pub fn failed(error: &drover_kv::Error) -> Action {
+    Action::Answer(Answer::Error(drover_wire::error_to_status_bytes(error)), 0)
 }
 
 pub struct Server {
     pub address: SocketAddr,
-    /// Messages that came in, each of one or more calls.
+    /// Number of messages received. Each holds one or more calls.
     pub messages: Arc<AtomicUsize>,
-    /// Calls that came in.
+    /// Number of calls received.
     pub calls: Arc<AtomicUsize>,
-    /// Connections that were accepted.
+    /// Number of connections accepted.
     pub connections: Arc<AtomicUsize>,
     stop: Option<oneshot::Sender<()>>,
     task: tokio::task::JoinHandle<()>,
@@ -78,25 +78,28 @@ pub struct Server {
 
 impl Server {
     pub async fn start(node_id: u64, routes: Vec<Route>, nodes: Vec<NodeStatus>, script: Script) -> Server {
-        Self::serve(Told::new(node_id, routes, nodes, Commands::default()), script).await
+        Self::serve(MockCluster::new(node_id, routes, nodes, AdminResponses::default()), script).await
     }
 
-    /// One that answers no session.
-    pub async fn commanded(node_id: u64, routes: Vec<Route>, commands: Commands) -> Server {
-        Self::serve(Told::new(node_id, routes, Vec::new(), commands), Arc::new(|_| Act::Silence)).await
+    /// Starts a server that handles administrative requests and never responds to session calls.
+    pub async fn admin_only(node_id: u64, routes: Vec<Route>, admin: AdminResponses) -> Server {
+        Self::serve(MockCluster::new(node_id, routes, Vec::new(), admin), Arc::new(|_| Action::Silence)).await
     }
 
-    /// One that advertises itself, and says which cluster it belongs to only when the test lets it.
-    pub async fn shy(routes: Vec<Route>, belongs: Arc<Belongs>) -> Server {
+    /// Starts a server that advertises itself but reports its cluster id only after the test sets it.
+    pub async fn unidentified(routes: Vec<Route>, identity: Arc<ClusterIdentity>) -> Server {
         let itself = NodeStatus { node_id: 1, ..NodeStatus::default() };
-        let told = Told { belongs: Some(belongs), ..Told::new(1, routes, vec![itself], Commands::default()) };
-        Self::serve(told, Arc::new(|_| Act::Silence)).await
+        let cluster = MockCluster {
+            identity: Some(identity),
+            ..MockCluster::new(1, routes, vec![itself], AdminResponses::default())
+        };
+        Self::serve(cluster, Arc::new(|_| Action::Silence)).await
     }
 
-    async fn serve(mut cluster: Told, script: Script) -> Server {
+    async fn serve(mut cluster: MockCluster, script: Script) -> Server {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        if cluster.belongs.is_some() {
+        if cluster.identity.is_some() {
             cluster.nodes[0].grpc_address = address.to_string();
         }
         let (messages, calls, connections) = <(Arc<AtomicUsize>, Arc<AtomicUsize>, Arc<AtomicUsize>)>::default();
@@ -123,7 +126,7 @@ impl Server {
         self.address.to_string()
     }
 
-    /// Stops listening. Connections that stand live on until their streams end.
+    /// Stops listening. Established connections stay open until their streams end.
     pub async fn stop(mut self) {
         let _ = self.stop.take().map(|stop| stop.send(()));
         self.task.await.unwrap();
@@ -149,39 +152,39 @@ struct Scripted {
 }
 
 impl Scripted {
-    /// Answers of one message; an error breaks the stream off.
+    /// Builds the response to one message. An error aborts the stream.
     fn answer(&self, request: SessionRequest) -> Result<SessionResponse, Status> {
         self.messages.fetch_add(1, Ordering::SeqCst);
         let mut answers = Vec::new();
         for SessionCall { id, call } in request.calls {
             self.calls.fetch_add(1, Ordering::SeqCst);
             match (self.script)(&call.unwrap()) {
-                Act::Answer(answer, leader_hint) => {
+                Action::Answer(answer, leader_hint) => {
                     answers.push(SessionAnswer { id, leader_hint, answer: Some(answer) });
                 }
-                Act::Silence => {}
-                Act::HangUp => return Err(Status::aborted("the server hung up")),
+                Action::Silence => {}
+                Action::HangUp => return Err(Status::aborted("the server hung up")),
             }
         }
-        // Any order is legal: the reverse shows that answers are matched by id.
+        // Any order is legal. Reversing checks that the client matches responses by id.
         answers.reverse();
         Ok(SessionResponse { answers })
     }
 }
 
-type Answers = Pin<Box<dyn Stream<Item = Result<SessionResponse, Status>> + Send>>;
+type Responses = Pin<Box<dyn Stream<Item = Result<SessionResponse, Status>> + Send>>;
 
-/// The whole of `Kv`, of which only sessions are served.
+/// Implements `Kv` with only the `Session` method working.
 macro_rules! serve_sessions_only {
     ($($name:ident: $request:ty => $response:ty),* $(,)?) => {
         #[tonic::async_trait]
         impl Kv for Scripted {
-            type SessionStream = Answers;
+            type SessionStream = Responses;
 
             async fn session(
                 &self,
                 request: Request<Streaming<SessionRequest>>,
-            ) -> Result<Response<Answers>, Status> {
+            ) -> Result<Response<Responses>, Status> {
                 Ok(self.serve(request.into_inner()))
             }
 
@@ -205,7 +208,7 @@ serve_sessions_only! {
 }
 
 impl Scripted {
-    fn serve(&self, mut inbound: Streaming<SessionRequest>) -> Response<Answers> {
+    fn serve(&self, mut inbound: Streaming<SessionRequest>) -> Response<Responses> {
         let (send, receive) = mpsc::channel(64);
         let this = Scripted { script: self.script.clone(), messages: self.messages.clone(), calls: self.calls.clone() };
         tokio::spawn(async move {
@@ -222,39 +225,39 @@ impl Scripted {
 }
 
 #[derive(Clone)]
-struct Told {
+struct MockCluster {
     node_id: u64,
     routes: Vec<Route>,
     nodes: Vec<NodeStatus>,
-    commands: Commands,
-    /// Of the route map.
+    admin: AdminResponses,
+    /// The route map version.
     version: Arc<AtomicUsize>,
-    /// Transactions that have begun.
+    /// Number of transactions begun.
     begun: Arc<AtomicUsize>,
-    belongs: Option<Arc<Belongs>>,
+    identity: Option<Arc<ClusterIdentity>>,
 }
 
-impl Told {
-    fn new(node_id: u64, routes: Vec<Route>, nodes: Vec<NodeStatus>, commands: Commands) -> Self {
+impl MockCluster {
+    fn new(node_id: u64, routes: Vec<Route>, nodes: Vec<NodeStatus>, admin: AdminResponses) -> Self {
         Self {
             node_id,
             routes,
             nodes,
-            commands,
+            admin,
             version: Arc::new(AtomicUsize::new(1)),
             begun: Arc::default(),
-            belongs: None,
+            identity: None,
         }
     }
 
     fn compat(&self) -> Result<Response<CompatResponse>, Status> {
-        let outcome = self.commands.outcome.ok_or_else(|| self.commands.refusal.clone())?;
+        let outcome = self.admin.outcome.ok_or_else(|| self.admin.refusal.clone())?;
         Ok(Response::new(CompatResponse { outcome, ..CompatResponse::default() }))
     }
 }
 
 #[tonic::async_trait]
-impl Compat for Told {
+impl Compat for MockCluster {
     async fn get_compat(&self, _: Request<CompatRequest>) -> Result<Response<CompatResponse>, Status> {
         self.compat()
     }
@@ -268,41 +271,41 @@ impl Compat for Told {
     }
 }
 
-/// Each snapshot is one above the last one. Commits come by sessions.
+/// `begin` returns consecutive timestamps. Commits arrive through sessions.
 #[tonic::async_trait]
-impl Txn for Told {
+impl Txn for MockCluster {
     async fn begin(&self, _: Request<TxnBeginRequest>) -> Result<Response<TxnBeginResponse>, Status> {
         let start_ts = self.begun.fetch_add(1, Ordering::SeqCst) as u64 + 1;
         Ok(Response::new(TxnBeginResponse { start_ts, ..TxnBeginResponse::default() }))
     }
 
     async fn commit(&self, _: Request<TxnCommitRequest>) -> Result<Response<TxnCommitResponse>, Status> {
-        Err(self.commands.refusal.clone())
+        Err(self.admin.refusal.clone())
     }
 
     async fn abort(&self, _: Request<TxnAbortRequest>) -> Result<Response<TxnState>, Status> {
-        Err(self.commands.refusal.clone())
+        Err(self.admin.refusal.clone())
     }
 
     async fn heartbeat(&self, _: Request<TxnHeartbeatRequest>) -> Result<Response<TxnState>, Status> {
-        Err(self.commands.refusal.clone())
+        Err(self.admin.refusal.clone())
     }
 
     async fn status(&self, _: Request<TxnStatusRequest>) -> Result<Response<TxnState>, Status> {
-        Err(self.commands.refusal.clone())
+        Err(self.admin.refusal.clone())
     }
 
     async fn list_prepared(&self, _: Request<ListPreparedRequest>) -> Result<Response<ListPreparedResponse>, Status> {
-        Err(self.commands.refusal.clone())
+        Err(self.admin.refusal.clone())
     }
 
     async fn resolve(&self, _: Request<TxnResolveRequest>) -> Result<Response<TxnState>, Status> {
-        Err(self.commands.refusal.clone())
+        Err(self.admin.refusal.clone())
     }
 }
 
 #[tonic::async_trait]
-impl Cluster for Told {
+impl Cluster for MockCluster {
     async fn get_status(&self, _: Request<GetStatusRequest>) -> Result<Response<GetStatusResponse>, Status> {
         Ok(Response::new(GetStatusResponse { cluster_id: String::new(), nodes: self.nodes.clone() }))
     }
@@ -312,8 +315,8 @@ impl Cluster for Told {
         _: Request<GetNodeStatusRequest>,
     ) -> Result<Response<GetNodeStatusResponse>, Status> {
         let node = NodeStatus { node_id: self.node_id, ..NodeStatus::default() };
-        let cluster_id = match &self.belongs {
-            Some(belongs) => belongs.id.get().cloned().ok_or_else(|| Status::unavailable("not just now"))?,
+        let cluster_id = match &self.identity {
+            Some(identity) => identity.id.get().cloned().ok_or_else(|| Status::unavailable("not ready"))?,
             None => String::new(),
         };
         Ok(Response::new(GetNodeStatusResponse { node: Some(node), cluster_id }))
@@ -336,30 +339,30 @@ impl Cluster for Told {
     }
 
     async fn list_nodes(&self, _: Request<ListNodesRequest>) -> Result<Response<ListNodesResponse>, Status> {
-        Err(self.commands.refusal.clone())
+        Err(self.admin.refusal.clone())
     }
 
     async fn drain_node(&self, _: Request<DrainNodeRequest>) -> Result<Response<DrainNodeResponse>, Status> {
-        Err(self.commands.refusal.clone())
+        Err(self.admin.refusal.clone())
     }
 
     async fn remove_node(&self, _: Request<RemoveNodeRequest>) -> Result<Response<RemoveNodeResponse>, Status> {
-        Err(self.commands.refusal.clone())
+        Err(self.admin.refusal.clone())
     }
 
     async fn register_node(&self, _: Request<RegisterNodeRequest>) -> Result<Response<RegisterNodeResponse>, Status> {
-        Err(self.commands.refusal.clone())
+        Err(self.admin.refusal.clone())
     }
 
     async fn add_replica(&self, _: Request<AddReplicaRequest>) -> Result<Response<AddReplicaResponse>, Status> {
-        Err(self.commands.refusal.clone())
+        Err(self.admin.refusal.clone())
     }
 
     async fn remove_replicas(
         &self,
         _: Request<RemoveReplicasRequest>,
     ) -> Result<Response<RemoveReplicasResponse>, Status> {
-        Err(self.commands.refusal.clone())
+        Err(self.admin.refusal.clone())
     }
 
     type WatchTopologyStream = Pin<Box<dyn Stream<Item = Result<Topology, Status>> + Send>>;
@@ -368,36 +371,36 @@ impl Cluster for Told {
         &self,
         request: Request<WatchTopologyRequest>,
     ) -> Result<Response<Self::WatchTopologyStream>, Status> {
-        if let Some(belongs) = &self.belongs
+        if let Some(identity) = &self.identity
             && request.metadata().contains_key(drover_wire::CLUSTER_HEADER)
         {
-            belongs.named.notify_one();
+            identity.header_seen.notify_one();
         }
         let nodes = self.nodes.iter().map(|node| NodeAddresses {
             node_id: node.node_id,
             grpc_address: node.grpc_address.clone(),
             admin_address: String::new(),
         });
-        let told = Topology { revision: 1, nodes: nodes.collect(), groups: Vec::new() };
-        Ok(Response::new(Box::pin(futures::stream::iter([Ok(told)]).chain(futures::stream::pending()))))
+        let topology = Topology { revision: 1, nodes: nodes.collect(), groups: Vec::new() };
+        Ok(Response::new(Box::pin(futures::stream::iter([Ok(topology)]).chain(futures::stream::pending()))))
     }
 
     async fn list_groups(&self, _: Request<ListGroupsRequest>) -> Result<Response<ListGroupsResponse>, Status> {
-        Err(self.commands.refusal.clone())
+        Err(self.admin.refusal.clone())
     }
 
     async fn list_audit_events(
         &self,
         _: Request<ListAuditEventsRequest>,
     ) -> Result<Response<ListAuditEventsResponse>, Status> {
-        Err(self.commands.refusal.clone())
+        Err(self.admin.refusal.clone())
     }
 }
 
-/// Gives its routes two to a page, each of another version of the map: routes are divided faster than pages are asked for. A
-/// watch starts with all of them, two in a part.
+/// Lists two routes per page and bumps the map version for each page, as if splits outpaced paging. A watch starts with
+/// a snapshot of all routes, two per part.
 #[tonic::async_trait]
-impl Distribution for Told {
+impl Distribution for MockCluster {
     type WatchRoutesStream = Pin<Box<dyn Stream<Item = Result<RouteEvent, Status>> + Send>>;
     type WatchSplitJobStream = futures::stream::Pending<Result<v1::SplitJobStatus, Status>>;
 
@@ -431,40 +434,40 @@ impl Distribution for Told {
         &self,
         _: Request<GetRouteOwnershipRequest>,
     ) -> Result<Response<GetRouteOwnershipResponse>, Status> {
-        Err(self.commands.refusal.clone())
+        Err(self.admin.refusal.clone())
     }
 
     async fn get_intersecting_routes(
         &self,
         _: Request<GetIntersectingRoutesRequest>,
     ) -> Result<Response<GetIntersectingRoutesResponse>, Status> {
-        Err(self.commands.refusal.clone())
+        Err(self.admin.refusal.clone())
     }
 
     async fn split_range(&self, _: Request<SplitRangeRequest>) -> Result<Response<SplitRangeResponse>, Status> {
-        Err(self.commands.refusal.clone())
+        Err(self.admin.refusal.clone())
     }
 
     async fn start_split_migration(
         &self,
         _: Request<v1::StartSplitMigrationRequest>,
     ) -> Result<Response<v1::StartSplitMigrationResponse>, Status> {
-        Err(self.commands.refusal.clone())
+        Err(self.admin.refusal.clone())
     }
 
     async fn get_split_job(&self, _: Request<v1::GetSplitJobRequest>) -> Result<Response<v1::SplitJobStatus>, Status> {
-        Err(self.commands.refusal.clone())
+        Err(self.admin.refusal.clone())
     }
 
-    /// Five jobs, the newest first, at most two on a page. A token is the number of the last one.
+    /// Lists five jobs, newest first, at most two per page. The page token is the last job id returned.
     async fn list_split_jobs(
         &self,
         request: Request<v1::ListSplitJobsRequest>,
     ) -> Result<Response<v1::ListSplitJobsResponse>, Status> {
         let request = request.into_inner();
         let last = request.page_token.first().map_or(6, |last| u64::from(*last));
-        let most = if request.limit == 0 { 2 } else { u64::from(request.limit).min(2) };
-        let page: Vec<u64> = (1..last).rev().take(usize::try_from(most).unwrap()).collect();
+        let limit = if request.limit == 0 { 2 } else { u64::from(request.limit).min(2) };
+        let page: Vec<u64> = (1..last).rev().take(usize::try_from(limit).unwrap()).collect();
         let more = page.last().copied().filter(|last| *last > 1);
         let job = |job_id| v1::SplitJob { job_id, ..v1::SplitJob::default() };
         let jobs = page.iter().map(|id| v1::SplitJobStatus { job: Some(job(*id)), progress: None }).collect();
@@ -476,41 +479,41 @@ impl Distribution for Told {
         &self,
         _: Request<v1::ChangeSplitJobRequest>,
     ) -> Result<Response<v1::ChangeSplitJobResponse>, Status> {
-        Err(self.commands.refusal.clone())
+        Err(self.admin.refusal.clone())
     }
 
     async fn retry_split_job(
         &self,
         _: Request<v1::ChangeSplitJobRequest>,
     ) -> Result<Response<v1::ChangeSplitJobResponse>, Status> {
-        Err(self.commands.refusal.clone())
+        Err(self.admin.refusal.clone())
     }
 
     async fn pause_split_job(
         &self,
         _: Request<v1::ChangeSplitJobRequest>,
     ) -> Result<Response<v1::ChangeSplitJobResponse>, Status> {
-        Err(self.commands.refusal.clone())
+        Err(self.admin.refusal.clone())
     }
 
     async fn resume_split_job(
         &self,
         _: Request<v1::ChangeSplitJobRequest>,
     ) -> Result<Response<v1::ChangeSplitJobResponse>, Status> {
-        Err(self.commands.refusal.clone())
+        Err(self.admin.refusal.clone())
     }
 
     async fn adjust_split_job(
         &self,
         _: Request<v1::AdjustSplitJobRequest>,
     ) -> Result<Response<v1::ChangeSplitJobResponse>, Status> {
-        Err(self.commands.refusal.clone())
+        Err(self.admin.refusal.clone())
     }
 
     async fn watch_split_job(
         &self,
         _: Request<v1::WatchSplitJobRequest>,
     ) -> Result<Response<Self::WatchSplitJobStream>, Status> {
-        Err(self.commands.refusal.clone())
+        Err(self.admin.refusal.clone())
     }
 }

@@ -1,4 +1,4 @@
-//! Transactions and snapshots of the client.
+//! Tests client transactions and snapshots.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,17 +11,17 @@ use drover_wire::proto::v1::session_call::Call;
 use drover_wire::proto::v1::*;
 use parking_lot::Mutex;
 
-use super::common::{Act, Server, failed, written};
-use super::{certainty, lone, script, short};
+use super::common::{Action, Server, failed, written};
+use super::{certainty, script, short_deadline, single_server};
 
 #[tokio::test]
-async fn a_snapshot_remembers_nothing_of_what_it_has_read_and_a_transaction_all_of_it() {
-    let server = lone(script(|call| match call {
+async fn a_transaction_keeps_a_read_set_and_a_snapshot_does_not() {
+    let server = single_server(script(|call| match call {
         Call::BatchGet(get) => {
             let versions = get.keys.iter().map(|_| MaybeVersion::default()).collect();
-            Act::Answer(Answer::BatchGet(BatchGetResponse { versions, read_ts: 7 }), 1)
+            Action::Answer(Answer::BatchGet(BatchGetResponse { versions, read_ts: 7 }), 1)
         }
-        Call::Scan(_) => Act::Answer(Answer::Scan(ScanResponse { read_ts: 7, ..ScanResponse::default() }), 1),
+        Call::Scan(_) => Action::Answer(Answer::Scan(ScanResponse { read_ts: 7, ..ScanResponse::default() }), 1),
         other => panic!("{other:?} is not expected"),
     }))
     .await;
@@ -35,8 +35,8 @@ async fn a_snapshot_remembers_nothing_of_what_it_has_read_and_a_transaction_all_
     let snapshot = client.snapshot(None);
     snapshot.get("lone-key").await.unwrap();
     snapshot.scan(range, false, 0).await.unwrap();
-    assert_eq!(snapshot.read_ts(), transaction.start_ts(), "it has read");
-    // What is shown for debugging is all that either has.
+    assert_eq!(snapshot.read_ts(), transaction.start_ts(), "the read should set the timestamp");
+    // The debug output contains the entire state.
     for (shown, remembers) in [(format!("{transaction:?}"), true), (format!("{snapshot:?}"), false)] {
         for part in ["lone-key", "first-of-range"] {
             assert_eq!(shown.contains(part), remembers, "{part}: {shown}");
@@ -45,9 +45,9 @@ async fn a_snapshot_remembers_nothing_of_what_it_has_read_and_a_transaction_all_
 }
 
 #[tokio::test]
-async fn the_snapshot_of_a_transaction_that_did_nothing_is_not_taken_for_the_latest_one() {
-    let server = lone(script(|call| panic!("{call:?} may not be sent"))).await;
-    let client = short(&server).connect().await.unwrap();
+async fn timestamp_zero_is_not_treated_as_the_latest_snapshot() {
+    let server = single_server(script(|call| panic!("{call:?} must not be sent"))).await;
+    let client = short_deadline(&server).connect().await.unwrap();
     let zero = client.begin().commit().await.unwrap();
     let reads = [
         client.get_at("k", zero).await.map(|_| ()),
@@ -64,14 +64,14 @@ async fn the_snapshot_of_a_transaction_that_did_nothing_is_not_taken_for_the_lat
     assert_eq!(certainty(&transaction.commit().await.unwrap_err()), (Reason::TxnTooOld, Certainty::Definite));
 }
 
-/// Snapshot and number of each commit that has come in.
+/// The snapshot timestamp and attempt number of each commit received.
 type Commits = Arc<Mutex<Vec<(u64, u32)>>>;
 
-/// Answers the first commit like this, and all others like that.
-async fn committing(first: fn() -> Act, others: fn() -> Act) -> (Server, Commits) {
+/// Starts a server that handles the first commit with `first` and later commits with `others`.
+async fn committing(first: fn() -> Action, others: fn() -> Action) -> (Server, Commits) {
     let commits = Commits::default();
     let log = commits.clone();
-    let server = lone(script(move |call| {
+    let server = single_server(script(move |call| {
         let Call::Commit(commit) = call else { return written(1) };
         let mut log = log.lock();
         log.push((commit.start_ts, commit.attempt));
@@ -80,28 +80,28 @@ async fn committing(first: fn() -> Act, others: fn() -> Act) -> (Server, Commits
     (server.await, commits)
 }
 
-fn committed() -> Act {
-    Act::Answer(Answer::Commit(TxnCommitResponse { commit_ts: 9 }), 0)
+fn committed() -> Action {
+    Action::Answer(Answer::Commit(TxnCommitResponse { commit_ts: 9 }), 0)
 }
 
-fn lost() -> Act {
-    failed(&Error::unknown(Reason::TimeoutIndefinite, "the answer was lost"))
+fn lost() -> Action {
+    failed(&Error::unknown(Reason::TimeoutIndefinite, "the response was lost"))
 }
 
-fn full() -> Act {
-    failed(&Error::definite(Reason::DiskFull, "no room"))
+fn full() -> Action {
+    failed(&Error::definite(Reason::DiskFull, "disk full"))
 }
 
-/// A client that waits for as long as it takes, and sends each commit once.
-async fn patient(server: &Server) -> Client {
+/// Connects a client with a long deadline that sends each commit once.
+async fn client_without_retries(server: &Server) -> Client {
     let builder = Client::builder().endpoints([server.endpoint()]).deadline(Duration::from_secs(600));
     builder.retry(RetryPolicy::never()).connect().await.unwrap()
 }
 
 #[tokio::test]
-async fn who_commits_a_transaction_again_sends_the_same_under_a_higher_number() {
+async fn a_repeated_commit_keeps_its_snapshot_and_increments_the_attempt() {
     let (server, commits) = committing(lost, committed).await;
-    let transaction = patient(&server).await.begin();
+    let transaction = client_without_retries(&server).await.begin();
     transaction.put("k", "v");
     assert!(transaction.clone().commit().await.unwrap_err().is_unknown());
     assert_eq!(transaction.commit().await, Ok(Timestamp::from_raw(9)));
@@ -109,16 +109,16 @@ async fn who_commits_a_transaction_again_sends_the_same_under_a_higher_number() 
 }
 
 #[tokio::test]
-async fn what_has_failed_since_a_commit_says_nothing_of_what_became_of_it() {
+async fn a_failed_read_does_not_decide_an_unknown_commit() {
     let commits = Arc::new(AtomicUsize::new(0));
     let sent = commits.clone();
-    let server = lone(script(move |call| match call {
+    let server = single_server(script(move |call| match call {
         Call::Commit(_) if sent.fetch_add(1, Ordering::SeqCst) == 0 => lost(),
         Call::Commit(_) => committed(),
-        _ => failed(&Error::definite(Reason::SnapshotTooOld, "what it would have to show is gone")),
+        _ => failed(&Error::definite(Reason::SnapshotTooOld, "the snapshot was collected")),
     }));
     let server = server.await;
-    let transaction = patient(&server).await.begin();
+    let transaction = client_without_retries(&server).await.begin();
     transaction.put("k", "v");
     assert!(transaction.clone().commit().await.unwrap_err().is_unknown());
     assert_eq!(transaction.get("other").await.unwrap_err().reason, Reason::SnapshotTooOld);
@@ -129,7 +129,8 @@ async fn what_has_failed_since_a_commit_says_nothing_of_what_became_of_it() {
 #[tokio::test]
 async fn a_transaction_gets_its_snapshot_although_a_node_hangs() {
     let hangs = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let server = lone(script(|call| if matches!(call, Call::Commit(_)) { committed() } else { written(1) })).await;
+    let server =
+        single_server(script(|call| if matches!(call, Call::Commit(_)) { committed() } else { written(1) })).await;
     let endpoints = [hangs.local_addr().unwrap().to_string(), server.endpoint()];
     let client = Client::builder().endpoints(endpoints).deadline(Duration::from_secs(8)).connect().await.unwrap();
     let transaction = client.begin();
@@ -139,8 +140,8 @@ async fn a_transaction_gets_its_snapshot_although_a_node_hangs() {
 
 #[tokio::test]
 async fn clones_of_a_transaction_are_committed_one_after_the_other() {
-    let (server, commits) = committing(|| Act::Silence, committed).await;
-    let client = patient(&server).await;
+    let (server, commits) = committing(|| Action::Silence, committed).await;
+    let client = client_without_retries(&server).await;
     let transaction = client.begin();
     transaction.put("k", "v");
     let mut first = Box::pin(transaction.clone().commit());
@@ -150,12 +151,12 @@ async fn clones_of_a_transaction_are_committed_one_after_the_other() {
         }
     };
     tokio::select! {
-        ended = &mut first => panic!("{ended:?} was never answered"),
+        ended = &mut first => panic!("{ended:?} completed without a server response"),
         () = sent => {}
     }
     let mut second = Box::pin(transaction.commit());
     assert!(futures::poll!(&mut second).is_pending());
-    // Whatever was sent before this has come in as well.
+    // Once this put returns, the server has received every earlier call.
     client.put("other", "v").await.unwrap();
     assert_eq!(commits.lock().len(), 1);
     drop(first);
@@ -164,17 +165,17 @@ async fn clones_of_a_transaction_are_committed_one_after_the_other() {
 }
 
 #[tokio::test]
-async fn a_commit_that_waits_for_the_first_read_of_a_clone_names_what_that_has_read() {
+async fn a_commit_includes_the_concurrent_first_read_of_a_clone() {
     let (reads, puts, commits) = (AtomicUsize::new(0), AtomicUsize::new(0), Arc::new(Mutex::new(Vec::new())));
     let log = commits.clone();
-    let server = lone(script(move |call| match call {
-        Call::BatchGet(_) if reads.fetch_add(1, Ordering::SeqCst) == 0 => Act::Silence,
+    let server = single_server(script(move |call| match call {
+        Call::BatchGet(_) if reads.fetch_add(1, Ordering::SeqCst) == 0 => Action::Silence,
         Call::BatchGet(_) => {
             let versions = vec![MaybeVersion::default()];
-            Act::Answer(Answer::BatchGet(BatchGetResponse { versions, read_ts: 7 }), 0)
+            Action::Answer(Answer::BatchGet(BatchGetResponse { versions, read_ts: 7 }), 0)
         }
-        // The read is lost with the connection, and is sent again.
-        Call::Put(_) if puts.fetch_add(1, Ordering::SeqCst) == 0 => Act::HangUp,
+        // Hanging up loses the pending read, so the client resends it.
+        Call::Put(_) if puts.fetch_add(1, Ordering::SeqCst) == 0 => Action::HangUp,
         Call::Commit(commit) => {
             log.lock().push((commit.start_ts, commit.read_keys.clone()));
             committed()
@@ -197,11 +198,11 @@ async fn a_commit_that_waits_for_the_first_read_of_a_clone_names_what_that_has_r
 }
 
 #[tokio::test]
-async fn a_commit_that_fails_is_unknown_only_if_an_earlier_one_of_the_transaction_was() {
-    let table: [(fn() -> Act, Certainty); 2] = [(lost, Certainty::Unknown), (full, Certainty::Definite)];
+async fn a_refused_commit_is_unknown_only_after_an_unknown_attempt() {
+    let table: [(fn() -> Action, Certainty); 2] = [(lost, Certainty::Unknown), (full, Certainty::Definite)];
     for (first, expect) in table {
         let (server, _) = committing(first, full).await;
-        let transaction = patient(&server).await.begin();
+        let transaction = client_without_retries(&server).await.begin();
         transaction.put("k", "v");
         for _ in 0..2 {
             let error = transaction.clone().commit().await.unwrap_err();
