@@ -1,7 +1,7 @@
-//! Goes through the model by hand, within bounds that no test can afford.
+//! Runs the model checker from the command line, including with bounds that are too large for tests.
 //!
-//! `cargo run --package drover-model --example check -- --bound large` goes through all scenarios with larger bounds;
-//! `--scenario NAME` through one of them.
+//! `cargo run --package drover-model --example check -- --bound large` checks all large scenarios. `--scenario NAME`
+//! selects one.
 
 #![allow(clippy::print_stdout)]
 
@@ -16,27 +16,27 @@ use stateright::{Checker, HasDiscoveries, Model};
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum Bound {
-    /// What the tests go through.
+    /// The bounds that the tests use.
     Small,
-    /// More of everything.
+    /// Larger bounds that can still be explored completely.
     Large,
-    /// So much more that nobody has seen the end: to be stopped after `--seconds`.
+    /// Bounds that have never been explored completely. Use `--seconds` to limit the run.
     Huge,
 }
 
-/// Goes through the states of the model of the move.
+/// Model-check a range move.
 #[derive(Debug, Parser)]
 struct Arguments {
-    /// How much of everything there is.
+    /// Size of the scenarios.
     #[arg(long, default_value = "small")]
     bound: Bound,
-    /// Only this scenario.
+    /// Check only this scenario.
     #[arg(long)]
     scenario: Option<String>,
-    /// Stop after this many seconds for each scenario, and say so.
+    /// Stop each scenario after this many seconds and report it as incomplete.
     #[arg(long)]
     seconds: Option<u64>,
-    /// Threads.
+    /// Number of checker threads.
     #[arg(long, default_value_t = 2)]
     threads: usize,
 }
@@ -52,15 +52,15 @@ fn main() -> Result<()> {
     let wanted: Vec<&Scenario> = all.iter().filter(is_wanted).collect();
     if wanted.is_empty() {
         let names: Vec<&str> = all.iter().map(|scenario| scenario.name).collect();
-        bail!("there is no such scenario; there are {}", names.join(", "));
+        bail!("unknown scenario; choose one of {}", names.join(", "));
     }
     for scenario in wanted {
-        go_through(*scenario, &arguments)?;
+        explore(*scenario, &arguments)?;
     }
     Ok(())
 }
 
-fn go_through(scenario: Scenario, arguments: &Arguments) -> Result<()> {
+fn explore(scenario: Scenario, arguments: &Arguments) -> Result<()> {
     println!("{scenario:?}");
     let began = Instant::now();
     let limit = arguments.seconds.map(Duration::from_secs);
@@ -70,7 +70,7 @@ fn go_through(scenario: Scenario, arguments: &Arguments) -> Result<()> {
         builder = builder.timeout(limit);
     }
     let checker = builder.spawn_bfs().join_and_report(&mut WriteReporter::new(&mut std::io::stdout()));
-    let is_whole = limit.is_none_or(|limit| began.elapsed() < limit);
+    let is_complete = limit.is_none_or(|limit| began.elapsed() < limit);
     let failed: Vec<&str> = checker
         .discoveries()
         .into_keys()
@@ -82,10 +82,10 @@ fn go_through(scenario: Scenario, arguments: &Arguments) -> Result<()> {
         checker.unique_state_count(),
         checker.max_depth(),
         began.elapsed().as_secs(),
-        if is_whole { "all of them" } else { "NOT ALL OF THEM" },
+        if is_complete { "complete" } else { "INCOMPLETE" },
     );
     if !failed.is_empty() {
-        bail!("does not hold: {}", failed.join(", "));
+        bail!("properties violated: {}", failed.join(", "));
     }
     Ok(())
 }

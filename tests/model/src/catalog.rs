@@ -1,4 +1,4 @@
-//! The catalog of the model is the catalog of the product, and changes by its commands.
+//! Wraps the production catalog. The model changes it only through production commands.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
@@ -18,35 +18,35 @@ use crate::scenario::Build;
 /// The two groups.
 pub const GROUPS: [GroupId; 2] = [GroupId(1), GroupId(2)];
 
-/// The key that clients read and write. It lies in the range that moves.
+/// The key that clients read and write. It is in the moving range.
 pub fn key() -> Bytes {
     Bytes::from_static(b"c")
 }
 
-/// A key left of the range that moves, in the same route until the range is carved out of it. It stays where it is.
+/// A key left of the moving range. It shares a route with the range until the move splits that route, and never moves.
 pub fn beside() -> Bytes {
     Bytes::from_static(b"a")
 }
 
-/// The range that moves: part of the first route, so that it has to be cut out of it.
+/// The moving range. It is a strict subrange of the first route, so the move must split that route.
 pub fn moving() -> Interval {
     Interval::new("b", End::Key("d".into())).expect("b lies below d")
 }
 
-/// The jobs, the latest last.
+/// All jobs, oldest first.
 fn all_jobs(catalog: &Catalog) -> impl Iterator<Item = &SplitJob> {
     catalog.jobs().map(std::convert::AsRef::as_ref)
 }
 
-/// The catalog. Two are equal if nothing but logs and counters for people tells them apart: those decide nothing.
+/// The catalog. Equality ignores informational logs and counters, which affect no decision.
 #[derive(Debug, Clone)]
 pub struct ModelCatalog {
     catalog: Catalog,
-    /// What the node runs. It never changes.
+    /// The node's build. It never changes.
     pub build: Build,
-    /// Who serves the moving range by each version of the map, from the first one on.
+    /// The owner of the moving range in each map version, starting with the first.
     owners: Vec<GroupId>,
-    /// It has come to what must not be: an assertion of the product says so.
+    /// Whether an assertion in the production catalog has failed.
     broken: bool,
 }
 
@@ -72,13 +72,13 @@ impl Hash for ModelCatalog {
     }
 }
 
-/// The only time that commands carry: how long something takes is no part of the model.
+/// The fixed time that all commands carry. The model has no durations.
 fn now() -> PhysicalMs {
-    PhysicalMs::new(1_000).expect("it is a small number")
+    PhysicalMs::new(1_000).expect("the time is in range")
 }
 
 impl ModelCatalog {
-    /// Two routes, each of a group of its own. The range that moves is within the first one.
+    /// Creates two routes, one per group. The first route contains the moving range.
     pub fn new(build: Build) -> Self {
         let node = NodeId(1);
         let bound = || Bytes::from_static(b"m");
@@ -108,7 +108,7 @@ impl ModelCatalog {
             address: "n1:1".to_owned(),
             admin_address: "n1:2".to_owned(),
             version: if build == Build::RolledBack { Version::new(0, 1) } else { Version::new(1, 0) },
-            capabilities: (build != Build::Unable).then(|| MOVES_RANGES.to_owned()).into_iter().collect(),
+            capabilities: (build != Build::WithoutMoves).then(|| MOVES_RANGES.to_owned()).into_iter().collect(),
         };
         let mut catalog = Self { catalog: Catalog::default(), build, owners: Vec::new(), broken: false };
         for kind in [CatalogCommandKind::Bootstrap(Box::new(bootstrap)), CatalogCommandKind::RegisterNode(register)] {
@@ -117,9 +117,9 @@ impl ModelCatalog {
         catalog
     }
 
-    /// Whether the command was carried out; whether that changed anything is told by comparing.
+    /// Applies a command and returns whether the catalog accepted it. An accepted command may change nothing.
     fn run(&mut self, kind: CatalogCommandKind) -> bool {
-        // Each delivery is a request of its own: to the first answer of a request that comes again nothing is to be tested here.
+        // Each delivery gets a new request id, because the model does not test request deduplication.
         let number = self.catalog.meta().map_or(0, |meta| meta.next_request);
         let request_id = RequestId(u128::from(number).to_be_bytes());
         let command = CatalogCommand { request_id, actor: "model".to_owned(), now: now(), kind };
@@ -134,7 +134,7 @@ impl ModelCatalog {
         true
     }
 
-    /// Begins a job that moves the range to the group which does not have it.
+    /// Starts a job that moves the range to the other group.
     pub fn start_job(&mut self) -> bool {
         let route = self.route();
         let target = GROUPS.into_iter().find(|group| *group != route.group).expect("there are two groups");
@@ -148,39 +148,39 @@ impl ModelCatalog {
         self.run(CatalogCommandKind::StartJob(start))
     }
 
-    /// Something happens to a job.
+    /// Applies a job event and returns whether the catalog accepted it.
     pub fn job_event(&mut self, job: JobId, epoch: Option<JobEpoch>, event: JobEvent) -> bool {
         self.run(CatalogCommandKind::JobEvent { job, epoch, event })
     }
 
-    /// The jobs, the latest last.
+    /// All jobs, oldest first.
     pub fn jobs(&self) -> impl DoubleEndedIterator<Item = &SplitJob> {
         all_jobs(&self.catalog).collect::<Vec<_>>().into_iter()
     }
 
-    /// A job.
+    /// Returns the job with this id.
     pub fn job(&self, id: JobId) -> Option<&SplitJob> {
         self.catalog.job(id).map(std::convert::AsRef::as_ref)
     }
 
-    /// Those that are not over.
+    /// The jobs that have not ended.
     pub fn live(&self) -> impl Iterator<Item = &SplitJob> {
         self.jobs().filter(|job| !job.phase.has_ended())
     }
 
-    /// Every job below it is over.
+    /// The job horizon. Every job with a lower id has ended.
     pub fn horizon(&self) -> JobId {
         self.catalog.job_horizon()
     }
 
-    /// Of the routes.
+    /// The route map version.
     pub fn version(&self) -> CatalogVersion {
         self.catalog.routes().map_or(CatalogVersion(0), |routes| routes.version())
     }
 
     /// The route of the key that clients use.
     pub fn route(&self) -> &Route {
-        self.catalog.routes().expect("it was created").route_of(&key())
+        self.catalog.routes().expect("the catalog is bootstrapped").route_of(&key())
     }
 
     /// All routes.
@@ -188,23 +188,23 @@ impl ModelCatalog {
         self.catalog.routes().into_iter().flat_map(|map| map.routes())
     }
 
-    /// Who served the range by a version of the map.
+    /// The owner of the range in a map version.
     pub fn owner_at(&self, version: CatalogVersion) -> GroupId {
         self.owners[version.0 as usize - 1]
     }
 
-    /// The version since which `group` is without interruption the one to serve the range; `None` if it is not.
+    /// The version since which `group` has continuously owned the range, or `None` if it is not the owner.
     pub fn serves_since(&self, group: GroupId) -> Option<CatalogVersion> {
         let others = self.owners.iter().rev().position(|owner| *owner != group).unwrap_or(self.owners.len());
         (others > 0).then(|| CatalogVersion((self.owners.len() - others) as u64 + 1))
     }
 
-    /// Whether an assertion of the product has failed.
+    /// Whether an assertion in the production catalog has failed.
     pub fn is_broken(&self) -> bool {
         self.broken
     }
 
-    /// Whether all that must hold of every catalog does: routes tile the key space, and no job is in a state that must not be.
+    /// Whether the catalog invariants hold: routes tile the key space and every job is valid.
     pub fn is_valid(&self) -> bool {
         !self.broken && self.catalog.validate().is_ok()
     }

@@ -1,75 +1,75 @@
-//! What clients ask for, through coordinators that may know an old map only.
+//! Client requests, sent through coordinators that may have a stale route map.
 //!
-//! A request is routed, judged and carried out in one action. What may lie between is in the choice of the map and of the
-//! timestamp: a coordinator that lags sends by any older map, and an entry that comes late carries an old timestamp. A leader
-//! keeps what it accepts above the reads that it has served itself; whatever its group accepts beyond that is for the gates.
+//! One action routes, validates and applies a request. The choice of map and timestamp models the delays between those
+//! steps: a lagging coordinator uses an older map, and a delayed entry carries an old timestamp. A leader admits only
+//! writes above the reads that it has served itself. The gates must reject every other unsafe write.
 
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, GroupId};
 
 use crate::catalog::{GROUPS, beside, key};
-use crate::ghost::{Broken, stored};
-use crate::reach::{Reach, keys};
+use crate::ghost::{Violation, stored};
 use crate::scenario::Scenario;
-use crate::world::{World, place_of};
+use crate::scope::{Scope, keys};
+use crate::world::{World, index_of};
 
-/// What a client asks for.
+/// A client request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Request {
     /// A write at a timestamp.
-    Write { route: Route, reach: Reach, at: Timestamp },
+    Write { route: Route, scope: Scope, at: Timestamp },
     /// A read as of a timestamp.
-    Read { route: Route, reach: Reach, at: Timestamp },
-    /// The first part of a scan over both keys, by a coordinator in whose map a route ends between them.
+    Read { route: Route, scope: Scope, at: Timestamp },
+    /// The first part of a scan over both keys, by a coordinator whose map has a route boundary between them.
     Scan { at: Timestamp },
-    /// The rest of it, as of the same timestamp.
-    ScanOn { route: Route },
-    /// A compare-and-set that meets something else, at a timestamp.
+    /// The second part of the scan, at the same timestamp.
+    ContinueScan { route: Route },
+    /// A compare-and-set whose comparison fails.
     Compare { route: Route, at: Timestamp },
-    /// The same of the key beside the range.
+    /// A failing compare-and-set on the key beside the range.
     CompareBeside { at: Timestamp },
-    /// A transaction that has read the key commits in one entry, at a timestamp, and writes elsewhere.
+    /// A single-entry commit of a transaction that read the key and writes elsewhere.
     Validate { route: Route, at: Timestamp },
-    /// A read of the first version passes the gates,
+    /// A read of the first version passes the gates and stalls.
     BeginRead { route: Route },
-    /// and looks at the rows of the group at any later time.
+    /// The stalled read resumes and reads the group's rows.
     EndRead { group: GroupId },
     /// The next attempt of the transaction, which reads the snapshot at `start_ts`, locks the key.
     Prepare { route: Route, start_ts: Timestamp },
-    /// A prepare of the latest attempt comes again.
+    /// A duplicate of the latest attempt's prepare arrives.
     PrepareAgain { route: Route },
-    /// The transaction commits, in another group: from here on it is acknowledged.
+    /// The transaction commits in another group. Its write now counts as acknowledged.
     Commit,
-    /// The lock of the attempt becomes a version, or goes.
+    /// The committed attempt's lock becomes a version.
     Resolve { route: Route },
-    /// The attempt is given up.
+    /// The attempt rolls back and removes its lock.
     RollBack { route: Route },
-    /// It is given up where its primary is. Its lock stays for now.
+    /// The attempt rolls back at its primary and leaves its lock behind.
     GiveUp,
-    /// The lock of an attempt that was given up like that goes, if it still stands.
+    /// Removes the lock left by [`Request::GiveUp`], if it still exists.
     Unlock { route: Route },
 }
 
 /// How a request is routed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Route {
-    /// To whom.
+    /// The destination group.
     pub group: GroupId,
-    /// By which version of the map.
+    /// The map version that routed the request.
     pub observed: Option<CatalogVersion>,
 }
 
-/// Where the transaction stands.
+/// The transaction's progress.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub enum Stage {
     /// There is no attempt, or the latest was rolled back.
     #[default]
     Idle,
-    /// The lock stands.
+    /// The latest attempt holds the lock.
     Prepared,
-    /// It is committed, and the lock is to become a version.
+    /// The transaction has committed, but its lock is unresolved.
     Committed(Timestamp),
-    /// All is done.
+    /// The lock has become a version.
     Resolved,
 }
 
@@ -80,9 +80,9 @@ pub struct Txn {
     pub attempt: u8,
     /// The snapshot that the latest attempt reads.
     pub start_ts: Timestamp,
-    /// Where it stands.
+    /// The transaction's progress.
     pub stage: Stage,
-    /// The attempt that was given up and whose lock nobody has looked for; zero: there is none.
+    /// The rolled-back attempt whose lock is not yet cleaned up, or zero if there is none.
     pub given_up: u8,
 }
 
@@ -97,155 +97,157 @@ impl World {
         routes
     }
 
-    /// What may be asked for next.
-    pub(crate) fn requests(&self, scenario: &Scenario, ask: &mut dyn FnMut(Request)) {
+    /// Lists the enabled client requests.
+    pub(crate) fn requests(&self, scenario: &Scenario, emit: &mut dyn FnMut(Request)) {
         let now = Timestamp::from_raw(self.clock);
         let fresh = Timestamp::from_raw(self.clock + 1);
         let routes = self.routes(scenario);
-        // Before the range was carved out, one route held both keys.
+        // One route held both keys before the move split it.
         let undivided = Route { group: GROUPS[0], observed: Some(CatalogVersion::FIRST) };
-        let both = scenario.beside.then_some((undivided, Reach::Both));
-        for (route, reach) in routes.iter().map(|route| (*route, Reach::Key)).chain(both) {
-            if self.left.writes > 0 {
-                ask(Request::Write { route, reach, at: fresh });
-                let low = self.lowest(route.group, reach);
+        let both = scenario.beside.then_some((undivided, Scope::Both));
+        for (route, scope) in routes.iter().map(|route| (*route, Scope::Key)).chain(both) {
+            if self.budget.writes > 0 {
+                emit(Request::Write { route, scope, at: fresh });
+                let low = self.lowest(route.group, scope);
                 if scenario.low_timestamps && low <= now {
-                    ask(Request::Write { route, reach, at: low });
+                    emit(Request::Write { route, scope, at: low });
                 }
-                // As an entry may that waited while others got past it.
-                let lowest = self.unused(self.served(route.group, reach));
+                // Models a delayed entry that later entries overtook.
+                let lowest = self.unused(self.served(route.group, scope));
                 if scenario.low_timestamps && lowest < low.min(fresh) {
-                    ask(Request::Write { route, reach, at: lowest });
+                    emit(Request::Write { route, scope, at: lowest });
                 }
             }
-            if self.left.compares > 0 && reach == Reach::Key {
-                ask(Request::Compare { route, at: fresh });
-                ask(Request::Validate { route, at: fresh });
+            if self.budget.compares > 0 && scope == Scope::Key {
+                emit(Request::Compare { route, at: fresh });
+                emit(Request::Validate { route, at: fresh });
             }
-            if self.left.slow_reads > 0 && reach == Reach::Key {
-                ask(Request::BeginRead { route });
+            if self.budget.slow_reads > 0 && scope == Scope::Key {
+                emit(Request::BeginRead { route });
             }
             if scenario.reads {
-                ask(Request::Read { route, reach, at: now });
+                emit(Request::Read { route, scope, at: now });
                 if now.raw() > 1 {
-                    ask(Request::Read { route, reach, at: Timestamp::from_raw(1) });
+                    emit(Request::Read { route, scope, at: Timestamp::from_raw(1) });
                 }
             }
         }
-        if self.left.compares > 0 && scenario.beside {
-            ask(Request::CompareBeside { at: fresh });
+        if self.budget.compares > 0 && scenario.beside {
+            emit(Request::CompareBeside { at: fresh });
         }
-        if self.left.slow_reads < scenario.slow_reads {
-            GROUPS.into_iter().for_each(|group| ask(Request::EndRead { group }));
+        if self.budget.slow_reads < scenario.slow_reads {
+            GROUPS.into_iter().for_each(|group| emit(Request::EndRead { group }));
         }
-        if self.left.scans > 0 {
-            ask(Request::Scan { at: now });
+        if self.budget.scans > 0 {
+            emit(Request::Scan { at: now });
         }
         if self.scan.is_some() {
-            routes.iter().for_each(|route| ask(Request::ScanOn { route: *route }));
+            routes.iter().for_each(|route| emit(Request::ContinueScan { route: *route }));
         }
-        // The transaction's coordinator knows the present map, and one that it had before.
+        // The transaction's coordinator uses the current map or an older one.
         for &route in routes.iter().filter(|route| route.observed.is_some()) {
             match self.txn.stage {
                 Stage::Idle if self.txn.attempt < scenario.attempts => {
-                    ask(Request::Prepare { route, start_ts: now });
+                    emit(Request::Prepare { route, start_ts: now });
                     if scenario.old_snapshots {
-                        ask(Request::Prepare { route, start_ts: Timestamp::from_raw(1) });
+                        emit(Request::Prepare { route, start_ts: Timestamp::from_raw(1) });
                     }
                 }
-                Stage::Prepared => ask(Request::RollBack { route }),
-                Stage::Committed(_) => ask(Request::Resolve { route }),
+                Stage::Prepared => emit(Request::RollBack { route }),
+                Stage::Committed(_) => emit(Request::Resolve { route }),
                 Stage::Idle | Stage::Resolved => {}
             }
             if self.txn.given_up > 0 {
-                ask(Request::Unlock { route });
+                emit(Request::Unlock { route });
             }
             if scenario.late_prepares && self.txn.attempt > 0 && self.txn.stage != Stage::Prepared {
-                ask(Request::PrepareAgain { route });
+                emit(Request::PrepareAgain { route });
             }
         }
         if self.txn.stage == Stage::Prepared {
-            ask(Request::Commit);
+            emit(Request::Commit);
             if scenario.late_rollbacks && self.txn.given_up == 0 {
-                ask(Request::GiveUp);
+                emit(Request::GiveUp);
             }
         }
     }
 
-    /// The lowest timestamp at which a writer may hope to get through: above the newest version of each key where it goes, and
-    /// above what the leader there has served.
-    fn lowest(&self, group: GroupId, reach: Reach) -> Timestamp {
-        let there = &self.groups[place_of(group)];
-        let versions = reach
-            .places()
+    /// The lowest timestamp at which a write could succeed: above the newest version of each key in the group, and
+    /// above the reads that its leader has served.
+    fn lowest(&self, group: GroupId, scope: Scope) -> Timestamp {
+        let there = &self.groups[index_of(group)];
+        let versions = scope
+            .indexes()
             .iter()
             .flat_map(|key| there.state.owned.iter().filter_map(|owned| there.newest(owned.shard, &keys()[*key])));
-        self.unused(versions.max().unwrap_or_default().max(self.served(group, reach)))
+        self.unused(versions.max().unwrap_or_default().max(self.served(group, scope)))
     }
 
-    /// The highest timestamp at which the leader of a group has served a read of any of the keys. It accepts nothing below.
-    fn served(&self, group: GroupId, reach: Reach) -> Timestamp {
-        let read_at = &self.ghost.read_at[place_of(group)];
-        reach.places().iter().map(|key| read_at[*key]).max().unwrap_or_default()
+    /// The highest timestamp at which the group's leader served a read of any of the keys. It admits no lower write.
+    fn served(&self, group: GroupId, scope: Scope) -> Timestamp {
+        let read_at = &self.ghost.read_at[index_of(group)];
+        scope.indexes().iter().map(|key| read_at[*key]).max().unwrap_or_default()
     }
 
     /// The lowest timestamp above `above` at which nothing was written.
     fn unused(&self, above: Timestamp) -> Timestamp {
         let mut unused = above.raw() + 1;
-        while self.ghost.truth.iter().flatten().any(|(at, _)| at.raw() == unused) {
+        while self.ghost.history.iter().flatten().any(|(at, _)| at.raw() == unused) {
             unused += 1;
         }
         Timestamp::from_raw(unused)
     }
 
-    /// Carries a request out; `None` if it is refused.
-    pub(crate) fn ask(&mut self, request: &Request) -> Option<()> {
+    /// Executes a request. Returns `None` if it is refused.
+    pub(crate) fn execute(&mut self, request: &Request) -> Option<()> {
         match *request {
-            Request::Write { route, reach, at } => {
-                let is_value = self.left.writes % 2 == 1;
+            Request::Write { route, scope, at } => {
+                let is_value = self.budget.writes % 2 == 1;
                 let value = stored(is_value);
-                self.at_group(route, |group| group.write(reach, route.observed, at, &value).is_ok())?;
-                self.left.writes -= 1;
+                self.at_group(route, |group| group.write(scope, route.observed, at, &value).is_ok())?;
+                self.budget.writes -= 1;
                 self.clock = self.clock.max(at.raw());
-                self.ghost.update(|ghost| reach.places().iter().for_each(|key| ghost.acknowledged(*key, at, is_value)));
+                self.ghost
+                    .update(|ghost| scope.indexes().iter().for_each(|key| ghost.acknowledged(*key, at, is_value)));
             }
-            Request::Read { route, reach, at } => {
-                self.read(route, reach, at)?;
-                self.judge_route(route);
+            Request::Read { route, scope, at } => {
+                self.read(route, scope, at)?;
+                self.check_route(route);
             }
             Request::Scan { at } => {
-                // It never moves, and every map has it there.
-                self.read(Route { group: GROUPS[0], observed: Some(self.catalog.version()) }, Reach::Beside, at)?;
-                self.left.scans -= 1;
+                // This key never moves, so every map routes it to the first group.
+                self.read(Route { group: GROUPS[0], observed: Some(self.catalog.version()) }, Scope::Beside, at)?;
+                self.budget.scans -= 1;
                 self.scan = Some(at);
             }
-            Request::ScanOn { route } => {
-                self.read(route, Reach::Key, self.scan?)?;
-                self.judge_route(route);
+            Request::ContinueScan { route } => {
+                self.read(route, Scope::Key, self.scan?)?;
+                self.check_route(route);
                 self.scan = None;
             }
             Request::Compare { route, at } => {
-                let there = &mut self.groups[place_of(route.group)];
-                let met = there.update(|group| group.compare(&key(), route.observed, at)).ok()?;
-                self.judge_route(route);
-                self.compared(0, at, met);
+                let there = &mut self.groups[index_of(route.group)];
+                let found = there.update(|group| group.compare(&key(), route.observed, at)).ok()?;
+                self.check_route(route);
+                self.compared(0, at, found);
             }
             Request::CompareBeside { at } => {
                 let observed = Some(self.catalog.version());
-                let met = self.groups[0].update(|group| group.compare(&beside(), observed, at)).ok()?;
-                self.compared(1, at, met);
+                let found = self.groups[0].update(|group| group.compare(&beside(), observed, at)).ok()?;
+                self.compared(1, at, found);
             }
             Request::Validate { route, at } => {
-                let met = self.groups[place_of(route.group)].update(|group| group.validate(route.observed, at)).ok()?;
-                self.compared(0, at, met);
+                let found =
+                    self.groups[index_of(route.group)].update(|group| group.validate(route.observed, at)).ok()?;
+                self.compared(0, at, found);
             }
             Request::BeginRead { route } => {
                 self.at_group(route, |group| group.begin_read(route.observed, Timestamp::from_raw(1)).is_ok())?;
-                self.left.slow_reads -= 1;
+                self.budget.slow_reads -= 1;
             }
             Request::EndRead { group } => {
-                let (at, seen) = self.groups[place_of(group)].update(crate::group::Group::end_read)?;
-                self.ghost.update(|ghost| ghost.served(place_of(group), 0, at, seen));
+                let (at, seen) = self.groups[index_of(group)].update(crate::group::Group::end_read)?;
+                self.ghost.update(|ghost| ghost.served(index_of(group), 0, at, seen));
             }
             Request::Prepare { route, start_ts } => {
                 let number = self.txn.attempt + 1;
@@ -283,43 +285,43 @@ impl World {
         Some(())
     }
 
-    /// An entry at `at` has met this of the key at a place.
-    fn compared(&mut self, key: usize, at: Timestamp, met: Option<Timestamp>) {
-        self.left.compares -= 1;
+    /// Records that an entry at `at` read version `found` of the key with index `key`.
+    fn compared(&mut self, key: usize, at: Timestamp, found: Option<Timestamp>) {
+        self.budget.compares -= 1;
         self.clock = self.clock.max(at.raw());
-        self.ghost.update(|ghost| ghost.compared(key, at, met));
+        self.ghost.update(|ghost| ghost.compared(key, at, found));
     }
 
-    /// Lets a group serve a read. `None` if it refuses.
-    fn read(&mut self, route: Route, reach: Reach, at: Timestamp) -> Option<()> {
-        let place = place_of(route.group);
-        let seen = self.groups[place].read(reach, route.observed, at).ok()?;
+    /// Serves a read from a group. Returns `None` if the group refuses it.
+    fn read(&mut self, route: Route, scope: Scope, at: Timestamp) -> Option<()> {
+        let index = index_of(route.group);
+        let seen = self.groups[index].read(scope, route.observed, at).ok()?;
         self.ghost.update(|ghost| {
-            reach.places().iter().zip(seen).for_each(|(key, seen)| ghost.served(place, *key, at, seen));
+            scope.indexes().iter().zip(seen).for_each(|(key, seen)| ghost.served(index, *key, at, seen));
         });
         Some(())
     }
 
-    /// Lets a group carry an entry out. `None` if it refuses.
+    /// Applies an entry to a group. Returns `None` if the group refuses it.
     fn at_group(&mut self, route: Route, entry: impl FnOnce(&mut crate::group::Group) -> bool) -> Option<()> {
-        let place = place_of(route.group);
-        let mut group = crate::group::Group::clone(&self.groups[place]);
+        let index = index_of(route.group);
+        let mut group = crate::group::Group::clone(&self.groups[index]);
         entry(&mut group).then_some(())?;
-        self.judge_route(route);
-        self.groups[place] = crate::shared::Shared::new(group);
+        self.check_route(route);
+        self.groups[index] = crate::shared::Shared::new(group);
         Some(())
     }
 
-    /// Takes note if a request was accepted that should have been stale.
-    fn judge_route(&mut self, route: Route) {
+    /// Records a violation if the group should have refused an accepted request as stale.
+    fn check_route(&mut self, route: Route) {
         let since = self.catalog.serves_since(route.group);
         let is_right = route.observed.is_some_and(|observed| since.is_some_and(|since| observed >= since));
         if !is_right {
-            self.ghost.update(|ghost| ghost.breaks(Broken::Composed));
+            self.ghost.update(|ghost| ghost.record_violation(Violation::Composed));
         }
     }
 
-    /// The transaction comes to its end, by somebody who knows the present map.
+    /// Finishes the transaction using the current map.
     pub(crate) fn end_txn(&mut self) {
         let route = Route { group: self.catalog.route().group, observed: Some(self.catalog.version()) };
         let request = match self.txn.stage {
@@ -328,8 +330,8 @@ impl World {
             Stage::Idle if self.txn.given_up > 0 => Request::Unlock { route },
             Stage::Idle | Stage::Resolved => return,
         };
-        // Refused: it is tried again.
-        let _ = self.ask(&request);
+        // If the group refuses, the next fair step retries.
+        let _ = self.execute(&request);
     }
 }
 impl World {

@@ -1,41 +1,42 @@
-//! What an observer of the whole cluster knows: what was acknowledged and what was read. Nothing in the cluster sees it.
+//! Ghost state: the global history of acknowledged writes and served reads. The modelled cluster cannot see it.
 
 use drover_hlc::Timestamp;
 use drover_mvcc::Stored;
 
-/// A promise that was broken.
+/// A safety violation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Broken {
-    /// A read did not see what was acknowledged at or below its timestamp, or saw something else.
+pub enum Violation {
+    /// A read did not return the newest version acknowledged at or below its timestamp.
     StaleRead,
-    /// A write was accepted at or below a timestamp at which the key had been read: the read cannot be repeated.
+    /// A group accepted a write at or below the timestamp of an earlier read, so that read is not repeatable.
     WriteBelowRead,
-    /// A write was accepted below one that was acknowledged before: nobody ever sees it.
+    /// A group accepted a write below an already acknowledged one, which hides it.
     WriteBelowWrite,
-    /// A transaction got a key that had changed since the snapshot that it reads.
+    /// A transaction locked a key that had changed since its snapshot.
     MissedConflict,
-    /// A request was accepted that was routed by a map under which the group was not the owner, or by none.
+    /// A group accepted a request with no map version, or with one from outside its current ownership.
     Composed,
 }
 
-/// What was acknowledged and what was read.
+/// The history of acknowledged writes and served reads.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Ghost {
-    /// Of each key, every acknowledged version and whether it is a value, oldest first.
-    pub truth: [Vec<(Timestamp, bool)>; 2],
+    /// Every acknowledged version of each key, oldest first. The flag is true for a put and false for a delete.
+    pub history: [Vec<(Timestamp, bool)>; 2],
     /// The highest timestamp at which each key was read.
     pub read: [Timestamp; 2],
-    /// The same, of the reads that each group has served since it owns the range: its leader keeps what it accepts above these.
+    /// The highest read timestamp per group and key since the group acquired the range. Its leader accepts only writes
+    /// above it.
     pub read_at: [[Timestamp; 2]; 2],
-    /// At or below it, records of writes may have been removed by whoever had the range.
+    /// An owner of the range may have removed idempotency records at or below this timestamp.
     pub forgotten: Timestamp,
-    /// A group was told to take a range over whose copy is not closed, or to give one up that it serves.
-    pub ran_ahead: bool,
-    /// The first promise that was broken.
-    pub broken: Option<Broken>,
+    /// Whether a group was ordered to activate an unclosed copy, or to release a range that it serves.
+    pub step_out_of_order: bool,
+    /// The first violation.
+    pub violation: Option<Violation>,
 }
 
-/// What is written: versions are told apart by their timestamps.
+/// The value to write. All puts use the same bytes, since timestamps distinguish the versions.
 pub fn stored(is_value: bool) -> Stored {
     match is_value {
         true => Stored::Put { value: "v".into(), expire_at: None },
@@ -44,47 +45,47 @@ pub fn stored(is_value: bool) -> Stored {
 }
 
 impl Ghost {
-    /// A version of the key at a place was acknowledged.
+    /// Records an acknowledged version of the key with index `key`.
     pub fn acknowledged(&mut self, key: usize, at: Timestamp, is_value: bool) {
         if at <= self.read[key] {
-            self.breaks(Broken::WriteBelowRead);
+            self.record_violation(Violation::WriteBelowRead);
         }
-        let place = self.truth[key].partition_point(|(other, _)| *other < at);
-        if place < self.truth[key].len() {
-            self.breaks(Broken::WriteBelowWrite);
+        let position = self.history[key].partition_point(|(other, _)| *other < at);
+        if position < self.history[key].len() {
+            self.record_violation(Violation::WriteBelowWrite);
         }
-        self.truth[key].insert(place, (at, is_value));
+        self.history[key].insert(position, (at, is_value));
     }
 
-    /// When what a read of a key at `at` has to see was written; `None` if it has to see nothing.
+    /// The commit timestamp of the value that a read at `at` must return, or `None` if it must return nothing.
     pub fn expected(&self, key: usize, at: Timestamp) -> Option<Timestamp> {
-        let newest = self.truth[key].iter().rev().find(|(of, _)| *of <= at);
+        let newest = self.history[key].iter().rev().find(|(of, _)| *of <= at);
         newest.filter(|(_, is_value)| *is_value).map(|(of, _)| *of)
     }
 
-    /// A read of a key at `at` was served by the group at a place.
+    /// Records a read at `at` served by the group with index `group`.
     pub fn served(&mut self, group: usize, key: usize, at: Timestamp, seen: Option<Timestamp>) {
         self.compared(key, at, seen);
         self.read_at[group][key] = self.read_at[group][key].max(at);
     }
 
-    /// An entry has read a key at `at`. The leader does not know, and does not keep what it accepts above that.
+    /// Records a read at `at` by a log entry. The leader does not track such reads, so it may admit lower writes.
     pub fn compared(&mut self, key: usize, at: Timestamp, seen: Option<Timestamp>) {
         if seen != self.expected(key, at) {
-            self.breaks(Broken::StaleRead);
+            self.record_violation(Violation::StaleRead);
         }
         self.read[key] = self.read[key].max(at);
     }
 
-    /// A transaction that reads the snapshot at `start_ts` has got the key.
+    /// Records that a transaction with snapshot `start_ts` locked the key.
     pub fn prepared(&mut self, key: usize, start_ts: Timestamp) {
-        if self.truth[key].last().is_some_and(|(at, _)| *at > start_ts) {
-            self.breaks(Broken::MissedConflict);
+        if self.history[key].last().is_some_and(|(at, _)| *at > start_ts) {
+            self.record_violation(Violation::MissedConflict);
         }
     }
 
-    /// A promise was broken; the first one is remembered.
-    pub fn breaks(&mut self, broken: Broken) {
-        self.broken = self.broken.or(Some(broken));
+    /// Records a violation, unless one is already recorded.
+    pub fn record_violation(&mut self, violation: Violation) {
+        self.violation = self.violation.or(Some(violation));
     }
 }

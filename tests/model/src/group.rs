@@ -1,5 +1,5 @@
-//! A group: its replicated state and its rows, which change by log entries alone. What an entry does is decided by the functions
-//! of the product; a gate that objects changes nothing.
+//! A group's replicated state and rows, which change only through log entries. Production functions decide each entry's
+//! effect. An entry that a gate refuses changes nothing.
 
 use bytes::Bytes;
 use drover_fsm::codec::txn::{Lock, TxnMarker};
@@ -18,22 +18,22 @@ use drover_kv::{Attempt, Idempotency, Refusal, TxnId, TxnRef, Update};
 use drover_mvcc::Stored;
 
 use crate::catalog::{ModelCatalog, key};
-use crate::reach::{Reach, keys};
 use crate::rows::Rows;
+use crate::scope::{Scope, keys};
 
 /// The only transaction of the model.
 const TXN: TxnId = TxnId([1; 16]);
-/// Of its mutations.
+/// The fingerprint of the transaction's mutations.
 const FINGERPRINT: u64 = 7;
 
-/// A group.
+/// A modelled Raft group.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Group {
-    /// As the product keeps it.
+    /// The production group state.
     pub state: GroupState,
-    /// As the product keeps them.
+    /// The rows, in the production encoding.
     pub rows: Rows,
-    /// Counts the entries whose place in the log is ever asked for, not the others: what matters is which is which.
+    /// The log index. It counts only entries whose index is later compared, since only their identity matters.
     index: u64,
     reading: Option<SlowRead>,
 }
@@ -47,28 +47,29 @@ fn point() -> Interval {
     Interval::point(key())
 }
 
-/// Where a key lies among what the owner gate lets through. Without that gate the group uses what it has.
-fn home(owned: &[OwnedInterval], key: &Bytes) -> (ShardId, Bytes) {
+/// Finds the key's shard among the intervals that the owner gate returned. Falls back to the first interval when that
+/// gate is disabled.
+fn locate(owned: &[OwnedInterval], key: &Bytes) -> (ShardId, Bytes) {
     let of = owned.iter().find(|owned| owned.interval.contains(key)).unwrap_or(&owned[0]);
     (of.shard, key.clone())
 }
 
-/// When the value was written that a key has at `at`.
+/// The commit timestamp of the key's live value at `at`.
 fn written_at(rows: &Rows, shard: ShardId, key: &Bytes, at: Timestamp) -> Option<Timestamp> {
     conditions::live(rows.visible(shard, key, at), at).map(|version| version.commit_ts)
 }
 
-/// A read of the key that has passed the gates, and has not looked at the rows yet.
+/// A read that has passed the gates but has not yet read the rows.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct SlowRead {
     shard: ShardId,
     at: Timestamp,
-    /// The rows as they were then, but for what was collected since: compaction filters know of no snapshots.
+    /// The rows when the read began, minus those collected since. Compaction filters ignore snapshots.
     snapshot: Rows,
 }
 
 impl Group {
-    /// A group that was given what the catalog names it for.
+    /// Creates a group that owns the routes the catalog assigns to it.
     pub fn new(catalog: &ModelCatalog, id: GroupId) -> Self {
         let owned = catalog.routes().filter(|route| route.group == id).map(|route| OwnedInterval {
             interval: route.interval.clone(),
@@ -84,10 +85,10 @@ impl Group {
         Self { state, rows: Rows::default(), index: 0, reading: None }
     }
 
-    /// An entry with a step of a move.
+    /// Applies a move step.
     ///
     /// # Errors
-    /// Why it is refused.
+    /// Returns the reason for a refusal.
     pub fn move_step(&mut self, command: &MoveCommand) -> Result<(), MoveRefusal> {
         let numbered =
             matches!(command.step, MoveStep::ArmMigration { .. } | MoveStep::ApplyWriteFence | MoveStep::Seal);
@@ -108,7 +109,7 @@ impl Group {
         drover_fsm::moving::MovedRows::set_tracking(&mut self.rows, tracked_ranges(&self.state));
     }
 
-    /// The gates that every write passes before those which depend on what it writes.
+    /// Runs the gates that every write passes before the content-dependent gates.
     fn route_gates(
         &self,
         footprint: &Interval,
@@ -127,35 +128,36 @@ impl Group {
         self.track();
     }
 
-    /// An entry that writes all that it reaches.
+    /// Applies a write to every key in `scope`.
     ///
     /// # Errors
-    /// Why it is refused.
+    /// Returns the reason for a refusal.
     pub fn write(
         &mut self,
-        reach: Reach,
+        scope: Scope,
         observed: Option<CatalogVersion>,
         at: Timestamp,
         value: &Stored,
     ) -> Result<(), Refusal> {
-        let owned = self.route_gates(&owner::written(&reach.footprint()), observed, Class::New)?;
-        let homes: Vec<(ShardId, Bytes)> = reach.places().iter().map(|place| home(owned, &keys()[*place])).collect();
+        let owned = self.route_gates(&owner::written(&scope.footprint()), observed, Class::New)?;
+        let locations: Vec<(ShardId, Bytes)> =
+            scope.indexes().iter().map(|key_index| locate(owned, &keys()[*key_index])).collect();
         let newest = match floor::needs_newest(&self.state, at) {
-            true => homes.iter().filter_map(|(shard, key)| self.newest(*shard, key)).max(),
+            true => locations.iter().filter_map(|(shard, key)| self.newest(*shard, key)).max(),
             false => None,
         };
         floor::judge(&self.state, owned, newest, at)?;
-        for (shard, key) in &homes {
+        for (shard, key) in &locations {
             conditions::unlocked(self.rows.lock(*shard, key).map(|lock| lock.info(key.clone())))?;
         }
-        homes.iter().for_each(|(shard, key)| self.wrote(*shard, key, at, value));
+        locations.iter().for_each(|(shard, key)| self.wrote(*shard, key, at, value));
         Ok(())
     }
 
-    /// An entry with a compare-and-set that meets something else: when what it met was written.
+    /// Applies a failing compare-and-set and returns the commit timestamp of the value it found.
     ///
     /// # Errors
-    /// Why it is refused.
+    /// Returns the reason for a refusal.
     pub fn compare(
         &mut self,
         key: &Bytes,
@@ -163,41 +165,41 @@ impl Group {
         at: Timestamp,
     ) -> Result<Option<Timestamp>, Refusal> {
         let owned = self.route_gates(&Interval::point(key.clone()), observed, Class::New)?;
-        let met = self.meet(owned, key, at)?;
+        let found = self.read_in_entry(owned, key, at)?;
         if guards::on(Guard::FailedCompareIsRead) {
             self.state.read_floor = self.state.read_floor.max(at);
         }
-        Ok(met)
+        Ok(found)
     }
 
-    /// An entry of a transaction that has read the key and writes elsewhere in this group, so that no write fence is in its way: when
-    /// what it finds of the key was written.
+    /// Applies a commit that read the key and writes elsewhere in this group, so the write fence does not block it.
+    /// Returns the commit timestamp of the value it found.
     ///
     /// # Errors
-    /// Why it is refused.
+    /// Returns the reason for a refusal.
     pub fn validate(&mut self, observed: Option<CatalogVersion>, at: Timestamp) -> Result<Option<Timestamp>, Refusal> {
         let owned = owner::judge_validated(&self.state, &point())?;
         composed::judge(owned, observed)?;
-        let met = self.meet(owned, &key(), at)?;
+        let found = self.read_in_entry(owned, &key(), at)?;
         self.state.read_floor = self.state.read_floor.max(at);
-        Ok(met)
+        Ok(found)
     }
 
-    /// When the value was written that an entry at `at` finds of a key.
-    fn meet(&self, owned: &[OwnedInterval], key: &Bytes, at: Timestamp) -> Result<Option<Timestamp>, Refusal> {
-        let (shard, key) = home(owned, key);
+    /// Reads a key for an entry at `at` and returns the value's commit timestamp.
+    fn read_in_entry(&self, owned: &[OwnedInterval], key: &Bytes, at: Timestamp) -> Result<Option<Timestamp>, Refusal> {
+        let (shard, key) = locate(owned, key);
         let newest = self.newest(shard, &key).filter(|_| floor::needs_newest(&self.state, at));
         floor::judge(&self.state, owned, newest, at)?;
         conditions::unlocked(self.rows.lock(shard, &key).map(|lock| lock.info(key.clone())))?;
         Ok(written_at(&self.rows, shard, &key, at))
     }
 
-    /// When the newest version of a key was written.
+    /// The commit timestamp of the key's newest version.
     pub fn newest(&self, shard: ShardId, key: &Bytes) -> Option<Timestamp> {
         self.rows.visible(shard, key, Timestamp::MAX).map(|(at, _)| at)
     }
 
-    /// An entry that prepares an attempt of the transaction, which reads the snapshot at `start_ts`.
+    /// Applies a prepare for a transaction attempt with snapshot `start_ts`.
     pub fn prepare(
         &mut self,
         observed: Option<CatalogVersion>,
@@ -206,20 +208,20 @@ impl Group {
         value: &Stored,
     ) -> Result<(), Refusal> {
         let this = attempt(number);
-        let (shard, _) = home(owner::judge(&self.state, &point())?, &key());
+        let (shard, _) = locate(owner::judge(&self.state, &point())?, &key());
         let marker = self.rows.marker(shard, &key(), TXN);
         if txn::marker(marker.as_ref(), this.attempt, FINGERPRINT)?.is_some() {
-            // It was committed, and its lock is resolved: that is the answer.
+            // The transaction has committed and its lock is resolved, so the prepare succeeds without effect.
             return Ok(());
         }
         let owned = self.route_gates(&point(), observed, Class::New)?;
         txn::young_enough(owned, start_ts)?;
         let who = Who { txn: this, fingerprint: FINGERPRINT, supersedes: true };
-        let standing = txn::lock(&key(), self.rows.lock(shard, &key()), who)?;
+        let lock_status = txn::lock(&key(), self.rows.lock(shard, &key()), who)?;
         if let Some(changed_at) = self.newest(shard, &key()).filter(|at| *at > start_ts) {
             return Err(Refusal::Conflict { key: key(), changed_at });
         }
-        if standing != Standing::Own {
+        if lock_status != Standing::Own {
             let update = match value {
                 Stored::Put { value, .. } => Update::Put { value: value.clone(), ttl_ms: None },
                 Stored::Tombstone => Update::Delete,
@@ -237,7 +239,7 @@ impl Group {
         Ok(())
     }
 
-    /// An entry that resolves the locks of an attempt: makes them versions at `committed`, or takes them away.
+    /// Resolves an attempt's lock: turns it into a version at `committed`, or removes it.
     pub fn resolve(
         &mut self,
         observed: Option<CatalogVersion>,
@@ -248,7 +250,7 @@ impl Group {
         let this = attempt(number);
         let owned = self.route_gates(&point(), observed, Class::Settling)?;
         committed.map_or(Ok(()), |at| floor::judge_settling(&self.state, owned, at))?;
-        let (shard, _) = home(owned, &key());
+        let (shard, _) = locate(owned, &key());
         let mut fingerprint = None;
         if let Some(lock) = self.rows.lock(shard, &key()).filter(|lock| txn::holds(lock, this)).cloned() {
             fingerprint = Some(lock.fingerprint);
@@ -269,49 +271,50 @@ impl Group {
         Ok(())
     }
 
-    /// When what a read at `at` sees of each key was written, if it sees a value.
+    /// Reads each key at `at` and returns the commit timestamp of its value, if any.
     ///
     /// # Errors
-    /// Why it is refused.
+    /// Returns the reason for a refusal.
     pub fn read(
         &self,
-        reach: Reach,
+        scope: Scope,
         observed: Option<CatalogVersion>,
         at: Timestamp,
     ) -> Result<Vec<Option<Timestamp>>, ReadError> {
-        let owned = admit(&self.state, &reach.footprint(), observed, Some(at))?;
-        let see = |place: &usize| {
-            let (shard, key) = home(owned, &keys()[*place]);
+        let owned = admit(&self.state, &scope.footprint(), observed, Some(at))?;
+        let see = |key_index: &usize| {
+            let (shard, key) = locate(owned, &keys()[*key_index]);
             let blocking = self.rows.lock(shard, &key).filter(|lock| may_become_visible(lock, Some(at)));
             conditions::unlocked(blocking.map(|lock| lock.info(key.clone())))?;
             Ok(written_at(&self.rows, shard, &key, at))
         };
-        reach.places().iter().map(see).collect()
+        scope.indexes().iter().map(see).collect()
     }
 
-    /// A read of the key passes the gates, and stands still.
+    /// Starts a read of the key that stalls after passing the gates.
     ///
     /// # Errors
-    /// Why it is refused.
+    /// Returns the reason for a refusal.
     pub fn begin_read(&mut self, observed: Option<CatalogVersion>, at: Timestamp) -> Result<(), ReadError> {
-        let (shard, _) = home(admit(&self.state, &point(), observed, Some(at))?, &key());
+        let (shard, _) = locate(admit(&self.state, &point(), observed, Some(at))?, &key());
         self.reading = Some(SlowRead { shard, at, snapshot: self.rows.clone() });
         Ok(())
     }
 
-    /// It goes on: its timestamp and what it sees, as for [`Group::read`]. `None` if there is none, or it is refused after all.
+    /// Resumes the stalled read and returns its timestamp and result, as in [`Group::read`]. Returns `None` if no read
+    /// is stalled or the group now refuses it.
     pub fn end_read(&mut self) -> Option<(Timestamp, Option<Timestamp>)> {
         let SlowRead { shard, at, snapshot } = self.reading.take()?;
         let rows = if guards::on(Guard::SnapshotsHeld) { &snapshot } else { &self.rows };
         still_kept(&self.state, &point(), at).ok().map(|()| (at, written_at(rows, shard, &key(), at)))
     }
 
-    /// Whether it would serve the key to somebody who knows the catalog at `version`.
+    /// Whether the group would serve the key to a request routed at `version`.
     pub fn serves(&self, version: CatalogVersion) -> bool {
         admit(&self.state, &point(), Some(version), None).is_ok_and(|owned| owned[0].interval.contains(&key()))
     }
 
-    /// Entries that raise the safe point and the horizon of records.
+    /// Advances the safe point and the idempotency record horizon.
     pub fn advance(&mut self, to: Timestamp) {
         self.state.record_horizon = self.state.record_horizon.max(to);
         let rows = &self.rows;
@@ -321,14 +324,14 @@ impl Group {
         let Ok(_) = advance_safe_point(&mut self.state, to, oldest);
     }
 
-    /// All garbage is collected that may be.
+    /// Collects all eligible garbage.
     pub fn collect(&mut self) {
         let rules = gc_rules(&self.state);
         self.rows.collect(&rules);
         self.reading.iter_mut().for_each(|read| read.snapshot.collect(&rules));
     }
 
-    /// Entries that raise the horizon of transactions, and remove what is recorded of those below it.
+    /// Advances the transaction horizon and removes the markers at or below it.
     pub fn forget_txns(&mut self, to: Timestamp) {
         for owned in &mut self.state.owned {
             owned.txn_horizon = owned.txn_horizon.max(to);
@@ -343,19 +346,19 @@ impl Group {
         self.state.owner_of(&point()).is_some() && !self.state.moves.is_pinned(&point())
     }
 
-    /// Whether it says of a write that nobody knows any more, which had until `not_after`, that it was never applied.
+    /// Whether the group would settle a write as never applied, given its `not_after` and no idempotency record.
     pub fn settles(&self, not_after: Timestamp) -> bool {
         let settled = Idempotency { key: "k".into(), not_after };
         let verdict = idempotency::judge(idempotency::Attempt::Settle, &settled, None, self.state.record_horizon);
         verdict == idempotency::Verdict::Proceed
     }
 
-    /// An entry that forgets the marks of jobs below `horizon`.
+    /// Removes the markers of jobs below `horizon`.
     pub fn advance_horizon(&mut self, horizon: JobId) {
         self.state.moves.advance_horizon(horizon);
     }
 
-    /// Whether the lock of an attempt stands in a shard.
+    /// Whether an attempt holds the lock in a shard.
     pub fn locks(&self, shard: ShardId, number: u8) -> bool {
         self.rows.lock(shard, &key()).is_some_and(|lock| lock.txn == attempt(number))
     }

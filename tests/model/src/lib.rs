@@ -1,24 +1,24 @@
-//! A model of the move of a range, gone through state by state by the checker `stateright`.
+//! A model of a range move, explored exhaustively by the `stateright` model checker.
 //!
-//! What decides is the product: the catalog and its commands (`drover_catalog::Catalog`), the job and its next step
-//! (`SplitJob`, `next_step`), what each step makes of a group (`drover_fsm::moving::apply_step`), the gates
-//! (`drover_fsm::gate`, `admit`), the safe point and the rules of garbage collection. What is modelled is what lies
-//! around: rows in memory ([`rows`]), a network that delivers late, twice or never ([`network`]), migrators that look at what is
-//! not so any more ([`migrator`], [`world`]), clients with old maps and low timestamps ([`client`]).
+//! Production code makes the decisions: the catalog and its commands (`drover_catalog::Catalog`), the job and its next
+//! step (`SplitJob`, `next_step`), the effect of each step on a group (`drover_fsm::moving::apply_step`), the gates
+//! (`drover_fsm::gate`, `admit`), the safe point and the garbage collection rules. The model supplies the environment:
+//! in-memory rows ([`rows`]), a network that delays, duplicates and drops messages ([`network`]), migrators that act on
+//! stale observations ([`migrator`], [`world`]), and clients with stale route maps and low timestamps ([`client`]).
 //!
 //! ```text
-//!            migrators ──messages──▶ network ──late, twice, never──▶ catalog, two groups ◀── clients
+//!            migrators ──messages──▶ network ──delay, repeat, drop─▶ catalog, two groups ◀── clients
 //!                ▲                                                        │
-//!                └────────────── looks, at once or a while ago ───────────┘
+//!                └────────────── observations, fresh or stale ────────────┘
 //! ```
 //!
 //! # Invariants
 //!
-//! - Nothing in here decides what a product function decides.
-//! - A state is a value; two that differ in nothing which decides anything are equal.
-//! - What the checks know ([`ghost`]) is seen by nobody in the model.
+//! - The model leaves a decision to production code wherever a production function makes it.
+//! - A state is a value. States are equal if they differ only in data that affects no decision.
+//! - The modelled cluster cannot see the ghost state that the checks use ([`ghost`]).
 //!
-//! `docs/model.md` says what is covered, what is not, and how to run it.
+//! `docs/model.md` describes the coverage, the limits and how to run the model.
 
 pub mod catalog;
 pub mod client;
@@ -28,36 +28,36 @@ pub mod liveness;
 pub mod migrator;
 pub mod network;
 pub mod properties;
-pub mod reach;
 pub mod rows;
 pub mod scenario;
+pub mod scope;
 pub mod shared;
 pub mod world;
 
 use drover_catalog::job::JobPhase;
 use stateright::{Model, Property};
 
-use crate::liveness::{EVERY_JOB_ENDS, Ends};
+use crate::liveness::{EVERY_JOB_ENDS, LivenessCache};
 use crate::scenario::{Build, Scenario};
 use crate::world::{Action, World};
 
-/// The model, with its bounds.
+/// The move model for one scenario.
 #[derive(Debug)]
 pub struct MoveModel {
     scenario: Scenario,
-    ends: Ends,
+    liveness: LivenessCache,
 }
 
 impl MoveModel {
-    /// The model of a scenario.
+    /// Creates the model with the scenario's bounds.
     pub fn new(scenario: Scenario) -> Self {
-        Self { scenario, ends: Ends::default() }
+        Self { scenario, liveness: LivenessCache::default() }
     }
 }
 
-/// The range was moved, in some state.
+/// Some reachable state has a completed move.
 pub const DONE: &str = "a job is done";
-/// A job was called off, in some state.
+/// Some reachable state has an abandoned job.
 pub const ABANDONED: &str = "a job is abandoned";
 
 fn any_job_is(world: &World, phase: JobPhase) -> bool {
@@ -87,20 +87,21 @@ impl Model for MoveModel {
             Property::always(properties::TILING, |_, world| properties::tiling(world)),
             Property::always(properties::COMPOSED, |_, world| properties::composed(world)),
             Property::always(properties::NOTHING_STUCK, |_, world| properties::nothing_stuck(world)),
-            Property::always(properties::NO_DEAD_LOCK, |_, world| properties::no_dead_lock(world)),
-            Property::always(properties::NOTHING_UNDECIDED_AGAIN, |_, world| {
-                properties::nothing_undecided_again(world)
-            }),
+            Property::always(properties::NO_ORPHANED_LOCK, |_, world| properties::no_orphaned_lock(world)),
+            Property::always(properties::NO_UNSAFE_SETTLE, |_, world| properties::no_unsafe_settle(world)),
         ];
         if self.scenario.build == Build::Current {
             properties.push(Property::sometimes(DONE, |_, world| any_job_is(world, JobPhase::Done)));
         }
-        // A catalog that was deceived names an owner who refuses to be one, rightly: there the range waits for people.
-        if self.scenario.mistakes == 0 {
+        // After a stale cutover event, the catalog names an owner that correctly refuses the range. Only an operator
+        // can recover from that.
+        if self.scenario.stale_cutovers == 0 {
             properties.extend([
                 Property::always(properties::NOTHING_LOST, |_, world| properties::nothing_lost(world)),
-                Property::always(properties::NOBODY_RUNS_AHEAD, |_, world| properties::nobody_runs_ahead(world)),
-                Property::always(EVERY_JOB_ENDS, |model: &Self, world| model.ends.judge(world, model.scenario.chunk)),
+                Property::always(properties::STEPS_IN_ORDER, |_, world| properties::steps_in_order(world)),
+                Property::always(EVERY_JOB_ENDS, |model: &Self, world| {
+                    model.liveness.check(world, model.scenario.chunk)
+                }),
             ]);
         }
         if self.scenario.losses == 0 && self.scenario.strays == 0 {
@@ -113,7 +114,7 @@ impl Model for MoveModel {
     }
 
     fn within_boundary(&self, world: &World) -> bool {
-        // The last course may be called off, and no further one begins.
-        world.catalog.jobs().all(|job| job.epoch.0 <= self.scenario.courses + 1)
+        // Abandoning the job in its last epoch takes one more epoch. Explore no further.
+        world.catalog.jobs().all(|job| job.epoch.0 <= self.scenario.epochs + 1)
     }
 }

@@ -1,5 +1,5 @@
-//! Whoever drives a job: looks at the job, at the source and at the target, decides by the product's `next_step`, and sends what
-//! that says. It remembers nothing, so crashes are nothing to it, and any number of them may be at work.
+//! The migrator observes the job, the source and the target, calls the production `next_step`, and sends the resulting
+//! messages. It is stateless, so a crash loses nothing and any number of migrators can run concurrently.
 
 use drover_catalog::job::{BaseSum, Handover, HandoverTerms, JobEvent, JobStep, Observed, SplitJob, next_step};
 use drover_fsm::MoveCommand;
@@ -11,23 +11,23 @@ use drover_mvcc::{RowKind, RowSum};
 use crate::group::Group;
 use crate::network::Message;
 
-/// What a migrator sees of time and load.
+/// The timing and load conditions that a migrator observes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct Feels {
-    /// A fence now would cost no more than it may.
+pub struct Conditions {
+    /// Fencing now would keep the write pause within its limit.
     pub pause_fits: bool,
-    /// The fence has stood for too long.
+    /// The fence has been held for too long.
     pub overrun: bool,
     /// The job has been failed for too long.
     pub failed_for_long: bool,
 }
 
-/// Nothing is in the way.
-pub const FAIR: Feels = Feels { pause_fits: true, overrun: false, failed_for_long: true };
+/// Conditions under which a job always makes progress.
+pub const FAIR: Conditions = Conditions { pause_fits: true, overrun: false, failed_for_long: true };
 
-/// What a migrator looks at.
+/// The state that a migrator observes.
 pub struct View<'a> {
-    /// As it was when it looked, which may be a while ago.
+    /// The job as last observed, which may be stale.
     pub job: &'a SplitJob,
     /// The leader of the source.
     pub source: &'a Group,
@@ -35,38 +35,38 @@ pub struct View<'a> {
     pub replica: &'a Group,
     /// The leader of the target.
     pub target: &'a Group,
-    /// The oracle would issue this next.
+    /// The next timestamp that the oracle would issue.
     pub fresh: Timestamp,
-    /// Entries of the source's list in a portion of the copy.
+    /// Number of tracked rows per chunk.
     pub chunk: usize,
 }
 
-/// What comes of a look.
+/// A migrator's decision after one observation.
 #[derive(Debug, Default)]
 pub struct Decision {
-    /// These are sent.
+    /// The messages to send.
     pub messages: Vec<Message>,
     /// The next step.
     pub step: Option<JobStep>,
-    /// A timestamp was asked for.
+    /// Whether the migrator requested a timestamp.
     pub timestamped: bool,
 }
 
 impl View<'_> {
-    /// What a migrator that sees this does.
-    pub fn decide(&self, feels: Feels) -> Decision {
+    /// Decides the next step from this view.
+    pub fn decide(&self, conditions: Conditions) -> Decision {
         let (job, id) = (self.job, self.job.id);
-        // Looked up where rows are read, which need not be the leader.
+        // Check for locks on the replica that serves the copy, which may not be the leader.
         let (moves, rows) = (&self.replica.state.moves, &self.replica.rows);
         let locked = moves.source(id).is_some_and(|source| rows.oldest_lock(source.shard, &source.interval).is_some());
         let seen = Observed {
             source: self.source.state.moves.source_view(id),
             target: self.target.state.moves.import_view(id),
-            pause_fits: feels.pause_fits,
+            pause_fits: conditions.pause_fits,
             old_lock: false,
             locked,
-            overrun: feels.overrun,
-            failed_for_long: feels.failed_for_long,
+            overrun: conditions.overrun,
+            failed_for_long: conditions.failed_for_long,
             incapable: false,
             has_turn: true,
         };
@@ -100,8 +100,8 @@ impl View<'_> {
             JobStep::CopyTracked { close } => self.copy_tracked(*close),
             JobStep::Scan => self.scan(),
             JobStep::Fence => {
-                let told = self.event(JobEvent::Fence { copied: None });
-                [self.send(*source, MoveStep::ApplyWriteFence), told].concat()
+                let event = self.event(JobEvent::Fence { copied: None });
+                [self.send(*source, MoveStep::ApplyWriteFence), event].concat()
             }
             JobStep::FenceSource => self.send(*source, MoveStep::ApplyWriteFence),
             JobStep::Seal => self.send(*source, MoveStep::Seal),
@@ -135,7 +135,7 @@ impl View<'_> {
         }
     }
 
-    /// The range, as the replica that is copied from knows it, if it has applied the arming which the source speaks of.
+    /// The leader's and the copy replica's state for the job, if both have applied the same arming entry.
     fn armed(&self) -> Option<(&SourceJob, &SourceJob)> {
         let leader = self.source.state.moves.source(self.job.id)?;
         let replica = self.replica.state.moves.source(self.job.id)?;
@@ -155,8 +155,8 @@ impl View<'_> {
             RowKind::Record => import.records.cursor.clone(),
         };
         let rows = &self.replica.rows;
-        let portion = rows.export(kind, source.shard, &source.interval, source.safe_point, &from);
-        let (to, done, rows) = (portion.cursor, portion.done, portion.rows);
+        let chunk = rows.export(kind, source.shard, &source.interval, source.safe_point, &from);
+        let (to, done, rows) = (chunk.cursor, chunk.done, chunk.rows);
         self.chunk(source.armed_at, ChunkRows::Copied { kind, from, to, done, rows }, None)
     }
 
@@ -164,7 +164,7 @@ impl View<'_> {
         let (Some((leader, source)), Some(import)) = (self.armed(), self.target.state.moves.import(self.job.id)) else {
             return Vec::new();
         };
-        // The replica has to know the seal that the source was seen with.
+        // To close the copy, the replica must have applied the seal observed on the leader.
         if close && !source.is_sealed_at(leader.sealed_at) {
             return Vec::new();
         }

@@ -1,4 +1,4 @@
-//! What is under way: each step that was decided is a message, which comes late, more than once, or never.
+//! The network. Each step that a migrator chooses becomes a message, which may be delayed, duplicated or dropped.
 
 use std::collections::BTreeMap;
 
@@ -8,61 +8,61 @@ use drover_keys::{GroupId, JobEpoch, JobId};
 
 use crate::shared::hash_of;
 
-/// A step that somebody has decided on.
+/// A step sent to the catalog or to a group.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Message {
-    /// To the catalog.
+    /// A job event for the catalog.
     Catalog {
-        /// Of which job.
+        /// The job that the event applies to.
         job: JobId,
-        /// The course that the sender follows; `None` if people ask.
+        /// The sender's job epoch, or `None` for an operator request.
         epoch: Option<JobEpoch>,
-        /// What happens to it.
+        /// The event.
         event: JobEvent,
     },
-    /// To a group.
+    /// A move command for a group.
     Group {
-        /// Which.
+        /// The destination group.
         to: GroupId,
-        /// The entry for its log.
+        /// The entry to append to the group's log.
         command: MoveCommand,
     },
 }
 
-/// Names a message in the network.
+/// Identifies a message in the network.
 pub type MessageId = u64;
 
-/// Messages that may still arrive. One that is never delivered is lost.
+/// Messages that may still arrive. Never delivering a message models its loss.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Network {
-    /// And whether each has arrived already.
+    /// Each message, and whether it has already arrived once.
     messages: BTreeMap<MessageId, (Message, bool)>,
 }
 
 impl Network {
-    /// How many have not arrived.
+    /// The number of messages that have not arrived.
     pub fn in_flight(&self) -> usize {
         self.messages.values().filter(|(_, arrived)| !arrived).count()
     }
 
-    /// Sends a message. One that is decided on twice is one.
+    /// Sends a message. Identical messages are stored once.
     pub fn send(&mut self, message: Message) {
         self.messages.entry(hash_of(&message)).or_insert((message, false));
     }
 
-    /// What may arrive.
+    /// The deliverable messages, and whether each has already arrived.
     pub fn messages(&self) -> impl Iterator<Item = (MessageId, &Message, bool)> {
         self.messages.iter().map(|(id, (message, arrived))| (*id, message, *arrived))
     }
 
-    /// A message.
+    /// Returns the message with this id.
     pub fn message(&self, id: MessageId) -> Option<&Message> {
         self.messages.get(&id).map(|(message, _)| message)
     }
 
-    /// One has arrived: it may come again if `again`.
-    pub fn arrived(&mut self, id: MessageId, again: bool) {
-        if again {
+    /// Records a delivery. If `duplicates` is set, the message stays deliverable.
+    pub fn arrived(&mut self, id: MessageId, duplicates: bool) {
+        if duplicates {
             self.messages.entry(id).and_modify(|(_, arrived)| *arrived = true);
         } else {
             self.messages.remove(&id);

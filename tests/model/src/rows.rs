@@ -1,4 +1,4 @@
-//! The rows of a group, in memory, in the bytes in which the product stores them: what a RocksDB store is to apply.
+//! An in-memory replacement for a group's RocksDB store. Rows use the production encoding.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -12,12 +12,12 @@ use drover_keys::{DataKey, Interval, JobId, LogicalKey, ShardId, shard_prefix};
 use drover_kv::TxnId;
 use drover_mvcc::{ExportBudget, GcRules, Portion, RawRow, RowKind, RowSum, Stored, Tracking};
 
-/// Bytes of the shard in front of a physical key.
+/// Length of the shard prefix of a physical key.
 const SHARD_BYTES: usize = 8;
-/// How the store names the record of a participant (`drover_mvcc::RecordKind::TxnMarker`).
+/// The store's tag for a participant's transaction marker (`drover_mvcc::RecordKind::TxnMarker`).
 const MARKER_TAG: u8 = 3;
 
-/// One kind of row and its key without the shard.
+/// A row's kind and its key without the shard prefix.
 pub type RowName = (RowKind, Bytes);
 
 /// Rows, locks and trackers.
@@ -25,9 +25,9 @@ pub type RowName = (RowKind, Bytes);
 pub struct Rows {
     rows: BTreeMap<(ShardId, RowName), Bytes>,
     locks: BTreeMap<(ShardId, Bytes), Lock>,
-    /// Which rows were written, in the order of the log.
-    lists: BTreeMap<(ShardId, JobId), Vec<RowName>>,
-    /// What is listed at present.
+    /// The rows written during each job, in log order.
+    trackers: BTreeMap<(ShardId, JobId), Vec<RowName>>,
+    /// The ranges currently tracked.
     tracking: Vec<Tracking>,
 }
 
@@ -36,7 +36,7 @@ fn version_key(key: &Bytes, at: Timestamp) -> Bytes {
     Bytes::from(key.encode()).slice(SHARD_BYTES..)
 }
 
-/// A version as it travels.
+/// Encodes a version as an exported row.
 pub fn version_row(key: &Bytes, at: Timestamp, value: &Stored) -> RawRow {
     RawRow { kind: RowKind::Version, key: version_key(key, at), value: Some(value.encode().into()) }
 }
@@ -55,7 +55,7 @@ fn version_of(name: &Bytes) -> (Bytes, Timestamp) {
     (key.route_key, Timestamp::from_raw(commit_ts))
 }
 
-/// Whether a version that is the newest of its key at or below the safe point answers every permitted read as nothing does.
+/// Whether the key's newest version at or below the safe point looks absent to every permitted read.
 fn is_absent(value: &[u8], safe_point: Timestamp) -> bool {
     Stored::decode(value).expect("the model writes these values itself").is_absent_at(safe_point)
 }
@@ -83,7 +83,7 @@ impl Rows {
         self.locks.get(&(shard, key.clone()))
     }
 
-    /// The oldest snapshot that a transaction with a lock in an interval reads.
+    /// The lowest snapshot timestamp among the locks in an interval.
     pub fn oldest_lock(&self, shard: ShardId, interval: &Interval) -> Option<Timestamp> {
         self.locks_in(shard, interval).map(|lock| lock.start_ts).min()
     }
@@ -93,7 +93,7 @@ impl Rows {
         self.locks.iter().filter(move |(key, _)| inside(key)).map(|(_, lock)| lock)
     }
 
-    /// What a participant remembers of a transaction.
+    /// Reads a participant's transaction marker.
     pub fn marker(&self, shard: ShardId, key: &Bytes, id: TxnId) -> Option<TxnMarker> {
         let bytes = self.rows.get(&(shard, (RowKind::Record, marker_key(key, id))))?;
         Some(TxnMarker::decode(bytes.clone()).expect("the model writes these records itself"))
@@ -104,12 +104,12 @@ impl Rows {
         self.put(shard, key, (RowKind::Version, version_key(key, at)), value.encode().into());
     }
 
-    /// Writes what a participant remembers of a transaction.
+    /// Writes a participant's transaction marker.
     pub fn put_marker(&mut self, shard: ShardId, key: &Bytes, id: TxnId, marker: &TxnMarker) {
         self.put(shard, key, (RowKind::Record, marker_key(key, id)), marker.encode());
     }
 
-    /// Removes what is remembered in an interval of transactions that read snapshots at or below `horizon`.
+    /// Removes the interval's markers for transactions with snapshots at or below `horizon`.
     pub fn forget_markers(&mut self, shard: ShardId, interval: &Interval, horizon: Timestamp) {
         self.rows.retain(|(of, (kind, key)), value| {
             let marker = || TxnMarker::decode(value.clone()).expect("the model writes these records itself");
@@ -119,34 +119,35 @@ impl Rows {
         });
     }
 
-    /// Every row passes here, and is listed for every job in whose interval it lies: as `drover_mvcc::Batch` does it.
+    /// Writes a row and tracks it for every job whose interval contains it, like `drover_mvcc::Batch`. All versions and
+    /// markers are written here.
     fn put(&mut self, shard: ShardId, route_key: &Bytes, name: RowName, value: Bytes) {
         let old = self.rows.insert((shard, name.clone()), value.clone());
         let change = RowSum::of_change(name.0, &name.1, old.as_deref(), Some(&value));
         for tracking in self.tracking.iter_mut().filter(|tracking| tracking.covers(shard, route_key)) {
-            self.lists.entry((shard, tracking.job)).or_default().push(name.clone());
+            self.trackers.entry((shard, tracking.job)).or_default().push(name.clone());
             tracking.rows += 1;
             tracking.bytes += (name.1.len() + value.len()) as u64;
             tracking.change = tracking.change.plus(change);
         }
     }
 
-    /// Sets a lock. Whether there was none.
+    /// Sets a lock. Returns whether the key was unlocked before.
     pub fn put_lock(&mut self, shard: ShardId, key: &Bytes, lock: Lock) -> bool {
         self.locks.insert((shard, key.clone()), lock).is_none()
     }
 
-    /// Takes a lock away. Whether there was one.
+    /// Removes a lock. Returns whether there was one.
     pub fn unlock(&mut self, shard: ShardId, key: &Bytes) -> bool {
         self.locks.remove(&(shard, key.clone())).is_some()
     }
 
-    /// What is listed at present, and how far it has come.
+    /// The ranges currently tracked, with their counters.
     pub fn tracking(&self) -> &[Tracking] {
         &self.tracking
     }
 
-    /// Garbage collection has done all that it may.
+    /// Collects all garbage that the rules allow.
     pub fn collect(&mut self, rules: &GcRules) {
         for rule in rules.0.iter().filter(|rule| !rule.pinned) {
             let (mut kept, mut is_dead) = (None::<Bytes>, false);
@@ -162,14 +163,15 @@ impl Rows {
                     is_dead = is_absent(value, rule.safe_point);
                     return !is_dead;
                 }
-                // What a deletion hides goes together with it.
+                // Drop the versions that a tombstone hides together with the tombstone.
                 is_dead && !guards::on(Guard::TombstonesStay)
             });
         }
     }
 
-    /// The rows of an interval that a copy holds: of each key all versions above the safe point, and the newest at or below it
-    /// unless that is a tombstone or has expired by then; all records. Written down apart from the product's export, so that the sum judges that.
+    /// The rows that a copy of the interval must contain: all records, all versions above the safe point, and each
+    /// key's newest version at or below it unless that is a tombstone or has expired by then. This is independent of
+    /// the production export, so that the checksum validates that export.
     fn exported<'a>(
         &'a self,
         kind: RowKind,
@@ -191,7 +193,7 @@ impl Rows {
         })
     }
 
-    /// The portion of one kind behind `after`, as the product cuts it where it may look at one row.
+    /// Exports the chunk after cursor `after`, using the production code with a budget of one row.
     pub fn export(
         &self,
         kind: RowKind,
@@ -205,28 +207,29 @@ impl Rows {
             (*of == shard && *row == kind && is_inside()).then_some((key, value))
         });
         let budget = ExportBudget { bytes: 1, scanned_bytes: 1 };
-        let portion = Portion::of(inside.clone(), kind, safe_point, after, budget);
-        let portion = portion.expect("the model writes these keys itself");
-        // An empty one behind the last row would only make more states.
-        let done = portion.done || inside.into_iter().all(|(key, _)| *key <= portion.cursor);
-        Portion { done, ..portion }
+        let chunk = Portion::of(inside.clone(), kind, safe_point, after, budget);
+        let chunk = chunk.expect("the model writes these keys itself");
+        // An empty chunk after the last row would only add states.
+        let done = chunk.done || inside.into_iter().all(|(key, _)| *key <= chunk.cursor);
+        Portion { done, ..chunk }
     }
 
-    /// The rows that a job's list names from entry `from` on, as they are now; how far that is.
+    /// Exports the current values of a job's tracked rows, starting at entry `from`. Also returns the next position and
+    /// whether the tracker is exhausted.
     pub fn export_tracked(&self, shard: ShardId, job: JobId, from: u64, limit: usize) -> (Vec<RawRow>, u64, bool) {
-        let list = self.lists.get(&(shard, job)).map_or(&[][..], Vec::as_slice);
-        let behind = list.get(from as usize..).unwrap_or_default();
+        let list = self.trackers.get(&(shard, job)).map_or(&[][..], Vec::as_slice);
+        let remaining = list.get(from as usize..).unwrap_or_default();
         let mut rows: Vec<RawRow> = Vec::new();
-        for (kind, key) in behind.iter().take(limit) {
+        for (kind, key) in remaining.iter().take(limit) {
             let value = self.rows.get(&(shard, (*kind, key.clone()))).cloned();
             if !rows.iter().any(|row| (row.kind, &row.key) == (*kind, key)) {
                 rows.push(RawRow { kind: *kind, key: key.clone(), value });
             }
         }
-        (rows, from + behind.len().min(limit) as u64, behind.len() <= limit)
+        (rows, from + remaining.len().min(limit) as u64, remaining.len() <= limit)
     }
 
-    /// The sum of everything that is exported of an interval.
+    /// The checksum of all rows exported from an interval.
     pub fn sum(&self, shard: ShardId, interval: &Interval, safe_point: Timestamp) -> RowSum {
         let both = [RowKind::Version, RowKind::Record].into_iter();
         let rows = both.flat_map(|kind| self.exported(kind, shard, interval, safe_point));
@@ -254,7 +257,7 @@ impl MovedRows for Rows {
     }
 
     fn empty_tracker(&mut self, shard: ShardId, job: JobId) {
-        self.lists.remove(&(shard, job));
+        self.trackers.remove(&(shard, job));
     }
 
     fn import(&mut self, shard: ShardId, row: &RawRow, is_new: bool) -> Result<RowSum, Infallible> {
@@ -263,7 +266,7 @@ impl MovedRows for Rows {
             Some(value) => self.rows.insert(name, value.clone()),
             None => self.rows.remove(&name),
         };
-        // As in `drover_mvcc::Batch`, where it is not looked for.
+        // Like `drover_mvcc::Batch`, ignore any old value of a row that is declared new.
         let old = old.filter(|_| !is_new);
         Ok(RowSum::of_change(row.kind, &row.key, old.as_deref(), row.value.as_deref()))
     }

@@ -1,96 +1,95 @@
-//! How much of everything there is in a run of the model. Each scenario opens some doors wide and keeps others shut: all at once
-//! would be more states than can be looked at.
+//! The bounds of a model run. Each scenario enables only a few behaviours, because enabling all of them produces too
+//! many states to explore.
 
-/// What the nodes run.
+/// The build that the nodes run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Build {
-    /// One that moves ranges.
+    /// A build that supports moves.
     Current,
-    /// One that does not, and says so.
-    Unable,
-    /// One that did when it registered, and was rolled back since, as the version of the cluster allows.
+    /// A build that does not support moves and reports that.
+    WithoutMoves,
+    /// The node registered with move support and was then downgraded, which the cluster version allows.
     RolledBack,
 }
 
 /// The bounds of a run.
 #[derive(Debug, Clone, Copy)]
 pub struct Scenario {
-    /// What people call it.
+    /// The name to pass to `--scenario`.
     pub name: &'static str,
-    /// Versions that the key has at the start.
+    /// Initial number of versions of the key.
     pub versions: u8,
-    /// Entries of the source's list in a portion of the copy.
+    /// Number of tracked rows per chunk.
     pub chunk: usize,
-    /// Writes that clients make; the second one deletes.
+    /// Number of client writes. Puts and deletes alternate, ending with a put.
     pub writes: u8,
-    /// A write may also come at an old timestamp: the lowest one that the writer may hope to get through with, or a lower one.
+    /// Writes may also use an old timestamp: the lowest that could succeed, or a lower one.
     pub low_timestamps: bool,
     /// Requests may also be routed by old maps.
     pub old_maps: bool,
-    /// Requests may also name no map.
+    /// Requests may also carry no map version.
     pub no_map: bool,
-    /// Clients read: the latest version, and as of the start.
+    /// Clients read the latest version and the initial snapshot.
     pub reads: bool,
-    /// There is a key beside the range as well; coordinators with a map from before the range was carved out read and write both
-    /// keys at once.
+    /// Adds a key beside the range. A coordinator with the pre-split map reads or writes both keys in one request.
     pub beside: bool,
-    /// Scans over both keys by coordinators that ask for each part apart.
+    /// Number of scans that read the two keys in separate requests.
     pub scans: u8,
-    /// Compare-and-sets that meet something else and write nothing, or commits that have read the key and write elsewhere.
+    /// Number of failing compare-and-sets, or commits that read the key and write elsewhere.
     pub compares: u8,
-    /// How often the transaction is tried; zero: there is none.
+    /// Number of transaction attempts. Zero disables the transaction.
     pub attempts: u8,
-    /// An attempt may also read the snapshot of the start.
+    /// An attempt may also read the initial snapshot.
     pub old_snapshots: bool,
-    /// A prepare may come again after its attempt is over.
+    /// A duplicate prepare may arrive after its attempt has ended.
     pub late_prepares: bool,
-    /// The lock of an attempt that is given up may stay until a later one has taken its place, or longer.
+    /// The cleanup of a rolled-back attempt's lock may be delayed, even until after a later attempt replaces the lock.
     pub late_rollbacks: bool,
-    /// Messages that may be under way and have not arrived.
+    /// Migrators wait while this many messages are undelivered.
     pub in_flight: usize,
-    /// Each message may come again at any time.
-    pub again: bool,
-    /// How often the second migrator looks at the job before it is deposed.
-    pub looks: u8,
-    /// Courses that a job may take; people may call it off in any of them.
-    pub courses: u64,
-    /// People call jobs off.
+    /// Any message may be redelivered at any time.
+    pub duplicates: bool,
+    /// How often the second migrator observes the job before it is deposed.
+    pub observations: u8,
+    /// Number of epochs per job. The operator may abandon the job in any of them.
+    pub epochs: u64,
+    /// The operator may abandon jobs.
     pub abandons: bool,
-    /// Jobs fail and are tried again.
+    /// Jobs may fail and be retried.
     pub fails: bool,
-    /// Fences stand for too long.
+    /// Fences may exceed the pause limit.
     pub overruns: bool,
-    /// Rounds of what was written meanwhile are copied before the fence.
+    /// The migrator may copy catch-up rounds of tracked writes before fencing.
     pub rounds: bool,
-    /// Jobs after one another, each to the group that does not have the range.
+    /// Number of successive jobs. Each moves the range to the other group.
     pub jobs: u8,
-    /// A job may be asked for while another one is under way.
-    pub at_once: bool,
-    /// How often the safe point advances, and garbage is collected.
+    /// The operator may request a job while another is running.
+    pub concurrent_jobs: bool,
+    /// Number of rounds that advance the safe point and collect garbage.
     pub collections: u8,
-    /// What is recorded of transactions is forgotten with it.
+    /// Garbage collection also removes transaction markers.
     pub forgets_txns: bool,
-    /// Rows that a copy loses on its way.
+    /// Number of rows that the copy loses in transit.
     pub losses: u8,
-    /// Portions of a copy that come also with a row too many.
+    /// Number of chunks that are duplicated with a stray row.
     pub strays: u8,
-    /// Notes of an older course, that the copy is closed, which the catalog takes for ones of the present course.
-    pub mistakes: u8,
-    /// The copy may be read from a replica that lags.
+    /// Number of cutover events from an older epoch that the catalog accepts as current.
+    pub stale_cutovers: u8,
+    /// The copy may be read from a lagging replica.
     pub lagging: bool,
-    /// Groups forget the marks of jobs that are over.
+    /// Groups remove their markers of ended jobs.
     pub horizons: bool,
-    /// Reads that stand still between the gates and the rows.
+    /// Number of reads that stall between passing the gates and reading the rows.
     pub slow_reads: u8,
-    /// The safe point advances, and no compaction comes: the copy has to get past what it leaves out.
+    /// The safe point advances without compaction, so the copy must skip dead versions.
     pub dead_rows: bool,
-    /// Groups are sent steps that no migrator should send.
-    pub missteps: bool,
-    /// What the nodes run.
+    /// Groups receive steps that no correct migrator sends.
+    pub faulty_steps: bool,
+    /// The build that the nodes run.
     pub build: Build,
 }
 
-/// One move, by one migrator at a time, and nobody writes.
+/// One move with one migrator at a time and no writes.
 pub const QUIET: Scenario = Scenario {
     name: "quiet",
     versions: 1,
@@ -108,29 +107,29 @@ pub const QUIET: Scenario = Scenario {
     late_prepares: false,
     late_rollbacks: false,
     in_flight: 1,
-    again: false,
-    looks: 0,
-    courses: 1,
+    duplicates: false,
+    observations: 0,
+    epochs: 1,
     abandons: false,
     fails: false,
     overruns: false,
     rounds: false,
     jobs: 1,
-    at_once: false,
+    concurrent_jobs: false,
     collections: 0,
     forgets_txns: false,
     losses: 0,
     strays: 0,
-    mistakes: 0,
+    stale_cutovers: 0,
     lagging: false,
     horizons: false,
     slow_reads: 0,
     dead_rows: false,
-    missteps: false,
+    faulty_steps: false,
     build: Build::Current,
 };
 
-/// Everything that clients do, while a range moves once.
+/// Writes, reads and a transaction during one move.
 pub const CLIENTS: Scenario = Scenario {
     name: "clients",
     writes: 2,
@@ -143,59 +142,60 @@ pub const CLIENTS: Scenario = Scenario {
     ..QUIET
 };
 
-/// A transaction that is tried twice while a range moves, with every message of the copy coming again.
+/// A transaction makes two attempts during a move, and any copy message may be duplicated.
 pub const COPY: Scenario =
-    Scenario { name: "copy", versions: 2, attempts: 2, late_prepares: true, again: true, rounds: true, ..QUIET };
+    Scenario { name: "copy", versions: 2, attempts: 2, late_prepares: true, duplicates: true, rounds: true, ..QUIET };
 
-/// Jobs change their course, are called off, and fail; every message comes again at any time.
+/// Jobs change epoch, fail and are abandoned. Any message may be redelivered at any time.
 pub const COURSES: Scenario = Scenario {
     name: "courses",
     writes: 1,
-    again: true,
-    courses: 2,
+    duplicates: true,
+    epochs: 2,
     abandons: true,
     fails: true,
     overruns: true,
     ..QUIET
 };
 
-/// Two migrators work on a job, one of them by what it saw a while ago.
+/// Two migrators drive one job, one of them from a stale observation.
 pub const MIGRATORS: Scenario = Scenario {
     name: "migrators",
     writes: 1,
     in_flight: 2,
-    looks: 2,
-    courses: 2,
+    observations: 2,
+    epochs: 2,
     abandons: true,
     overruns: true,
     ..QUIET
 };
 
-/// Messages overtake each other, over changes of course.
+/// Messages are reordered across epoch changes.
 pub const OVERTAKING: Scenario =
-    Scenario { name: "overtaking", in_flight: 2, courses: 2, abandons: true, overruns: true, ..QUIET };
+    Scenario { name: "overtaking", in_flight: 2, epochs: 2, abandons: true, overruns: true, ..QUIET };
 
-/// The copy is read from a replica that lags, while fences are lifted and set again.
+/// The copy reads from a lagging replica while fences are lifted and set again.
 pub const LAGGING: Scenario =
-    Scenario { name: "lagging", writes: 2, attempts: 1, courses: 2, overruns: true, lagging: true, ..QUIET };
+    Scenario { name: "lagging", writes: 2, attempts: 1, epochs: 2, overruns: true, lagging: true, ..QUIET };
 
-/// A range moves away and back, with messages of the first move coming again.
+/// A range moves away and back, with duplicate messages from the first move.
 pub const BACK: Scenario = Scenario {
     name: "back",
     writes: 1,
     low_timestamps: true,
     old_maps: true,
     reads: true,
-    again: true,
+    duplicates: true,
     jobs: 2,
     ..QUIET
 };
 
-/// A move is called off, and another one begun, with messages of the first one coming again.
-pub const ANEW: Scenario = Scenario { name: "anew", again: true, jobs: 2, abandons: true, horizons: true, ..QUIET };
+/// A move is abandoned and another starts, with duplicate messages from the first.
+pub const ANEW: Scenario =
+    Scenario { name: "anew", duplicates: true, jobs: 2, abandons: true, horizons: true, ..QUIET };
 
-/// A second job is asked for while the first one is under way.
-pub const AT_ONCE: Scenario = Scenario { name: "at-once", jobs: 2, at_once: true, writes: 1, ..QUIET };
+/// The operator requests a second job while the first is running.
+pub const AT_ONCE: Scenario = Scenario { name: "at-once", jobs: 2, concurrent_jobs: true, writes: 1, ..QUIET };
 
 /// Garbage is collected while a range moves.
 pub const GARBAGE: Scenario = Scenario {
@@ -210,28 +210,28 @@ pub const GARBAGE: Scenario = Scenario {
     ..QUIET
 };
 
-/// A copy loses rows on its way.
+/// The copy loses rows in transit.
 pub const LOSSES: Scenario =
-    Scenario { name: "losses", versions: 2, writes: 1, reads: true, rounds: true, losses: 1, courses: 2, ..QUIET };
+    Scenario { name: "losses", versions: 2, writes: 1, reads: true, rounds: true, losses: 1, epochs: 2, ..QUIET };
 
-/// A portion of a copy comes once more, with a row that does not belong there.
+/// A chunk is duplicated with a stray row.
 pub const STRAYS: Scenario =
-    Scenario { name: "strays", writes: 1, reads: true, strays: 1, in_flight: 2, courses: 2, ..QUIET };
+    Scenario { name: "strays", writes: 1, reads: true, strays: 1, in_flight: 2, epochs: 2, ..QUIET };
 
-/// The catalog believes that a copy is closed which is not.
+/// The catalog wrongly records the copy as closed.
 pub const MISTAKES: Scenario = Scenario {
     name: "mistakes",
     in_flight: 2,
     writes: 1,
     reads: true,
-    again: true,
-    mistakes: 1,
-    courses: 2,
+    duplicates: true,
+    stale_cutovers: 1,
+    epochs: 2,
     overruns: true,
     ..QUIET
 };
 
-/// Requests over a key in the range and one beside it, by coordinators with old maps, while the range moves.
+/// Coordinators with old maps send requests that span the boundary of the moving range.
 pub const SCANS: Scenario = Scenario {
     name: "scans",
     writes: 2,
@@ -244,7 +244,7 @@ pub const SCANS: Scenario = Scenario {
     ..QUIET
 };
 
-/// Entries read as well, and others come late with old timestamps, also below what was collected.
+/// Log entries read the key, and delayed writes arrive with old timestamps, even below the safe point.
 pub const COMPARES: Scenario = Scenario {
     name: "compares",
     versions: 2,
@@ -256,11 +256,11 @@ pub const COMPARES: Scenario = Scenario {
     ..QUIET
 };
 
-/// A transaction reads an old snapshot, while what changed since is collected.
+/// A transaction reads an old snapshot while later changes are collected.
 pub const SNAPSHOTS: Scenario =
     Scenario { name: "snapshots", writes: 2, attempts: 1, old_snapshots: true, reads: true, collections: 1, ..QUIET };
 
-/// A prepare comes again after all is forgotten that was known of its attempt.
+/// A duplicate prepare arrives after its attempt's marker was removed.
 pub const FORGOTTEN: Scenario = Scenario {
     name: "forgotten",
     attempts: 2,
@@ -271,30 +271,30 @@ pub const FORGOTTEN: Scenario = Scenario {
     ..QUIET
 };
 
-/// An attempt takes the place of one whose lock nobody has looked for yet.
+/// An attempt supersedes an earlier one whose lock still exists.
 pub const ATTEMPTS: Scenario = Scenario { name: "attempts", attempts: 2, late_rollbacks: true, rounds: true, ..QUIET };
 
-/// A lock becomes a version after the group has served something younger beside it.
+/// A lock becomes a version after the group served a newer read of another key.
 pub const SETTLING: Scenario = Scenario { name: "settling", attempts: 1, beside: true, compares: 1, ..QUIET };
 
-/// A read stands still behind the gates, while garbage is collected and the range moves away and back.
+/// A read stalls after the gates while garbage is collected and the range moves away and back.
 pub const SLOW_READS: Scenario =
     Scenario { name: "slow-reads", versions: 2, slow_reads: 1, collections: 1, jobs: 2, ..QUIET };
 
-/// Versions that are not copied are still there.
+/// The source still stores dead versions that the copy skips.
 pub const DEAD_ROWS: Scenario =
     Scenario { name: "dead-rows", versions: 3, writes: 2, collections: 1, dead_rows: true, ..QUIET };
 
-/// Steps come that no migrator should send.
-pub const MISSTEPS: Scenario = Scenario { name: "missteps", writes: 1, missteps: true, ..QUIET };
+/// A faulty migrator sends invalid steps.
+pub const MISSTEPS: Scenario = Scenario { name: "missteps", writes: 1, faulty_steps: true, ..QUIET };
 
-/// A move is asked for that a node cannot take part in.
-pub const UNABLE: Scenario = Scenario { name: "unable", writes: 1, build: Build::Unable, ..QUIET };
+/// The operator requests a move that a node does not support.
+pub const UNABLE: Scenario = Scenario { name: "unable", writes: 1, build: Build::WithoutMoves, ..QUIET };
 
-/// A move is asked for in a cluster that may go back to builds which know of none, and does.
+/// The operator requests a move in a cluster that is then downgraded to a build without moves.
 pub const ROLLED_BACK: Scenario = Scenario { name: "rolled-back", build: Build::RolledBack, ..UNABLE };
 
-/// Those that the tests go through.
+/// The scenarios that the tests run.
 pub const SMALL: [Scenario; 25] = [
     QUIET,
     CLIENTS,
@@ -323,21 +323,21 @@ pub const SMALL: [Scenario; 25] = [
     ROLLED_BACK,
 ];
 
-/// More than a test can afford, and still gone through to the end.
+/// Scenarios that are too slow for tests but can be explored completely.
 pub const LARGE: [Scenario; 10] = [
     Scenario { name: "large-clients", writes: 3, attempts: 2, ..CLIENTS },
     Scenario { name: "large-copy", versions: 3, writes: 1, ..COPY },
-    Scenario { name: "large-courses", reads: true, courses: 3, ..COURSES },
+    Scenario { name: "large-courses", reads: true, epochs: 3, ..COURSES },
     Scenario { name: "large-migrators", fails: true, reads: true, ..MIGRATORS },
     Scenario { name: "large-overtaking", in_flight: 3, writes: 2, reads: true, ..OVERTAKING },
     Scenario { name: "large-lagging", in_flight: 2, ..LAGGING },
     Scenario { name: "large-back", writes: 2, jobs: 3, ..BACK },
     Scenario { name: "large-garbage", low_timestamps: true, ..GARBAGE },
-    Scenario { name: "large-losses", attempts: 1, losses: 2, strays: 1, courses: 3, ..LOSSES },
+    Scenario { name: "large-losses", attempts: 1, losses: 2, strays: 1, epochs: 3, ..LOSSES },
     Scenario { name: "large-scans", attempts: 1, ..SCANS },
 ];
 
-/// More than anybody has gone through to the end.
+/// Scenarios that have never been explored completely.
 pub const HUGE: [Scenario; 9] = [
     Scenario { name: "huge-scans", attempts: 1, scans: 2, collections: 1, ..SCANS },
     Scenario { name: "huge-clients", writes: 3, attempts: 2, late_prepares: true, collections: 1, ..CLIENTS },
@@ -348,13 +348,13 @@ pub const HUGE: [Scenario; 9] = [
         old_maps: true,
         reads: true,
         attempts: 1,
-        courses: 3,
-        looks: 1,
+        epochs: 3,
+        observations: 1,
         ..COURSES
     },
-    Scenario { name: "huge-migrators", in_flight: 2, courses: 3, looks: 2, fails: true, ..MIGRATORS },
-    Scenario { name: "huge-lagging", in_flight: 2, courses: 3, again: true, ..LAGGING },
-    Scenario { name: "huge-back", writes: 2, attempts: 1, jobs: 3, courses: 2, fails: true, ..BACK },
+    Scenario { name: "huge-migrators", in_flight: 2, epochs: 3, observations: 2, fails: true, ..MIGRATORS },
+    Scenario { name: "huge-lagging", in_flight: 2, epochs: 3, duplicates: true, ..LAGGING },
+    Scenario { name: "huge-back", writes: 2, attempts: 1, jobs: 3, epochs: 2, fails: true, ..BACK },
     Scenario { name: "huge-anew", writes: 2, reads: true, old_maps: true, low_timestamps: true, jobs: 3, ..ANEW },
-    Scenario { name: "huge-losses", writes: 2, attempts: 1, losses: 2, collections: 1, courses: 3, ..LOSSES },
+    Scenario { name: "huge-losses", writes: 2, attempts: 1, losses: 2, collections: 1, epochs: 3, ..LOSSES },
 ];

@@ -1,18 +1,18 @@
-//! A part of the world that many states have in common.
+//! Copy-on-write values shared between model states.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Deref;
 use std::sync::Arc;
 
-/// A value behind a pointer, together with its hash: a state is cloned and hashed for every action, and an action changes one
-/// part of it.
+/// A shared value with a cached hash. The checker clones and hashes a state for every action, but an action changes
+/// only part of it.
 #[derive(Debug)]
 pub struct Shared<T> {
     value: Arc<T>,
     hash: u64,
 }
 
-/// The hash of a value, the same in every run.
+/// Hashes a value deterministically across runs.
 pub fn hash_of(value: &impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     value.hash(&mut hasher);
@@ -20,12 +20,12 @@ pub fn hash_of(value: &impl Hash) -> u64 {
 }
 
 impl<T: Hash + Clone> Shared<T> {
-    /// Takes a value.
+    /// Wraps and hashes a value.
     pub fn new(value: T) -> Self {
         Self { hash: hash_of(&value), value: Arc::new(value) }
     }
 
-    /// Changes the value.
+    /// Mutates the value and updates the cached hash.
     pub fn update<R>(&mut self, change: impl FnOnce(&mut T) -> R) -> R {
         let value = Arc::make_mut(&mut self.value);
         let result = change(value);
@@ -33,7 +33,7 @@ impl<T: Hash + Clone> Shared<T> {
         result
     }
 
-    /// The hash of the value.
+    /// The cached hash.
     pub fn hash_value(&self) -> u64 {
         self.hash
     }

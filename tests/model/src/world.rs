@@ -1,4 +1,4 @@
-//! The state of everything, and what may happen next.
+//! The global model state and its transitions.
 
 use drover_catalog::job::{JobEvent, JobPhase, SplitJob};
 use drover_fsm::MoveCommand;
@@ -10,120 +10,120 @@ use crate::catalog::{GROUPS, ModelCatalog, key};
 use crate::client::{Request, Txn};
 use crate::ghost::{Ghost, stored};
 use crate::group::Group;
-use crate::migrator::{FAIR, Feels, View};
+use crate::migrator::{Conditions, FAIR, View};
 use crate::network::{Message, MessageId, Network};
-use crate::reach::Reach;
 use crate::rows::version_row;
 use crate::scenario::{Build, Scenario};
+use crate::scope::Scope;
 use crate::shared::Shared;
 
-/// Of what there is only so much.
+/// The remaining budget for each bounded action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct Left {
-    /// Writes.
+pub struct Budget {
+    /// Client writes.
     pub writes: u8,
-    /// Looks of the second migrator.
-    pub looks: u8,
-    /// Timestamps that it asks for.
+    /// Job observations by the second migrator.
+    pub observations: u8,
+    /// Timestamps that the second migrator may request.
     pub timestamps: u8,
-    /// Jobs that may still be begun.
+    /// Jobs that may still start.
     pub jobs: u8,
     /// Rounds of garbage collection.
     pub collections: u8,
-    /// Rows that copies lose.
+    /// Rows dropped from a copy.
     pub losses: u8,
-    /// Rows that come into a copy and do not belong there.
+    /// Stray rows added to a copy.
     pub strays: u8,
-    /// Notes of an older course that are taken for ones of the present course.
-    pub mistakes: u8,
+    /// Cutover events from an older epoch that the catalog accepts as current.
+    pub stale_cutovers: u8,
     /// Scans in two parts.
     pub scans: u8,
     /// Compare-and-sets.
     pub compares: u8,
-    /// Reads that stand still behind the gates.
+    /// Reads that stall after passing the gates.
     pub slow_reads: u8,
 }
 
-/// Everything.
+/// The global state.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct World {
-    /// In the default group, which never fails for good.
+    /// The catalog. It lives in the default group, which never fails permanently.
     pub catalog: Shared<ModelCatalog>,
     /// Source and target of the first job.
     pub groups: [Shared<Group>; 2],
-    /// A replica of the first group that lags.
+    /// A lagging replica of the first group.
     pub lagging: Option<Shared<Group>>,
-    /// What is under way.
+    /// Messages in flight.
     pub network: Shared<Network>,
-    /// The job as the second migrator saw it when it looked.
+    /// The job as the second migrator last observed it.
     pub seen: Option<Shared<SplitJob>>,
     /// The highest timestamp that the oracle has issued.
     pub clock: u64,
     /// The transaction.
     pub txn: Txn,
-    /// A scan of which the first part was read, as of this.
+    /// The timestamp of a two-part scan that has read its first part.
     pub scan: Option<Timestamp>,
-    /// What has happened, for the checks.
+    /// The history that the checks use.
     pub ghost: Shared<Ghost>,
-    /// What may still happen.
-    pub left: Left,
+    /// The remaining action budget.
+    pub budget: Budget,
 }
 
-/// What may happen.
+/// A state transition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// A migrator looks at everything and sends what comes next; the copy is read from the lagging replica, or the leader.
-    Drive { feels: Feels, lagging: bool },
-    /// Another one looks at the job,
-    Look,
-    /// and goes on with what it saw then.
-    DriveBySeen { feels: Feels },
+    /// A migrator observes the current state and sends the next step. It copies from the lagging replica or the leader.
+    Drive { conditions: Conditions, lagging: bool },
+    /// The second migrator observes the job.
+    Observe,
+    /// The second migrator acts on its earlier observation.
+    DriveStale { conditions: Conditions },
     /// A message arrives.
     Deliver(MessageId),
-    /// A portion of a copy loses its last row on the way.
+    /// A chunk loses its last row in transit.
     LoseRow(MessageId),
-    /// A portion of a copy comes also with a row that does not belong there.
+    /// The network duplicates a chunk and adds a stray row.
     AddRow(MessageId),
-    /// That the copy is closed was noted in an older course, and is taken for a note of the present one.
-    Mistake(MessageId),
-    /// A migrator that errs tells the source to let go of a range that it still serves,
+    /// The catalog accepts an older epoch's cutover event, which reports a closed copy, as current.
+    StaleCutover(MessageId),
+    /// A faulty migrator orders the source to release a range that it still serves.
     ReleaseEarly,
-    /// or the target to copy it into the shard of what it owns.
+    /// A faulty migrator orders the target to import into a shard that is in use.
     ReuseShard,
-    /// A client asks for something.
-    Ask(Request),
-    /// People call the live job off,
+    /// A client sends a request.
+    Request(Request),
+    /// The operator abandons the live job.
     Abandon,
-    /// try it again after it has failed,
+    /// The operator retries the failed job.
     Retry,
-    /// or it fails.
+    /// The live job fails.
     Fail,
-    /// Somebody asks for a job.
+    /// The operator starts a job.
     Start,
-    /// The safe point of a group advances, and garbage is collected.
+    /// A group advances its safe point and collects garbage.
     Collect(GroupId),
-    /// The replica that lags catches up.
+    /// The lagging replica catches up.
     CatchUp,
-    /// A group forgets marks of jobs that are over.
+    /// A group removes its markers of ended jobs.
     Forget(GroupId),
 }
 
-/// The place of a group among the two.
-pub fn place_of(group: GroupId) -> usize {
+/// The index of a group in [`World::groups`].
+pub fn index_of(group: GroupId) -> usize {
     usize::from(group != GROUPS[0])
 }
 
 impl World {
-    /// Before the first step of the first job.
+    /// The initial state, before the first step of the first job.
     pub fn new(scenario: &Scenario) -> Self {
         let mut catalog = ModelCatalog::new(scenario.build);
         let mut groups = GROUPS.map(|id| Group::new(&catalog, id));
         let mut ghost = Ghost::default();
-        let reach = if scenario.beside { Reach::Both } else { Reach::Key };
+        let scope = if scenario.beside { Scope::Both } else { Scope::Key };
         for at in 1..=u64::from(scenario.versions) {
             let (at, version) = (Timestamp::from_raw(at), Some(catalog.version()));
-            groups[0].write(reach, version, at, &stored(true)).expect("the first writes are accepted");
-            reach.places().iter().for_each(|key| ghost.acknowledged(*key, at, true));
+            groups[0].write(scope, version, at, &stored(true)).expect("the first writes are accepted");
+            scope.indexes().iter().for_each(|key| ghost.acknowledged(*key, at, true));
         }
         assert!(catalog.start_job() || scenario.build != Build::Current, "the first job is accepted");
         let [first, second] = groups.map(Shared::new);
@@ -133,20 +133,20 @@ impl World {
             groups: [first, second],
             network: Shared::new(Network::default()),
             seen: None,
-            // One timestamp was issued for something else: a read may be above the newest version.
+            // Issue one extra timestamp so that a read can be above the newest version.
             clock: u64::from(scenario.versions) + 1,
             txn: Txn::default(),
             scan: None,
             ghost: Shared::new(ghost),
-            left: Left {
+            budget: Budget {
                 writes: scenario.writes,
-                looks: scenario.looks,
+                observations: scenario.observations,
                 timestamps: 0,
                 jobs: scenario.jobs - 1,
                 collections: scenario.collections,
                 losses: scenario.losses,
                 strays: scenario.strays,
-                mistakes: scenario.mistakes,
+                stale_cutovers: scenario.stale_cutovers,
                 scans: scenario.scans,
                 compares: scenario.compares,
                 slow_reads: scenario.slow_reads,
@@ -154,9 +154,9 @@ impl World {
         }
     }
 
-    /// A group.
+    /// Returns the group with this id.
     pub fn group(&self, id: GroupId) -> &Shared<Group> {
-        &self.groups[place_of(id)]
+        &self.groups[index_of(id)]
     }
 
     fn view<'a>(&'a self, job: &'a SplitJob, lagging: bool, chunk: usize) -> View<'a> {
@@ -172,9 +172,9 @@ impl World {
         }
     }
 
-    /// What may happen next.
+    /// Lists the enabled actions.
     pub fn actions(&self, scenario: &Scenario, actions: &mut Vec<Action>) {
-        if self.ghost.broken.is_some() || self.catalog.is_broken() {
+        if self.ghost.violation.is_some() || self.catalog.is_broken() {
             return;
         }
         let live = self.catalog.live().next();
@@ -182,11 +182,11 @@ impl World {
             self.drives(scenario, live, actions);
         }
         if let Some(job) = live {
-            if self.left.looks > 0 {
-                actions.push(Action::Look);
+            if self.budget.observations > 0 {
+                actions.push(Action::Observe);
             }
-            let may_turn = job.epoch.0 < scenario.courses;
-            if scenario.missteps {
+            let has_epochs_left = job.epoch.0 < scenario.epochs;
+            if scenario.faulty_steps {
                 actions.extend([Action::ReleaseEarly, Action::ReuseShard]);
             }
             if scenario.abandons {
@@ -195,27 +195,27 @@ impl World {
             if scenario.fails && job.phase == JobPhase::Failed {
                 actions.push(Action::Retry);
             }
-            if scenario.fails && may_turn {
+            if scenario.fails && has_epochs_left {
                 actions.push(Action::Fail);
             }
         }
-        // One that was called off and has only a copy to drop keeps no other from beginning.
-        if self.left.jobs > 0 && (scenario.at_once || !self.catalog.live().any(SplitJob::holds_range)) {
+        // An abandoned job that only has to drop its copy does not block a new job.
+        if self.budget.jobs > 0 && (scenario.concurrent_jobs || !self.catalog.live().any(SplitJob::holds_range)) {
             actions.push(Action::Start);
         }
         for (id, message, arrived) in self.network.messages() {
             actions.push(Action::Deliver(id));
-            if self.left.losses > 0 && !arrived && loses_row(message).is_some() {
+            if self.budget.losses > 0 && !arrived && loses_row(message).is_some() {
                 actions.push(Action::LoseRow(id));
             }
-            if self.left.strays > 0 && with_stray(message).is_some() {
+            if self.budget.strays > 0 && with_stray(message).is_some() {
                 actions.push(Action::AddRow(id));
             }
-            if self.left.mistakes > 0 && matches!(message, Message::Catalog { event: JobEvent::CutOver, .. }) {
-                actions.push(Action::Mistake(id));
+            if self.budget.stale_cutovers > 0 && matches!(message, Message::Catalog { event: JobEvent::CutOver, .. }) {
+                actions.push(Action::StaleCutover(id));
             }
         }
-        if self.left.collections > 0 {
+        if self.budget.collections > 0 {
             actions.extend(GROUPS.map(Action::Collect));
         }
         if scenario.horizons {
@@ -224,63 +224,64 @@ impl World {
         if self.lagging.as_ref().is_some_and(|lagging| *lagging != self.groups[0]) {
             actions.push(Action::CatchUp);
         }
-        self.requests(scenario, &mut |request| actions.push(Action::Ask(request)));
+        self.requests(scenario, &mut |request| actions.push(Action::Request(request)));
     }
 
     fn drives(&self, scenario: &Scenario, live: Option<&SplitJob>, actions: &mut Vec<Action>) {
-        let calm = Feels { failed_for_long: false, ..FAIR };
-        let feelings = |job: &SplitJob| {
-            let overrun = scenario.overruns && job.epoch.0 < scenario.courses;
+        let normal = Conditions { failed_for_long: false, ..FAIR };
+        let conditions_for = |job: &SplitJob| {
+            let overrun = scenario.overruns && job.epoch.0 < scenario.epochs;
             let overrun = overrun && matches!(job.phase, JobPhase::Fence | JobPhase::DeltaCopy | JobPhase::Cutover);
             let rounds = scenario.rounds && job.phase == JobPhase::Backfill;
             let long = job.phase == JobPhase::Failed;
             [
-                Some(calm),
-                overrun.then_some(Feels { overrun: true, ..calm }),
-                rounds.then_some(Feels { pause_fits: false, ..calm }),
-                long.then_some(Feels { failed_for_long: true, ..calm }),
+                Some(normal),
+                overrun.then_some(Conditions { overrun: true, ..normal }),
+                rounds.then_some(Conditions { pause_fits: false, ..normal }),
+                long.then_some(Conditions { failed_for_long: true, ..normal }),
             ]
         };
         if let Some(job) = live {
             let replicas: &[bool] = if self.lagging.is_some() { &[false, true] } else { &[false] };
-            for feels in feelings(job).into_iter().flatten() {
-                actions.extend(replicas.iter().map(|lagging| Action::Drive { feels, lagging: *lagging }));
+            for conditions in conditions_for(job).into_iter().flatten() {
+                actions.extend(replicas.iter().map(|lagging| Action::Drive { conditions, lagging: *lagging }));
             }
         }
         if let Some(seen) = self.seen.as_deref() {
-            actions.extend(feelings(seen).into_iter().flatten().map(|feels| Action::DriveBySeen { feels }));
+            actions
+                .extend(conditions_for(seen).into_iter().flatten().map(|conditions| Action::DriveStale { conditions }));
         }
     }
 
-    /// What comes of an action; `None` if nothing does.
+    /// Returns the state after an action, or `None` if the action changes nothing.
     pub fn after(&self, scenario: &Scenario, action: &Action) -> Option<World> {
         let mut next = self.clone();
         match action {
-            Action::Drive { feels, lagging } => {
+            Action::Drive { conditions, lagging } => {
                 let live: Vec<SplitJob> = self.catalog.live().cloned().collect();
                 for job in &live {
-                    next.drive(scenario, job, *feels, *lagging);
+                    next.drive(scenario, job, *conditions, *lagging);
                 }
             }
-            Action::Look => {
-                next.left.looks -= 1;
-                next.left.timestamps = 1;
+            Action::Observe => {
+                next.budget.observations -= 1;
+                next.budget.timestamps = 1;
                 next.seen = self.catalog.live().next().cloned().map(Shared::new);
             }
-            Action::DriveBySeen { feels } => {
+            Action::DriveStale { conditions } => {
                 let seen = self.seen.clone()?;
                 let clock = self.clock;
-                next.drive(scenario, &seen, *feels, false);
-                // It asks for as many as it likes, but further ones differ in nothing, and would make the states endless.
-                next.left.timestamps = self.left.timestamps.checked_sub(u8::from(next.clock > clock))?;
+                next.drive(scenario, &seen, *conditions, false);
+                // One timestamp per observation is enough. More add no behaviour and make the state space infinite.
+                next.budget.timestamps = self.budget.timestamps.checked_sub(u8::from(next.clock > clock))?;
             }
             Action::Deliver(id) => {
                 let message = self.network.message(*id)?;
-                next.network.update(|network| network.arrived(*id, scenario.again));
+                next.network.update(|network| network.arrived(*id, scenario.duplicates));
                 next.deliver(message);
             }
             Action::LoseRow(id) => {
-                next.left.losses -= 1;
+                next.budget.losses -= 1;
                 let less = loses_row(self.network.message(*id)?)?;
                 next.network.update(|network| {
                     network.arrived(*id, false);
@@ -288,12 +289,12 @@ impl World {
                 });
             }
             Action::AddRow(id) => {
-                next.left.strays -= 1;
+                next.budget.strays -= 1;
                 let more = with_stray(self.network.message(*id)?)?;
                 next.network.update(|network| network.send(more));
             }
-            Action::Mistake(id) => {
-                next.left.mistakes -= 1;
+            Action::StaleCutover(id) => {
+                next.budget.stale_cutovers -= 1;
                 let Message::Catalog { job, event, .. } = self.network.message(*id)? else { return None };
                 let current = self.catalog.job(*job)?.epoch;
                 next.catalog.update(|catalog| catalog.job_event(*job, Some(current), event.clone())).then_some(())?;
@@ -301,33 +302,33 @@ impl World {
             Action::ReleaseEarly => {
                 let (job, version) = (self.catalog.live().next()?, self.catalog.version());
                 self.group(job.source).serves(version).then_some(())?;
-                next.misstep(job, job.source, MoveStep::Release { version })?;
+                next.faulty_step(job, job.source, MoveStep::Release { version })?;
             }
             Action::ReuseShard => {
                 let job = self.catalog.live().next()?;
                 let (interval, shard) = (job.interval.clone(), self.group(job.target).state.owned.first()?.shard);
-                next.misstep(job, job.target, MoveStep::PrepareImport { interval, shard, source: job.source })?;
+                next.faulty_step(job, job.target, MoveStep::PrepareImport { interval, shard, source: job.source })?;
             }
-            Action::Ask(request) => next.ask(request)?,
-            Action::Abandon => next.asked(JobEvent::Abandon)?,
-            Action::Retry => next.asked(JobEvent::Retry)?,
+            Action::Request(request) => next.execute(request)?,
+            Action::Abandon => next.operator_event(JobEvent::Abandon)?,
+            Action::Retry => next.operator_event(JobEvent::Retry)?,
             Action::Fail => {
                 let (id, epoch) = self.catalog.live().next().map(|job| (job.id, job.epoch))?;
-                let event = JobEvent::Fail { why: "it was told to".to_owned() };
+                let event = JobEvent::Fail { why: "injected failure".to_owned() };
                 next.catalog.update(|catalog| catalog.job_event(id, Some(epoch), event));
             }
             Action::Start => {
-                next.left.jobs -= 1;
+                next.budget.jobs -= 1;
                 next.catalog.update(ModelCatalog::start_job).then_some(())?;
             }
             Action::Collect(group) => {
-                next.left.collections -= 1;
+                next.budget.collections -= 1;
                 let now = Timestamp::from_raw(self.clock);
-                let place = place_of(*group);
-                if self.groups[place].forgets_records() {
+                let index = index_of(*group);
+                if self.groups[index].forgets_records() {
                     next.ghost.update(|ghost| ghost.forgotten = now);
                 }
-                next.groups[place].update(|group| {
+                next.groups[index].update(|group| {
                     group.advance(now);
                     if !scenario.dead_rows {
                         group.collect();
@@ -340,27 +341,27 @@ impl World {
             Action::CatchUp => next.lagging = Some(self.groups[0].clone()),
             Action::Forget(group) => {
                 let horizon = self.catalog.horizon();
-                next.groups[place_of(*group)].update(|group| group.advance_horizon(horizon));
+                next.groups[index_of(*group)].update(|group| group.advance_horizon(horizon));
             }
         }
         (next != *self).then_some(next)
     }
 
-    /// A step comes to a group at once; `None` if it is refused.
-    fn misstep(&mut self, job: &SplitJob, to: GroupId, step: MoveStep) -> Option<()> {
+    /// Applies a faulty step directly to a group. Returns `None` if the group refuses it.
+    fn faulty_step(&mut self, job: &SplitJob, to: GroupId, step: MoveStep) -> Option<()> {
         let command = MoveCommand { job: job.id, epoch: job.epoch, step };
-        self.groups[place_of(to)].update(|group| group.move_step(&command)).ok()
+        self.groups[index_of(to)].update(|group| group.move_step(&command)).ok()
     }
 
-    fn asked(&mut self, event: JobEvent) -> Option<()> {
+    fn operator_event(&mut self, event: JobEvent) -> Option<()> {
         let id = self.catalog.live().next()?.id;
         self.catalog.update(|catalog| catalog.job_event(id, None, event)).then_some(())
     }
 
-    fn drive(&mut self, scenario: &Scenario, job: &SplitJob, feels: Feels, lagging: bool) {
-        let decision = self.view(job, lagging, scenario.chunk).decide(feels);
+    fn drive(&mut self, scenario: &Scenario, job: &SplitJob, conditions: Conditions, lagging: bool) {
+        let decision = self.view(job, lagging, scenario.chunk).decide(conditions);
         if decision.timestamped {
-            // One for each course: a second one could only be higher, and would make the states endless.
+            // Allow one timestamp per epoch. A second would only be higher, and make the state space infinite.
             let is_for = |message: &Message| {
                 matches!(message, Message::Catalog { job: of, epoch: Some(epoch), event: JobEvent::HandOver(_) }
                     if (*of, *epoch) == (job.id, job.epoch))
@@ -375,7 +376,7 @@ impl World {
         }
     }
 
-    /// A message arrives, whatever has become of what it is about.
+    /// Delivers a message, however stale it is.
     pub fn deliver(&mut self, message: &Message) {
         match message {
             Message::Catalog { job, epoch, event } => {
@@ -384,20 +385,20 @@ impl World {
                     self.catalog = Shared::new(catalog);
                 }
             }
-            // An old build stops at an entry that it does not know.
+            // An old build stops at an entry that it does not recognize.
             Message::Group { .. } if self.catalog.build != Build::Current => {}
             Message::Group { to, command } => {
-                let place = place_of(*to);
-                let mut group = Group::clone(&self.groups[place]);
+                let index = index_of(*to);
+                let mut group = Group::clone(&self.groups[index]);
                 match group.move_step(command) {
                     Ok(()) => {
-                        self.groups[place] = Shared::new(group);
+                        self.groups[index] = Shared::new(group);
                         if matches!(command.step, MoveStep::Activate(_)) {
-                            self.ghost.update(|ghost| ghost.read_at[place][0] = Timestamp::ZERO);
+                            self.ghost.update(|ghost| ghost.read_at[index][0] = Timestamp::ZERO);
                         }
                     }
                     Err(MoveRefusal::OutOfOrder { wanted: "activated" | "released", .. }) => {
-                        self.ghost.update(|ghost| ghost.ran_ahead = true);
+                        self.ghost.update(|ghost| ghost.step_out_of_order = true);
                     }
                     Err(_) => {}
                 }
@@ -405,7 +406,7 @@ impl World {
         }
     }
 
-    /// Everybody is fair and nothing is late: each live job takes its next step. Whether anything has come of it.
+    /// Advances each live job by one step without faults or delays. Returns whether the state changed.
     pub fn fair_step(&mut self, chunk: usize) -> bool {
         let before = (self.catalog.clone(), self.groups.clone(), self.txn);
         let live: Vec<SplitJob> = self.catalog.live().cloned().collect();
@@ -416,34 +417,34 @@ impl World {
                 self.deliver(message);
             }
         }
-        // Whoever coordinates a transaction brings it to its end, and so does who meets its locks.
+        // The coordinator, or any request that hits the locks, eventually finishes the transaction.
         self.end_txn();
         before != (self.catalog.clone(), self.groups.clone(), self.txn)
     }
 
-    /// Whether the key can be written by somebody who knows the present map.
+    /// Whether a client with the current route map can write the key.
     pub fn is_writable(&self) -> bool {
         let mut group = Group::clone(self.group(self.catalog.route().group));
         let at = Timestamp::from_raw(self.clock + 1);
-        group.write(Reach::Key, Some(self.catalog.version()), at, &stored(true)).is_ok()
+        group.write(Scope::Key, Some(self.catalog.version()), at, &stored(true)).is_ok()
             && group.rows.visible(self.catalog.route().shard, &key(), at).is_some_and(|(found, _)| found == at)
     }
 
-    /// The versions of the map by which a request may be routed, and the group that each names.
+    /// The map versions that may route a request, each with the owner in that version.
     pub fn maps(&self, old: bool) -> Vec<(CatalogVersion, GroupId)> {
         let current = self.catalog.version();
         let mut maps = vec![(current, self.catalog.owner_at(current))];
         let owner = |version: u64| self.catalog.owner_at(CatalogVersion(version));
         if old {
-            let ends = (1..current.0).filter(|version| owner(*version) != owner(version + 1));
-            maps.extend(ends.map(|version| (CatalogVersion(version), owner(version))));
+            let last_versions = (1..current.0).filter(|version| owner(*version) != owner(version + 1));
+            maps.extend(last_versions.map(|version| (CatalogVersion(version), owner(version))));
         }
         maps
     }
 }
 
-/// The message with a row too many, which deletes the first version of the key; `None` unless it is one of
-/// what was written meanwhile.
+/// Adds a stray row that deletes the key's first version. Returns `None` unless the message is a chunk of tracked
+/// writes that lacks this row.
 fn with_stray(message: &Message) -> Option<Message> {
     let mut more = message.clone();
     let Message::Group { command, .. } = &mut more else { return None };
@@ -453,7 +454,7 @@ fn with_stray(message: &Message) -> Option<Message> {
     (!rows.contains(&stray)).then(|| rows.push(stray)).map(|()| more)
 }
 
-/// The message as it is if its last row is lost; `None` if it holds none.
+/// Drops the message's last row. Returns `None` if it has no rows.
 fn loses_row(message: &Message) -> Option<Message> {
     let mut less = message.clone();
     let Message::Group { command, .. } = &mut less else { return None };

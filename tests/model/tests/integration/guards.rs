@@ -1,4 +1,5 @@
-//! Holds the second table of guards in `docs/model.md` against the model: without each of them its scenario has a counterexample.
+//! Checks the second guard table in `docs/model.md`: disabling each guard must produce a counterexample in its
+//! scenario.
 
 use drover_guards::{self as guards, VARIABLE};
 use drover_model::MoveModel;
@@ -7,10 +8,10 @@ use stateright::{Checker, HasDiscoveries, Model};
 
 const PAGE: &str = include_str!("../../../../docs/model.md");
 
-/// A process hears once which guards are out, so this runs itself again for each.
+/// A process reads the set of disabled guards only once, so this test reruns itself in a subprocess for each guard.
 #[test]
-fn without_each_guard_that_the_page_names_a_promise_is_broken() {
-    let (_, table) = PAGE.split_once("| guard | scenario | what is found |\n|---|---|---|\n").unwrap();
+fn disabling_each_documented_guard_produces_a_counterexample() {
+    let (_, table) = PAGE.split_once("| guard | scenario | violation |\n|---|---|---|\n").unwrap();
     let rows = table.lines().take_while(|line| line.starts_with('|'));
     let rows: Vec<Vec<&str>> = rows.map(|row| row.split('`').skip(1).step_by(2).collect()).collect();
     assert!(!rows.is_empty());
@@ -20,10 +21,10 @@ fn without_each_guard_that_the_page_names_a_promise_is_broken() {
         }
         return;
     }
-    let [guard] = guards::out() else { panic!("it takes a build with debug assertions, and one guard") };
+    let [guard] = guards::out() else { panic!("expected a debug build with exactly one guard disabled") };
     let row = rows.iter().find(|row| row[0] == guard.name()).unwrap();
     let scenario = SMALL.into_iter().find(|scenario| scenario.name == row[1]).unwrap();
     let checker = MoveModel::new(scenario).checker().finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
     let is_broken = |name: &&'static str| checker.model().property(name).expectation.discovery_is_failure();
-    assert!(checker.discoveries().keys().any(is_broken), "every promise is kept");
+    assert!(checker.discoveries().keys().any(is_broken), "the checker found no counterexample");
 }

@@ -1,5 +1,5 @@
-//! The model of the move within bounds that a test can afford. Each scenario is gone through to its end, unless a promise is broken:
-//! then the shortest way there is shown.
+//! Checks the move model with small bounds. Each test explores its scenario completely, or stops at a violation and
+//! prints the shortest trace to it.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::Instant;
@@ -9,17 +9,17 @@ use drover_model::MoveModel;
 use drover_model::scenario::{self, Scenario};
 use stateright::{Checker, HasDiscoveries, Model};
 
-/// More than this a test cannot afford to generate: a scenario that grows beyond it is to be made smaller.
-const MOST_GENERATED: usize = 2_000_000;
+/// Maximum number of generated states per test. Shrink any scenario that exceeds it.
+const MAX_GENERATED: usize = 2_000_000;
 
-/// Goes through all states; those that must be reached are, and no other is.
+/// Explores all states and checks every invariant and reachability property.
 ///
-/// With a guard of the product switched off nothing else fails this than a way to a broken promise: that the scenario has grown
-/// too large then, or that the product panics, shows nothing of what the guard is for.
+/// With a guard disabled, only a counterexample fails the test. Too many states or a panic in production code would not
+/// show that the guard protects a property.
 fn check(scenario: Scenario) {
     let is_guarded = Guard::ALL.iter().all(|guard| guards::on(*guard));
     let began = Instant::now();
-    let builder = MoveModel::new(scenario).checker().threads(2).target_state_count(MOST_GENERATED);
+    let builder = MoveModel::new(scenario).checker().threads(2).target_state_count(MAX_GENERATED);
     let builder = builder.finish_when(HasDiscoveries::AnyFailures);
     let checker = match catch_unwind(AssertUnwindSafe(|| builder.spawn_bfs().join())) {
         Ok(checker) => checker,
@@ -36,136 +36,136 @@ fn check(scenario: Scenario) {
     );
     for (name, path) in checker.discoveries() {
         if checker.model().property(name).expectation.discovery_is_failure() {
-            panic!("it does not hold that {name}: {:#?}", path.into_actions());
+            panic!("property `{name}` is violated: {:#?}", path.into_actions());
         }
     }
     if is_guarded {
-        assert!(checker.state_count() < MOST_GENERATED, "not all states were looked at: make the scenario smaller");
+        assert!(checker.state_count() < MAX_GENERATED, "exploration is incomplete: make the scenario smaller");
         checker.assert_properties();
     }
 }
 
 #[test]
-fn a_quiet_move_keeps_every_promise() {
+fn an_idle_move_is_safe() {
     check(scenario::QUIET);
 }
 
 #[test]
-fn a_move_under_writers_readers_and_a_transaction_keeps_every_promise() {
+fn a_move_with_writes_reads_and_a_transaction_is_safe() {
     check(scenario::CLIENTS);
 }
 
 #[test]
-fn a_copy_whose_messages_come_again_keeps_every_promise() {
+fn a_copy_with_duplicate_messages_is_safe() {
     check(scenario::COPY);
 }
 
 #[test]
-fn changes_of_course_and_late_messages_keep_every_promise() {
+fn epoch_changes_with_late_messages_are_safe() {
     check(scenario::COURSES);
 }
 
 #[test]
-fn two_migrators_at_once_keep_every_promise() {
+fn two_concurrent_migrators_are_safe() {
     check(scenario::MIGRATORS);
 }
 
 #[test]
-fn messages_that_overtake_each_other_keep_every_promise() {
+fn reordered_move_messages_are_safe() {
     check(scenario::OVERTAKING);
 }
 
 #[test]
-fn a_copy_from_a_replica_that_lags_keeps_every_promise() {
+fn a_copy_from_a_lagging_replica_is_safe() {
     check(scenario::LAGGING);
 }
 
 #[test]
-fn a_move_away_and_back_keeps_every_promise() {
+fn a_move_away_and_back_is_safe() {
     check(scenario::BACK);
 }
 
 #[test]
-fn a_move_that_is_called_off_and_begun_anew_keeps_every_promise() {
+fn abandoning_and_restarting_a_move_is_safe() {
     check(scenario::ANEW);
 }
 
 #[test]
-fn jobs_that_are_asked_for_at_once_keep_every_promise() {
+fn concurrent_job_requests_are_safe() {
     check(scenario::AT_ONCE);
 }
 
 #[test]
-fn a_move_under_garbage_collection_keeps_every_promise() {
+fn a_move_during_garbage_collection_is_safe() {
     check(scenario::GARBAGE);
 }
 
 #[test]
-fn a_copy_that_loses_rows_keeps_every_promise() {
+fn a_copy_that_loses_rows_is_safe() {
     check(scenario::LOSSES);
 }
 
 #[test]
-fn a_portion_with_a_row_too_many_keeps_every_promise() {
+fn a_chunk_with_a_stray_row_is_safe() {
     check(scenario::STRAYS);
 }
 
 #[test]
-fn a_copy_that_is_wrongly_believed_to_be_closed_is_not_served() {
+fn a_copy_wrongly_recorded_as_closed_is_not_served() {
     check(scenario::MISTAKES);
 }
 
 #[test]
-fn what_an_entry_has_read_stays_as_it_was_whatever_comes_late() {
+fn late_writes_do_not_invalidate_reads_by_log_entries() {
     check(scenario::COMPARES);
 }
 
 #[test]
-fn a_transaction_does_not_miss_what_was_collected_since_its_snapshot() {
+fn garbage_collection_does_not_hide_a_transaction_conflict() {
     check(scenario::SNAPSHOTS);
 }
 
 #[test]
-fn a_prepare_that_comes_again_when_its_attempt_is_forgotten_locks_nothing() {
+fn a_duplicate_prepare_of_a_forgotten_attempt_takes_no_lock() {
     check(scenario::FORGOTTEN);
 }
 
 #[test]
-fn an_attempt_that_takes_the_place_of_another_one_keeps_every_promise() {
+fn superseding_a_transaction_attempt_is_safe() {
     check(scenario::ATTEMPTS);
 }
 
 #[test]
-fn scans_and_writes_over_the_bound_of_the_range_keep_every_promise() {
+fn scans_and_writes_across_the_range_boundary_are_safe() {
     check(scenario::SCANS);
 }
 
 #[test]
-fn what_was_committed_becomes_a_version_whatever_was_served_beside_it() {
+fn a_committed_lock_resolves_despite_newer_reads_of_other_keys() {
     check(scenario::SETTLING);
 }
 
 #[test]
-fn a_read_that_stands_still_behind_the_gates_is_right_or_refused() {
+fn a_read_that_stalls_after_the_gates_is_correct_or_refused() {
     check(scenario::SLOW_READS);
 }
 
 #[test]
-fn a_copy_gets_past_versions_that_it_leaves_out() {
+fn a_copy_makes_progress_past_dead_versions() {
     check(scenario::DEAD_ROWS);
 }
 
 #[test]
-fn steps_that_nobody_should_send_do_no_harm() {
+fn steps_from_a_faulty_migrator_do_no_harm() {
     check(scenario::MISSTEPS);
 }
 
 #[test]
-fn no_move_begins_that_a_node_cannot_take_part_in() {
+fn no_move_starts_if_a_node_lacks_support() {
     check(scenario::UNABLE);
 }
 
 #[test]
-fn no_move_begins_in_a_cluster_that_may_go_back_to_builds_without_moves() {
+fn no_move_starts_while_the_cluster_can_downgrade_to_a_build_without_moves() {
     check(scenario::ROLLED_BACK);
 }

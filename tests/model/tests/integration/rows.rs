@@ -1,4 +1,4 @@
-//! The rows of the model are what RocksDB holds: the same history leaves the same rows, sums, lists and locks in both.
+//! Checks the model's store against RocksDB: one history must leave the same rows, checksums, trackers and locks.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ const SHARD: ShardId = ShardId(1);
 const COPY: ShardId = ShardId(9);
 const JOB: JobId = JobId(3);
 const KEYS: [&str; 4] = ["a", "c", "c\0", "e"];
-/// One row in each portion.
+/// A budget of one row per chunk.
 const ONE: ExportBudget = ExportBudget { bytes: 1, scanned_bytes: usize::MAX };
 
 #[derive(Debug, Clone)]
@@ -54,12 +54,12 @@ fn tracking() -> Tracking {
     Tracking { job: JOB, shard: SHARD, interval: moving(), rows: 0, bytes: 0, change: RowSum::default() }
 }
 
-/// Everything of an interval that a copy holds, one row at a time.
-fn all_of(mut portion: impl FnMut(RowKind, &Bytes) -> (Vec<RawRow>, Bytes, bool)) -> Vec<RawRow> {
+/// Exports a whole interval, one row at a time.
+fn all_of(mut chunk: impl FnMut(RowKind, &Bytes) -> (Vec<RawRow>, Bytes, bool)) -> Vec<RawRow> {
     let (mut all, mut cursor, mut kind) = (Vec::new(), Bytes::new(), RowKind::Version);
     loop {
-        let (rows, next, done) = portion(kind, &cursor);
-        assert!(rows.len() <= 1, "a portion ends after the first row: {rows:?}");
+        let (rows, next, done) = chunk(kind, &cursor);
+        assert!(rows.len() <= 1, "a chunk ends after the first row: {rows:?}");
         all.extend(rows);
         match (done, kind) {
             (false, _) => cursor = next,
@@ -69,7 +69,7 @@ fn all_of(mut portion: impl FnMut(RowKind, &Bytes) -> (Vec<RawRow>, Bytes, bool)
     }
 }
 
-/// Writes the same into both.
+/// Applies a write to both stores.
 fn write(batch: &mut Batch<'_>, rows: &mut Rows, write: &Write) {
     match write {
         Write::Version { key, at, value } => {
@@ -110,18 +110,18 @@ fn write(batch: &mut Batch<'_>, rows: &mut Rows, write: &Write) {
     }
 }
 
-/// Holds what is in a shard of both against each other.
+/// Asserts that a shard has the same contents in both stores.
 fn compare(store: &Arc<GroupStore>, rows: &Rows, shard: ShardId, safe_point: Timestamp) {
     let snapshot = store.snapshot();
     for interval in [moving(), Interval::all()] {
         assert_eq!(snapshot.sum(shard, &interval, safe_point).unwrap(), rows.sum(shard, &interval, safe_point));
         let stored = all_of(|kind, after| {
-            let portion = snapshot.export(kind, shard, &interval, safe_point, after, ONE).unwrap();
-            (portion.rows, portion.cursor, portion.done)
+            let chunk = snapshot.export(kind, shard, &interval, safe_point, after, ONE).unwrap();
+            (chunk.rows, chunk.cursor, chunk.done)
         });
         let held = all_of(|kind, after| {
-            let portion = rows.export(kind, shard, &interval, safe_point, after);
-            (portion.rows, portion.cursor, portion.done)
+            let chunk = rows.export(kind, shard, &interval, safe_point, after);
+            (chunk.rows, chunk.cursor, chunk.done)
         });
         assert_eq!(stored, held, "{interval}");
         let mut oldest: Option<Timestamp> = None;
@@ -147,7 +147,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 128, ..ProptestConfig::default() })]
 
     #[test]
-    fn the_same_history_leaves_the_same_in_memory_and_in_rocksdb(
+    fn the_model_store_matches_rocksdb(
         before in proptest::collection::vec(any_write(), 0..20),
         after in proptest::collection::vec(any_write(), 0..20),
         safe_point in 0..13u64,
@@ -172,10 +172,10 @@ proptest! {
             prop_assert_eq!(listed, rows.export_tracked(SHARD, JOB, from, usize::MAX), "from {}", from);
         }
 
-        // The copy, as a target takes it in, the last row of it twice.
+        // Import the copy as a target would, with the last row duplicated.
         let mut copied = all_of(|kind, after| {
-            let portion = store.snapshot().export(kind, SHARD, &moving(), safe_point, after, ONE).unwrap();
-            (portion.rows, portion.cursor, portion.done)
+            let chunk = store.snapshot().export(kind, SHARD, &moving(), safe_point, after, ONE).unwrap();
+            (chunk.rows, chunk.cursor, chunk.done)
         });
         copied.extend(copied.last().cloned());
         let mut batch = store.batch();
@@ -187,7 +187,7 @@ proptest! {
         compare(&store, &rows, COPY, Timestamp::ZERO);
         prop_assert_eq!(rows.sum(COPY, &moving(), safe_point), rows.sum(SHARD, &moving(), safe_point));
 
-        // Garbage is collected in the range, and what a pin protects is not.
+        // Collect garbage in the range. Pinned rows must survive.
         let rule = |shard, safe_point, pinned| GcRule { shard, interval: moving(), safe_point, pinned };
         let rules = GcRules(vec![rule(SHARD, safe_point, false), rule(COPY, Timestamp::from_raw(20), true)]);
         rows.collect(&rules);
@@ -197,7 +197,7 @@ proptest! {
         compare(&store, &rows, SHARD, Timestamp::ZERO);
         compare(&store, &rows, COPY, Timestamp::ZERO);
 
-        // The source gives the range up.
+        // The source releases the range.
         let mut batch = store.batch();
         MovedRows::empty(&mut batch, SHARD, &moving());
         MovedRows::empty_tracker(&mut batch, SHARD, JOB);
