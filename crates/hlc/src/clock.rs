@@ -2,19 +2,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::{PhysicalMs, Timestamp};
 
-/// A source of physical time. The only implementation that reads the machine's clock lives where processes are put
-/// together.
+/// A source of physical time. The only implementation that reads the system clock lives in the process setup code.
 pub trait WallClock: Send + Sync + 'static {
-    /// Now, in Unix milliseconds. May jump either way.
+    /// Returns the current time in Unix milliseconds. May jump forwards or backwards.
     fn now(&self) -> PhysicalMs;
 }
 
-/// A clock that stands where it is put. For tests and simulation.
+/// A clock that changes only when set, for tests and simulation.
 #[derive(Debug, Default)]
 pub struct ManualClock(AtomicU64);
 
 impl ManualClock {
-    /// A clock that stands at `now`.
+    /// Creates a clock set to `now`.
     pub fn new(now: PhysicalMs) -> Self {
         Self(AtomicU64::new(now.unix_ms()))
     }
@@ -31,15 +30,15 @@ impl WallClock for ManualClock {
     }
 }
 
-/// Why a remote timestamp was not observed. The clock is unchanged.
+/// The clock rejected a remote timestamp and is unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HlcError {
-    /// It lies further ahead of the local clock than the configured bound.
+    /// The timestamp is further ahead of the local clock than the configured bound.
     #[error("timestamp {remote} is {ahead_ms} ms ahead of this node's clock, more than the allowed {max_ahead_ms} ms")]
     TooFarAhead { remote: Timestamp, ahead_ms: u64, max_ahead_ms: u64 },
 }
 
-/// A hybrid logical clock: at or above everything it has returned or observed.
+/// A hybrid logical clock. It never falls below a timestamp that it has returned or observed.
 #[derive(Debug)]
 pub struct Hlc {
     last: AtomicU64,
@@ -47,12 +46,12 @@ pub struct Hlc {
 }
 
 impl Hlc {
-    /// A clock that refuses to observe timestamps more than `max_ahead_ms` ahead of physical time.
+    /// Creates a clock that rejects timestamps more than `max_ahead_ms` ahead of physical time.
     pub fn new(max_ahead_ms: u64) -> Self {
         Self { last: AtomicU64::new(0), max_ahead_ms }
     }
 
-    /// A timestamp above everything returned or observed so far, and not below `wall`.
+    /// Returns a timestamp above all those returned or observed so far, and not below `wall`.
     pub fn tick(&self, wall: PhysicalMs) -> Timestamp {
         let floor = Timestamp::new(wall, 0).raw();
         let before = self
@@ -62,10 +61,10 @@ impl Hlc {
         Timestamp::from_raw(before.saturating_add(1).max(floor))
     }
 
-    /// Takes note of a timestamp that was seen.
+    /// Advances the clock to at least `remote`.
     ///
     /// # Errors
-    /// If it lies too far ahead of `wall`.
+    /// If `remote` is too far ahead of `wall`.
     pub fn observe(&self, remote: Timestamp, wall: PhysicalMs) -> Result<(), HlcError> {
         let ahead_ms = remote.physical().unix_ms().saturating_sub(wall.unix_ms());
         if ahead_ms > self.max_ahead_ms {
@@ -92,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn a_timestamp_from_the_far_future_is_refused_and_forgotten() {
+    fn observe_rejects_a_timestamp_too_far_ahead() {
         let clock = Hlc::new(500);
         clock.tick(ms(1_000));
         let before = clock.last();
@@ -104,7 +103,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn ticks_rise_whatever_the_wall_clock_does(walls in proptest::collection::vec(0u64..1_000, 1..50)) {
+        fn ticks_increase_regardless_of_the_wall_clock(walls in proptest::collection::vec(0u64..1_000, 1..50)) {
             let clock = Hlc::new(u64::MAX);
             let mut last = Timestamp::ZERO;
             for wall in walls {

@@ -2,15 +2,15 @@
 //!
 //! # Model
 //!
-//! A [`Timestamp`] is 48 bits of Unix milliseconds over 16 bits of counter. Every read and commit timestamp comes from
-//! the cluster's one oracle; the [`Hlc`] of a node only observes what it sees, for diagnostics and retention
+//! A [`Timestamp`] is 48 bits of Unix milliseconds followed by a 16-bit counter. The cluster's single oracle issues
+//! every read and commit timestamp. A node's [`Hlc`] only observes timestamps, for diagnostics and retention
 //! arithmetic.
 //!
 //! # Invariants
 //!
-//! - [`PhysicalMs`] (the millisecond half) and [`Timestamp`] (both halves) are different types without conversion by
-//!   `From`: mixing them up does not compile.
-//! - No clock is read here. Time comes in through [`WallClock`].
+//! - [`PhysicalMs`] (the physical part) and [`Timestamp`] (both parts) are distinct types with no `From` conversion, so
+//!   mixing them up does not compile.
+//! - This crate never reads the system clock. Callers inject time through [`WallClock`].
 
 mod clock;
 mod timestamp;

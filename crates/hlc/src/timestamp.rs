@@ -6,8 +6,8 @@ use drover_guards::{self as guards, Guard};
 const LOGICAL_BITS: u32 = 16;
 const PHYSICAL_BITS: u32 = 48;
 
-/// Milliseconds since the Unix epoch, at most 48 bits: the physical half of a [`Timestamp`]. The two are not mixed up: neither
-/// is taken for the other, nor compared with it.
+/// Milliseconds since the Unix epoch, at most 48 bits: the physical part of a [`Timestamp`]. The two types cannot be
+/// assigned to or compared with each other.
 ///
 /// ```compile_fail,E0308
 /// # use drover_hlc::{PhysicalMs, Timestamp};
@@ -44,23 +44,23 @@ impl PhysicalMs {
         self.0
     }
 
-    /// This instant and `ms` more, at most [`PhysicalMs::MAX`].
+    /// Adds `ms`, saturating at [`PhysicalMs::MAX`].
     #[must_use]
     pub fn saturating_add_ms(self, ms: u64) -> Self {
         Self(self.0.saturating_add(ms).min(Self::MAX.0))
     }
 
-    /// This instant less `ms`, at least zero.
+    /// Subtracts `ms`, saturating at zero.
     #[must_use]
     pub fn saturating_sub_ms(self, ms: u64) -> Self {
         Self(self.0.saturating_sub(ms))
     }
 }
 
-/// Why numbers are not a timestamp. Nothing was changed.
+/// An error constructing or parsing a timestamp.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TimestampError {
-    /// The physical half needs more than 48 bits.
+    /// The physical part needs more than 48 bits.
     #[error("{unix_ms} ms does not fit into 48 bits")]
     PhysicalOverflow { unix_ms: u64 },
     /// The text is not `MILLISECONDS.LOGICAL` and not a plain number.
@@ -68,17 +68,17 @@ pub enum TimestampError {
     Text { text: String },
 }
 
-/// A point of the cluster's time line: physical milliseconds, then a counter. Zero means "before everything".
+/// A point in cluster time: physical milliseconds, then a logical counter. Zero sorts before every issued timestamp.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timestamp(u64);
 
 impl Timestamp {
-    /// Before every timestamp that is ever issued.
+    /// Below every issued timestamp.
     pub const ZERO: Timestamp = Timestamp(0);
-    /// Above every timestamp that is ever issued.
+    /// Above every issued timestamp.
     pub const MAX: Timestamp = Timestamp(u64::MAX);
 
-    /// The timestamp with these halves.
+    /// Creates a timestamp from its physical and logical parts.
     pub fn new(physical: PhysicalMs, logical: u16) -> Self {
         let shift = if guards::on(Guard::MillisecondsConverted) { LOGICAL_BITS } else { 0 };
         Self((physical.0 << shift) | u64::from(logical))
@@ -94,27 +94,27 @@ impl Timestamp {
         self.0
     }
 
-    /// The physical half.
+    /// The physical part.
     pub fn physical(self) -> PhysicalMs {
         PhysicalMs(self.0 >> LOGICAL_BITS)
     }
 
-    /// The counter.
+    /// The logical counter.
     pub fn logical(self) -> u16 {
         self.0 as u16
     }
 
-    /// The next timestamp; carries into the physical half when the counter is full. `None` above [`Timestamp::MAX`].
+    /// Returns the next timestamp, or `None` at [`Timestamp::MAX`]. Counter overflow carries into the physical part.
     pub fn next(self) -> Option<Self> {
         self.0.checked_add(1).map(Self)
     }
 
-    /// The timestamp just below; `None` below zero.
+    /// Returns the previous timestamp, or `None` at zero.
     pub fn prev(self) -> Option<Self> {
         self.0.checked_sub(1).map(Self)
     }
 
-    /// The timestamp `n` steps above; `None` if there is none.
+    /// Adds `n` logical ticks. Returns `None` on overflow.
     pub fn checked_add(self, n: u64) -> Option<Self> {
         self.0.checked_add(n).map(Self)
     }
@@ -147,8 +147,8 @@ mod tests {
 
     use super::*;
 
-    /// Tells whether a type has a trait: the method of the type itself is only there if it has, and goes before that of the
-    /// trait.
+    /// Detects whether `T` implements a trait. Each inherent method exists only if it does, and then takes precedence
+    /// over the fallback in `Lacks`.
     struct Has<T>(std::marker::PhantomData<T>);
 
     trait Lacks {
@@ -186,14 +186,14 @@ mod tests {
     }
 
     #[test]
-    fn h4_milliseconds_are_not_taken_for_a_timestamp_nor_compared_with_one() {
+    fn h4_milliseconds_and_timestamps_are_distinct_types() {
         let (ms, timestamp) = (Has::<PhysicalMs>(Default::default()), Has::<Timestamp>(Default::default()));
         let raw = Has::<u64>(Default::default());
         assert!(timestamp.becomes_a_timestamp() && timestamp.is_compared_with_a_timestamp());
         assert!(!ms.becomes_a_timestamp() && !ms.is_compared_with_a_timestamp());
         assert!(ms.becomes_milliseconds() && !timestamp.becomes_milliseconds());
-        assert!(!raw.becomes_a_timestamp() && !raw.becomes_milliseconds(), "a number is neither of them");
-        // The one way from milliseconds to a timestamp leads behind all timestamps of the millisecond before.
+        assert!(!raw.becomes_a_timestamp() && !raw.becomes_milliseconds(), "a bare u64 converts to neither type");
+        // `Timestamp::new` is the only conversion. Its result sorts after all timestamps of the previous millisecond.
         let at = |ms, logical| Timestamp::new(PhysicalMs::new(ms).unwrap(), logical);
         assert!(at(6, 0) > at(5, u16::MAX));
     }
@@ -214,7 +214,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn halves_order_and_text_round_trip(a: u64, b: u64) {
+        fn timestamps_round_trip_and_sort_by_their_parts(a: u64, b: u64) {
             let (x, y) = (Timestamp::from_raw(a), Timestamp::from_raw(b));
             prop_assert_eq!(Timestamp::new(x.physical(), x.logical()), x);
             prop_assert_eq!(x.to_string().parse::<Timestamp>().unwrap(), x);
