@@ -27,11 +27,12 @@ macro_rules! id {
 }
 
 id!(
-    /// One process, `drover server`.
+    /// Identifies a node, that is, one `drover server` process.
     NodeId
 );
 id!(
-    /// One Raft group. [`GroupId::DEFAULT`] also holds catalog, timestamp oracle and node registry.
+    /// Identifies a Raft group. [`GroupId::DEFAULT`] also holds the catalog, the timestamp oracle and the node
+    /// registry.
     GroupId
 );
 id!(
@@ -39,24 +40,25 @@ id!(
     ShardId
 );
 id!(
-    /// A name for people of one interval in the catalog.
+    /// The operator-facing id of an interval in the catalog.
     RouteId
 );
 id!(
-    /// Version of the route catalog. Zero stands for "no version" on the wire and is never a real version.
+    /// The version of the route catalog. Zero means "no version" on the wire and is never a real version.
     CatalogVersion
 );
 
 id!(
-    /// One replica of a group. Never reused within the group: a node that leaves and comes back is another replica.
+    /// Identifies a replica. Never reused within a group: a node that leaves and rejoins gets a new replica id.
     ReplicaId
 );
 id!(
-    /// One migration of a range.
+    /// Identifies a job that moves a range.
     JobId
 );
 id!(
-    /// Counts the changes of course of a migration. A step of an older course is refused.
+    /// A job's fencing token. It increases when the job unfences, restarts, fails, is retried or is abandoned. Steps
+    /// from an older epoch are refused.
     JobEpoch
 );
 
@@ -107,8 +109,8 @@ id128!(
     "a cluster id"
 );
 id128!(
-    /// Identity of one data directory, random, written when the directory is created. A wiped disk gets a new one, so
-    /// a node that lost its vote and log is recognised before it can vote again.
+    /// The random identity of a data directory, written when the directory is created. A wiped disk gets a new one, so
+    /// peers detect a node that lost its vote and log before it can vote again.
     StoreId,
     "a store id"
 );

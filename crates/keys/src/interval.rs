@@ -52,7 +52,7 @@ impl Ord for End {
     }
 }
 
-/// Why two bounds are not an interval.
+/// The bounds do not form a valid interval.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum IntervalError {
     /// The start is above the end.
@@ -94,7 +94,7 @@ impl Interval {
         Self { start: Bytes::new(), end: End::Unbounded }
     }
 
-    /// The interval that holds `key` alone.
+    /// The interval that contains only `key`.
     pub fn point(key: impl Into<Bytes>) -> Self {
         let start: Bytes = key.into();
         let mut next = Vec::with_capacity(start.len() + 1);
@@ -113,28 +113,28 @@ impl Interval {
         &self.end
     }
 
-    /// Whether `key` lies inside.
+    /// Whether the interval contains `key`.
     pub fn contains(&self, key: &[u8]) -> bool {
         key >= self.start.as_ref() && self.end.is_above(key)
     }
 
-    /// Whether all of `other` lies inside.
+    /// Whether the interval contains all of `other`.
     pub fn covers(&self, other: &Interval) -> bool {
         self.start <= other.start && other.end <= self.end
     }
 
-    /// Whether the two share a key.
+    /// Whether the two intervals share a key.
     pub fn overlaps(&self, other: &Interval) -> bool {
         self.end.is_above(&other.start) && other.end.is_above(&self.start)
     }
 
-    /// The smallest interval that holds both.
+    /// The smallest interval that covers both intervals.
     #[must_use]
     pub fn hull(&self, other: &Interval) -> Interval {
         Interval { start: self.start.clone().min(other.start.clone()), end: self.end.clone().max(other.end.clone()) }
     }
 
-    /// The shared part, if there is one.
+    /// The intersection, or `None` if the intervals are disjoint.
     pub fn intersection(&self, other: &Interval) -> Option<Interval> {
         if !self.overlaps(other) {
             return None;
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn overlap_is_about_shared_keys_not_shared_bounds() {
+    fn intervals_overlap_only_if_they_share_a_key() {
         let table = [
             ("a", Some("c"), "c", None, false),
             ("a", Some("c"), "b", None, true),
@@ -198,7 +198,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_point_holds_its_key_and_no_other(key: Vec<u8>, other: Vec<u8>) {
+        fn a_point_contains_only_its_key(key: Vec<u8>, other: Vec<u8>) {
             let point = Interval::point(key.clone());
             prop_assert!(point.contains(&key));
             prop_assert_eq!(point.contains(&other), key == other);

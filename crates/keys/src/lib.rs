@@ -1,4 +1,4 @@
-//! Identifiers, keys and intervals: the vocabulary that every other crate shares.
+//! Identifiers, keys and intervals shared by all other crates.
 //!
 //! # Model
 //!
@@ -6,23 +6,22 @@
 //! row that belongs to a route, whatever its family, lies in one contiguous [`Interval`] of route keys. A plain
 //! key-value pair has [`KeyFamily::PLAIN`] and no suffix.
 //!
-//! # Physical form
+//! # Physical encoding
 //!
 //! ```text
 //! data key   = shard (8, BE) | memcomparable(route_key) | family (1) | suffix' | !commit_ts (8, BE)
 //! suffix'    = nothing for family 0, memcomparable(suffix) for every other family
 //! ```
 //!
-//! Byte order of physical keys is `(shard, route_key, family, suffix, newest version first)`. The suffix is escaped
-//! like the route key: raw, the eight timestamp bytes of a short suffix could sort between the versions of a longer
-//! one.
+//! Physical keys sort by `(shard, route_key, family, suffix, newest version first)`. The suffix is escaped like the
+//! route key. Otherwise the eight timestamp bytes after a short suffix could sort between the versions of a longer one.
 //!
 //! # Invariants
 //!
-//! - An unbounded end is a variant of its own ([`End::Unbounded`]), never an empty slice (the empty key sorts first).
+//! - An unbounded end has its own variant ([`End::Unbounded`]). It is never an empty slice, which sorts first.
 //! - Decoders accept exactly what the encoders produce; everything else is a [`DecodeError`], never a panic.
 //!
-//! Knows nothing of values, time (timestamps pass through as opaque `u64`), RocksDB or the wire.
+//! This crate knows nothing about values, time (timestamps pass through as opaque `u64`), RocksDB or the wire protocol.
 
 mod error;
 mod ids;

@@ -1,8 +1,8 @@
-//! Logical keys: what a row is called, before version and shard.
+//! Logical keys, which identify a row independently of its version and shard.
 
 use bytes::Bytes;
 
-/// Which kind of row stands under a route key.
+/// The kind of row stored under a route key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct KeyFamily(pub u8);
 
@@ -14,7 +14,7 @@ impl KeyFamily {
 /// `(route_key, family, suffix)`; the route key alone decides ownership.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LogicalKey {
-    /// Decides the owner.
+    /// Determines which group owns the row.
     pub route_key: Bytes,
     /// Kind of row.
     pub family: KeyFamily,
@@ -23,7 +23,7 @@ pub struct LogicalKey {
 }
 
 impl LogicalKey {
-    /// The plain key-value pair called `route_key`.
+    /// The key of the plain key-value pair at `route_key`.
     pub fn plain(route_key: impl Into<Bytes>) -> Self {
         Self { route_key: route_key.into(), family: KeyFamily::PLAIN, suffix: Bytes::new() }
     }

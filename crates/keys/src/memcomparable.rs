@@ -27,7 +27,7 @@ pub fn encode_open_into(raw: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(rest);
 }
 
-/// Reads one string from the front of `input`; returns it and the number of bytes it took.
+/// Decodes one string from the front of `input`. Returns the string and the number of bytes consumed.
 ///
 /// # Errors
 /// If `input` does not start with a complete encoding.
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn truncated_and_foreign_bytes_are_refused() {
+    fn truncated_and_invalid_bytes_are_refused() {
         for bad in [&b""[..], b"a", b"a\0", b"a\0\x02", b"\0\xff"] {
             assert!(decode(bad).is_err(), "{bad:?}");
         }
@@ -91,7 +91,7 @@ mod tests {
         }
 
         #[test]
-        fn order_is_kept_whatever_follows(
+        fn encoding_preserves_order_with_any_suffix(
             a in bytes_with_zeros(), b in bytes_with_zeros(), x in bytes_with_zeros(), y in bytes_with_zeros(),
         ) {
             prop_assume!(a != b);

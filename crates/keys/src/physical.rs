@@ -1,12 +1,12 @@
-//! The physical form of a row's key.
+//! The physical encoding of row keys.
 
 use bytes::Bytes;
 
 use crate::{DecodeError, KeyFamily, LogicalKey, ShardId, memcomparable};
 
-/// Bytes of the version stamp at the end of a data key.
+/// Length of the version stamp at the end of a data key.
 const STAMP_BYTES: usize = 8;
-/// Bytes of the shard at the front.
+/// Length of the shard id at the start of a data key.
 const SHARD_BYTES: usize = 8;
 
 /// A decoded data key.
@@ -14,21 +14,21 @@ const SHARD_BYTES: usize = 8;
 pub struct DataKey {
     /// Physical keyspace.
     pub shard: ShardId,
-    /// What the row is called.
+    /// The row's logical key.
     pub key: LogicalKey,
-    /// Commit timestamp as a bare number (its meaning is `drover-hlc`'s).
+    /// The raw commit timestamp, as defined by `drover-hlc`.
     pub commit_ts: u64,
 }
 
 impl DataKey {
-    /// The bytes under which this version is stored.
+    /// Encodes the storage key of this version.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = key_prefix(self.shard, &self.key);
         out.extend_from_slice(&(!self.commit_ts).to_be_bytes());
         out
     }
 
-    /// Reads a data key.
+    /// Decodes a data key.
     ///
     /// # Errors
     /// If the bytes are not exactly one data key.
@@ -59,7 +59,7 @@ impl DataKey {
     }
 }
 
-/// The bytes that all versions of `key` in `shard` start with, and no other key's versions do.
+/// The prefix shared by all versions of `key` in `shard`, and by no other key's versions.
 pub fn key_prefix(shard: ShardId, key: &LogicalKey) -> Vec<u8> {
     let mut out = Vec::with_capacity(SHARD_BYTES + key.route_key.len() + key.suffix.len() + 5 + STAMP_BYTES);
     out.extend_from_slice(&shard.0.to_be_bytes());
@@ -88,7 +88,7 @@ pub fn shard_end(shard: ShardId) -> Option<Vec<u8>> {
 /// Splits a data key into the part that all versions of its row share, and the commit timestamp.
 ///
 /// # Errors
-/// If there is no room for a version stamp.
+/// If the key is too short to contain a version stamp.
 pub fn split_versioned_key(bytes: &[u8]) -> Result<(&[u8], u64), DecodeError> {
     let (prefix, stamp) = bytes
         .split_last_chunk::<STAMP_BYTES>()
@@ -154,7 +154,7 @@ mod tests {
         }
 
         #[test]
-        fn shard_prefix_is_at_or_below_exactly_the_rows_at_or_above_its_route_key(key in data_key(), bound in part()) {
+        fn shard_prefix_bounds_rows_by_route_key(key in data_key(), bound in part()) {
             let above = key.encode() >= shard_prefix(key.shard, &bound);
             prop_assert_eq!(above, key.key.route_key.as_ref() >= bound.as_slice());
             prop_assert!(key.encode() < shard_end(key.shard).unwrap());

@@ -1,8 +1,8 @@
-//! Binary keys as text for people: printable ASCII stands for itself, everything else is `\xNN`, a backslash is `\\`.
+//! Human-readable binary keys. Printable ASCII is unchanged, a backslash becomes `\\`, and other bytes become `\xNN`.
 
 use std::fmt::Write;
 
-/// Renders `raw` so that [`unescape`] gives it back.
+/// Escapes `raw`. The inverse of [`unescape`].
 pub fn escape(raw: &[u8]) -> String {
     let mut out = String::with_capacity(raw.len());
     for &byte in raw {
@@ -15,10 +15,10 @@ pub fn escape(raw: &[u8]) -> String {
     out
 }
 
-/// Reads text with the escapes `\xNN`, `\\`, `\n`, `\r`, `\t` and `\0`; other characters stand for their UTF-8 bytes.
+/// Parses the escapes `\xNN`, `\\`, `\n`, `\r`, `\t` and `\0`. Other characters become their UTF-8 bytes.
 ///
 /// # Errors
-/// A sentence that names the place of an incomplete or unknown escape.
+/// A message with the offset of the incomplete or unknown escape.
 pub fn unescape(text: &str) -> Result<Vec<u8>, String> {
     let mut out = Vec::with_capacity(text.len());
     let mut bytes = text.bytes().enumerate();
@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bad_escapes_name_their_place() {
+    fn bad_escapes_report_their_offset() {
         assert!(unescape("ab\\x1").unwrap_err().contains("byte 2"));
         assert!(unescape("\\q").unwrap_err().contains("byte 0"));
         assert!(unescape("a\\").unwrap_err().contains("byte 1"));
@@ -63,7 +63,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn escaped_bytes_come_back(raw: Vec<u8>) {
+        fn escaped_bytes_round_trip(raw: Vec<u8>) {
             prop_assert_eq!(unescape(&escape(&raw)).unwrap(), raw);
         }
 
