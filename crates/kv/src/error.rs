@@ -1,11 +1,11 @@
 use std::fmt;
 
-/// Whether an operation that ended in an error has had, or can still have, an effect.
+/// Whether a failed operation may have taken effect, or may still do so.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Certainty {
-    /// Nothing happened and nothing will.
+    /// The operation had no effect and never will.
     Definite,
-    /// It may have happened, or may still happen. Settle it by its idempotency key.
+    /// The operation may have applied, or may still apply. Settle it using its idempotency key.
     Unknown,
 }
 
@@ -44,7 +44,7 @@ reasons! {
     RangeReversed = "RANGE_REVERSED",
     /// A field is missing, malformed or contradicts another.
     InvalidArgument = "INVALID_ARGUMENT",
-    /// A resume token was not issued by this cluster or does not fit the request.
+    /// A resume token was not issued by this cluster or does not match the request.
     CursorInvalid = "CURSOR_INVALID",
     /// No such group.
     UnknownGroup = "UNKNOWN_GROUP",
@@ -52,45 +52,45 @@ reasons! {
     UnknownNode = "UNKNOWN_NODE",
     /// No such route.
     UnknownRoute = "UNKNOWN_ROUTE",
-    /// No job has this number.
+    /// No such job.
     UnknownJob = "UNKNOWN_JOB",
-    /// The catalog is at another version than the caller expected.
+    /// The catalog version differs from the one the caller expected.
     VersionMismatch = "VERSION_MISMATCH",
     /// The peer belongs to another cluster.
     WrongCluster = "WRONG_CLUSTER",
-    /// The peer is not the node it was taken for, or its data directory was replaced.
+    /// The peer is not the expected node, or its data directory was replaced.
     WrongNode = "WRONG_NODE",
-    /// The node asked is not the leader of the group, and could not pass the request on.
+    /// The node does not lead the group and could not forward the request.
     NotLeader = "NOT_LEADER",
-    /// No leader, no quorum, or no connection to the one that is needed.
+    /// There is no leader, no quorum, or no connection to the required node.
     Unavailable = "UNAVAILABLE",
     /// The group no longer owns the range.
     RouteMoved = "ROUTE_MOVED",
-    /// The range is changing hands right now.
+    /// The range is in cutover.
     CutoverPending = "CUTOVER_PENDING",
-    /// The request was routed by a map that is too old, or by none.
+    /// The request was routed with a stale route map, or carries no catalog version.
     StaleRoute = "STALE_ROUTE",
-    /// Writes to the range are held back for a moment.
+    /// A fence temporarily blocks writes to the range.
     RouteFenced = "ROUTE_FENCED",
-    /// The commit timestamp fell below what has been served.
+    /// The commit timestamp is too low for the reads already served.
     TimestampTooLow = "TIMESTAMP_TOO_LOW",
-    /// The read timestamp is below the safe point or the start of the history kept.
+    /// The read timestamp is below the safe point or the start of retained history.
     SnapshotTooOld = "SNAPSHOT_TOO_OLD",
-    /// The read timestamp is above all that the oracle has issued.
+    /// The read timestamp is above every timestamp the oracle has issued.
     TimestampInFuture = "TIMESTAMP_IN_FUTURE",
     /// Another transaction holds a lock.
     Locked = "LOCKED",
-    /// What the transaction has read or writes was changed by another one.
+    /// Another transaction changed a key in this transaction's read or write set.
     TxnConflict = "TXN_CONFLICT",
     /// The transaction was rolled back, by its client, an operator, or because its locks had expired.
     TxnAborted = "TXN_ABORTED",
     /// The transaction is too old to be committed.
     TxnTooOld = "TXN_TOO_OLD",
-    /// The transaction's id was used before for something else.
+    /// The transaction id was already used with different mutations.
     TxnReused = "TXN_REUSED",
-    /// The deadline passed; nothing happened.
+    /// The deadline passed and the operation had no effect.
     Timeout = "TIMEOUT",
-    /// The deadline passed, or the answer was lost; it may have happened.
+    /// The deadline passed or the response was lost. The operation may have applied.
     TimeoutIndefinite = "TIMEOUT_INDEFINITE",
     /// The idempotency key is past its `not_after`.
     IdempotencyExpired = "IDEMPOTENCY_EXPIRED",
@@ -100,15 +100,15 @@ reasons! {
     IdempotencyReused = "IDEMPOTENCY_REUSED",
     /// Too many requests are in flight.
     Overloaded = "OVERLOADED",
-    /// The node's disk is too full to take writes.
+    /// The node's disk is too full to accept writes.
     DiskFull = "DISK_FULL",
     /// The node is draining.
     ShuttingDown = "SHUTTING_DOWN",
-    /// The replica stopped because its storage failed or is damaged.
+    /// The replica stopped because its storage failed or is corrupt.
     ReplicaStopped = "REPLICA_STOPPED",
-    /// The request is not allowed in the present state.
+    /// The request is not allowed in the current state.
     FailedPrecondition = "FAILED_PRECONDITION",
-    /// A defect.
+    /// A bug in Drover.
     Internal = "INTERNAL",
 }
 
@@ -119,32 +119,32 @@ impl fmt::Display for Reason {
 }
 
 impl Reason {
-    /// The reason called `text`.
+    /// Parses a stable reason name.
     pub fn parse(text: &str) -> Option<Reason> {
         Reason::ALL.iter().copied().find(|reason| reason.as_str() == text)
     }
 }
 
-/// An error as a caller meets it: what happened, whether anything was changed, and what to do.
+/// A caller-facing error: what happened, whether anything changed, and what to do.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}: {message}")]
 pub struct Error {
-    /// Stable name.
+    /// The stable reason code.
     pub reason: Reason,
-    /// One sentence for people, with the figures that matter and what to do.
+    /// A human-readable message with the relevant values and what to do.
     pub message: String,
-    /// Whether the operation can have had an effect.
+    /// Whether the operation may have taken effect.
     pub certainty: Certainty,
-    /// When a retry makes sense, in milliseconds.
+    /// The suggested retry delay, in milliseconds.
     pub retry_after_ms: Option<u64>,
-    /// The node that is believed to lead the group in question.
+    /// The group's last known leader.
     pub leader_hint: Option<drover_keys::NodeId>,
-    /// The lock that stands in the way. Known between nodes only.
+    /// The blocking lock. Sent only between nodes.
     pub lock: Option<Box<crate::LockInfo>>,
 }
 
 impl Error {
-    /// An error after which nothing has happened and nothing will.
+    /// Creates an error for an operation that had no effect and never will.
     pub fn definite(reason: Reason, message: impl Into<String>) -> Self {
         Self {
             reason,
@@ -156,38 +156,45 @@ impl Error {
         }
     }
 
-    /// An error after which the operation may have happened or may still happen.
+    /// Creates an error for an operation that may have applied or may still apply.
     pub fn unknown(reason: Reason, message: impl Into<String>) -> Self {
         Self { certainty: Certainty::Unknown, ..Self::definite(reason, message) }
     }
 
-    /// Adds when a retry makes sense.
+    /// Sets the suggested retry delay.
     #[must_use]
     pub fn retry_after_ms(mut self, ms: u64) -> Self {
         self.retry_after_ms = Some(ms);
         self
     }
 
-    /// Adds the node that is believed to lead.
+    /// Sets the leader hint.
     #[must_use]
     pub fn leader_hint(mut self, node: Option<drover_keys::NodeId>) -> Self {
         self.leader_hint = node;
         self
     }
 
-    /// The same error of something that changes nothing: that no answer came is definite then.
+    /// Makes the error definite, for a read-only operation. A read has no effect even if its response is lost.
     #[must_use]
-    pub fn of_a_read(self) -> Self {
+    pub fn for_read(self) -> Self {
         let reason = if self.reason == Reason::TimeoutIndefinite { Reason::Timeout } else { self.reason };
         Self { reason, certainty: Certainty::Definite, ..self }
     }
 
-    /// Whether the operation can have had an effect.
+    // Name in release 0.2.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_a_read(self) -> Self {
+        self.for_read()
+    }
+
+    /// Whether the operation may have taken effect.
     pub fn is_unknown(&self) -> bool {
         self.certainty == Certainty::Unknown
     }
 
-    /// Whether the same request may succeed if sent again without change: the error describes a passing state.
+    /// Whether the condition is temporary, so that an unchanged retry may succeed.
     pub fn is_transient(&self) -> bool {
         match self.reason {
             Reason::NotLeader
@@ -238,7 +245,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_reason_is_found_by_its_name_and_no_name_is_used_twice() {
+    fn reason_names_are_unique_and_round_trip() {
         for reason in Reason::ALL {
             assert_eq!(Reason::parse(reason.as_str()), Some(*reason));
         }

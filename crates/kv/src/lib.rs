@@ -1,14 +1,13 @@
-//! The domain of the key-value service: what can be asked of a group, what it answers, what can go wrong.
+//! Domain types of the key-value service: requests to a group, responses and errors.
 //!
 //! # Model
 //!
-//! A *group operation* is what a coordinator sends to the leader of one group: a [`WriteOp`] that goes through the log
-//! or a [`ReadOp`] that goes through the read door. The steps of a transaction are
-//! writes ([`TxnWrite`]). A write ends in an [`Outcome`] (apply's own answer, recorded under
-//! the idempotency key) or a [`Refusal`] (a gate turned it away; nothing happened). Everything a client can be told
-//! beyond an answer is an [`Error`] with one stable [`Reason`] and a [`Certainty`].
+//! A coordinator sends *group operations* to a group's leader. A [`WriteOp`] goes through the log and a [`ReadOp`]
+//! through the read path. Transaction steps are writes ([`TxnWrite`]). A write ends in an [`Outcome`] (the result of
+//! apply, recorded under the idempotency key) or a [`Refusal`] (a gate rejected the write, and nothing changed).
+//! Clients see every failure as an [`Error`] with a stable [`Reason`] and a [`Certainty`].
 //!
-//! Knows nothing of the wire, storage, Raft or time sources.
+//! This crate knows nothing about the wire protocol, storage, Raft or time sources.
 
 mod error;
 mod limits;
@@ -20,9 +19,13 @@ mod write;
 pub use error::{Certainty, Error, Reason};
 pub use limits::Limits;
 pub use outcome::{OpResult, Outcome, Refusal, RouteHint};
-pub use read::{Entry, ReadAnswer, ReadOp, RefreshRequest, ScanCursor, ScanLimits, ScanPage, ScanRequest, Versioned};
+pub use read::{Entry, ReadOp, ReadReply, RefreshRequest, ScanCursor, ScanLimits, ScanPage, ScanRequest, Versioned};
 pub use txn::{
     Attempt, LockInfo, Mutation, ReadSet, RollbackCause, TxnCommit, TxnDecide, TxnFinish, TxnHeartbeat, TxnId,
     TxnPrepare, TxnRef, TxnResolve, TxnRollback, TxnStatus, TxnWrite, Verdict,
 };
 pub use write::{Expectation, Idempotency, Update, WriteKind, WriteOp};
+
+// Name in release 0.2.
+#[doc(hidden)]
+pub use read::ReadReply as ReadAnswer;

@@ -5,20 +5,20 @@ use drover_keys::{Interval, escape};
 
 use crate::{Error, Expectation, Mutation, ReadSet, Reason, Update, WriteKind};
 
-/// Sizes above which requests are refused. In bytes, unless it is said otherwise.
+/// Request size limits, in bytes unless stated otherwise.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// A key.
+    /// Maximum key size.
     pub key_bytes: usize,
-    /// A value.
+    /// Maximum value size.
     pub value_bytes: usize,
-    /// A request as a whole, and one page of an answer.
+    /// Maximum size of a request, or of one response page.
     pub batch_bytes: usize,
-    /// An idempotency key.
+    /// Maximum idempotency key size.
     pub idempotency_key_bytes: usize,
-    /// How many keys a transaction may write. A number, not bytes.
+    /// Maximum number of keys that a transaction writes.
     pub txn_mutations: usize,
-    /// How many keys and intervals a transaction may have read, and how many keys one request may read. A number, not bytes.
+    /// Maximum number of keys and intervals in a transaction's read set, and of keys in one read request.
     pub txn_reads: usize,
 }
 
@@ -70,33 +70,39 @@ impl Limits {
         Ok(())
     }
 
-    /// Refuses to read too many keys at once, or such whose bytes are too many.
+    /// Checks the number and size of the keys in a read request.
     ///
     /// # Errors
     /// [`Reason::KeyEmpty`], [`Reason::KeyTooLarge`], [`Reason::BatchTooLarge`]; definite.
     pub fn check_read_keys(&self, keys: &[Bytes]) -> Result<(), Error> {
         if keys.len() > self.txn_reads {
-            let (count, most) = (keys.len(), self.txn_reads);
-            let message = format!("the request names {count} keys, the limit is {most}; ask for fewer keys at a time");
+            let (count, limit) = (keys.len(), self.txn_reads);
+            let message = format!("the request has {count} keys, the limit is {limit}; request fewer keys at a time");
             return Err(Error::definite(Reason::BatchTooLarge, message));
         }
         keys.iter().try_for_each(|key| self.check_key(key))?;
         self.check_batch(keys.iter().map(Bytes::len).sum())
     }
 
-    /// Refuses to answer with more than fits into one message.
+    /// Refuses a response that does not fit in one message.
     ///
     /// # Errors
     /// [`Reason::BatchTooLarge`]; definite.
-    pub fn check_answer(&self, bytes: usize) -> Result<(), Error> {
+    pub fn check_response(&self, bytes: usize) -> Result<(), Error> {
         if bytes > self.batch_bytes {
-            let error = too_large(Reason::BatchTooLarge, "the answer", bytes, self.batch_bytes);
-            return Err(Error { message: format!("{}; ask for fewer keys at a time", error.message), ..error });
+            let error = too_large(Reason::BatchTooLarge, "the response", bytes, self.batch_bytes);
+            return Err(Error { message: format!("{}; request fewer keys at a time", error.message), ..error });
         }
         Ok(())
     }
 
-    /// Refuses oversized bounds. Empty bounds are legal: the start of the key space.
+    // Name in release 0.2.
+    #[doc(hidden)]
+    pub fn check_answer(&self, bytes: usize) -> Result<(), Error> {
+        self.check_response(bytes)
+    }
+
+    /// Refuses oversized bounds. An empty bound is valid and means the start of the key space.
     ///
     /// # Errors
     /// [`Reason::KeyTooLarge`]; definite.
@@ -106,7 +112,7 @@ impl Limits {
     }
 
     fn check_bound(&self, bound: &[u8]) -> Result<(), Error> {
-        // The least key above a legal key is one byte longer.
+        // The successor of a maximum-length key is one byte longer.
         let limit = self.key_bytes + 1;
         match bound.len() {
             n if n > limit => Err(too_large(Reason::KeyTooLarge, "a range bound", n, limit)),
@@ -114,10 +120,10 @@ impl Limits {
         }
     }
 
-    /// Checks everything about one write.
+    /// Checks a write against all limits.
     ///
     /// # Errors
-    /// The first limit it exceeds; definite.
+    /// The first limit exceeded; definite.
     pub fn check_write(&self, kind: &WriteKind) -> Result<(), Error> {
         match kind {
             WriteKind::Put { key, value, .. } => {
@@ -125,7 +131,7 @@ impl Limits {
                 self.check_value(value)?;
             }
             WriteKind::Delete { key } => self.check_key(key)?,
-            // What is settled may be a range delete, which begins at a bound.
+            // The settled operation may be a range delete, whose key is a range bound.
             WriteKind::Settle { key } => self.check_bound(key)?,
             WriteKind::CompareAndSet { key, expect, update } => {
                 self.check_key(key)?;
@@ -142,10 +148,10 @@ impl Limits {
         self.check_batch(kind.payload_bytes())
     }
 
-    /// Checks what a transaction wants to commit.
+    /// Checks a transaction's mutations and read set.
     ///
     /// # Errors
-    /// The first limit it exceeds, a key that is written twice, or bounds that are reversed; definite.
+    /// The first limit it exceeds, a duplicate key, or bounds that are reversed; definite.
     pub fn check_txn(&self, mutations: &[Mutation], reads: &ReadSet) -> Result<(), Error> {
         let count = |what: &str, count: usize, limit: usize| match count > limit {
             true => Err(Error::definite(
@@ -191,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_names_so_many_keys_at_most_however_short_they_are() {
+    fn read_requests_are_limited_by_key_count_and_size() {
         let limits = Limits { txn_reads: 2, batch_bytes: 9, ..Limits::default() };
         let refused = |keys: &[&'static str]| {
             let keys: Vec<Bytes> = keys.iter().map(|key| Bytes::from(*key)).collect();
@@ -204,10 +210,10 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_does_not_fit_into_a_message_is_refused_with_advice() {
+    fn an_oversized_response_is_refused_with_advice() {
         let limits = Limits { batch_bytes: 10, ..Limits::default() };
-        assert_eq!(limits.check_answer(10), Ok(()));
-        let error = limits.check_answer(11).unwrap_err();
+        assert_eq!(limits.check_response(10), Ok(()));
+        let error = limits.check_response(11).unwrap_err();
         assert_eq!((error.reason, error.is_unknown()), (Reason::BatchTooLarge, false));
         assert!(error.message.contains("the limit is 10 bytes") && error.message.contains("fewer keys"), "{error}");
     }
@@ -252,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn each_limit_refuses_one_byte_more_and_names_itself() {
+    fn exceeding_a_limit_by_one_byte_reports_the_limit() {
         let limits = Limits { key_bytes: 4, value_bytes: 8, batch_bytes: 10, ..Limits::default() };
         let table = [
             (put(0, 0), Err(Reason::KeyEmpty)),

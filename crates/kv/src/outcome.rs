@@ -4,63 +4,63 @@ use drover_keys::{CatalogVersion, GroupId};
 
 use crate::{Attempt, LockInfo, Versioned};
 
-/// What apply answered to an operation that passed the gates before the conditions. Recorded under the idempotency
-/// key, so that a retry gets the same answer.
+/// The result of applying an operation that passed the gates, which run before its conditions. Apply records it under
+/// the idempotency key so that a retry gets the same result.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
     /// Put, Delete, or a compare-and-set whose expectation held.
     Written { commit_ts: Timestamp },
-    /// A compare-and-set whose expectation did not hold; `current` is what it met. Nothing was written. A recorded
-    /// outcome keeps the version's timestamps and not its value.
+    /// A compare-and-set failed and wrote nothing. `current` is the version it found. A recorded outcome keeps the
+    /// version's timestamps but not its value.
     CompareFailed { current: Option<Versioned> },
     /// One batch of a range delete: how many keys it deleted, and where the rest starts.
     RangeDeleted { commit_ts: Timestamp, deleted: u64, resume: Option<Bytes> },
     /// A settle found no outcome: the operation never applied and never will.
     Settled,
-    /// A transaction is committed, by this step or before.
+    /// The transaction committed, in this step or an earlier one.
     TxnCommitted { commit_ts: Timestamp },
-    /// The locks of a transaction stand, or live on; at least until `expire_at`. Until its end nothing changes under the
-    /// locks of a prepare but by expiry, first at `changes_at`; a heartbeat leaves that out.
+    /// The transaction's locks were acquired or extended until at least `expire_at`. Until the transaction ends, the
+    /// locked values change only by expiring, the earliest at `changes_at`. A heartbeat omits `changes_at`.
     TxnLocked { expire_at: Timestamp, changes_at: Option<Timestamp> },
-    /// No attempt of the transaction up to the named one commits.
+    /// No attempt up to and including the given one will commit.
     TxnRolledBack,
-    /// The locks of a transaction are resolved, or its end is noted.
+    /// The transaction's locks were resolved, or its record was marked finished.
     TxnResolved,
 }
 
-/// Where an interval went that the group gave up.
+/// The new location of an interval that the group released.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RouteHint {
-    /// The group that was named as the new owner.
+    /// The new owner.
     pub group: GroupId,
-    /// The catalog version from which that holds.
+    /// The catalog version at which the ownership changed.
     pub version: CatalogVersion,
 }
 
-/// Why a gate refused an operation. Nothing happened, and the refused proposal never will.
+/// Why a gate refused an operation. The refused proposal had no effect and never will.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Refusal {
     /// This group does not own all of the footprint.
     RouteMoved { hint: Option<RouteHint> },
-    /// The interval is changing hands right now.
+    /// The interval is in cutover.
     CutoverPending,
-    /// Routed by a map under which this group was not the owner, or by none.
+    /// The request's catalog version is missing or predates this group's ownership.
     StaleRoute { acquired_version: CatalogVersion },
-    /// New writes are held back on the interval.
+    /// A fence blocks new writes to the interval.
     RouteFenced { retry_after_ms: u64 },
     /// The commit timestamp is not above `floor`.
     TimestampTooLow { floor: Timestamp },
-    /// A transaction that is not this one holds a lock.
+    /// Another transaction holds a lock.
     Locked { lock: Box<LockInfo> },
-    /// The key was written, or has expired, after the snapshot that the transaction reads.
+    /// The key was written or expired after the transaction's snapshot.
     Conflict { key: Bytes, changed_at: Timestamp },
-    /// The transaction reads a snapshot that is no longer kept, or is too old to be told from one that is forgotten.
+    /// The transaction's snapshot is no longer retained, or is so old that its record may have been removed.
     TxnTooOld { start_ts: Timestamp, oldest: Timestamp },
-    /// The attempt was rolled back, or a higher one has taken its place; it never commits.
+    /// The attempt was rolled back or superseded and will never commit.
     TxnAborted { through: Attempt },
     /// The transaction's id was used before with other mutations.
     TxnReused,
-    /// The lock has not expired; it lives until this timestamp at least.
+    /// The lock is valid until at least `expire_at`.
     NotExpired { expire_at: Timestamp },
     /// The commit timestamp is past the operation's `not_after`, or its record may have been removed already. An
     /// earlier attempt may have applied.
@@ -69,9 +69,9 @@ pub enum Refusal {
     IdempotencySettled,
     /// The idempotency key was used before for a different operation.
     IdempotencyReused,
-    /// The entry was admitted in another term than the one it was appended in.
+    /// The entry was admitted in one term and appended in another.
     TermMismatch { admitted_term: u64, entry_term: u64 },
 }
 
-/// What became of one operation of an entry.
+/// The result of one operation in a log entry.
 pub type OpResult = Result<Outcome, Refusal>;

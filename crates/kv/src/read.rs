@@ -13,63 +13,63 @@ pub enum ReadOp {
     BatchGet { keys: Vec<Bytes>, read_ts: Timestamp },
     /// Part of an interval as of one timestamp.
     Scan(ScanRequest),
-    /// The commit timestamp of the newest version of a key, deletions included.
+    /// The commit timestamp of a key's newest version, including deletions.
     LatestCommitTs { key: Bytes },
     /// Whether a transaction's reads would be the same at `commit_ts` as they were at `start_ts`.
     Refresh(RefreshRequest),
-    /// What is known of a transaction where its primary is.
+    /// A transaction's status in the group that owns its primary.
     TxnStatus { id: TxnId, primary: Bytes },
     /// Locks in an interval, at most `limit`, in key order.
     Locks { interval: Interval, limit: u32 },
 }
 
-/// Asks whether what a transaction has read in one group is unchanged.
+/// Checks that a transaction's reads in one group are still valid.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RefreshRequest {
-    /// The transaction; its own locks do not stand in its way.
+    /// The transaction, whose own locks are ignored.
     pub id: TxnId,
-    /// The snapshot that was read.
+    /// The transaction's snapshot timestamp.
     pub start_ts: Timestamp,
-    /// From an oracle request that was sent after all locks of the transaction stood.
+    /// The commit timestamp. Must be requested from the oracle after the transaction acquired all its locks.
     pub commit_ts: Timestamp,
-    /// What was read.
+    /// The read set.
     pub reads: ReadSet,
 }
 
-/// Bounds of one page of a scan. Zero means "no limit of this kind"; the server has limits of its own.
+/// Limits for one scan page. Zero disables a limit, but the server's own limits still apply.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ScanLimits {
-    /// Rows.
+    /// Maximum number of rows.
     pub rows: u64,
-    /// Bytes of keys and values; the first row is always returned.
+    /// Maximum bytes of keys and values. The first row is always returned.
     pub bytes: u64,
 }
 
 /// A scan of an interval inside one group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ScanRequest {
-    /// What is left to scan.
+    /// The interval that remains to be scanned.
     pub interval: Interval,
-    /// Snapshot.
+    /// The snapshot timestamp.
     pub read_ts: Timestamp,
-    /// From the highest key down.
+    /// Scan in descending key order.
     pub reverse: bool,
-    /// Leave the values out.
+    /// Omit the values.
     pub keys_only: bool,
     /// Only count the rows; none are returned, and `limits.rows` bounds the rows counted.
     pub count_only: bool,
-    /// Bounds of this page.
+    /// Limits for this page.
     pub limits: ScanLimits,
 }
 
 /// One visible version.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Versioned {
-    /// The value; empty in a scan of keys only.
+    /// The value. Empty in a keys-only scan.
     pub value: Bytes,
-    /// When it was committed.
+    /// The commit timestamp.
     pub commit_ts: Timestamp,
-    /// When it stops being visible.
+    /// The expiry timestamp, if any.
     pub expire_at: Option<Timestamp>,
 }
 
@@ -82,14 +82,14 @@ pub struct Entry {
     pub version: Versioned,
 }
 
-/// Where a scan goes on: everything at or above (forward) or strictly below (reverse) this key is still to come.
+/// The resume position of a scan. The remaining keys are at or above this key (forward) or strictly below it (reverse).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ScanCursor(pub Bytes);
 
 impl ScanCursor {
-    /// The cursor in front of `key`, which is the next row to come.
+    /// Creates a cursor whose next row is `key`.
     pub fn before(key: Bytes, reverse: bool) -> Self {
-        // Reverse cursors are exclusive: the least key above `key` leaves `key` itself to come.
+        // Reverse cursors are exclusive, so use the successor of `key` to include `key` itself.
         match (reverse, Interval::point(key.clone()).end()) {
             (true, End::Key(above)) => Self(above.clone()),
             (true, End::Unbounded) | (false, _) => Self(key),
@@ -102,27 +102,27 @@ impl ScanCursor {
 pub struct ScanPage {
     /// Rows in scan order.
     pub entries: Vec<Entry>,
-    /// Rows that were seen; equals `entries.len()` unless only counting.
+    /// The number of rows. Equals `entries.len()` except in a count-only scan.
     pub count: u64,
     /// Set if the interval was not finished.
     pub cursor: Option<ScanCursor>,
 }
 
-/// What a read answers.
+/// The response to a [`ReadOp`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ReadAnswer {
-    /// To [`ReadOp::Get`]. `read_ts` is the snapshot it was served at, if it was served from one.
+pub enum ReadReply {
+    /// Response to [`ReadOp::Get`]. `read_ts` is the snapshot timestamp, if the read used one.
     Get { version: Option<Versioned>, read_ts: Option<Timestamp> },
-    /// To [`ReadOp::BatchGet`], in the order of the keys.
+    /// Response to [`ReadOp::BatchGet`], in request order.
     BatchGet { versions: Vec<Option<Versioned>> },
-    /// To [`ReadOp::Scan`].
+    /// Response to [`ReadOp::Scan`].
     Scan(ScanPage),
-    /// To [`ReadOp::LatestCommitTs`]; `None` if no version is known.
+    /// Response to [`ReadOp::LatestCommitTs`]; `None` if no version is known.
     LatestCommitTs(Option<Timestamp>),
-    /// To [`ReadOp::Refresh`]: nothing has changed.
+    /// Response to [`ReadOp::Refresh`]: nothing has changed.
     Refreshed,
-    /// To [`ReadOp::TxnStatus`].
+    /// Response to [`ReadOp::TxnStatus`].
     TxnStatus(TxnStatus),
-    /// To [`ReadOp::Locks`]. `resume`: where the rest starts, if there may be more.
+    /// Response to [`ReadOp::Locks`]. `resume` is the start of the next page, if there may be more locks.
     Locks { locks: Vec<LockInfo>, resume: Option<Bytes> },
 }

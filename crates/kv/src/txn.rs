@@ -1,7 +1,7 @@
-//! The steps of a transaction, as its coordinator sends them to the groups concerned.
+//! Transaction steps, which the coordinator sends to the participating groups.
 //!
-//! A transaction is named by its [`TxnId`] for good; each try to commit it is an [`Attempt`] of its own. Its *primary* is the
-//! first key that it writes: the outcome record filed under that key alone decides what became of it.
+//! A transaction keeps one [`TxnId`] for its lifetime, and each try to commit it is a separate [`Attempt`]. Its
+//! *primary* is the first key it writes. The record stored under that key alone decides the outcome.
 
 use std::fmt;
 
@@ -11,7 +11,7 @@ use drover_keys::Interval;
 
 use crate::Update;
 
-/// Names a transaction: 16 bytes, chosen at random by whoever begins it.
+/// A transaction id: 16 random bytes, chosen when the transaction begins.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TxnId(pub [u8; 16]);
 
@@ -39,11 +39,12 @@ impl std::str::FromStr for TxnId {
     }
 }
 
-/// One try to commit a transaction. Ordered: a higher one supersedes the lower ones, and never the other way round. No two
-/// coordinators share one, so a coordinator can tell its own locks from those of another that works on the same request.
+/// One attempt to commit a transaction. Attempts are ordered, and only a higher one supersedes a lower one.
+/// Coordinators never share an attempt, so each can distinguish its locks from those of another coordinator handling
+/// the same request.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Attempt {
-    /// Counted by the client, from 1.
+    /// The client's attempt counter, starting at 1.
     pub number: u32,
     /// Chosen at random by the coordinator.
     pub coordinator: u64,
@@ -69,7 +70,8 @@ impl fmt::Display for Attempt {
     }
 }
 
-/// One attempt of one transaction. Locks, prepares, resolutions and rollbacks name both; a refresh names the transaction alone.
+/// Identifies a transaction attempt. Locks, prepares, resolutions and rollbacks carry both parts. A refresh carries
+/// only the transaction id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct TxnRef {
     /// The transaction.
@@ -89,7 +91,7 @@ impl fmt::Display for TxnRef {
 pub struct Mutation {
     /// Route key.
     pub key: Bytes,
-    /// What becomes of it. A time to live counts from the commit timestamp.
+    /// The put or delete. A TTL counts from the commit timestamp.
     pub update: Update,
 }
 
@@ -104,12 +106,12 @@ impl Mutation {
     }
 }
 
-/// What a transaction has read, and must find unchanged when it commits.
+/// The keys and intervals that a transaction read. They must be unchanged at commit.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ReadSet {
     /// Single keys, absent ones included.
     pub keys: Vec<Bytes>,
-    /// Intervals of which it has seen every key.
+    /// Fully scanned intervals.
     pub intervals: Vec<Interval>,
 }
 
@@ -126,133 +128,134 @@ impl ReadSet {
     }
 }
 
-/// A lock that stands in the way, and whom to ask about it.
+/// A blocking lock, with the information needed to look up its transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LockInfo {
-    /// The key it is on.
+    /// The locked key.
     pub key: Bytes,
-    /// Who holds it.
+    /// The lock holder.
     pub txn: TxnRef,
     /// The key under which the holder's outcome is recorded.
     pub primary: Bytes,
-    /// The snapshot that the holder reads: its commit timestamp will be above this.
+    /// The holder's snapshot timestamp. Its commit timestamp will be higher.
     pub start_ts: Timestamp,
-    /// When it may be rolled back, unless the lock on the primary lives longer.
+    /// The time after which the holder may be rolled back, unless the primary lock expires later.
     pub expire_at: Timestamp,
 }
 
-/// Commits a transaction that one group holds all of, in one entry.
+/// Commits a single-group transaction in one log entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TxnCommit {
-    /// Who.
+    /// The transaction attempt.
     pub txn: TxnRef,
-    /// The snapshot that was read.
+    /// The transaction's snapshot timestamp.
     pub start_ts: Timestamp,
-    /// At least one; the first key is the primary. No key twice.
+    /// At least one mutation, with distinct keys. The first key is the primary.
     pub mutations: Vec<Mutation>,
-    /// What was read.
+    /// The read set.
     pub reads: ReadSet,
 }
 
 /// Locks the keys that a transaction writes in one group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TxnPrepare {
-    /// Who.
+    /// The transaction attempt.
     pub txn: TxnRef,
-    /// The snapshot that was read.
+    /// The transaction's snapshot timestamp.
     pub start_ts: Timestamp,
-    /// Of the transaction; one of these keys in one of the groups.
+    /// The transaction's primary key, which may be in another group.
     pub primary: Bytes,
-    /// Tells a retry from another transaction under the same id: of all mutations of the transaction.
+    /// A hash of all the transaction's mutations. Distinguishes a retry from reuse of the id.
     pub fingerprint: u64,
-    /// How long the locks live, in milliseconds from the entry's timestamp.
+    /// The lock TTL, in milliseconds from the entry's timestamp.
     pub ttl_ms: u64,
-    /// Whether locks of lower attempts may be replaced: the primary's group has seen to it that none of those commits.
+    /// Whether locks of lower attempts may be replaced, because the primary's group has ensured that they cannot
+    /// commit.
     pub supersedes: bool,
-    /// At least one. No key twice.
+    /// At least one mutation, with distinct keys.
     pub mutations: Vec<Mutation>,
 }
 
-/// The commit point of a transaction of several groups: writes the outcome record, and makes the locks in the primary's group
-/// versions.
+/// The commit point of a multi-group transaction. Writes the outcome record and turns the locks in the primary's group
+/// into versions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TxnDecide {
-    /// Who.
+    /// The transaction attempt.
     pub txn: TxnRef,
-    /// The snapshot that was read.
+    /// The transaction's snapshot timestamp.
     pub start_ts: Timestamp,
-    /// From an oracle request that was sent after all prepares had been applied; the read set was found unchanged at it.
+    /// The commit timestamp, requested from the oracle after all prepares applied. The read set was validated at it.
     pub commit_ts: Timestamp,
-    /// As in the prepares.
+    /// The same fingerprint as in the prepares.
     pub fingerprint: u64,
     /// The keys that are locked in the primary's group, the primary first.
     pub keys: Vec<Bytes>,
-    /// The keys that are locked elsewhere.
+    /// The keys locked in other groups.
     pub remote: Vec<Bytes>,
 }
 
-/// What became of an attempt, as far as its locks are concerned.
+/// An attempt's outcome, which determines how its locks are resolved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// They become versions at this timestamp.
+    /// The locks become versions at this timestamp.
     Committed { commit_ts: Timestamp },
-    /// They are removed.
+    /// The locks are removed.
     RolledBack,
 }
 
 /// Resolves locks of an attempt whose outcome is decided.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TxnResolve {
-    /// Who.
+    /// The transaction attempt.
     pub txn: TxnRef,
-    /// The snapshot that was read; tells when the marker may be forgotten.
+    /// The snapshot timestamp. Determines when the marker may be garbage collected.
     pub start_ts: Timestamp,
-    /// What was decided.
+    /// The attempt's outcome.
     pub verdict: Verdict,
-    /// At least one. Those without a lock of the attempt are left as they are.
+    /// At least one key. Keys that this attempt has not locked are left unchanged.
     pub keys: Vec<Bytes>,
 }
 
 /// Why an attempt is rolled back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RollbackCause {
-    /// Its lock has outlived its time: the one on the primary, or if there is none, the one that was met elsewhere and expires
-    /// at `seen`. Judged by the entry's timestamp.
+    /// The lock expired, as of the entry's timestamp. Apply checks the primary lock or, if there is none, `seen`: the
+    /// expiry of the secondary lock that the caller encountered.
     Expired { seen: Timestamp },
-    /// The client or an operator has given it up.
+    /// The client or an operator aborted the transaction.
     Asked,
 }
 
-/// Decides that no attempt up to this one commits, unless one has.
+/// Prevents all attempts up to this one from committing, unless one already has.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TxnRollback {
-    /// Who, and the highest attempt.
+    /// The transaction and the highest attempt to roll back.
     pub txn: TxnRef,
-    /// The snapshot that was read; tells when the record may be forgotten.
+    /// The snapshot timestamp. Determines when the record may be garbage collected.
     pub start_ts: Timestamp,
-    /// Of the transaction.
+    /// The transaction's primary key.
     pub primary: Bytes,
-    /// Why.
+    /// The reason for the rollback.
     pub cause: RollbackCause,
 }
 
 /// Keeps the locks of an attempt alive.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TxnHeartbeat {
-    /// Who.
+    /// The transaction attempt.
     pub txn: TxnRef,
-    /// Of the transaction.
+    /// The transaction's primary key.
     pub primary: Bytes,
-    /// For how long, in milliseconds from the entry's timestamp.
+    /// The new lock TTL, in milliseconds from the entry's timestamp.
     pub ttl_ms: u64,
 }
 
-/// Notes that all locks of the attempt that was committed are resolved, so that the record may be forgotten in time.
+/// Records that all locks of the committed attempt are resolved, so that its record can be garbage collected later.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TxnFinish {
-    /// Who. Nothing happens if another attempt was committed.
+    /// The transaction attempt. The step is a no-op if a different attempt committed.
     pub txn: TxnRef,
-    /// Of the transaction.
+    /// The transaction's primary key.
     pub primary: Bytes,
 }
 
@@ -289,8 +292,8 @@ impl TxnWrite {
         }
     }
 
-    /// Whether it ends a transaction that may have prepared, or keeps it alive: what a fence waits for, and lets pass. The others
-    /// begin something new.
+    /// Whether this step ends or keeps alive a transaction that may have prepared. A fence admits these steps and waits
+    /// for them. The other steps start new work.
     pub fn ends_a_transaction(&self) -> bool {
         match self {
             TxnWrite::Commit(_) | TxnWrite::Prepare(_) => false,
@@ -302,7 +305,7 @@ impl TxnWrite {
         }
     }
 
-    /// The keys it touches, those that it only reads left out; never empty in a step that was decoded.
+    /// The keys that the step touches, excluding its read set. Never empty in a decoded step.
     pub fn keys(&self) -> Box<dyn Iterator<Item = &Bytes> + '_> {
         match self {
             TxnWrite::Commit(TxnCommit { mutations, .. }) | TxnWrite::Prepare(TxnPrepare { mutations, .. }) => {
@@ -317,13 +320,13 @@ impl TxnWrite {
         }
     }
 
-    /// The first of [`TxnWrite::keys`]: markers are filed under it.
+    /// The first of [`TxnWrite::keys`], under which markers are stored.
     pub fn first_key(&self) -> &Bytes {
         static NONE: Bytes = Bytes::new();
         self.keys().next().unwrap_or(&NONE)
     }
 
-    /// The smallest interval that holds all that it reads or writes.
+    /// The smallest interval that covers all the step's reads and writes.
     pub(crate) fn hull(&self) -> Interval {
         let point = |key: &Bytes| Interval::point(key.clone());
         let reads = self.reads().into_iter();
@@ -332,7 +335,7 @@ impl TxnWrite {
         all.reduce(|hull, next| hull.hull(&next)).unwrap_or_else(|| Interval::point(Bytes::new()))
     }
 
-    /// What it has read and validates.
+    /// The read set that the step validates, if any.
     pub fn reads(&self) -> Option<&ReadSet> {
         match self {
             TxnWrite::Commit(commit) => Some(&commit.reads),
@@ -361,10 +364,10 @@ impl TxnWrite {
     }
 }
 
-/// What the primary's group knows of a transaction.
+/// A transaction's status in the primary's group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TxnStatus {
-    /// Nothing: no attempt has reached the primary, or all is forgotten.
+    /// No attempt has reached the primary, or the record was garbage collected.
     Nothing,
     /// An attempt has locked the primary and is not decided.
     Prepared { attempt: Attempt, start_ts: Timestamp, expire_at: Timestamp },
@@ -383,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn attempts_are_ordered_by_the_clients_count_and_then_by_coordinator() {
+    fn attempts_sort_by_number_then_coordinator() {
         assert!(attempt(1, 9) < attempt(2, 0));
         assert!(attempt(1, 8) < attempt(1, 9));
         let table = [
@@ -398,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_are_read_as_they_are_written() {
+    fn txn_ids_round_trip_as_text() {
         let id = TxnId([0xab; 16]);
         assert_eq!(id.to_string().parse(), Ok(id));
         assert_eq!(TxnId([0; 16]).to_string(), "00000000000000000000000000000000");

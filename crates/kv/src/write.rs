@@ -4,21 +4,21 @@ use drover_keys::{CatalogVersion, Interval};
 
 use crate::{TxnCommit, TxnPrepare, TxnWrite};
 
-/// Names one intention of a client, so that sending it twice cannot apply it twice.
+/// Identifies a logical client operation so that it applies at most once across retries.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Idempotency {
-    /// Chosen by the client, unique per intention under one route key; at most 64 bytes.
+    /// Chosen by the client and unique per operation under one route key. At most 64 bytes.
     pub key: Bytes,
-    /// The operation is refused at any commit timestamp above this, so its record may be forgotten afterwards.
+    /// The operation is refused at any higher commit timestamp, so its record can be garbage collected afterwards.
     pub not_after: Timestamp,
 }
 
-/// What a compare-and-set requires of the value that a read at its commit timestamp would see.
+/// The condition of a compare-and-set, evaluated against the value visible at its commit timestamp.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Expectation {
     /// The key has no value: never written, deleted or expired.
     Absent,
-    /// The key has a value, whatever it is.
+    /// The key has any value.
     Present,
     /// The key has exactly this value.
     Value(Bytes),
@@ -26,7 +26,7 @@ pub enum Expectation {
     Version(Timestamp),
 }
 
-/// What a successful compare-and-set writes.
+/// The write that a successful compare-and-set or a transaction mutation performs.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Update {
     /// Put this value; it expires `ttl_ms` milliseconds after the commit timestamp, if given.
@@ -42,10 +42,10 @@ pub enum WriteKind {
     Put { key: Bytes, value: Bytes, ttl_ms: Option<u64> },
     /// Delete a key. Deleting an absent key succeeds.
     Delete { key: Bytes },
-    /// Write if the present value is as expected.
+    /// Write if the current value matches the expectation.
     CompareAndSet { key: Bytes, expect: Expectation, update: Update },
-    /// Delete every live key of an interval. From a client the interval may be as wide as the owned range; the leader
-    /// replaces it by a bounded part before proposing, and `resume` is where the rest starts.
+    /// Delete every live key in an interval. A client's interval may span the whole owned range. Before proposing, the
+    /// leader narrows it to a bounded batch and sets `resume` to the start of the remainder.
     DeleteRange { interval: Interval, resume: Option<Bytes> },
     /// Settle the operation that carries this idempotency key: report its recorded outcome, or make sure that it never
     /// applies. The key to settle is the operation's [`Idempotency`].
@@ -54,10 +54,10 @@ pub enum WriteKind {
     Txn(Box<TxnWrite>),
 }
 
-/// A write as it is routed to a group.
+/// A write routed to a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WriteOp {
-    /// What to do.
+    /// The operation.
     pub kind: WriteKind,
     /// The catalog version by which this attempt was routed; `None` is refused by the Composed-1 gate.
     pub observed_version: Option<CatalogVersion>,
@@ -66,7 +66,7 @@ pub struct WriteOp {
 }
 
 impl WriteKind {
-    /// The smallest interval of route keys that holds all that the operation reads or writes.
+    /// The smallest interval of route keys that covers all the operation's reads and writes.
     pub fn footprint(&self) -> Interval {
         match self {
             WriteKind::Txn(step) => step.hull(),
@@ -90,11 +90,11 @@ impl WriteKind {
         }
     }
 
-    /// Whether it makes room, in the end: it writes no value.
+    /// Whether the operation only deletes, and so eventually frees space.
     pub fn only_deletes(&self) -> bool {
         match self {
             WriteKind::Delete { .. } | WriteKind::DeleteRange { .. } => true,
-            // What a comparison expects may be as large as a value.
+            // Even a compare-and-set that deletes can carry a full-size expected value.
             WriteKind::Put { .. } | WriteKind::CompareAndSet { .. } | WriteKind::Settle { .. } => false,
             WriteKind::Txn(step) => match &**step {
                 TxnWrite::Commit(TxnCommit { mutations, .. }) | TxnWrite::Prepare(TxnPrepare { mutations, .. }) => {
