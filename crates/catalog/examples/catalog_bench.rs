@@ -1,7 +1,7 @@
 //! A micro-benchmark of a large catalog: `cargo run --release -p drover-catalog --example catalog_bench [ROUTES]`.
 //!
-//! Prints nanoseconds of a look-up and microseconds of a delta of one split and of a split command, at 100,000 routes
-//! unless told otherwise.
+//! Prints the time of a lookup (ns), of applying a single-split delta (µs) and of a split command (µs). The default is
+//! 100,000 routes.
 #![allow(clippy::print_stdout, clippy::disallowed_methods)]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -52,7 +52,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// The whole way of a command: judged, carried out, its rows listed.
+/// Measures a split command end to end: validation, execution and listing the changed rows.
 fn splits(count: u64) -> Result<(), Box<dyn Error>> {
     let node = BootstrapNode { address: "n1:1".to_owned(), admin_address: String::new() };
     let bootstrap = Bootstrap {

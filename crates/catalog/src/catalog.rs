@@ -1,4 +1,4 @@
-//! The replicated state, and what can be asked of it.
+//! The replicated catalog state and its queries.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -13,13 +13,13 @@ use crate::{
     RouteDelta, RouteMap, RowKey, Version,
 };
 
-/// The catalog of a cluster. Empty until the cluster is created. Changes through [`Catalog::apply`] alone.
+/// The catalog of a cluster. It is empty until bootstrap and changes only through [`Catalog::apply`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Catalog {
     pub(crate) contents: Option<Contents>,
 }
 
-/// The catalog of a cluster that was created.
+/// The contents of a bootstrapped catalog.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Contents {
     pub(crate) meta: Meta,
@@ -27,13 +27,13 @@ pub(crate) struct Contents {
     pub(crate) nodes: BTreeMap<NodeId, NodeEntry>,
     pub(crate) removed: BTreeMap<NodeId, RemovedNode>,
     pub(crate) groups: BTreeMap<GroupId, GroupDescriptor>,
-    /// The last of them made the version of `routes`.
+    /// Recent route changes. The last one produced the version of `routes`.
     pub(crate) deltas: VecDeque<Arc<RouteDelta>>,
     pub(crate) audit: VecDeque<Arc<AuditEvent>>,
     pub(crate) requests: VecDeque<Arc<RequestRecord>>,
-    /// Where in `requests`, as a sequence number.
+    /// Maps a request id to its sequence number in `requests`.
     pub(crate) request_ids: BTreeMap<RequestId, u64>,
-    /// Those under way, and those that have ended and are kept.
+    /// Live jobs and retained ended jobs.
     pub(crate) jobs: BTreeMap<JobId, Arc<SplitJob>>,
 }
 
@@ -43,7 +43,7 @@ impl Catalog {
         self.contents.is_some()
     }
 
-    /// Counters, settings and versions, as they are stored.
+    /// The stored counters, settings and versions.
     pub fn meta(&self) -> Option<&Meta> {
         self.contents.as_ref().map(|contents| &contents.meta)
     }
@@ -58,19 +58,18 @@ impl Catalog {
         self.contents.as_ref().map(|contents| &contents.routes)
     }
 
-    /// Rises with every change that somebody could see. Zero of an empty catalog.
+    /// Increases with every observable change. Zero for an empty catalog.
     pub fn revision(&self) -> u64 {
         self.contents.as_ref().map_or(0, |contents| contents.meta.revision)
     }
 
-    /// The highest time that a command has carried, of those that its leaders took from the oracle: what "now" means for
-    /// nodes that fall silent.
+    /// The highest oracle time that any command has carried. Node expiry uses it as the current time.
     pub fn clock(&self) -> PhysicalMs {
         self.contents.as_ref().map_or(PhysicalMs::default(), |contents| contents.meta.clock)
     }
 
-    /// What leads from the map at `version` to the present one, oldest first. `None` if that is not known any more, or
-    /// not yet: whoever asks takes a snapshot.
+    /// The deltas from `version` to the current map, oldest first. Returns `None` if they were trimmed or `version` is
+    /// in the future, in which case the caller needs a snapshot.
     pub fn deltas_since(&self, version: CatalogVersion) -> Option<impl Iterator<Item = &Arc<RouteDelta>>> {
         let contents = self.contents.as_ref()?;
         let behind = contents.meta.version.0.checked_sub(version.0)?;
@@ -78,54 +77,54 @@ impl Catalog {
         Some(contents.deltas.iter().skip(skip))
     }
 
-    /// The nodes, by number.
+    /// The nodes, in id order.
     pub fn nodes(&self) -> impl Iterator<Item = &NodeEntry> {
         self.contents.iter().flat_map(|contents| contents.nodes.values())
     }
 
-    /// A node.
+    /// Looks up a node.
     pub fn node(&self, id: NodeId) -> Option<&NodeEntry> {
         self.contents.as_ref()?.nodes.get(&id)
     }
 
-    /// What is left of the nodes that were removed, by number.
+    /// The tombstones of removed nodes, in id order.
     pub fn removed_nodes(&self) -> impl Iterator<Item = &RemovedNode> {
         self.contents.iter().flat_map(|contents| contents.removed.values())
     }
 
-    /// The nodes that have been heard of within the time to live before `now`.
+    /// The nodes whose TTL has not expired at `now`.
     pub fn live_nodes(&self, now: PhysicalMs) -> impl Iterator<Item = &NodeEntry> {
         self.contents.iter().flat_map(move |contents| contents.live(now).map(|(node, _)| node))
     }
 
-    /// Which replicas the groups shall have, by number of the group.
+    /// The desired replicas of every group, in group id order.
     pub fn groups(&self) -> impl Iterator<Item = &GroupDescriptor> {
         self.contents.iter().flat_map(|contents| contents.groups.values())
     }
 
-    /// Which replicas a group shall have.
+    /// The desired replicas of a group.
     pub fn group(&self, id: GroupId) -> Option<&GroupDescriptor> {
         self.contents.as_ref()?.groups.get(&id)
     }
 
-    /// The jobs, by number: those under way, and those that have ended and are kept.
+    /// Live jobs and retained ended jobs, in id order.
     pub fn jobs(&self) -> impl DoubleEndedIterator<Item = &Arc<SplitJob>> {
         self.contents.iter().flat_map(|contents| contents.jobs.values())
     }
 
-    /// A job.
+    /// Looks up a job.
     pub fn job(&self, id: JobId) -> Option<&Arc<SplitJob>> {
         self.contents.as_ref()?.jobs.get(&id)
     }
 
-    /// Every job below it is over.
+    /// The id below which every job has ended.
     pub fn job_horizon(&self) -> JobId {
         let Some(contents) = &self.contents else { return JobId(0) };
         let live = contents.jobs.values().find(|job| !job.phase.has_ended());
         live.map_or(contents.meta.next_job, |job| job.id)
     }
 
-    /// What has been done, oldest first, as far as it is kept.
+    /// The retained audit events, oldest first.
     pub fn audit(&self) -> impl DoubleEndedIterator<Item = &AuditEvent> {
         self.contents.iter().flat_map(|contents| contents.audit.iter().map(Arc::as_ref))
     }
@@ -135,15 +134,15 @@ impl Catalog {
         self.contents.as_ref().map(Contents::compat)
     }
 
-    /// Whether every node, now and later, understands what belongs to `version`.
+    /// Whether every current and future node supports the features of `version`.
     pub fn at_least(&self, version: Version) -> bool {
         self.contents.as_ref().is_some_and(|contents| contents.at_least(version))
     }
 
-    /// Whether all of `nodes` said that they can do `capability`, when they were last heard of.
+    /// Checks that all of `nodes` listed `capability` in their latest report.
     ///
     /// # Errors
-    /// Those that did not, and those that nobody knows.
+    /// The nodes that lack the capability or are unknown.
     pub fn all_have(&self, capability: &str, nodes: &BTreeSet<NodeId>) -> Result<(), Vec<NodeId>> {
         let has = |node: &&NodeId| {
             let presence = self.node(**node).and_then(|entry| entry.presence.as_ref());
@@ -160,7 +159,7 @@ impl Catalog {
 }
 
 impl Contents {
-    /// The nodes that were heard of within the time to live before `now`, and what they said.
+    /// The nodes whose TTL has not expired at `now`, with their reported state.
     pub(crate) fn live(&self, now: PhysicalMs) -> impl Iterator<Item = (&NodeEntry, &crate::Presence)> {
         self.nodes.values().filter_map(move |node| Some((node, node.live(now, &self.meta.settings)?)))
     }
@@ -184,12 +183,12 @@ impl Contents {
         }
     }
 
-    /// The job whose business a key of `interval` is.
-    pub(crate) fn job_over(&self, interval: &Interval) -> Option<&SplitJob> {
+    /// The job that holds a range overlapping `interval`, if any.
+    pub(crate) fn overlapping_job(&self, interval: &Interval) -> Option<&SplitJob> {
         self.jobs.values().map(Arc::as_ref).find(|job| job.holds_range() && job.interval.overlaps(interval))
     }
 
-    /// The answer that is kept for this request.
+    /// The recorded reply to this request, if any.
     pub(crate) fn recorded(&self, id: RequestId) -> Option<&RequestRecord> {
         let oldest = self.requests.front()?.seq;
         let at = usize::try_from(self.request_ids.get(&id)? - oldest).ok()?;
@@ -208,8 +207,8 @@ impl Contents {
             .chain(self.jobs.values().cloned().map(CatalogRow::Job))
     }
 
-    /// Makes a change that was decided on, except of routes, whose map changes as a whole.
-    pub(crate) fn absorb(&mut self, change: &CatalogChange) {
+    /// Applies a row change in memory. Skips routes, because the route map is replaced as a whole.
+    pub(crate) fn apply_change(&mut self, change: &CatalogChange) {
         match change {
             CatalogChange::Put(row) => match row {
                 CatalogRow::Route(_) => {}
@@ -236,7 +235,9 @@ impl Contents {
                     }
                 }
                 RowKey::Job(job) => drop(self.jobs.remove(job)),
-                RowKey::Meta | RowKey::RemovedNode(_) | RowKey::Group(_) => unreachable!("these rows stay"),
+                RowKey::Meta | RowKey::RemovedNode(_) | RowKey::Group(_) => {
+                    unreachable!("these rows are never deleted")
+                }
             },
         }
     }

@@ -1,4 +1,4 @@
-//! What the catalog can be asked to do.
+//! Catalog commands.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -7,22 +7,22 @@ use bytes::Bytes;
 use drover_hlc::PhysicalMs;
 use drover_keys::{CatalogVersion, GroupId, Interval, JobEpoch, JobId, NodeId, ReplicaId, RouteId, StoreId};
 
-use crate::job::{JobEvent, JobOptions, MAX_WHY_BYTES};
+use crate::job::{JobEvent, JobOptions, MAX_FAILURE_REASON_BYTES};
 use crate::node::{check_addresses, check_capabilities};
 use crate::{CatalogRefusal, CatalogSettings, Route, Version};
 
-/// Longest name of an actor.
+/// Maximum length of an actor name.
 pub const MAX_ACTOR_BYTES: usize = 128;
 
-/// What a node has to be able to do before replicas of the cluster are added or removed: open, hand over and destroy them.
+/// The capability required to add or remove replicas: the node can open, hand off and destroy them.
 pub const CHANGES_REPLICAS: &str = "replicas";
 
-/// What a node has to be able to do before a range is moved: know every entry of a move, and take part in it.
+/// The capability required to move ranges: the node understands all move entries and can take part in a move.
 pub const MOVES_RANGES: &str = "moves";
-/// The version in which jobs came into the log of the default group, and the steps of moves into those of all groups.
+/// The version that added job entries to the default group's log and move steps to every group's log.
 pub const MOVES_SINCE: Version = Version::new(0, 2);
 
-/// Names one request, chosen at random by whoever makes it. A retry after an unknown outcome carries it again.
+/// A random request id chosen by the caller. A retry after an unknown outcome reuses it.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId(pub [u8; 16]);
 
@@ -41,120 +41,121 @@ impl fmt::Debug for RequestId {
 /// A command in the log of the default group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CatalogCommand {
-    /// Names the request.
+    /// The request id, for deduplication.
     pub request_id: RequestId,
-    /// Who asks, for the audit log.
+    /// The caller's name, for the audit log.
     pub actor: String,
-    /// The oracle's time when its leader proposed it, never that of a machine's clock. The only time that apply knows.
+    /// The oracle time at which the leader proposed the command, never a system clock reading. Apply uses no other
+    /// time.
     pub now: PhysicalMs,
-    /// What to do.
+    /// The operation.
     pub kind: CatalogCommandKind,
 }
 
-/// What the catalog can be asked to do.
+/// The operation of a catalog command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CatalogCommandKind {
-    /// Creates the cluster. Once; the same again is no error.
+    /// Creates the cluster. Repeating an identical bootstrap is a no-op.
     Bootstrap(Box<Bootstrap>),
-    /// Cuts a route in two at `key`, which becomes the first key of the right half. Group and shard stay.
+    /// Splits a route at `key`, which becomes the first key of the right half. Both halves keep the group and shard.
     SplitRange {
-        /// The version of the map that the caller looked at.
+        /// The route map version that the caller last read.
         expected_version: CatalogVersion,
         /// The route that holds the key.
         route: RouteId,
-        /// Where to cut.
+        /// The split key.
         key: Bytes,
     },
-    /// A node starts.
+    /// Registers a node at startup.
     RegisterNode(RegisterNode),
-    /// A node is there.
+    /// Renews a node's liveness.
     Heartbeat(Heartbeat),
-    /// A node gets no new replicas, or gets them again.
+    /// Starts or stops draining a node. A draining node gets no new replicas.
     DrainNode {
-        /// Which.
+        /// The node id.
         node: NodeId,
-        /// Whether it is to drain.
+        /// True to start draining, false to stop.
         on: bool,
     },
-    /// A node that holds no replica is forgotten. Its number is not given out again.
+    /// Removes a node that holds no replicas. Its id is never reused.
     RemoveNode {
-        /// Which.
+        /// The node id.
         node: NodeId,
     },
-    /// A node is to hold a replica of a group.
+    /// Adds a replica of a group on a node.
     AddReplica {
-        /// Of which group.
+        /// The replica's group.
         group: GroupId,
-        /// On which node.
+        /// The replica's node.
         node: NodeId,
     },
-    /// Nodes are to give up their replicas of a group. Names a node that is joining to call that off.
+    /// Removes a group's replicas from the given nodes. Naming a joining node cancels the join.
     RemoveReplicas {
-        /// Of which group.
+        /// The replica's group.
         group: GroupId,
-        /// On which nodes.
+        /// The nodes to remove replicas from.
         nodes: BTreeSet<NodeId>,
     },
-    /// Raft has made a joining replica a voter.
+    /// Records that Raft promoted a joining replica to voter.
     PromoteReplica {
-        /// Of which group.
+        /// The replica's group.
         group: GroupId,
-        /// On which node.
+        /// The replica's node.
         node: NodeId,
-        /// Which replica.
+        /// The replica id.
         replica: ReplicaId,
     },
-    /// Raft has removed a leaving replica.
+    /// Records that Raft removed a leaving replica.
     DropReplica {
-        /// Of which group.
+        /// The replica's group.
         group: GroupId,
-        /// On which node.
+        /// The replica's node.
         node: NodeId,
-        /// Which replica.
+        /// The replica id.
         replica: ReplicaId,
     },
-    /// Keeps the cluster version where it is.
+    /// Pins the cluster version.
     Freeze,
-    /// Lets it rise again.
+    /// Unpins the cluster version.
     Unfreeze,
-    /// Tells the compatibility state, and leaves an audit event.
+    /// Returns the compatibility state and records an audit event.
     ReadCompat,
-    /// A range is to be moved to another group.
+    /// Starts a job that moves a range to another group.
     StartJob(StartJob),
-    /// Something happens to a job.
+    /// Applies an event to a job.
     JobEvent {
-        /// To which.
+        /// The job id.
         job: JobId,
-        /// The course of whoever drives it; `None` if people ask.
+        /// The driver's epoch, or `None` for an operator request.
         epoch: Option<JobEpoch>,
-        /// What.
+        /// The event to apply.
         event: JobEvent,
     },
 }
 
-/// A range is to be moved to another group.
+/// Starts a job that moves a range to another group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StartJob {
-    /// The version of the map that the caller looked at.
+    /// The route map version that the caller last read.
     pub expected_version: CatalogVersion,
     /// The route that holds the range.
     pub route: RouteId,
-    /// What is to be moved: some of the route, or all of it.
+    /// The interval to move: part or all of the route.
     pub interval: Interval,
-    /// Where to.
+    /// The target group.
     pub target: GroupId,
-    /// How.
+    /// The pause and rate limits.
     pub options: JobOptions,
 }
 
-/// What a cluster consists of when it is created.
+/// The initial configuration of a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Bootstrap {
-    /// Fixed from now on.
+    /// Settings that cannot change after bootstrap.
     pub settings: CatalogSettings,
-    /// In any order. They tile the key space and are active.
+    /// The routes, in any order. They must tile the key space and be active.
     pub routes: Vec<Route>,
-    /// The voters of each group. The default group is among them.
+    /// The voters of each group. Must include the default group.
     pub groups: BTreeMap<GroupId, BTreeSet<NodeId>>,
     /// The nodes. Their data directories become known when they register.
     pub nodes: BTreeMap<NodeId, BootstrapNode>,
@@ -163,50 +164,50 @@ pub struct Bootstrap {
 /// A node of a new cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BootstrapNode {
-    /// Where clients and other nodes reach it.
+    /// The address for clients and other nodes.
     pub address: String,
-    /// Where its health and metrics are. May be empty.
+    /// The address for health checks and metrics. May be empty.
     pub admin_address: String,
 }
 
-/// A node starts.
+/// Registers a node at startup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RegisterNode {
-    /// Its number, or `None` for the next one that is free.
+    /// The node id, or `None` to allocate one.
     pub node: Option<NodeId>,
-    /// Its data directory.
+    /// The id of the node's data directory.
     pub store: StoreId,
-    /// Where clients and other nodes reach it.
+    /// The address for clients and other nodes.
     pub address: String,
-    /// Where its health and metrics are. May be empty.
+    /// The address for health checks and metrics. May be empty.
     pub admin_address: String,
-    /// Of its build.
+    /// The version of the node's build.
     pub version: Version,
-    /// What its build can do.
+    /// The capabilities of the node's build.
     pub capabilities: BTreeSet<String>,
 }
 
-/// A node is there.
+/// Renews a node's liveness.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Heartbeat {
-    /// Which.
+    /// The node id.
     pub node: NodeId,
-    /// Its data directory.
+    /// The id of the node's data directory.
     pub store: StoreId,
-    /// Of its build.
+    /// The version of the node's build.
     pub version: Version,
-    /// What its build can do.
+    /// The capabilities of the node's build.
     pub capabilities: BTreeSet<String>,
-    /// Whether it serves requests.
+    /// Whether the node is serving requests.
     pub serving: bool,
 }
 
 impl CatalogCommand {
-    /// Refuses what no state of the catalog would accept. The leader asks before it proposes, so that nothing oversized
-    /// gets into the log; apply asks again.
+    /// Runs the checks that do not depend on catalog state. The leader calls this before proposing, to keep oversized
+    /// commands out of the log, and apply calls it again.
     ///
     /// # Errors
-    /// Sizes and characters that are not allowed.
+    /// If a field has an invalid size or contains invalid characters.
     pub fn check(&self) -> Result<(), CatalogRefusal> {
         if self.actor.is_empty() || self.actor.len() > MAX_ACTOR_BYTES {
             return Err(CatalogRefusal::Actor { bytes: self.actor.len() });
@@ -229,7 +230,9 @@ impl CatalogCommand {
             | CatalogCommandKind::Unfreeze
             | CatalogCommandKind::ReadCompat
             | CatalogCommandKind::StartJob(_) => Ok(()),
-            CatalogCommandKind::JobEvent { event: JobEvent::Fail { why }, .. } if why.len() > MAX_WHY_BYTES => {
+            CatalogCommandKind::JobEvent { event: JobEvent::Fail { why }, .. }
+                if why.len() > MAX_FAILURE_REASON_BYTES =>
+            {
                 Err(CatalogRefusal::LongReason { bytes: why.len() })
             }
             CatalogCommandKind::JobEvent { .. } => Ok(()),
@@ -238,15 +241,14 @@ impl CatalogCommand {
 }
 
 impl CatalogCommandKind {
-    /// Whether this is news of a node rather than somebody's decision: it leaves neither an audit event nor an answer
-    /// for retries.
+    /// Whether this is a heartbeat. Heartbeats record neither an audit event nor a reply for retries.
     pub fn is_heartbeat(&self) -> bool {
         matches!(self, CatalogCommandKind::Heartbeat(_))
     }
 
-    /// Whether this is carried out even where disks are full: the cluster asks for it by itself, and cannot do without, or people do, to make
-    /// room.
-    pub fn is_upkeep(&self) -> bool {
+    /// Whether the command is allowed when disks are full, because the cluster needs it to keep running or operators
+    /// need it to free space.
+    pub fn is_allowed_on_full_disk(&self) -> bool {
         match self {
             CatalogCommandKind::Bootstrap(_)
             | CatalogCommandKind::RegisterNode(_)
@@ -266,14 +268,20 @@ impl CatalogCommandKind {
         }
     }
 
-    /// What every node that is live or holds a replica has to be able to do before this may be asked for. Right for what
-    /// nodes do beside the log; what stands in the log needs [`CatalogCommandKind::required_version`] as well, since
-    /// capabilities do not know of a freeze.
+    // Name in release 0.2.
+    #[doc(hidden)]
+    pub fn is_upkeep(&self) -> bool {
+        self.is_allowed_on_full_disk()
+    }
+
+    /// The capability that this command requires of every node that is live or holds a replica. This suffices for
+    /// behaviour outside the log. New log entries also need [`CatalogCommandKind::required_version`], because
+    /// capabilities ignore a freeze.
     pub fn required_capability(&self) -> Option<&'static str> {
         match self {
             CatalogCommandKind::AddReplica { .. } | CatalogCommandKind::RemoveReplicas { .. } => Some(CHANGES_REPLICAS),
             CatalogCommandKind::StartJob(_) => Some(MOVES_RANGES),
-            // What was begun is finished, whoever has come back since.
+            // A change that has started must finish, even if an older node has since returned.
             CatalogCommandKind::PromoteReplica { .. }
             | CatalogCommandKind::DropReplica { .. }
             | CatalogCommandKind::JobEvent { .. } => None,
@@ -289,9 +297,8 @@ impl CatalogCommandKind {
         }
     }
 
-    /// The cluster version from which on this may stand in the log: that of the build in which it came. While the version
-    /// is frozen, nodes may go back to builds that do not know what came later. `None` of what was there from the first
-    /// version on.
+    /// The minimum cluster version for logging this command, which is the version that introduced it. While the version
+    /// is frozen, nodes may roll back to builds that lack later commands. `None` for commands that have always existed.
     pub fn required_version(&self) -> Option<Version> {
         match self {
             CatalogCommandKind::Bootstrap(_)
@@ -308,7 +315,7 @@ impl CatalogCommandKind {
             | CatalogCommandKind::Unfreeze
             | CatalogCommandKind::ReadCompat => None,
             CatalogCommandKind::StartJob(_) => Some(MOVES_SINCE),
-            // Of a job that was begun, so the cluster cannot go back behind that.
+            // Starting the job already required the version, and the cluster version never decreases.
             CatalogCommandKind::JobEvent { .. } => None,
         }
     }

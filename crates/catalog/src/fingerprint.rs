@@ -1,10 +1,11 @@
-//! Tells a retry from another use of the same request id, and one bootstrap from another.
+//! Fingerprints that distinguish a retry from reuse of a request id, and one bootstrap from another.
 //!
 //! ```text
 //! xxh3-128 of: field of the actor | tag (1) | number (8, BE) | field | …        field = length (8, BE) | bytes
 //! ```
 //!
-//! The proposing leader's clock is left out: a retry is another entry. The hashes are persisted: tags are never reused.
+//! The hash excludes the command's time, because a retry is a new entry with a new time. Hashes are persisted, so tags
+//! must never be reused.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use crate::job::{HandoverTerms, JobEvent};
 use crate::{Bootstrap, CatalogCommand, CatalogCommandKind as Kind, Route, RouteState, Version};
 
-/// Of what a request asks for, and who asks.
+/// Hashes a command's operation and actor.
 pub(crate) fn of_command(command: &CatalogCommand) -> u128 {
     let mut out = Canonical(Vec::new());
     out.field(command.actor.as_bytes());
@@ -22,14 +23,14 @@ pub(crate) fn of_command(command: &CatalogCommand) -> u128 {
     xxh3_128(&out.0)
 }
 
-/// Of what a cluster is created with.
+/// Hashes a cluster's initial configuration.
 pub(crate) fn of_bootstrap(bootstrap: &Bootstrap) -> u128 {
     let mut out = Canonical(Vec::new());
     out.bootstrap(bootstrap);
     xxh3_128(&out.0)
 }
 
-/// Bytes that differ if what they stand for does.
+/// A canonical encoding: different values produce different bytes.
 struct Canonical(Vec<u8>);
 
 impl Canonical {
@@ -92,7 +93,8 @@ impl Canonical {
                 self.tag(14);
                 self.numbers([start.expected_version.0, start.route.0, start.target.0]);
                 self.interval(&start.interval);
-                // Not the options: what was not asked for is filled in by the node that is asked, and the next one may have other defaults.
+                // Exclude the options. The gateway node fills in defaults, and a retry may reach a node with different
+                // ones.
             }
             Kind::JobEvent { job, epoch, event } => {
                 self.tag(15);
@@ -112,7 +114,7 @@ impl Canonical {
             JobEvent::Carve => self.tag(3),
             JobEvent::Fence { copied } => {
                 self.tag(4);
-                // Without a time it is what it was before there were any.
+                // Without a copy time, the encoding is the same as before the field existed.
                 if let Some(copied) = copied {
                     self.numbers([copied.bytes, copied.ms]);
                 }
@@ -241,7 +243,7 @@ mod tests {
         CatalogCommand { request_id: RequestId([7; 16]), actor: "admin".to_owned(), now: PhysicalMs::default(), kind }
     }
 
-    /// One of each kind, and ones that differ in one field.
+    /// One command of each kind, plus variants that differ in one field.
     fn kinds() -> Vec<Kind> {
         let (group, node, replica) = (GroupId(1), NodeId(2), ReplicaId(3));
         let register = RegisterNode {
@@ -292,7 +294,7 @@ mod tests {
         .collect()
     }
 
-    /// A start, and every event.
+    /// Job start commands and every job event.
     fn jobs() -> Vec<Kind> {
         let start = |target, end: &'static str| StartJob {
             expected_version: CatalogVersion(1),
@@ -324,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn different_requests_differ_and_the_clock_makes_no_difference() {
+    fn fingerprints_distinguish_requests_and_ignore_time() {
         let kinds = kinds();
         let distinct: BTreeSet<u128> = kinds.iter().cloned().map(|kind| of_command(&command(kind))).collect();
         assert_eq!(distinct.len(), kinds.len());

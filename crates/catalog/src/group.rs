@@ -1,15 +1,15 @@
-//! Which nodes shall hold replicas of a group.
+//! The desired replica placement of a group.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use drover_keys::{GroupId, NodeId, ReplicaId};
 
-/// Which nodes shall hold replicas of a group, and how far that is.
+/// A group's desired replicas and their states.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupDescriptor {
     /// The group.
     pub id: GroupId,
-    /// One for each node.
+    /// The replicas, at most one per node.
     pub replicas: BTreeMap<NodeId, Replica>,
     /// The id of the next replica.
     pub next_replica: ReplicaId,
@@ -18,43 +18,43 @@ pub struct GroupDescriptor {
 /// A replica of a group on one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Replica {
-    /// Its number within the group.
+    /// The replica id, unique within the group.
     pub id: ReplicaId,
-    /// What it is for Raft, as far as the catalog has been told.
+    /// The Raft role last reported to the catalog.
     pub role: ReplicaRole,
-    /// Where it is in its life.
+    /// The lifecycle state.
     pub state: ReplicaState,
 }
 
-/// What a replica is for Raft.
+/// A replica's Raft role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReplicaRole {
-    /// It gets the log and does not vote.
+    /// Receives the log but does not vote.
     Learner,
-    /// It votes.
+    /// Receives the log and votes.
     Voter,
 }
 
-/// Where a replica is in its life.
+/// A replica's lifecycle state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReplicaState {
-    /// It is to become a voter.
+    /// The replica is catching up to become a voter.
     Joining,
-    /// It is a voter.
+    /// The replica is a voter.
     Active,
-    /// It is to go.
+    /// The replica is being removed.
     Leaving,
 }
 
 impl GroupDescriptor {
-    /// A new group.
+    /// Creates a group with an active replica on each of `voters`.
     pub fn new(id: GroupId, voters: &BTreeSet<NodeId>) -> Self {
         let replica = |n| Replica { id: ReplicaId(n), role: ReplicaRole::Voter, state: ReplicaState::Active };
         let replicas = voters.iter().copied().zip((1..).map(replica)).collect();
         Self { id, replicas, next_replica: ReplicaId(voters.len() as u64 + 1) }
     }
 
-    /// The nodes whose replicas vote and stay.
+    /// The nodes with an active replica.
     pub fn active(&self) -> BTreeSet<NodeId> {
         self.nodes_in(ReplicaState::Active).collect()
     }
@@ -64,16 +64,16 @@ impl GroupDescriptor {
         self.replicas.iter().filter(move |(_, replica)| replica.state == state).map(|(node, _)| *node)
     }
 
-    /// The first replica that joins or leaves; there is none between two changes.
+    /// The first joining or leaving replica, or `None` if no change is in progress.
     pub fn in_change(&self) -> Option<(NodeId, ReplicaState)> {
         let mut changing = self.replicas.iter().filter(|(_, replica)| replica.state != ReplicaState::Active);
         changing.next().map(|(node, replica)| (*node, replica.state))
     }
 
-    /// Checks what must hold of every descriptor.
+    /// Checks the descriptor's invariants.
     ///
     /// # Errors
-    /// What does not hold.
+    /// The first violated invariant.
     pub fn validate(&self) -> Result<(), String> {
         let mut ids = BTreeSet::new();
         for (node, replica) in &self.replicas {
@@ -85,10 +85,10 @@ impl GroupDescriptor {
             }
             match (replica.state, replica.role) {
                 (ReplicaState::Joining, ReplicaRole::Voter) => {
-                    return Err(format!("replica {} on node {node} joins and votes already", replica.id));
+                    return Err(format!("replica {} on node {node} is joining but is already a voter", replica.id));
                 }
                 (ReplicaState::Active, ReplicaRole::Learner) => {
-                    return Err(format!("replica {} on node {node} is active and does not vote", replica.id));
+                    return Err(format!("replica {} on node {node} is active but is not a voter", replica.id));
                 }
                 (ReplicaState::Joining, ReplicaRole::Learner)
                 | (ReplicaState::Active, ReplicaRole::Voter)
@@ -100,7 +100,7 @@ impl GroupDescriptor {
         }
         let joining = self.nodes_in(ReplicaState::Joining).count();
         if joining > 1 {
-            return Err(format!("{joining} replicas join; one at a time is allowed"));
+            return Err(format!("{joining} replicas are joining; only one may join at a time"));
         }
         Ok(())
     }

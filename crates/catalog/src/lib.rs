@@ -1,35 +1,34 @@
-//! The catalog of a cluster as a value: which group serves which keys, which nodes there are, which of them hold
-//! replicas of which group, and which version of the software they all understand.
+//! The cluster catalog as a pure data structure: routes, nodes, replica placement and the cluster version.
 //!
 //! # Model
 //!
-//! A [`RouteMap`] is an immutable snapshot: routes in key order that tile the whole route-key space, and the catalog
-//! version they stand for. Coordinators look keys up in it and stamp what they send with its version. A [`RouteDelta`]
-//! leads from one version to the next.
+//! A [`RouteMap`] is an immutable snapshot of the routes at one catalog version. The routes are in key order and tile
+//! the route-key space. Coordinators look up keys in the map and attach its version to their requests. A [`RouteDelta`]
+//! transforms one version into the next.
 //!
-//! A [`Catalog`] is the replicated state of the default group. [`Catalog::apply`] judges a [`CatalogCommand`] and
-//! answers with a [`CatalogReply`] and the rows to write ([`CatalogChange`]), or with a [`CatalogRefusal`].
-//! [`Catalog::from_rows`] reads the rows back.
+//! A [`Catalog`] is the replicated state of the default group. [`Catalog::apply`] evaluates a [`CatalogCommand`] and
+//! returns either a [`CatalogReply`] with the rows to write ([`CatalogChange`]) or a [`CatalogRefusal`].
+//! [`Catalog::from_rows`] rebuilds the catalog from its rows.
 //!
-//! [`next_membership_step`] leads a Raft group from the members it has to the replicas that the catalog wants, and
-//! [`hosting_steps`] leads a node from the replicas it holds to those that it shall hold.
+//! [`next_membership_step`] reconciles a group's Raft membership with the catalog. [`hosting_steps`] does the same for
+//! the replicas on a node.
 //!
 //! # Invariants
 //!
-//! - Routes tile the key space: the first starts at the empty key, each starts where the one before ends, the last is
-//!   unbounded. No other value of the type can be made.
+//! - Routes tile the key space: the first starts at the empty key, each starts where the previous one ends, and the
+//!   last is unbounded. No other map can be constructed.
 //! - Route ids are unique within a map. Routes may share a shard; a shard belongs to one group.
-//! - Ids of routes, shards, groups, nodes and replicas are never given out twice.
-//! - A refusal changes nothing, not even the clock. A request id is carried out once; a retry gets the first answer.
-//! - Every change of routes makes the next version. Every change that somebody could see raises the revision.
-//! - One change of a group's replicas at a time. Learners catch up before they vote, voters change one by one.
-//! - The cluster version never falls, and nodes below it are refused.
-//! - A replica whose number was once in use is never opened anew while it has a vote, and never destroyed while it is listed.
-//! - The rows of all changes together are the rows of the catalog.
+//! - Route, shard, group, node and replica ids are never reused.
+//! - A refusal changes nothing, not even the clock. A request id applies once, and a retry gets the original reply.
+//! - Every route change increments the version. Every observable change increments the revision.
+//! - A group runs one replica change at a time. Learners catch up before they vote, and voters are added one by one.
+//! - The cluster version never decreases, and nodes below it are refused.
+//! - A node never recreates a voting replica from empty state, and never destroys a replica that the catalog lists.
+//! - Applying all returned row changes in order yields exactly the catalog's rows.
 //!
-//! Time comes in with commands alone ([`CatalogCommand::now`]), and never goes back.
+//! Commands are the only source of time ([`CatalogCommand::now`]), and catalog time never goes backwards.
 //!
-//! Knows nothing of clocks, storage, the wire, Raft, or which node leads a group.
+//! This crate knows nothing about clocks, storage, the wire protocol, Raft, or which node leads a group.
 
 mod apply;
 mod catalog;

@@ -1,4 +1,4 @@
-//! From rows to a catalog, and what must hold of every catalog.
+//! Loads a catalog from rows and checks its invariants.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -9,31 +9,31 @@ use crate::node::{check_addresses, check_capabilities};
 use crate::row::CatalogRow;
 use crate::{RouteMap, RouteMapError, RouteState, Version};
 
-/// Why rows are not a catalog, or a catalog must not exist. The rows are damaged, or this is a defect.
+/// A violated catalog invariant, caused by corrupt rows or a bug.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidCatalog {
-    /// There are rows, and not the one that there is one of.
-    #[error("there are rows of a catalog, and its counters are missing")]
+    /// The catalog has rows but no meta row.
+    #[error("the catalog has rows but its counters are missing")]
     NoMeta,
-    /// The routes are not a map.
-    #[error("the routes are not a map: {0}")]
+    /// The routes do not form a valid map.
+    #[error("the route map is invalid: {0}")]
     Routes(#[from] RouteMapError),
-    /// Something has an id that has not been given out.
-    #[error("{what} {id} exists, and the next one would be {next}")]
+    /// An object has an id that was never allocated.
+    #[error("{what} {id} was never allocated; the next id is {next}")]
     NotGivenOut { what: &'static str, id: u64, next: u64 },
     /// Entries are missing from a log.
     #[error("the log of {what} has {have} entries up to {last}; it should have {want} up to {end}")]
     Log { what: &'static str, have: usize, last: u64, want: u64, end: u64 },
-    /// Something refers to a group that does not exist.
+    /// A route refers to a group that does not exist.
     #[error("route {route} names group {group}, which does not exist")]
     RouteGroup { route: drover_keys::RouteId, group: GroupId },
-    /// A group cannot be like that.
+    /// A group is invalid.
     #[error("group {group}: {why}")]
     Group { group: GroupId, why: String },
-    /// A node cannot be like that.
+    /// A node is invalid.
     #[error("node {node}: {why}")]
     Node { node: NodeId, why: String },
-    /// A job cannot be like that.
+    /// A job is invalid.
     #[error("job {job}: {why}")]
     Job { job: JobId, why: String },
     /// Compatibility versions contradict each other.
@@ -42,10 +42,10 @@ pub enum InvalidCatalog {
 }
 
 impl Catalog {
-    /// The catalog that these rows are, in any order.
+    /// Builds a catalog from rows in any order.
     ///
     /// # Errors
-    /// If they are not the rows of one.
+    /// If the rows do not form a valid catalog.
     pub fn from_rows(rows: impl IntoIterator<Item = CatalogRow>) -> Result<Self, InvalidCatalog> {
         let (mut meta, mut routes, mut any) = (None, Vec::new(), false);
         let (mut deltas, mut audit, mut requests) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
@@ -83,10 +83,10 @@ impl Catalog {
         Ok(catalog)
     }
 
-    /// Checks what must hold of every catalog. Looks at all of it.
+    /// Checks all invariants. Scans the whole catalog.
     ///
     /// # Errors
-    /// The first thing that does not hold.
+    /// The first violated invariant.
     pub fn validate(&self) -> Result<(), InvalidCatalog> {
         match &self.contents {
             Some(contents) => contents.validate(),
@@ -108,8 +108,8 @@ impl Contents {
     fn validate_routes(&self) -> Result<(), InvalidCatalog> {
         self.routes.validate()?;
         for route in self.routes.routes() {
-            given_out("route", route.id.0, self.meta.next_route.0)?;
-            given_out("shard", route.shard.0, self.meta.next_shard.0)?;
+            check_allocated("route", route.id.0, self.meta.next_route.0)?;
+            check_allocated("shard", route.shard.0, self.meta.next_shard.0)?;
             if !self.groups.contains_key(&route.group) {
                 return Err(InvalidCatalog::RouteGroup { route: route.id, group: route.group });
             }
@@ -119,10 +119,13 @@ impl Contents {
 
     fn validate_groups(&self) -> Result<(), InvalidCatalog> {
         if !self.groups.contains_key(&GroupId::DEFAULT) {
-            return Err(InvalidCatalog::Group { group: GroupId::DEFAULT, why: "it is missing".to_owned() });
+            return Err(InvalidCatalog::Group {
+                group: GroupId::DEFAULT,
+                why: "the default group is missing".to_owned(),
+            });
         }
         for (&group, descriptor) in &self.groups {
-            given_out("group", group.0, self.meta.next_group.0)?;
+            check_allocated("group", group.0, self.meta.next_group.0)?;
             descriptor.validate().map_err(|why| InvalidCatalog::Group { group, why })?;
             if let Some(node) = descriptor.replicas.keys().find(|node| !self.nodes.contains_key(node)) {
                 let why = format!("it has a replica on node {node}, which does not exist");
@@ -137,22 +140,22 @@ impl Contents {
         let present = self.nodes.values().map(|node| (node.id, node.presence.as_ref().map(|p| p.store)));
         let gone = self.removed.values().map(|node| (node.id, node.store));
         for (node, store) in present.chain(gone) {
-            given_out("node", node.0, self.meta.next_node.0)?;
+            check_allocated("node", node.0, self.meta.next_node.0)?;
             if let Some(other) = store.and_then(|store| stores.insert(store, node)) {
-                let why = format!("its data directory is also that of node {other}");
+                let why = format!("it shares a data directory with node {other}");
                 return Err(InvalidCatalog::Node { node, why });
             }
         }
         for (&node, entry) in &self.nodes {
             let invalid = |why| InvalidCatalog::Node { node, why };
             if self.removed.contains_key(&node) {
-                return Err(invalid("it was removed, and is there".to_owned()));
+                return Err(invalid("it is both registered and removed".to_owned()));
             }
             check_addresses(&entry.address, &entry.admin_address).map_err(|e| invalid(e.to_string()))?;
             if let Some(presence) = &entry.presence {
                 check_capabilities(&presence.capabilities).map_err(|e| invalid(e.to_string()))?;
                 if presence.renewed > self.meta.clock || presence.serving_since > Some(presence.renewed) {
-                    return Err(invalid("it was heard of in the future".to_owned()));
+                    return Err(invalid("its heartbeat or serving time is in the future".to_owned()));
                 }
             }
         }
@@ -166,12 +169,12 @@ impl Contents {
         let audit: VecDeque<u64> = self.audit.iter().map(|event| event.seq).collect();
         check_log("audit events", &audit, 0, meta.next_audit.saturating_sub(1), meta.settings.audit_log)?;
         let requests: VecDeque<u64> = self.requests.iter().map(|record| record.seq).collect();
-        check_log("answers", &requests, 0, meta.next_request.saturating_sub(1), meta.settings.request_log)?;
+        check_log("replies", &requests, 0, meta.next_request.saturating_sub(1), meta.settings.request_log)?;
         let ids: BTreeSet<_> = self.requests.iter().map(|record| record.id).collect();
         if ids.len() != self.requests.len() || self.request_ids.len() != ids.len() {
             let (have, want) = (ids.len(), self.requests.len() as u64);
             let end = meta.next_request.saturating_sub(1);
-            return Err(InvalidCatalog::Log { what: "answers to different requests", have, last: end, want, end });
+            return Err(InvalidCatalog::Log { what: "replies to distinct requests", have, last: end, want, end });
         }
         Ok(())
     }
@@ -180,8 +183,8 @@ impl Contents {
         let holders: Vec<_> = self.jobs.values().filter(|job| job.holds_range()).collect();
         for (&job, record) in &self.jobs {
             let invalid = |why: String| InvalidCatalog::Job { job, why };
-            given_out("job", job.0, self.meta.next_job.0)?;
-            given_out("shard", record.shard.0, self.meta.next_shard.0)?;
+            check_allocated("job", job.0, self.meta.next_job.0)?;
+            check_allocated("shard", record.shard.0, self.meta.next_shard.0)?;
             record.validate().map_err(invalid)?;
             for group in [record.source, record.target] {
                 if !self.groups.contains_key(&group) {
@@ -201,7 +204,7 @@ impl Contents {
             }
             match job.own_route {
                 Some(own) if (own, &job.interval) != (route.id, &route.interval) => {
-                    return invalid(format!("its interval is not that of route {own}"));
+                    return invalid(format!("its interval does not match route {own}"));
                 }
                 None if !route.interval.covers(&job.interval) => {
                     return invalid(format!("its interval does not lie within route {}", route.id));
@@ -217,7 +220,7 @@ impl Contents {
             if !holders.iter().any(|holder| holder.id == job && holder.own_route == Some(route.id)) {
                 return Err(InvalidCatalog::Job {
                     job,
-                    why: format!("it has fenced route {} and is not there", route.id),
+                    why: format!("it fences route {} but does not hold that route", route.id),
                 });
             }
         }
@@ -227,21 +230,25 @@ impl Contents {
     fn validate_compat(&self) -> Result<(), InvalidCatalog> {
         let Contents { meta, .. } = self;
         let contradiction = match (meta.cluster_version, &meta.freeze) {
-            (None, Some(_)) => Some("the version is frozen, and not known"),
-            (None, None) if meta.high_water > Version::default() => Some("nodes are refused, and no version is known"),
+            (None, Some(_)) => Some("the cluster version is frozen but unknown"),
+            (None, None) if meta.high_water > Version::default() => {
+                Some("the high-water mark is set but the cluster version is unknown")
+            }
             (Some(version), _) if version != meta.high_water => Some("the high-water mark is not the cluster version"),
-            (Some(version), Some(freeze)) if freeze.version != version => Some("another version is frozen"),
+            (Some(version), Some(freeze)) if freeze.version != version => {
+                Some("the frozen version is not the cluster version")
+            }
             (None | Some(_), _) => None,
         };
         contradiction.map_or(Ok(()), |why| Err(InvalidCatalog::Compat { why }))
     }
 }
 
-fn given_out(what: &'static str, id: u64, next: u64) -> Result<(), InvalidCatalog> {
+fn check_allocated(what: &'static str, id: u64, next: u64) -> Result<(), InvalidCatalog> {
     if id == 0 || id >= next { Err(InvalidCatalog::NotGivenOut { what, id, next }) } else { Ok(()) }
 }
 
-/// Entries are numbered without a gap from after `start` to `end`, of which the last `bound` are kept.
+/// Checks that a log holds exactly the last `bound` entries of the consecutive sequence `(start, end]`.
 fn check_log(
     what: &'static str,
     numbers: &VecDeque<u64>,

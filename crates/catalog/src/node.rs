@@ -7,61 +7,61 @@ use drover_keys::{NodeId, StoreId};
 
 use crate::{CatalogRefusal, CatalogSettings, Version};
 
-/// Most capabilities of one node.
+/// Maximum number of capabilities per node.
 pub const MAX_CAPABILITIES: usize = 64;
-/// Longest name of a capability.
+/// Maximum length of a capability name.
 pub const MAX_CAPABILITY_BYTES: usize = 64;
-/// Longest address.
+/// Maximum length of an address.
 pub const MAX_ADDRESS_BYTES: usize = 256;
 
 /// A node of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeEntry {
-    /// Its number.
+    /// The node id.
     pub id: NodeId,
-    /// Where clients and other nodes reach it.
+    /// The address for clients and other nodes.
     pub address: String,
-    /// Where its health and metrics are. May be empty.
+    /// The address for health checks and metrics. May be empty.
     pub admin_address: String,
-    /// Whether it gets no new replicas.
+    /// Whether the node is draining and so gets no new replicas.
     pub draining: bool,
-    /// What it said of itself. `None` of a node that the cluster was created with and that never registered.
+    /// The node's reported state. `None` for a bootstrap node that never registered.
     pub presence: Option<Presence>,
 }
 
-/// What a node said of itself when it registered, and since.
+/// The state that a node reports in its registration and heartbeats.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Presence {
-    /// Its data directory.
+    /// The id of the node's data directory.
     pub store: StoreId,
-    /// Of its build.
+    /// The version of the node's build.
     pub version: Version,
-    /// What its build can do.
+    /// The capabilities of the node's build.
     pub capabilities: BTreeSet<String>,
-    /// When it was last heard of.
+    /// The time of the last registration or heartbeat.
     pub renewed: PhysicalMs,
-    /// Since when it has served without interruption in this version.
+    /// The time since which the node has served continuously at this version.
     pub serving_since: Option<PhysicalMs>,
 }
 
-/// What is left of a node that was removed: its number and its data directory are never used again.
+/// The tombstone of a removed node. Its id and data directory can never be reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RemovedNode {
-    /// Its number.
+    /// The node id.
     pub id: NodeId,
-    /// Its data directory, if it ever registered.
+    /// The id of the node's data directory, if it ever registered.
     pub store: Option<StoreId>,
-    /// When it was removed.
+    /// The time of removal.
     pub at: PhysicalMs,
 }
 
 impl NodeEntry {
-    /// What the node said of itself, if it was heard of within the time to live.
+    /// The node's reported state, if its TTL has not expired.
     pub fn live(&self, now: PhysicalMs, settings: &CatalogSettings) -> Option<&Presence> {
         self.presence.as_ref().filter(|presence| now < presence.renewed.saturating_add_ms(settings.node_ttl_ms))
     }
 
-    /// Whether nobody else may have its addresses now: it is live, or is still expected to register.
+    /// Whether the node's addresses are reserved, because it is live or has yet to register.
     pub(crate) fn holds_addresses(&self, now: PhysicalMs, settings: &CatalogSettings) -> bool {
         self.presence.is_none() || self.live(now, settings).is_some()
     }
@@ -72,7 +72,7 @@ impl NodeEntry {
     }
 }
 
-/// Refuses more or longer names than a node may have.
+/// Validates the number, length and characters of capability names.
 pub(crate) fn check_capabilities(capabilities: &BTreeSet<String>) -> Result<(), CatalogRefusal> {
     let refuse = |why| Err(CatalogRefusal::Capabilities { why });
     if capabilities.len() > MAX_CAPABILITIES {
@@ -83,13 +83,13 @@ pub(crate) fn check_capabilities(capabilities: &BTreeSet<String>) -> Result<(), 
             return refuse(format!("a name has {} bytes; 1 to {MAX_CAPABILITY_BYTES} are allowed", name.len()));
         }
         if !name.bytes().all(|byte| byte.is_ascii_graphic()) {
-            return refuse(format!("{name:?} holds other characters than printable ASCII without spaces"));
+            return refuse(format!("{name:?} must contain only printable ASCII without spaces"));
         }
     }
     Ok(())
 }
 
-/// Refuses what cannot be an address.
+/// Validates a node's addresses.
 pub(crate) fn check_addresses(address: &str, admin_address: &str) -> Result<(), CatalogRefusal> {
     for (what, text, least) in [("address", address, 1), ("admin address", admin_address, 0)] {
         if !(least..=MAX_ADDRESS_BYTES).contains(&text.len()) {
@@ -97,7 +97,7 @@ pub(crate) fn check_addresses(address: &str, admin_address: &str) -> Result<(), 
             return Err(CatalogRefusal::BadNode { why });
         }
         if !text.bytes().all(|byte| byte.is_ascii_graphic()) {
-            let why = format!("the {what} {text:?} holds other characters than printable ASCII without spaces");
+            let why = format!("the {what} {text:?} must contain only printable ASCII without spaces");
             return Err(CatalogRefusal::BadNode { why });
         }
     }

@@ -1,114 +1,116 @@
-//! Why a command was not carried out.
+//! Refusals of catalog commands.
 
 use std::collections::BTreeSet;
 
 use drover_keys::{CatalogVersion, GroupId, JobId, NodeId, ReplicaId, RouteId, StoreId};
 
 use crate::command::MAX_ACTOR_BYTES;
-use crate::job::{JobRefusal, MAX_WHY_BYTES};
+use crate::job::{JobRefusal, MAX_FAILURE_REASON_BYTES};
 use crate::{ReplicaState, RequestId, Version};
 
-/// Why a command was not carried out. Nothing at all was changed.
+/// Why the catalog refused a command. Nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CatalogRefusal {
     /// There is no cluster yet.
-    #[error("the cluster has not been created yet; nothing was changed, try again when it has")]
+    #[error("the cluster has not been created yet; nothing was changed; retry after it is created")]
     NotBootstrapped,
-    /// There is another cluster.
-    #[error("the cluster was created with other routes, groups, nodes or settings; nothing was changed")]
+    /// The cluster already exists with a different configuration.
+    #[error("the cluster was created with different routes, groups, nodes or settings; nothing was changed")]
     AlreadyBootstrapped,
-    /// No cluster could be like that.
+    /// The initial configuration is invalid.
     #[error("the cluster cannot be created: {why}; nothing was changed")]
     BadBootstrap { why: String },
-    /// The name of who asks is empty or too long.
-    #[error("the name of the actor has {bytes} bytes; 1 to {MAX_ACTOR_BYTES} are allowed; nothing was changed")]
+    /// The actor name is empty or too long.
+    #[error("the actor name has {bytes} bytes; 1 to {MAX_ACTOR_BYTES} are allowed; nothing was changed")]
     Actor { bytes: usize },
-    /// Two different requests have one id.
-    #[error("request id {request} was used for another request; nothing was changed, send this one with a new id")]
+    /// The request id was already used for a different request.
+    #[error("request id {request} was used for another request; nothing was changed; retry with a new id")]
     RequestReused { request: RequestId },
 
-    /// The caller looked at another version.
+    /// The catalog version differs from the one the caller expected.
     #[error(
-        "the catalog is at version {current}, not at {expected}; nothing was changed, read the routes and decide anew"
+        "the catalog is at version {current}, not at {expected}; nothing was changed; read the routes with \
+         `drover route list` and retry with the current version"
     )]
     StaleVersion { expected: CatalogVersion, current: CatalogVersion },
     /// No route has this id.
-    #[error("there is no route {route}; nothing was changed, read the routes")]
+    #[error("there is no route {route}; nothing was changed; run `drover route list`")]
     UnknownRoute { route: RouteId },
-    /// The key is longer than keys may be.
+    /// The key exceeds the size limit.
     #[error("the key has {bytes} bytes; at most {limit} are allowed; nothing was changed")]
     KeyTooLarge { bytes: usize, limit: u32 },
     /// The key belongs to another route.
-    #[error("route {route} covers {keys}, which does not hold {key}: route {holder} does; nothing was changed")]
+    #[error("route {route} covers {keys}, which does not contain {key}: route {holder} does; nothing was changed")]
     KeyOutside { route: RouteId, keys: String, key: String, holder: RouteId },
-    /// A route starts there already.
+    /// A route already starts at the key.
     #[error("route {holder} already starts at {key}: there is nothing to split; nothing was changed")]
     KeyAtBoundary { holder: RouteId, key: String },
 
-    /// A job moves part of the route, or all of it.
-    #[error("job {job} moves keys of route {route}; nothing was changed, split it when the job has ended")]
+    /// A job is moving part or all of the route.
+    #[error("job {job} is moving keys of route {route}; nothing was changed; retry after the job ends")]
     RouteInMove { route: RouteId, job: JobId },
-    /// What is to be moved does not lie within the route.
-    #[error("route {route} covers {keys}, which does not hold all of {wanted}; nothing was changed, read the routes")]
-    IntervalOutside { route: RouteId, keys: String, wanted: String },
-    /// A range cannot be moved to where it is.
-    #[error("group {group} serves the range already; nothing was changed")]
-    SameGroup { group: GroupId },
-    /// Another job moves some of it.
-    #[error("job {job} moves keys of {interval}; nothing was changed, try again when it has ended")]
-    RangeInMove { interval: String, job: JobId },
-    /// Each costs something.
+    /// The interval to move is not within the route.
     #[error(
-        "{live} jobs are under way, which is as many as there may be; nothing was changed, try again when one has ended"
+        "route {route} covers {keys}, which does not contain all of {wanted}; nothing was changed; run `drover route \
+         list`"
     )]
+    IntervalOutside { route: RouteId, keys: String, wanted: String },
+    /// The target group already serves the range.
+    #[error("group {group} already serves the range; nothing was changed")]
+    SameGroup { group: GroupId },
+    /// Another job is moving an overlapping range.
+    #[error("job {job} is moving keys of {interval}; nothing was changed; retry after the job ends")]
+    RangeInMove { interval: String, job: JobId },
+    /// The limit on live jobs is reached.
+    #[error("{live} jobs are running, which is the limit; nothing was changed; retry after one ends")]
     TooManyJobs { live: usize },
-    /// A rate or a pause that makes no sense.
+    /// The rate or pause limit is out of range.
     #[error("{why}; nothing was changed")]
     BadJobOptions { why: String },
-    /// The group could not take a step.
+    /// A group involved in the move has no live quorum.
     #[error(
-        "only {live} of the {voters} voters of group {group} are on live nodes, fewer than a majority; nothing was changed, \
-         bring those nodes back first"
+        "only {live} of the {voters} voters of group {group} are on live nodes, fewer than a majority; nothing was \
+         changed; bring the failed nodes back first"
     )]
     NoQuorum { group: GroupId, live: usize, voters: usize },
-    /// Why a job failed takes too much room.
-    #[error("the reason has {bytes} bytes; at most {MAX_WHY_BYTES} are kept; nothing was changed")]
+    /// The job's failure reason is too long.
+    #[error("the reason has {bytes} bytes; at most {MAX_FAILURE_REASON_BYTES} are allowed; nothing was changed")]
     LongReason { bytes: usize },
-    /// Nothing happens to the job.
+    /// A job event was refused.
     #[error(transparent)]
     Job(#[from] JobRefusal),
 
-    /// What the node says of itself cannot be.
+    /// The node's id or addresses are invalid.
     #[error("the node cannot be registered: {why}; nothing was changed")]
     BadNode { why: String },
-    /// Too many or too long capabilities.
-    #[error("the capabilities of the node cannot be kept: {why}; nothing was changed")]
+    /// The node has too many capabilities, or a name is invalid.
+    #[error("the node's capabilities are invalid: {why}; nothing was changed")]
     Capabilities { why: String },
-    /// No node has this number.
-    #[error("there is no node {node}; nothing was changed, list the nodes")]
+    /// No node has this id.
+    #[error("there is no node {node}; nothing was changed; run `drover node list`")]
     UnknownNode { node: NodeId },
-    /// The node is expected, and did not say what it is.
-    #[error("node {node} has not registered yet; nothing was changed, it has to register first")]
+    /// The node is a bootstrap node that has not registered yet.
+    #[error("node {node} has not registered yet; nothing was changed; register the node first")]
     NotRegistered { node: NodeId },
-    /// The number belongs to another data directory.
+    /// The node id is registered with a different data directory.
     #[error(
-        "node {node} has another data directory ({registered}, not {store}); nothing was changed. A node whose disk \
-         was wiped or replaced must join under a new id, after node {node} was removed"
+        "node {node} is registered with another data directory ({registered}, not {store}); nothing was changed. A \
+         node whose disk was wiped or replaced must join under a new id, after node {node} was removed"
     )]
     OtherStore { node: NodeId, registered: StoreId, store: StoreId },
-    /// The data directory belongs to another number.
+    /// The data directory is registered to a different node.
     #[error(
         "data directory {store} belongs to node {node}; nothing was changed. Start it as node {node}, or start with an \
          empty directory"
     )]
     StoreTaken { store: StoreId, node: NodeId },
-    /// The number was given up.
+    /// The node was removed.
     #[error(
-        "node {node} was removed from the cluster and ids are not used again; nothing was changed. Start with an empty \
+        "node {node} was removed from the cluster and ids are never reused; nothing was changed. Start with an empty \
          data directory and a new id"
     )]
     NodeRemoved { node: NodeId },
-    /// Another node is reached there.
+    /// Another node uses the address.
     #[error(
         "{address} is the address of node {node}; nothing was changed. Use another address, or wait until node {node} \
          has expired or was removed"
@@ -120,69 +122,70 @@ pub enum CatalogRefusal {
          cannot read; nothing was changed. Upgrade the node to {high_water} or later"
     )]
     VersionTooLow { version: Version, high_water: Version },
-    /// Groups count on the node.
-    #[error("node {node} holds replicas of {}; nothing was changed, remove them first", names(.groups))]
+    /// The node still holds replicas.
+    #[error("node {node} holds replicas of {}; nothing was changed; remove them first", names(.groups))]
     NodeInUse { node: NodeId, groups: BTreeSet<GroupId> },
 
-    /// No group has this number.
-    #[error("there is no group {group}; nothing was changed, list the groups")]
+    /// No group has this id.
+    #[error("there is no group {group}; nothing was changed; run `drover group list`")]
     UnknownGroup { group: GroupId },
-    /// One change at a time.
+    /// Another replica change is in progress.
     #[error(
-        "the replicas of group {group} are changing: node {node} is {}; nothing was changed, try again when that is \
-         done{}", verb(*.state), call_off(*.state)
+        "the replicas of group {group} are changing: node {node} is {}; nothing was changed; retry after that \
+         completes{}", state_name(*.state), cancel_hint(*.state)
     )]
     ChangeUnderWay { group: GroupId, node: NodeId, state: ReplicaState },
-    /// A replica would never catch up there.
-    #[error("node {node} has not been heard of lately; nothing was changed, choose a node that is live")]
+    /// The node is not live, so a replica on it could not catch up.
+    #[error("node {node} has not sent a recent heartbeat; nothing was changed; choose a live node")]
     NodeNotLive { node: NodeId },
-    /// The node is to become empty.
-    #[error("node {node} is draining; nothing was changed, choose another node or stop draining it")]
+    /// The node is draining.
+    #[error("node {node} is draining; nothing was changed; choose another node or stop draining it")]
     NodeDraining { node: NodeId },
-    /// There is one already.
+    /// The node already holds a replica of the group.
     #[error("node {node} already holds a replica of group {group}; nothing was changed")]
     AlreadyReplica { group: GroupId, node: NodeId },
-    /// There is none.
+    /// The node holds no replica of the group.
     #[error("node {node} holds no replica of group {group}; nothing was changed")]
     NotAReplica { group: GroupId, node: NodeId },
-    /// No node was named.
-    #[error("no node was named whose replica of group {group} is to go; nothing was changed")]
+    /// The list of nodes is empty.
+    #[error("no nodes were specified to remove from group {group}; nothing was changed")]
     NothingToRemove { group: GroupId },
-    /// The group would be gone.
-    #[error("group {group} would have no replica left; nothing was changed, add another one first")]
+    /// The removal would leave the group without replicas.
+    #[error("group {group} would have no replica left; nothing was changed; add another replica first")]
     LastReplica { group: GroupId },
-    /// What is left might not know what was committed.
+    /// The removal covers a majority, so the remaining voters might lack committed entries.
     #[error(
-        "{removed} of the {voters} voters of group {group} are a majority; nothing was changed, remove fewer at once"
+        "{removed} of the {voters} voters of group {group} are a majority; nothing was changed; remove fewer at a time"
     )]
     Majority { group: GroupId, removed: usize, voters: usize },
-    /// What is left could not agree on anything.
+    /// The remaining replicas would have no live quorum.
     #[error(
-        "only {live} of the {voters} replicas that group {group} would have left are on live nodes, fewer than a majority; \
-         nothing was changed, bring those nodes back, remove their replicas first, or add others"
+        "only {live} of the {voters} replicas that group {group} would have left are on live nodes, fewer than a \
+         majority; nothing was changed; bring the failed nodes back, remove their replicas first, or add others"
     )]
     NoQuorumLeft { group: GroupId, live: usize, voters: usize },
-    /// The replica is another one, or not in the state for this step.
-    #[error("replica {replica} of group {group} on node {node} {why}; nothing was changed, look at the group again")]
+    /// The replica id does not match, or the replica's state does not allow this step.
+    #[error("replica {replica} of group {group} on node {node} {why}; nothing was changed; reload the group")]
     WrongReplica { group: GroupId, node: NodeId, replica: ReplicaId, why: &'static str },
 
-    /// Some node could not take part, now or when it comes back.
+    /// A node that is live or holds a replica lacks a required capability.
     #[error(
-        "this needs all nodes that are live or hold replicas to be able to do {capability:?}, and {} {} not, as far as is \
-         known; nothing was changed. Upgrade and start them first",
+        "all nodes that are live or hold replicas must support {capability:?}, but {} {} not known to support it; \
+         nothing was changed. Upgrade and start them first",
         node_names(.nodes), if .nodes.len() == 1 { "is" } else { "are" }
     )]
     CapabilityMissing { capability: &'static str, nodes: BTreeSet<NodeId> },
-    /// Nodes may still be of, or go back to, builds that would not understand it.
+    /// Nodes may still run, or roll back to, builds that do not support the command.
     #[error(
-        "this came with version {required}, and the cluster version is {}; nothing was changed. Upgrade all nodes, lift a \
-         freeze if there is one, and try again when the cluster version has risen",
+        "this command requires version {required}, but the cluster version is {}; nothing was changed. Upgrade all \
+         nodes, lift a freeze if there is one, and retry after the cluster version advances",
         .have.map_or_else(|| "not known yet".to_owned(), |have| have.to_string())
     )]
     ClusterVersionTooLow { required: Version, have: Option<Version> },
-    /// No node has settled.
+    /// The cluster version is not known yet.
     #[error(
-        "the cluster version is not known until every live node has served for a while; nothing was changed, try again"
+        "the cluster version is not known until every live node has served for the settle time; nothing was changed; \
+         retry later"
     )]
     NoClusterVersion,
 }
@@ -197,7 +200,7 @@ fn node_names(nodes: &BTreeSet<NodeId>) -> String {
     format!("node{} {}", if list.len() == 1 { "" } else { "s" }, list.join(", "))
 }
 
-fn verb(state: ReplicaState) -> &'static str {
+fn state_name(state: ReplicaState) -> &'static str {
     match state {
         ReplicaState::Joining => "joining",
         ReplicaState::Active => "active",
@@ -205,9 +208,9 @@ fn verb(state: ReplicaState) -> &'static str {
     }
 }
 
-fn call_off(state: ReplicaState) -> &'static str {
+fn cancel_hint(state: ReplicaState) -> &'static str {
     match state {
-        ReplicaState::Joining => ", or call it off by removing that replica alone",
+        ReplicaState::Joining => ", or cancel the join by removing only that replica",
         ReplicaState::Active | ReplicaState::Leaving => "",
     }
 }

@@ -1,4 +1,4 @@
-//! What the catalog answers.
+//! Replies to catalog commands.
 
 use drover_hlc::PhysicalMs;
 use drover_keys::{CatalogVersion, NodeId};
@@ -6,7 +6,7 @@ use drover_keys::{CatalogVersion, NodeId};
 use crate::job::SplitJob;
 use crate::{GroupDescriptor, Route, Version};
 
-/// The answer to a command that was carried out, or had been.
+/// The reply to a command that applied, now or in an earlier attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CatalogReply {
     /// The cluster exists.
@@ -14,36 +14,36 @@ pub enum CatalogReply {
         /// The first version.
         version: CatalogVersion,
     },
-    /// A route was cut in two.
+    /// A route was split.
     Split(Box<Split>),
     /// A node is registered.
     Registered {
-        /// Its number.
+        /// The node id.
         node: NodeId,
         /// See [`CompatState`].
         cluster_version: Option<Version>,
         /// See [`CompatState`].
         high_water: Version,
     },
-    /// A node was heard.
+    /// A heartbeat was recorded.
     Heard {
         /// See [`CompatState`].
         cluster_version: Option<Version>,
         /// See [`CompatState`].
         high_water: Version,
     },
-    /// A node drains, or no longer does.
+    /// A node's draining flag was set or cleared.
     Drain {
-        /// Which.
+        /// The node id.
         node: NodeId,
-        /// Whether it drains.
+        /// Whether the node is now draining.
         on: bool,
-        /// Whether it did otherwise before.
+        /// Whether the command changed the flag.
         changed: bool,
     },
     /// A node was removed.
     Removed {
-        /// Which.
+        /// The node id.
         node: NodeId,
     },
     /// The replicas of a group, after the command.
@@ -52,17 +52,17 @@ pub enum CatalogReply {
     Job(Box<SplitJob>),
     /// The compatibility state, after the command.
     Compat {
-        /// What the command came to.
+        /// The command's outcome.
         outcome: CompatOutcome,
-        /// The state.
+        /// The resulting state.
         state: CompatState,
     },
 }
 
-/// The halves of a route.
+/// The result of splitting a route.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Split {
-    /// The version that this made.
+    /// The catalog version that the split produced.
     pub version: CatalogVersion,
     /// The half that kept the id.
     pub left: Route,
@@ -70,14 +70,14 @@ pub struct Split {
     pub right: Route,
 }
 
-/// What a command about compatibility came to.
+/// The outcome of a compatibility command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CompatOutcome {
     /// The version is frozen now.
     Frozen,
-    /// It was frozen before, and still is, as the state says.
+    /// The version was already frozen, and that freeze remains.
     AlreadyFrozen,
-    /// It is no longer frozen.
+    /// The freeze was lifted.
     Unfrozen,
     /// Nothing was frozen.
     NothingFrozen,
@@ -85,40 +85,40 @@ pub enum CompatOutcome {
     Read,
 }
 
-/// Which versions of the software the cluster consists of.
+/// The software versions in the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CompatState {
-    /// What every node understands: new entries and formats up to it may be used. `None` until the first nodes have
-    /// settled. Never falls, because nodes below [`CompatState::high_water`] are refused.
+    /// The version that every node supports. Entries and formats up to this version may be used. `None` until the first
+    /// nodes have settled. Never decreases, because nodes below [`CompatState::high_water`] are refused.
     pub cluster_version: Option<Version>,
-    /// Nodes below it are refused.
+    /// Nodes below this version are refused.
     pub high_water: Version,
-    /// Why the cluster version does not rise, if somebody said so.
+    /// The freeze that pins the cluster version, if any.
     pub freeze: Option<Freeze>,
-    /// By number.
+    /// The nodes, in id order.
     pub nodes: Vec<CompatNode>,
 }
 
 /// A pinned cluster version.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Freeze {
-    /// Where it is pinned.
+    /// The pinned version.
     pub version: Version,
-    /// Who asked.
+    /// The actor who requested the freeze.
     pub by: String,
-    /// When.
+    /// The time of the freeze.
     pub at: PhysicalMs,
 }
 
-/// What counts of one node for compatibility.
+/// A node's compatibility state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CompatNode {
-    /// Which.
+    /// The node id.
     pub node: NodeId,
-    /// Of the build that was last heard of. `None` if the node never registered.
+    /// The last reported build version. `None` if the node never registered.
     pub version: Option<Version>,
-    /// Whether it was heard of within the time to live.
+    /// Whether the node has reported within its TTL.
     pub live: bool,
-    /// Since when it has served without interruption in this version.
+    /// The time since which the node has served continuously at this version.
     pub serving_since: Option<PhysicalMs>,
 }

@@ -1,4 +1,4 @@
-//! The catalog as rows, so that a change of it is written with as many rows as it touches.
+//! The catalog's row representation. A command writes only the rows that it changes.
 
 use std::sync::Arc;
 
@@ -15,68 +15,68 @@ use crate::{
 /// One row to write or to delete.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CatalogChange {
-    /// In the place of the row with this key, if there is one.
+    /// Inserts or replaces a row.
     Put(CatalogRow),
-    /// There is such a row.
+    /// Deletes an existing row.
     Delete(RowKey),
 }
 
-/// A row.
+/// A catalog row.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CatalogRow {
-    /// Everything there is one of.
+    /// The catalog's singleton state: settings, counters and versions.
     Meta(Box<Meta>),
     /// A route.
     Route(Route),
-    /// A change of routes that watchers may ask for.
+    /// A route change retained for watchers.
     Delta(Arc<RouteDelta>),
     /// A node.
     Node(NodeEntry),
-    /// What is left of a node.
+    /// The tombstone of a removed node.
     RemovedNode(RemovedNode),
     /// The replicas of a group.
     Group(GroupDescriptor),
-    /// What somebody did.
+    /// An audit event.
     Audit(Arc<AuditEvent>),
-    /// An answer that a retry would get.
+    /// A reply recorded for retries.
     Request(Arc<RequestRecord>),
-    /// A range that moves, or has moved.
+    /// A live or ended move job.
     Job(Arc<SplitJob>),
 }
 
-/// Names a row.
+/// The key of a catalog row.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RowKey {
-    /// The one.
+    /// The single meta row.
     Meta,
-    /// By its first key.
+    /// A route, by start key.
     Route(Bytes),
-    /// By the version it made.
+    /// A delta, by the version it produced.
     Delta(CatalogVersion),
-    /// By number.
+    /// A node, by id.
     Node(NodeId),
-    /// By number.
+    /// A node tombstone, by id.
     RemovedNode(NodeId),
-    /// By number.
+    /// A group, by id.
     Group(GroupId),
-    /// By sequence number.
+    /// An audit event, by sequence number.
     Audit(u64),
-    /// By sequence number.
+    /// A recorded reply, by sequence number.
     Request(u64),
-    /// By number.
+    /// A job, by id.
     Job(JobId),
 }
 
-/// Everything in the catalog that there is one of.
+/// The catalog's singleton state: settings, counters and versions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Meta {
-    /// As the cluster was created with.
+    /// The settings fixed at bootstrap.
     pub settings: CatalogSettings,
-    /// Of what the cluster was created with.
+    /// The fingerprint of the bootstrap configuration.
     pub bootstrap: u128,
-    /// Of the routes.
+    /// The route map version.
     pub version: CatalogVersion,
-    /// Rises with every change that somebody could see, of routes or anything else.
+    /// Increases with every observable change, not only route changes.
     pub revision: u64,
     /// The id of the next route.
     pub next_route: RouteId,
@@ -90,7 +90,7 @@ pub struct Meta {
     pub next_job: JobId,
     /// The sequence number of the next audit event.
     pub next_audit: u64,
-    /// The sequence number of the next answer that is kept.
+    /// The sequence number of the next recorded reply.
     pub next_request: u64,
     /// The highest time that a command has carried.
     pub clock: PhysicalMs,
@@ -102,38 +102,38 @@ pub struct Meta {
     pub freeze: Option<Freeze>,
 }
 
-/// What somebody did.
+/// An entry in the audit log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AuditEvent {
-    /// Rises by one with each event.
+    /// The sequence number, assigned consecutively.
     pub seq: u64,
-    /// By the catalog's clock.
+    /// The catalog time of the event.
     pub at: PhysicalMs,
-    /// Who.
+    /// The actor who sent the command.
     pub actor: String,
-    /// What: the name of a command.
+    /// The command name.
     pub action: String,
-    /// To what.
+    /// The object that the command affected.
     pub subject: String,
-    /// What it came to.
+    /// A description of the result.
     pub details: String,
 }
 
-/// An answer that a retry of a request gets again.
+/// A reply recorded for retries.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RequestRecord {
-    /// Rises by one with each answer that is kept.
+    /// The sequence number, assigned consecutively.
     pub seq: u64,
-    /// Names the request.
+    /// The request id.
     pub id: RequestId,
-    /// Of actor and command, to tell a retry from another use of the id.
+    /// A hash of the actor and command. Distinguishes a retry from reuse of the id.
     pub fingerprint: u128,
-    /// The first and only answer.
+    /// The original reply.
     pub reply: CatalogReply,
 }
 
 impl CatalogRow {
-    /// Names this row.
+    /// The row's key.
     pub fn key(&self) -> RowKey {
         match self {
             CatalogRow::Meta(_) => RowKey::Meta,

@@ -1,19 +1,19 @@
-//! What is fixed when a cluster is created, because apply may not read it from a configuration.
+//! Settings fixed at bootstrap, because apply must not read node configuration.
 
-/// Settings of the catalog. Part of its state, so every replica decides by the same ones.
+/// Catalog settings. They are replicated state, so every replica uses the same values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CatalogSettings {
-    /// A node that has not been heard of for so long is not live, in milliseconds.
+    /// How long a node stays live after its last heartbeat, in milliseconds.
     pub node_ttl_ms: u64,
-    /// Every live node must have served for so long before the cluster version rises, in milliseconds.
+    /// How long every live node must have served before the cluster version advances, in milliseconds.
     pub settle_ms: u64,
-    /// Longest key at which a range may be split.
+    /// Maximum length of a split key.
     pub max_key_bytes: u32,
-    /// How many changes of routes are kept for watchers.
+    /// Number of route deltas retained for watchers.
     pub delta_log: u32,
-    /// How many audit events are kept.
+    /// Number of audit events retained.
     pub audit_log: u32,
-    /// How many answers are kept for retries.
+    /// Number of replies retained for retries.
     pub request_log: u32,
 }
 
@@ -34,7 +34,7 @@ const DAY_MS: u64 = 24 * 3_600 * 1_000;
 const MAX_LOG: u32 = 1_000_000;
 
 impl CatalogSettings {
-    /// Which setting is out of its range, if one is.
+    /// Checks that every setting is in range.
     pub(crate) fn check(&self) -> Result<(), String> {
         let table = [
             ("node_ttl_ms", self.node_ttl_ms, 1, DAY_MS),

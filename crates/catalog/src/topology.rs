@@ -1,4 +1,4 @@
-//! Where nodes and replicas are, and what a node does about the replicas that it shall hold.
+//! The cluster topology, and how a node reconciles its local replicas with it.
 
 use std::collections::BTreeMap;
 
@@ -7,64 +7,64 @@ use drover_keys::{GroupId, NodeId, ReplicaId};
 
 use crate::{Catalog, GroupDescriptor, ReplicaState};
 
-/// Where the nodes are and which replicas the groups shall have, at one revision of the catalog.
+/// Node addresses and desired replica placement at one catalog revision.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Topology {
-    /// Of the catalog. Zero: nothing is known.
+    /// The catalog revision. Zero if the topology is unknown.
     pub revision: u64,
-    /// Where the nodes are.
+    /// The addresses of each node.
     pub nodes: BTreeMap<NodeId, NodeAddresses>,
-    /// Which replicas the groups shall have.
+    /// The desired replicas of each group.
     pub groups: BTreeMap<GroupId, GroupDescriptor>,
 }
 
-/// Where a node is reached.
+/// A node's addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeAddresses {
-    /// By clients and other nodes.
+    /// The address for clients and other nodes.
     pub address: String,
-    /// For its health and metrics. May be empty.
+    /// The address for health checks and metrics. May be empty.
     pub admin_address: String,
 }
 
-/// What a node has of a group.
+/// A node's local replica state for a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Holding {
-    /// This replica.
+    /// The node holds this replica.
     Held(ReplicaId),
-    /// Nothing any more; this was the last replica that it held.
+    /// The node holds no replica. This is the last one it held.
     Gone(ReplicaId),
 }
 
-/// What a node does about one replica.
+/// A node's next action for one replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HostingStep {
-    /// Open a new replica, empty, that gets everything from the group.
+    /// Open a new, empty replica that catches up from the group.
     Open {
-        /// Of this group.
+        /// The replica's group.
         group: GroupId,
-        /// Its number.
+        /// The replica id.
         replica: ReplicaId,
     },
-    /// Stop a replica and remove its data: the group goes on without it, for good.
+    /// Stop a replica and delete its data, because the group has permanently removed it.
     Destroy {
-        /// Of this group.
+        /// The replica's group.
         group: GroupId,
-        /// Its number.
+        /// The replica id.
         replica: ReplicaId,
     },
-    /// Nothing can be done: the node shall hold a replica that votes, and has none. One that was opened anew would have
-    /// forgotten its votes and what it acknowledged.
+    /// The catalog lists a voter on this node, but the node does not have it. The node cannot recreate it, because an
+    /// empty replica would have lost its votes and acknowledged entries.
     Lost {
-        /// Of this group.
+        /// The replica's group.
         group: GroupId,
-        /// Its number.
+        /// The replica id.
         replica: ReplicaId,
     },
 }
 
 impl Catalog {
-    /// Where the nodes are and which replicas the groups shall have.
+    /// The current node addresses and desired replica placement.
     pub fn topology(&self) -> Topology {
         let addresses = |entry: &crate::NodeEntry| NodeAddresses {
             address: entry.address.clone(),
@@ -78,10 +78,10 @@ impl Catalog {
     }
 }
 
-/// What `node` does about its replicas, given those that it holds or held.
+/// Computes the steps for `node`, given the replicas that it holds or previously held.
 ///
-/// Safe with any topology that ever was the catalog's, however old: a replica is destroyed only if its number had been given
-/// out and it was not listed any more, which stays true; and one that was destroyed, or may have voted, is never opened anew.
+/// This is safe with an arbitrarily stale topology. A replica is destroyed only if its id was allocated and is no
+/// longer listed, which is permanent. A replica that was destroyed or may have voted is never recreated.
 pub fn hosting_steps(node: NodeId, have: &BTreeMap<GroupId, Holding>, topology: &Topology) -> Vec<HostingStep> {
     let step = |descriptor: &GroupDescriptor| {
         let group = descriptor.id;
@@ -92,7 +92,7 @@ pub fn hosting_steps(node: NodeId, have: &BTreeMap<GroupId, Holding>, topology: 
         };
         match (descriptor.replicas.get(&node), held) {
             (None, None) => None,
-            // The topology is from before it was destroyed.
+            // The topology predates the replica's destruction.
             (Some(listed), None) if gone.is_some_and(|gone| listed.id <= gone) && guards::on(Guard::GoneStaysGone) => {
                 None
             }
@@ -101,7 +101,7 @@ pub fn hosting_steps(node: NodeId, have: &BTreeMap<GroupId, Holding>, topology: 
             }
             (Some(listed), None) => Some(HostingStep::Lost { group, replica: listed.id }),
             (Some(listed), Some(replica)) if listed.id == replica => None,
-            // The number is given out, and somebody else's: ours was dropped.
+            // The local replica's id was allocated but is no longer listed, so it was dropped.
             (_, Some(replica)) if replica < descriptor.next_replica || !guards::on(Guard::DestroyOnlyDropped) => {
                 Some(HostingStep::Destroy { group, replica })
             }
@@ -143,7 +143,7 @@ mod tests {
         let open = |n| Some(HostingStep::Open { group, replica: ReplicaId(n) });
         let destroy = |n| Some(HostingStep::Destroy { group, replica: ReplicaId(n) });
         let lost = |n| Some(HostingStep::Lost { group, replica: ReplicaId(n) });
-        // Listed, the next number, held: what to do.
+        // Columns: listed replica, next replica id, held replica, expected step.
         let table = [
             (None, 4, None, None),
             (Some((4, Joining)), 5, None, open(4)),
@@ -154,7 +154,7 @@ mod tests {
             (Some((4, Leaving)), 5, Some(4), None),
             // Dropped.
             (None, 5, Some(4), destroy(4)),
-            // Dropped, and given another one since.
+            // Dropped, and the node has since been assigned a new replica.
             (Some((5, Joining)), 6, Some(4), destroy(4)),
             (Some((5, Active)), 6, Some(4), destroy(4)),
             // The topology is older than the replica.
@@ -167,7 +167,7 @@ mod tests {
             let steps = hosting_steps(ME, &held, &topology(listed, next));
             assert_eq!(steps, step.into_iter().collect::<Vec<_>>(), "{listed:?} {next} {held:?}");
         }
-        // One that was destroyed is not opened again, and the one after it is.
+        // A destroyed replica is not reopened, but its successor is opened.
         for (listed, step) in [(4, None), (5, None), (6, open(6))] {
             let gone = BTreeMap::from([(GROUP, Holding::Gone(ReplicaId(5)))]);
             let steps = hosting_steps(ME, &gone, &topology(Some((listed, Joining)), 7));
@@ -178,10 +178,10 @@ mod tests {
     }
 
     proptest! {
-        /// A node that looks at topologies in any order never destroys a replica that is listed, and opens none that has a
-        /// vote or was destroyed.
+        /// Whatever order a node sees topologies in, it never destroys a listed replica and never opens one that is a
+        /// voter or was destroyed.
         #[test]
-        fn old_topologies_do_no_harm(events in proptest::collection::vec((0u8..4, any::<prop::sample::Index>()), 1..40)) {
+        fn stale_topologies_are_safe(events in proptest::collection::vec((0u8..4, any::<prop::sample::Index>()), 1..40)) {
             let mut world = World::settled();
             world.run(register(5, V1)).unwrap();
             let group = GROUP;
@@ -197,7 +197,7 @@ mod tests {
                     (2, Some(r)) if r.state == ReplicaState::Leaving => {
                         world.run(Kind::DropReplica { group, node: ME, replica: r.id }).unwrap();
                     }
-                    // It votes only after it has caught up, so it is held.
+                    // A replica is promoted only after catching up, so the node must hold it.
                     (2, Some(r)) if have.get(&group) == Some(&Holding::Held(r.id)) && r.state == ReplicaState::Joining => {
                         voted.insert(r.id);
                         world.run(Kind::PromoteReplica { group, node: ME, replica: r.id }).unwrap();

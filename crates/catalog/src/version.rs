@@ -1,12 +1,12 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// Compatibility version of a build. Zero is below every build's.
+/// The compatibility version of a build. Zero is below every real version.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Version {
-    /// Builds of different majors need an upgrade path.
+    /// The major version. Crossing major versions needs an upgrade path.
     pub major: u16,
-    /// Rises with each new entry type or format.
+    /// The minor version. Increases with each new entry type or format.
     pub minor: u16,
 }
 
@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_sort_by_number_and_read_what_they_write() {
+    fn versions_sort_numerically_and_round_trip() {
         assert!(Version::new(1, 10) > Version::new(1, 9) && Version::new(2, 0) > Version::new(1, 10));
         assert_eq!("1.10".parse(), Ok(Version::new(1, 10)));
         for bad in ["", "1", "1.", ".1", "1.2.3", "1.65536", "a.b"] {

@@ -1,11 +1,11 @@
-//! The first command.
+//! The bootstrap command, which creates the cluster.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use drover_hlc::PhysicalMs;
 use drover_keys::{CatalogVersion, GroupId, JobId, NodeId, RouteId, ShardId};
 
-use super::{Answer, Decision, Judge, MAX_ID, Note, Plan};
+use super::{AuditNote, Decision, MAX_ID, PendingReply, Plan, Planner};
 use crate::catalog::Contents;
 use crate::node::check_addresses;
 use crate::row::{CatalogRow, Meta};
@@ -15,7 +15,7 @@ use crate::{
 };
 
 impl Bootstrap {
-    /// Refuses what cannot be a cluster.
+    /// Validates the initial cluster configuration.
     ///
     /// # Errors
     /// [`CatalogRefusal::BadBootstrap`].
@@ -81,10 +81,10 @@ impl Bootstrap {
 }
 
 fn check_id(what: &str, id: u64) -> Result<(), String> {
-    if (1..MAX_ID).contains(&id) { Ok(()) } else { Err(format!("{id} is no {what} id: they start at 1")) }
+    if (1..MAX_ID).contains(&id) { Ok(()) } else { Err(format!("{id} is not a valid {what} id: ids start at 1")) }
 }
 
-/// What to do with a bootstrap that was checked, when there is no cluster.
+/// Plans the creation of a cluster from a validated bootstrap command.
 pub(super) fn create(bootstrap: &Bootstrap, now: PhysicalMs) -> Decision {
     let version = CatalogVersion::FIRST;
     let above = |ids: &mut dyn Iterator<Item = u64>| ids.max().unwrap_or(0) + 1;
@@ -127,19 +127,19 @@ pub(super) fn create(bootstrap: &Bootstrap, now: PhysicalMs) -> Decision {
         request_ids: BTreeMap::new(),
         jobs: BTreeMap::new(),
     };
-    Decision::Do(Box::new(Plan {
+    Decision::Execute(Box::new(Plan {
         created: Some(created),
         routes: None,
         meta,
         rows: rows.into_iter().map(CatalogChange::Put).collect(),
-        note: Some(Note { action: "bootstrap", subject: "cluster".to_owned(), details }),
+        note: Some(AuditNote { action: "bootstrap", subject: "cluster".to_owned(), details }),
         visible: true,
-        answer: Answer::Ready(CatalogReply::Bootstrapped { version }),
+        pending_reply: PendingReply::Ready(CatalogReply::Bootstrapped { version }),
     }))
 }
 
-impl Judge<'_> {
-    /// Every node may try to create the cluster it was configured for; the first one does.
+impl Planner<'_> {
+    /// Handles a repeated bootstrap. Every node may try to create its configured cluster, and the first one wins.
     pub(super) fn bootstrap_again(&self, bootstrap: &Bootstrap) -> Result<Decision, CatalogRefusal> {
         if fingerprint::of_bootstrap(bootstrap) != self.contents.meta.bootstrap {
             return Err(CatalogRefusal::AlreadyBootstrapped);

@@ -1,20 +1,22 @@
-//! Versions of the software.
+//! The cluster version and the commands that freeze it.
 //!
-//! The cluster version is the lowest version of the live nodes, and rises only when all of them have served for the
-//! settle time, and they are most of the nodes. Others hold it up until they have been silent for much longer: when the catalog has had
-//! no leader for a while, nearly all seem to be. A new cluster has no older build to go back to: its first version is known as soon as all its nodes are there.
-//! The high-water mark follows; nodes below the mark are refused, so neither ever falls: what the cluster version allowed may
-//! stand in a log.
+//! The cluster version is the lowest version among live nodes. It advances only when the live nodes are a majority and
+//! have all served for the settle time. An expired node keeps holding the version back until it has been silent for
+//! much longer than its TTL, because nearly all nodes appear expired after the catalog has been leaderless for a while.
+//! A new cluster has no older build to roll back to, so its first version is set as soon as all its nodes are live.
+//!
+//! The high-water mark follows the cluster version, and the catalog refuses nodes below the mark. Neither value ever
+//! decreases, because logs may already contain entries that the cluster version allowed.
 
-use super::{Answer, Decision, Judge, Note};
+use super::{AuditNote, Decision, PendingReply, Planner};
 use crate::catalog::Contents;
 use crate::{CatalogRefusal, CompatOutcome, Freeze, NodeEntry, Version};
 
-/// A node holds the version up until it has been silent for so many times its time to live.
-const SILENT_FOR_GOOD: u64 = 4;
+/// A node holds the cluster version back until it has been silent for this many TTLs.
+const MAX_SILENT_TTLS: u64 = 4;
 
 impl Contents {
-    /// Raises cluster version and high-water mark as far as the nodes allow. Whether they rose.
+    /// Advances the cluster version and high-water mark as far as the nodes allow. Returns whether they changed.
     pub(super) fn advance_cluster_version(&mut self) -> bool {
         let reached = self.settled_version().or_else(|| self.first_version()).filter(|_| self.meta.freeze.is_none());
         let Some(reached) = reached.filter(|reached| Some(*reached) > self.meta.cluster_version) else { return false };
@@ -23,7 +25,7 @@ impl Contents {
         true
     }
 
-    /// The lowest version of all nodes, if there is no cluster version yet and each of them is live.
+    /// The lowest version among all nodes, if there is no cluster version yet and every node is live.
     fn first_version(&self) -> Option<Version> {
         if self.meta.cluster_version.is_some() {
             return None;
@@ -33,24 +35,24 @@ impl Contents {
         versions?.into_iter().min()
     }
 
-    /// The lowest version of the nodes that were heard of lately, if the live ones are most of those that ever were, and all of them have
-    /// served for the settle time.
+    /// The lowest version among recently seen nodes, provided that the live nodes are a majority of the registered
+    /// nodes and have all served for the settle time.
     fn settled_version(&self) -> Option<Version> {
         let (now, settle_ms) = (self.meta.clock, self.meta.settings.settle_ms);
         let settled = |since: drover_hlc::PhysicalMs| since.saturating_add_ms(settle_ms) <= now;
         if !self.live(now).all(|(_, presence)| presence.serving_since.is_some_and(settled)) {
             return None;
         }
-        let heard_of = self.nodes.values().filter(|node| node.presence.is_some()).count();
-        let are_most = 2 * self.live(now).count() > heard_of;
-        let lately = self.meta.settings.node_ttl_ms.saturating_mul(SILENT_FOR_GOOD);
+        let registered = self.nodes.values().filter(|node| node.presence.is_some()).count();
+        let is_majority = 2 * self.live(now).count() > registered;
+        let max_silence_ms = self.meta.settings.node_ttl_ms.saturating_mul(MAX_SILENT_TTLS);
         let presences = self.nodes.values().filter_map(|node| node.presence.as_ref());
-        let heard = presences.filter(|presence| now < presence.renewed.saturating_add_ms(lately));
-        heard.map(|presence| presence.version).min().filter(|_| are_most)
+        let recent = presences.filter(|presence| now < presence.renewed.saturating_add_ms(max_silence_ms));
+        recent.map(|presence| presence.version).min().filter(|_| is_majority)
     }
 }
 
-impl Judge<'_> {
+impl Planner<'_> {
     pub(super) fn freeze(&self) -> Result<Decision, CatalogRefusal> {
         let meta = &self.contents.meta;
         let version = meta.cluster_version.ok_or(CatalogRefusal::NoClusterVersion)?;
@@ -92,8 +94,8 @@ impl Judge<'_> {
         freeze: Option<Freeze>,
         details: String,
     ) -> Result<Decision, CatalogRefusal> {
-        let note = Note { action, subject: "compatibility".to_owned(), details };
-        let mut plan = self.plan(Answer::Compat(outcome), Some(note));
+        let note = AuditNote { action, subject: "compatibility".to_owned(), details };
+        let mut plan = self.plan(PendingReply::Compat(outcome), Some(note));
         plan.meta.freeze = freeze;
         plan.decided()
     }

@@ -1,23 +1,25 @@
-//! Commands about the replicas of groups. One change at a time: it ends when the reconciler on the group's leader has
-//! told that Raft has done it. Only a join need not wait for those who leave.
+//! Commands that change a group's replicas. A group runs one change at a time, which ends when the reconciler on its
+//! leader reports that Raft has completed it. The exception is a join, which may start while other replicas are
+//! leaving.
 
 use std::collections::BTreeSet;
 
 use drover_guards::{self as guards, Guard};
 use drover_keys::{GroupId, NodeId, ReplicaId};
 
-use super::{Answer, Decision, Judge, Note};
+use super::{AuditNote, Decision, PendingReply, Planner};
 use crate::row::CatalogRow;
 use crate::{CatalogRefusal, CatalogReply, GroupDescriptor, MOVES_RANGES, Replica, ReplicaRole, ReplicaState};
 
-impl Judge<'_> {
+impl Planner<'_> {
     pub(super) fn add_replica(&self, group: GroupId, node: NodeId) -> Result<Decision, CatalogRefusal> {
         let descriptor = self.group(group)?;
         let entry = self.node(node)?;
         if descriptor.replicas.contains_key(&node) {
             return Err(CatalogRefusal::AlreadyReplica { group, node });
         }
-        // When one of those who stay has failed since, the others may be too few to let anybody go before another one has come.
+        // Leaving replicas do not block a join. If a remaining voter has since failed, the group may need the new
+        // replica before it can complete the removal.
         if let Some(joining) = descriptor.nodes_in(ReplicaState::Joining).next() {
             return Err(CatalogRefusal::ChangeUnderWay { group, node: joining, state: ReplicaState::Joining });
         }
@@ -27,7 +29,7 @@ impl Judge<'_> {
         if entry.draining {
             return Err(CatalogRefusal::NodeDraining { node });
         }
-        // A range moves, and what holds a replica of a group concerned has to know how.
+        // Every replica of a group that takes part in a move must support moves.
         if self.contents.jobs.values().any(|job| !job.phase.has_ended() && job.groups().contains(&group)) {
             self.check_capability_of(std::iter::once(node), MOVES_RANGES)?;
         }
@@ -46,8 +48,8 @@ impl Judge<'_> {
         if let Some(&node) = nodes.iter().find(|node| !descriptor.replicas.contains_key(node)) {
             return Err(CatalogRefusal::NotAReplica { group, node });
         }
-        let calls_off = descriptor.nodes_in(ReplicaState::Joining).eq(nodes.iter().copied());
-        if !calls_off {
+        let cancels_join = descriptor.nodes_in(ReplicaState::Joining).eq(nodes.iter().copied());
+        if !cancels_join {
             check_idle(descriptor)?;
             check_remainder(descriptor, nodes.len())?;
             self.check_quorum(descriptor, nodes)?;
@@ -57,8 +59,8 @@ impl Judge<'_> {
             next.replicas.entry(*node).and_modify(|replica| replica.state = ReplicaState::Leaving);
         }
         let list: Vec<String> = nodes.iter().map(|node| format!("{} on node {node}", next.replicas[node].id)).collect();
-        let called_off = if calls_off { ", which was joining" } else { "" };
-        self.decide_group(next, "remove-replicas", format!("replica {} leaves{called_off}", list.join(", ")))
+        let suffix = if cancels_join { ", which was joining" } else { "" };
+        self.decide_group(next, "remove-replicas", format!("replica {} leaves{suffix}", list.join(", ")))
     }
 
     pub(super) fn promote(&self, group: GroupId, node: NodeId, id: ReplicaId) -> Result<Decision, CatalogRefusal> {
@@ -79,7 +81,7 @@ impl Judge<'_> {
         }
     }
 
-    /// A replica that is gone was dropped before: its number is never given out again.
+    /// Drops a leaving replica. Ids are never reused, so an allocated id that is no longer listed was already dropped.
     pub(super) fn drop_replica(&self, group: GroupId, node: NodeId, id: ReplicaId) -> Result<Decision, CatalogRefusal> {
         let descriptor = self.group(group)?;
         let wrong = |why| Err(CatalogRefusal::WrongReplica { group, node, replica: id, why });
@@ -100,7 +102,8 @@ impl Judge<'_> {
         }
     }
 
-    /// Refuses to leave a group of which fewer than a majority are on live nodes: the change could never be agreed on.
+    /// Refuses a removal unless a majority of the remaining replicas are on live nodes. Otherwise it could never
+    /// commit.
     fn check_quorum(&self, descriptor: &GroupDescriptor, removed: &BTreeSet<NodeId>) -> Result<(), CatalogRefusal> {
         let settings = &self.contents.meta.settings;
         let is_live =
@@ -123,9 +126,9 @@ impl Judge<'_> {
         action: &'static str,
         details: String,
     ) -> Result<Decision, CatalogRefusal> {
-        let note = Note { action, subject: format!("group {}", next.id), details };
-        let answer = Answer::Ready(CatalogReply::Group(next.clone()));
-        self.plan(answer, Some(note)).put(CatalogRow::Group(next)).decided()
+        let note = AuditNote { action, subject: format!("group {}", next.id), details };
+        let pending_reply = PendingReply::Ready(CatalogReply::Group(next.clone()));
+        self.plan(pending_reply, Some(note)).put(CatalogRow::Group(next)).decided()
     }
 }
 
@@ -136,7 +139,7 @@ fn check_idle(descriptor: &GroupDescriptor) -> Result<(), CatalogRefusal> {
     }
 }
 
-/// Whether enough voters stay when `removed` of them go at once.
+/// Checks that enough voters remain after removing `removed` of them in one change.
 fn check_remainder(descriptor: &GroupDescriptor, removed: usize) -> Result<(), CatalogRefusal> {
     let (group, voters) = (descriptor.id, descriptor.replicas.len());
     match removed {

@@ -1,4 +1,4 @@
-//! Commands about jobs that move ranges: what the catalog keeps of them, and what becomes of the routes.
+//! Commands that create and update move jobs, and the resulting route changes.
 
 use std::sync::Arc;
 
@@ -6,15 +6,15 @@ use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
 use drover_keys::{CatalogVersion, End, GroupId, Interval, JobEpoch, JobId, RouteId, ShardId};
 
-use super::{Answer, Decision, Judge, Note, Plan, brief};
+use super::{AuditNote, Decision, PendingReply, Plan, Planner, format_key};
 use crate::job::{
-    JOB_HISTORY, JOB_HISTORY_MS, JobEvent, JobOptions, JobPhase, JobRefusal, MAX_LIVE_JOBS, NewJob, SplitJob,
-    Surroundings,
+    JOB_HISTORY, JOB_HISTORY_MS, JobContext, JobEvent, JobOptions, JobPhase, JobRefusal, MAX_LIVE_JOBS, NewJob,
+    SplitJob,
 };
 use crate::row::CatalogRow;
 use crate::{CatalogChange, CatalogRefusal, CatalogReply, Route, RouteDelta, RouteState, RowKey, StartJob};
 
-impl Judge<'_> {
+impl Planner<'_> {
     pub(super) fn start_job(&self, start: &StartJob) -> Result<Decision, CatalogRefusal> {
         let StartJob { expected_version, route: id, interval, target, options } = start;
         let meta = &self.contents.meta;
@@ -29,15 +29,15 @@ impl Judge<'_> {
         }
         let route = self.contents.routes.route(*id).ok_or(CatalogRefusal::UnknownRoute { route: *id })?;
         if !route.interval.covers(interval) {
-            let (keys, wanted) = (described(&route.interval), described(interval));
+            let (keys, wanted) = (format_interval(&route.interval), format_interval(interval));
             return Err(CatalogRefusal::IntervalOutside { route: *id, keys, wanted });
         }
         self.group(*target)?;
         if *target == route.group {
             return Err(CatalogRefusal::SameGroup { group: *target });
         }
-        if let Some(job) = self.contents.job_over(interval).filter(|_| guards::on(Guard::JobsDisjoint)) {
-            return Err(CatalogRefusal::RangeInMove { interval: described(interval), job: job.id });
+        if let Some(job) = self.contents.overlapping_job(interval).filter(|_| guards::on(Guard::JobsDisjoint)) {
+            return Err(CatalogRefusal::RangeInMove { interval: format_interval(interval), job: job.id });
         }
         let count = |is: fn(&SplitJob) -> bool| self.contents.jobs.values().filter(|job| is(job)).count();
         let (live, freed) = (count(SplitJob::holds_range), count(|job| job.range_is_free && !job.phase.has_ended()));
@@ -47,7 +47,7 @@ impl Judge<'_> {
         for group in [route.group, *target, GroupId::DEFAULT] {
             self.check_live_quorum(group)?;
         }
-        let job = SplitJob::begun(NewJob {
+        let job = SplitJob::new(NewJob {
             id: meta.next_job,
             interval: interval.clone(),
             from_route: *id,
@@ -58,13 +58,14 @@ impl Judge<'_> {
             actor: self.actor.to_owned(),
             now: self.now,
         });
-        let details = format!("{} of route {id} from group {} to group {target}", described(interval), route.group);
-        let note = Note { action: "start-job", subject: format!("job {}", job.id), details };
-        let mut plan = self.plan(Answer::Ready(CatalogReply::Job(Box::new(job.clone()))), Some(note));
+        let details =
+            format!("{} of route {id} from group {} to group {target}", format_interval(interval), route.group);
+        let note = AuditNote { action: "start-job", subject: format!("job {}", job.id), details };
+        let mut plan = self.plan(PendingReply::Ready(CatalogReply::Job(Box::new(job.clone()))), Some(note));
         plan.meta.next_job = JobId(job.id.0 + 1);
         plan.meta.next_shard = ShardId(job.shard.0 + 1);
-        let forgotten = if guards::on(Guard::JobHistoryBounded) { self.forgotten_jobs() } else { Vec::new() };
-        plan.rows.extend(forgotten.into_iter().map(|id| CatalogChange::Delete(RowKey::Job(id))));
+        let pruned = if guards::on(Guard::JobHistoryBounded) { self.jobs_to_prune() } else { Vec::new() };
+        plan.rows.extend(pruned.into_iter().map(|id| CatalogChange::Delete(RowKey::Job(id))));
         plan.put(CatalogRow::Job(Arc::new(job))).decided()
     }
 
@@ -86,8 +87,8 @@ impl Judge<'_> {
             false => meta.next_route,
         };
         let next_version = CatalogVersion(meta.version.0 + 1);
-        let around = Surroundings { now: self.now, next_version, own_route, next_shard: meta.next_shard };
-        let Some(next) = job.after(epoch, event, &around)? else {
+        let context = JobContext { now: self.now, next_version, own_route, next_shard: meta.next_shard };
+        let Some(next) = job.after(epoch, event, &context)? else {
             return Ok(Decision::Nothing(CatalogReply::Job(Box::new(SplitJob::clone(job)))));
         };
         let mut details = format!("{}: {}, epoch {}", event.name(), next.phase, next.epoch);
@@ -95,8 +96,8 @@ impl Judge<'_> {
             let JobOptions { max_pause_ms, max_bytes_per_second } = next.options;
             details += &format!(", a pause of {max_pause_ms} ms, {max_bytes_per_second} bytes a second");
         }
-        let note = Note { action: "job", subject: format!("job {id}"), details };
-        let mut plan = self.plan(Answer::Ready(CatalogReply::Job(Box::new(next.clone()))), Some(note));
+        let note = AuditNote { action: "job", subject: format!("job {id}"), details };
+        let mut plan = self.plan(PendingReply::Ready(CatalogReply::Job(Box::new(next.clone()))), Some(note));
         if next.shard == meta.next_shard {
             plan.meta.next_shard = ShardId(next.shard.0 + 1);
         }
@@ -110,7 +111,7 @@ impl Judge<'_> {
         plan.put(CatalogRow::Job(Arc::new(next))).decided()
     }
 
-    /// The routes that the one which holds a moving interval becomes, if it is not that interval alone.
+    /// Splits the enclosing route so that the moving interval has its own. Returns nothing if it already does.
     fn carve(&self, job: &SplitJob, plan: &mut Plan) -> Vec<Route> {
         let whole = self.contents.routes.route_of(job.interval.start());
         if whole.interval == job.interval {
@@ -122,7 +123,7 @@ impl Judge<'_> {
         let own = job.own_route.expect("the job was given a route of its own");
         let mut routes = vec![Route { id: own, interval: job.interval.clone(), ..whole.clone() }];
         let mut next_route = RouteId(own.0 + 1);
-        // One of the rest keeps the name.
+        // The first remaining part keeps the original route id.
         for (n, interval) in before.into_iter().chain(after).enumerate() {
             let id = if n == 0 { whole.id } else { next_route };
             next_route = if n == 0 { next_route } else { RouteId(next_route.0 + 1) };
@@ -132,9 +133,9 @@ impl Judge<'_> {
         routes
     }
 
-    /// What the route of a job becomes, if it becomes another.
+    /// Returns the job's updated route, if the transition changes it.
     fn job_route(&self, before: &SplitJob, after: &SplitJob) -> Option<Route> {
-        // One whose range is free has no say in it: another job may have begun since.
+        // A job that has freed its range must not touch the route: another job may be moving it now.
         let own = after.own_route.filter(|_| before.holds_range())?;
         let route = self.contents.routes.route_of(after.interval.start());
         debug_assert_eq!((route.id, &route.interval), (own, &after.interval));
@@ -150,7 +151,7 @@ impl Judge<'_> {
     fn change_routes(&self, plan: &mut Plan, upserted: Vec<Route>) {
         let version = CatalogVersion(self.contents.meta.version.0 + 1);
         let delta = RouteDelta { version, removed: Vec::new(), upserted: upserted.clone() };
-        plan.routes = Some(self.contents.routes.apply(&delta).expect("the parts cover what the whole did"));
+        plan.routes = Some(self.contents.routes.apply(&delta).expect("the new routes cover the original route"));
         plan.meta.version = version;
         plan.rows.extend(upserted.into_iter().map(|route| CatalogChange::Put(CatalogRow::Route(route))));
         plan.rows.push(CatalogChange::Put(CatalogRow::Delta(Arc::new(delta))));
@@ -166,18 +167,18 @@ impl Judge<'_> {
         }
     }
 
-    /// Jobs that have ended, and are too many or too old to be kept when another one comes.
-    fn forgotten_jobs(&self) -> Vec<JobId> {
+    /// The ended jobs to prune when a new job starts, because they exceed the history's size or age limit.
+    fn jobs_to_prune(&self) -> Vec<JobId> {
         let ended: Vec<&Arc<SplitJob>> = self.contents.jobs.values().filter(|job| job.phase.has_ended()).collect();
         let surplus = (ended.len() + 1).saturating_sub(JOB_HISTORY);
         let old = |job: &SplitJob| job.changed.saturating_add_ms(JOB_HISTORY_MS) < self.now;
-        let forgotten = ended.iter().enumerate().filter(|(n, job)| *n < surplus || old(job));
-        forgotten.map(|(_, job)| job.id).collect()
+        let pruned = ended.iter().enumerate().filter(|(n, job)| *n < surplus || old(job));
+        pruned.map(|(_, job)| job.id).collect()
     }
 }
 
-/// An interval for people.
-fn described(interval: &Interval) -> String {
-    let end = interval.end().as_key().map_or("the end".to_owned(), |end| brief(end));
-    format!("{} to {end}", brief(interval.start()))
+/// Formats an interval for messages and audit events.
+fn format_interval(interval: &Interval) -> String {
+    let end = interval.end().as_key().map_or("the end".to_owned(), |end| format_key(end));
+    format!("{} to {end}", format_key(interval.start()))
 }

@@ -1,7 +1,7 @@
-//! Apply: the pure function from a catalog and a command to a catalog, an answer, and rows to write.
+//! Applies commands: a pure function from a catalog and a command to a new catalog, a reply and the rows to write.
 //!
-//! A command is first judged without touching anything ([`Judge`]); what comes out is a refusal, an answer that needs
-//! no change, or a [`Plan`]. Carrying a plan out cannot fail, so a refusal changes nothing.
+//! A [`Planner`] first evaluates the command without side effects. It returns a refusal, a reply that needs no change,
+//! or a [`Plan`]. Executing a plan cannot fail, so a refusal never changes anything.
 
 mod bootstrap;
 mod compat;
@@ -26,18 +26,18 @@ use crate::{
     RouteMap, RowKey, Version, fingerprint,
 };
 
-/// Above every id that a command may choose, so that counters never overflow.
+/// Exclusive upper bound on ids chosen by a command, so that counters never overflow.
 const MAX_ID: u64 = 1 << 48;
 
-/// What a judged command comes to.
+/// The result of evaluating an accepted command.
 enum Decision {
-    /// It was done before, or there is nothing to do.
+    /// The command already applied, or is a no-op.
     Nothing(CatalogReply),
-    /// It is to be carried out.
-    Do(Box<Plan>),
+    /// The command changes the catalog.
+    Execute(Box<Plan>),
 }
 
-/// A command that will be carried out.
+/// The changes that a command will make.
 struct Plan {
     /// The catalog of a new cluster.
     created: Option<Contents>,
@@ -47,59 +47,65 @@ struct Plan {
     meta: Meta,
     /// Rows that change.
     rows: Vec<CatalogChange>,
-    /// For the audit log.
-    note: Option<Note>,
-    /// Whether somebody could see a difference.
+    /// The audit event to record, if any.
+    note: Option<AuditNote>,
+    /// Whether the change is observable, and so increments the revision.
     visible: bool,
-    answer: Answer,
+    pending_reply: PendingReply,
 }
 
-/// What an audit event says beside time and actor.
-struct Note {
+/// An audit event without its time and actor. The text is replicated state: it must not change between releases.
+struct AuditNote {
     action: &'static str,
     subject: String,
     details: String,
 }
 
-/// An answer that may have to wait until the plan was carried out.
-enum Answer {
+/// A reply that may depend on the state after the plan executes.
+enum PendingReply {
     Ready(CatalogReply),
     Registered(NodeId),
     Heard,
     Compat(CompatOutcome),
 }
 
-/// Judges commands by a catalog, at one time.
-struct Judge<'a> {
+/// Evaluates commands against a catalog at a fixed time.
+struct Planner<'a> {
     contents: &'a Contents,
     actor: &'a str,
     now: PhysicalMs,
 }
 
 impl Catalog {
-    /// Carries out one command of the log: all of it, or nothing. Answers, and tells which rows to write.
+    /// Applies a logged command atomically. Returns the reply and the rows to write.
     ///
-    /// A request whose id is known gets its first answer again.
+    /// A retry with a known request id gets the original reply.
     ///
     /// # Errors
-    /// Why nothing was changed, and what to do.
+    /// The reason for refusing the command. The catalog is unchanged.
     pub fn apply(&mut self, command: &CatalogCommand) -> Result<(CatalogReply, Vec<CatalogChange>), CatalogRefusal> {
         let done = match self.decide(command)? {
             Decision::Nothing(reply) => (reply, Vec::new()),
-            Decision::Do(plan) => self.carry_out(command, *plan),
+            Decision::Execute(plan) => self.execute(command, *plan),
         };
         debug_assert_eq!(self.validate(), Ok(()), "after {command:?}");
         Ok(done)
     }
 
-    /// What [`Catalog::apply`] would make of a command now, and whether anything would change: not if it was carried out
-    /// before, or there is nothing to do.
+    /// Returns the reply that [`Catalog::apply`] would give now, and whether it would change anything. The flag is
+    /// false if the command already applied or is a no-op.
     ///
     /// # Errors
-    /// What it would be refused for.
-    pub fn judge(&self, command: &CatalogCommand) -> Result<(CatalogReply, bool), CatalogRefusal> {
+    /// The refusal that `apply` would return.
+    pub fn dry_run(&self, command: &CatalogCommand) -> Result<(CatalogReply, bool), CatalogRefusal> {
         let (reply, changes) = self.clone().apply(command)?;
         Ok((reply, !changes.is_empty()))
+    }
+
+    // Name in release 0.2.
+    #[doc(hidden)]
+    pub fn judge(&self, command: &CatalogCommand) -> Result<(CatalogReply, bool), CatalogRefusal> {
+        self.dry_run(command)
     }
 
     fn decide(&self, command: &CatalogCommand) -> Result<Decision, CatalogRefusal> {
@@ -119,55 +125,55 @@ impl Catalog {
             };
         }
         let now = contents.meta.clock.max(command.now);
-        let judge = Judge { contents, actor: &command.actor, now };
+        let planner = Planner { contents, actor: &command.actor, now };
         if let Some(required) = command.kind.required_version() {
-            judge.check_cluster_version(required)?;
+            planner.check_cluster_version(required)?;
         }
         if let Some(capability) = command.kind.required_capability() {
-            judge.check_capability(capability)?;
+            planner.check_capability(capability)?;
         }
         match &command.kind {
-            Kind::Bootstrap(bootstrap) => judge.bootstrap_again(bootstrap),
-            Kind::SplitRange { expected_version, route, key } => judge.split(*expected_version, *route, key),
-            Kind::RegisterNode(node) => judge.register(node),
-            Kind::Heartbeat(heartbeat) => judge.heartbeat(heartbeat),
-            Kind::DrainNode { node, on } => judge.drain(*node, *on),
-            Kind::RemoveNode { node } => judge.remove_node(*node),
-            Kind::AddReplica { group, node } => judge.add_replica(*group, *node),
-            Kind::RemoveReplicas { group, nodes } => judge.remove_replicas(*group, nodes),
-            Kind::PromoteReplica { group, node, replica } => judge.promote(*group, *node, *replica),
-            Kind::DropReplica { group, node, replica } => judge.drop_replica(*group, *node, *replica),
-            Kind::Freeze => judge.freeze(),
-            Kind::Unfreeze => judge.unfreeze(),
-            Kind::ReadCompat => judge.read_compat(),
-            Kind::StartJob(start) => judge.start_job(start),
-            Kind::JobEvent { job, epoch, event } => judge.job_event(*job, *epoch, event),
+            Kind::Bootstrap(bootstrap) => planner.bootstrap_again(bootstrap),
+            Kind::SplitRange { expected_version, route, key } => planner.split(*expected_version, *route, key),
+            Kind::RegisterNode(node) => planner.register(node),
+            Kind::Heartbeat(heartbeat) => planner.heartbeat(heartbeat),
+            Kind::DrainNode { node, on } => planner.drain(*node, *on),
+            Kind::RemoveNode { node } => planner.remove_node(*node),
+            Kind::AddReplica { group, node } => planner.add_replica(*group, *node),
+            Kind::RemoveReplicas { group, nodes } => planner.remove_replicas(*group, nodes),
+            Kind::PromoteReplica { group, node, replica } => planner.promote(*group, *node, *replica),
+            Kind::DropReplica { group, node, replica } => planner.drop_replica(*group, *node, *replica),
+            Kind::Freeze => planner.freeze(),
+            Kind::Unfreeze => planner.unfreeze(),
+            Kind::ReadCompat => planner.read_compat(),
+            Kind::StartJob(start) => planner.start_job(start),
+            Kind::JobEvent { job, epoch, event } => planner.job_event(*job, *epoch, event),
         }
     }
 
-    /// Cannot fail: everything was judged before.
-    fn carry_out(&mut self, command: &CatalogCommand, plan: Plan) -> (CatalogReply, Vec<CatalogChange>) {
-        let Plan { created, routes, meta, rows, note, visible, answer } = plan;
+    /// Executes a plan. Cannot fail, because the planner has run all checks.
+    fn execute(&mut self, command: &CatalogCommand, plan: Plan) -> (CatalogReply, Vec<CatalogChange>) {
+        let Plan { created, routes, meta, rows, note, visible, pending_reply } = plan;
         if created.is_some() {
             self.contents = created;
         }
-        let contents = self.contents.as_mut().expect("a plan is made for a cluster, or creates one");
+        let contents = self.contents.as_mut().expect("the cluster exists or the plan creates it");
         contents.meta = meta;
         if let Some(routes) = routes {
             contents.routes = routes;
         }
-        rows.iter().for_each(|row| contents.absorb(row));
+        rows.iter().for_each(|row| contents.apply_change(row));
         let mut changes = rows;
         let advanced = contents.advance_cluster_version();
         if visible || advanced {
             contents.meta.revision += 1;
         }
-        let reply = contents.answer(answer);
+        let reply = contents.build_reply(pending_reply);
         if let Some(note) = note {
             changes.extend(contents.record_audit(&command.actor, note));
         }
         if !command.kind.is_heartbeat() {
-            changes.extend(contents.record_answer(command, reply.clone()));
+            changes.extend(contents.record_reply(command, reply.clone()));
         }
         changes.extend(contents.trim());
         changes.push(CatalogChange::Put(CatalogRow::Meta(Box::new(contents.meta.clone()))));
@@ -176,38 +182,38 @@ impl Catalog {
 }
 
 impl Contents {
-    fn answer(&self, answer: Answer) -> CatalogReply {
+    fn build_reply(&self, pending_reply: PendingReply) -> CatalogReply {
         let (cluster_version, high_water) = (self.meta.cluster_version, self.meta.high_water);
-        match answer {
-            Answer::Ready(reply) => reply,
-            Answer::Registered(node) => CatalogReply::Registered { node, cluster_version, high_water },
-            Answer::Heard => CatalogReply::Heard { cluster_version, high_water },
-            Answer::Compat(outcome) => CatalogReply::Compat { outcome, state: self.compat() },
+        match pending_reply {
+            PendingReply::Ready(reply) => reply,
+            PendingReply::Registered(node) => CatalogReply::Registered { node, cluster_version, high_water },
+            PendingReply::Heard => CatalogReply::Heard { cluster_version, high_water },
+            PendingReply::Compat(outcome) => CatalogReply::Compat { outcome, state: self.compat() },
         }
     }
 
-    fn record_audit(&mut self, actor: &str, note: Note) -> Option<CatalogChange> {
-        let Note { action, subject, details } = note;
+    fn record_audit(&mut self, actor: &str, note: AuditNote) -> Option<CatalogChange> {
+        let AuditNote { action, subject, details } = note;
         let (seq, at) = (self.meta.next_audit, self.meta.clock);
         self.meta.next_audit += 1;
         let event = AuditEvent { seq, at, actor: actor.to_owned(), action: action.to_owned(), subject, details };
-        self.keep(CatalogRow::Audit(Arc::new(event)))
+        self.put_row(CatalogRow::Audit(Arc::new(event)))
     }
 
-    fn record_answer(&mut self, command: &CatalogCommand, reply: CatalogReply) -> Option<CatalogChange> {
+    fn record_reply(&mut self, command: &CatalogCommand, reply: CatalogReply) -> Option<CatalogChange> {
         let (seq, id) = (self.meta.next_request, command.request_id);
         self.meta.next_request += 1;
         let record = RequestRecord { seq, id, fingerprint: fingerprint::of_command(command), reply };
-        self.keep(CatalogRow::Request(Arc::new(record)))
+        self.put_row(CatalogRow::Request(Arc::new(record)))
     }
 
-    fn keep(&mut self, row: CatalogRow) -> Option<CatalogChange> {
+    fn put_row(&mut self, row: CatalogRow) -> Option<CatalogChange> {
         let change = CatalogChange::Put(row);
-        self.absorb(&change);
+        self.apply_change(&change);
         Some(change)
     }
 
-    /// Drops what the logs hold above their bounds. A command adds at most one entry to each.
+    /// Trims the logs to their size limits. A command adds at most one entry to each.
     fn trim(&mut self) -> Vec<CatalogChange> {
         let settings = self.meta.settings;
         let over = |have: usize, bound: u32| have > bound as usize;
@@ -220,14 +226,14 @@ impl Contents {
             requests.map(|record| RowKey::Request(record.seq)),
         ];
         let changes: Vec<_> = keys.into_iter().flatten().map(CatalogChange::Delete).collect();
-        changes.iter().for_each(|change| self.absorb(change));
+        changes.iter().for_each(|change| self.apply_change(change));
         changes
     }
 }
 
-impl Judge<'_> {
-    /// A plan that changes no more than the clock yet.
-    fn plan(&self, answer: Answer, note: Option<Note>) -> Plan {
+impl Planner<'_> {
+    /// Starts a plan that only advances the clock.
+    fn plan(&self, pending_reply: PendingReply, note: Option<AuditNote>) -> Plan {
         Plan {
             created: None,
             routes: None,
@@ -235,12 +241,12 @@ impl Judge<'_> {
             rows: Vec::new(),
             note,
             visible: true,
-            answer,
+            pending_reply,
         }
     }
 
-    /// Refuses what nodes may not understand to which the cluster version allows the cluster to go back. A freeze keeps the
-    /// version where it is, whatever all nodes can do meanwhile.
+    /// Refuses a command that builds at the cluster version may not understand, since nodes can still roll back to
+    /// them. A freeze pins that version even if every node runs a newer build.
     fn check_cluster_version(&self, required: Version) -> Result<(), CatalogRefusal> {
         match self.contents.at_least(required) || !guards::on(Guard::ClusterVersionReached) {
             true => Ok(()),
@@ -248,9 +254,8 @@ impl Judge<'_> {
         }
     }
 
-    /// Refuses if a node has not said that it can do this which is live, or holds a replica: one that is silent comes back
-    /// to a log in which the command stands already.
-    /// Of all nodes that are live or hold a replica.
+    /// Requires `capability` on every node that is live or holds a replica. An offline replica counts because it will
+    /// find the command in its log when it returns.
     fn check_capability(&self, capability: &'static str) -> Result<(), CatalogRefusal> {
         let holders = self.contents.groups.values().flat_map(|group| group.replicas.keys().copied());
         let live = self.contents.live(self.now).map(|(node, _)| node.id);
@@ -287,12 +292,12 @@ impl Plan {
     }
 
     fn decided(self) -> Result<Decision, CatalogRefusal> {
-        Ok(Decision::Do(Box::new(self)))
+        Ok(Decision::Execute(Box::new(self)))
     }
 }
 
-/// A key for people, and not all of a long one.
-fn brief(key: &[u8]) -> String {
+/// Formats a key for messages and audit events, truncating long keys.
+fn format_key(key: &[u8]) -> String {
     const SHOWN: usize = 64;
     let dots = if key.len() > SHOWN { "…" } else { "" };
     format!("{:?}{dots}", drover_keys::escape(&key[..key.len().min(SHOWN)]))

@@ -1,88 +1,89 @@
-//! Commands about the node registry.
+//! Node registry commands.
 
 use drover_guards::{self as guards, Guard};
 use drover_keys::NodeId;
 
-use super::{Answer, Decision, Judge, MAX_ID, Note};
+use super::{AuditNote, Decision, MAX_ID, PendingReply, Planner};
 use crate::row::CatalogRow;
 use crate::{
     CatalogChange, CatalogRefusal, CatalogReply, Heartbeat, NodeEntry, Presence, RegisterNode, RemovedNode, RowKey,
     Version,
 };
 
-impl Judge<'_> {
-    pub(super) fn register(&self, asked: &RegisterNode) -> Result<Decision, CatalogRefusal> {
-        self.check_version(asked.version)?;
-        let id = self.number_of(asked)?;
-        self.check_address(id, [&asked.address, &asked.admin_address])?;
+impl Planner<'_> {
+    pub(super) fn register(&self, request: &RegisterNode) -> Result<Decision, CatalogRefusal> {
+        self.check_version(request.version)?;
+        let id = self.assign_node_id(request)?;
+        self.check_address(id, [&request.address, &request.admin_address])?;
         let before = self.contents.nodes.get(&id);
         let presence = Presence {
-            store: asked.store,
-            version: asked.version,
-            capabilities: asked.capabilities.clone(),
+            store: request.store,
+            version: request.version,
+            capabilities: request.capabilities.clone(),
             renewed: self.now,
             serving_since: None,
         };
         let entry = NodeEntry {
             id,
-            address: asked.address.clone(),
-            admin_address: asked.admin_address.clone(),
+            address: request.address.clone(),
+            admin_address: request.admin_address.clone(),
             draining: before.is_some_and(|entry| entry.draining),
             presence: Some(presence),
         };
-        let details = format!("version {} at {}, data directory {}", asked.version, asked.address, asked.store);
-        let note = Note { action: "register-node", subject: format!("node {id}"), details };
-        let mut plan = self.plan(Answer::Registered(id), Some(note));
+        let details = format!("version {} at {}, data directory {}", request.version, request.address, request.store);
+        let note = AuditNote { action: "register-node", subject: format!("node {id}"), details };
+        let mut plan = self.plan(PendingReply::Registered(id), Some(note));
         plan.meta.next_node = plan.meta.next_node.max(NodeId(id.0 + 1));
         plan.put(CatalogRow::Node(entry)).decided()
     }
 
-    /// The number of a node that starts: its own, the one its data directory is known by, or the next.
-    fn number_of(&self, asked: &RegisterNode) -> Result<NodeId, CatalogRefusal> {
+    /// Picks a registering node's id: the requested one, the one registered for its data directory, or the next free
+    /// one.
+    fn assign_node_id(&self, request: &RegisterNode) -> Result<NodeId, CatalogRefusal> {
         let contents = self.contents;
-        let has_store = |entry: &&NodeEntry| entry.presence.as_ref().is_some_and(|p| p.store == asked.store);
+        let has_store = |entry: &&NodeEntry| entry.presence.as_ref().is_some_and(|p| p.store == request.store);
         let owner = contents.nodes.values().find(has_store).map(|entry| entry.id);
-        if let Some(gone) = contents.removed.values().find(|node| node.store == Some(asked.store)) {
+        if let Some(gone) = contents.removed.values().find(|node| node.store == Some(request.store)) {
             return Err(CatalogRefusal::NodeRemoved { node: gone.id });
         }
-        let Some(id) = asked.node else { return Ok(owner.unwrap_or(contents.meta.next_node)) };
+        let Some(id) = request.node else { return Ok(owner.unwrap_or(contents.meta.next_node)) };
         if !contents.nodes.contains_key(&id) && !(1..MAX_ID).contains(&id.0) {
-            let why = format!("{id} is no node id: they start at 1; leave it out to get one");
+            let why = format!("{id} is not a valid node id: ids start at 1; omit the id to have one allocated");
             return Err(CatalogRefusal::BadNode { why });
         }
         if contents.removed.contains_key(&id) {
             return Err(CatalogRefusal::NodeRemoved { node: id });
         }
         if let Some(registered) = contents.nodes.get(&id).and_then(|entry| entry.presence.as_ref()) {
-            self.check_store(id, registered, asked.store)?;
+            self.check_store(id, registered, request.store)?;
         }
         match owner {
-            Some(node) if node != id => Err(CatalogRefusal::StoreTaken { store: asked.store, node }),
+            Some(node) if node != id => Err(CatalogRefusal::StoreTaken { store: request.store, node }),
             Some(_) | None => Ok(id),
         }
     }
 
-    pub(super) fn heartbeat(&self, heard: &Heartbeat) -> Result<Decision, CatalogRefusal> {
-        let entry = self.node(heard.node)?;
-        let before = entry.presence.as_ref().ok_or(CatalogRefusal::NotRegistered { node: heard.node })?;
-        self.check_store(heard.node, before, heard.store)?;
-        self.check_version(heard.version)?;
+    pub(super) fn heartbeat(&self, heartbeat: &Heartbeat) -> Result<Decision, CatalogRefusal> {
+        let entry = self.node(heartbeat.node)?;
+        let before = entry.presence.as_ref().ok_or(CatalogRefusal::NotRegistered { node: heartbeat.node })?;
+        self.check_store(heartbeat.node, before, heartbeat.store)?;
+        self.check_version(heartbeat.version)?;
         let live = entry.live(self.now, &self.contents.meta.settings).is_some();
         if !live {
-            self.check_address(heard.node, [&entry.address, &entry.admin_address])?;
+            self.check_address(heartbeat.node, [&entry.address, &entry.admin_address])?;
         }
-        let goes_on = live && before.version == heard.version;
-        let since = before.serving_since.filter(|_| goes_on).unwrap_or(self.now);
+        let uninterrupted = live && before.version == heartbeat.version;
+        let since = before.serving_since.filter(|_| uninterrupted).unwrap_or(self.now);
         let presence = Presence {
-            store: heard.store,
-            version: heard.version,
-            capabilities: heard.capabilities.clone(),
+            store: heartbeat.store,
+            version: heartbeat.version,
+            capabilities: heartbeat.capabilities.clone(),
             renewed: self.now,
-            serving_since: heard.serving.then_some(since),
+            serving_since: heartbeat.serving.then_some(since),
         };
         let same = live && *before == Presence { renewed: before.renewed, ..presence.clone() };
         let entry = NodeEntry { presence: Some(presence), ..entry.clone() };
-        let mut plan = self.plan(Answer::Heard, None);
+        let mut plan = self.plan(PendingReply::Heard, None);
         plan.visible = !same;
         plan.put(CatalogRow::Node(entry)).decided()
     }
@@ -96,8 +97,8 @@ impl Judge<'_> {
             (false, true) => "no longer drains",
             (false, false) => "was not draining",
         };
-        let note = Note { action: "drain-node", subject: format!("node {node}"), details: details.to_owned() };
-        let plan = self.plan(Answer::Ready(CatalogReply::Drain { node, on, changed }), Some(note));
+        let note = AuditNote { action: "drain-node", subject: format!("node {node}"), details: details.to_owned() };
+        let plan = self.plan(PendingReply::Ready(CatalogReply::Drain { node, on, changed }), Some(note));
         plan.put(CatalogRow::Node(NodeEntry { draining: on, ..entry.clone() })).decided()
     }
 
@@ -110,8 +111,8 @@ impl Judge<'_> {
         }
         let store = entry.presence.as_ref().map(|presence| presence.store);
         let details = store.map_or("never registered".to_owned(), |store| format!("data directory {store}"));
-        let note = Note { action: "remove-node", subject: format!("node {node}"), details };
-        let mut plan = self.plan(Answer::Ready(CatalogReply::Removed { node }), Some(note));
+        let note = AuditNote { action: "remove-node", subject: format!("node {node}"), details };
+        let mut plan = self.plan(PendingReply::Ready(CatalogReply::Removed { node }), Some(note));
         plan.rows.push(CatalogChange::Delete(RowKey::Node(node)));
         plan.put(CatalogRow::RemovedNode(RemovedNode { id: node, store, at: self.now })).decided()
     }
@@ -134,7 +135,7 @@ impl Judge<'_> {
         if registered == store { Ok(()) } else { Err(CatalogRefusal::OtherStore { node, registered, store }) }
     }
 
-    /// Refuses addresses at which another node is, or is expected.
+    /// Refuses addresses of another node that is live or has yet to register.
     fn check_address(&self, node: NodeId, addresses: [&str; 2]) -> Result<(), CatalogRefusal> {
         let settings = &self.contents.meta.settings;
         let others = self.contents.nodes.values().filter(|other| other.id != node);

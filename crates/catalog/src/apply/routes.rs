@@ -1,15 +1,15 @@
-//! Commands about routes. Each carries the version it was decided by, and makes the next one.
+//! Route commands. Each carries the catalog version it expects and produces the next version.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use drover_keys::{CatalogVersion, End, Interval, RouteId};
 
-use super::{Answer, Decision, Judge, Note, brief};
+use super::{AuditNote, Decision, PendingReply, Planner, format_key};
 use crate::row::CatalogRow;
 use crate::{CatalogRefusal, CatalogReply, Route, RouteDelta, RouteMap, Split};
 
-impl Judge<'_> {
+impl Planner<'_> {
     pub(super) fn split(&self, expected: CatalogVersion, id: RouteId, key: &Bytes) -> Result<Decision, CatalogRefusal> {
         let meta = &self.contents.meta;
         if expected != meta.version {
@@ -20,7 +20,7 @@ impl Judge<'_> {
             return Err(CatalogRefusal::KeyTooLarge { bytes: key.len(), limit });
         }
         let route = self.contents.routes.holder(id, key)?;
-        if let Some(job) = self.contents.job_over(&route.interval) {
+        if let Some(job) = self.contents.overlapping_job(&route.interval) {
             return Err(CatalogRefusal::RouteInMove { route: id, job: job.id });
         }
         let part = |start: &Bytes, end| Interval::new(start.clone(), end).expect("the key lies inside");
@@ -29,12 +29,12 @@ impl Judge<'_> {
         let right = Route { id: meta.next_route, interval, ..route.clone() };
         let version = CatalogVersion(meta.version.0 + 1);
         let delta = RouteDelta { version, removed: Vec::new(), upserted: vec![left.clone(), right.clone()] };
-        let routes = self.contents.routes.apply(&delta).expect("halves cover what the whole did");
+        let routes = self.contents.routes.apply(&delta).expect("the halves cover the original route");
 
-        let details = format!("cut at {}, route {} from there on, version {version}", brief(key), right.id);
-        let note = Note { action: "split-range", subject: format!("route {id}"), details };
+        let details = format!("cut at {}, route {} from there on, version {version}", format_key(key), right.id);
+        let note = AuditNote { action: "split-range", subject: format!("route {id}"), details };
         let reply = CatalogReply::Split(Box::new(Split { version, left: left.clone(), right: right.clone() }));
-        let mut plan = self.plan(Answer::Ready(reply), Some(note));
+        let mut plan = self.plan(PendingReply::Ready(reply), Some(note));
         plan.meta.version = version;
         plan.meta.next_route = RouteId(right.id.0 + 1);
         plan.routes = Some(routes);
@@ -46,10 +46,10 @@ impl Judge<'_> {
 }
 
 impl RouteMap {
-    /// The route `id`, if `key` lies inside and is not its first key: where it can be cut.
+    /// Returns route `id` if it can be split at `key`, which must be inside the route and not its first key.
     ///
     /// # Errors
-    /// If there is no such route, or the key is that of another one or its first.
+    /// If the route does not exist, does not contain `key`, or starts at `key`.
     pub fn holder(&self, id: RouteId, key: &[u8]) -> Result<&Route, CatalogRefusal> {
         let holder = self.route_of(key);
         if holder.id != id {
@@ -57,13 +57,13 @@ impl RouteMap {
                 return Err(CatalogRefusal::UnknownRoute { route: id });
             };
             if route.interval.end().as_key().is_none_or(|end| end != key) {
-                let end = route.interval.end().as_key().map_or("the end".to_owned(), |end| brief(end));
-                let keys = format!("{} to {end}", brief(route.interval.start()));
-                return Err(CatalogRefusal::KeyOutside { route: id, keys, key: brief(key), holder: holder.id });
+                let end = route.interval.end().as_key().map_or("the end".to_owned(), |end| format_key(end));
+                let keys = format!("{} to {end}", format_key(route.interval.start()));
+                return Err(CatalogRefusal::KeyOutside { route: id, keys, key: format_key(key), holder: holder.id });
             }
         }
         if holder.interval.start() == key {
-            return Err(CatalogRefusal::KeyAtBoundary { holder: holder.id, key: brief(key) });
+            return Err(CatalogRefusal::KeyAtBoundary { holder: holder.id, key: format_key(key) });
         }
         Ok(holder)
     }

@@ -1,9 +1,9 @@
-//! Jobs: the durable record of each range that moves, and which step comes next.
+//! Move jobs: the durable record of each range move, and the logic that picks its next step.
 //!
-//! The record says how far the catalog has gone. What source and target have done stands in their own logs; whoever drives
-//! the job looks there before each step ([`next_step`]).
+//! The record holds only the catalog's progress. The source and target record theirs in their own logs, which the job's
+//! driver observes before each step ([`next_step`]).
 
-mod course;
+mod lifecycle;
 mod options;
 mod progress;
 mod step;
@@ -12,49 +12,62 @@ use drover_hlc::{PhysicalMs, Timestamp};
 use drover_keys::{CatalogVersion, GroupId, Interval, JobEpoch, JobId, RouteId, ShardId};
 
 #[cfg(test)]
-pub(crate) use course::tests::all_events;
-pub use course::{JobEvent, JobRefusal};
+pub(crate) use lifecycle::tests::all_events;
+pub use lifecycle::{JobEvent, JobRefusal};
 pub use progress::JobProgress;
 pub use step::{Closed, ImportView, JobStep, Observed, SourceView, WaitingFor, next_step};
 
-/// Jobs that may be under way at once. Of those that were called off and have only a copy to drop there may be [`JOB_HISTORY`].
-pub const MAX_LIVE_JOBS: usize = 64;
-/// Jobs that have ended and are kept.
-pub const JOB_HISTORY: usize = 1_000;
-/// How long jobs that have ended are kept at most.
-pub const JOB_HISTORY_MS: u64 = 7 * 24 * 3_600 * 1_000;
-/// Pauses of a job that are kept, the latest ones.
-pub const JOB_PAUSES: usize = 16;
-/// Longest text of why a job failed that is kept, in bytes.
-pub const MAX_WHY_BYTES: usize = 512;
+// Name in release 0.2.
+#[doc(hidden)]
+pub use BaseChecksum as BaseSum;
 
-/// Where a job stands.
+// Name in release 0.2.
+#[doc(hidden)]
+pub use JobContext as Surroundings;
+
+// Name in release 0.2.
+#[doc(hidden)]
+pub use MAX_FAILURE_REASON_BYTES as MAX_WHY_BYTES;
+
+/// Maximum number of live jobs. Abandoning jobs that only have a copy left to drop are limited separately, to
+/// [`JOB_HISTORY`].
+pub const MAX_LIVE_JOBS: usize = 64;
+/// Maximum number of ended jobs to retain.
+pub const JOB_HISTORY: usize = 1_000;
+/// Retention period for ended jobs.
+pub const JOB_HISTORY_MS: u64 = 7 * 24 * 3_600 * 1_000;
+/// Number of most recent pauses retained per job.
+pub const JOB_PAUSES: usize = 16;
+/// Maximum length of a job's failure reason, in bytes.
+pub const MAX_FAILURE_REASON_BYTES: usize = 512;
+
+/// The phase of a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum JobPhase {
-    /// Nothing else was changed yet.
+    /// The job exists, but copying has not started.
     Planned,
     /// The range is copied while the source serves it.
     Backfill,
-    /// New writes are held back, and what is under way comes to its end.
+    /// A fence blocks new writes while in-flight writes finish.
     Fence,
-    /// The rest is copied; nothing changes meanwhile.
+    /// The range is sealed while the remaining changes are copied.
     DeltaCopy,
-    /// The range changes hands.
+    /// Ownership is passing to the target.
     Cutover,
-    /// The target serves it; the source clears up.
+    /// The target serves the range and the source is cleaning up.
     Cleanup,
     /// The range was moved.
     Done,
-    /// The job is being called off.
+    /// The job is being abandoned.
     Abandoning,
-    /// The job was called off; all is as before it.
+    /// The job was abandoned and the source still serves the range.
     Abandoned,
-    /// It could not go on. Fences are lifted, and the copy is kept for a while.
+    /// The job failed. Fences are lifted, and the copy is kept for a limited time.
     Failed,
 }
 
 impl JobPhase {
-    /// All of them.
+    /// Every phase.
     pub const ALL: [JobPhase; 10] = [
         JobPhase::Planned,
         JobPhase::Backfill,
@@ -68,7 +81,7 @@ impl JobPhase {
         JobPhase::Failed,
     ];
 
-    /// What people call it.
+    /// The phase's display name.
     pub fn name(self) -> &'static str {
         match self {
             JobPhase::Planned => "planned",
@@ -84,7 +97,7 @@ impl JobPhase {
         }
     }
 
-    /// Whether the job is over.
+    /// Whether the job is done or abandoned.
     pub fn has_ended(self) -> bool {
         matches!(self, JobPhase::Done | JobPhase::Abandoned)
     }
@@ -96,21 +109,21 @@ impl std::fmt::Display for JobPhase {
     }
 }
 
-/// How a range is to be moved.
+/// The limits for a move.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct JobOptions {
-    /// How long writes may be held back, in milliseconds: the fence waits until that is likely to be enough.
+    /// Maximum write pause, in milliseconds. The job delays its fence until the projected pause fits.
     pub max_pause_ms: u32,
-    /// How fast the range may be copied; zero: as fast as it goes.
+    /// Maximum copy rate. Zero means unlimited.
     pub max_bytes_per_second: u64,
 }
 
-/// Other options for a job that is under way; `None`: as it is.
+/// New options for a running job. `None` leaves an option unchanged.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct JobAdjustment {
-    /// As [`JobOptions::max_pause_ms`].
+    /// See [`JobOptions::max_pause_ms`].
     pub max_pause_ms: Option<u32>,
-    /// As [`JobOptions::max_bytes_per_second`].
+    /// See [`JobOptions::max_bytes_per_second`].
     pub max_bytes_per_second: Option<u64>,
 }
 
@@ -122,197 +135,198 @@ impl Default for JobOptions {
 
 impl JobOptions {
     const PAUSE_MS: std::ops::RangeInclusive<u32> = 10..=60_000;
-    const LEAST_RATE: u64 = 64 << 10;
+    const MIN_RATE: u64 = 64 << 10;
 
-    /// Refuses what makes no sense.
+    /// Checks that the options are in range.
     ///
     /// # Errors
-    /// Which option, and what it may be.
+    /// A message with the invalid option and its allowed range.
     pub fn check(&self) -> Result<(), String> {
         if !Self::PAUSE_MS.contains(&self.max_pause_ms) {
             let (low, high) = (Self::PAUSE_MS.start(), Self::PAUSE_MS.end());
-            return Err(format!("the longest pause is {} ms; it must be from {low} to {high}", self.max_pause_ms));
+            return Err(format!("the maximum pause is {} ms; it must be from {low} to {high}", self.max_pause_ms));
         }
-        if self.max_bytes_per_second != 0 && self.max_bytes_per_second < Self::LEAST_RATE {
-            let (rate, least) = (self.max_bytes_per_second, Self::LEAST_RATE);
-            return Err(format!("the rate is {rate} bytes a second; it must be at least {least}, or 0 for no limit"));
+        if self.max_bytes_per_second != 0 && self.max_bytes_per_second < Self::MIN_RATE {
+            let (rate, least) = (self.max_bytes_per_second, Self::MIN_RATE);
+            return Err(format!("the rate is {rate} bytes per second; it must be at least {least}, or 0 for no limit"));
         }
         Ok(())
     }
 }
 
-/// Sum of the rows of a range as of the arming of its tracker.
+/// The checksum of a range's rows at the time its tracker was armed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct BaseSum {
+pub struct BaseChecksum {
     /// Index of the source's log entry that armed the tracker.
     pub armed_at: u64,
-    /// Sum of the hashes.
+    /// The sum of the row hashes.
     pub hash: u128,
     /// Number of rows.
     pub rows: u64,
 }
 
-/// What the new owner begins with.
+/// The timestamp bounds that the new owner starts with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct HandoverTerms {
-    /// Above everything that the source has served.
+    /// A timestamp above every timestamp the source has served.
     pub floor_ts: Timestamp,
-    /// Snapshots below it are refused.
+    /// Snapshots below this timestamp are refused.
     pub history_start: Timestamp,
-    /// Transactions at or below it are refused.
+    /// Transactions that started at or below this timestamp are refused.
     pub txn_horizon: Timestamp,
-    /// Idempotency records whose `not_after` is at or below it may be gone.
+    /// Idempotency records with a `not_after` at or below this timestamp may have been removed.
     pub record_horizon: Timestamp,
 }
 
-/// That the catalog names the target.
+/// The catalog's assignment of the range to the target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Handover {
-    /// The catalog version that does.
+    /// The catalog version that made the assignment.
     pub version: CatalogVersion,
-    /// What the target begins with.
+    /// The timestamp bounds that the target starts with.
     pub terms: HandoverTerms,
 }
 
-/// What the catalog has for a job when something happens to it.
+/// The catalog state needed to apply a job event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Surroundings {
-    /// By the catalog's clock.
+pub struct JobContext {
+    /// The current catalog time.
     pub now: PhysicalMs,
-    /// The version that a change of routes would make.
+    /// The version that a route change would produce.
     pub next_version: CatalogVersion,
-    /// The route that is the moving interval alone, once it was carved.
+    /// The route id that the moving interval has after it is carved out.
     pub own_route: RouteId,
-    /// The next shard that is free.
+    /// The next free shard id.
     pub next_shard: ShardId,
 }
 
-/// How long one fence of a job held requests back.
+/// How long one of a job's fences blocked requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct JobPause {
-    /// Which of the fences of the job: the first one is 1.
+    /// The fence's sequence number within the job, starting at 1.
     pub fence: u32,
-    /// Writes: from the proposal of the fence until the target served them, or until the fence was lifted. In microseconds.
+    /// Microseconds from proposing the write fence until the target served writes or the fence was lifted.
     pub write_us: u64,
-    /// Reads: from the proposal of their fence until then, in microseconds; zero if they were not held back.
+    /// Microseconds from proposing the read fence until the pause ended. Zero if reads were not blocked.
     pub read_us: u64,
-    /// By what the catalog has noted, since nobody has driven the job from the beginning of the fence to its end: to the
-    /// millisecond, and a little more or less than it was.
+    /// True if no single driver saw the whole fence. The durations are then estimates from catalog timestamps, with
+    /// millisecond resolution.
     pub by_catalog: bool,
 }
 
-/// How long it took to copy the rows that a range held, as far as whoever drove the job to its fence has copied them.
-/// What was written meanwhile is not among them.
+/// The size and duration of the backfill, as measured by the driver that reached the fence. Excludes rows that other
+/// drivers copied and rows written during the copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct CopyTime {
-    /// Of rows, as they travel.
+    /// Row bytes transferred.
     pub bytes: u64,
-    /// With the rests of the copy, and without the time for which people had paused the job. In milliseconds.
+    /// The duration in milliseconds. Includes throttling delays and excludes the time an operator paused the job.
     pub ms: u64,
 }
 
-/// Since when requests are held back, as the catalog has noted it.
+/// The catalog times at which the current fences began.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct ClosedSince {
-    /// Writes.
+    /// The start of the write fence.
     pub writes: PhysicalMs,
-    /// Reads, if they are.
+    /// The start of the read fence, if any.
     pub reads: Option<PhysicalMs>,
 }
 
-/// Why a job could not go on.
+/// A job failure.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Failure {
-    /// For people.
+    /// The human-readable reason.
     pub why: String,
-    /// By the catalog's clock.
+    /// The catalog time of the failure.
     pub at: PhysicalMs,
-    /// Where a retry goes on.
+    /// The phase in which a retry resumes.
     pub retry_phase: JobPhase,
 }
 
-/// A range that moves, as the catalog knows it.
+/// The catalog's record of a range move.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct SplitJob {
-    /// Its number.
+    /// The job id.
     pub id: JobId,
-    /// Rises with every change of course.
+    /// Increases when the job unfences, restarts, fails, is retried or is abandoned.
     pub epoch: JobEpoch,
-    /// Where it stands.
+    /// The current phase.
     pub phase: JobPhase,
-    /// Whether somebody has asked it to take no further step for now. Not heeded once writes are held back.
+    /// Whether an operator has paused the job. Ignored once writes are fenced.
     pub paused: bool,
-    /// What moves.
+    /// The interval to move.
     pub interval: Interval,
-    /// The route that it was part of when the job began.
+    /// The route that contained the interval when the job started.
     pub from_route: RouteId,
-    /// Who serves it.
+    /// The group that the range moves from.
     pub source: GroupId,
-    /// Who is to serve it.
+    /// The group that the range moves to.
     pub target: GroupId,
-    /// The keyspace of the copy.
+    /// The target shard that receives the copy.
     pub shard: ShardId,
-    /// How it is to be moved.
+    /// The pause and rate limits.
     pub options: JobOptions,
-    /// Who began it.
+    /// The actor who started the job.
     pub actor: String,
-    /// By the catalog's clock.
+    /// The catalog time of creation.
     pub created: PhysicalMs,
-    /// By the catalog's clock: of the last change.
+    /// The catalog time of the last change.
     pub changed: PhysicalMs,
-    /// How often it was begun from the start.
+    /// The number of times the copy started from scratch.
     pub starts: u32,
-    /// How often writes were held back.
+    /// The number of write fences so far.
     pub fences: u32,
-    /// What the source's scan came to.
-    pub base: Option<BaseSum>,
-    /// The route that is the moving interval alone, once there is one.
+    /// The checksum from the source's scan.
+    pub base: Option<BaseChecksum>,
+    /// The route that covers exactly the moving interval, once it is carved out.
     pub own_route: Option<RouteId>,
-    /// It was called off, and the source knows: only the target has a copy to drop, and the range is in no job's way any more.
+    /// Whether the source has retired this abandoned job. Only the target's copy remains to be dropped, and other jobs
+    /// may move the range.
     pub range_is_free: bool,
-    /// Once the catalog has named the target.
+    /// Set once the catalog has assigned the range to the target.
     pub handover: Option<Handover>,
-    /// Why it could not go on, latest.
+    /// The most recent failure.
     pub failure: Option<Failure>,
-    /// While requests are held back: since when.
+    /// The start of the current fence, while requests are blocked.
     pub closed: Option<ClosedSince>,
-    /// How long requests were held back, by each fence, in their order.
+    /// How long each fence blocked requests, in fence order.
     pub pauses: Vec<JobPause>,
-    /// What its copy took, if somebody has measured it.
+    /// The copy's size and duration, if measured.
     pub copied: Option<CopyTime>,
 }
 
-/// What is known of a job before anything has happened.
+/// The parameters of a new job.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewJob {
-    /// Its number.
+    /// The job id.
     pub id: JobId,
-    /// What moves.
+    /// The interval to move.
     pub interval: Interval,
-    /// The route that it is part of.
+    /// The route that contains the interval.
     pub from_route: RouteId,
-    /// Who serves it.
+    /// The group that the range moves from.
     pub source: GroupId,
-    /// Who is to serve it.
+    /// The group that the range moves to.
     pub target: GroupId,
-    /// The keyspace of the copy.
+    /// The target shard that receives the copy.
     pub shard: ShardId,
-    /// How it is to be moved.
+    /// The pause and rate limits.
     pub options: JobOptions,
-    /// Who begins it.
+    /// The actor who started the job.
     pub actor: String,
-    /// By the catalog's clock.
+    /// The current catalog time.
     pub now: PhysicalMs,
 }
 
 impl SplitJob {
-    /// The groups concerned: the one that holds the catalog, the source and the target.
+    /// The groups involved: the default group, the source and the target.
     pub fn groups(&self) -> [GroupId; 3] {
         [GroupId::DEFAULT, self.source, self.target]
     }
 
-    /// A job that begins.
-    pub fn begun(new: NewJob) -> Self {
+    /// Creates a job in the planned phase.
+    pub fn new(new: NewJob) -> Self {
         let NewJob { id, interval, from_route, source, target, shard, options, actor, now } = new;
         Self {
             id,
@@ -341,63 +355,69 @@ impl SplitJob {
         }
     }
 
-    /// Whether the range is its business, and no other job's.
+    // Name in release 0.2.
+    #[doc(hidden)]
+    pub fn begun(new: NewJob) -> Self {
+        Self::new(new)
+    }
+
+    /// Whether the job has exclusive use of its range.
     pub fn holds_range(&self) -> bool {
         !self.phase.has_ended() && !self.range_is_free
     }
 
-    /// Whether the catalog names the target: from then on there is only forward.
+    /// Whether the catalog has assigned the range to the target. After that the job cannot roll back.
     pub fn is_handed_over(&self) -> bool {
         self.handover.is_some()
     }
 
-    /// What `event` makes of it; `None` if it is so already. `epoch`: the course of whoever drives it; `None` if people ask.
-    /// What becomes of the routes is not this function's business.
+    /// Returns the job after `event`, or `None` if the event is a no-op. `epoch` is the driver's epoch, or `None` for
+    /// an operator request. The caller updates the routes.
     ///
     /// # Errors
-    /// If it follows another course, or is in no phase for that.
+    /// If the epoch does not match or the phase does not allow the event.
     pub fn after(
         &self,
         epoch: Option<JobEpoch>,
         event: &JobEvent,
-        around: &Surroundings,
+        context: &JobContext,
     ) -> Result<Option<SplitJob>, JobRefusal> {
-        course::apply(self, epoch, event, around)
+        lifecycle::apply(self, epoch, event, context)
     }
 
-    /// Checks what must hold of every job.
+    /// Checks the job's invariants.
     ///
     /// # Errors
-    /// What does not hold.
+    /// The first violated invariant.
     pub fn validate(&self) -> Result<(), String> {
         let wrong = |why: &str| Err(why.to_owned());
         match self.phase {
-            _ if self.source == self.target => wrong("source and target are one group"),
+            _ if self.source == self.target => wrong("source and target are the same group"),
             JobPhase::Cleanup | JobPhase::Done if self.handover.is_none() => {
-                wrong("it is over and nothing was handed over")
+                wrong("the job is past cutover but has no handover")
             }
             JobPhase::Planned | JobPhase::Backfill | JobPhase::Fence | JobPhase::DeltaCopy
                 if self.handover.is_some() =>
             {
-                wrong("it was handed over before its time")
+                wrong("the job has a handover before cutover")
             }
             JobPhase::Abandoning | JobPhase::Abandoned | JobPhase::Failed if self.handover.is_some() => {
-                wrong("it was given up after it was handed over")
+                wrong("the job failed or was abandoned after its handover")
             }
             JobPhase::Fence | JobPhase::DeltaCopy | JobPhase::Cutover | JobPhase::Cleanup
                 if self.own_route.is_none() =>
             {
-                wrong("it is fenced and has no route of its own")
+                wrong("the job is fenced but does not have its own route")
             }
             _ if self.range_is_free && !matches!(self.phase, JobPhase::Abandoning | JobPhase::Abandoned) => {
-                wrong("its range is free and it was not called off")
+                wrong("the range is free but the job was not abandoned")
             }
-            JobPhase::Failed if self.failure.is_none() => wrong("it failed and nobody knows why"),
-            _ if !self.pauses.is_sorted_by(|a, b| a.fence < b.fence) => wrong("its pauses are not in their order"),
+            JobPhase::Failed if self.failure.is_none() => wrong("the job failed but has no failure reason"),
+            _ if !self.pauses.is_sorted_by(|a, b| a.fence < b.fence) => wrong("the pauses are out of order"),
             _ if self.pauses.last().is_some_and(|last| last.fence > self.fences) => {
-                wrong("a fence that was not paused")
+                wrong("a pause refers to a fence that never started")
             }
-            _ if self.pauses.len() > JOB_PAUSES => wrong("it has too many pauses"),
+            _ if self.pauses.len() > JOB_PAUSES => wrong("the job has too many pauses"),
             _ => self.options.check(),
         }
     }

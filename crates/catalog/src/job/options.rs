@@ -1,4 +1,4 @@
-//! Options of a job by their names, as people give them.
+//! Parses job options from name-value pairs.
 
 use super::{JobAdjustment, JobOptions};
 
@@ -9,10 +9,10 @@ impl JobAdjustment {
     /// The names of all options.
     const NAMES: [&str; 2] = [MAX_PAUSE_MS, MAX_BYTES_PER_SECOND];
 
-    /// What names and values say. Whether the numbers make sense is for [`JobOptions::check`] to say.
+    /// Parses name-value pairs. [`JobOptions::check`] validates the ranges.
     ///
     /// # Errors
-    /// Which name is none, or which value is no number.
+    /// If a name is unknown or a value is not a whole number.
     pub fn named<'a>(named: impl IntoIterator<Item = (&'a str, &'a str)>) -> Result<Self, String> {
         let mut adjustment = Self::default();
         for (name, value) in named {
@@ -20,11 +20,11 @@ impl JobAdjustment {
             let Some(number) = number.filter(|_| Self::NAMES.contains(&name)) else {
                 return Err(match Self::NAMES.contains(&name) {
                     true => format!("option {name} is {value:?}; it must be a whole number"),
-                    false => format!("there is no option {name:?}; there are {}", Self::NAMES.join(" and ")),
+                    false => format!("there is no option {name:?}; valid options are {}", Self::NAMES.join(" and ")),
                 });
             };
             match name {
-                // Anything that does not fit is far too long as well.
+                // Saturate on overflow. The range check rejects the value anyway.
                 MAX_PAUSE_MS => adjustment.max_pause_ms = Some(u32::try_from(number).unwrap_or(u32::MAX)),
                 _ => adjustment.max_bytes_per_second = Some(number),
             }
@@ -34,7 +34,7 @@ impl JobAdjustment {
 }
 
 impl JobOptions {
-    /// These, but for what is adjusted.
+    /// Returns these options with the adjustment applied.
     pub fn adjusted(self, to: &JobAdjustment) -> Self {
         Self {
             max_pause_ms: to.max_pause_ms.unwrap_or(self.max_pause_ms),
@@ -42,7 +42,7 @@ impl JobOptions {
         }
     }
 
-    /// How long it takes to copy so many bytes at the rate that is allowed, in milliseconds; `None` without a limit.
+    /// The time to copy `bytes` at the rate limit, in milliseconds. `None` if the rate is unlimited.
     pub fn copy_ms(&self, bytes: u64) -> Option<u64> {
         let ms = (u128::from(bytes) * 1_000).checked_div(u128::from(self.max_bytes_per_second))?;
         Some(u64::try_from(ms).unwrap_or(u64::MAX))
@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn options_are_read_by_name_and_an_unknown_name_is_told_with_those_that_there_are() {
+    fn options_parse_by_name_and_errors_list_valid_names() {
         let default = JobOptions::default();
         let slow = JobOptions { max_bytes_per_second: 70_000, ..default };
         type Case = (&'static [(&'static str, &'static str)], Result<JobOptions, &'static str>);
@@ -68,9 +68,9 @@ mod tests {
             (&[("max_pause_ms", "99999999999")], Ok(JobOptions { max_pause_ms: u32::MAX, ..default })),
             (
                 &[("max_pause", "1")],
-                Err("there is no option \"max_pause\"; there are max_pause_ms and max_bytes_per_second"),
+                Err("there is no option \"max_pause\"; valid options are max_pause_ms and max_bytes_per_second"),
             ),
-            (&[("", "1")], Err("there is no option \"\"; there are max_pause_ms and max_bytes_per_second")),
+            (&[("", "1")], Err("there is no option \"\"; valid options are max_pause_ms and max_bytes_per_second")),
             (&[("max_pause_ms", "soon")], Err("option max_pause_ms is \"soon\"; it must be a whole number")),
             (
                 &[("max_bytes_per_second", "+1")],
@@ -82,11 +82,11 @@ mod tests {
             assert_eq!(got, expect.map_err(str::to_owned), "{named:?}");
         }
         let wider = JobAdjustment::named([("max_pause_ms", "250")]).map(|to| slow.adjusted(&to));
-        assert_eq!(wider, Ok(JobOptions { max_pause_ms: 250, ..slow }), "what is left out stays as it is");
+        assert_eq!(wider, Ok(JobOptions { max_pause_ms: 250, ..slow }), "omitted options are unchanged");
     }
 
     #[test]
-    fn the_time_of_a_copy_is_told_from_the_rate_if_there_is_one() {
+    fn copy_time_follows_from_the_rate_limit() {
         let rate = |max_bytes_per_second| JobOptions { max_bytes_per_second, ..JobOptions::default() };
         let table = [
             (rate(0), 5, None),

@@ -1,26 +1,26 @@
 use drover_keys::JobId;
 
-/// How far a job is, as whoever drives it last said. It is kept nowhere: a new driver looks, and says so anew.
+/// A job's progress as last reported by its driver. It is not persisted: a new driver recomputes it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct JobProgress {
-    /// Which job.
+    /// The job id.
     pub job: JobId,
-    /// What it waits for, for people; empty: for nothing.
+    /// A human-readable description of what the job is waiting for. Empty if it is not waiting.
     pub waits_for: String,
-    /// Of the range, in bytes of its rows.
+    /// Row bytes copied so far.
     pub bytes_copied: u64,
-    /// What there is to be copied; an estimate.
+    /// Estimated total bytes to copy.
     pub bytes_total: u64,
-    /// How fast it is copied at present.
+    /// The current copy rate.
     pub bytes_per_second: u64,
-    /// Rows that were written since the tracker was armed, and are not copied yet.
+    /// Rows written since the tracker was armed that have not been copied yet.
     pub tracked_left: u64,
-    /// How long writes would be held back, if they were from now on.
+    /// The projected write pause if the fence started now.
     pub projected_pause_ms: u64,
-    /// How long until the range has moved, if that can be told.
+    /// The estimated time until the move completes, if known.
     pub eta_ms: Option<u64>,
-    /// How long writes were held back when they last were, in milliseconds.
+    /// The duration of the last write pause, in milliseconds.
     pub write_pause_ms: Option<u64>,
-    /// How long reads were, in milliseconds.
+    /// The duration of the last read pause, in milliseconds.
     pub read_pause_ms: Option<u64>,
 }

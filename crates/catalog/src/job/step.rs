@@ -1,175 +1,174 @@
-//! Which step of a job comes next: a pure function of the job and of what source and target have durably done.
+//! Picks a job's next step, as a pure function of the job and the durable state of its source and target.
 //!
-//! Whoever drives a job looks, takes the step, and looks again. Every step may be taken twice, so a driver may die at any
-//! point, and another one may take the same step at the same time.
+//! The driver loops: it observes both groups and executes the step. Every step is idempotent, so a driver may crash at
+//! any point, and two drivers may execute the same step concurrently.
 
 use drover_guards::{self as guards, Guard};
 use drover_keys::{JobEpoch, ShardId};
 
 use super::{JobEvent, JobPhase, SplitJob};
 
-/// How often a job is begun from the start before it is given up.
+/// Maximum number of times a job starts from scratch before it fails.
 const MAX_STARTS: u32 = 5;
 
-/// How far the source is closed, for new writes, for all writes, for reads.
+/// The fence level on the source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Closed {
-    /// Not at all.
+    /// No fence.
     Open,
-    /// For new writes.
+    /// New writes are blocked.
     New,
-    /// For all writes.
+    /// All writes are blocked.
     Writes,
-    /// For reads too.
+    /// Reads and writes are blocked.
     Reads,
 }
 
-/// What the source's log says.
+/// The job's replicated state on the source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SourceView {
-    /// Nothing, for now: nobody leads it, or it cannot be reached.
+    /// The group has no leader or is unreachable.
     Unreachable,
-    /// Nothing of this job.
+    /// The group has no record of the job.
     Unknown,
-    /// What is written is listed.
+    /// The source is tracking writes to the range.
     Armed {
-        /// The course that it knows of.
+        /// The latest epoch that the source has seen.
         epoch: JobEpoch,
-        /// How far it is closed.
+        /// The fence level.
         closed: Closed,
-        /// The course that closed it.
+        /// The epoch that set the fence.
         closed_in: JobEpoch,
-        /// Rows listed so far.
+        /// The number of rows tracked so far.
         tracked: u64,
     },
-    /// The job is over there.
+    /// The group has retired the job.
     Retired,
 }
 
-/// What the target's log says.
+/// The job's replicated state on the target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ImportView {
-    /// Nothing, for now: nobody leads it, or it cannot be reached.
+    /// The group has no leader or is unreachable.
     Unreachable,
-    /// Nothing of this job.
+    /// The group has no record of the job.
     Unknown,
-    /// It takes the copy in.
+    /// The target accepts chunks.
     Open {
-        /// Keyspace of the copy.
+        /// The shard that holds the copy.
         shard: ShardId,
-        /// All versions are there.
+        /// Whether all versions have been copied.
         versions: bool,
-        /// All records are there.
+        /// Whether all records have been copied.
         records: bool,
-        /// How much of the source's list is there.
+        /// The number of the source's tracker entries copied so far.
         tracked: u64,
     },
-    /// The copy is equal.
+    /// The copy matches the source.
     Closed {
-        /// Keyspace of the copy.
+        /// The shard that holds the copy.
         shard: ShardId,
-        /// The course that closed it.
+        /// The epoch that closed the import.
         closed_in: JobEpoch,
     },
-    /// The copy differs, and is good for nothing.
+    /// The copy does not match the source and is unusable.
     Differs {
-        /// Keyspace of the copy.
+        /// The shard that holds the copy.
         shard: ShardId,
     },
-    /// The job is over there.
+    /// The group has retired the job.
     Retired,
 }
 
-/// What is known when the next step is decided.
+/// The inputs for choosing the next step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Observed {
-    /// Linearizably.
+    /// The source's state, read linearizably.
     pub source: SourceView,
-    /// Linearizably.
+    /// The target's state, read linearizably.
     pub target: ImportView,
-    /// What a fence now would likely cost is within the budget of the job, and another round of catching up would not make it
-    /// noticeably less.
+    /// The projected pause is within the job's budget, and another catch-up round would not shorten it noticeably.
     pub pause_fits: bool,
-    /// Locks have stood in the interval for so long that they have to be resolved before the fence.
+    /// The interval has locks old enough that they must be resolved before fencing.
     pub old_lock: bool,
-    /// A lock stands in the interval.
+    /// The interval contains a lock.
     pub locked: bool,
-    /// The fence has stood longer than it may.
+    /// The fence has exceeded its time limit.
     pub overrun: bool,
-    /// The job has been failed longer than its copy is kept.
+    /// The job has been failed for longer than the retention period of its copy.
     pub failed_for_long: bool,
-    /// A node with a replica of one of the groups concerned can no longer move ranges.
+    /// A node with a replica of an involved group no longer supports moves.
     pub incapable: bool,
-    /// Not so many other ranges are copied that this one has to wait before it begins.
+    /// The limit on concurrent copies allows this job to start.
     pub has_turn: bool,
 }
 
 /// What a job waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WaitingFor {
-    /// Somebody to resume it.
+    /// An operator must resume the job.
     Resume,
-    /// Somebody to try it again or to call it off.
+    /// An operator must retry or abandon the job.
     Retry,
-    /// Other jobs to make room.
+    /// Another job must release a copy slot.
     Turn,
-    /// Writes to slow down: the copy does not catch up.
+    /// Writes must slow down so that the copy can catch up.
     Writers,
-    /// The source to have a leader.
+    /// The source needs a reachable leader.
     Source,
-    /// The target to have a leader.
+    /// The target needs a reachable leader.
     Target,
-    /// Nothing: it is over.
+    /// The job has ended.
     Nothing,
 }
 
 /// The next step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum JobStep {
-    /// The catalog takes note of it.
+    /// Record an event in the catalog.
     Event(JobEvent),
-    /// Target: a shard for the copy.
+    /// Prepare a shard for the copy on the target.
     PrepareImport,
-    /// Source: list what is written, collect nothing.
+    /// Start tracking writes and suspend garbage collection on the source.
     Arm,
-    /// A portion of the versions.
+    /// Copy a chunk of versions.
     CopyVersions,
-    /// A portion of the records.
+    /// Copy a chunk of records.
     CopyRecords,
-    /// A portion of what was written meanwhile; with `close`, the last one closes the import.
+    /// Copy a chunk of tracked writes. With `close`, the last chunk closes the import.
     CopyTracked { close: bool },
-    /// The source's own sum.
+    /// Compute the range's checksum on the source.
     Scan,
-    /// Transactions that hold locks in the interval come to their end.
+    /// Resolve the transactions that hold locks in the interval.
     ResolveLocks,
-    /// Source, and the catalog at the same time: no new writes.
+    /// Fence new writes on the source and, concurrently, in the catalog.
     Fence,
-    /// Source: no new writes.
+    /// Fence new writes on the source.
     FenceSource,
-    /// Source: nothing changes any more.
+    /// Seal the range on the source, so that its rows can no longer change.
     Seal,
-    /// Target: the rest of what was written meanwhile, the last portion of which closes the import. At the same time the catalog takes
-    /// note that nothing changes any more.
+    /// Copy the remaining tracked writes, closing the import with the last chunk. Concurrently, record the seal in the
+    /// catalog.
     CopyRest,
-    /// Source: no reads. At the same time the catalog takes note that the copy is equal.
+    /// Fence reads on the source. Concurrently, record in the catalog that the copy matches.
     CutOver,
-    /// Source: no reads.
+    /// Fence reads on the source.
     FenceReads,
-    /// A timestamp above all that the source has served; then the catalog names the target.
+    /// Get a timestamp above all that the source has served, then assign the range to the target in the catalog.
     HandOver,
-    /// Source: lift the fences of older courses.
+    /// Lift the source's fences from older epochs.
     ClearSource,
-    /// Target: take chunks again that an older course has ended.
+    /// Reopen an import that an older epoch closed on the target.
     ClearTarget,
-    /// Target: serve.
+    /// Start serving the range on the target.
     Activate,
-    /// Source: clear up.
+    /// Release the range and clean up on the source.
     Release,
-    /// Source: the job is over, all is as before.
+    /// Retire the job on the source, which keeps the range.
     RetireSource,
-    /// Target: the job is over, the copy goes.
+    /// Retire the job on the target, which drops the copy.
     RetireTarget,
-    /// None for now.
+    /// No step is possible now.
     Wait(WaitingFor),
 }
 
@@ -177,7 +176,7 @@ pub enum JobStep {
 pub fn next_step(job: &SplitJob, seen: &Observed) -> JobStep {
     if seen.incapable && can_fail(job) {
         return failed(
-            "a node that holds a replica of a group concerned cannot move ranges any more; see to it, then retry",
+            "a node with a replica of an involved group cannot move ranges any more; upgrade it, then retry the job",
         );
     }
     match job.phase {
@@ -192,7 +191,7 @@ pub fn next_step(job: &SplitJob, seen: &Observed) -> JobStep {
             SourceView::Unreachable => JobStep::Wait(WaitingFor::Source),
         },
         JobPhase::Abandoning => abandoning(job, seen),
-        JobPhase::Failed => match lift(job, seen) {
+        JobPhase::Failed => match clear_stale_fences(job, seen) {
             Some(step) => step,
             None if seen.failed_for_long => JobStep::Event(JobEvent::Abandon),
             None if seen.source == SourceView::Unreachable => JobStep::Wait(WaitingFor::Source),
@@ -202,7 +201,7 @@ pub fn next_step(job: &SplitJob, seen: &Observed) -> JobStep {
     }
 }
 
-/// Whether the job is on its way, and there is a way back.
+/// Whether the job is running and can still roll back.
 fn can_fail(job: &SplitJob) -> bool {
     use JobPhase::{Backfill, Cutover, DeltaCopy, Fence, Planned};
     matches!(job.phase, Planned | Backfill | Fence | DeltaCopy | Cutover) && !job.is_handed_over()
@@ -212,8 +211,9 @@ fn failed(why: &str) -> JobStep {
     JobStep::Event(JobEvent::Fail { why: why.to_owned() })
 }
 
-/// Lifts what an older course has closed, and lets the source know of this one, so that no late step of an older one closes it.
-fn lift(job: &SplitJob, seen: &Observed) -> Option<JobStep> {
+/// Reopens whatever an older epoch closed. Also advances the source to the current epoch, so that a delayed step from
+/// an older one cannot fence it.
+fn clear_stale_fences(job: &SplitJob, seen: &Observed) -> Option<JobStep> {
     if let SourceView::Armed { epoch, closed, closed_in, .. } = seen.source
         && (epoch < job.epoch || (closed > Closed::Open && closed_in < job.epoch))
     {
@@ -227,24 +227,25 @@ fn lift(job: &SplitJob, seen: &Observed) -> Option<JobStep> {
     }
 }
 
-/// Everything once more, but not without end: a copy that differs every time is a defect that nobody should pay for.
+/// Restarts the copy a bounded number of times. A copy that never matches indicates a bug, and more retries would only
+/// add load.
 fn start_over(job: &SplitJob) -> JobStep {
     match job.starts < MAX_STARTS {
         true => JobStep::Event(JobEvent::StartOver),
-        false => failed("the copy differed from the source every time; call the job off and report this"),
+        false => failed("the copy differed from the source every time; abandon the job and report this bug"),
     }
 }
 
-/// A job that is not over is retired nowhere but by a defect, or by hand.
-fn is_gone(seen: &Observed) -> bool {
+/// Whether either group has retired the job. For a running job, only a bug or manual intervention causes this.
+fn is_retired(seen: &Observed) -> bool {
     seen.source == SourceView::Retired || seen.target == ImportView::Retired
 }
 
 fn planned(job: &SplitJob, seen: &Observed) -> JobStep {
-    if is_gone(seen) {
-        return failed("a group says that the job is over; call it off and begin another one");
+    if is_retired(seen) {
+        return failed("a group has already retired the job; abandon it and start a new one");
     }
-    if let Some(step) = lift(job, seen) {
+    if let Some(step) = clear_stale_fences(job, seen) {
         return step;
     }
     if job.paused {
@@ -263,17 +264,17 @@ fn planned(job: &SplitJob, seen: &Observed) -> JobStep {
 }
 
 fn backfill(job: &SplitJob, seen: &Observed) -> JobStep {
-    if is_gone(seen) || seen.source == SourceView::Unknown {
-        return failed("a group no longer knows the job; call it off and begin another one");
+    if is_retired(seen) || seen.source == SourceView::Unknown {
+        return failed("a group no longer has the job; abandon it and start a new one");
     }
-    if let Some(step) = lift(job, seen) {
+    if let Some(step) = clear_stale_fences(job, seen) {
         return step;
     }
     let SourceView::Armed { closed, tracked: listed, .. } = seen.source else {
         return JobStep::Wait(WaitingFor::Source);
     };
     if closed > Closed::Open {
-        // Fenced in this course, and the catalog was not told.
+        // The source was fenced in this epoch, but the catalog has not recorded it.
         return JobStep::Event(JobEvent::Fence { copied: None });
     }
     let (versions, records, tracked) = match seen.target {
@@ -281,7 +282,7 @@ fn backfill(job: &SplitJob, seen: &Observed) -> JobStep {
         ImportView::Differs { .. } | ImportView::Open { .. } | ImportView::Closed { .. } | ImportView::Unknown => {
             return start_over(job);
         }
-        ImportView::Retired => unreachable!("what is gone has been dealt with"),
+        ImportView::Retired => unreachable!("a retired target was handled above"),
         ImportView::Unreachable => return JobStep::Wait(WaitingFor::Target),
     };
     if job.paused {
@@ -313,7 +314,7 @@ fn fence(job: &SplitJob, seen: &Observed) -> JobStep {
         SourceView::Unreachable if seen.overrun => JobStep::Event(JobEvent::Unfence),
         SourceView::Unreachable => JobStep::Wait(WaitingFor::Source),
         SourceView::Retired | SourceView::Unknown => {
-            failed("the source no longer knows the job; call it off and begin another one")
+            failed("the source no longer has the job; abandon it and start a new one")
         }
         SourceView::Armed { closed, closed_in, .. } if closed > Closed::Open && closed_in < job.epoch => {
             JobStep::ClearSource
@@ -344,7 +345,7 @@ fn delta_copy(job: &SplitJob, seen: &Observed) -> JobStep {
         ImportView::Open { shard, .. } if shard == job.shard => JobStep::Event(JobEvent::Unfence),
         ImportView::Open { .. } | ImportView::Closed { .. } | ImportView::Differs { .. } => start_over(job),
         ImportView::Unknown | ImportView::Retired => {
-            failed("the target no longer knows the job; call it off and begin another one")
+            failed("the target no longer has the job; abandon it and start a new one")
         }
     }
 }
@@ -364,12 +365,12 @@ fn cutover(job: &SplitJob, seen: &Observed) -> JobStep {
         SourceView::Armed { .. } => JobStep::Event(JobEvent::Unfence),
         SourceView::Unreachable => JobStep::Wait(WaitingFor::Source),
         SourceView::Retired | SourceView::Unknown => {
-            failed("the source no longer knows the job; call it off and begin another one")
+            failed("the source no longer has the job; abandon it and start a new one")
         }
     }
 }
 
-/// First the source, then the target, which holds nobody up if it is not there.
+/// Retires the source before the target, so that an unreachable target does not block the range.
 fn abandoning(job: &SplitJob, seen: &Observed) -> JobStep {
     match (seen.source, seen.target) {
         _ if !guards::on(Guard::AbandonedClearsUp) => JobStep::Event(JobEvent::Abandoned),
@@ -387,8 +388,8 @@ fn abandoning(job: &SplitJob, seen: &Observed) -> JobStep {
 mod tests {
     use drover_keys::RouteId;
 
-    use super::super::BaseSum;
-    use super::super::course::tests::{handover, job};
+    use super::super::BaseChecksum;
+    use super::super::lifecycle::tests::{handover, job};
     use super::*;
 
     const E: JobEpoch = JobEpoch(3);
@@ -429,9 +430,9 @@ mod tests {
         matches!(step, JobStep::Event(JobEvent::Fail { .. }))
     }
 
-    /// A copy that lacks nothing but the fence.
+    /// A job whose backfill is complete and that is ready to fence.
     fn ready() -> SplitJob {
-        let base = Some(BaseSum { armed_at: 1, hash: 2, rows: 3 });
+        let base = Some(BaseChecksum { armed_at: 1, hash: 2, rows: 3 });
         SplitJob { base, own_route: Some(RouteId(8)), ..job(JobPhase::Backfill) }
     }
 
@@ -444,18 +445,14 @@ mod tests {
         assert_eq!(step(Unknown, ImportView::Unknown), JobStep::PrepareImport);
         assert_eq!(step(Unknown, open(false, false, 0)), JobStep::Arm);
         assert_eq!(step(free, open(false, false, 0)), JobStep::Event(JobEvent::Begin));
-        // After a start over: the fence of the course before, and the copy that it left.
+        // A restart leaves the previous epoch's fence and copy behind.
         assert_eq!(step(armed(Closed::Writes, OLD), other_shard()), JobStep::ClearSource);
         assert_eq!(step(free, other_shard()), JobStep::PrepareImport);
         assert_eq!(step(free, ImportView::Differs { shard: ShardId(8) }), JobStep::PrepareImport);
         let behind = SourceView::Armed { epoch: OLD, closed: Closed::Open, closed_in: JobEpoch(0), tracked: 0 };
-        assert_eq!(
-            step(behind, other_shard()),
-            JobStep::ClearSource,
-            "it learns of the new course before anything else"
-        );
+        assert_eq!(step(behind, other_shard()), JobStep::ClearSource, "the source must advance to the new epoch first");
         assert!(is_failure(&step(Retired, open(false, false, 0))) && is_failure(&step(free, ImportView::Retired)));
-        // What is armed has begun, whoever else has meanwhile.
+        // An armed job proceeds even if other jobs have since taken the copy slots.
         let behind_others = |source, target| next_step(&planned, &Observed { has_turn: false, ..seen(source, target) });
         assert_eq!(behind_others(Unknown, ImportView::Unknown), JobStep::Wait(WaitingFor::Turn));
         assert_eq!(behind_others(Unknown, open(false, false, 0)), JobStep::Wait(WaitingFor::Turn));
@@ -467,15 +464,15 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_is_made_summed_caught_up_with_and_then_fenced() {
+    fn backfill_copies_checksums_catches_up_then_fences() {
         let free = armed(Closed::Open, JobEpoch(0));
         let new = job(JobPhase::Backfill);
         let step = |job: &SplitJob, target| next_step(job, &seen(free, target));
         assert_eq!(step(&new, open(false, false, 0)), JobStep::CopyVersions);
         assert_eq!(step(&new, open(true, false, 0)), JobStep::CopyRecords);
         assert_eq!(step(&new, open(true, true, 0)), JobStep::Scan);
-        let summed = SplitJob { own_route: None, ..ready() };
-        assert_eq!(step(&summed, open(true, true, 0)), JobStep::Event(JobEvent::Carve));
+        let checksummed = SplitJob { own_route: None, ..ready() };
+        assert_eq!(step(&checksummed, open(true, true, 0)), JobStep::Event(JobEvent::Carve));
         assert_eq!(step(&ready(), open(true, true, 0)), JobStep::Fence);
         let slow = |tracked| Observed { pause_fits: false, ..seen(free, open(true, true, tracked)) };
         assert_eq!(next_step(&ready(), &slow(9)), JobStep::CopyTracked { close: false });
@@ -484,15 +481,15 @@ mod tests {
         assert_eq!(next_step(&ready(), &locked), JobStep::ResolveLocks);
         let paused = SplitJob { paused: true, ..ready() };
         assert_eq!(step(&paused, open(true, true, 10)), JobStep::Wait(WaitingFor::Resume));
-        // What an older course has closed is opened first, and what this one has fenced is noted.
+        // Fences from an older epoch are lifted first. A fence from this epoch is recorded in the catalog.
         let both = seen(armed(Closed::New, OLD), closed(OLD));
         assert_eq!(next_step(&ready(), &both), JobStep::ClearSource);
         assert_eq!(step(&ready(), closed(OLD)), JobStep::ClearTarget);
         let fenced = seen(armed(Closed::New, E), open(true, true, 9));
         assert_eq!(next_step(&ready(), &fenced), JobStep::Event(JobEvent::Fence { copied: None }));
-        for void in [ImportView::Differs { shard: SHARD }, other_shard(), ImportView::Unknown] {
-            assert_eq!(step(&ready(), void), JobStep::Event(JobEvent::StartOver));
-            assert!(is_failure(&step(&SplitJob { starts: MAX_STARTS, ..ready() }, void)), "not without end");
+        for unusable in [ImportView::Differs { shard: SHARD }, other_shard(), ImportView::Unknown] {
+            assert_eq!(step(&ready(), unusable), JobStep::Event(JobEvent::StartOver));
+            assert!(is_failure(&step(&SplitJob { starts: MAX_STARTS, ..ready() }, unusable)), "restarts are bounded");
         }
         assert!(is_failure(&next_step(&ready(), &seen(SourceView::Retired, open(true, true, 9)))));
     }
@@ -504,7 +501,7 @@ mod tests {
         assert_eq!(step(armed(Closed::Open, JobEpoch(0))), JobStep::FenceSource);
         assert_eq!(step(armed(Closed::New, E)), JobStep::Seal);
         assert_eq!(step(armed(Closed::Writes, E)), JobStep::CopyRest);
-        // Somebody has copied the rest before the catalog heard that nothing changes; or it takes too long.
+        // A driver finished the copy before the catalog recorded the seal, or the fence overran.
         let sealed = |target| seen(armed(Closed::Writes, E), target);
         for target in [closed(E), ImportView::Differs { shard: SHARD }] {
             assert_eq!(next_step(&fence, &sealed(target)), JobStep::Event(JobEvent::Sealed), "{target:?}");
@@ -518,19 +515,19 @@ mod tests {
         assert_eq!(next_step(&fence, &waiting), JobStep::ResolveLocks);
         let late = Observed { overrun: true, ..waiting };
         assert_eq!(next_step(&fence, &late), JobStep::Event(JobEvent::Unfence));
-        // Somebody has paused it: it goes on, since writers wait.
+        // A paused job continues, because writers are blocked.
         let paused = SplitJob { paused: true, ..fence };
         assert_eq!(next_step(&paused, &waiting), JobStep::ResolveLocks);
     }
 
     #[test]
-    fn the_rest_is_copied_and_closed_and_the_range_changes_hands() {
+    fn delta_copy_closes_the_import_then_cuts_over() {
         let sealed = armed(Closed::Writes, E);
         let delta = job(JobPhase::DeltaCopy);
         let step = |target| next_step(&delta, &seen(sealed, target));
         assert_eq!(step(open(true, true, 10)), JobStep::CopyTracked { close: true });
         assert_eq!(step(closed(E)), JobStep::CutOver);
-        // Reads are fenced already and the catalog has not heard of it.
+        // Reads are already fenced, but the catalog has not recorded it.
         let early = seen(armed(Closed::Reads, E), closed(E));
         assert_eq!(next_step(&delta, &early), JobStep::Event(JobEvent::CutOver));
         let late = Observed { overrun: true, ..seen(sealed, closed(E)) };
@@ -546,7 +543,7 @@ mod tests {
         assert_eq!(step(armed(Closed::Reads, E)), JobStep::HandOver);
         let late = Observed { overrun: true, ..seen(armed(Closed::Reads, E), closed(E)) };
         assert_eq!(next_step(&cutover, &late), JobStep::Event(JobEvent::Unfence));
-        // From here on there is only forward, however long it takes.
+        // After the handover the job must complete, however long that takes.
         let handed = SplitJob { handover: Some(handover()), ..cutover };
         assert_eq!(next_step(&handed, &late), JobStep::Activate);
         let served = seen(armed(Closed::Reads, E), ImportView::Retired);
@@ -558,7 +555,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_that_is_given_up_frees_the_source_first_and_one_that_failed_waits_without_fences() {
+    fn abandoning_frees_the_source_first_and_failure_lifts_fences() {
         let abandoning = job(JobPhase::Abandoning);
         let step = |source, target| next_step(&abandoning, &seen(source, target));
         assert_eq!(step(armed(Closed::Writes, E), closed(E)), JobStep::RetireSource);
@@ -567,7 +564,7 @@ mod tests {
         for target in [closed(E), ImportView::Unreachable] {
             assert_eq!(step(SourceView::Retired, target), JobStep::Event(JobEvent::Freed), "{target:?}");
         }
-        // From then on the source has no say in it.
+        // Once the range is free, the source's state is irrelevant.
         let freed = SplitJob { range_is_free: true, ..abandoning };
         for source in [SourceView::Retired, SourceView::Unreachable] {
             let step = |target| next_step(&freed, &seen(source, target));
@@ -590,14 +587,14 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_reached_is_waited_for_but_a_fence_does_not_stand_for_it() {
+    fn a_job_waits_for_unreachable_groups_but_lifts_an_overdue_fence() {
         let free = armed(Closed::Open, JobEpoch(0));
         let (sealed, reads) = (armed(Closed::Writes, E), armed(Closed::Reads, E));
         let (no_source, no_target) = (SourceView::Unreachable, ImportView::Unreachable);
         let (wait_source, wait_target) = (JobStep::Wait(WaitingFor::Source), JobStep::Wait(WaitingFor::Target));
         let unfence = JobStep::Event(JobEvent::Unfence);
         let handed = SplitJob { handover: Some(handover()), ..job(JobPhase::Cutover) };
-        // The job, its source, its target, whether its fence has stood for too long, what comes next.
+        // Columns: job, source, target, whether the fence overran, expected step.
         let table = [
             (job(JobPhase::Planned), no_source, open(false, false, 0), false, &wait_source),
             (job(JobPhase::Planned), free, no_target, false, &wait_target),
@@ -625,7 +622,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_fails_when_a_node_loses_the_capability_unless_there_is_only_forward() {
+    fn a_lost_capability_fails_a_job_only_before_handover() {
         let unable = |source| Observed { incapable: true, ..seen(source, closed(E)) };
         for phase in [JobPhase::Planned, JobPhase::Backfill, JobPhase::Fence, JobPhase::DeltaCopy, JobPhase::Cutover] {
             assert!(is_failure(&next_step(&job(phase), &unable(armed(Closed::Reads, E)))), "{phase}");

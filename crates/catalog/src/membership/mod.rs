@@ -1,7 +1,7 @@
-//! The way from the members that a Raft group has to the replicas that it shall have.
+//! Reconciles a group's Raft membership with its desired replicas.
 //!
-//! The driver on the group's leader asks for a step, takes it, looks again, and so on. Every step may be repeated, and
-//! whoever takes over after a crash finds the same one: nothing is remembered between steps.
+//! The driver on the group's leader loops: it observes the membership, computes a step and executes it. Steps are
+//! idempotent and no state is kept between them, so a new leader computes the same step after a crash.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,37 +16,37 @@ mod tests;
 /// The members of a Raft group, as its leader sees them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RaftMembership {
-    /// One set of voters, or two while the group is joint: the old one, then the new one.
+    /// One voter set, or two during joint consensus (old, then new).
     pub voters: Vec<BTreeSet<NodeId>>,
-    /// How many entries each learner is behind. `None` if the leader has not heard from it.
+    /// Each learner's lag in entries. `None` if the learner has not responded to the leader.
     pub learners: BTreeMap<NodeId, Option<u64>>,
 }
 
-/// What to do next.
+/// The next reconciliation step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MembershipStep {
-    /// The members are the replicas.
+    /// The membership matches the catalog.
     None,
-    /// Add a node without a vote.
+    /// Add a node as a learner.
     AddLearner(NodeId),
-    /// Look again later: a node is too far behind to vote.
+    /// Poll again later, because a learner is too far behind to vote.
     WaitForLearner {
-        /// Which.
+        /// The learner's node.
         node: NodeId,
-        /// How far, in entries, if that is known.
+        /// The lag in entries, if known.
         lag: Option<u64>,
     },
-    /// Make these the voters: one more than now, or only those that stay.
+    /// Change to this voter set, which either adds one voter or removes all leaving voters.
     ChangeVoters(BTreeSet<NodeId>),
-    /// Somebody began to change the voters: finish it.
+    /// Complete a voter change that is in joint consensus.
     LeaveJoint,
-    /// Remove a node without a vote.
+    /// Remove a learner.
     RemoveLearner(NodeId),
-    /// Tell the catalog.
+    /// Report a completed change to the catalog.
     Command(CatalogCommandKind),
 }
 
-/// What a node is in a group's Raft membership.
+/// A node's role in a group's Raft membership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Member {
     Absent,
@@ -67,36 +67,38 @@ pub fn next_membership_step(descriptor: &GroupDescriptor, observed: &RaftMembers
         Some(lag) => Member::Learner { lag: *lag },
         None => Member::Absent,
     };
-    // All who are to go lose their votes at once. One by one, a group with dead voters among them might pass through a set of voters
-    // without a majority, and never come out of it; that those who stay are one has been checked.
+    // Remove all leaving voters in one change. If some of them are dead, removing them one by one could pass through a
+    // voter set with no live majority and get stuck. The catalog has checked that the remaining voters have one.
     let is_wanted =
         |node: &NodeId| descriptor.replicas.get(node).is_some_and(|replica| replica.state != ReplicaState::Leaving);
     let staying: BTreeSet<NodeId> = voters.iter().copied().filter(is_wanted).collect();
-    // Those who stay come first, so that a group grows before it shrinks; those whom nobody wants come last.
+    // Handle active and joining replicas first, so that the group grows before it shrinks. Members that the catalog
+    // does not list come last.
     let in_state = |state| descriptor.replicas.iter().filter(move |(_, replica)| replica.state == state);
     let wanted = in_state(ReplicaState::Active)
         .chain(in_state(ReplicaState::Joining))
         .chain(in_state(ReplicaState::Leaving))
         .map(|(node, replica)| (*node, Some(*replica)));
-    let strays = voters.iter().chain(observed.learners.keys());
-    let strays = strays.filter(|node| !descriptor.replicas.contains_key(node)).map(|node| (*node, None));
+    let unlisted = voters.iter().chain(observed.learners.keys());
+    let unlisted = unlisted.filter(|node| !descriptor.replicas.contains_key(node)).map(|node| (*node, None));
 
-    let steps = wanted.chain(strays).map(|(node, replica)| {
-        let lacks = |lag: Option<u64>| lag.is_none_or(|lag| lag > max_lag) && guards::on(Guard::CaughtUpBeforeVote);
+    let steps = wanted.chain(unlisted).map(|(node, replica)| {
+        let is_lagging =
+            |lag: Option<u64>| lag.is_none_or(|lag| lag > max_lag) && guards::on(Guard::CaughtUpBeforeVote);
         match (replica.map(|replica| replica.state), member(&node)) {
             (Some(ReplicaState::Active), Member::Voter) => MembershipStep::None,
             (Some(ReplicaState::Active | ReplicaState::Joining), Member::Absent) => MembershipStep::AddLearner(node),
-            (Some(ReplicaState::Active | ReplicaState::Joining), Member::Learner { lag }) if lacks(lag) => {
+            (Some(ReplicaState::Active | ReplicaState::Joining), Member::Learner { lag }) if is_lagging(lag) => {
                 MembershipStep::WaitForLearner { node, lag }
             }
             (Some(ReplicaState::Active | ReplicaState::Joining), Member::Learner { .. }) => {
                 MembershipStep::ChangeVoters(voters.iter().copied().chain([node]).collect())
             }
-            (Some(ReplicaState::Joining), Member::Voter) => told(descriptor, node, replica),
+            (Some(ReplicaState::Joining), Member::Voter) => report_to_catalog(descriptor, node, replica),
             (Some(ReplicaState::Leaving) | None, Member::Voter) if staying.is_empty() => MembershipStep::None,
             (Some(ReplicaState::Leaving) | None, Member::Voter) => MembershipStep::ChangeVoters(staying.clone()),
             (Some(ReplicaState::Leaving) | None, Member::Learner { .. }) => MembershipStep::RemoveLearner(node),
-            (Some(ReplicaState::Leaving), Member::Absent) => told(descriptor, node, replica),
+            (Some(ReplicaState::Leaving), Member::Absent) => report_to_catalog(descriptor, node, replica),
             (None, Member::Absent) => MembershipStep::None,
         }
     });
@@ -112,8 +114,8 @@ pub fn next_membership_step(descriptor: &GroupDescriptor, observed: &RaftMembers
     waits
 }
 
-/// Raft has done with this replica what the catalog wanted.
-fn told(descriptor: &GroupDescriptor, node: NodeId, replica: Option<Replica>) -> MembershipStep {
+/// The command that reports this replica's completed Raft change to the catalog.
+fn report_to_catalog(descriptor: &GroupDescriptor, node: NodeId, replica: Option<Replica>) -> MembershipStep {
     let (group, Some(Replica { id: replica, state, .. })) = (descriptor.id, replica) else {
         return MembershipStep::None;
     };

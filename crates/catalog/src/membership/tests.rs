@@ -8,7 +8,7 @@ use crate::apply::tests::{V1, World, nodes, register};
 const GROUP: GroupId = GroupId(2);
 const MAX_LAG: u64 = 10;
 
-/// Group 2 of these nodes; the replica on node n is replica n.
+/// A descriptor for group 2 in which node n holds replica n.
 fn descriptor(replicas: &[(u64, ReplicaState)]) -> GroupDescriptor {
     let replica = |&(n, state): &(u64, ReplicaState)| {
         let role = if state == ReplicaState::Joining { ReplicaRole::Learner } else { ReplicaRole::Voter };
@@ -41,7 +41,7 @@ fn every_difference_has_a_step() {
     let table: Vec<Row<'_>> = vec![
         (&three, raft(&[&[1, 2, 3]], &[]), Step::None),
         (&three, raft(&[], &[]), Step::None),
-        // A change of voters that somebody began is finished, whatever it was.
+        // A joint configuration is always completed first.
         (&three, raft(&[&[1, 2, 3], &[1, 2]], &[]), Step::LeaveJoint),
         (&joins, raft(&[&[1, 2, 3], &[1, 2, 3, 4]], &[(5, None)]), Step::LeaveJoint),
         // Joining.
@@ -50,11 +50,11 @@ fn every_difference_has_a_step() {
         (&joins, raft(&[&[1, 2, 3]], &[(4, Some(11))]), wait(Some(11))),
         (&joins, raft(&[&[1, 2, 3]], &[(4, Some(10))]), Step::ChangeVoters(nodes([1, 2, 3, 4]))),
         (&joins, raft(&[&[1, 2, 3, 4]], &[]), promote),
-        // Leaving, all at once.
+        // Leaving voters are removed in one change.
         (&leaves, raft(&[&[1, 2, 3]], &[]), Step::ChangeVoters(nodes([1, 2]))),
         (&leaves, raft(&[&[1, 2]], &[(3, Some(0))]), Step::RemoveLearner(NodeId(3))),
         (&leaves, raft(&[&[1, 2]], &[]), drop),
-        // Who comes does so first, and holds up nobody who goes.
+        // A join goes first, but a lagging learner does not block a removal.
         (&replaces, raft(&[&[1, 2, 3]], &[]), Step::AddLearner(NodeId(4))),
         (&replaces, raft(&[&[1, 2, 3]], &[(4, None)]), Step::ChangeVoters(nodes([1, 2]))),
         (&replaces, raft(&[&[1, 2, 3]], &[(4, Some(0))]), Step::ChangeVoters(nodes([1, 2, 3, 4]))),
@@ -68,10 +68,10 @@ fn every_difference_has_a_step() {
         // Members that the catalog does not know.
         (&three, raft(&[&[1, 2, 3, 7]], &[]), Step::ChangeVoters(nodes([1, 2, 3]))),
         (&three, raft(&[&[1, 2, 3]], &[(7, Some(0))]), Step::RemoveLearner(NodeId(7))),
-        // Replicas that Raft has lost, before anything is taken away.
+        // Replicas missing from the Raft membership are restored before any removal.
         (&leaves, raft(&[&[1, 3]], &[]), Step::AddLearner(NodeId(2))),
         (&leaves, raft(&[&[1, 3]], &[(2, Some(0))]), Step::ChangeVoters(nodes([1, 2, 3]))),
-        // Waiting for one holds nobody else up.
+        // Waiting for one learner does not block other steps.
         (&joins, raft(&[&[1, 2, 3]], &[(4, None), (7, None)]), Step::RemoveLearner(NodeId(7))),
     ];
     for (replicas, observed, expect) in table {
@@ -84,22 +84,22 @@ fn every_difference_has_a_step() {
 struct Sim {
     world: World,
     raft: RaftMembership,
-    told: Vec<CatalogCommandKind>,
+    reported: Vec<CatalogCommandKind>,
 }
 
 #[derive(Debug, Clone)]
 enum Event {
     Add(u64),
     Remove(Vec<u64>),
-    /// The driver looks and acts.
+    /// The driver executes one step.
     Step,
-    /// It does so twice.
+    /// The driver executes the same step twice.
     StepTwice,
-    /// It dies in the middle of a change of voters.
+    /// The driver crashes during a voter change.
     Crash,
-    /// What somebody told the catalog long ago arrives once more.
+    /// An old command reaches the catalog again.
     Late(prop::sample::Index),
-    /// A learner gets the log.
+    /// A learner catches up.
     CatchUp(u64),
     /// A learner falls behind.
     FallBehind(u64),
@@ -123,7 +123,7 @@ impl Sim {
     fn new() -> Self {
         let mut world = World::settled();
         (5..=6).for_each(|n| drop(world.run(register(n, V1)).unwrap()));
-        Self { world, raft: raft(&[&[1, 2, 3]], &[]), told: Vec::new() }
+        Self { world, raft: raft(&[&[1, 2, 3]], &[]), reported: Vec::new() }
     }
 
     fn descriptor(&self) -> GroupDescriptor {
@@ -134,7 +134,7 @@ impl Sim {
         next_membership_step(&self.descriptor(), &self.raft, MAX_LAG)
     }
 
-    fn happen(&mut self, event: Event) {
+    fn handle(&mut self, event: Event) {
         let group = GROUP;
         match event {
             Event::Add(n) => drop(self.world.run(CatalogCommandKind::AddReplica { group, node: NodeId(n) })),
@@ -151,10 +151,10 @@ impl Sim {
                 }
             }
             Event::Crash => self.act(self.step(), true),
-            Event::Late(_) if self.told.is_empty() => {}
+            Event::Late(_) if self.reported.is_empty() => {}
             Event::Late(index) => {
                 let before = self.world.catalog.group(GROUP).cloned();
-                let kind = index.get(&self.told).clone();
+                let kind = index.get(&self.reported).clone();
                 let _ = self.world.run(kind.clone());
                 assert_eq!(self.world.catalog.group(GROUP).cloned(), before, "{kind:?} came late");
             }
@@ -167,7 +167,7 @@ impl Sim {
         self.raft.learners.entry(NodeId(n)).and_modify(|have| *have = lag);
     }
 
-    /// Takes a step; dies in its middle if it has one.
+    /// Executes a step. With `dies`, a voter change stops in joint consensus.
     fn act(&mut self, step: MembershipStep, dies: bool) {
         match step {
             MembershipStep::ChangeVoters(next) => {
@@ -182,7 +182,7 @@ impl Sim {
         }
     }
 
-    /// Steps that may be taken twice in a row, and what Raft makes of the others then.
+    /// Executes an idempotent step, or models how Raft handles a repeated voter change.
     fn act_again(&mut self, step: MembershipStep) {
         match step {
             MembershipStep::None | MembershipStep::WaitForLearner { .. } | MembershipStep::LeaveJoint => {}
@@ -192,12 +192,12 @@ impl Sim {
             MembershipStep::ChangeVoters(voters) => assert_eq!(self.raft.voters, [voters]),
             MembershipStep::Command(kind) => {
                 self.world.run(kind.clone()).unwrap();
-                self.told.push(kind);
+                self.reported.push(kind);
             }
         }
     }
 
-    /// A voter that loses its vote stays as a learner, as Raft does if it is not told otherwise.
+    /// Leaves joint consensus. Demoted voters become learners, which is Raft's default.
     fn leave_joint(&mut self) {
         let (old, new) = (self.raft.voters[0].clone(), self.raft.voters.last().unwrap().clone());
         self.raft.learners.extend(old.difference(&new).map(|node| (*node, Some(0))));
@@ -205,23 +205,23 @@ impl Sim {
         self.raft.voters = vec![new];
     }
 
-    /// What must hold of every change of voters.
+    /// Checks the invariants of a voter change.
     fn check_voters(&self, next: &BTreeSet<NodeId>) {
         assert_eq!(self.raft.voters.len(), 1, "no second change before the first has ended");
         let now = &self.raft.voters[0];
-        let (come, go) = (next.difference(now).count(), now.difference(next).count());
-        assert!((come, go) == (1, 0) || (come == 0 && go > 0), "{now:?} to {next:?}");
+        let (added, removed) = (next.difference(now).count(), now.difference(next).count());
+        assert!((added, removed) == (1, 0) || (added == 0 && removed > 0), "{now:?} to {next:?}");
         for node in next.difference(now) {
             assert!(self.raft.learners[node].is_some_and(|lag| lag <= MAX_LAG), "{node} votes before it has the log");
         }
         let descriptor = self.descriptor();
         for node in now.difference(next) {
             let state = descriptor.replicas.get(node).map(|replica| replica.state);
-            assert!(matches!(state, None | Some(ReplicaState::Leaving)), "{node} was to stay");
+            assert!(matches!(state, None | Some(ReplicaState::Leaving)), "{node} lost its vote but is not leaving");
         }
     }
 
-    /// Nobody asks for anything more, and learners get the log.
+    /// Runs the driver to convergence, with no new commands and with learners catching up.
     fn settle(&mut self) {
         for _ in 0..100 {
             match self.step() {
@@ -230,7 +230,7 @@ impl Sim {
                 step => self.act(step, false),
             }
         }
-        panic!("no end: {:?} {:?}", self.descriptor(), self.raft);
+        panic!("did not converge: {:?} {:?}", self.descriptor(), self.raft);
     }
 }
 
@@ -238,12 +238,12 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
 
     #[test]
-    fn the_members_become_the_replicas_whatever_crashes_or_is_repeated(
+    fn membership_converges_despite_crashes_and_repeats(
         events in proptest::collection::vec(any_event(), 0..80),
     ) {
         let mut sim = Sim::new();
         for event in events {
-            sim.happen(event);
+            sim.handle(event);
         }
         sim.settle();
         let descriptor = sim.descriptor();
@@ -253,7 +253,7 @@ proptest! {
     }
 
     #[test]
-    fn any_members_become_the_replicas(
+    fn membership_converges_from_any_state(
         voters in proptest::collection::btree_set(1u64..7, 1..5),
         learners in proptest::collection::btree_map(1u64..7, proptest::option::of(0u64..20), 0..3),
         joint in proptest::option::of(proptest::collection::btree_set(1u64..7, 1..5)),
@@ -266,7 +266,7 @@ proptest! {
         let learners = learners.into_iter().map(|(n, lag)| (NodeId(n), lag));
         sim.raft.learners = learners.filter(|(node, _)| !votes(node)).collect();
         if let Some(Event::Add(n)) = change {
-            sim.happen(Event::Add(n));
+            sim.handle(Event::Add(n));
         }
         sim.settle();
         prop_assert_eq!(&sim.raft.voters, &[sim.descriptor().active()]);

@@ -1,4 +1,4 @@
-//! The difference between a map and the next one.
+//! Deltas between consecutive route map versions.
 
 use std::collections::BTreeSet;
 
@@ -8,44 +8,46 @@ use drover_keys::{CatalogVersion, Interval, RouteId, escape};
 use super::Route;
 use super::tiles::Tiles;
 
-/// What changed from the map at `version - 1` to the one at `version`.
+/// The changes from the map at `version - 1` to the map at `version`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RouteDelta {
-    /// The version that the change made.
+    /// The version that this delta produces.
     pub version: CatalogVersion,
-    /// Ids that are gone.
+    /// The ids of removed routes.
     pub removed: Vec<RouteId>,
-    /// Routes that are new, or differ from the one with the same id.
+    /// New and modified routes.
     pub upserted: Vec<Route>,
 }
 
-/// Why a delta does not fit a map. The map is unchanged; whoever follows the catalog takes a new snapshot.
+/// Why a delta does not apply to a map. The map is unchanged, and the watcher must fetch a new snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DeltaError {
-    /// It does not start where the map is.
-    #[error("a change to version {delta} does not follow version {map} of the map; nothing was changed, read the map")]
+    /// The delta does not directly follow the map's version.
+    #[error(
+        "a change to version {delta} does not follow version {map} of the map; nothing was changed; reload the map"
+    )]
     Gap { map: CatalogVersion, delta: CatalogVersion },
-    /// It removes what is not there.
-    #[error("route {id} is to be removed and is not in the map; nothing was changed, read the map")]
+    /// The delta removes a route that is not in the map.
+    #[error("cannot remove route {id}, which is not in the map; nothing was changed; reload the map")]
     Unknown { id: RouteId },
-    /// It names an id twice.
-    #[error("route {id} would be in the map twice; nothing was changed, read the map")]
+    /// A route id would appear twice.
+    #[error("route {id} would be in the map twice; nothing was changed; reload the map")]
     Duplicate { id: RouteId },
-    /// It takes away keys without giving them to another route.
-    #[error("nothing would cover all of what route {id} covered; nothing was changed, read the map")]
+    /// The delta would leave keys without a route.
+    #[error("some keys of route {id} would have no route; nothing was changed; reload the map")]
     Hole { id: RouteId },
     /// Two routes would cover one key.
-    #[error("routes {first} and {second} would both cover {at:?}; nothing was changed, read the map")]
+    #[error("routes {first} and {second} would both cover {at:?}; nothing was changed; reload the map")]
     Overlap { first: RouteId, second: RouteId, at: String },
 }
 
-/// New routes that follow each other without a gap, and what they cover together.
+/// A sequence of adjacent new routes and the interval they cover.
 pub(super) struct Run {
     pub(super) interval: Interval,
     pub(super) routes: Vec<Route>,
 }
 
-/// Cuts `routes`, in any order, where they leave a gap.
+/// Sorts `routes` and groups them into runs of adjacent routes.
 fn runs(routes: &[Route]) -> Result<Vec<Run>, DeltaError> {
     let mut sorted = routes.to_vec();
     sorted.sort_by(|a, b| a.interval.start().cmp(b.interval.start()));
@@ -59,7 +61,7 @@ fn runs(routes: &[Route]) -> Result<Vec<Run>, DeltaError> {
             }
             if run.interval.end().as_key() == Some(start) {
                 run.interval = Interval::new(run.interval.start().clone(), route.interval.end().clone())
-                    .expect("it ends above a route that is not empty");
+                    .expect("the run ends with a non-empty route");
                 run.routes.push(route);
                 continue;
             }
@@ -69,8 +71,8 @@ fn runs(routes: &[Route]) -> Result<Vec<Run>, DeltaError> {
     Ok(runs)
 }
 
-/// Judges the ids and bounds of `delta` by the part of the map that it touches. `highest` is at or above every id in
-/// the map.
+/// Validates the ids and bounds in `delta` against the part of the map that it touches. `highest` is at or above every
+/// id in the map.
 pub(super) fn check(tiles: &Tiles, highest: RouteId, delta: &RouteDelta) -> Result<Vec<Run>, DeltaError> {
     let removed: BTreeSet<RouteId> = delta.removed.iter().copied().collect();
     let mut upserted = BTreeSet::new();
@@ -85,7 +87,7 @@ pub(super) fn check(tiles: &Tiles, highest: RouteId, delta: &RouteDelta) -> Resu
         let (first, last) = tiles.span(&run.interval);
         for old in tiles.between(first, last) {
             if !removed.contains(&old.id) && !upserted.contains(&old.id) && guards::on(Guard::DeltaFits) {
-                let both = old.interval.intersection(&run.interval).expect("the span holds what shares a key");
+                let both = old.interval.intersection(&run.interval).expect("the span contains only overlapping routes");
                 let new = run.routes.iter().find(|new| new.interval.contains(both.start()));
                 let second = new.expect("a run has no gap").id;
                 return Err(DeltaError::Overlap { first: old.id, second, at: escape(both.start()) });
@@ -96,8 +98,8 @@ pub(super) fn check(tiles: &Tiles, highest: RouteId, delta: &RouteDelta) -> Resu
             replaced.insert(old.id);
         }
     }
-    // Whatever else the map holds stays. Only a delta that is refused, or gives an old number to a new route, looks at
-    // all of it.
+    // All other routes are unchanged. Only an invalid delta, or one that gives an old id to a new route, causes a full
+    // scan.
     let stays = |id: RouteId| id <= highest && tiles.iter().any(|route| route.id == id);
     if let Some(&id) = removed.difference(&replaced).next() {
         return Err(if stays(id) { DeltaError::Hole { id } } else { DeltaError::Unknown { id } });

@@ -1,35 +1,34 @@
-//! Binary search that touches little memory.
+//! Cache-friendly binary search over keys.
 
 use bytes::Bytes;
 
-/// The first bytes of ascending keys, side by side. A search compares these, and looks at a key itself only where they
-/// are not enough.
+/// The leading bytes of sorted keys, stored contiguously. A search compares these and reads a full key only on a tie.
 #[derive(Debug, Clone, Default)]
 pub(super) struct KeyIndex {
-    /// What all keys start with.
+    /// The common prefix of all keys.
     prefix: Bytes,
-    /// Of each key the eight bytes after the prefix, filled up with zeros: never descending.
+    /// The eight bytes after the prefix of each key, zero-padded. Non-decreasing.
     heads: Box<[u64]>,
 }
 
 /// Whether a search counts a key that is equal to the bound.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Equal {
-    /// It does.
+    /// The bound is inclusive.
     Counts,
-    /// It does not.
+    /// The bound is exclusive.
     DoesNotCount,
 }
 
 impl KeyIndex {
-    /// The index of `keys`, which ascend.
+    /// Builds an index over `keys`, which must be sorted.
     pub(super) fn of<'a>(keys: impl DoubleEndedIterator<Item = &'a Bytes> + Clone) -> Self {
         let (Some(first), Some(last)) = (keys.clone().next(), keys.clone().next_back()) else { return Self::default() };
         let common = first.iter().zip(last.iter()).take_while(|(a, b)| a == b).count();
         Self { prefix: first.slice(..common), heads: keys.map(|key| head(&key[common..])).collect() }
     }
 
-    /// How many of the keys are below `bound`, or equal to it if that counts. `key` gives the n-th of the keys.
+    /// Counts the keys below `bound`, including an equal key if `equal` says so. `key` returns the n-th key.
     pub(super) fn count_below<'a>(&self, bound: &[u8], equal: Equal, key: impl Fn(usize) -> &'a Bytes) -> usize {
         let Some(rest) = bound.strip_prefix(self.prefix.as_ref()) else {
             return if bound < self.prefix.as_ref() { 0 } else { self.heads.len() };
@@ -60,7 +59,7 @@ mod tests {
     use super::*;
 
     fn any_key() -> impl Strategy<Value = Vec<u8>> {
-        // Few letters and a common start, so that heads are often equal and keys often prefixes of each other.
+        // A small alphabet and a common prefix often produce equal heads and keys that are prefixes of each other.
         let tail = proptest::collection::vec(prop_oneof![Just(0u8), Just(1), Just(255)], 0..12);
         (proptest::bool::weighted(0.9), tail).prop_map(|(with, tail)| {
             let start: &[u8] = if with { b"tenant/" } else { b"" };
@@ -70,7 +69,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_search_counts_what_a_walk_counts(
+        fn binary_search_matches_a_linear_scan(
             keys in proptest::collection::btree_set(any_key(), 0..60), bound in any_key(),
         ) {
             let keys: Vec<Bytes> = keys.into_iter().map(Bytes::from).collect();

@@ -7,7 +7,7 @@ use drover_keys::{CatalogVersion, End, GroupId, Interval, RouteId, ShardId, esca
 use super::tiles::Tiles;
 use super::{DeltaError, Route, RouteDelta, delta};
 
-/// Why routes are not a route map. Nothing was changed.
+/// The routes do not form a valid route map.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RouteMapError {
     /// There is no route.
@@ -21,14 +21,14 @@ pub enum RouteMapError {
         "route {right} starts at {start:?} but route {left} ends at {end}: routes must neither overlap nor leave a gap"
     )]
     Seam { left: RouteId, end: String, right: RouteId, start: String },
-    /// The last route has an end.
+    /// The last route is bounded.
     #[error("the last route ends at {end:?}; it must be unbounded")]
     End { end: String },
     /// Two routes have the same id.
     #[error("route id {id} is used twice")]
     Duplicate { id: RouteId },
-    /// Routes of two groups name one shard.
-    #[error("shard {shard} is named by routes of group {first} and of group {second}; a shard belongs to one group")]
+    /// Routes of two groups use the same shard.
+    #[error("shard {shard} is used by routes of group {first} and of group {second}; a shard belongs to one group")]
     Shard { shard: ShardId, first: GroupId, second: GroupId },
 }
 
@@ -37,11 +37,11 @@ pub enum RouteMapError {
 pub struct RouteMap {
     version: CatalogVersion,
     tiles: Arc<Tiles>,
-    /// At or above the id of every route.
+    /// An upper bound on all route ids.
     highest: RouteId,
 }
 
-/// Two maps are equal if version and routes are.
+/// Maps are equal if their versions and routes are equal.
 impl PartialEq for RouteMap {
     fn eq(&self, other: &Self) -> bool {
         self.version == other.version && (Arc::ptr_eq(&self.tiles, &other.tiles) || self.tiles == other.tiles)
@@ -51,7 +51,7 @@ impl PartialEq for RouteMap {
 impl Eq for RouteMap {}
 
 impl RouteMap {
-    /// The map of these routes, in any order.
+    /// Builds a map from routes in any order.
     ///
     /// # Errors
     /// If they do not tile the key space, an id is used twice, or two groups share a shard.
@@ -65,12 +65,12 @@ impl RouteMap {
         Ok(map)
     }
 
-    /// The map that `delta` makes of this one. Costs one chunk of routes and the list of chunks.
+    /// Returns a new map with `delta` applied. Copies one chunk of routes and the chunk list.
     ///
-    /// Bounds and ids are checked; that a shard belongs to one group is left to [`RouteMap::validate`].
+    /// Checks bounds and ids. Only [`RouteMap::validate`] checks that each shard belongs to one group.
     ///
     /// # Errors
-    /// If the delta does not follow this version, or would leave a key without route or with two.
+    /// If the delta does not follow this version, or would create a gap or an overlap.
     pub fn apply(&self, delta: &RouteDelta) -> Result<Self, DeltaError> {
         if Some(delta.version.0) != self.version.0.checked_add(1) {
             return Err(DeltaError::Gap { map: self.version, delta: delta.version });
@@ -88,7 +88,7 @@ impl RouteMap {
     /// Checks the invariants of the type.
     ///
     /// # Errors
-    /// The first one that does not hold.
+    /// The first violated invariant.
     pub fn validate(&self) -> Result<(), RouteMapError> {
         let mut before: Option<&Route> = None;
         let mut ids = BTreeSet::new();
@@ -115,12 +115,12 @@ impl RouteMap {
         }
     }
 
-    /// The catalog version this map stands for.
+    /// The catalog version of this map.
     pub fn version(&self) -> CatalogVersion {
         self.version
     }
 
-    /// How many routes there are.
+    /// The number of routes.
     pub fn count(&self) -> usize {
         self.tiles.count()
     }
@@ -135,12 +135,12 @@ impl RouteMap {
         self.tiles.get(self.tiles.find(key))
     }
 
-    /// The route with this id. Looks at all routes: ids are names for people, and not what requests carry.
+    /// Finds a route by id. This is a linear scan: operators use ids, but data requests are routed by key.
     pub fn route(&self, id: RouteId) -> Option<&Route> {
         self.routes().find(|route| route.id == id)
     }
 
-    /// The routes that share a key with `interval`, in key order.
+    /// The routes that overlap `interval`, in key order.
     pub fn intersecting<'a>(&'a self, interval: &Interval) -> impl DoubleEndedIterator<Item = &'a Route> + use<'a> {
         let (first, last) = self.tiles.span(interval);
         self.tiles.between(first, last)
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn h1_only_routes_that_tile_the_key_space_are_a_map() {
+    fn h1_routes_must_tile_the_key_space() {
         type Check = fn(&RouteMapError) -> bool;
         let foreign = Route { group: GroupId(3), shard: ShardId(1), ..route(2, "m", None) };
         let bad: [(Vec<Route>, Check); 7] = [
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_delta_that_does_not_fit_is_refused_and_the_map_stays() {
+    fn an_invalid_delta_leaves_the_map_unchanged() {
         type Check = fn(&DeltaError) -> bool;
         let before = map(vec![route(1, "", Some("d")), route(2, "d", Some("m")), route(3, "m", None)]).unwrap();
         let delta = |version, removed: &[u64], upserted: &[Route]| RouteDelta {
@@ -274,7 +274,7 @@ mod tests {
            }
 
            #[test]
-           fn intersecting_is_what_overlaps(
+           fn intersecting_returns_the_overlapping_routes(
                map in any_map(), start in proptest::collection::vec(any::<u8>(), 0..3), end: [u8; 2], open: bool,
            ) {
                let end = if open { End::Unbounded } else { End::Key(end.to_vec().into()) };
@@ -285,7 +285,7 @@ mod tests {
            }
 
            #[test]
-           fn a_snapshot_and_its_deltas_are_the_later_snapshot(
+           fn replaying_deltas_reproduces_the_later_snapshot(
                snapshot in any_map(), changes in proptest::collection::vec(any_change(), 0..60),
            ) {
                let mut map = snapshot.clone();
@@ -302,7 +302,7 @@ mod tests {
                prop_assert_eq!(replayed, Ok(map));
            }
 
-        /// Two changes at a distance come as one delta of two runs.
+        /// Two non-adjacent changes form one delta with two runs.
         #[test]
         fn a_delta_may_touch_several_places(map in any_map(), a in any_change(), b in any_change()) {
             let first = delta_of(&map, &a, 1_000);
@@ -324,7 +324,7 @@ mod tests {
             }
         }
 
-        /// Whatever is accepted tiles the key space, and whatever is refused would not.
+        /// An accepted delta tiles the key space, and a refused one would not.
         #[test]
         fn an_arbitrary_delta_is_accepted_exactly_if_the_result_is_a_map(
             map in any_map(),
@@ -334,7 +334,7 @@ mod tests {
             bounds in proptest::array::uniform2(0usize..8),
             aligned: bool,
         ) {
-            // Mostly over bounds of the map itself, else almost nothing would fit.
+            // Often reuse the map's own bounds, or almost no delta would be valid.
             let tiles = if aligned { map.routes().cloned().collect() } else { tiled(cuts) };
             let low = bounds[0].min(bounds[1]).min(tiles.len() - 1);
             let pieces = tiles[low..].iter().take(bounds[0].abs_diff(bounds[1]) + 1);

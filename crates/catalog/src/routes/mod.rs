@@ -1,7 +1,7 @@
-//! Routes, maps of them, and the differences between maps.
+//! Routes, route maps and deltas between maps.
 //!
-//! A map keeps its routes in chunks of a few hundred ([`tiles`]). Maps of neighbouring versions share all chunks but
-//! the ones that differ, so a delta costs one chunk and the list of chunks, whatever the number of routes.
+//! A map stores its routes in chunks of a few hundred ([`tiles`]). Consecutive versions share all unchanged chunks, so
+//! applying a delta copies only one chunk and the chunk list, however many routes there are.
 
 mod delta;
 mod index;

@@ -1,29 +1,29 @@
 use drover_keys::{GroupId, Interval, JobId, RouteId, ShardId};
 
-/// One interval of route keys and who serves it.
+/// An interval of route keys and the group that serves it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Route {
-    /// A name for people.
+    /// The operator-facing id.
     pub id: RouteId,
-    /// What it covers.
+    /// The keys that the route covers.
     pub interval: Interval,
-    /// Who serves it.
+    /// The group that serves the route.
     pub group: GroupId,
-    /// Where its rows are inside the group's store.
+    /// The shard that holds the rows in the group's store.
     pub shard: ShardId,
-    /// What may be done with it now.
+    /// The operations that a route currently allows.
     pub state: RouteState,
 }
 
-/// What may be done with a route now.
+/// The operations that a route currently allows.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub enum RouteState {
     /// Reads and writes.
     #[default]
     Active,
-    /// Reads; coordinators hold writes until the job has moved the interval or given up.
+    /// Reads only. Coordinators hold writes until the job has moved the interval or lifted the fence.
     WriteFenced {
-        /// Whose fence it is.
+        /// The job that owns the fence.
         job: JobId,
     },
 }

@@ -1,4 +1,4 @@
-//! Maps and changes of them, for property tests.
+//! Generators of route maps and changes, for property tests.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use proptest::prelude::*;
 
 use super::{Route, RouteDelta, RouteMap, RouteState};
 
-/// `[start, end)`; `None` is no bound.
+/// The interval `[start, end)`. `None` means unbounded.
 pub(crate) fn interval(start: impl Into<Vec<u8>>, end: Option<&[u8]>) -> Interval {
     let end = end.map_or(End::Unbounded, |end| End::Key(end.to_vec().into()));
     Interval::new(start.into(), end).unwrap()
@@ -39,18 +39,18 @@ pub(crate) fn any_map() -> impl Strategy<Value = RouteMap> {
         .prop_map(|cuts| RouteMap::new(CatalogVersion(7), tiled(cuts)).unwrap())
 }
 
-/// Asks for a change of whatever map there is.
+/// A change that can be applied to any map.
 #[derive(Debug, Clone)]
 pub(crate) enum Change {
-    /// Cut the route of the key there, if it does not start there.
+    /// Split at the key, unless a route already starts there.
     Split(Vec<u8>),
-    /// Join the route of the key with its right neighbour.
+    /// Merge the key's route with its right neighbour.
     Merge(Vec<u8>),
-    /// Give the route of the key to a group.
+    /// Assign the key's route to a group.
     Move(Vec<u8>, u64),
-    /// Fence the route of the key.
+    /// Fence the key's route.
     Fence(Vec<u8>, u64),
-    /// Shift the upper bound of the route of the first key to the second.
+    /// Move the upper bound of the first key's route to the second key.
     Shift(Vec<u8>, Vec<u8>),
 }
 
@@ -65,7 +65,7 @@ pub(crate) fn any_change() -> impl Strategy<Value = Change> {
     ]
 }
 
-/// What `change` makes of `map`, with `fresh` for a new route and a new shard. Removed ids and new routes.
+/// The delta that applies `change` to `map`. `fresh` is the id for any new route or shard.
 pub(crate) fn delta_of(map: &RouteMap, change: &Change, fresh: u64) -> RouteDelta {
     let version = CatalogVersion(map.version().0 + 1);
     let right_of = |route: &Route| route.interval.end().as_key().map(|end| map.route_of(end).clone());
@@ -114,7 +114,7 @@ pub(crate) fn delta_of(map: &RouteMap, change: &Change, fresh: u64) -> RouteDelt
     RouteDelta { version, removed, upserted }
 }
 
-/// The map after `delta`, made the slow way.
+/// The map after `delta`, rebuilt from scratch as a reference.
 pub(crate) fn rebuilt(map: &RouteMap, delta: &RouteDelta) -> RouteMap {
     let replaced = |id: RouteId| delta.removed.contains(&id) || delta.upserted.iter().any(|route| route.id == id);
     let kept = map.routes().filter(|route| !replaced(route.id));

@@ -1,4 +1,4 @@
-//! Routes in key order, in chunks that maps of neighbouring versions share.
+//! Sorted routes, stored in chunks that consecutive map versions share.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -9,28 +9,28 @@ use drover_keys::{End, Interval};
 use super::Route;
 use super::index::{Equal, KeyIndex};
 
-/// A chunk above it is divided.
+/// Larger chunks are split.
 const MAX_CHUNK: usize = 512;
-/// A chunk below it is joined with a neighbour.
+/// Smaller chunks are merged with a neighbour.
 const MIN_CHUNK: usize = MAX_CHUNK / 4;
-/// Chunks of a new list.
+/// The chunk size of a newly built list.
 const NEW_CHUNK: usize = MAX_CHUNK / 2;
 
-const _: () = assert!(2 * MIN_CHUNK <= NEW_CHUNK, "two halves of a full chunk must not be joined again at once");
+const _: () = assert!(2 * MIN_CHUNK <= NEW_CHUNK, "the halves of a split chunk must not be merged again immediately");
 
-/// Where a route stands.
+/// A route's position in the list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Position {
     chunk: usize,
     at: usize,
 }
 
-/// Some routes in key order, at least one.
+/// A non-empty sequence of routes in key order.
 #[derive(Debug)]
 struct Chunk {
     routes: Box<[Route]>,
-    /// Of the starts of all routes but the first: whoever looks into a chunk knows that he is not below it, and the
-    /// empty key in the first chunk would spoil the common prefix.
+    /// An index of the start keys of all routes but the first. A search that reaches this chunk is never below its
+    /// first key, and the empty key in the first chunk would eliminate the common prefix.
     starts: KeyIndex,
 }
 
@@ -45,17 +45,17 @@ impl Chunk {
     }
 }
 
-/// Routes in key order. Whoever makes one sees to it that they tile the key space.
+/// Routes in key order. The caller must ensure that they tile the key space.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Tiles {
     chunks: Vec<Arc<Chunk>>,
-    /// Of the starts of all chunks but the first.
+    /// An index of the start keys of all chunks but the first.
     starts: KeyIndex,
     count: usize,
 }
 
 impl Tiles {
-    /// The list of these routes, which are in key order.
+    /// Builds a list from routes in key order.
     pub(super) fn of(routes: &[Route]) -> Self {
         let mut tiles = Self { count: routes.len(), ..Self::default() };
         tiles.put(0..0, routes.chunks(NEW_CHUNK));
@@ -80,7 +80,7 @@ impl Tiles {
         self.last_below(key, Equal::Counts)
     }
 
-    /// The first and the last route that share a key with `interval`.
+    /// The first and last routes that overlap `interval`.
     pub(super) fn span(&self, interval: &Interval) -> (Position, Position) {
         let last = match interval.end() {
             End::Key(end) => self.last_below(end, Equal::DoesNotCount),
@@ -89,7 +89,7 @@ impl Tiles {
         (self.find(interval.start()), last)
     }
 
-    /// From the route at `first` to the one at `last`, both included.
+    /// The routes from `first` to `last`, inclusive.
     pub(super) fn between(&self, first: Position, last: Position) -> impl DoubleEndedIterator<Item = &Route> + Clone {
         (first.chunk..=last.chunk).flat_map(move |n| {
             let from = if n == first.chunk { first.at } else { 0 };
@@ -99,7 +99,7 @@ impl Tiles {
         })
     }
 
-    /// Puts `with` in the place of the routes from `first` to `last`, both included. Other chunks stay shared.
+    /// Replaces the routes from `first` to `last`, inclusive. Other chunks stay shared.
     pub(super) fn replace(&mut self, first: Position, last: Position, with: &[Route]) {
         self.count -= self.between(first, last).count();
         self.count += with.len();
@@ -123,7 +123,7 @@ impl Tiles {
         self.starts = KeyIndex::of(self.chunks.iter().skip(1).map(|chunk| chunk.first()));
     }
 
-    /// The last route whose start is below `bound`, or equal to it if that counts. The first route always is.
+    /// The last route that starts below `bound`, or at it if `equal` says so. The first route always qualifies.
     fn last_below(&self, bound: &[u8], equal: Equal) -> Position {
         let chunk = self.starts.count_below(bound, equal, |n| self.chunks[n + 1].first());
         let Chunk { routes, starts } = self.chunks[chunk].as_ref();
@@ -135,7 +135,7 @@ impl Tiles {
         Position { chunk, at: self.chunks[chunk].routes.len() - 1 }
     }
 
-    /// Chunks of which `other` has the very same one.
+    /// The number of chunks shared by pointer with `other`.
     #[cfg(test)]
     pub(super) fn shared_with(&self, other: &Tiles) -> usize {
         self.chunks.iter().filter(|chunk| other.chunks.iter().any(|c| Arc::ptr_eq(c, chunk))).count()
@@ -147,7 +147,7 @@ impl Tiles {
     }
 }
 
-/// Two lists are equal if their routes are, however they are cut.
+/// Lists are equal if their routes are equal, regardless of chunk boundaries.
 impl PartialEq for Tiles {
     fn eq(&self, other: &Self) -> bool {
         self.count == other.count && self.iter().eq(other.iter())

@@ -13,14 +13,14 @@ fn versions(world: &World) -> (Option<Version>, Version) {
     (state.cluster_version, state.high_water)
 }
 
-/// Nodes 1 to 4 restart with `version`, and serve.
+/// Restarts nodes 1 to 4 at `version` and marks them as serving.
 fn upgrade(world: &mut World, version: Version) {
     (1..=4).for_each(|n| drop(world.run(register(n, version)).unwrap()));
     world.beat();
 }
 
 #[test]
-fn the_first_version_is_known_when_every_node_is_there_and_is_that_of_the_oldest() {
+fn the_first_version_is_the_lowest_once_all_nodes_register() {
     let mut world = World::new();
     world.run(register(1, V2)).unwrap();
     world.run(register(2, V1)).unwrap();
@@ -32,11 +32,11 @@ fn the_first_version_is_known_when_every_node_is_there_and_is_that_of_the_oldest
 }
 
 #[test]
-fn without_a_node_that_never_came_the_version_is_known_when_all_others_have_served_for_the_settle_time() {
+fn a_missing_node_delays_the_first_version_by_the_settle_time() {
     let mut world = World::new();
     (1..=2).for_each(|n| drop(world.run(register(n, V1)).unwrap()));
     world.now += 20_000;
-    world.run(Kind::Heartbeat(Heartbeat { serving: false, ..heard(1, V1) })).unwrap();
+    world.run(Kind::Heartbeat(Heartbeat { serving: false, ..heartbeat_of(1, V1) })).unwrap();
     assert_eq!(versions(&world), (None, Version::default()));
     world.beat();
     world.now += 9_999;
@@ -48,7 +48,7 @@ fn without_a_node_that_never_came_the_version_is_known_when_all_others_have_serv
 }
 
 #[test]
-fn the_version_rises_with_the_last_node_and_stays_when_one_restarts() {
+fn the_version_advances_after_the_last_upgrade_and_survives_restarts() {
     let mut world = World::settled();
     (1..=3).for_each(|n| drop(world.run(register(n, V2)).unwrap()));
     world.settle();
@@ -64,7 +64,7 @@ fn the_version_rises_with_the_last_node_and_stays_when_one_restarts() {
 }
 
 #[test]
-fn a_node_that_is_not_heard_holds_nobody_up_and_is_refused_when_it_comes_back_too_old() {
+fn a_long_silent_node_stops_blocking_the_upgrade_and_is_then_refused() {
     let mut world = World::settled();
     (1..=3).for_each(|n| drop(world.run(register(n, V2)).unwrap()));
     for silent_ms in (5_000..=120_000).step_by(5_000) {
@@ -81,9 +81,9 @@ fn a_node_that_is_not_heard_holds_nobody_up_and_is_refused_when_it_comes_back_to
     assert!(world.run(register(4, V2)).is_ok());
 }
 
-/// The catalog had no leader for a while, and those that were upgraded are the last that were heard of before.
+/// The catalog was leaderless for a while, and the upgraded nodes sent the last heartbeats before the outage.
 #[test]
-fn the_version_does_not_rise_past_nodes_that_were_silent_together() {
+fn the_version_does_not_advance_past_nodes_that_expired_together() {
     for (upgraded, silent_ms) in [(1, 28_500), (3, 28_500), (1, 600_000)] {
         let mut world = World::settled();
         (1..=upgraded).for_each(|n| drop(world.run(register(n, V2)).unwrap()));
@@ -98,12 +98,12 @@ fn the_version_does_not_rise_past_nodes_that_were_silent_together() {
 }
 
 #[test]
-fn an_interruption_starts_the_settle_time_again() {
+fn an_interruption_resets_the_settle_time() {
     let mut world = World::settled();
     upgrade(&mut world, V2);
     world.now += 9_000;
     world.beat();
-    world.run(Kind::Heartbeat(Heartbeat { serving: false, ..heard(2, V2) })).unwrap();
+    world.run(Kind::Heartbeat(Heartbeat { serving: false, ..heartbeat_of(2, V2) })).unwrap();
     world.now += 1_000;
     world.beat();
     assert_eq!(versions(&world), (Some(V1), V1));
@@ -116,22 +116,22 @@ fn an_interruption_starts_the_settle_time_again() {
 }
 
 #[test]
-fn silence_and_another_version_start_the_settle_time_again() {
+fn expiry_or_a_version_change_resets_the_settle_time() {
     let since = |world: &World| world.catalog.compat().unwrap().nodes[0].serving_since.unwrap().unix_ms();
     let mut world = World::settled();
     world.now += 29_000;
     world.run(heartbeat(1, V1)).unwrap();
-    assert!(since(&world) < world.now, "it was heard in time");
+    assert!(since(&world) < world.now, "the heartbeat arrived within the TTL");
     world.now += 30_000;
     world.run(heartbeat(1, V1)).unwrap();
-    assert_eq!(since(&world), world.now, "it had expired");
+    assert_eq!(since(&world), world.now, "the node had expired");
     world.now += 1;
     world.run(heartbeat(1, V2)).unwrap();
-    assert_eq!(since(&world), world.now, "it is another build");
+    assert_eq!(since(&world), world.now, "the node changed its version");
 }
 
 #[test]
-fn a_freeze_holds_version_and_mark_so_that_a_rollout_can_be_taken_back() {
+fn a_freeze_pins_the_version_and_allows_rollback() {
     let mut world = World::settled();
     let (outcome, state) = compat(&mut world, Kind::Freeze);
     let freeze = Freeze { version: V1, by: "admin".to_owned(), at: PhysicalMs::new(world.now).unwrap() };
@@ -140,7 +140,7 @@ fn a_freeze_holds_version_and_mark_so_that_a_rollout_can_be_taken_back() {
     world.settle();
     assert_eq!(versions(&world), (Some(V1), V1));
     let (outcome, state) = compat(&mut world, Kind::Freeze);
-    assert_eq!((outcome, state.freeze.as_ref()), (CompatOutcome::AlreadyFrozen, Some(&freeze)), "the first one");
+    assert_eq!((outcome, state.freeze.as_ref()), (CompatOutcome::AlreadyFrozen, Some(&freeze)), "first freeze");
     assert_eq!(state.nodes.len(), 4);
     assert!(state.nodes.iter().all(|node| node.live && node.version == Some(V2)));
     world.run(register(2, V1)).unwrap();
@@ -155,28 +155,28 @@ fn a_freeze_holds_version_and_mark_so_that_a_rollout_can_be_taken_back() {
 }
 
 #[test]
-fn a_command_of_a_later_version_waits_until_the_cluster_cannot_go_back_behind_it() {
-    let judged = |world: &World, required| {
+fn a_newer_command_requires_its_cluster_version() {
+    let check = |world: &World, required| {
         let contents = world.catalog.contents.as_ref().unwrap();
         let now = PhysicalMs::new(world.now).unwrap();
-        super::super::Judge { contents, actor: "admin", now }.check_cluster_version(required)
+        super::super::Planner { contents, actor: "admin", now }.check_cluster_version(required)
     };
     let too_low = |have| Err(CatalogRefusal::ClusterVersionTooLow { required: V2, have });
-    assert_eq!(judged(&World::new(), V2), too_low(None));
+    assert_eq!(check(&World::new(), V2), too_low(None));
     let mut world = World::settled();
-    assert_eq!(judged(&world, V1), Ok(()));
-    assert_eq!(judged(&world, V2), too_low(Some(V1)));
+    assert_eq!(check(&world, V1), Ok(()));
+    assert_eq!(check(&world, V2), too_low(Some(V1)));
     world.run(Kind::Freeze).unwrap();
     upgrade(&mut world, V2);
     world.settle();
-    assert_eq!(judged(&world, V2), too_low(Some(V1)), "all nodes understand it, and may be rolled back");
-    assert!(judged(&world, V2).unwrap_err().to_string().contains("lift a freeze"));
+    assert_eq!(check(&world, V2), too_low(Some(V1)), "all nodes understand it, and may be rolled back");
+    assert!(check(&world, V2).unwrap_err().to_string().contains("lift a freeze"));
     world.run(Kind::Unfreeze).unwrap();
-    assert_eq!(judged(&world, V2), Ok(()));
+    assert_eq!(check(&world, V2), Ok(()));
 }
 
 #[test]
-fn what_is_not_known_cannot_be_frozen() {
+fn an_unknown_version_cannot_be_frozen() {
     let mut world = World::new();
     world.run(register(1, V1)).unwrap();
     assert_eq!(world.run(Kind::Freeze), Err(CatalogRefusal::NoClusterVersion));
@@ -184,7 +184,7 @@ fn what_is_not_known_cannot_be_frozen() {
 }
 
 #[test]
-fn reading_the_state_changes_it_not_and_is_audited() {
+fn reading_the_state_is_audited_and_leaves_it_unchanged() {
     let mut world = World::settled();
     let before = world.catalog.compat().unwrap();
     let (outcome, state) = compat(&mut world, Kind::ReadCompat);
@@ -197,6 +197,6 @@ fn a_capability_counts_when_all_nodes_have_it() {
     let mut world = World::settled();
     assert_eq!(world.catalog.all_have("move", &nodes([1, 2, 4])), Ok(()));
     assert_eq!(world.catalog.all_have("fly", &nodes([1])), Err(vec![NodeId(1)]));
-    world.run(Kind::Heartbeat(Heartbeat { capabilities: BTreeSet::new(), ..heard(2, V1) })).unwrap();
+    world.run(Kind::Heartbeat(Heartbeat { capabilities: BTreeSet::new(), ..heartbeat_of(2, V1) })).unwrap();
     assert_eq!(world.catalog.all_have("move", &nodes([1, 2, 9])), Err(vec![NodeId(2), NodeId(9)]));
 }

@@ -16,7 +16,7 @@ fn promote(n: u64, replica: u64) -> Kind {
     Kind::PromoteReplica { group: GroupId(2), node: NodeId(n), replica: ReplicaId(replica) }
 }
 
-fn gone(n: u64, replica: u64) -> Kind {
+fn drop_replica(n: u64, replica: u64) -> Kind {
     Kind::DropReplica { group: GroupId(2), node: NodeId(n), replica: ReplicaId(replica) }
 }
 
@@ -29,7 +29,7 @@ fn states(world: &World) -> Vec<(u64, u64, ReplicaRole, ReplicaState)> {
 }
 
 #[test]
-fn a_replica_joins_without_a_vote_and_a_node_that_comes_back_is_another_replica() {
+fn a_replica_joins_as_a_learner_and_rejoins_with_a_new_id() {
     use ReplicaRole::{Learner, Voter};
     use ReplicaState::{Active, Joining, Leaving};
     let mut world = World::settled();
@@ -39,7 +39,7 @@ fn a_replica_joins_without_a_vote_and_a_node_that_comes_back_is_another_replica(
     assert_eq!(states(&world)[3], (4, 4, Voter, Active));
     world.run(remove([4])).unwrap();
     assert_eq!(states(&world)[3], (4, 4, Voter, Leaving));
-    world.run(gone(4, 4)).unwrap();
+    world.run(drop_replica(4, 4)).unwrap();
     assert_eq!(states(&world).len(), 3);
     world.run(add(4)).unwrap();
     assert_eq!(states(&world)[3], (4, 5, Learner, Joining));
@@ -47,7 +47,7 @@ fn a_replica_joins_without_a_vote_and_a_node_that_comes_back_is_another_replica(
 }
 
 #[test]
-fn what_raft_has_done_may_be_told_twice() {
+fn promote_and_drop_are_idempotent() {
     let mut world = World::settled();
     world.run(add(4)).unwrap();
     world.run(promote(4, 4)).unwrap();
@@ -55,15 +55,19 @@ fn what_raft_has_done_may_be_told_twice() {
     assert_eq!(world.run(promote(4, 4)), Ok(CatalogReply::Group(group(&world).clone())));
     assert_eq!(world.catalog, before);
     world.run(remove([4])).unwrap();
-    world.run(gone(4, 4)).unwrap();
+    world.run(drop_replica(4, 4)).unwrap();
     world.run(add(4)).unwrap();
     let before = world.catalog.clone();
-    assert_eq!(world.run(gone(4, 4)), Ok(CatalogReply::Group(group(&world).clone())), "replica 4, not replica 5");
+    assert_eq!(
+        world.run(drop_replica(4, 4)),
+        Ok(CatalogReply::Group(group(&world).clone())),
+        "replica 4, not replica 5"
+    );
     assert_eq!(world.catalog, before);
 }
 
 #[test]
-fn a_change_that_would_hurt_the_group_is_refused() {
+fn invalid_replica_changes_are_refused() {
     let mut world = World::settled();
     world.run(register(5, V1)).unwrap();
     world.run(Kind::DrainNode { node: NodeId(5), on: true }).unwrap();
@@ -87,7 +91,7 @@ fn a_change_that_would_hurt_the_group_is_refused() {
     for (kind, refusal) in table {
         assert_eq!(world.run(kind.clone()), Err(refusal), "{kind:?}");
     }
-    for kind in [promote(3, 9), promote(9, 1), gone(3, 3), gone(3, 9), gone(3, 0)] {
+    for kind in [promote(3, 9), promote(9, 1), drop_replica(3, 3), drop_replica(3, 9), drop_replica(3, 0)] {
         let refusal = world.run(kind.clone()).unwrap_err();
         assert!(matches!(refusal, CatalogRefusal::WrongReplica { .. }), "{kind:?}: {refusal}");
     }
@@ -105,14 +109,14 @@ fn a_group_is_not_left_without_a_live_majority() {
     world.run(add(4)).unwrap();
     world.run(promote(4, 4)).unwrap();
     world.run(remove([3])).unwrap();
-    world.run(gone(3, 3)).unwrap();
+    world.run(drop_replica(3, 3)).unwrap();
     assert_eq!(world.run(remove([4])), refusal(1, 2));
     world.run(remove([2])).unwrap();
-    assert_eq!(world.run(gone(2, 2)).map(|_| group(&world).replicas.len()), Ok(2));
+    assert_eq!(world.run(drop_replica(2, 2)).map(|_| group(&world).replicas.len()), Ok(2));
 }
 
 #[test]
-fn h46_replicas_change_only_when_all_nodes_can_take_part_that_are_live_or_hold_one() {
+fn h46_replica_changes_require_all_live_or_hosting_nodes_to_be_capable() {
     let mut world = World::settled();
     let RegisterNode { node, store, address, admin_address, version, .. } = node(2, V1);
     let old = RegisterNode { node, store, address, admin_address, version, capabilities: BTreeSet::new() };
@@ -120,28 +124,28 @@ fn h46_replicas_change_only_when_all_nodes_can_take_part_that_are_live_or_hold_o
     let missing = Err(CatalogRefusal::CapabilityMissing { capability: CHANGES_REPLICAS, nodes: nodes([2]) });
     assert_eq!(world.run(add(4)), missing);
     assert_eq!(world.run(remove([3])), missing);
-    // It is silent, and may come back to its replica as it was.
+    // Node 2 expires, but still holds a replica and may return with the same build.
     world.now += 40_000;
-    let others_are_heard = |world: &mut World| [1, 3, 4].map(|n| world.run(heartbeat(n, V1)).unwrap());
-    others_are_heard(&mut world);
+    let heartbeat_others = |world: &mut World| [1, 3, 4].map(|n| world.run(heartbeat(n, V1)).unwrap());
+    heartbeat_others(&mut world);
     assert_eq!(world.run(add(4)), missing);
     world.run(heartbeat(2, V1)).unwrap();
-    // One that holds nothing has no say once it is silent.
+    // A node without replicas stops counting once it expires.
     let RegisterNode { node, store, address, admin_address, version, .. } = super::node(5, V1);
     let old = RegisterNode { node, store, address, admin_address, version, capabilities: BTreeSet::new() };
     world.run(Kind::RegisterNode(old)).unwrap();
     let missing = Err(CatalogRefusal::CapabilityMissing { capability: CHANGES_REPLICAS, nodes: nodes([5]) });
     assert_eq!(world.run(add(4)), missing);
     world.now += 40_000;
-    others_are_heard(&mut world);
+    heartbeat_others(&mut world);
     world.run(add(4)).unwrap();
-    // What was begun is finished.
-    world.run(Kind::Heartbeat(Heartbeat { capabilities: BTreeSet::new(), ..heard(5, V1) })).unwrap();
+    // A change that has started can still finish.
+    world.run(Kind::Heartbeat(Heartbeat { capabilities: BTreeSet::new(), ..heartbeat_of(5, V1) })).unwrap();
     world.run(promote(4, 4)).unwrap();
 }
 
 #[test]
-fn h23_what_a_node_can_do_that_never_registered_is_not_known() {
+fn h23_an_unregistered_node_has_no_capabilities() {
     let mut world = World::new();
     for n in [1, 2, 4] {
         world.run(register(n, V1)).unwrap();
@@ -157,13 +161,13 @@ fn a_group_shrinks_to_one_replica_and_no_further() {
     let mut world = World::settled();
     for n in [3, 2] {
         world.run(remove([n])).unwrap();
-        world.run(gone(n, n)).unwrap();
+        world.run(drop_replica(n, n)).unwrap();
     }
     assert_eq!(world.run(remove([1])), Err(CatalogRefusal::LastReplica { group: GroupId(2) }));
 }
 
 #[test]
-fn one_change_at_a_time_and_a_join_can_be_called_off() {
+fn changes_run_one_at_a_time_and_a_join_can_be_cancelled() {
     let mut world = World::settled();
     world.run(register(5, V1)).unwrap();
     let busy = |n, state| Err(CatalogRefusal::ChangeUnderWay { group: GroupId(2), node: NodeId(n), state });
@@ -171,7 +175,7 @@ fn one_change_at_a_time_and_a_join_can_be_called_off() {
     for kind in [add(5), remove([1]), remove([1, 4])] {
         assert_eq!(world.run(kind), busy(4, ReplicaState::Joining));
     }
-    assert!(busy(4, ReplicaState::Joining).unwrap_err().to_string().contains("call it off"));
+    assert!(busy(4, ReplicaState::Joining).unwrap_err().to_string().contains("cancel the join"));
     world.run(remove([4])).unwrap();
     assert_eq!(world.audited(), "admin remove-replicas group 2: replica 4 on node 4 leaves, which was joining");
     for kind in [remove([4]), remove([1])] {
@@ -179,7 +183,7 @@ fn one_change_at_a_time_and_a_join_can_be_called_off() {
     }
     let refusal = world.run(promote(4, 4)).unwrap_err();
     assert!(matches!(refusal, CatalogRefusal::WrongReplica { why: "is leaving", .. }));
-    world.run(gone(4, 4)).unwrap();
+    world.run(drop_replica(4, 4)).unwrap();
     world.run(add(5)).unwrap();
 }
 
@@ -192,12 +196,12 @@ fn a_replica_joins_while_another_one_leaves() {
     world.run(add(4)).unwrap();
     assert_eq!(states(&world)[2..], [(3, 3, Voter, Leaving), (4, 4, Learner, Joining)]);
     world.run(promote(4, 4)).unwrap();
-    world.run(gone(3, 3)).unwrap();
+    world.run(drop_replica(3, 3)).unwrap();
     assert_eq!(states(&world)[2..], [(4, 4, Voter, Active)]);
 }
 
 #[test]
-fn while_a_range_moves_its_groups_take_no_replica_on_a_node_that_cannot_move_ranges() {
+fn a_replica_added_during_a_move_must_support_moves() {
     let mut world = World::settled();
     let RegisterNode { node, store, address, admin_address, version, .. } = node(4, V1);
     let capabilities = BTreeSet::from([CHANGES_REPLICAS.to_owned()]);
@@ -205,15 +209,15 @@ fn while_a_range_moves_its_groups_take_no_replica_on_a_node_that_cannot_move_ran
     world.run(super::jobs::start(1, 1, range, 1)).unwrap();
     world.run(Kind::RegisterNode(RegisterNode { node, store, address, admin_address, version, capabilities })).unwrap();
     let missing = CatalogRefusal::CapabilityMissing { capability: MOVES_RANGES, nodes: nodes([4]) };
-    for concerned in [GroupId::DEFAULT, GroupId(2)] {
+    for involved in [GroupId::DEFAULT, GroupId(2)] {
         assert_eq!(
-            world.run(Kind::AddReplica { group: concerned, node: NodeId(4) }),
+            world.run(Kind::AddReplica { group: involved, node: NodeId(4) }),
             Err(missing.clone()),
-            "{concerned}"
+            "{involved}"
         );
     }
     world.run(Kind::JobEvent { job: JobId(1), epoch: None, event: JobEvent::Abandon }).unwrap();
-    assert_eq!(world.run(add(4)), Err(missing), "it still clears up");
+    assert_eq!(world.run(add(4)), Err(missing), "the job is still cleaning up");
     world.run(Kind::JobEvent { job: JobId(1), epoch: Some(JobEpoch(2)), event: JobEvent::Abandoned }).unwrap();
     world.run(add(4)).unwrap();
 }

@@ -5,13 +5,13 @@ use drover_keys::{CatalogVersion, End, Interval, JobEpoch, JobId};
 
 use super::*;
 use crate::job::{
-    BaseSum, HandoverTerms, JOB_HISTORY, JOB_HISTORY_MS, JobEvent, JobOptions, JobPhase, JobRefusal, MAX_LIVE_JOBS,
-    SplitJob,
+    BaseChecksum, HandoverTerms, JOB_HISTORY, JOB_HISTORY_MS, JobEvent, JobOptions, JobPhase, JobRefusal,
+    MAX_LIVE_JOBS, SplitJob,
 };
 use crate::routes::strategies::interval;
 use crate::{MOVES_SINCE, Meta, RouteState, StartJob};
 
-/// A start of a job with the default options.
+/// A command that starts a job with the default options.
 pub(super) fn start(version: u64, route: u64, interval: Interval, target: u64) -> Kind {
     Kind::StartJob(StartJob {
         expected_version: CatalogVersion(version),
@@ -22,7 +22,7 @@ pub(super) fn start(version: u64, route: u64, interval: Interval, target: u64) -
     })
 }
 
-/// Of two keys the lower to the higher; from one key to the end if they are the same.
+/// The interval from the lower key to the higher one, or an unbounded interval if the keys are equal.
 pub(super) fn some_interval(a: Vec<u8>, b: Vec<u8>) -> Interval {
     let (low, high) = if a < b { (a, b) } else { (b, a) };
     let end = if low == high { End::Unbounded } else { End::Key(high.into()) };
@@ -33,7 +33,7 @@ fn event(job: u64, epoch: u64, event: JobEvent) -> Kind {
     Kind::JobEvent { job: JobId(job), epoch: Some(JobEpoch(epoch)), event }
 }
 
-fn asked(job: u64, event: JobEvent) -> Kind {
+fn operator_event(job: u64, event: JobEvent) -> Kind {
     Kind::JobEvent { job: JobId(job), epoch: None, event }
 }
 
@@ -43,7 +43,7 @@ fn terms() -> HandoverTerms {
 }
 
 impl World {
-    /// Starts a job on route 1, which is of group 2, to group 1.
+    /// Starts a job that moves part of route 1 from group 2 to group 1.
     fn moving(&mut self, start_key: &str, end: &str) -> SplitJob {
         let version = self.version().0;
         self.job(start(version, 1, interval(start_key, Some(end.as_bytes())), 1))
@@ -56,10 +56,10 @@ impl World {
         }
     }
 
-    /// A job that was called off, of which only the target has yet to hear.
+    /// Creates an abandoning job that only the target has yet to retire.
     fn freed(&mut self) -> SplitJob {
         let job = self.moving("a", "b").id.0;
-        self.job(asked(job, JobEvent::Abandon));
+        self.job(operator_event(job, JobEvent::Abandon));
         self.job(event(job, 2, JobEvent::Freed))
     }
 
@@ -69,10 +69,10 @@ impl World {
     }
 }
 
-const BASE: BaseSum = BaseSum { armed_at: 7, hash: 8, rows: 9 };
+const BASE: BaseChecksum = BaseChecksum { armed_at: 7, hash: 8, rows: 9 };
 
 #[test]
-fn a_job_gets_a_route_of_its_own_fences_it_and_hands_it_over() {
+fn a_job_carves_fences_and_reassigns_its_route() {
     let mut world = World::settled();
     let job = world.moving("c", "f");
     assert_eq!((job.id, job.source, job.target, job.shard), (JobId(1), GroupId(2), GroupId(1), ShardId(3)));
@@ -98,17 +98,20 @@ fn a_job_gets_a_route_of_its_own_fences_it_and_hands_it_over() {
     let handed = world.job(event(1, 1, JobEvent::HandOver(terms())));
     assert_eq!(handed.handover.map(|handover| handover.version), Some(CatalogVersion(4)));
     assert_eq!((world.route_at("d"), world.route_at("b")), ((3, 1, 3, active), (1, 2, 1, active)));
-    // Said again, because the answer was lost: nothing changes.
+    // A retry after a lost response changes nothing.
     assert_eq!(world.job(event(1, 1, JobEvent::HandOver(terms()))), handed);
     assert_eq!(world.version(), CatalogVersion(4));
-    assert!(matches!(world.run(asked(1, JobEvent::Abandon)), Err(CatalogRefusal::Job(JobRefusal::WrongPhase { .. }))));
+    assert!(matches!(
+        world.run(operator_event(1, JobEvent::Abandon)),
+        Err(CatalogRefusal::Job(JobRefusal::WrongPhase { .. }))
+    ));
     world.job(event(1, 1, JobEvent::Activated));
     assert_eq!(world.job(event(1, 1, JobEvent::Finish)).phase, JobPhase::Done);
     assert_eq!((world.version(), world.catalog.job_horizon()), (CatalogVersion(4), JobId(2)));
 }
 
 #[test]
-fn the_whole_of_a_route_keeps_its_name_and_needs_no_new_version() {
+fn carving_a_whole_route_keeps_its_id_and_version() {
     let mut world = World::settled();
     let whole = interval("m", None);
     world.job(start(1, 2, whole, 1));
@@ -120,7 +123,7 @@ fn the_whole_of_a_route_keeps_its_name_and_needs_no_new_version() {
 }
 
 #[test]
-fn a_change_of_course_opens_the_route_and_a_deposed_driver_changes_nothing() {
+fn a_new_epoch_unfences_the_route_and_rejects_a_stale_driver() {
     let fenced = |world: &mut World| {
         world.moving("c", "f");
         for next in [JobEvent::Begin, JobEvent::Carve, JobEvent::Fence { copied: None }] {
@@ -130,53 +133,53 @@ fn a_change_of_course_opens_the_route_and_a_deposed_driver_changes_nothing() {
     let fail = JobEvent::Fail { why: "no disk".to_owned() };
     let table =
         [(JobEvent::Unfence, JobPhase::Backfill), (JobEvent::StartOver, JobPhase::Planned), (fail, JobPhase::Failed)];
-    for (course, phase) in table {
+    for (transition, phase) in table {
         let mut world = World::settled();
         fenced(&mut world);
-        let after = world.job(event(1, 1, course.clone()));
-        assert_eq!((after.phase, after.epoch), (phase, JobEpoch(2)), "{course:?}");
-        assert_eq!((world.route_at("d").3, world.version()), (RouteState::Active, CatalogVersion(4)), "{course:?}");
-        let shard = if course == JobEvent::StartOver { 4 } else { 3 };
+        let after = world.job(event(1, 1, transition.clone()));
+        assert_eq!((after.phase, after.epoch), (phase, JobEpoch(2)), "{transition:?}");
+        assert_eq!((world.route_at("d").3, world.version()), (RouteState::Active, CatalogVersion(4)), "{transition:?}");
+        let shard = if transition == JobEvent::StartOver { 4 } else { 3 };
         assert_eq!((after.shard, world.catalog.meta().unwrap().next_shard), (ShardId(shard), ShardId(shard + 1)));
         let late = world.run(event(1, 1, JobEvent::Sealed));
         assert!(matches!(late, Err(CatalogRefusal::Job(JobRefusal::OtherEpoch { .. }))), "{late:?}");
     }
     let mut world = World::settled();
     fenced(&mut world);
-    assert_eq!(world.job(asked(1, JobEvent::Abandon)).phase, JobPhase::Abandoning);
+    assert_eq!(world.job(operator_event(1, JobEvent::Abandon)).phase, JobPhase::Abandoning);
     assert_eq!(world.route_at("d").3, RouteState::Active);
     assert_eq!(world.job(event(1, 2, JobEvent::Abandoned)).phase, JobPhase::Abandoned);
     assert_eq!(world.catalog.job_horizon(), JobId(2));
-    assert!(world.run(split(world.version().0, 3, "d")).is_ok(), "its route is one like any other");
+    assert!(world.run(split(world.version().0, 3, "d")).is_ok(), "the job's route can be split again");
 }
 
 #[test]
-fn a_range_is_free_for_others_once_its_source_has_heard_that_the_job_was_called_off() {
+fn a_range_is_free_once_the_source_retires_the_abandoned_job() {
     let mut world = World::settled();
     world.moving("c", "f");
     for next in [JobEvent::Begin, JobEvent::Carve, JobEvent::Fence { copied: None }] {
         world.job(event(1, 1, next));
     }
-    world.job(asked(1, JobEvent::Abandon));
+    world.job(operator_event(1, JobEvent::Abandon));
     let over_it = |world: &World| start(world.version().0, 3, interval("d", Some(b"e")), 1);
     let refused = world.run(over_it(&world)).unwrap_err();
     assert!(matches!(refused, CatalogRefusal::RangeInMove { job: JobId(1), .. }), "{refused}");
     world.job(event(1, 2, JobEvent::Freed));
-    // Another job has part of it, and its route is not touched by what is still to come of the first one.
+    // A second job takes part of the range. The first job's remaining events must not touch its route.
     let second = world.job(over_it(&world));
     for next in [JobEvent::Begin, JobEvent::Carve, JobEvent::Fence { copied: None }] {
         world.job(event(second.id.0, 1, next));
     }
     let fenced = world.route_at("d");
     assert_eq!(fenced.3, RouteState::WriteFenced { job: second.id });
-    assert_eq!(world.catalog.job_horizon(), JobId(1), "its target has yet to hear of it");
+    assert_eq!(world.catalog.job_horizon(), JobId(1), "the target has not retired the job yet");
     assert_eq!(world.job(event(1, 2, JobEvent::Abandoned)).phase, JobPhase::Abandoned);
     assert_eq!((world.route_at("d"), world.catalog.job_horizon()), (fenced, second.id));
     world.catalog.validate().unwrap();
 }
 
 #[test]
-fn what_cannot_be_moved_is_refused() {
+fn invalid_moves_are_refused() {
     let mut world = World::settled();
     let at = |start_key: &str, end: &str| interval(start_key, (!end.is_empty()).then_some(end.as_bytes()));
     let with = |options: JobOptions| {
@@ -189,18 +192,18 @@ fn what_cannot_be_moved_is_refused() {
     let table = [
         (start(2, 1, at("c", "f"), 1), "is at version 1, not at 2"),
         (start(1, 9, at("c", "f"), 1), "there is no route 9"),
-        (start(1, 1, at("c", "z"), 1), "which does not hold all of"),
-        (start(1, 1, at("n", ""), 1), "which does not hold all of"),
+        (start(1, 1, at("c", "z"), 1), "which does not contain all of"),
+        (start(1, 1, at("n", ""), 1), "which does not contain all of"),
         (start(1, 1, at("c", "f"), 9), "there is no group 9"),
-        (start(1, 1, at("c", "f"), 2), "group 2 serves the range already"),
+        (start(1, 1, at("c", "f"), 2), "group 2 already serves the range"),
         (start(1, 2, at(&long, ""), 1), "has 5000 bytes"),
-        (pause(0), "the longest pause is 0 ms"),
-        (pause(1_000_000), "the longest pause is 1000000 ms"),
-        (rate(7), "the rate is 7 bytes a second"),
+        (pause(0), "the maximum pause is 0 ms"),
+        (pause(1_000_000), "the maximum pause is 1000000 ms"),
+        (rate(7), "the rate is 7 bytes per second"),
     ];
-    for (kind, words) in table {
+    for (kind, fragment) in table {
         let refusal = world.run(kind).unwrap_err().to_string();
-        assert!(refusal.contains(words), "{refusal}");
+        assert!(refusal.contains(fragment), "{refusal}");
     }
     world.moving("c", "f");
     for (from, to) in [("d", "e"), ("a", "d"), ("e", "k"), ("c", "f")] {
@@ -210,13 +213,13 @@ fn what_cannot_be_moved_is_refused() {
     assert!(matches!(world.run(split(1, 1, "k")), Err(CatalogRefusal::RouteInMove { job: JobId(1), .. })));
     world.moving("f", "k");
     assert!(matches!(
-        world.run(asked(9, JobEvent::Abandon)),
+        world.run(operator_event(9, JobEvent::Abandon)),
         Err(CatalogRefusal::Job(JobRefusal::Unknown { job: JobId(9) }))
     ));
 }
 
 #[test]
-fn a_move_needs_a_majority_of_every_group_and_nodes_that_know_how() {
+fn a_move_requires_live_quorums_and_capable_nodes() {
     let mut world = World::settled();
     world.now += CatalogSettings::default().node_ttl_ms + 1;
     world.run(heartbeat(1, V1)).unwrap();
@@ -231,13 +234,13 @@ fn a_move_needs_a_majority_of_every_group_and_nodes_that_know_how() {
 }
 
 #[test]
-fn a_move_needs_a_cluster_that_cannot_go_back_behind_moves() {
+fn a_move_requires_a_cluster_version_with_moves() {
     let before = Version::new(0, 1);
     let begin = || start(1, 1, interval("c", Some(b"f")), 1);
     let too_low = |have| Err(CatalogRefusal::ClusterVersionTooLow { required: MOVES_SINCE, have });
     let mut world = World::new();
     (1..=2).for_each(|n| drop(world.run(register(n, before)).unwrap()));
-    assert_eq!(world.run(begin()), too_low(None), "node 3 was not heard of");
+    assert_eq!(world.run(begin()), too_low(None), "node 3 has not registered");
     world.run(register(3, before)).unwrap();
     assert_eq!(world.run(begin()), too_low(Some(before)));
     world.run(Kind::Freeze).unwrap();
@@ -249,7 +252,7 @@ fn a_move_needs_a_cluster_that_cannot_go_back_behind_moves() {
 }
 
 #[test]
-fn h31_jobs_under_way_are_bounded_and_so_are_those_that_have_ended() {
+fn h31_live_and_ended_jobs_are_bounded() {
     let mut world = World::settled();
     let key = |n: usize| format!("k{n:05}");
     for n in 0..MAX_LIVE_JOBS {
@@ -258,12 +261,12 @@ fn h31_jobs_under_way_are_bounded_and_so_are_those_that_have_ended() {
     let over = world.run(start(1, 1, interval("a", Some(b"b")), 1));
     assert_eq!(over, Err(CatalogRefusal::TooManyJobs { live: MAX_LIVE_JOBS }));
     for job in 1..=MAX_LIVE_JOBS as u64 {
-        world.job(asked(job, JobEvent::Abandon));
+        world.job(operator_event(job, JobEvent::Abandon));
         world.job(event(job, 2, JobEvent::Abandoned));
     }
     for _ in 0..JOB_HISTORY {
         let job = world.moving("a", "b").id.0;
-        world.job(asked(job, JobEvent::Abandon));
+        world.job(operator_event(job, JobEvent::Abandon));
         world.job(event(job, 2, JobEvent::Abandoned));
     }
     assert_eq!(world.catalog.jobs().count(), JOB_HISTORY);
@@ -271,14 +274,14 @@ fn h31_jobs_under_way_are_bounded_and_so_are_those_that_have_ended() {
     world.now += JOB_HISTORY_MS + 1;
     (1..=4).for_each(|n| drop(world.run(heartbeat(n, V1)).unwrap()));
     world.moving("a", "b");
-    assert_eq!(world.catalog.jobs().count(), 1, "those of last week are gone");
+    assert_eq!(world.catalog.jobs().count(), 1, "jobs past the retention period are pruned");
 }
 
 #[test]
-fn jobs_that_were_called_off_and_have_only_a_copy_to_drop_are_bounded() {
+fn abandoning_jobs_with_a_freed_range_are_bounded() {
     let mut world = World::settled();
     let first = world.freed();
-    // More of the same, at once: by commands it would take long.
+    // Insert more such jobs as rows, because creating them through commands is slow.
     let next = JobId(JOB_HISTORY as u64);
     for id in (2..next.0).map(JobId) {
         world.write(CatalogChange::Put(CatalogRow::Job(Arc::new(SplitJob { id, ..first.clone() }))));
@@ -286,7 +289,7 @@ fn jobs_that_were_called_off_and_have_only_a_copy_to_drop_are_bounded() {
     let meta = Meta { next_job: next, ..world.catalog.meta().unwrap().clone() };
     world.write(CatalogChange::Put(CatalogRow::Meta(Box::new(meta))));
     world.catalog = Catalog::from_rows(world.rows.values().cloned()).unwrap();
-    assert_eq!(world.freed().id, next, "there is room for one more");
+    assert_eq!(world.freed().id, next, "the limit allows one more job");
     let another = || start(1, 1, interval("a", Some(b"b")), 1);
     assert_eq!(world.run(another()), Err(CatalogRefusal::TooManyJobs { live: JOB_HISTORY }));
     // One of the targets has dropped its copy.
@@ -295,7 +298,7 @@ fn jobs_that_were_called_off_and_have_only_a_copy_to_drop_are_bounded() {
 }
 
 #[test]
-fn a_start_that_is_sent_again_through_a_node_with_other_defaults_is_the_same_one() {
+fn a_retried_start_with_different_defaults_is_deduplicated() {
     let mut world = World::settled();
     let version = world.version().0;
     let command = |max_bytes_per_second| {

@@ -1,4 +1,4 @@
-//! A catalog under test: every command is also checked for what holds of all commands.
+//! The catalog test harness. It checks the common invariants after every command.
 
 mod compat;
 mod groups;
@@ -33,7 +33,7 @@ pub(crate) struct World {
 }
 
 impl World {
-    /// A cluster of groups 1 and 2 on nodes 1 to 3, and of two routes, of group 2, that meet at "m".
+    /// A cluster with groups 1 and 2 on nodes 1 to 3. Group 2 serves two routes, split at "m".
     pub(crate) fn new() -> Self {
         Self::with(CatalogSettings::default())
     }
@@ -52,14 +52,14 @@ impl World {
         world
     }
 
-    /// All registered nodes serve, and go on to, for the settle time.
+    /// Keeps all registered nodes serving for the settle time.
     pub(crate) fn settle(&mut self) {
         self.beat();
         self.now += CatalogSettings::default().settle_ms;
         self.beat();
     }
 
-    /// Every registered node is heard, as it registered.
+    /// Sends a heartbeat from every registered node, with its registered version.
     pub(crate) fn beat(&mut self) {
         let nodes: Vec<_> = self.catalog.nodes().cloned().collect();
         for node in nodes {
@@ -137,7 +137,7 @@ pub(crate) fn store(n: u64) -> StoreId {
     StoreId(u128::from(n).to_be_bytes())
 }
 
-/// Node `n` starts, with the data directory and the addresses that are its.
+/// A registration for node `n` with its default data directory and addresses.
 pub(crate) fn node(n: u64, version: Version) -> RegisterNode {
     RegisterNode {
         node: Some(NodeId(n)),
@@ -153,13 +153,13 @@ pub(crate) fn register(n: u64, version: Version) -> Kind {
     Kind::RegisterNode(node(n, version))
 }
 
-pub(crate) fn heard(n: u64, version: Version) -> Heartbeat {
+pub(crate) fn heartbeat_of(n: u64, version: Version) -> Heartbeat {
     let RegisterNode { store, capabilities, .. } = node(n, version);
     Heartbeat { node: NodeId(n), store, version, capabilities, serving: true }
 }
 
 pub(crate) fn heartbeat(n: u64, version: Version) -> Kind {
-    Kind::Heartbeat(heard(n, version))
+    Kind::Heartbeat(heartbeat_of(n, version))
 }
 
 pub(crate) fn split(version: u64, route: u64, key: &str) -> Kind {

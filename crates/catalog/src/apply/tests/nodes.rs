@@ -6,18 +6,18 @@ fn registered(n: u64) -> Result<CatalogReply, CatalogRefusal> {
 }
 
 #[test]
-fn a_node_gets_the_next_number_and_keeps_it_with_its_data_directory() {
+fn a_node_id_is_allocated_once_per_data_directory() {
     let mut world = World::new();
     let fresh = |n| Kind::RegisterNode(RegisterNode { node: None, ..node(n, V1) });
     assert_eq!(world.run(fresh(40)), registered(4));
-    assert_eq!(world.run(fresh(40)), registered(4), "the answer was lost, the node asks again");
+    assert_eq!(world.run(fresh(40)), registered(4), "a retry after a lost response gets the same id");
     assert_eq!(world.run(register(9, V1)), registered(9));
     assert_eq!(world.run(fresh(50)), registered(10));
     assert_eq!(world.run(register(2, V1)), registered(2), "the cluster was created with node 2");
 }
 
 #[test]
-fn a_registration_that_would_confuse_two_nodes_is_refused() {
+fn conflicting_registrations_are_refused() {
     let mut world = World::settled();
     world.run(Kind::RemoveNode { node: NodeId(4) }).unwrap();
     let taken = |address: &str, n| CatalogRefusal::AddressTaken { address: address.to_owned(), node: NodeId(n) };
@@ -63,7 +63,7 @@ fn an_address_is_free_again_when_its_node_has_expired() {
 }
 
 #[test]
-fn a_heartbeat_is_for_a_node_that_is_known() {
+fn a_heartbeat_requires_a_registered_node() {
     let mut world = World::settled();
     world.run(Kind::RemoveNode { node: NodeId(4) }).unwrap();
     world.run(Kind::AddReplica { group: GroupId(1), node: NodeId(3) }).unwrap_err();
@@ -71,26 +71,28 @@ fn a_heartbeat_is_for_a_node_that_is_known() {
     assert_eq!(fresh.run(heartbeat(3, V1)), Err(CatalogRefusal::NotRegistered { node: NodeId(3) }));
     assert_eq!(world.run(heartbeat(4, V1)), Err(CatalogRefusal::NodeRemoved { node: NodeId(4) }));
     assert_eq!(world.run(heartbeat(5, V1)), Err(CatalogRefusal::UnknownNode { node: NodeId(5) }));
-    let other = Kind::Heartbeat(Heartbeat { store: store(9), ..heard(3, V1) });
+    let other = Kind::Heartbeat(Heartbeat { store: store(9), ..heartbeat_of(3, V1) });
     let refusal = CatalogRefusal::OtherStore { node: NodeId(3), registered: store(3), store: store(9) };
     assert_eq!(world.run(other), Err(refusal));
 }
 
 #[test]
-fn a_heartbeat_with_news_raises_the_revision_and_none_is_audited() {
+fn heartbeats_bump_the_revision_only_on_change_and_are_not_audited() {
     let mut world = World::settled();
     let (revision, events) = (world.catalog.revision(), world.catalog.audit().count());
     world.beat();
     assert_eq!(world.catalog.revision(), revision);
-    world.run(Kind::Heartbeat(Heartbeat { serving: false, ..heard(2, V1) })).unwrap();
+    world.run(Kind::Heartbeat(Heartbeat { serving: false, ..heartbeat_of(2, V1) })).unwrap();
     assert_eq!(world.catalog.revision(), revision + 1);
-    world.run(Kind::Heartbeat(Heartbeat { capabilities: BTreeSet::new(), serving: false, ..heard(2, V1) })).unwrap();
+    world
+        .run(Kind::Heartbeat(Heartbeat { capabilities: BTreeSet::new(), serving: false, ..heartbeat_of(2, V1) }))
+        .unwrap();
     assert_eq!(world.catalog.revision(), revision + 2);
     assert_eq!(world.catalog.audit().count(), events);
 }
 
 #[test]
-fn nodes_expire_when_they_are_not_heard() {
+fn nodes_expire_without_heartbeats() {
     let mut world = World::settled();
     let live = |world: &World| -> Vec<u64> {
         world.catalog.live_nodes(PhysicalMs::new(world.now).unwrap()).map(|node| node.id.0).collect()
@@ -103,7 +105,7 @@ fn nodes_expire_when_they_are_not_heard() {
 }
 
 #[test]
-fn oversized_or_strange_capabilities_are_refused_with_the_limit() {
+fn invalid_capabilities_are_refused_with_the_limit() {
     let mut world = World::settled();
     let many = (0..=MAX_CAPABILITIES).map(|n| n.to_string()).collect();
     let table: [(BTreeSet<String>, &str); 6] = [
@@ -114,12 +116,12 @@ fn oversized_or_strange_capabilities_are_refused_with_the_limit() {
         (BTreeSet::from(["a b".to_owned()]), "printable ASCII"),
         (BTreeSet::from(["é".to_owned()]), "printable ASCII"),
     ];
-    for (capabilities, words) in table {
+    for (capabilities, fragment) in table {
         let node = RegisterNode { capabilities: capabilities.clone(), ..node(1, V1) };
-        let heartbeat = Heartbeat { capabilities, ..heard(1, V1) };
+        let heartbeat = Heartbeat { capabilities, ..heartbeat_of(1, V1) };
         for kind in [Kind::RegisterNode(node), Kind::Heartbeat(heartbeat)] {
             let refusal = world.run(kind).unwrap_err().to_string();
-            assert!(refusal.contains(words) && refusal.len() < 300, "{refusal}");
+            assert!(refusal.contains(fragment) && refusal.len() < 300, "{refusal}");
         }
     }
     let most = (0..MAX_CAPABILITIES).map(|n| format!("{n:064}")).collect();
@@ -127,7 +129,7 @@ fn oversized_or_strange_capabilities_are_refused_with_the_limit() {
 }
 
 #[test]
-fn a_node_that_holds_replicas_stays_and_a_removed_one_does_not_come_back() {
+fn only_empty_nodes_are_removed_and_their_ids_are_not_reused() {
     let mut world = World::settled();
     let remove = |n| Kind::RemoveNode { node: NodeId(n) };
     let in_use = CatalogRefusal::NodeInUse { node: NodeId(3), groups: [GroupId(1), GroupId(2)].into() };

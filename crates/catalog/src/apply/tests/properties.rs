@@ -3,21 +3,21 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// What somebody asks for, with numbers that mostly mean something.
+/// A generated action. Ids are small so that most refer to existing objects.
 #[derive(Debug, Clone)]
-enum Ask {
+enum Action {
     Split {
         behind: u64,
         route: u64,
         key: Vec<u8>,
     },
-    SplitWherever {
+    SplitAtKey {
         key: Vec<u8>,
     },
     Command(Kind),
-    /// Time passes, maybe backwards.
+    /// Moves the clock, possibly backwards.
     Tick(i64),
-    /// Somebody sends an earlier command again.
+    /// Resends an earlier command.
     Retry(prop::sample::Index),
 }
 
@@ -39,7 +39,9 @@ fn any_kind() -> impl Strategy<Value = Kind> {
             let named = named.then_some(NodeId(n));
             Kind::RegisterNode(RegisterNode { node: named, store, ..node(n, version) })
         }),
-        12 => of_node.prop_map(|(n, version, serving)| Kind::Heartbeat(Heartbeat { serving, ..heard(n, version) })),
+        12 => of_node.prop_map(|(n, version, serving)| {
+            Kind::Heartbeat(Heartbeat { serving, ..heartbeat_of(n, version) })
+        }),
         1 => (id.clone(), any::<bool>()).prop_map(|(n, on)| Kind::DrainNode { node: NodeId(n), on }),
         1 => id.clone().prop_map(|n| Kind::RemoveNode { node: NodeId(n) }),
         4 => in_group.clone().prop_map(|(g, n, _)| Kind::AddReplica { group: GroupId(g), node: NodeId(n) }),
@@ -71,55 +73,55 @@ fn any_kind() -> impl Strategy<Value = Kind> {
     ]
 }
 
-fn any_ask() -> impl Strategy<Value = Ask> {
+fn any_action() -> impl Strategy<Value = Action> {
     prop_oneof![
-        1 => (0u64..2, 1u64..9, any_key()).prop_map(|(behind, route, key)| Ask::Split { behind, route, key }),
-        4 => any_key().prop_map(|key| Ask::SplitWherever { key }),
-        20 => any_kind().prop_map(Ask::Command),
-        3 => (-1_000i64..20_000).prop_map(Ask::Tick),
-        1 => any::<prop::sample::Index>().prop_map(Ask::Retry),
+        1 => (0u64..2, 1u64..9, any_key()).prop_map(|(behind, route, key)| Action::Split { behind, route, key }),
+        4 => any_key().prop_map(|key| Action::SplitAtKey { key }),
+        20 => any_kind().prop_map(Action::Command),
+        3 => (-1_000i64..20_000).prop_map(Action::Tick),
+        1 => any::<prop::sample::Index>().prop_map(Action::Retry),
     ]
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// Whatever is asked: rows and catalog agree, refusals change nothing, and what must never fall does not. The
-    /// first three are checked by [`World::apply`] after each command.
+    /// For any commands, the rows match the catalog, refusals change nothing, and monotonic values never decrease.
+    /// [`World::apply`] checks rows, refusals, revision and clock after each command.
     #[test]
-    fn a_catalog_is_its_rows_and_keeps_its_promises(asks in proptest::collection::vec(any_ask(), 1..120)) {
+    fn invariants_hold_for_any_command_sequence(actions in proptest::collection::vec(any_action(), 1..120)) {
         let small = CatalogSettings { delta_log: 4, audit_log: 6, request_log: 5, ..CatalogSettings::default() };
         let mut world = World::with(small);
         let mut sent: Vec<CatalogCommand> = Vec::new();
         let mut replica = world.catalog.clone();
-        for ask in asks {
+        for action in actions {
             let version = world.version();
             let split = |expected, route, key: Vec<u8>| Kind::SplitRange {
                 expected_version: drover_keys::CatalogVersion(expected), route, key: key.into(),
             };
-            let command = match ask {
-                Ask::Tick(ms) => {
+            let command = match action {
+                Action::Tick(ms) => {
                     world.now = world.now.saturating_add_signed(ms);
                     continue;
                 }
-                Ask::Split { behind, route, key } => world.command(split(version.0 - behind, RouteId(route), key)),
-                Ask::SplitWherever { key } => {
+                Action::Split { behind, route, key } => world.command(split(version.0 - behind, RouteId(route), key)),
+                Action::SplitAtKey { key } => {
                     let route = world.catalog.routes().unwrap().route_of(&key).id;
                     world.command(split(version.0, route, key))
                 }
-                Ask::Command(kind) => world.command(kind),
-                Ask::Retry(_) if sent.is_empty() => continue,
-                Ask::Retry(index) => index.get(&sent).clone(),
+                Action::Command(kind) => world.command(kind),
+                Action::Retry(_) if sent.is_empty() => continue,
+                Action::Retry(index) => index.get(&sent).clone(),
             };
             let before = world.catalog.clone();
-            let judged = world.catalog.judge(&command);
+            let predicted = world.catalog.dry_run(&command);
             let outcome = world.apply(&command);
-            // What was told of it before is what it comes to.
-            let (told, would_change) = match judged {
+            // The dry run predicts the real result.
+            let (predicted_outcome, would_change) = match predicted {
                 Ok((reply, changes)) => (Ok(reply), changes),
                 Err(refusal) => (Err(refusal), false),
             };
-            prop_assert_eq!(&told, &outcome);
+            prop_assert_eq!(&predicted_outcome, &outcome);
             prop_assert!(would_change || world.catalog == before);
             let is_split = matches!(command.kind, Kind::SplitRange { .. });
             let changed = world.catalog != before;
@@ -130,10 +132,10 @@ proptest! {
                 (state.cluster_version, state.high_water)
             };
             prop_assert!(compat(&world.catalog) >= compat(&before));
-            // Another replica that applies the same entry comes to the same.
+            // Another replica that applies the same entry reaches the same state.
             let other = replica.apply(&command).map(|(reply, _)| reply);
             prop_assert_eq!((&other, &replica), (&outcome, &world.catalog));
-            // A retry at once gets the same answer and changes nothing but what a heartbeat renews.
+            // An immediate retry gets the same reply and changes nothing. Heartbeats are not deduplicated.
             if outcome.is_ok() && !command.kind.is_heartbeat() {
                 let after = world.catalog.clone();
                 prop_assert_eq!(world.apply(&command), outcome);

@@ -4,7 +4,7 @@ use super::*;
 use crate::{MAX_ACTOR_BYTES, Meta};
 
 #[test]
-fn a_retry_gets_the_first_answer_whatever_happened_since() {
+fn a_retry_gets_the_original_reply() {
     let mut world = World::new();
     let command = world.command(split(1, 2, "t"));
     let first = world.apply(&command).unwrap();
@@ -17,7 +17,7 @@ fn a_retry_gets_the_first_answer_whatever_happened_since() {
 }
 
 #[test]
-fn an_id_of_another_request_is_refused() {
+fn a_reused_request_id_is_refused() {
     let mut world = World::new();
     let command = world.command(split(1, 2, "t"));
     world.apply(&command).unwrap();
@@ -33,7 +33,7 @@ fn an_id_of_another_request_is_refused() {
 }
 
 #[test]
-fn a_refusal_is_not_an_answer_that_is_kept() {
+fn refusals_are_not_recorded() {
     let mut world = World::new();
     let command = world.command(register(9, V1));
     let early = CatalogCommand { kind: heartbeat(9, V1), ..command.clone() };
@@ -42,7 +42,7 @@ fn a_refusal_is_not_an_answer_that_is_kept() {
 }
 
 #[test]
-fn answers_and_audit_events_are_bounded_and_heartbeats_are_not_among_them() {
+fn request_and_audit_logs_are_bounded_and_omit_heartbeats() {
     let mut world = World::with(CatalogSettings { request_log: 3, audit_log: 5, ..CatalogSettings::default() });
     world.run(register(1, V1)).unwrap();
     let commands: Vec<_> = (0..6).map(|n| world.command(Kind::DrainNode { node: NodeId(1), on: n % 2 == 0 })).collect();
@@ -58,12 +58,12 @@ fn answers_and_audit_events_are_bounded_and_heartbeats_are_not_among_them() {
     world.apply(&commands[3]).unwrap();
     assert_eq!(world.catalog.audit().next_back().unwrap().seq, 8, "still known");
     world.apply(&commands[2]).unwrap();
-    assert_eq!(world.catalog.audit().next_back().unwrap().seq, 9, "forgotten, and so done again");
+    assert_eq!(world.catalog.audit().next_back().unwrap().seq, 9, "the record was trimmed, so it applies again");
     assert_eq!(world.catalog.audit().count(), seen);
 }
 
 #[test]
-fn who_asks_has_a_name_of_bounded_length() {
+fn actor_names_have_a_bounded_length() {
     let mut world = World::new();
     for bytes in [0, MAX_ACTOR_BYTES + 1] {
         let actor = "x".repeat(bytes);
@@ -84,7 +84,7 @@ fn the_clock_never_goes_back() {
 }
 
 #[test]
-fn rows_that_are_no_catalog_are_refused() {
+fn loading_detects_missing_rows() {
     let mut world = World::settled();
     world.run(split(1, 2, "t")).unwrap();
     assert_eq!(Catalog::from_rows([]), Ok(Catalog::default()));
@@ -94,37 +94,37 @@ fn rows_that_are_no_catalog_are_refused() {
         }
         let rest = world.rows.iter().filter(|(k, _)| *k != key).map(|(_, row)| row.clone());
         let error = Catalog::from_rows(rest);
-        assert!(error.is_err(), "nobody misses {key:?}");
+        assert!(error.is_err(), "the loss of {key:?} went undetected");
     }
 }
 
 #[test]
-fn counters_that_contradict_what_there_is_are_refused() {
-    type Spoil = fn(&mut Meta);
+fn loading_detects_inconsistent_counters() {
+    type Corrupt = fn(&mut Meta);
     let mut world = World::settled();
     world.run(split(1, 2, "t")).unwrap();
-    let table: [(Spoil, &str); 11] = [
+    let table: [(Corrupt, &str); 11] = [
         (|meta| meta.version = CatalogVersion(1), "the log of route changes"),
         (|meta| meta.version = CatalogVersion(3), "the log of route changes"),
-        (|meta| meta.next_route = RouteId(3), "route 3 exists, and the next one would be 3"),
-        (|meta| meta.next_shard = ShardId(2), "shard 2 exists, and the next one would be 2"),
-        (|meta| meta.next_group = GroupId(2), "group 2 exists, and the next one would be 2"),
-        (|meta| meta.next_node = NodeId(4), "node 4 exists, and the next one would be 4"),
+        (|meta| meta.next_route = RouteId(3), "route 3 was never allocated; the next id is 3"),
+        (|meta| meta.next_shard = ShardId(2), "shard 2 was never allocated; the next id is 2"),
+        (|meta| meta.next_group = GroupId(2), "group 2 was never allocated; the next id is 2"),
+        (|meta| meta.next_node = NodeId(4), "node 4 was never allocated; the next id is 4"),
         (|meta| meta.next_audit += 1, "the log of audit events"),
-        (|meta| meta.next_request -= 1, "the log of answers"),
+        (|meta| meta.next_request -= 1, "the log of replies"),
         (|meta| meta.clock = PhysicalMs::default(), "in the future"),
         (|meta| meta.high_water = V2, "the high-water mark is not the cluster version"),
-        (|meta| meta.cluster_version = None, "nodes are refused, and no version is known"),
+        (|meta| meta.cluster_version = None, "the high-water mark is set but the cluster version is unknown"),
     ];
-    for (spoil, words) in table {
+    for (corrupt, fragment) in table {
         let rows = world.rows.values().cloned().map(|row| match row {
             CatalogRow::Meta(mut meta) => {
-                spoil(&mut meta);
+                corrupt(&mut meta);
                 CatalogRow::Meta(meta)
             }
             row => row,
         });
         let error = Catalog::from_rows(rows).unwrap_err().to_string();
-        assert!(error.contains(words), "{error}, not {words}");
+        assert!(error.contains(fragment), "{error}, not {fragment}");
     }
 }

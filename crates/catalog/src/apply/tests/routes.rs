@@ -5,7 +5,7 @@ use crate::routes::strategies::interval;
 use crate::{RouteState, Split};
 
 #[test]
-fn a_cluster_is_created_once_and_the_same_one_again_is_no_error() {
+fn bootstrap_applies_once_and_is_idempotent() {
     let mut world = World::default();
     assert_eq!(world.run(Kind::Freeze), Err(CatalogRefusal::NotBootstrapped));
     let created = CatalogReply::Bootstrapped { version: CatalogVersion(1) };
@@ -21,13 +21,13 @@ fn a_cluster_is_created_once_and_the_same_one_again_is_no_error() {
 }
 
 #[test]
-fn what_cannot_be_a_cluster_is_not_created() {
-    type Spoil = fn(&mut Bootstrap);
-    let table: [(Spoil, &str); 15] = [
+fn invalid_bootstraps_are_refused() {
+    type Corrupt = fn(&mut Bootstrap);
+    let table: [(Corrupt, &str); 15] = [
         (|b| drop(b.routes.pop()), "it must be unbounded"),
         (|b| b.routes[1].id = RouteId(1), "route id 1 is used twice"),
-        (|b| b.routes[0].id = RouteId(0), "0 is no route id"),
-        (|b| b.routes[0].shard = ShardId(1 << 60), "is no shard id"),
+        (|b| b.routes[0].id = RouteId(0), "0 is not a valid route id"),
+        (|b| b.routes[0].shard = ShardId(1 << 60), "is not a valid shard id"),
         (|b| b.routes[0].group = GroupId(9), "route 1 names group 9"),
         (|b| b.routes[0].state = RouteState::WriteFenced { job: JobId(1) }, "route 1 is not active"),
         (|b| b.settings.max_key_bytes = 0, "max_key_bytes is 0"),
@@ -35,16 +35,16 @@ fn what_cannot_be_a_cluster_is_not_created() {
         (|b| b.nodes.clear(), "there is no node"),
         (|b| b.nodes.get_mut(&NodeId(2)).unwrap().address = "n1:2".to_owned(), "n1:2 is the address of nodes 1 and 2"),
         (|b| b.nodes.get_mut(&NodeId(2)).unwrap().address.clear(), "the address has 0 bytes"),
-        (|b| b.nodes.get_mut(&NodeId(2)).unwrap().address = "n 2".to_owned(), "other characters"),
+        (|b| b.nodes.get_mut(&NodeId(2)).unwrap().address = "n 2".to_owned(), "only printable ASCII"),
         (|b| drop(b.groups.remove(&GroupId(1))), "group 1 is missing"),
         (|b| drop(b.groups.insert(GroupId(2), nodes([]))), "group 2 has no voter"),
         (|b| drop(b.groups.insert(GroupId(2), nodes([1, 7]))), "a voter on node 7"),
     ];
-    for (spoil, words) in table {
+    for (corrupt, fragment) in table {
         let mut bad = bootstrap();
-        spoil(&mut bad);
+        corrupt(&mut bad);
         let refusal = World::default().run(Kind::Bootstrap(Box::new(bad))).unwrap_err().to_string();
-        assert!(refusal.contains(words), "{refusal}");
+        assert!(refusal.contains(fragment), "{refusal}");
     }
 }
 
@@ -64,7 +64,7 @@ fn a_split_keeps_the_id_on_the_left_and_group_and_shard_on_both_sides() {
 }
 
 #[test]
-fn a_split_that_cannot_be_is_refused() {
+fn invalid_splits_are_refused() {
     let mut world = World::with(CatalogSettings { max_key_bytes: 4, ..CatalogSettings::default() });
     world.run(split(1, 2, "t")).unwrap();
     let at = |route, key: &str| {
@@ -99,7 +99,7 @@ fn a_split_that_cannot_be_is_refused() {
 }
 
 #[test]
-fn a_watcher_goes_on_from_any_version_that_is_still_in_the_log() {
+fn a_watcher_resumes_from_any_retained_version() {
     let mut world = World::with(CatalogSettings { delta_log: 3, ..CatalogSettings::default() });
     let mut snapshots = vec![world.catalog.routes().unwrap().clone()];
     for n in 1..=6u64 {

@@ -1,68 +1,68 @@
-//! What may happen to a job, and what it is then.
+//! The job lifecycle: events and the state transitions they cause.
 
 use drover_guards::{self as guards, Guard};
 use drover_hlc::PhysicalMs;
 use drover_keys::{JobEpoch, JobId};
 
 use super::{
-    BaseSum, ClosedSince, CopyTime, Failure, Handover, HandoverTerms, JOB_PAUSES, JobAdjustment, JobPause, JobPhase,
-    MAX_WHY_BYTES, SplitJob, Surroundings,
+    BaseChecksum, ClosedSince, CopyTime, Failure, Handover, HandoverTerms, JOB_PAUSES, JobAdjustment, JobContext,
+    JobPause, JobPhase, MAX_FAILURE_REASON_BYTES, SplitJob,
 };
 
-/// What happens to a job. Those that change its course raise its epoch: steps of the old course that are still under way
-/// are refused by the groups from then on.
+/// An event in a job's lifecycle. Some events start a new epoch, after which the groups refuse in-flight steps from the
+/// old one.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum JobEvent {
     /// The groups are prepared: the copy begins.
     Begin,
-    /// The source's scan has come to this.
-    Scanned(BaseSum),
-    /// The moving interval becomes a route of its own.
+    /// The source's scan produced this checksum.
+    Scanned(BaseChecksum),
+    /// The moving interval gets its own route.
     Carve,
-    /// Writes are held back from now on.
+    /// The write fence begins.
     Fence {
-        /// What the copy took until then, if it was measured.
+        /// The copy's size and duration so far, if measured.
         copied: Option<CopyTime>,
     },
-    /// Nothing changes any more.
+    /// The source sealed the range, so its rows can no longer change.
     Sealed,
-    /// The copy is equal: the range is about to change hands.
+    /// The copy matches the source, and cutover begins.
     CutOver,
-    /// The catalog names the target.
+    /// The catalog assigns the range to the target.
     HandOver(HandoverTerms),
-    /// The target serves.
+    /// The target is serving the range.
     Activated,
-    /// The source has cleared up.
+    /// The source has cleaned up.
     Finish,
-    /// Course: writes are held back no longer; the copy goes on.
+    /// Lifts the fence and continues copying. Starts a new epoch.
     Unfence,
-    /// Course: the copy is void; everything from the start, into another shard.
+    /// Discards the copy and restarts into a new shard. Starts a new epoch.
     StartOver,
-    /// Course: it cannot go on.
+    /// Fails the job. Starts a new epoch.
     Fail {
-        /// For people.
+        /// The human-readable reason.
         why: String,
     },
-    /// Course: it goes on after a failure.
+    /// Retries a failed job. Starts a new epoch.
     Retry,
-    /// Course: it is called off.
+    /// Abandons the job. Starts a new epoch.
     Abandon,
-    /// It was called off and the source knows: other jobs may have the range.
+    /// The source has retired the abandoned job, so other jobs may move the range.
     Freed,
-    /// All is as it was before.
+    /// Both groups have cleaned up the abandoned job.
     Abandoned,
-    /// A fence that is no more has held requests back for so long.
+    /// Records how long a completed fence blocked requests.
     Held(JobPause),
-    /// No further step, until it is resumed.
+    /// Pauses the job until it is resumed.
     Pause,
-    /// It goes on.
+    /// Resumes a paused job.
     Resume,
-    /// What is still to come may take another pause, or go at another rate.
+    /// Changes the maximum write pause or copy rate for the remaining steps.
     Adjust(JobAdjustment),
 }
 
 impl JobEvent {
-    /// What people call it.
+    /// The event's display name. Apply writes it to the audit log, so it must not change between releases.
     pub fn name(&self) -> &'static str {
         match self {
             JobEvent::Begin => "begin",
@@ -88,116 +88,122 @@ impl JobEvent {
         }
     }
 
-    /// Whether people ask for it, not whoever drives the job; they need not know the epoch.
-    pub fn is_asked(&self) -> bool {
+    /// Whether operators may send this event. Unlike the driver, they need not supply the epoch.
+    pub fn is_operator_event(&self) -> bool {
         matches!(self, JobEvent::Retry | JobEvent::Abandon | JobEvent::Pause | JobEvent::Resume | JobEvent::Adjust(_))
+    }
+
+    // Name in release 0.2.
+    #[doc(hidden)]
+    pub fn is_asked(&self) -> bool {
+        self.is_operator_event()
     }
 }
 
-/// Why nothing happens to a job. Nothing was changed.
+/// Why the catalog refused a job event. Nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum JobRefusal {
-    /// No job has this number.
-    #[error("there is no job {job}; nothing was changed, list the jobs")]
+    /// No such job.
+    #[error("there is no job {job}; nothing was changed; run `drover job list`")]
     Unknown { job: JobId },
-    /// Its course has changed.
-    #[error("job {job} is at epoch {current}, not at {epoch}; nothing was changed, look at the job again")]
+    /// The event's epoch is not the job's current epoch.
+    #[error("job {job} is at epoch {current}, not at {epoch}; nothing was changed; reload the job and retry")]
     OtherEpoch { job: JobId, epoch: JobEpoch, current: JobEpoch },
-    /// Who drives a job says which course it follows.
-    #[error("job {job} cannot {event} unless it is said by which epoch; nothing was changed")]
+    /// A driver event carries no epoch.
+    #[error("job {job} cannot {event} without an epoch; nothing was changed")]
     NoEpoch { job: JobId, event: &'static str },
-    /// It is not in a phase for that.
+    /// The job's phase does not allow the event.
     #[error("job {job} is {phase}: it cannot {event}; nothing was changed{advice}")]
     WrongPhase { job: JobId, phase: JobPhase, event: &'static str, advice: &'static str },
-    /// The interval has no route of its own, or it has.
+    /// The event requires the interval to have its own route.
     #[error("job {job} cannot {event}: its interval {why}; nothing was changed")]
     Route { job: JobId, event: &'static str, why: &'static str },
 }
 
-/// What becomes of `job`; `None` if it is so already. Routes are not this function's business.
+/// Returns `job` after `event`, or `None` if the event is a no-op. The caller updates the routes.
 ///
 /// # Errors
-/// [`JobRefusal::OtherEpoch`] if somebody who drives it follows an older course; [`JobRefusal::WrongPhase`].
+/// [`JobRefusal::OtherEpoch`] if the driver's epoch is stale, or [`JobRefusal::WrongPhase`].
 pub(crate) fn apply(
     job: &SplitJob,
     epoch: Option<JobEpoch>,
     event: &JobEvent,
-    around: &Surroundings,
+    context: &JobContext,
 ) -> Result<Option<SplitJob>, JobRefusal> {
     use JobPhase::{Abandoned, Abandoning, Backfill, Cleanup, Cutover, DeltaCopy, Done, Failed, Fence, Planned};
 
     if let Some(epoch) = epoch.filter(|epoch| *epoch != job.epoch && guards::on(Guard::JobEpochs)) {
         return Err(JobRefusal::OtherEpoch { job: job.id, epoch, current: job.epoch });
     }
-    if epoch.is_none() && !event.is_asked() {
+    if epoch.is_none() && !event.is_operator_event() {
         return Err(JobRefusal::NoEpoch { job: job.id, event: event.name() });
     }
     let mut next = job.clone();
-    next.changed = around.now;
-    let raise = |next: &mut SplitJob| next.epoch = JobEpoch(job.epoch.0 + 1);
-    let void = |next: &mut SplitJob| {
-        (next.shard, next.base, next.phase) = (around.next_shard, None, Planned);
+    next.changed = context.now;
+    let bump_epoch = |next: &mut SplitJob| next.epoch = JobEpoch(job.epoch.0 + 1);
+    let restart = |next: &mut SplitJob| {
+        (next.shard, next.base, next.phase) = (context.next_shard, None, Planned);
         next.starts += 1;
     };
     let wrong = |advice| Err(JobRefusal::WrongPhase { job: job.id, phase: job.phase, event: event.name(), advice });
-    // The way back ends where the catalog names the target.
-    let can_turn_back = !job.is_handed_over() || !guards::on(Guard::ForwardAfterHandover);
+    // A job cannot roll back once the catalog has assigned the range to the target.
+    let can_roll_back = !job.is_handed_over() || !guards::on(Guard::ForwardAfterHandover);
     match (event, job.phase) {
         (JobEvent::Begin, Planned) => next.phase = Backfill,
         (JobEvent::Scanned(base), Backfill) if next.base != Some(*base) => next.base = Some(*base),
         (JobEvent::Scanned(_), Backfill) => return Ok(None),
-        (JobEvent::Carve, Backfill) if job.own_route.is_none() => next.own_route = Some(around.own_route),
+        (JobEvent::Carve, Backfill) if job.own_route.is_none() => next.own_route = Some(context.own_route),
         (JobEvent::Carve, Backfill) => return Ok(None),
         (JobEvent::Fence { .. }, Backfill) if job.own_route.is_none() => {
-            let why = "is not a route of its own yet";
+            let why = "does not have its own route yet";
             return Err(JobRefusal::Route { job: job.id, event: event.name(), why });
         }
         (JobEvent::Fence { copied }, Backfill) => {
             next.phase = Fence;
             next.fences += 1;
-            next.closed = Some(ClosedSince { writes: around.now, reads: None });
-            // Who drives it now may have copied only what somebody else has left.
+            next.closed = Some(ClosedSince { writes: context.now, reads: None });
+            // Keep the larger measurement: this driver may have copied only what its predecessor left.
             next.copied = job.copied.into_iter().chain(*copied).max_by_key(|copied| copied.bytes);
         }
         (JobEvent::Sealed, Fence) => next.phase = DeltaCopy,
         (JobEvent::CutOver, DeltaCopy) => {
             next.phase = Cutover;
-            next.closed = job.closed.map(|closed| ClosedSince { reads: Some(around.now), ..closed });
+            next.closed = job.closed.map(|closed| ClosedSince { reads: Some(context.now), ..closed });
         }
         (JobEvent::HandOver(terms), Cutover) if job.handover.is_none() => {
-            next.handover = Some(Handover { version: around.next_version, terms: *terms });
+            next.handover = Some(Handover { version: context.next_version, terms: *terms });
         }
         (JobEvent::HandOver(_), Cutover | Cleanup) => return Ok(None),
         (JobEvent::Activated, Cutover) if job.is_handed_over() => next.phase = Cleanup,
         (JobEvent::Finish, Cleanup) => next.phase = Done,
-        (JobEvent::Unfence, Fence | DeltaCopy | Cutover) if can_turn_back => {
-            raise(&mut next);
+        (JobEvent::Unfence, Fence | DeltaCopy | Cutover) if can_roll_back => {
+            bump_epoch(&mut next);
             next.phase = Backfill;
         }
-        (JobEvent::StartOver, Backfill | Fence | DeltaCopy | Cutover) if can_turn_back => {
-            raise(&mut next);
-            void(&mut next);
+        (JobEvent::StartOver, Backfill | Fence | DeltaCopy | Cutover) if can_roll_back => {
+            bump_epoch(&mut next);
+            restart(&mut next);
         }
-        (JobEvent::Fail { why }, Planned | Backfill | Fence | DeltaCopy | Cutover) if can_turn_back => {
-            raise(&mut next);
+        (JobEvent::Fail { why }, Planned | Backfill | Fence | DeltaCopy | Cutover) if can_roll_back => {
+            bump_epoch(&mut next);
             next.phase = Failed;
             let retry_phase = if job.phase == Planned { Planned } else { Backfill };
-            next.failure = Some(Failure { why: shortened(why), at: around.now, retry_phase });
+            next.failure = Some(Failure { why: truncate_reason(why), at: context.now, retry_phase });
         }
         (JobEvent::Retry, Failed) => {
-            raise(&mut next);
+            bump_epoch(&mut next);
             match &job.failure {
                 Some(Failure { retry_phase: Backfill, .. }) => next.phase = Backfill,
-                Some(_) | None => void(&mut next),
+                Some(_) | None => restart(&mut next),
             }
         }
-        (JobEvent::Retry, _) => return wrong(", only a job that has failed can be tried again"),
+        (JobEvent::Retry, _) => return wrong("; only a failed job can be retried"),
         (JobEvent::Abandon, Abandoning | Abandoned) => return Ok(None),
-        (JobEvent::Abandon, Planned | Backfill | Fence | DeltaCopy | Cutover | Failed) if can_turn_back => {
-            raise(&mut next);
+        (JobEvent::Abandon, Planned | Backfill | Fence | DeltaCopy | Cutover | Failed) if can_roll_back => {
+            bump_epoch(&mut next);
             next.phase = Abandoning;
         }
-        (JobEvent::Abandon, _) => return wrong(", the range was handed over and the job goes forward"),
+        (JobEvent::Abandon, _) => return wrong("; the range was handed over, so the job cannot roll back"),
         (JobEvent::Freed, Abandoning) if !job.range_is_free => next.range_is_free = true,
         (JobEvent::Abandoned, Abandoning) => next.phase = Abandoned,
         (JobEvent::Held(pause), Planned | Backfill | Cleanup | Abandoning | Failed)
@@ -207,7 +213,7 @@ pub(crate) fn apply(
             if job.pauses.last().is_some_and(is_known) {
                 return Ok(None);
             }
-            note_pause(&mut next, *pause);
+            record_pause(&mut next, *pause);
         }
         (JobEvent::Pause, phase) if !phase.has_ended() && phase != Abandoning => {
             if job.paused {
@@ -227,7 +233,7 @@ pub(crate) fn apply(
                 return Ok(None);
             }
         }
-        // What was done before is no error when it is asked for again.
+        // Repeating an event that already applied is a no-op.
         (JobEvent::Begin, Backfill)
         | (JobEvent::Fence { .. }, Fence)
         | (JobEvent::Sealed, DeltaCopy)
@@ -242,15 +248,15 @@ pub(crate) fn apply(
     if !matches!(next.phase, Fence | DeltaCopy | Cutover)
         && let Some(ClosedSince { writes, reads }) = next.closed.take()
     {
-        let us = |since: PhysicalMs| around.now.unix_ms().saturating_sub(since.unix_ms()) * 1_000;
+        let us = |since: PhysicalMs| context.now.unix_ms().saturating_sub(since.unix_ms()) * 1_000;
         let (write_us, read_us) = (us(writes), reads.map_or(0, us));
-        note_pause(&mut next, JobPause { fence: job.fences, write_us, read_us, by_catalog: true });
+        record_pause(&mut next, JobPause { fence: job.fences, write_us, read_us, by_catalog: true });
     }
     Ok(Some(next))
 }
 
-/// Of each fence one is kept: that of whoever saw all of it, if somebody did.
-fn note_pause(job: &mut SplitJob, pause: JobPause) {
+/// Keeps one record per fence. A measurement by a driver that saw the whole fence replaces the catalog's estimate.
+fn record_pause(job: &mut SplitJob, pause: JobPause) {
     job.pauses.retain(|known| known.fence != pause.fence);
     job.pauses.push(pause);
     if job.pauses.len() > JOB_PAUSES {
@@ -259,15 +265,15 @@ fn note_pause(job: &mut SplitJob, pause: JobPause) {
 }
 
 impl JobEvent {
-    /// The job cannot go on, and why: the beginning of it, if it is long.
+    /// Creates a failure event, truncating a long reason.
     pub fn fail(why: &str) -> Self {
-        JobEvent::Fail { why: shortened(why) }
+        JobEvent::Fail { why: truncate_reason(why) }
     }
 }
 
-/// The beginning of a text, cut between characters.
-fn shortened(text: &str) -> String {
-    let mut end = text.len().min(MAX_WHY_BYTES);
+/// Truncates `text` to [`MAX_FAILURE_REASON_BYTES`] at a character boundary.
+fn truncate_reason(text: &str) -> String {
+    let mut end = text.len().min(MAX_FAILURE_REASON_BYTES);
     while !text.is_char_boundary(end) {
         end -= 1;
     }
@@ -286,7 +292,7 @@ pub(crate) mod tests {
         let handover = matches!(phase, JobPhase::Cleanup | JobPhase::Done).then(handover);
         let at = PhysicalMs::new(1).unwrap();
         let failure = Failure { why: "no disk".to_owned(), at, retry_phase: JobPhase::Backfill };
-        let begun = SplitJob::begun(NewJob {
+        let planned = SplitJob::new(NewJob {
             id: JobId(5),
             interval: Interval::new("c", End::Key("f".into())).unwrap(),
             from_route: RouteId(1),
@@ -299,7 +305,7 @@ pub(crate) mod tests {
         });
         let own_route = (phase > JobPhase::Backfill).then_some(RouteId(8));
         let failure = (phase == JobPhase::Failed).then_some(failure);
-        SplitJob { epoch: JobEpoch(3), phase, fences: 1, own_route, handover, failure, ..begun }
+        SplitJob { epoch: JobEpoch(3), phase, fences: 1, own_route, handover, failure, ..planned }
     }
 
     pub(crate) fn handover() -> Handover {
@@ -311,8 +317,8 @@ pub(crate) mod tests {
         HandoverTerms { floor_ts: at(50), history_start: at(10), txn_horizon: at(11), record_horizon: at(12) }
     }
 
-    fn around() -> Surroundings {
-        Surroundings {
+    fn context() -> JobContext {
+        JobContext {
             now: PhysicalMs::new(9).unwrap(),
             next_version: CatalogVersion(7),
             own_route: RouteId(8),
@@ -327,7 +333,7 @@ pub(crate) mod tests {
     pub(crate) fn all_events() -> Vec<JobEvent> {
         vec![
             JobEvent::Begin,
-            JobEvent::Scanned(BaseSum { armed_at: 1, hash: 2, rows: 3 }),
+            JobEvent::Scanned(BaseChecksum { armed_at: 1, hash: 2, rows: 3 }),
             JobEvent::Carve,
             JobEvent::Fence { copied: Some(CopyTime { bytes: 4, ms: 5 }) },
             JobEvent::Sealed,
@@ -349,7 +355,7 @@ pub(crate) mod tests {
         ]
     }
 
-    /// What each event makes of each phase: a phase; `=`: it is so already; `-`: it is refused. A `^` says that the epoch rises.
+    /// The next phase for each event and phase. `=` is a no-op, `-` is a refusal, and `^` marks a new epoch.
     const TABLE: &str = "
                     planned     backfill    fence       delta-copy  cutover     handed-over cleanup done  abandoning abandoned failed
     begin           backfill    =           -           -           -           -           -       -     -          -         -
@@ -375,7 +381,7 @@ pub(crate) mod tests {
     ";
 
     #[test]
-    fn every_event_meets_every_phase() {
+    fn all_transitions_match_the_table() {
         let mut lines = TABLE.lines().filter(|line| !line.trim().is_empty());
         let phases: Vec<&str> = lines.next().unwrap().split_whitespace().collect();
         let rows: Vec<Vec<&str>> = lines.map(|line| line.split_whitespace().collect()).collect();
@@ -388,7 +394,7 @@ pub(crate) mod tests {
                 };
                 let before = SplitJob { own_route: Some(RouteId(8)), ..before };
                 before.validate().unwrap();
-                let got = match apply(&before, Some(before.epoch), &event, &around()) {
+                let got = match apply(&before, Some(before.epoch), &event, &context()) {
                     Ok(None) => "=".to_owned(),
                     Ok(Some(after)) => {
                         after.validate().unwrap();
@@ -405,58 +411,58 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn h18_once_the_target_is_named_a_job_goes_forward_whoever_asks() {
+    fn h18_a_job_cannot_roll_back_after_handover() {
         let before = job(JobPhase::Cutover);
-        let tell = |job: &SplitJob, event: &JobEvent| apply(job, Some(job.epoch), event, &around());
-        let named = tell(&before, &JobEvent::HandOver(terms())).unwrap().unwrap();
-        // The answer was lost: who drives the job says it again, and others take it for failed.
-        assert_eq!(tell(&named, &JobEvent::HandOver(terms())), Ok(None));
+        let send = |job: &SplitJob, event: &JobEvent| apply(job, Some(job.epoch), event, &context());
+        let handed_over = send(&before, &JobEvent::HandOver(terms())).unwrap().unwrap();
+        // The response was lost: the driver retries, while others assume that the handover failed.
+        assert_eq!(send(&handed_over, &JobEvent::HandOver(terms())), Ok(None));
         let fail = JobEvent::fail("no answer");
         for back in [JobEvent::Unfence, JobEvent::StartOver, fail, JobEvent::Abandon] {
-            assert!(tell(&before, &back).is_ok(), "before that there is a way back: {back:?}");
-            assert!(matches!(tell(&named, &back), Err(JobRefusal::WrongPhase { .. })), "{back:?}");
+            assert!(send(&before, &back).is_ok(), "allowed before the handover: {back:?}");
+            assert!(matches!(send(&handed_over, &back), Err(JobRefusal::WrongPhase { .. })), "{back:?}");
         }
-        assert_eq!(tell(&named, &JobEvent::Activated).unwrap().unwrap().phase, JobPhase::Cleanup);
+        assert_eq!(send(&handed_over, &JobEvent::Activated).unwrap().unwrap().phase, JobPhase::Cleanup);
     }
 
     #[test]
-    fn who_follows_an_older_course_changes_nothing() {
+    fn events_with_a_wrong_or_missing_epoch_are_refused() {
         let before = job(JobPhase::Backfill);
         for (epoch, accepted) in [(2, false), (3, true), (4, false)] {
-            let got = apply(&before, Some(JobEpoch(epoch)), &JobEvent::Abandon, &around());
+            let got = apply(&before, Some(JobEpoch(epoch)), &JobEvent::Abandon, &context());
             assert_eq!(got.is_ok(), accepted, "{epoch}");
         }
         for event in all_events() {
-            let unnamed = matches!(apply(&before, None, &event, &around()), Err(JobRefusal::NoEpoch { .. }));
-            assert_eq!(unnamed, !event.is_asked(), "{event:?}");
+            let unnamed = matches!(apply(&before, None, &event, &context()), Err(JobRefusal::NoEpoch { .. }));
+            assert_eq!(unnamed, !event.is_operator_event(), "{event:?}");
         }
     }
 
     #[test]
-    fn a_fence_needs_a_route_of_its_own_and_a_void_copy_another_shard() {
+    fn fencing_needs_a_carved_route_and_restarting_uses_a_new_shard() {
         let before = SplitJob { own_route: None, ..job(JobPhase::Backfill) };
         let fence = JobEvent::Fence { copied: None };
-        assert!(matches!(apply(&before, Some(before.epoch), &fence, &around()), Err(JobRefusal::Route { .. })));
-        let carved = apply(&before, Some(before.epoch), &JobEvent::Carve, &around()).unwrap().unwrap();
+        assert!(matches!(apply(&before, Some(before.epoch), &fence, &context()), Err(JobRefusal::Route { .. })));
+        let carved = apply(&before, Some(before.epoch), &JobEvent::Carve, &context()).unwrap().unwrap();
         assert_eq!(carved.own_route, Some(RouteId(8)));
-        let base = Some(BaseSum { armed_at: 1, hash: 2, rows: 3 });
+        let base = Some(BaseChecksum { armed_at: 1, hash: 2, rows: 3 });
         let before = SplitJob { base, ..job(JobPhase::DeltaCopy) };
-        let over = apply(&before, Some(before.epoch), &JobEvent::StartOver, &around()).unwrap().unwrap();
+        let over = apply(&before, Some(before.epoch), &JobEvent::StartOver, &context()).unwrap().unwrap();
         assert_eq!((over.shard, over.base, over.starts), (ShardId(10), None, 2));
         let failed =
-            apply(&job(JobPhase::Planned), Some(JobEpoch(3)), &JobEvent::Fail { why: "x".to_owned() }, &around());
+            apply(&job(JobPhase::Planned), Some(JobEpoch(3)), &JobEvent::Fail { why: "x".to_owned() }, &context());
         let failed = failed.unwrap().unwrap();
-        let again = apply(&failed, None, &JobEvent::Retry, &around()).unwrap().unwrap();
+        let again = apply(&failed, None, &JobEvent::Retry, &context()).unwrap().unwrap();
         assert_eq!((again.phase, again.shard), (JobPhase::Planned, ShardId(10)));
     }
 
     #[test]
-    fn pauses_are_kept_once_for_each_fence_and_the_latest_of_them() {
-        let held = |job: &SplitJob, fence| apply(job, Some(job.epoch), &JobEvent::Held(pause(fence)), &around());
+    fn one_pause_is_kept_for_each_recent_fence() {
+        let held = |job: &SplitJob, fence| apply(job, Some(job.epoch), &JobEvent::Held(pause(fence)), &context());
         let mut known = SplitJob { fences: 20, ..job(JobPhase::Backfill) };
         for fence in 1..=20 {
             known = held(&known, fence).unwrap().unwrap();
-            assert_eq!(held(&known, fence), Ok(None), "said again");
+            assert_eq!(held(&known, fence), Ok(None), "a repeated event is a no-op");
             known.validate().unwrap();
         }
         let fences: Vec<u32> = known.pauses.iter().map(|pause| pause.fence).collect();
@@ -467,33 +473,33 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn what_a_fence_has_cost_is_told_by_the_catalog_until_somebody_knows_better() {
-        let at = |ms| Surroundings { now: PhysicalMs::new(ms).unwrap(), ..around() };
-        let tell = |job: &SplitJob, event: JobEvent, ms| apply(job, Some(job.epoch), &event, &at(ms)).unwrap().unwrap();
+    fn a_measured_pause_replaces_the_catalog_estimate() {
+        let at = |ms| JobContext { now: PhysicalMs::new(ms).unwrap(), ..context() };
+        let send = |job: &SplitJob, event: JobEvent, ms| apply(job, Some(job.epoch), &event, &at(ms)).unwrap().unwrap();
         let before = SplitJob { fences: 0, own_route: Some(RouteId(8)), ..job(JobPhase::Backfill) };
         let fence = JobEvent::Fence { copied: None };
-        let sealed = tell(&tell(&before, fence.clone(), 100), JobEvent::Sealed, 110);
-        let lifted = tell(&sealed, JobEvent::Unfence, 130);
+        let sealed = send(&send(&before, fence.clone(), 100), JobEvent::Sealed, 110);
+        let lifted = send(&sealed, JobEvent::Unfence, 130);
         let first = JobPause { fence: 1, write_us: 30_000, read_us: 0, by_catalog: true };
         assert_eq!((&lifted.pauses[..], lifted.closed), (&[first][..], None));
-        let sealed = tell(&tell(&lifted, fence, 200), JobEvent::Sealed, 210);
-        let named = tell(&tell(&sealed, JobEvent::CutOver, 220), JobEvent::HandOver(terms()), 230);
-        assert_eq!(named.pauses, [first], "requests are still held back");
-        let over = tell(&named, JobEvent::Activated, 240);
+        let sealed = send(&send(&lifted, fence, 200), JobEvent::Sealed, 210);
+        let handed_over = send(&send(&sealed, JobEvent::CutOver, 220), JobEvent::HandOver(terms()), 230);
+        assert_eq!(handed_over.pauses, [first], "requests are still blocked");
+        let over = send(&handed_over, JobEvent::Activated, 240);
         let second = JobPause { fence: 2, write_us: 40_000, read_us: 20_000, by_catalog: true };
         assert_eq!(over.pauses, [first, second]);
-        let known = tell(&over, JobEvent::Held(pause(2)), 250);
+        let known = send(&over, JobEvent::Held(pause(2)), 250);
         assert_eq!(known.pauses, [first, pause(2)]);
         assert_eq!(apply(&known, Some(known.epoch), &JobEvent::Held(second), &at(260)), Ok(None));
         known.validate().unwrap();
     }
 
     #[test]
-    fn of_what_a_copy_took_the_time_of_the_most_bytes_is_kept() {
-        let tell = |job: &SplitJob, event: &JobEvent| apply(job, Some(job.epoch), event, &around()).unwrap().unwrap();
+    fn the_copy_time_with_the_most_bytes_is_kept() {
+        let send = |job: &SplitJob, event: &JobEvent| apply(job, Some(job.epoch), event, &context()).unwrap().unwrap();
         let time = |bytes, ms| Some(CopyTime { bytes, ms });
         let mut job = SplitJob { own_route: Some(RouteId(8)), ..job(JobPhase::Backfill) };
-        // What each fence says, what is known then.
+        // Columns: the copy time that a fence reports, and the copy time recorded afterwards.
         let table = [
             (None, None),
             (time(300, 40), time(300, 40)),
@@ -502,16 +508,16 @@ pub(crate) mod tests {
             (time(300, 50), time(300, 50)),
         ];
         for (copied, expect) in table {
-            let fenced = tell(&job, &JobEvent::Fence { copied });
+            let fenced = send(&job, &JobEvent::Fence { copied });
             assert_eq!(fenced.copied, expect, "{copied:?}");
-            job = tell(&fenced, &JobEvent::Unfence);
+            job = send(&fenced, &JobEvent::Unfence);
         }
     }
 
     #[test]
-    fn a_long_reason_is_cut_between_characters() {
-        let text = format!("{}ü", "x".repeat(MAX_WHY_BYTES - 1));
-        assert_eq!(shortened(&text).len(), MAX_WHY_BYTES - 1);
-        assert_eq!(shortened("short"), "short");
+    fn a_long_reason_is_truncated_at_a_char_boundary() {
+        let text = format!("{}ü", "x".repeat(MAX_FAILURE_REASON_BYTES - 1));
+        assert_eq!(truncate_reason(&text).len(), MAX_FAILURE_REASON_BYTES - 1);
+        assert_eq!(truncate_reason("short"), "short");
     }
 }
