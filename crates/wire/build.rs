@@ -1,7 +1,7 @@
 //! Compiles `proto/` in pure Rust, so that no `protoc` is needed.
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    // Asked for at run time: a build folder may serve several checkouts.
+    // Read the variable at run time, because several checkouts may share a target directory.
     let root = std::path::PathBuf::from(std::env::var("CARGO_MANIFEST_DIR")?).join("../../proto");
     println!("cargo:rerun-if-changed={}", root.display());
     let files = [

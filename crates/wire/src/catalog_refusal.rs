@@ -2,7 +2,7 @@ use drover_catalog::CatalogRefusal;
 use drover_catalog::job::JobRefusal;
 use drover_kv::{Error, Reason};
 
-/// What a caller is told of a refusal of the catalog: all are definite, nothing was changed and nothing will be.
+/// Converts a catalog refusal to a caller-facing error. All are definite: the command had no effect and never will.
 pub fn catalog_refusal_to_error(refusal: &CatalogRefusal) -> Error {
     Error::definite(reason(refusal), refusal.to_string())
 }

@@ -8,10 +8,10 @@ use prost::Message;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
-/// `google.rpc.ErrorInfo.domain` of every error this project makes.
+/// The `google.rpc.ErrorInfo.domain` of every Drover error.
 pub const ERROR_DOMAIN: &str = "drover.v1";
 
-/// Longest message that is sent, in bytes. A status travels in HTTP trailers, in which much more does not fit.
+/// Maximum error message length, in bytes. A status is sent in HTTP trailers, whose size is limited.
 const MESSAGE_BYTES: usize = 1_024;
 
 const CERTAINTY: &str = "certainty";
@@ -20,7 +20,7 @@ const UNKNOWN: &str = "unknown";
 const LEADER_HINT: &str = "leader_hint";
 const RETRY_AFTER_MS: &str = "retry_after_ms";
 
-/// The gRPC code of a reason. Fixed for good: callers without our error details act on it.
+/// The gRPC code for a reason. The mapping must never change, because callers that ignore error details rely on it.
 pub fn code_of(reason: Reason) -> Code {
     match reason {
         Reason::KeyEmpty
@@ -56,7 +56,7 @@ pub fn code_of(reason: Reason) -> Code {
     }
 }
 
-/// The reason of a status that carries none.
+/// The fallback reason for a status without one.
 fn reason_of(code: Code) -> Reason {
     match code {
         Code::InvalidArgument | Code::OutOfRange => Reason::InvalidArgument,
@@ -71,8 +71,8 @@ fn reason_of(code: Code) -> Reason {
     }
 }
 
-/// An error as a gRPC status with `google.rpc` details: `ErrorInfo` always, `RetryInfo` if a retry time is known. Messages
-/// are cut at 1,024 bytes.
+/// Converts an error to a gRPC status. The `google.rpc` details always include `ErrorInfo`, and `RetryInfo` if a retry
+/// delay is known. Messages are truncated to 1,024 bytes.
 pub fn error_to_status(error: &Error) -> Status {
     let certainty = match error.certainty {
         Certainty::Definite => DEFINITE,
@@ -89,11 +89,10 @@ pub fn error_to_status(error: &Error) -> Status {
     if let Some(ms) = error.retry_after_ms {
         details.set_retry_info(Some(Duration::from_millis(ms)));
     }
-    Status::with_error_details(code_of(error.reason), cut(&error.message), details)
+    Status::with_error_details(code_of(error.reason), truncate(&error.message), details)
 }
 
-/// An error from a gRPC status. A status without our details, or with ones that cannot be read, is of unknown
-/// certainty.
+/// Converts a gRPC status to an error. The outcome is unknown if Drover's details are missing or unreadable.
 pub fn status_to_error(status: &Status) -> Error {
     let Some(info) = status.get_details_error_info().filter(|info| info.domain == ERROR_DOMAIN) else {
         return Error::unknown(reason_of(status.code()), status.message());
@@ -113,23 +112,25 @@ pub fn status_to_error(status: &Status) -> Error {
     }
 }
 
-/// An error as an encoded `google.rpc.Status`, for errors inside a stream.
+/// Encodes an error as a `google.rpc.Status`, for use inside a stream.
 pub fn error_to_status_bytes(error: &Error) -> Bytes {
     Bytes::copy_from_slice(error_to_status(error).details())
 }
 
-/// An error from an encoded `google.rpc.Status`. Bytes that are none give an internal error of unknown certainty.
+/// Decodes an error from a `google.rpc.Status`. Invalid bytes yield an internal error with an unknown outcome.
 pub fn status_bytes_to_error(bytes: &Bytes) -> Error {
     match tonic_types::Status::decode(bytes.clone()) {
         Ok(status) => {
             let code = Code::from_i32(status.code);
             status_to_error(&Status::with_details(code, status.message, bytes.clone()))
         }
-        Err(error) => Error::unknown(Reason::Internal, format!("the peer sent an error that cannot be read: {error}")),
+        Err(error) => {
+            Error::unknown(Reason::Internal, format!("the peer sent an error that cannot be decoded: {error}"))
+        }
     }
 }
 
-fn cut(message: &str) -> &str {
+fn truncate(message: &str) -> &str {
     &message[..message.floor_char_boundary(MESSAGE_BYTES)]
 }
 
@@ -141,7 +142,7 @@ mod tests {
     use crate::strategies;
 
     #[test]
-    fn each_reason_has_its_code_for_good() {
+    fn each_reason_has_a_stable_grpc_code() {
         let table = [
             ("KEY_EMPTY", Code::InvalidArgument),
             ("KEY_TOO_LARGE", Code::InvalidArgument),
@@ -191,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn the_details_are_those_that_other_grpc_libraries_read() {
+    fn errors_carry_standard_grpc_details() {
         let error = Error::unknown(Reason::NotLeader, "no").retry_after_ms(25).leader_hint(Some(NodeId(3)));
         let details = error_to_status(&error).get_error_details();
         let info = details.error_info().unwrap();
@@ -202,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_foreign_status_is_never_taken_for_a_definite_error() {
+    fn a_third_party_status_has_an_unknown_outcome() {
         for code in (0..17).map(Code::from_i32) {
             assert!(status_to_error(&Status::new(code, "from a proxy")).is_unknown(), "{code:?}");
         }
@@ -215,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_message_is_cut_between_characters() {
+    fn a_long_message_is_truncated_at_a_char_boundary() {
         let error = Error::definite(Reason::Internal, "é".repeat(5_000));
         let back = status_to_error(&error_to_status(&error));
         assert_eq!(back.message, "é".repeat(512));

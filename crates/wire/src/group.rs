@@ -1,62 +1,64 @@
 use bytes::Bytes;
 use drover_catalog::RouteDelta;
-use drover_catalog::job::{BaseSum, JobProgress};
+use drover_catalog::job::{BaseChecksum, JobProgress};
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, GroupId, Interval, JobEpoch, JobId, ShardId};
-use drover_kv::{Entry, Error, Outcome, ReadAnswer, ReadOp, Reason, ScanCursor, ScanLimits, ScanPage, ScanRequest};
+use drover_kv::{Entry, Error, Outcome, ReadOp, ReadReply, Reason, ScanCursor, ScanLimits, ScanPage, ScanRequest};
 use drover_kv::{Versioned, WriteOp};
 
 use crate::WireError;
-use crate::answer::{key_value, maybe_version};
-use crate::base_sum::{decode_base_sum, encode_base_sum};
+use crate::base_checksum::{decode_base_checksum, encode_base_checksum};
 use crate::error::{error_to_status_bytes, status_bytes_to_error};
 use crate::jobs::{decode_job_progress, encode_job_progress};
 use crate::operation::{decode_operation, encode_operation};
 use crate::proto::v1;
 use crate::range::{decode_range, encode_range, interval};
+use crate::response::{key_value, maybe_version};
 use crate::routes::decode_route_delta;
 use crate::txn::{
-    decode_known, decode_lock, decode_refresh, decode_txn_id, encode_known, encode_lock, encode_refresh, encode_txn_id,
+    decode_lock, decode_refresh, decode_txn_id, decode_txn_status, encode_lock, encode_refresh, encode_txn_id,
+    encode_txn_status,
 };
 use crate::version::{decode_version, encode_version, optional_ts, raw_ts};
 
-/// What a node asks another node to do in one group.
+/// An operation on one group that a node sends to another node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GroupOp {
     /// A write through the log.
     Write(WriteOp),
-    /// A read through the read door, and the catalog version by which it was routed.
+    /// A read, with the catalog version that was used to route it.
     Read { op: ReadOp, observed_version: Option<CatalogVersion> },
-    /// The digest at this log index, waiting for it if need be. Zero, on the leader: take one now.
+    /// Returns the digest at this log index, waiting if necessary. Index zero makes the leader take a new digest.
     Digest { index: u64 },
-    /// What the group's log says of these ranges, and how large they are; on the leader.
+    /// Returns the ownership and size of these ranges. Leader only.
     Describe { intervals: Vec<Interval> },
-    /// A command for the catalog, an encoded `drover.storage.v1.CatalogCommand`; on the leader of the default group.
+    /// Applies an encoded `drover.storage.v1.CatalogCommand`. Default group leader only.
     Catalog { command: Bytes },
-    /// Rows of the catalog, at most `limit`; on the leader of the default group.
+    /// Reads at most `limit` catalog rows. Default group leader only.
     ReadCatalog { part: CatalogPart, limit: u32 },
-    /// A step of a range's move, an encoded `drover.storage.v1.MoveCommand` without rows; on the leader.
+    /// Applies a move step, an encoded `drover.storage.v1.MoveCommand` without rows. Leader only.
     MoveStep { command: Bytes },
-    /// What the group's log says of a job; on the leader.
+    /// Returns the group's replicated state for a job. Leader only.
     ObserveMove { job: JobId },
-    /// The sum of a range that moves away, as of the log entry that armed it; on any replica that has applied that.
+    /// Computes an outgoing range's checksum as of the entry that armed its tracker. Any replica that has applied that
+    /// entry can serve this.
     SumRange { job: JobId, armed_at: u64 },
-    /// All jobs below this one are over everywhere: their marks need not be kept; on the leader.
+    /// Drops the retirement markers of jobs below this id, which have ended in every group. Leader only.
     ForgetJobs { below: JobId },
-    /// Writes into a range that moves away are let in no faster than this for a while; on the leader, which keeps it in memory.
+    /// Temporarily throttles writes to an outgoing range. Leader only; the throttle is kept in memory.
     SlowWriters {
-        /// Whose range.
+        /// The job that is moving the range.
         job: JobId,
-        /// The course of whoever asks.
+        /// The driver's epoch.
         epoch: JobEpoch,
-        /// Of keys and values; zero: they are slowed down no longer.
+        /// The rate limit for key and value bytes. Zero removes the throttle.
         bytes_per_second: u64,
-        /// For how long, in milliseconds, unless it is said again.
+        /// How long the throttle lasts unless renewed, in milliseconds.
         duration_ms: u32,
     },
-    /// What a command for the catalog would come to now, as [`GroupOp::Catalog`]; nothing is changed.
+    /// A dry run of [`GroupOp::Catalog`]. Changes nothing.
     JudgeCatalog { command: Bytes },
-    /// How far these jobs are; on the leader of the default group.
+    /// Returns the progress of these jobs. Default group leader only.
     JobProgress { jobs: Vec<JobId> },
 }
 
@@ -69,27 +71,27 @@ pub enum CatalogPart {
     Nodes,
     /// The groups.
     Groups,
-    /// What has been done; the newest rows.
+    /// The newest audit events.
     Audit,
-    /// The jobs with this number or a lower one, the newest ones, the newest first.
+    /// The newest jobs up to an id, newest first.
     Jobs {
-        /// The highest number.
+        /// The highest job id to return.
         newest: JobId,
     },
 }
 
-/// What a group says of a range.
+/// A range's size and ownership, as reported by a group.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RangeFacts {
-    /// What its rows take in the store, compressed, all versions; an estimate.
+    /// The estimated compressed size in the store, including all versions.
     pub approximate_bytes: u64,
-    /// What of it was written to files, as rows that are not compressed; an estimate. Zero from nodes that do not say.
+    /// The estimated uncompressed size of the rows flushed to files. Zero if the node does not report it.
     pub row_bytes: u64,
-    /// The owned intervals that share a key with it, ascending.
+    /// The owned intervals that overlap the range, in key order.
     pub owned: Vec<OwnershipFacts>,
 }
 
-/// An interval that a group owns, as its log says.
+/// An interval that a group owns according to its replicated state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OwnershipFacts {
     /// Route keys.
@@ -98,72 +100,73 @@ pub struct OwnershipFacts {
     pub shard: ShardId,
     /// Catalog version at which this uninterrupted ownership began.
     pub acquired_version: CatalogVersion,
-    /// Commit timestamps at or below it are refused.
+    /// Commit timestamps at or below this floor are refused.
     pub floor_ts: Timestamp,
-    /// Snapshots below it are refused.
+    /// Snapshots below this timestamp are refused.
     pub history_start: Timestamp,
-    /// Snapshots below it are refused, and garbage collection works up to it.
+    /// The garbage collection safe point. Snapshots below it are refused.
     pub safe_point: Timestamp,
 }
 
-/// A [`GroupOp`] on its way to a replica.
+/// A [`GroupOp`] addressed to a replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupCall {
     /// The group.
     pub group: GroupId,
-    /// What is left of the caller's deadline, in milliseconds; zero: nothing.
+    /// The time left until the caller's deadline, in milliseconds. Zero means that none is left.
     pub timeout_ms: u32,
-    /// Whether it is passed on to the leader, once, if it comes to a replica that does not lead.
+    /// Whether a non-leader forwards the call to the leader, at most once.
     pub pass_on: bool,
-    /// What to do.
+    /// The operation.
     pub op: GroupOp,
 }
 
 /// A replica's digest of its state at a log index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GroupDigest {
-    /// Log index at which it was taken.
+    /// The log index at which the digest was taken.
     pub index: u64,
     /// The digest.
     pub digest: u128,
-    /// Rows that went into it.
+    /// The number of rows hashed.
     pub rows: u64,
 }
 
-/// What a group answers if nothing went wrong.
+/// A group's successful reply to a [`GroupOp`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum GroupAnswer {
-    /// To [`GroupOp::Write`].
+pub enum GroupReply {
+    /// Response to [`GroupOp::Write`].
     Written(Outcome),
-    /// To [`GroupOp::Read`].
-    Read(ReadAnswer),
-    /// To [`GroupOp::Digest`].
+    /// Response to [`GroupOp::Read`].
+    Read(ReadReply),
+    /// Response to [`GroupOp::Digest`].
     Digest(GroupDigest),
-    /// To [`GroupOp::Describe`], in its order.
+    /// Response to [`GroupOp::Describe`], in request order.
     Described(Vec<RangeFacts>),
-    /// To [`GroupOp::Catalog`]: an encoded `drover.storage.v1.CatalogReply`.
+    /// Response to [`GroupOp::Catalog`]: an encoded `drover.storage.v1.CatalogReply`.
     Catalog(Bytes),
-    /// To [`GroupOp::ReadCatalog`]: key and value of each row, as they stand in the store.
+    /// Response to [`GroupOp::ReadCatalog`]: the stored key and value of each row.
     CatalogRows(Vec<(Bytes, Bytes)>),
-    /// To [`GroupOp::MoveStep`], [`GroupOp::ForgetJobs`] and [`GroupOp::SlowWriters`]: whether anything was changed.
+    /// Response to [`GroupOp::MoveStep`], [`GroupOp::ForgetJobs`] and [`GroupOp::SlowWriters`]: whether anything was
+    /// changed.
     Moved(bool),
-    /// To [`GroupOp::ObserveMove`]: an encoded `drover.v1.MoveFacts`.
+    /// Response to [`GroupOp::ObserveMove`]: an encoded `drover.v1.MoveFacts`.
     MoveFacts(Bytes),
-    /// To [`GroupOp::SumRange`].
-    RangeSum(BaseSum),
-    /// To [`GroupOp::JudgeCatalog`]: an encoded `drover.storage.v1.CatalogReply`, and whether the command would change
-    /// something. A refusal is an error.
+    /// Response to [`GroupOp::SumRange`].
+    RangeSum(BaseChecksum),
+    /// Response to [`GroupOp::JudgeCatalog`]: an encoded `drover.storage.v1.CatalogReply`, and whether the command
+    /// would change something. A refusal is an error.
     Judged {
-        /// What it would be answered with.
+        /// The reply that the command would get.
         reply: Bytes,
-        /// Not if it was carried out before, or there is nothing to do.
+        /// False if the command already applied or is a no-op.
         changes: bool,
     },
-    /// To [`GroupOp::JobProgress`]: of the jobs of which something is known.
+    /// Response to [`GroupOp::JobProgress`]. Omits jobs with no known progress.
     JobProgress(Vec<JobProgress>),
 }
 
-/// A call as a message.
+/// Encodes a group request.
 pub fn encode_group_request(call: &GroupCall) -> v1::GroupRequest {
     use v1::group_request::Body;
     let (observed_version, body) = match &call.op {
@@ -212,7 +215,7 @@ pub fn encode_group_request(call: &GroupCall) -> v1::GroupRequest {
     }
 }
 
-/// A call from its message.
+/// Decodes a group request.
 ///
 /// # Errors
 /// If a part is missing or malformed.
@@ -311,54 +314,54 @@ fn decode_scan(scan: v1::GroupScan) -> Result<ScanRequest, WireError> {
     })
 }
 
-/// An answer as a message.
-pub fn encode_group_response(answer: Result<GroupAnswer, Error>) -> v1::GroupResponse {
+/// Encodes a group response.
+pub fn encode_group_response(result: Result<GroupReply, Error>) -> v1::GroupResponse {
     use v1::group_response::Body;
-    let lock = answer.as_ref().err().and_then(|error| error.lock.as_deref()).map(encode_lock);
-    let body = match answer {
+    let lock = result.as_ref().err().and_then(|error| error.lock.as_deref()).map(encode_lock);
+    let body = match result {
         Err(error) => Body::Error(error_to_status_bytes(&error)),
-        Ok(GroupAnswer::Written(outcome)) => Body::Written(v1::GroupWritten { outcome: Some(encode_outcome(outcome)) }),
-        Ok(GroupAnswer::Read(ReadAnswer::Get { version, read_ts })) => {
+        Ok(GroupReply::Written(outcome)) => Body::Written(v1::GroupWritten { outcome: Some(encode_outcome(outcome)) }),
+        Ok(GroupReply::Read(ReadReply::Get { version, read_ts })) => {
             Body::Get(v1::GroupGot { version: version.map(encode_version), read_ts: raw_ts(read_ts) })
         }
-        Ok(GroupAnswer::Read(ReadAnswer::BatchGet { versions })) => {
+        Ok(GroupReply::Read(ReadReply::BatchGet { versions })) => {
             Body::BatchGet(v1::GroupBatchGot { versions: versions.into_iter().map(maybe_version).collect() })
         }
-        Ok(GroupAnswer::Read(ReadAnswer::Scan(page))) => Body::Scan(v1::GroupScanned {
+        Ok(GroupReply::Read(ReadReply::Scan(page))) => Body::Scan(v1::GroupScanned {
             entries: page.entries.into_iter().map(key_value).collect(),
             count: page.count,
             cursor: page.cursor.map(|c| c.0),
         }),
-        Ok(GroupAnswer::Read(ReadAnswer::LatestCommitTs(ts))) => Body::LatestCommitTs(raw_ts(ts)),
-        Ok(GroupAnswer::Read(ReadAnswer::Refreshed)) => Body::TxnRefreshed(v1::Unit {}),
-        Ok(GroupAnswer::Read(ReadAnswer::TxnStatus(status))) => Body::TxnStatus(encode_known(status)),
-        Ok(GroupAnswer::Read(ReadAnswer::Locks { locks, resume })) => {
+        Ok(GroupReply::Read(ReadReply::LatestCommitTs(ts))) => Body::LatestCommitTs(raw_ts(ts)),
+        Ok(GroupReply::Read(ReadReply::Refreshed)) => Body::TxnRefreshed(v1::Unit {}),
+        Ok(GroupReply::Read(ReadReply::TxnStatus(status))) => Body::TxnStatus(encode_txn_status(status)),
+        Ok(GroupReply::Read(ReadReply::Locks { locks, resume })) => {
             Body::Locks(v1::GroupLocked { locks: locks.iter().map(encode_lock).collect(), resume })
         }
-        Ok(GroupAnswer::Digest(GroupDigest { index, digest, rows })) => {
+        Ok(GroupReply::Digest(GroupDigest { index, digest, rows })) => {
             Body::Digest(v1::GroupDigested { index, digest: Bytes::copy_from_slice(&digest.to_be_bytes()), rows })
         }
-        Ok(GroupAnswer::Described(ranges)) => {
+        Ok(GroupReply::Described(ranges)) => {
             Body::Describe(v1::GroupDescribed { ranges: ranges.iter().map(encode_facts).collect() })
         }
-        Ok(GroupAnswer::Catalog(reply)) => Body::Catalog(reply),
-        Ok(GroupAnswer::CatalogRows(rows)) => {
+        Ok(GroupReply::Catalog(reply)) => Body::Catalog(reply),
+        Ok(GroupReply::CatalogRows(rows)) => {
             let rows = rows.into_iter().map(|(key, value)| v1::CatalogRowBytes { key, value });
             Body::CatalogRows(v1::GroupCatalogRows { rows: rows.collect() })
         }
-        Ok(GroupAnswer::Moved(changed)) => Body::Moved(changed),
-        Ok(GroupAnswer::MoveFacts(facts)) => Body::MoveFacts(facts),
-        Ok(GroupAnswer::RangeSum(sum)) => Body::RangeSum(encode_base_sum(&sum)),
-        Ok(GroupAnswer::Judged { reply, changes }) => Body::Judged(v1::GroupJudged { reply, changes }),
-        Ok(GroupAnswer::JobProgress(jobs)) => {
+        Ok(GroupReply::Moved(changed)) => Body::Moved(changed),
+        Ok(GroupReply::MoveFacts(facts)) => Body::MoveFacts(facts),
+        Ok(GroupReply::RangeSum(sum)) => Body::RangeSum(encode_base_checksum(&sum)),
+        Ok(GroupReply::Judged { reply, changes }) => Body::Judged(v1::GroupJudged { reply, changes }),
+        Ok(GroupReply::JobProgress(jobs)) => {
             Body::JobProgress(v1::GroupJobProgress { jobs: jobs.iter().map(encode_job_progress).collect() })
         }
     };
     v1::GroupResponse { body: Some(body), lock, newer_routes: Vec::new() }
 }
 
-/// Takes the changes of routes out of an answer. A change that cannot be read, and all after it, are left out: they come
-/// by other ways.
+/// Removes and returns a response's route deltas. Stops at the first delta that cannot be decoded, since the rest also
+/// arrive through the route watch.
 pub fn take_newer_routes(response: &mut v1::GroupResponse) -> Vec<RouteDelta> {
     std::mem::take(&mut response.newer_routes).into_iter().map_while(|delta| decode_route_delta(delta).ok()).collect()
 }
@@ -391,61 +394,61 @@ fn decode_facts(facts: v1::RangeFacts) -> Result<RangeFacts, WireError> {
     Ok(RangeFacts { approximate_bytes: facts.approximate_bytes, row_bytes: facts.row_bytes, owned })
 }
 
-/// An answer from its message.
+/// Decodes a group response.
 ///
 /// # Errors
-/// The error that the group answered with; or, if the message is malformed, an internal one of unknown certainty.
-pub fn decode_group_response(response: v1::GroupResponse) -> Result<GroupAnswer, Error> {
+/// The error that the group returned, or an internal error with an unknown outcome if the message is malformed.
+pub fn decode_group_response(response: v1::GroupResponse) -> Result<GroupReply, Error> {
     decode_body(response).unwrap_or_else(|error| {
         Err(Error::unknown(
             Reason::Internal,
-            format!("the answer of the group cannot be read: {error}; the operation may have been applied"),
+            format!("the group's response cannot be decoded: {error}; the operation may have been applied"),
         ))
     })
 }
 
-fn decode_body(response: v1::GroupResponse) -> Result<Result<GroupAnswer, Error>, WireError> {
+fn decode_body(response: v1::GroupResponse) -> Result<Result<GroupReply, Error>, WireError> {
     use v1::group_response::Body;
-    let read = |answer| Ok(Ok(GroupAnswer::Read(answer)));
+    let read = |result| Ok(Ok(GroupReply::Read(result)));
     match response.body.ok_or(WireError::Missing("body"))? {
         Body::Error(bytes) => {
             let lock = response.lock.map(decode_lock).transpose()?.map(Box::new);
             Ok(Err(Error { lock, ..status_bytes_to_error(&bytes) }))
         }
         Body::Written(v1::GroupWritten { outcome }) => {
-            Ok(Ok(GroupAnswer::Written(decode_outcome(outcome.ok_or(WireError::Missing("outcome"))?))))
+            Ok(Ok(GroupReply::Written(decode_outcome(outcome.ok_or(WireError::Missing("outcome"))?))))
         }
         Body::Get(got) => {
-            read(ReadAnswer::Get { version: got.version.map(decode_version), read_ts: optional_ts(got.read_ts) })
+            read(ReadReply::Get { version: got.version.map(decode_version), read_ts: optional_ts(got.read_ts) })
         }
-        Body::BatchGet(got) => read(ReadAnswer::BatchGet {
+        Body::BatchGet(got) => read(ReadReply::BatchGet {
             versions: got.versions.into_iter().map(|v| v.version.map(decode_version)).collect(),
         }),
-        Body::Scan(scanned) => read(ReadAnswer::Scan(decode_page(scanned)?)),
-        Body::LatestCommitTs(raw) => read(ReadAnswer::LatestCommitTs(optional_ts(raw))),
-        Body::TxnRefreshed(v1::Unit {}) => read(ReadAnswer::Refreshed),
-        Body::TxnStatus(known) => read(ReadAnswer::TxnStatus(decode_known(known)?)),
+        Body::Scan(scanned) => read(ReadReply::Scan(decode_page(scanned)?)),
+        Body::LatestCommitTs(raw) => read(ReadReply::LatestCommitTs(optional_ts(raw))),
+        Body::TxnRefreshed(v1::Unit {}) => read(ReadReply::Refreshed),
+        Body::TxnStatus(known) => read(ReadReply::TxnStatus(decode_txn_status(known)?)),
         Body::Locks(v1::GroupLocked { locks, resume }) => {
             let locks = locks.into_iter().map(decode_lock).collect::<Result<_, _>>()?;
-            read(ReadAnswer::Locks { locks, resume })
+            read(ReadReply::Locks { locks, resume })
         }
         Body::Digest(v1::GroupDigested { index, digest, rows }) => {
             let digest = digest.as_ref().try_into().map_err(|_| WireError::Malformed("digest"))?;
-            Ok(Ok(GroupAnswer::Digest(GroupDigest { index, digest: u128::from_be_bytes(digest), rows })))
+            Ok(Ok(GroupReply::Digest(GroupDigest { index, digest: u128::from_be_bytes(digest), rows })))
         }
         Body::Describe(v1::GroupDescribed { ranges }) => {
-            Ok(Ok(GroupAnswer::Described(ranges.into_iter().map(decode_facts).collect::<Result<_, _>>()?)))
+            Ok(Ok(GroupReply::Described(ranges.into_iter().map(decode_facts).collect::<Result<_, _>>()?)))
         }
-        Body::Catalog(reply) => Ok(Ok(GroupAnswer::Catalog(reply))),
+        Body::Catalog(reply) => Ok(Ok(GroupReply::Catalog(reply))),
         Body::CatalogRows(v1::GroupCatalogRows { rows }) => {
-            Ok(Ok(GroupAnswer::CatalogRows(rows.into_iter().map(|row| (row.key, row.value)).collect())))
+            Ok(Ok(GroupReply::CatalogRows(rows.into_iter().map(|row| (row.key, row.value)).collect())))
         }
-        Body::Moved(changed) => Ok(Ok(GroupAnswer::Moved(changed))),
-        Body::MoveFacts(facts) => Ok(Ok(GroupAnswer::MoveFacts(facts))),
-        Body::RangeSum(sum) => Ok(Ok(GroupAnswer::RangeSum(decode_base_sum(&sum)))),
-        Body::Judged(v1::GroupJudged { reply, changes }) => Ok(Ok(GroupAnswer::Judged { reply, changes })),
+        Body::Moved(changed) => Ok(Ok(GroupReply::Moved(changed))),
+        Body::MoveFacts(facts) => Ok(Ok(GroupReply::MoveFacts(facts))),
+        Body::RangeSum(sum) => Ok(Ok(GroupReply::RangeSum(decode_base_checksum(&sum)))),
+        Body::Judged(v1::GroupJudged { reply, changes }) => Ok(Ok(GroupReply::Judged { reply, changes })),
         Body::JobProgress(v1::GroupJobProgress { jobs }) => {
-            Ok(Ok(GroupAnswer::JobProgress(jobs.into_iter().map(decode_job_progress).collect())))
+            Ok(Ok(GroupReply::JobProgress(jobs.into_iter().map(decode_job_progress).collect())))
         }
     }
 }
@@ -533,7 +536,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_cannot_be_read_is_of_unknown_certainty() {
+    fn a_malformed_response_has_an_unknown_outcome() {
         let short = v1::group_response::Body::Digest(v1::GroupDigested { digest: "x".into(), ..Default::default() });
         for body in [None, Some(short)] {
             let error = decode_group_response(v1::GroupResponse { body, ..Default::default() }).unwrap_err();
@@ -549,9 +552,9 @@ mod tests {
         }
 
         #[test]
-        fn answers_round_trip(answer in strategies::group_answer()) {
-            let bytes = encode_group_response(answer.clone()).encode_to_vec();
-            prop_assert_eq!(decode_group_response(v1::GroupResponse::decode(&bytes[..]).unwrap()), answer);
+        fn replies_round_trip(result in strategies::group_reply()) {
+            let bytes = encode_group_response(result.clone()).encode_to_vec();
+            prop_assert_eq!(decode_group_response(v1::GroupResponse::decode(&bytes[..]).unwrap()), result);
         }
 
         #[test]
@@ -565,7 +568,7 @@ mod tests {
         }
 
         #[test]
-        fn damaged_calls_never_panic(call in strategies::group_call(), at: prop::sample::Index, byte: u8) {
+        fn corrupt_calls_never_panic(call in strategies::group_call(), at: prop::sample::Index, byte: u8) {
             let mut bytes = encode_group_request(&call).encode_to_vec();
             let at = at.index(bytes.len());
             bytes[at] = byte;

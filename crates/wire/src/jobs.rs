@@ -1,4 +1,4 @@
-//! Jobs that move ranges, as messages of `drover.v1`.
+//! Converts move jobs to and from `drover.v1` messages.
 
 use drover_catalog::job::{CopyTime, JobPause, JobPhase, JobProgress, SplitJob};
 use drover_keys::JobId;
@@ -7,7 +7,7 @@ use crate::WireError;
 use crate::proto::v1;
 use crate::proto::v1::split_job::Phase;
 
-/// A job as a message.
+/// Encodes a job.
 pub fn encode_job(job: &SplitJob) -> v1::SplitJob {
     let failure = job.failure.as_ref().map(|failure| v1::SplitJobFailure {
         why: failure.why.clone(),
@@ -46,7 +46,7 @@ fn encode_pause(pause: &JobPause) -> v1::SplitJobPause {
     v1::SplitJobPause { fence, write_us, read_us, by_catalog }
 }
 
-/// A phase as a message names it.
+/// Encodes a job phase.
 pub fn encode_phase(phase: JobPhase) -> Phase {
     match phase {
         JobPhase::Planned => Phase::Planned,
@@ -62,17 +62,17 @@ pub fn encode_phase(phase: JobPhase) -> Phase {
     }
 }
 
-/// A phase from its number.
+/// Decodes a job phase.
 ///
 /// # Errors
-/// If this build knows no such phase.
+/// If this build does not know the phase.
 pub fn decode_phase(number: i32) -> Result<JobPhase, WireError> {
     let named = Phase::try_from(number).ok();
     let known = JobPhase::ALL.into_iter().find(|phase| Some(encode_phase(*phase)) == named);
     known.ok_or(WireError::Malformed("the phase of a job"))
 }
 
-/// How far a job is, as a message.
+/// Encodes a job's progress.
 pub fn encode_job_progress(progress: &JobProgress) -> v1::SplitJobProgress {
     v1::SplitJobProgress {
         job_id: progress.job.0,
@@ -88,7 +88,7 @@ pub fn encode_job_progress(progress: &JobProgress) -> v1::SplitJobProgress {
     }
 }
 
-/// How far a job is, from its message.
+/// Decodes a job's progress.
 pub fn decode_job_progress(progress: v1::SplitJobProgress) -> JobProgress {
     JobProgress {
         job: JobId(progress.job_id),
@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_phase_is_read_as_it_was_written_and_no_other_number_is_one() {
+    fn phases_round_trip_and_unknown_numbers_are_refused() {
         for phase in JobPhase::ALL {
             assert_eq!(decode_phase(encode_phase(phase).into()), Ok(phase));
         }

@@ -1,27 +1,26 @@
-//! What goes over the wire and onto disk: the generated code of `proto/` and its conversions to and from the domain
-//! types of `drover-kv`. No logic.
+//! Wire and storage messages: the code generated from `proto/`, and conversions to and from the domain types of
+//! `drover-kv`. Contains no protocol logic.
 //!
 //! # Model
 //!
 //! - [`proto`] is the generated code.
-//! - [`Request`] is what a client asks for, whatever call or session message it came in; the functions of `answer` turn
-//!   domain answers into the messages of `drover.v1`.
-//! - [`encode_operation`] and [`decode_operation`] are the form of a write in the log of a group.
-//! - [`GroupCall`] and [`GroupAnswer`] are what nodes exchange about one group.
-//! - [`error_to_status`] and its three siblings are the one mapping between [`drover_kv::Error`] and gRPC;
-//!   [`refusal_to_error`] is the one table from a gate's refusal to an error.
+//! - [`Request`] is a client request, from either a unary call or a session. The functions in `response` convert domain
+//!   results to `drover.v1` messages.
+//! - [`encode_operation`] and [`decode_operation`] define how a write is stored in a group's log.
+//! - [`GroupCall`] and [`GroupReply`] are the node-to-node request and reply for one group.
+//! - [`error_to_status`] and its three related functions are the only mapping between [`drover_kv::Error`] and gRPC.
+//!   [`refusal_to_error`] is the only mapping from gate refusals to errors.
 //!
 //! # Invariants
 //!
-//! - Zero stands for "absent" on the wire wherever a message says so, and never leaks into the domain as a number.
+//! - Where a message defines zero as "absent", that zero never reaches a domain type as a number.
 //! - An absent `end` is an unbounded interval. An empty `end` is refused, never read as either bound.
-//! - Foreign bytes never panic; what no encoder writes is an error that names the field.
-//! - A status that this mapping did not make decodes as an error of unknown certainty.
+//! - Decoding untrusted bytes never panics. Input that no encoder writes yields an error that names the field.
+//! - A status that this mapping did not produce decodes as an error with an unknown outcome.
 //!
-//! Knows nothing of sockets, Raft, storage, clocks or configured limits.
+//! This crate knows nothing about sockets, Raft, storage, clocks or configured limits.
 
-mod answer;
-mod base_sum;
+mod base_checksum;
 mod catalog_refusal;
 mod error;
 mod group;
@@ -30,6 +29,7 @@ mod operation;
 mod range;
 mod refusal;
 mod request;
+mod response;
 mod routes;
 #[cfg(test)]
 mod strategies;
@@ -37,17 +37,13 @@ mod topology;
 mod txn;
 mod version;
 
-pub use answer::{
-    batch_get_response, compare_and_set_response, delete_range_response, delete_response, get_response,
-    latest_commit_ts_response, put_response, scan_response, settle_response,
-};
-pub use base_sum::{decode_base_sum, encode_base_sum};
+pub use base_checksum::{decode_base_checksum, encode_base_checksum};
 pub use catalog_refusal::catalog_refusal_to_error;
 pub use error::{
     ERROR_DOMAIN, code_of, error_to_status, error_to_status_bytes, status_bytes_to_error, status_to_error,
 };
 pub use group::{
-    CatalogPart, GroupAnswer, GroupCall, GroupDigest, GroupOp, OwnershipFacts, RangeFacts, decode_group_request,
+    CatalogPart, GroupCall, GroupDigest, GroupOp, GroupReply, OwnershipFacts, RangeFacts, decode_group_request,
     decode_group_response, encode_group_request, encode_group_response, take_newer_routes,
 };
 pub use jobs::{decode_job_progress, decode_phase, encode_job, encode_job_progress, encode_phase};
@@ -55,19 +51,36 @@ pub use operation::{decode_operation, encode_operation};
 pub use range::{WireError, decode_key_range, decode_range, encode_key_range, encode_range};
 pub use refusal::refusal_to_error;
 pub use request::{CommitRequest, IdempotencyKey, ReadOptions, Request, ScanPageRequest, WriteOptions};
+pub use response::{
+    batch_get_response, compare_and_set_response, delete_range_response, delete_response, get_response,
+    latest_commit_ts_response, put_response, scan_response, settle_response,
+};
 pub use routes::{decode_route, decode_route_delta, encode_route, encode_route_delta};
 pub use topology::{decode_topology, encode_replicas, encode_topology};
 pub use txn::{decode_attempt, decode_txn_id, decode_update, encode_attempt, encode_txn_id, encode_update};
 pub use version::{decode_version, encode_version};
 
-/// Largest message that a client sends and reads, and that a server reads whatever its limits on requests are. They lie far below;
-/// what breaks them is refused with the limit in the message, and what breaks this does not leave the client.
+// Name in release 0.2.
+#[doc(hidden)]
+pub use group::GroupReply as GroupAnswer;
+
+// Name in release 0.2.
+#[doc(hidden)]
+pub use base_checksum::decode_base_checksum as decode_base_sum;
+
+// Name in release 0.2.
+#[doc(hidden)]
+pub use base_checksum::encode_base_checksum as encode_base_sum;
+
+/// The largest message that a client sends or receives, and that a server decodes. The configured request limits are
+/// far lower, so the server can refuse an oversized request with an error that states the limit. The client does not
+/// send a message above this size.
 pub const MAX_MESSAGE_BYTES: usize = 256 << 20;
 
-/// Metadata of a call: the cluster that it is meant for. Every other one refuses it before it has looked at anything.
+/// The gRPC metadata key that names the intended cluster. Any other cluster refuses the call without processing it.
 pub const CLUSTER_HEADER: &str = "drover-cluster";
-/// Keys and values of one request, or of one answer, to which a limit may be raised. What stands around them in a message
-/// takes less than as much again.
+/// The highest configurable limit on key and value bytes in one request or response. The encoding overhead is smaller
+/// than this, so the message fits in [`MAX_MESSAGE_BYTES`].
 pub const MAX_PAYLOAD_BYTES: usize = MAX_MESSAGE_BYTES / 2;
 
 /// The generated code.
@@ -77,7 +90,7 @@ pub mod proto {
     pub mod v1 {
         tonic::include_proto!("drover.v1");
     }
-    /// Packages of what is stored.
+    /// Packages for persisted formats.
     pub mod storage {
         /// Package `drover.storage.v1`: the log and the state machine.
         #[allow(clippy::all, clippy::pedantic, missing_docs)]
@@ -85,6 +98,6 @@ pub mod proto {
             tonic::include_proto!("drover.storage.v1");
         }
     }
-    /// The encoded `FileDescriptorSet` of all of it, for the reflection service.
+    /// The encoded `FileDescriptorSet` of all packages, for the reflection service.
     pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
 }

@@ -7,7 +7,7 @@ use crate::proto::storage::v1 as pb;
 use crate::range::{decode_range, encode_range};
 use crate::txn::{decode_step, decode_update, encode_step, encode_update};
 
-/// A write as it stands in the log. `commit_ts` is [`Timestamp::ZERO`] as long as it is not known.
+/// Encodes a write for the log. `commit_ts` is [`Timestamp::ZERO`] until one is assigned.
 pub fn encode_operation(op: &WriteOp, commit_ts: Timestamp) -> pb::Operation {
     let idempotency = op.idempotency.clone();
     let (idempotency_key, not_after) = idempotency.map(|i| (i.key, i.not_after.raw())).unwrap_or_default();
@@ -20,7 +20,7 @@ pub fn encode_operation(op: &WriteOp, commit_ts: Timestamp) -> pb::Operation {
     }
 }
 
-/// A write from the log, and its commit timestamp.
+/// Decodes a logged write and its commit timestamp.
 ///
 /// # Errors
 /// If a part is missing or malformed: the operation is of a kind this build does not know, or corrupt.
@@ -110,7 +110,7 @@ mod tests {
     use crate::strategies;
 
     #[test]
-    fn operations_keep_their_bytes() {
+    fn operations_match_their_golden_bytes() {
         let op = |kind| WriteOp { kind, observed_version: None, idempotency: None };
         let ts = Timestamp::from_raw(3);
         let key: bytes::Bytes = "k".into();
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_encoder_writes_is_refused() {
+    fn malformed_operations_are_refused() {
         let cas = |expect, put_value, ttl_ms| {
             let op = pb::CompareAndSetOp { key: "k".into(), expect, put_value, ttl_ms };
             pb::Operation { kind: Some(pb::operation::Kind::CompareAndSet(op)), ..Default::default() }

@@ -4,21 +4,20 @@ use drover_kv::{Error, Reason};
 use crate::proto::storage::v1 as pb;
 use crate::proto::v1;
 
-/// Why a message is not what its type promises. It is corrupt, malformed or comes from a newer version; nothing was
-/// changed.
+/// An error decoding a message that is corrupt, malformed or from a newer version. Nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
-    /// A field that is always set is missing.
+    /// A required field is missing.
     #[error("{0} is missing")]
     Missing(&'static str),
-    /// A field holds what no encoder writes.
+    /// A field has a value that no encoder writes.
     #[error("{0} is malformed")]
     Malformed(&'static str),
-    /// A field contradicts another or does not belong into this request.
+    /// A field contradicts another or is not valid in this request.
     #[error("{0}")]
     Contradiction(&'static str),
     /// The end of a range is present and empty.
-    #[error("the end of the range is empty; leave it out for a range without upper bound")]
+    #[error("the end of the range is empty; omit it for a range with no upper bound")]
     EmptyEnd,
     /// The bounds are reversed or equal.
     #[error(transparent)]
@@ -35,7 +34,7 @@ impl From<WireError> for Error {
     }
 }
 
-/// An interval from its bounds.
+/// Builds an interval from its bounds.
 ///
 /// # Errors
 /// If the end is present and empty, or the bounds are reversed or equal.
@@ -48,7 +47,7 @@ pub(crate) fn interval(start: bytes::Bytes, end: Option<bytes::Bytes>) -> Result
     Ok(Interval::new(start, end)?)
 }
 
-/// An interval from a client's range. A missing message is the whole key space.
+/// Decodes a client's range. A missing message means the whole key space.
 ///
 /// # Errors
 /// If the end is present and empty, or not above the start.
@@ -57,12 +56,12 @@ pub fn decode_key_range(range: Option<v1::KeyRange>) -> Result<Interval, WireErr
     interval(start, end)
 }
 
-/// An interval as a client's range.
+/// Encodes an interval as a client range.
 pub fn encode_key_range(interval: &Interval) -> v1::KeyRange {
     v1::KeyRange { start: interval.start().clone(), end: interval.end().as_key().cloned() }
 }
 
-/// An interval from a stored range.
+/// Decodes a stored range.
 ///
 /// # Errors
 /// If the range is missing, its end is present and empty, or not above the start.
@@ -71,7 +70,7 @@ pub fn decode_range(range: Option<pb::Range>) -> Result<Interval, WireError> {
     interval(start, end)
 }
 
-/// An interval as a stored range.
+/// Encodes an interval as a stored range.
 pub fn encode_range(interval: &Interval) -> pb::Range {
     pb::Range { start: interval.start().clone(), end: interval.end().as_key().cloned() }
 }

@@ -1,36 +1,36 @@
 use drover_keys::escape;
 use drover_kv::{Error, Reason, Refusal};
 
-/// What a caller is told of a gate's refusal. The refused proposal has done nothing and never will; only
-/// [`Refusal::IdempotencyExpired`] is of unknown certainty, because an earlier attempt under the same key may have
-/// applied and its record may be gone.
+/// Converts a gate's refusal to a caller-facing error. The refused proposal had no effect and never will. Only
+/// [`Refusal::IdempotencyExpired`] has an unknown outcome: an earlier attempt with the same key may have applied, and
+/// its record may have been removed.
 pub fn refusal_to_error(refusal: &Refusal) -> Error {
     match refusal {
         Refusal::RouteMoved { hint: Some(hint) } => Error::definite(
             Reason::RouteMoved,
             format!(
-                "the range moved to group {} at catalog version {}; nothing was changed; route again",
+                "the range moved to group {} at catalog version {}; nothing was changed; refresh the routes and retry",
                 hint.group, hint.version
             ),
         ),
         Refusal::RouteMoved { hint: None } => Error::definite(
             Reason::RouteMoved,
-            "this group does not own the whole range; nothing was changed; route again",
+            "this group does not own the whole range; nothing was changed; refresh the routes and retry",
         ),
         Refusal::CutoverPending => Error::definite(
             Reason::CutoverPending,
-            "the range is changing hands right now; nothing was changed; route again",
+            "the range is in cutover to another group; nothing was changed; refresh the routes and retry",
         ),
         Refusal::StaleRoute { acquired_version } => Error::definite(
             Reason::StaleRoute,
             format!(
-                "the request was routed by a map older than catalog version {acquired_version}, or by none; nothing \
-                 was changed; route again"
+                "the request was routed by a map older than catalog version {acquired_version}, or has no map \
+                 version; nothing was changed; refresh the routes and retry"
             ),
         ),
         Refusal::RouteFenced { retry_after_ms } => Error::definite(
             Reason::RouteFenced,
-            format!("writes to the range are held back; nothing was changed; retry in {retry_after_ms} ms"),
+            format!("writes to the range are fenced; nothing was changed; retry in {retry_after_ms} ms"),
         )
         .retry_after_ms(*retry_after_ms),
         Refusal::TimestampTooLow { floor } => Error::definite(
@@ -59,15 +59,15 @@ pub fn refusal_to_error(refusal: &Refusal) -> Error {
         Refusal::TxnTooOld { start_ts, oldest } => Error::definite(
             Reason::TxnTooOld,
             format!(
-                "the transaction reads the snapshot at {start_ts}, the oldest one that can still be committed is above \
-                 {oldest}; this attempt changed nothing; run the transaction again"
+                "the transaction reads the snapshot at {start_ts}, but only snapshots above {oldest} can still \
+                 commit; this attempt changed nothing; run the transaction again"
             ),
         ),
         Refusal::TxnAborted { through } => Error::definite(
             Reason::TxnAborted,
             format!(
-                "the transaction was rolled back up to attempt {through}; nothing was changed and nothing will be by \
-                 these; run the transaction again"
+                "the transaction was rolled back up to attempt {through}; nothing was changed and these attempts will \
+                 never commit; run the transaction again"
             ),
         ),
         Refusal::TxnReused => Error::definite(
@@ -76,13 +76,15 @@ pub fn refusal_to_error(refusal: &Refusal) -> Error {
         ),
         Refusal::NotExpired { expire_at } => Error::definite(
             Reason::FailedPrecondition,
-            format!("the transaction's locks live until {expire_at} at least; nothing was changed; wait, or abort it"),
+            format!(
+                "the transaction's locks are valid until at least {expire_at}; nothing was changed; wait, or abort it"
+            ),
         ),
         Refusal::IdempotencyExpired { not_after } => Error::unknown(
             Reason::IdempotencyExpired,
             format!(
-                "the idempotency key ended at {not_after}; this attempt changed nothing, an earlier one may have; read \
-                 to find out, and use a new key"
+                "the idempotency key expired at {not_after}; this attempt changed nothing, but an earlier one may \
+                 have applied; read the data to check, and use a new idempotency key"
             ),
         ),
         Refusal::IdempotencySettled => Error::definite(
@@ -96,7 +98,7 @@ pub fn refusal_to_error(refusal: &Refusal) -> Error {
         Refusal::TermMismatch { admitted_term, entry_term } => Error::definite(
             Reason::NotLeader,
             format!(
-                "leadership changed while the request was under way (admitted in term {admitted_term}, appended in \
+                "leadership changed while the request was in flight (admitted in term {admitted_term}, appended in \
                  term {entry_term}); nothing was changed; retry"
             ),
         ),
@@ -122,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn each_refusal_names_its_reason_and_whether_anything_can_have_changed() {
+    fn each_refusal_maps_to_a_reason_and_certainty() {
         let hint = RouteHint { group: GroupId(7), version: CatalogVersion(9) };
         let ts = Timestamp::from_raw(5);
         let table = [

@@ -9,53 +9,53 @@ use crate::range::decode_key_range;
 use crate::txn::decode_txn_id;
 use crate::version::optional_ts;
 
-/// What a read may carry whatever it asks for.
+/// Options common to all reads.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ReadOptions {
-    /// Snapshot to read at; `None`: latest.
+    /// The snapshot timestamp, or `None` to read the latest value.
     pub read_ts: Option<Timestamp>,
-    /// How long the caller waits, in milliseconds; `None`: the server's default.
+    /// The caller's timeout in milliseconds, or `None` for the server's default.
     pub timeout_ms: Option<u32>,
 }
 
 /// An idempotency key as a client sends it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IdempotencyKey {
-    /// Not empty; its length is not checked here.
+    /// The non-empty key. Its length is not checked here.
     pub key: Bytes,
-    /// `None`: the server chooses, counting from when it receives the request.
+    /// The key's expiry. If `None`, the server sets it relative to when it receives the request.
     pub not_after: Option<Timestamp>,
 }
 
-/// What a write may carry whatever it does.
+/// Options common to all writes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct WriteOptions {
     /// Set if the client may retry.
     pub idempotency: Option<IdempotencyKey>,
-    /// How long the caller waits, in milliseconds; `None`: the server's default.
+    /// The caller's timeout in milliseconds, or `None` for the server's default.
     pub timeout_ms: Option<u32>,
 }
 
-/// One page of a scan, as a client asks for it.
+/// A client's request for one scan page.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ScanPageRequest {
-    /// The whole range, also on later pages.
+    /// The full range, even on later pages.
     pub interval: Interval,
-    /// From the highest key down.
+    /// Scan in descending key order.
     pub reverse: bool,
-    /// Leave the values out.
+    /// Omit the values.
     pub keys_only: bool,
     /// Only count the rows.
     pub count_only: bool,
-    /// Bounds of this page.
+    /// Limits for this page.
     pub limits: ScanLimits,
-    /// Resume token from the last page, as it was given out.
+    /// The unmodified resume token from the previous page.
     pub cursor: Option<Bytes>,
     /// Snapshot and timeout.
     pub options: ReadOptions,
 }
 
-/// What a client asks for, whatever call or session message it came in. Sizes are not checked here.
+/// A client request, from either a unary call or a session. Sizes are not checked here.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Request {
     /// `Get`.
@@ -66,7 +66,7 @@ pub enum Request {
     Write { kind: WriteKind, options: WriteOptions },
     /// `Scan`.
     Scan(ScanPageRequest),
-    /// `DeleteRange`: one batch. `cursor` is the resume token of the last one.
+    /// One `DeleteRange` batch. `cursor` is the resume token from the previous batch.
     DeleteRange { interval: Interval, cursor: Option<Bytes>, options: WriteOptions },
     /// `LatestCommitTs`.
     LatestCommitTs { key: Bytes, options: ReadOptions },
@@ -76,20 +76,20 @@ pub enum Request {
     Commit(CommitRequest),
 }
 
-/// What a client wants to commit.
+/// A client's request to commit a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommitRequest {
     /// The transaction.
     pub id: TxnId,
-    /// How often the client has sent this, counted from 1.
+    /// The client's attempt counter, starting at 1.
     pub number: u32,
-    /// The snapshot that was read.
+    /// The transaction's snapshot timestamp.
     pub start_ts: Timestamp,
-    /// What is written. The first key is the primary: what became of the transaction is asked there.
+    /// The writes. The first key is the primary, which holds the transaction's outcome.
     pub mutations: Vec<Mutation>,
-    /// What was read.
+    /// The read set.
     pub reads: ReadSet,
-    /// How long the caller waits, in milliseconds; `None`: the server's default.
+    /// The caller's timeout in milliseconds, or `None` for the server's default.
     pub timeout_ms: Option<u32>,
 }
 
@@ -104,7 +104,7 @@ fn present(bytes: Bytes) -> Option<Bytes> {
 fn read_options(options: Option<v1::Options>) -> Result<ReadOptions, WireError> {
     let options = options.unwrap_or_default();
     if !options.idempotency_key.is_empty() || options.not_after != 0 {
-        return Err(WireError::Contradiction("idempotency_key and not_after belong to writes, this is a read"));
+        return Err(WireError::Contradiction("idempotency_key and not_after are valid only for writes"));
     }
     Ok(ReadOptions { read_ts: optional_ts(options.read_ts), timeout_ms: timeout(options.timeout_ms) })
 }
@@ -112,7 +112,7 @@ fn read_options(options: Option<v1::Options>) -> Result<ReadOptions, WireError> 
 fn write_options(options: Option<v1::Options>) -> Result<WriteOptions, WireError> {
     let options = options.unwrap_or_default();
     if options.read_ts != 0 {
-        return Err(WireError::Contradiction("read_ts belongs to reads, this is a write"));
+        return Err(WireError::Contradiction("read_ts is valid only for reads"));
     }
     let not_after = optional_ts(options.not_after);
     let idempotency = match (present(options.idempotency_key), not_after) {
@@ -199,7 +199,7 @@ impl TryFrom<v1::DeleteRangeRequest> for Request {
     type Error = WireError;
 
     fn try_from(request: v1::DeleteRangeRequest) -> Result<Self, WireError> {
-        // A range that was left out by mistake must not delete everything.
+        // An accidentally omitted range must not delete everything.
         let range = request.range.ok_or(WireError::Missing("range"))?;
         Ok(Request::DeleteRange {
             interval: decode_key_range(Some(range))?,
@@ -229,7 +229,7 @@ impl TryFrom<v1::SettleRequest> for Request {
         let idempotency = options.idempotency.ok_or(WireError::Missing("idempotency_key"))?;
         let cursor = present(request.cursor);
         if cursor.is_some() && !request.key.is_empty() {
-            return Err(WireError::Contradiction("Settle takes a key or a cursor"));
+            return Err(WireError::Contradiction("Settle takes a key or a cursor, not both"));
         }
         Ok(Request::Settle {
             key: request.key,
@@ -287,7 +287,7 @@ impl TryFrom<v1::SessionCall> for Request {
 }
 
 impl Request {
-    /// How long the caller waits, in milliseconds; `None`: the server's default.
+    /// The caller's timeout in milliseconds, or `None` for the server's default.
     pub fn timeout_ms(&self) -> Option<u32> {
         match self {
             Request::Get { options, .. }
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_request_cannot_do_without_is_named() {
+    fn missing_required_fields_are_reported() {
         assert_eq!(Request::try_from(v1::CompareAndSetRequest::default()), Err(WireError::Missing("expect")));
         let expect = Some(v1::Expectation { expect: Some(v1::expectation::Expect::Absent(v1::Unit {})) });
         let cas = v1::CompareAndSetRequest { expect, ..Default::default() };
@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_names_transaction_attempt_and_snapshot_and_says_what_becomes_of_each_key() {
+    fn a_commit_requires_id_attempt_snapshot_and_updates() {
         let put = v1::mutation::Update::Put(v1::PutUpdate { value: "v".into(), ttl_ms: 0 });
         let good = v1::TxnCommitRequest {
             txn_id: vec![7; 16].into(),
@@ -393,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn each_expectation_and_update_is_told_apart() {
+    fn every_expectation_and_update_decodes() {
         use v1::compare_and_set_request::Update as U;
         use v1::expectation::Expect as E;
         let put = Update::Put { value: "n".into(), ttl_ms: Some(4) };

@@ -1,4 +1,4 @@
-//! Routes and their changes as messages of `drover.v1`.
+//! Converts routes and deltas to and from `drover.v1` messages.
 
 use bytes::Bytes;
 use drover_catalog::{Route, RouteDelta, RouteState};
@@ -8,7 +8,7 @@ use crate::WireError;
 use crate::proto::v1;
 use crate::range::interval;
 
-/// A route as a message, and who is believed to lead its group.
+/// Encodes a route with its group's last known leader.
 pub fn encode_route(route: &Route, leader: Option<NodeId>) -> v1::Route {
     let (state, job_id) = match route.state {
         RouteState::Active => (v1::route::State::Active, 0),
@@ -28,10 +28,10 @@ pub fn encode_route(route: &Route, leader: Option<NodeId>) -> v1::Route {
     }
 }
 
-/// A route from its message. It is kept, and so holds nothing of the message in memory.
+/// Decodes a route. Copies the bounds so that a long-lived route does not pin the message buffer.
 ///
 /// # Errors
-/// If it has no state that this build knows, or bounds that are none.
+/// If the state is unknown to this build or the bounds are invalid.
 pub fn decode_route(route: v1::Route) -> Result<Route, WireError> {
     let state = match v1::route::State::try_from(route.state) {
         Ok(v1::route::State::Active) => RouteState::Active,
@@ -47,7 +47,7 @@ pub fn decode_route(route: v1::Route) -> Result<Route, WireError> {
     })
 }
 
-/// A change as a message.
+/// Encodes a route delta.
 pub fn encode_route_delta(delta: &RouteDelta) -> v1::RouteDelta {
     v1::RouteDelta {
         version: delta.version.0,
@@ -56,10 +56,10 @@ pub fn encode_route_delta(delta: &RouteDelta) -> v1::RouteDelta {
     }
 }
 
-/// A change from its message.
+/// Decodes a route delta.
 ///
 /// # Errors
-/// If one of its routes is none.
+/// If any of its routes is invalid.
 pub fn decode_route_delta(delta: v1::RouteDelta) -> Result<RouteDelta, WireError> {
     Ok(RouteDelta {
         version: CatalogVersion(delta.version),
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn a_route_of_a_state_of_the_future_is_refused() {
+    fn an_unknown_route_state_is_refused() {
         let message = v1::Route { state: 99, end: Some("b".into()), ..Default::default() };
         assert_eq!(decode_route(message), Err(WireError::Malformed("route state")));
     }

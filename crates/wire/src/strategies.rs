@@ -1,14 +1,14 @@
 //! Generators of domain values for the round-trip tests.
 
 use bytes::Bytes;
-use drover_catalog::job::{BaseSum, JobProgress};
+use drover_catalog::job::{BaseChecksum, JobProgress};
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, End, GroupId, Interval, JobEpoch, JobId, NodeId, ShardId};
 use drover_kv::*;
 use proptest::option;
 use proptest::prelude::*;
 
-use crate::{CatalogPart, GroupAnswer, GroupCall, GroupDigest, GroupOp, OwnershipFacts, RangeFacts};
+use crate::{CatalogPart, GroupCall, GroupDigest, GroupOp, GroupReply, OwnershipFacts, RangeFacts};
 
 fn bytes() -> impl Strategy<Value = Bytes> {
     any::<Vec<u8>>().prop_map(Bytes::from)
@@ -18,7 +18,7 @@ fn nonempty() -> impl Strategy<Value = Bytes> {
     prop::collection::vec(any::<u8>(), 1..20).prop_map(Bytes::from)
 }
 
-/// Not zero, which means "absent" in most fields.
+/// A non-zero timestamp, because zero means "absent" in most fields.
 fn timestamp() -> impl Strategy<Value = Timestamp> {
     (1..=u64::MAX).prop_map(Timestamp::from_raw)
 }
@@ -266,20 +266,20 @@ fn outcome() -> impl Strategy<Value = Outcome> {
     ]
 }
 
-fn read_answer() -> impl Strategy<Value = ReadAnswer> {
+fn read_reply() -> impl Strategy<Value = ReadReply> {
     let entry = (bytes(), versioned()).prop_map(|(key, version)| Entry { key, version });
     prop_oneof![
         (option::of(versioned()), option::of(timestamp()))
-            .prop_map(|(version, read_ts)| ReadAnswer::Get { version, read_ts }),
-        prop::collection::vec(option::of(versioned()), 0..4).prop_map(|versions| ReadAnswer::BatchGet { versions }),
+            .prop_map(|(version, read_ts)| ReadReply::Get { version, read_ts }),
+        prop::collection::vec(option::of(versioned()), 0..4).prop_map(|versions| ReadReply::BatchGet { versions }),
         (prop::collection::vec(entry, 0..4), any::<u64>(), option::of(bytes())).prop_map(|(entries, count, cursor)| {
-            ReadAnswer::Scan(ScanPage { entries, count, cursor: cursor.map(ScanCursor) })
+            ReadReply::Scan(ScanPage { entries, count, cursor: cursor.map(ScanCursor) })
         }),
-        option::of(timestamp()).prop_map(ReadAnswer::LatestCommitTs),
-        Just(ReadAnswer::Refreshed),
-        txn_status().prop_map(ReadAnswer::TxnStatus),
+        option::of(timestamp()).prop_map(ReadReply::LatestCommitTs),
+        Just(ReadReply::Refreshed),
+        txn_status().prop_map(ReadReply::TxnStatus),
         (prop::collection::vec(lock(), 0..3), option::of(bytes()))
-            .prop_map(|(locks, resume)| ReadAnswer::Locks { locks, resume }),
+            .prop_map(|(locks, resume)| ReadReply::Locks { locks, resume }),
     ]
 }
 
@@ -296,27 +296,27 @@ fn range_facts() -> impl Strategy<Value = RangeFacts> {
         .prop_map(|([approximate_bytes, row_bytes], owned)| RangeFacts { approximate_bytes, row_bytes, owned })
 }
 
-pub fn group_answer() -> impl Strategy<Value = Result<GroupAnswer, Error>> {
+pub fn group_reply() -> impl Strategy<Value = Result<GroupReply, Error>> {
     prop_oneof![
-        outcome().prop_map(|outcome| Ok(GroupAnswer::Written(outcome))),
-        read_answer().prop_map(|answer| Ok(GroupAnswer::Read(answer))),
-        any::<(u64, u128, u64)>().prop_map(|(index, digest, rows)| Ok(GroupAnswer::Digest(GroupDigest {
+        outcome().prop_map(|outcome| Ok(GroupReply::Written(outcome))),
+        read_reply().prop_map(|reply| Ok(GroupReply::Read(reply))),
+        any::<(u64, u128, u64)>().prop_map(|(index, digest, rows)| Ok(GroupReply::Digest(GroupDigest {
             index,
             digest,
             rows
         }))),
-        proptest::collection::vec(range_facts(), 0..3).prop_map(|facts| Ok(GroupAnswer::Described(facts))),
-        bytes().prop_map(|reply| Ok(GroupAnswer::Catalog(reply))),
-        proptest::collection::vec((bytes(), bytes()), 0..3).prop_map(|rows| Ok(GroupAnswer::CatalogRows(rows))),
-        any::<bool>().prop_map(|changed| Ok(GroupAnswer::Moved(changed))),
-        bytes().prop_map(|facts| Ok(GroupAnswer::MoveFacts(facts))),
-        any::<(u64, u128, u64)>().prop_map(|(armed_at, hash, rows)| Ok(GroupAnswer::RangeSum(BaseSum {
+        proptest::collection::vec(range_facts(), 0..3).prop_map(|facts| Ok(GroupReply::Described(facts))),
+        bytes().prop_map(|reply| Ok(GroupReply::Catalog(reply))),
+        proptest::collection::vec((bytes(), bytes()), 0..3).prop_map(|rows| Ok(GroupReply::CatalogRows(rows))),
+        any::<bool>().prop_map(|changed| Ok(GroupReply::Moved(changed))),
+        bytes().prop_map(|facts| Ok(GroupReply::MoveFacts(facts))),
+        any::<(u64, u128, u64)>().prop_map(|(armed_at, hash, rows)| Ok(GroupReply::RangeSum(BaseChecksum {
             armed_at,
             hash,
             rows
         }))),
-        (bytes(), any::<bool>()).prop_map(|(reply, changes)| Ok(GroupAnswer::Judged { reply, changes })),
-        proptest::collection::vec(job_progress(), 0..3).prop_map(|jobs| Ok(GroupAnswer::JobProgress(jobs))),
+        (bytes(), any::<bool>()).prop_map(|(reply, changes)| Ok(GroupReply::Judged { reply, changes })),
+        proptest::collection::vec(job_progress(), 0..3).prop_map(|jobs| Ok(GroupReply::JobProgress(jobs))),
         (error(), option::of(lock())).prop_map(|(error, lock)| Err(Error { lock: lock.map(Box::new), ..error })),
     ]
 }

@@ -1,4 +1,4 @@
-//! Where nodes and replicas are, as messages.
+//! Converts the cluster topology to and from messages.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use crate::WireError;
 use crate::proto::v1;
 use crate::proto::v1::group_replica::State;
 
-/// A topology as a message.
+/// Encodes a topology.
 pub fn encode_topology(topology: &Topology) -> v1::Topology {
     let node = |(node, addresses): (&NodeId, &NodeAddresses)| v1::NodeAddresses {
         node_id: node.0,
@@ -28,7 +28,7 @@ pub fn encode_topology(topology: &Topology) -> v1::Topology {
     }
 }
 
-/// The replicas of a group as messages.
+/// Encodes a group's replicas.
 pub fn encode_replicas(group: &GroupDescriptor) -> Vec<v1::GroupReplica> {
     let replica = |(node, replica): (&NodeId, &Replica)| v1::GroupReplica {
         node_id: node.0,
@@ -44,10 +44,10 @@ pub fn encode_replicas(group: &GroupDescriptor) -> Vec<v1::GroupReplica> {
     group.replicas.iter().map(replica).collect()
 }
 
-/// Reads a topology.
+/// Decodes a topology.
 ///
 /// # Errors
-/// If it names something twice, or a group that cannot be.
+/// If the message has duplicate entries or an invalid group.
 pub fn decode_topology(topology: v1::Topology) -> Result<Topology, WireError> {
     let mut nodes = BTreeMap::new();
     for node in topology.nodes {
@@ -114,7 +114,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn topologies_come_back(revision: u64, a in group(1), b in group(2), addresses in proptest::collection::btree_map(any::<u64>(), "[a-z]{1,8}:[0-9]{1,4}", 0..5)) {
+        fn topologies_round_trip(revision: u64, a in group(1), b in group(2), addresses in proptest::collection::btree_map(any::<u64>(), "[a-z]{1,8}:[0-9]{1,4}", 0..5)) {
             let node = |(node, address): (u64, String)| {
                 (NodeId(node), NodeAddresses { admin_address: format!("{address}1"), address })
             };
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_refused() {
+    fn invalid_topologies_are_refused() {
         let joining = Replica { id: ReplicaId(2), role: ReplicaRole::Learner, state: ReplicaState::Joining };
         let mut group = GroupDescriptor::new(GroupId(1), &[NodeId(1)].into());
         group.replicas.insert(NodeId(2), joining);

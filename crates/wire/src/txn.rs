@@ -1,4 +1,4 @@
-//! The steps of transactions, locks and what is known of a transaction, as messages.
+//! Converts transaction steps, locks and statuses to and from messages.
 
 use bytes::Bytes;
 use drover_hlc::Timestamp;
@@ -16,28 +16,28 @@ fn ts(raw: u64) -> Timestamp {
     Timestamp::from_raw(raw)
 }
 
-/// An id as a field.
+/// Encodes a transaction id.
 pub fn encode_txn_id(id: TxnId) -> Bytes {
     Bytes::copy_from_slice(&id.0)
 }
 
-/// An id from its field.
+/// Decodes a transaction id.
 ///
 /// # Errors
-/// If it does not have 16 bytes.
+/// If the id is not 16 bytes long.
 pub fn decode_txn_id(bytes: &[u8]) -> Result<TxnId, WireError> {
     bytes.try_into().map(TxnId).map_err(|_| WireError::Malformed("txn_id"))
 }
 
-/// An attempt as a message.
+/// Encodes an attempt.
 pub fn encode_attempt(attempt: Attempt) -> pb::TxnAttempt {
     pb::TxnAttempt { number: attempt.number, coordinator: attempt.coordinator }
 }
 
-/// An attempt from its message.
+/// Decodes an attempt.
 ///
 /// # Errors
-/// If it is missing.
+/// If the attempt is missing.
 pub fn decode_attempt(attempt: Option<pb::TxnAttempt>) -> Result<Attempt, WireError> {
     let pb::TxnAttempt { number, coordinator } = attempt.ok_or(WireError::Missing("attempt"))?;
     Ok(Attempt { number, coordinator })
@@ -65,7 +65,7 @@ fn decode_mutations(mutations: Vec<pb::TxnMutation>) -> Result<Vec<Mutation>, Wi
     nonempty(mutations.into_iter().map(decode).collect::<Result<_, WireError>>()?, "mutations")
 }
 
-/// What is written to a key, as the fields `put_value` and `ttl_ms`.
+/// Encodes an update as the fields `put_value` and `ttl_ms`.
 pub fn encode_update(update: &Update) -> (Option<Bytes>, Option<u64>) {
     match update {
         Update::Put { value, ttl_ms } => (Some(value.clone()), *ttl_ms),
@@ -73,7 +73,7 @@ pub fn encode_update(update: &Update) -> (Option<Bytes>, Option<u64>) {
     }
 }
 
-/// What is written to a key, from the fields `put_value` and `ttl_ms`.
+/// Decodes an update from the fields `put_value` and `ttl_ms`.
 ///
 /// # Errors
 /// If a deletion has a time to live.
@@ -100,7 +100,7 @@ fn decode_reads(reads: Option<pb::TxnReads>) -> Result<ReadSet, WireError> {
     Ok(ReadSet { keys, intervals })
 }
 
-/// A step as it stands in the log.
+/// Encodes a transaction step for the log.
 pub(crate) fn encode_step(step: &TxnWrite) -> pb::operation::Kind {
     use pb::operation::Kind;
     match step {
@@ -154,7 +154,7 @@ pub(crate) fn encode_step(step: &TxnWrite) -> pb::operation::Kind {
     }
 }
 
-/// A step from the log; `None` if the operation is not one.
+/// Decodes a logged transaction step. Returns `None` for other operations.
 pub(crate) fn decode_step(kind: pb::operation::Kind) -> Result<Option<TxnWrite>, WireError> {
     use pb::operation::Kind;
     Ok(Some(match kind {
@@ -241,7 +241,7 @@ pub(crate) fn decode_lock(lock: v1::Lock) -> Result<LockInfo, WireError> {
     })
 }
 
-pub(crate) fn encode_known(status: TxnStatus) -> v1::GroupTxnKnown {
+pub(crate) fn encode_txn_status(status: TxnStatus) -> v1::GroupTxnKnown {
     use v1::group_txn_known::State;
     let state = match status {
         TxnStatus::Nothing => State::Nothing(v1::Unit {}),
@@ -253,7 +253,7 @@ pub(crate) fn encode_known(status: TxnStatus) -> v1::GroupTxnKnown {
         TxnStatus::Committed { attempt, commit_ts } => State::Committed(pb::TxnCommittedState {
             attempt: Some(encode_attempt(attempt)),
             commit_ts: commit_ts.raw(),
-            // That is for the group itself, and may be much.
+            // Only the group itself needs these fields, and `remote` can be large.
             fingerprint: 0,
             remote: Vec::new(),
         }),
@@ -262,7 +262,7 @@ pub(crate) fn encode_known(status: TxnStatus) -> v1::GroupTxnKnown {
     v1::GroupTxnKnown { state: Some(state) }
 }
 
-pub(crate) fn decode_known(known: v1::GroupTxnKnown) -> Result<TxnStatus, WireError> {
+pub(crate) fn decode_txn_status(known: v1::GroupTxnKnown) -> Result<TxnStatus, WireError> {
     use v1::group_txn_known::State;
     Ok(match known.state.ok_or(WireError::Missing("state"))? {
         State::Nothing(v1::Unit {}) => TxnStatus::Nothing,

@@ -3,17 +3,17 @@ use drover_kv::Versioned;
 
 use crate::proto::v1;
 
-/// A timestamp from a field in which zero means "not given".
+/// Decodes a timestamp field in which zero means "unset".
 pub(crate) fn optional_ts(raw: u64) -> Option<Timestamp> {
     (raw != 0).then(|| Timestamp::from_raw(raw))
 }
 
-/// A timestamp for a field in which zero means "not given".
+/// Encodes a timestamp field in which zero means "unset".
 pub(crate) fn raw_ts(ts: Option<Timestamp>) -> u64 {
     ts.map_or(0, Timestamp::raw)
 }
 
-/// A visible version from its message.
+/// Decodes a visible version.
 pub fn decode_version(version: v1::Version) -> Versioned {
     Versioned {
         value: version.value,
@@ -22,7 +22,7 @@ pub fn decode_version(version: v1::Version) -> Versioned {
     }
 }
 
-/// A visible version as a message.
+/// Encodes a visible version.
 pub fn encode_version(version: Versioned) -> v1::Version {
     v1::Version { value: version.value, commit_ts: version.commit_ts.raw(), expire_at: raw_ts(version.expire_at) }
 }

@@ -1,13 +1,13 @@
-//! The bytes of every message that clients and nodes of different versions exchange.
+//! Golden bytes for every message that clients and nodes of different versions exchange.
 //!
-//! `golden.txt` holds one line for each case: the message, a slash and what is special about it, a colon, and the bytes.
-//! A line is never changed, and never removed before the oldest version that is still talked to stopped sending it.
+//! `golden.txt` has one `Message/variant: bytes` line per case. Never change a line. Remove one only when no supported
+//! version sends that message.
 
 use std::collections::BTreeMap;
 
 use crate::cases::{Case, all};
 
-/// Names and bytes of `golden.txt`, in its order.
+/// The names and bytes in `golden.txt`, in file order.
 fn golden() -> Vec<(String, Vec<u8>)> {
     let lines = include_str!("golden.txt").lines();
     lines
@@ -24,7 +24,7 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 #[test]
-fn every_message_has_the_bytes_it_always_had() {
+fn every_message_encodes_to_its_golden_bytes() {
     let golden: BTreeMap<String, Vec<u8>> = golden().into_iter().collect();
     let mut wrong = String::new();
     for Case { name, bytes, .. } in all() {
@@ -32,11 +32,11 @@ fn every_message_has_the_bytes_it_always_had() {
             wrong += &format!("{name}: {}\n", hex(&bytes));
         }
     }
-    assert!(wrong.is_empty(), "these are not the bytes of golden.txt:\n{wrong}");
+    assert!(wrong.is_empty(), "these encodings differ from golden.txt:\n{wrong}");
 }
 
 #[test]
-fn the_bytes_of_every_message_are_read_as_what_was_written() {
+fn golden_bytes_decode_to_the_expected_messages() {
     let cases: BTreeMap<&str, Case> = all().into_iter().map(|case| (case.name, case)).collect();
     for (name, bytes) in golden() {
         let case = cases.get(name.as_str()).unwrap_or_else(|| panic!("{name} is in golden.txt and has no case"));
@@ -45,11 +45,11 @@ fn the_bytes_of_every_message_are_read_as_what_was_written() {
 }
 
 #[test]
-fn every_field_and_every_value_of_an_enum_occurs_in_the_golden_bytes() {
+fn golden_bytes_cover_every_field_and_enum_value() {
     let mut seen = crate::coverage::Seen::default();
     for (name, bytes) in golden() {
         seen.walk(name.split('/').next().unwrap(), &bytes);
     }
     let missing = seen.missing();
-    assert!(missing.is_empty(), "no golden bytes hold {missing:#?}");
+    assert!(missing.is_empty(), "no golden case covers {missing:#?}");
 }

@@ -1,4 +1,4 @@
-//! The cluster as operators see and change it.
+//! Cluster administration messages.
 
 use drover_wire::proto::v1::group_replica::State;
 use drover_wire::proto::v1::replica_status::Role;
@@ -28,7 +28,7 @@ fn replica(role: Role) -> ReplicaStatus {
         voters: vec![1, 2, 300],
         learners: vec![4],
         state_bytes: 5_000,
-        // One item of a map has one order.
+        // A single map entry keeps the encoding deterministic.
         follower_lag: [(2, 1)].into(),
         error: "e".into(),
     }

@@ -1,4 +1,4 @@
-//! The version of the cluster, and how it is held back.
+//! Cluster version and freeze messages.
 
 use drover_wire::proto::v1::compat_response::Outcome;
 use drover_wire::proto::v1::*;

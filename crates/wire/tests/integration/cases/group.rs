@@ -1,15 +1,15 @@
-//! Operations forwarded to the leader of a group, and their answers, as the product writes and reads them.
+//! Operations forwarded to a group's leader and their responses, using the production codecs.
 
-use drover_catalog::job::{BaseSum, JobProgress};
+use drover_catalog::job::{BaseChecksum, JobProgress};
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, End, GroupId, Interval, JobEpoch, JobId, ShardId};
 use drover_kv::{
-    Entry, Error, Expectation, Idempotency, Outcome, ReadAnswer, ReadOp, Reason, ScanCursor, ScanLimits, ScanPage,
+    Entry, Error, Expectation, Idempotency, Outcome, ReadOp, ReadReply, Reason, ScanCursor, ScanLimits, ScanPage,
     ScanRequest, Update, Versioned, WriteKind, WriteOp,
 };
 use drover_wire::proto::v1;
 use drover_wire::{
-    CatalogPart, GroupAnswer, GroupCall, GroupDigest, GroupOp, OwnershipFacts, RangeFacts, decode_group_request,
+    CatalogPart, GroupCall, GroupDigest, GroupOp, GroupReply, OwnershipFacts, RangeFacts, decode_group_request,
     decode_group_response, encode_group_request, encode_group_response,
 };
 use prost::Message;
@@ -38,7 +38,7 @@ fn sent(name: &'static str, call: GroupCall) -> Case {
     Case { name, bytes, read: Box::new(read) }
 }
 
-pub fn answer(name: &'static str, answer: Result<GroupAnswer, Error>) -> Case {
+pub fn answer(name: &'static str, answer: Result<GroupReply, Error>) -> Case {
     let bytes = encode_group_response(answer.clone()).encode_to_vec();
     let read = move |bytes: &[u8]| {
         let message = v1::GroupResponse::decode(bytes).unwrap();
@@ -48,7 +48,7 @@ pub fn answer(name: &'static str, answer: Result<GroupAnswer, Error>) -> Case {
 }
 
 pub fn cases() -> Vec<Case> {
-    [writes(), reads(), others(), written(), read(), answered(), framed()].into_iter().flatten().collect()
+    [writes(), reads(), others(), written(), read(), other_replies(), framed()].into_iter().flatten().collect()
 }
 
 fn write(kind: WriteKind) -> GroupOp {
@@ -135,7 +135,7 @@ fn version() -> Versioned {
 }
 
 fn written() -> Vec<Case> {
-    let written = |outcome| Ok(GroupAnswer::Written(outcome));
+    let written = |outcome| Ok(GroupReply::Written(outcome));
     let cleared = Outcome::RangeDeleted { commit_ts: ts(300), deleted: 2, resume: Some("b".into()) };
     vec![
         answer("GroupResponse/written", written(Outcome::Written { commit_ts: ts(300) })),
@@ -147,20 +147,20 @@ fn written() -> Vec<Case> {
 }
 
 fn read() -> Vec<Case> {
-    let read = |answer| Ok(GroupAnswer::Read(answer));
+    let read = |answer| Ok(GroupReply::Read(answer));
     let entries = vec![Entry { key: "k".into(), version: version() }];
     let page = ScanPage { entries, count: 1, cursor: Some(ScanCursor("n".into())) };
-    let got = ReadAnswer::Get { version: Some(version()), read_ts: Some(ts(7)) };
+    let got = ReadReply::Get { version: Some(version()), read_ts: Some(ts(7)) };
     vec![
         answer("GroupResponse/get", read(got)),
-        answer("GroupResponse/get_nothing", read(ReadAnswer::Get { version: None, read_ts: None })),
-        answer("GroupResponse/batch_get", read(ReadAnswer::BatchGet { versions: vec![None, Some(version())] })),
-        answer("GroupResponse/scan", read(ReadAnswer::Scan(page))),
-        answer("GroupResponse/latest_commit_ts", read(ReadAnswer::LatestCommitTs(Some(ts(300))))),
+        answer("GroupResponse/get_nothing", read(ReadReply::Get { version: None, read_ts: None })),
+        answer("GroupResponse/batch_get", read(ReadReply::BatchGet { versions: vec![None, Some(version())] })),
+        answer("GroupResponse/scan", read(ReadReply::Scan(page))),
+        answer("GroupResponse/latest_commit_ts", read(ReadReply::LatestCommitTs(Some(ts(300))))),
     ]
 }
 
-fn answered() -> Vec<Case> {
+fn other_replies() -> Vec<Case> {
     let owned = OwnershipFacts {
         interval: interval(),
         shard: ShardId(3),
@@ -186,25 +186,25 @@ fn answered() -> Vec<Case> {
         read_pause_ms: None,
     };
     vec![
-        // Its details are a map; one item has one order.
+        // The details are a map. A single entry keeps the encoding deterministic.
         answer("GroupResponse/error", Err(Error::definite(Reason::RouteMoved, "no"))),
-        answer("GroupResponse/digest", Ok(GroupAnswer::Digest(digest))),
-        answer("GroupResponse/described", Ok(GroupAnswer::Described(vec![facts]))),
-        answer("GroupResponse/described_with_rows", Ok(GroupAnswer::Described(vec![with_rows]))),
-        answer("GroupResponse/catalog", Ok(GroupAnswer::Catalog("r".into()))),
-        answer("GroupResponse/catalog_rows", Ok(GroupAnswer::CatalogRows(rows))),
-        answer("GroupResponse/moved", Ok(GroupAnswer::Moved(true))),
-        answer("GroupResponse/move_facts", Ok(GroupAnswer::MoveFacts("f".into()))),
+        answer("GroupResponse/digest", Ok(GroupReply::Digest(digest))),
+        answer("GroupResponse/described", Ok(GroupReply::Described(vec![facts]))),
+        answer("GroupResponse/described_with_rows", Ok(GroupReply::Described(vec![with_rows]))),
+        answer("GroupResponse/catalog", Ok(GroupReply::Catalog("r".into()))),
+        answer("GroupResponse/catalog_rows", Ok(GroupReply::CatalogRows(rows))),
+        answer("GroupResponse/moved", Ok(GroupReply::Moved(true))),
+        answer("GroupResponse/move_facts", Ok(GroupReply::MoveFacts("f".into()))),
         answer(
             "GroupResponse/range_sum",
-            Ok(GroupAnswer::RangeSum(BaseSum { armed_at: 300, hash: 1 << 64 | 2, rows: 3 })),
+            Ok(GroupReply::RangeSum(BaseChecksum { armed_at: 300, hash: 1 << 64 | 2, rows: 3 })),
         ),
-        answer("GroupResponse/judged", Ok(GroupAnswer::Judged { reply: "r".into(), changes: true })),
-        answer("GroupResponse/job_progress", Ok(GroupAnswer::JobProgress(vec![progress]))),
+        answer("GroupResponse/judged", Ok(GroupReply::Judged { reply: "r".into(), changes: true })),
+        answer("GroupResponse/job_progress", Ok(GroupReply::JobProgress(vec![progress]))),
     ]
 }
 
-/// How they stand in the frames of a link.
+/// Group requests and responses inside link frames.
 fn framed() -> Vec<Case> {
     use v1::link_message::Body;
     let link = |body| v1::LinkFrame { messages: vec![v1::LinkMessage { id: 300, body: Some(body) }] };

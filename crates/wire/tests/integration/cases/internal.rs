@@ -1,4 +1,4 @@
-//! What nodes say to each other, but for what concerns one group's data: handshake, links, Raft, snapshots.
+//! Node-to-node messages other than group operations: handshakes, links, Raft and snapshots.
 
 use drover_wire::proto::storage::v1 as stored;
 use drover_wire::proto::v1::link_message::Body;
@@ -58,49 +58,51 @@ fn handshake() -> Vec<Case> {
         session: vec![0x5e; 16].into(),
         ..HandshakeResponse::default()
     };
-    let asked = HandshakeRequest {
+    let lease_request = HandshakeRequest {
         lease_promise_ms: 600,
         lease_trust_ms: 500,
         to_store_id: vec![0x53; 16].into(),
         ..request.clone()
     };
-    let told = HandshakeResponse { lease_promise_ms: 600, lease_trust_ms: 500, ..response.clone() };
+    let lease_response = HandshakeResponse { lease_promise_ms: 600, lease_trust_ms: 500, ..response.clone() };
     vec![
         case("HandshakeRequest/all", request),
         case("HandshakeResponse/all", response),
-        case("HandshakeRequest/lease_and_store", asked),
-        case("HandshakeResponse/lease", told),
+        case("HandshakeRequest/lease_and_store", lease_request),
+        case("HandshakeResponse/lease", lease_response),
         case("LeaveResponse/leaves", LeaveResponse { leaving: true }),
     ]
 }
 
 fn appends() -> Vec<Case> {
     use append_response::Kind;
-    let answer = |kind: Kind, log_id, vote, error: &str| {
+    let append_reply = |kind: Kind, log_id, vote, error: &str| {
         Body::AppendResponse(AppendResponse { kind: kind.into(), log_id, vote, error: error.to_owned() })
     };
     vec![
         link("LinkFrame/append_open", Body::AppendOpen(AppendOpen { group_id: 2, replica_id: 0 })),
         link("LinkFrame/append_open_replica", Body::AppendOpen(AppendOpen { group_id: 2, replica_id: 3 })),
         link("LinkFrame/append_request", Body::AppendRequest(append())),
-        link("LinkFrame/append_success", answer(Kind::Success, log_id(9), None, "")),
-        link("LinkFrame/append_partial_success", answer(Kind::PartialSuccess, log_id(9), None, "")),
-        link("LinkFrame/append_conflict", answer(Kind::Conflict, log_id(8), None, "")),
-        link("LinkFrame/append_higher_vote", answer(Kind::HigherVote, None, vote(), "")),
-        link("LinkFrame/append_failed", answer(Kind::Failed, None, None, "e")),
+        link("LinkFrame/append_success", append_reply(Kind::Success, log_id(9), None, "")),
+        link("LinkFrame/append_partial_success", append_reply(Kind::PartialSuccess, log_id(9), None, "")),
+        link("LinkFrame/append_conflict", append_reply(Kind::Conflict, log_id(8), None, "")),
+        link("LinkFrame/append_higher_vote", append_reply(Kind::HigherVote, None, vote(), "")),
+        link("LinkFrame/append_failed", append_reply(Kind::Failed, None, None, "e")),
         link("LinkFrame/append_close", Body::AppendClose(AppendClose {})),
     ]
 }
 
 fn calls() -> Vec<Case> {
-    use raft_request::Body as Ask;
-    use raft_response::Body as Tell;
+    use raft_request::Body as RequestBody;
+    use raft_response::Body as ResponseBody;
     use transfer_response::Kind;
-    let ask = |body| Body::RaftRequest(RaftRequest { group_id: 2, replica_id: 0, body: Some(body) });
-    let tell = |body| Body::RaftResponse(RaftResponse { body: Some(body) });
+    let raft_call = |body| Body::RaftRequest(RaftRequest { group_id: 2, replica_id: 0, body: Some(body) });
+    let raft_reply = |body| Body::RaftResponse(RaftResponse { body: Some(body) });
     let candidate = || VoteRequest { vote: vote(), last_log_id: log_id(9), leadership_transfer: true };
     let transfer = TransferRequest { from_leader: vote(), to_node: 2, last_log_id: log_id(9) };
-    let moved = |kind: Kind, vote, log_id| tell(Tell::Transfer(TransferResponse { kind: kind.into(), vote, log_id }));
+    let moved = |kind: Kind, vote, log_id| {
+        raft_reply(ResponseBody::Transfer(TransferResponse { kind: kind.into(), vote, log_id }))
+    };
     let success = AppendResponse { kind: append_response::Kind::Success.into(), ..AppendResponse::default() };
     let granted = VoteResponse { vote: vote(), granted: true, last_log_id: log_id(9) };
     let first = timestamp_response::Body::First(300);
@@ -113,17 +115,17 @@ fn calls() -> Vec<Case> {
         ),
         link("LinkFrame/timestamp_first", Body::TimestampResponse(TimestampResponse { body: Some(first) })),
         link("LinkFrame/timestamp_error", Body::TimestampResponse(TimestampResponse { body: Some(error) })),
-        link("LinkFrame/raft_append", ask(Ask::Append(append()))),
-        link("LinkFrame/raft_vote", ask(Ask::Vote(candidate()))),
+        link("LinkFrame/raft_append", raft_call(RequestBody::Append(append()))),
+        link("LinkFrame/raft_vote", raft_call(RequestBody::Vote(candidate()))),
         link(
             "LinkFrame/raft_vote_replica",
-            Body::RaftRequest(RaftRequest { group_id: 2, replica_id: 3, body: Some(Ask::Vote(candidate())) }),
+            Body::RaftRequest(RaftRequest { group_id: 2, replica_id: 3, body: Some(RequestBody::Vote(candidate())) }),
         ),
-        link("LinkFrame/raft_pre_vote", ask(Ask::PreVote(candidate()))),
-        link("LinkFrame/raft_transfer", ask(Ask::Transfer(transfer))),
-        link("LinkFrame/raft_error", tell(Tell::Error("e".to_owned()))),
-        link("LinkFrame/raft_appended", tell(Tell::Append(success))),
-        link("LinkFrame/raft_voted", tell(Tell::Vote(granted))),
+        link("LinkFrame/raft_pre_vote", raft_call(RequestBody::PreVote(candidate()))),
+        link("LinkFrame/raft_transfer", raft_call(RequestBody::Transfer(transfer))),
+        link("LinkFrame/raft_error", raft_reply(ResponseBody::Error("e".to_owned()))),
+        link("LinkFrame/raft_appended", raft_reply(ResponseBody::Append(success))),
+        link("LinkFrame/raft_voted", raft_reply(ResponseBody::Vote(granted))),
         link("LinkFrame/raft_transfer_accepted", moved(Kind::Accepted, None, None)),
         link("LinkFrame/raft_transfer_vote_changed", moved(Kind::VoteChanged, vote(), None)),
         link("LinkFrame/raft_transfer_log_not_flushed", moved(Kind::LogNotFlushed, None, log_id(8))),

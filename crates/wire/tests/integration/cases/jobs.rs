@@ -69,7 +69,7 @@ fn plan() -> MovePlan {
 }
 
 pub fn cases() -> Vec<Case> {
-    // One option: the order of several is not fixed.
+    // Use a single option, because map order is not deterministic.
     let start = |what| StartSplitMigrationRequest {
         expected_version: 3,
         route_id: 2,

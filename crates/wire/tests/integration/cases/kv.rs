@@ -1,4 +1,4 @@
-//! What clients and nodes say to each other.
+//! Key-value messages between clients and nodes.
 
 use drover_kv::{Error, Reason};
 use drover_wire::error_to_status_bytes;
@@ -89,7 +89,7 @@ fn calls() -> Vec<Case> {
 }
 
 fn answers() -> Vec<Case> {
-    // Its details are a map; one item has one order.
+    // The details are a map. A single entry keeps the encoding deterministic.
     let error = error_to_status_bytes(&Error::definite(Reason::KeyEmpty, "no"));
     let settled = |verdict: Verdict, succeeded, commit_ts| {
         Answer::Settle(SettleResponse { verdict: verdict.into(), succeeded, commit_ts })

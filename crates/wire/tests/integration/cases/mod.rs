@@ -15,20 +15,20 @@ use std::fmt::Debug;
 
 use prost::Message;
 
-/// Looks at bytes, and panics if they are not right.
+/// Decodes bytes and panics on a mismatch.
 type Check = Box<dyn Fn(&[u8])>;
 
-/// A message, its bytes, and what has to come of them.
+/// A message's encoding and its decoding check.
 pub struct Case {
-    /// The message, a slash, and what is special about this one.
+    /// The case name, as `Message/variant`.
     pub name: &'static str,
-    /// What this build writes.
+    /// The bytes that this build encodes.
     pub bytes: Vec<u8>,
-    /// Reads bytes, and panics unless they are this value.
+    /// Panics unless the given bytes decode to the expected value.
     pub read: Check,
 }
 
-/// All of them.
+/// Every case.
 pub fn all() -> Vec<Case> {
     let files = [
         kv::cases(),

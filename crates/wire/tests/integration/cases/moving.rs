@@ -1,4 +1,4 @@
-//! What nodes say to each other about the copy of a range that moves.
+//! Node-to-node messages that copy a moving range.
 
 use drover_wire::proto::storage::v1 as stored;
 use drover_wire::proto::v1::export_range_versions_request::Rows;
@@ -26,7 +26,7 @@ pub fn cases() -> Vec<Case> {
     let marked = Rows::Tracked(ExportTracked { from: 6, sealed_at: None, copied: copied_to });
     let sum = stored::RowSum { hash_high: 1, hash_low: 2, rows: 3 };
     let chunk = stored::ImportChunk { armed_at: 300, ..Default::default() };
-    let portion = ExportRangeVersionsResponse { chunk: Some(chunk.clone()), done: true, change: Some(sum), listed: 0 };
+    let exported = ExportRangeVersionsResponse { chunk: Some(chunk.clone()), done: true, change: Some(sum), listed: 0 };
     let listed = ExportRangeVersionsResponse { listed: 9, ..Default::default() };
     let step = Some(stored::move_command::Step::ImportChunk(chunk));
     let command = Some(stored::MoveCommand { job_id: 5, epoch: 6, step });
@@ -44,7 +44,7 @@ pub fn cases() -> Vec<Case> {
         case("ExportRangeVersionsRequest/tracked", export(tracked(None))),
         case("ExportRangeVersionsRequest/sealed", export(tracked(Some(600)))),
         case("ExportRangeVersionsRequest/marked", export(marked)),
-        case("ExportRangeVersionsResponse/portion", portion),
+        case("ExportRangeVersionsResponse/portion", exported),
         case("ExportRangeVersionsResponse/listed", listed),
         case(
             "ImportRangeVersionsRequest/chunk",

@@ -1,4 +1,4 @@
-//! Where nodes and replicas are, and how a node registers: what nodes of different versions say to each other as clients do.
+//! Topology and registration messages, which nodes of different versions exchange over the client API.
 
 use drover_wire::proto::v1::group_replica::State;
 use drover_wire::proto::v1::*;

@@ -1,15 +1,15 @@
-//! Transactions: the steps between nodes as the product writes and reads them, and the messages of clients.
+//! Transaction messages: node-to-node steps, using the production codecs, and the client API.
 
 use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, End, Interval};
 use drover_kv::{
-    Attempt, Error, LockInfo, Mutation, Outcome, ReadAnswer, ReadOp, ReadSet, Reason, RefreshRequest, RollbackCause,
+    Attempt, Error, LockInfo, Mutation, Outcome, ReadOp, ReadReply, ReadSet, Reason, RefreshRequest, RollbackCause,
     TxnCommit, TxnDecide, TxnFinish, TxnHeartbeat, TxnId, TxnPrepare, TxnRef, TxnResolve, TxnRollback, TxnStatus,
     TxnWrite, Update, Verdict, WriteKind, WriteOp,
 };
 use drover_wire::proto::v1;
-use drover_wire::{GroupAnswer, GroupOp};
+use drover_wire::{GroupOp, GroupReply};
 
 use super::group::{answer, call};
 use super::{Case, case};
@@ -43,7 +43,7 @@ fn lock() -> LockInfo {
 }
 
 pub fn cases() -> Vec<Case> {
-    [steps(), looks(), answers(), public(), asked()].into_iter().flatten().collect()
+    [steps(), read_requests(), answers(), public(), status_and_admin()].into_iter().flatten().collect()
 }
 
 fn steps() -> Vec<Case> {
@@ -80,21 +80,21 @@ fn steps() -> Vec<Case> {
     ]
 }
 
-fn looks() -> Vec<Case> {
-    let look = |name, op| call(name, GroupOp::Read { op, observed_version: Some(CatalogVersion(3)) });
+fn read_requests() -> Vec<Case> {
+    let read = |name, op| call(name, GroupOp::Read { op, observed_version: Some(CatalogVersion(3)) });
     let refresh = RefreshRequest { id: ID, start_ts: ts(5), commit_ts: ts(6), reads: reads() };
     let interval = Interval::new("a", End::Key("m".into())).unwrap();
     vec![
-        look("GroupRequest/txn_refresh", ReadOp::Refresh(refresh)),
-        look("GroupRequest/txn_status", ReadOp::TxnStatus { id: ID, primary: "p".into() }),
-        look("GroupRequest/locks", ReadOp::Locks { interval, limit: 9 }),
+        read("GroupRequest/txn_refresh", ReadOp::Refresh(refresh)),
+        read("GroupRequest/txn_status", ReadOp::TxnStatus { id: ID, primary: "p".into() }),
+        read("GroupRequest/locks", ReadOp::Locks { interval, limit: 9 }),
     ]
 }
 
 fn answers() -> Vec<Case> {
-    let written = |name, outcome| answer(name, Ok(GroupAnswer::Written(outcome)));
-    let read = |name, found| answer(name, Ok(GroupAnswer::Read(found)));
-    let status = |name, status| read(name, ReadAnswer::TxnStatus(status));
+    let written = |name, outcome| answer(name, Ok(GroupReply::Written(outcome)));
+    let read = |name, found| answer(name, Ok(GroupReply::Read(found)));
+    let status = |name, status| read(name, ReadReply::TxnStatus(status));
     let committed = TxnStatus::Committed { attempt: ATTEMPT, commit_ts: ts(6) };
     let prepared = TxnStatus::Prepared { attempt: ATTEMPT, start_ts: ts(5), expire_at: ts(6) };
     let locked = Error { lock: Some(Box::new(lock())), ..Error::definite(Reason::Locked, "no") };
@@ -104,12 +104,12 @@ fn answers() -> Vec<Case> {
         written("GroupResponse/txn_locked_expiring", Outcome::TxnLocked { expire_at: ts(6), changes_at: Some(ts(5)) }),
         written("GroupResponse/txn_rolled_back", Outcome::TxnRolledBack),
         written("GroupResponse/txn_resolved", Outcome::TxnResolved),
-        read("GroupResponse/txn_refreshed", ReadAnswer::Refreshed),
+        read("GroupResponse/txn_refreshed", ReadReply::Refreshed),
         status("GroupResponse/txn_status nothing", TxnStatus::Nothing),
         status("GroupResponse/txn_status prepared", prepared),
         status("GroupResponse/txn_status committed", committed),
         status("GroupResponse/txn_status rolled back", TxnStatus::RolledBack { through: ATTEMPT }),
-        read("GroupResponse/locks", ReadAnswer::Locks { locks: vec![lock()], resume: Some("n".into()) }),
+        read("GroupResponse/locks", ReadReply::Locks { locks: vec![lock()], resume: Some("n".into()) }),
         answer("GroupResponse/locked", Err(locked)),
     ]
 }
@@ -118,7 +118,7 @@ fn id() -> Bytes {
     Bytes::copy_from_slice(&ID.0)
 }
 
-/// How a client commits.
+/// A client's commit request.
 pub fn commit() -> v1::TxnCommitRequest {
     use v1::mutation::Update;
     let put = Update::Put(v1::PutUpdate { value: "v".into(), ttl_ms: 6 });
@@ -155,7 +155,7 @@ fn public() -> Vec<Case> {
     ]
 }
 
-fn asked() -> Vec<Case> {
+fn status_and_admin() -> Vec<Case> {
     use v1::txn_state::Kind;
     let primary = || "p".into();
     let state = |kind: Kind, commit_ts, expire_at| v1::TxnState {

@@ -1,4 +1,4 @@
-//! Which fields and which values of enums occur in encoded messages, by the descriptors of `proto/`.
+//! Tracks which fields and enum values occur in encoded messages, using the descriptors of `proto/`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use prost::encoding::{WireType, decode_key, decode_varint};
 use prost_types::field_descriptor_proto::Type;
 use prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorSet};
 
-/// Whose messages have to occur; what they hold of others is walked as well.
+/// The files whose messages must be covered. Nested messages from other files are also traversed.
 const FILES: &[&str] = &[
     "drover/v1/kv.proto",
     "drover/v1/internal.proto",
@@ -22,7 +22,7 @@ const FILES: &[&str] = &[
 pub struct Seen {
     messages: BTreeMap<String, DescriptorProto>,
     enums: BTreeMap<String, EnumDescriptorProto>,
-    /// Everything that has to occur.
+    /// The fields and enum values that must occur.
     expected: BTreeSet<String>,
     seen: BTreeSet<String>,
 }
@@ -67,14 +67,14 @@ impl Seen {
     fn add_enum(&mut self, scope: &str, values: &EnumDescriptorProto, expected: bool) {
         let name = format!("{scope}.{}", values.name());
         if expected {
-            // Zero is "unspecified", and takes no bytes.
+            // Zero means "unspecified" and is not encoded.
             let sent = values.value.iter().filter(|value| value.number() != 0);
             self.expected.extend(sent.map(|value| format!("{name}.{}", value.name())));
         }
         self.enums.insert(name, values.clone());
     }
 
-    /// Takes note of what a message of `drover.v1` holds.
+    /// Records the fields and enum values in a `drover.v1` message.
     pub fn walk(&mut self, message: &str, bytes: &[u8]) {
         self.walk_message(&format!(".drover.v1.{message}"), bytes);
     }
@@ -111,7 +111,7 @@ impl Seen {
         }
     }
 
-    /// What has not occurred.
+    /// The expected fields and enum values that have not occurred.
     pub fn missing(&self) -> Vec<&String> {
         self.expected.difference(&self.seen).collect()
     }

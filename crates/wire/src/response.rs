@@ -5,17 +5,17 @@ use drover_kv::{Entry, Error, Outcome, Reason, Versioned};
 use crate::proto::v1;
 use crate::version::{encode_version, raw_ts};
 
-/// Answer to `Get`. `read_ts` is `None` if the latest value was served.
+/// Builds the `Get` response. `read_ts` is `None` if the latest value was served.
 pub fn get_response(version: Option<Versioned>, read_ts: Option<Timestamp>) -> v1::GetResponse {
     v1::GetResponse { version: version.map(encode_version), read_ts: raw_ts(read_ts) }
 }
 
-/// Answer to `BatchGet`: one item for each key, in their order.
+/// Builds the `BatchGet` response, with one item per key in request order.
 pub fn batch_get_response(versions: Vec<Option<Versioned>>, read_ts: Timestamp) -> v1::BatchGetResponse {
     v1::BatchGetResponse { versions: versions.into_iter().map(maybe_version).collect(), read_ts: read_ts.raw() }
 }
 
-/// Answer to `Scan`. `cursor` is the resume token, `None` if the range is finished.
+/// Builds the `Scan` response. `cursor` is the resume token, `None` if the range is finished.
 pub fn scan_response(entries: Vec<Entry>, count: u64, cursor: Option<Bytes>, read_ts: Timestamp) -> v1::ScanResponse {
     v1::ScanResponse {
         entries: entries.into_iter().map(key_value).collect(),
@@ -25,12 +25,12 @@ pub fn scan_response(entries: Vec<Entry>, count: u64, cursor: Option<Bytes>, rea
     }
 }
 
-/// Answer to `LatestCommitTs`.
+/// Builds the `LatestCommitTs` response.
 pub fn latest_commit_ts_response(commit_ts: Option<Timestamp>) -> v1::LatestCommitTsResponse {
     v1::LatestCommitTsResponse { commit_ts: raw_ts(commit_ts) }
 }
 
-/// Answer to `Put`.
+/// Builds the `Put` response.
 ///
 /// # Errors
 /// If the outcome is not that of a put.
@@ -41,7 +41,7 @@ pub fn put_response(outcome: &Outcome) -> Result<v1::PutResponse, Error> {
     }
 }
 
-/// Answer to `Delete`.
+/// Builds the `Delete` response.
 ///
 /// # Errors
 /// If the outcome is not that of a delete.
@@ -52,7 +52,7 @@ pub fn delete_response(outcome: &Outcome) -> Result<v1::DeleteResponse, Error> {
     }
 }
 
-/// Answer to `CompareAndSet`.
+/// Builds the `CompareAndSet` response.
 ///
 /// # Errors
 /// If the outcome is not that of a comparison.
@@ -68,15 +68,15 @@ pub fn compare_and_set_response(outcome: Outcome) -> Result<v1::CompareAndSetRes
     }
 }
 
-/// Answer to `DeleteRange`. `cursor` is the resume token, `None` if the range is finished.
+/// Builds the `DeleteRange` response. `cursor` is the resume token, `None` if the range is finished.
 pub fn delete_range_response(deleted: u64, cursor: Option<Bytes>, commit_ts: Timestamp) -> v1::DeleteRangeResponse {
     v1::DeleteRangeResponse { deleted, cursor: cursor.unwrap_or_default(), commit_ts: commit_ts.raw() }
 }
 
-/// Answer to `Settle`: what became of the operation.
+/// Builds the `Settle` response from the operation's outcome.
 ///
 /// # Errors
-/// If the outcome is that of a transaction's step: those carry no idempotency key.
+/// If the outcome belongs to a transaction step. Those carry no idempotency key.
 pub fn settle_response(outcome: &Outcome) -> Result<v1::SettleResponse, Error> {
     let (verdict, succeeded, commit_ts) = match outcome {
         Outcome::Written { commit_ts } | Outcome::RangeDeleted { commit_ts, .. } => {
@@ -102,7 +102,9 @@ pub(crate) fn key_value(entry: Entry) -> v1::KeyValue {
 fn wrong_outcome(what: &str, outcome: &Outcome) -> Error {
     Error::unknown(
         Reason::Internal,
-        format!("a {what} was answered with {outcome:?}; this is a defect; it may have been applied"),
+        format!(
+            "a {what} returned the unexpected outcome {outcome:?}; this is a bug; the operation may have been applied"
+        ),
     )
 }
 
@@ -111,10 +113,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_outcome_answers_only_the_requests_it_can_belong_to() {
+    fn each_outcome_converts_only_to_matching_responses() {
         let ts = Timestamp::from_raw(8);
         let current = Some(Versioned { value: "v".into(), commit_ts: ts, expire_at: None });
-        // outcome, answers a put or delete, answers a compare-and-set, settle verdict
+        // Columns: outcome, valid for put and delete, compare-and-set result, settle verdict.
         let table = [
             (Outcome::Written { commit_ts: ts }, true, Some(true), (1, true, 8)),
             (Outcome::CompareFailed { current }, false, Some(false), (1, false, 0)),
@@ -132,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_absent_is_zero_or_empty() {
+    fn absent_values_encode_as_zero_or_empty() {
         assert_eq!(get_response(None, None), v1::GetResponse::default());
         assert_eq!(scan_response(vec![], 0, None, Timestamp::ZERO), v1::ScanResponse::default());
         assert_eq!(latest_commit_ts_response(None), v1::LatestCommitTsResponse::default());
