@@ -1,15 +1,17 @@
+//! Responses to client requests.
+
 use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_kv::{Entry, Outcome, Versioned};
 
-/// What a client's request is answered with, whatever call or session message it came in.
+/// The response to a client request, whether it arrived as a unary call or a session message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
-    /// To a get. `read_ts` is the snapshot, if it was served from one.
+    /// The result of a get. `read_ts` is set if the read was served from a snapshot.
     Get { version: Option<Versioned>, read_ts: Option<Timestamp> },
-    /// To a batch get, in the order of the keys.
+    /// The results of a batch get, in the order of the requested keys.
     BatchGet { versions: Vec<Option<Versioned>>, read_ts: Timestamp },
-    /// To a write of one key.
+    /// The outcome of a single-key write.
     Written(Outcome),
     /// One page of a scan.
     Scan { entries: Vec<Entry>, count: u64, cursor: Option<Bytes>, read_ts: Timestamp },
@@ -17,8 +19,8 @@ pub enum Answer {
     RangeDeleted { deleted: u64, cursor: Option<Bytes>, commit_ts: Timestamp },
     /// The newest commit timestamp of a key.
     LatestCommitTs(Option<Timestamp>),
-    /// What became of an operation.
+    /// The outcome of a settled operation.
     Settled(Outcome),
-    /// When a transaction was committed.
+    /// A transaction's commit timestamp.
     Committed(Timestamp),
 }

@@ -1,3 +1,5 @@
+//! The entry point for client requests and catalog commands.
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
@@ -23,54 +25,54 @@ use crate::parking::Parking;
 use crate::retry::Repeat;
 use crate::route_cache::RouteCache;
 
-/// Takes clients' requests to the groups that own their keys.
+/// Routes client requests to the groups that own their keys.
 pub struct Coordinator {
     dispatcher: Arc<Dispatcher>,
     timestamps: SharedTimestamps,
     options: CoordinatorOptions,
     /// Raw form of the highest timestamp that this node knows to have been issued.
     issued: AtomicU64,
-    /// Room for finding out what became of transactions.
+    /// Limits how many transactions are settled in the background concurrently.
     settling: Arc<Semaphore>,
     parking: Parking,
 }
 
-/// Transactions at once about which a node finds out what became of them, after their deadlines. When a group has no quorum, there
-/// may be many.
-const SETTLED_AT_ONCE: usize = 256;
+/// Maximum number of transactions that a node settles concurrently after their deadlines. A group without a quorum can
+/// leave many outcomes unknown.
+const MAX_CONCURRENT_SETTLES: usize = 256;
 
 impl Coordinator {
-    /// A coordinator over `dispatcher` and the routes it knows.
+    /// Creates a coordinator that uses `dispatcher` and its route cache.
     pub fn new(dispatcher: Arc<Dispatcher>, timestamps: SharedTimestamps, options: CoordinatorOptions) -> Self {
-        let settling = Arc::new(Semaphore::new(SETTLED_AT_ONCE));
+        let settling = Arc::new(Semaphore::new(MAX_CONCURRENT_SETTLES));
         let parking = Parking::new(options.parking);
         Self { dispatcher, timestamps, options, issued: AtomicU64::new(0), settling, parking }
     }
 
-    /// What is known of the catalog.
+    /// This node's route cache.
     pub fn routes(&self) -> &Arc<RouteCache> {
         self.dispatcher.routes()
     }
 
-    /// How requests reach the groups.
+    /// The dispatcher that sends operations to group leaders.
     pub fn dispatcher(&self) -> &Arc<Dispatcher> {
         &self.dispatcher
     }
 
-    /// Writes that wait for ranges that are held back.
+    /// The queue of writes that wait for fenced ranges.
     pub fn parking(&self) -> &Parking {
         &self.parking
     }
 
-    /// The group that owns `key` by the route map in use.
+    /// The group that owns `key` according to the cached route map.
     pub fn group_of(&self, key: &[u8]) -> GroupId {
         self.routes().current().route_of(key).group
     }
 
-    /// Runs a command of the catalog. An attempt after an unknown one gets the first answer, by the request's id.
+    /// Runs a catalog command. The catalog deduplicates by request id, so a retry gets the original reply.
     ///
     /// # Errors
-    /// What the catalog refused; otherwise as for writes.
+    /// The catalog's rejection, or the same errors as a write.
     pub async fn catalog(
         &self,
         request_id: RequestId,
@@ -78,21 +80,21 @@ impl Coordinator {
         kind: CatalogCommandKind,
         deadline: Instant,
     ) -> Result<CatalogReply, Error> {
-        // The leader puts its own time in.
+        // The leader fills in `now`.
         let command = CatalogCommand { request_id, actor, now: PhysicalMs::default(), kind };
         let op = GroupOp::Catalog { command: encode_catalog_command(&command)? };
         match self.dispatcher.call(GroupId::DEFAULT, op, Repeat::Recognised, deadline).await? {
             GroupAnswer::Catalog(reply) => decode_catalog_reply(reply),
-            other => Err(misfit(&other)),
+            other => Err(unexpected_response(&other)),
         }
     }
 
-    /// What a command of the catalog would be answered with now, and whether it would change something: not if it was carried
-    /// out before, or there is nothing to do. Nothing is changed.
+    /// Evaluates a catalog command without applying it. Returns the reply and whether the command would change the
+    /// catalog, which is false for a duplicate or a no-op.
     ///
     /// # Errors
-    /// What the catalog would refuse; all are definite.
-    pub async fn judge_catalog(
+    /// The rejection that the catalog would return. All errors are definite.
+    pub async fn dry_run_catalog(
         &self,
         request_id: RequestId,
         actor: String,
@@ -103,26 +105,38 @@ impl Coordinator {
         let op = GroupOp::JudgeCatalog { command: encode_catalog_command(&command)? };
         match self.dispatcher.call(GroupId::DEFAULT, op, Repeat::Read, deadline).await? {
             GroupAnswer::Judged { reply, changes } => Ok((decode_catalog_reply(reply)?, changes)),
-            other => Err(misfit(&other)),
+            other => Err(unexpected_response(&other)),
         }
     }
 
-    /// How far those of these jobs are of which something is known.
+    // Name in release 0.2.
+    #[doc(hidden)]
+    pub async fn judge_catalog(
+        &self,
+        request_id: RequestId,
+        actor: String,
+        kind: CatalogCommandKind,
+        deadline: Instant,
+    ) -> Result<(CatalogReply, bool), Error> {
+        self.dry_run_catalog(request_id, actor, kind, deadline).await
+    }
+
+    /// Returns the progress of `jobs`, omitting those that have reported none.
     ///
     /// # Errors
-    /// Definite; nothing is changed.
+    /// All errors are definite; the call changes nothing.
     pub async fn job_progress(&self, jobs: Vec<JobId>, deadline: Instant) -> Result<Vec<JobProgress>, Error> {
         let op = GroupOp::JobProgress { jobs };
         match self.dispatcher.call(GroupId::DEFAULT, op, Repeat::Read, deadline).await? {
             GroupAnswer::JobProgress(jobs) => Ok(jobs),
-            other => Err(misfit(&other)),
+            other => Err(unexpected_response(&other)),
         }
     }
 
-    /// Rows of the catalog as of now, at most `limit`.
+    /// Reads up to `limit` current catalog rows.
     ///
     /// # Errors
-    /// Definite; nothing is changed.
+    /// All errors are definite; the call changes nothing.
     pub async fn read_catalog(
         &self,
         part: CatalogPart,
@@ -134,14 +148,14 @@ impl Coordinator {
             GroupAnswer::CatalogRows(rows) => {
                 rows.into_iter().map(|(key, value)| decode_catalog_row(&key, value)).collect()
             }
-            other => Err(misfit(&other)),
+            other => Err(unexpected_response(&other)),
         }
     }
 
     /// Runs one request.
     ///
     /// # Errors
-    /// Each says whether anything happened; see [`Reason`].
+    /// Each error states whether the request may have taken effect; see [`Reason`].
     pub fn handle(self: &Arc<Self>, request: Request, deadline: Instant) -> BoxFuture<'_, Result<Answer, Error>> {
         async move {
             match request {
@@ -151,7 +165,7 @@ impl Coordinator {
                     let op = ReadOp::Get { key: key.clone(), read_ts };
                     match self.read(&key, op, deadline).await? {
                         ReadAnswer::Get { version, read_ts } => Ok(Answer::Get { version, read_ts }),
-                        other => Err(misfit(&other)),
+                        other => Err(unexpected_response(&other)),
                     }
                 }
                 Request::BatchGet { keys, options } => {
@@ -173,7 +187,7 @@ impl Coordinator {
                     let op = ReadOp::LatestCommitTs { key: key.clone() };
                     match self.read(&key, op, deadline).await? {
                         ReadAnswer::LatestCommitTs(commit_ts) => Ok(Answer::LatestCommitTs(commit_ts)),
-                        other => Err(misfit(&other)),
+                        other => Err(unexpected_response(&other)),
                     }
                 }
                 Request::Settle { key, cursor, idempotency_key, not_after, timeout_ms: _ } => {
@@ -182,14 +196,14 @@ impl Coordinator {
                     let idempotency = self.idempotency(Some(key_to_settle))?;
                     self.write(WriteKind::Settle { key }, idempotency, deadline).await.map(Answer::Settled)
                 }
-                // A commit remembers far more than the others: every one of them would have to take as much room.
+                // Boxed because the commit future is far larger than the others and would inflate every request.
                 Request::Commit(commit) => Box::pin(self.commit(commit, deadline)).await.map(Answer::Committed),
             }
         }
         .boxed()
     }
 
-    /// Checks a timestamp that comes from a client: it must have been issued.
+    /// Checks that the oracle has issued a client-supplied timestamp.
     pub(crate) async fn admit(
         &self,
         read_ts: Option<Timestamp>,
@@ -200,8 +214,7 @@ impl Coordinator {
             && at > self.fresh(deadline).await?
             && guards::on(Guard::ReadTimestampIssued)
         {
-            let message =
-                format!("the read timestamp {at} is above every timestamp that has been issued; nothing was read");
+            let message = format!("read timestamp {at} is above every issued timestamp; nothing was read");
             return Err(Error::definite(Reason::TimestampInFuture, message));
         }
         Ok(Some(at))
@@ -214,10 +227,10 @@ impl Coordinator {
         }
     }
 
-    /// A timestamp above all that were issued before.
+    /// Fetches a timestamp above all previously issued ones.
     ///
     /// # Errors
-    /// Definite.
+    /// All errors are definite.
     pub async fn fresh(&self, deadline: Instant) -> Result<Timestamp, Error> {
         let at = self.timestamps.timestamps(1, deadline).await?;
         self.note_issued(at);
@@ -236,10 +249,10 @@ impl Coordinator {
         &self.options.limits
     }
 
-    /// Room for finding out what became of one transaction; `None` if there was none until `deadline`.
-    pub(crate) async fn room_to_settle(&self, deadline: Instant) -> Option<OwnedSemaphorePermit> {
-        let room = Arc::clone(&self.settling).acquire_owned();
-        tokio::time::timeout_at(deadline.into(), room).await.ok()?.ok()
+    /// Acquires a permit to settle one transaction, or returns `None` at `deadline`.
+    pub(crate) async fn settle_permit(&self, deadline: Instant) -> Option<OwnedSemaphorePermit> {
+        let permit = Arc::clone(&self.settling).acquire_owned();
+        tokio::time::timeout_at(deadline.into(), permit).await.ok()?.ok()
     }
 
     pub(crate) fn lock_ttl_ms(&self) -> u64 {
@@ -254,7 +267,7 @@ impl Coordinator {
                 format!("the idempotency key has {} bytes, the limit is {limit} bytes; nothing was changed", key.len());
             return Err(Error::definite(Reason::InvalidArgument, message));
         }
-        // A value chosen here would differ from attempt to attempt, and a retry would not be recognised.
+        // A default chosen here would differ between attempts, so apply would not recognise a retry.
         let not_after = not_after.ok_or_else(|| {
             let message = "an idempotency key needs not_after, the same in every attempt; nothing was changed";
             Error::definite(Reason::InvalidArgument, message)
@@ -263,9 +276,9 @@ impl Coordinator {
     }
 }
 
-pub(crate) fn misfit<T: std::fmt::Debug>(answer: &T) -> Error {
-    tracing::error!(?answer, "a group gave an answer that does not fit the request");
-    Error::unknown(Reason::Internal, "a group gave an answer that does not fit the request; it may have happened")
+pub(crate) fn unexpected_response<T: std::fmt::Debug>(answer: &T) -> Error {
+    tracing::error!(?answer, "unexpected response type from a group");
+    Error::unknown(Reason::Internal, "unexpected response type from a group; the request may have happened")
 }
 
 #[cfg(test)]
@@ -279,10 +292,10 @@ mod tests {
     use super::*;
     use crate::cursor::{Cursor, request_hash};
 
-    /// Issues always the same timestamp.
-    struct Standing(Timestamp);
+    /// Always issues the same timestamp.
+    struct FixedTimestamp(Timestamp);
 
-    impl drover_raftgroup::TimestampSource for Standing {
+    impl drover_raftgroup::TimestampSource for FixedTimestamp {
         fn timestamps(
             &self,
             _count: u32,
@@ -296,7 +309,7 @@ mod tests {
         Timestamp::from_raw(1_000)
     }
 
-    /// What a coordinator without any group answers. A request that is admitted waits for routes until its deadline.
+    /// The error reason from a coordinator without groups. A valid request waits for routes until it times out.
     async fn refused(request: Request) -> Reason {
         use drover_keys::{ClusterId, NodeId, StoreId};
         use drover_transport::{PeerIdentities, PeerOptions, PeerPool};
@@ -304,7 +317,8 @@ mod tests {
         let options = PeerOptions::new(ClusterId([1; 16]), NodeId(1), StoreId([1; 16]));
         let peers = PeerPool::new(options, PeerIdentities::open(dir.path().join("peers")).unwrap());
         let dispatcher = Arc::new(Dispatcher::new(NodeId(1), Arc::default(), peers, RouteCache::unknown()));
-        let coordinator = Coordinator::new(dispatcher, Arc::new(Standing(issued())), CoordinatorOptions::default());
+        let coordinator =
+            Coordinator::new(dispatcher, Arc::new(FixedTimestamp(issued())), CoordinatorOptions::default());
         let coordinator = Arc::new(coordinator);
         let deadline = Instant::now() + Duration::from_millis(50);
         coordinator.handle(request, deadline).await.unwrap_err().reason

@@ -4,7 +4,7 @@
 //! token = version (1) | request hash (8, BE) | read_ts (8, BE) | next key | CRC-32C of all before (4, BE)
 //! ```
 //!
-//! The hash names the request that the token continues, so a token that is sent with another request is refused. A
+//! The hash identifies the request that the token continues, so a token sent with a different request is rejected. A
 //! range delete has no snapshot; its `read_ts` is zero.
 
 use bytes::Bytes;
@@ -17,18 +17,18 @@ const VERSION: u8 = 1;
 const HEADER: usize = 1 + 8 + 8;
 const TRAILER: usize = 4;
 
-/// Where a scan or a range delete goes on.
+/// The position at which a scan or range delete resumes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cursor {
-    /// Hash of the request it belongs to: see [`request_hash`].
+    /// Hash of the original request; see [`request_hash`].
     pub request: u64,
     /// Snapshot of the scan; zero for a range delete.
     pub read_ts: Timestamp,
-    /// Everything at or above (forward) or strictly below (reverse) this key is still to come.
+    /// The remaining keys are at or above this key (forward), or strictly below it (reverse).
     pub next: Bytes,
 }
 
-/// What tells one scan or range delete from another.
+/// Hashes the parameters that identify a scan or range delete.
 pub fn request_hash(interval: &Interval, flags: &[bool]) -> u64 {
     let mut hash = Xxh3::new();
     hash.update(&(interval.start().len() as u64).to_be_bytes());
@@ -47,7 +47,7 @@ pub fn request_hash(interval: &Interval, flags: &[bool]) -> u64 {
 }
 
 impl Cursor {
-    /// The token.
+    /// Encodes the cursor as a token.
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(HEADER + self.next.len() + TRAILER);
         out.push(VERSION);
@@ -59,19 +59,19 @@ impl Cursor {
         out.into()
     }
 
-    /// Reads a token that continues the request with this hash.
+    /// Decodes a token and checks that its request hash equals `request`.
     ///
     /// # Errors
     /// [`Reason::CursorInvalid`], definite.
     pub fn decode(token: &Bytes, request: u64) -> Result<Self, Error> {
         let cursor = Self::parse(token).ok_or_else(|| invalid("it was not issued by this service or was damaged"))?;
         if cursor.request != request {
-            return Err(invalid("it belongs to a request with another range or other options"));
+            return Err(invalid("it belongs to a request with a different range or options"));
         }
         Ok(cursor)
     }
 
-    /// Where the request goes on that a token continues, whichever it is.
+    /// Returns the token's resume key without checking its request hash.
     ///
     /// # Errors
     /// [`Reason::CursorInvalid`], definite.
@@ -141,7 +141,7 @@ mod tests {
         }
 
         #[test]
-        fn a_flipped_bit_is_noticed(request: u64, next: Vec<u8>, at: prop::sample::Index, bit in 0u8..8) {
+        fn a_flipped_bit_is_detected(request: u64, next: Vec<u8>, at: prop::sample::Index, bit in 0u8..8) {
             let cursor = Cursor { request, read_ts: Timestamp::from_raw(7), next: next.into() };
             let mut token = cursor.encode().to_vec();
             let at = at.index(token.len());

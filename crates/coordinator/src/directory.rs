@@ -1,3 +1,5 @@
+//! The registry of local replicas and of each group's members.
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -17,15 +19,15 @@ use crate::JobBoard;
 /// A replica on this node.
 #[derive(Clone)]
 pub enum Replica {
-    /// It is being recovered, or keeps silent because it may have promised a lease before it restarted.
+    /// The replica is recovering, or waiting out a lease that it may have promised before the restart.
     Starting,
-    /// It takes part in its group.
+    /// The replica participates in its group.
     Running(Arc<Group>),
-    /// Its storage failed or is damaged; the sentence says how.
+    /// The replica's storage failed or is corrupt. Holds the cause.
     Stopped(String),
 }
 
-/// The replicas on this node, and where the replicas of every group are.
+/// The replicas on this node, and the member nodes of every group.
 #[derive(Default)]
 pub struct GroupDirectory {
     local: RwLock<BTreeMap<GroupId, Replica>>,
@@ -34,22 +36,22 @@ pub struct GroupDirectory {
 }
 
 impl GroupDirectory {
-    /// Makes a local replica known, or what became of it.
+    /// Registers a local replica or updates its state.
     pub fn set(&self, group: GroupId, replica: Replica) {
         self.local.write().insert(group, replica);
     }
 
-    /// There is no replica of this group here any more; what became of it.
+    /// Unregisters the local replica of `group` and returns its last state.
     pub fn remove(&self, group: GroupId) -> Option<Replica> {
         self.local.write().remove(&group)
     }
 
-    /// Says on which nodes a group has replicas.
+    /// Records the nodes that hold a replica of `group`.
     pub fn set_members(&self, group: GroupId, nodes: Vec<NodeId>) {
         self.members.write().insert(group, nodes.into());
     }
 
-    /// How far the jobs are that are driven here.
+    /// Progress of the jobs that this node drives.
     pub fn jobs(&self) -> &JobBoard {
         &self.jobs
     }
@@ -62,7 +64,7 @@ impl GroupDirectory {
         }
     }
 
-    /// The replica of `group` on this node, whatever became of it.
+    /// The local replica of `group`, in any state.
     pub fn replica(&self, group: GroupId) -> Option<Replica> {
         self.local.read().get(&group).cloned()
     }
@@ -77,12 +79,12 @@ impl GroupDirectory {
         self.members.read().get(&group).cloned().unwrap_or_default()
     }
 
-    /// Every group.
+    /// The ids of all known groups.
     pub fn groups(&self) -> Vec<GroupId> {
         self.members.read().keys().copied().collect()
     }
 
-    /// The running replica of `group` on this node, for somebody who was sent here.
+    /// Returns the running local replica of `group` to serve a request.
     ///
     /// # Errors
     /// [`Reason::Unavailable`], [`Reason::ReplicaStopped`] or [`Reason::NotLeader`] if there is none.
@@ -104,11 +106,10 @@ impl GroupDirectory {
         }
     }
 
-    /// Does what a node is asked to do in one group, on the replica here.
+    /// Runs a group operation on the local replica.
     ///
     /// # Errors
-    /// As the operation's; [`Reason::Unavailable`], [`Reason::ReplicaStopped`] or [`Reason::NotLeader`] if there is no running
-    /// replica.
+    /// The operation's error, or the error of [`Self::serving`] if no replica is running.
     pub fn serve(&self, call: GroupCall, deadline: Instant) -> BoxFuture<'_, Result<GroupAnswer, Error>> {
         async move {
             let group = self.serving(call.group)?;
@@ -131,7 +132,7 @@ impl GroupDirectory {
                 GroupOp::MoveStep { command } => {
                     let command = decode_move_command(command)?;
                     if let MoveStep::ImportChunk(_) = command.step {
-                        let message = "rows of a move go by ImportRangeVersions; nothing was changed";
+                        let message = "move chunks must be sent with ImportRangeVersions; nothing was changed";
                         return Err(Error::definite(Reason::InvalidArgument, message));
                     }
                     group.move_step(command, deadline).await.map(GroupAnswer::Moved)

@@ -1,3 +1,5 @@
+//! Sends operations to group leaders and retries them as [`crate::retry`] allows.
+
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -10,27 +12,27 @@ use drover_wire::{
 use rand::Rng;
 
 use crate::leaders::Leaders;
-use crate::retry::{Doubt, Failure, Next, Repeat, at_deadline, decide, turned_away};
+use crate::retry::{Failure, Next, Repeat, Suspicion, at_deadline, decide, parking_rejected};
 use crate::{GroupDirectory, RouteCache};
 
-const FIRST_PAUSE: Duration = Duration::from_millis(2);
-const LONGEST_PAUSE: Duration = Duration::from_millis(100);
-/// How long one attempt may take, if the operation may be sent again: a node that hangs must not use up the deadline. When that was not
-/// enough twice, it may be the operation that takes so long, and each attempt that ends so gives the next one twice the time, up to half of
-/// what is left.
-const ATTEMPT: Duration = Duration::from_secs(1);
+const MIN_BACKOFF: Duration = Duration::from_millis(2);
+const MAX_BACKOFF: Duration = Duration::from_millis(100);
+/// Timeout for one attempt of a retryable operation, so that a hung node cannot use up the deadline. After two timeouts
+/// the operation itself may be slow, so from then on each timeout doubles the next attempt's limit, up to half of the
+/// remaining time.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What is known of an operation over all its attempts, whichever groups they went to.
+/// Retry state of an operation across all its attempts, on any group.
 #[derive(Debug, Default)]
 pub struct Attempts {
     /// An attempt may have been logged.
     unknown: bool,
-    /// What the last one failed with.
+    /// The most recent failure.
     last: Option<Failure>,
 }
 
 impl Attempts {
-    /// Nothing was attempted here; `unknown` tells whether somebody else may have had it logged.
+    /// Starts with no local attempts. `unknown` is true if an attempt made elsewhere may have been logged.
     pub fn after(unknown: bool) -> Self {
         Self { unknown, last: None }
     }
@@ -40,44 +42,44 @@ impl Attempts {
         self.unknown
     }
 
-    /// What the caller is told when the deadline has passed.
+    /// The error to return once the deadline has passed.
     pub fn at_deadline(&self) -> Error {
         at_deadline(self.unknown, self.last.as_ref())
     }
 
-    /// What the caller is told when this node does not let the operation wait any longer.
-    pub(crate) fn turned_away(&self, error: Error) -> Error {
-        turned_away(self.unknown, error)
+    /// The error to return when the parking queue rejects the operation.
+    pub(crate) fn parking_rejected(&self, error: Error) -> Error {
+        parking_rejected(self.unknown, error)
     }
 
-    /// The operation waits before it is sent.
-    pub(crate) fn held(&mut self) {
-        let why = || Failure::NotSent("writes to the range are held back while it changes hands".to_owned());
+    /// Records that the operation is parked before being sent.
+    pub(crate) fn note_parked(&mut self) {
+        let why = || Failure::NotSent("writes to the range are paused for a cutover".to_owned());
         self.last.get_or_insert_with(why);
     }
 }
 
-/// Why an operation has no answer.
+/// Why a routed call failed.
 #[derive(Debug)]
 pub enum CallError {
-    /// It is over.
+    /// The failure is final.
     Failed(Error),
-    /// The group refused it because of who owns what; it may be routed anew.
+    /// The group rejected the route. The caller may route the operation again.
     Misrouted(Error),
-    /// The group refused it because of a lock, which the error names.
+    /// A lock blocks the operation. The error identifies the lock.
     Blocked(Error),
-    /// The group refused it because writes to its range are held back.
+    /// The range is write-fenced.
     Fenced(Error),
 }
 
-/// Who is said to lead a group.
+/// A leader hint and the node that gave it.
 #[derive(Debug, Clone, Copy)]
 struct Hint {
     leader: NodeId,
     from: NodeId,
 }
 
-/// Takes an operation to the leader of its group, wherever that is, until it is answered or the deadline passes.
+/// Sends an operation to its group's leader, retrying until it gets a response or the deadline passes.
 pub struct Dispatcher {
     node: NodeId,
     directory: Arc<GroupDirectory>,
@@ -87,12 +89,12 @@ pub struct Dispatcher {
 }
 
 impl Dispatcher {
-    /// A dispatcher for the node `node`.
+    /// Creates the dispatcher of `node`.
     pub fn new(node: NodeId, directory: Arc<GroupDirectory>, peers: Arc<PeerPool>, routes: Arc<RouteCache>) -> Self {
         Self { node, directory, peers, routes, leaders: Leaders::default() }
     }
 
-    /// The replicas here.
+    /// The directory of local replicas and group members.
     pub fn directory(&self) -> &Arc<GroupDirectory> {
         &self.directory
     }
@@ -101,19 +103,19 @@ impl Dispatcher {
     pub fn believed_leader(&self, group: GroupId) -> Option<NodeId> {
         match self.directory.running(group) {
             Some(replica) => replica.known_leader(),
-            None => self.leaders.answered(group),
+            None => self.leaders.last_leader(group),
         }
     }
 
-    /// Remembers who leads `group`, for the next one who asks.
+    /// Caches `node` as the leader of `group` for later requests.
     pub fn answered_as_leader(&self, group: GroupId, node: NodeId) {
-        self.leaders.leads(group, node);
+        self.leaders.set_leader(group, node);
     }
 
     /// Runs an operation that has no route on the leader of `group`.
     ///
     /// # Errors
-    /// What the group answered, or that the deadline passed; definite or unknown as it is known here.
+    /// The group's error or a timeout. The outcome is unknown if an attempt may have been logged.
     pub async fn call(
         &self,
         group: GroupId,
@@ -132,15 +134,15 @@ impl Dispatcher {
         }
     }
 
-    /// What is known of the catalog.
+    /// This node's route cache.
     pub fn routes(&self) -> &Arc<RouteCache> {
         &self.routes
     }
 
-    /// Runs `op` on the leader of `group`, to which a route map led.
+    /// Runs `op` on the leader of `group`, which the caller chose from a route map.
     ///
     /// # Errors
-    /// What the group answered, or that the deadline passed; definite or unknown as `attempts` knows it.
+    /// The group's error or a timeout. `attempts` determines whether the outcome is definite or unknown.
     pub async fn call_routed(
         &self,
         group: GroupId,
@@ -151,7 +153,7 @@ impl Dispatcher {
     ) -> Result<GroupAnswer, CallError> {
         let mut members = self.directory.members(group);
         if members.is_empty() && !self.routes.is_known() {
-            let message = "this node does not know the catalog yet; nothing happened, try again or ask another node";
+            let message = "this node has not loaded the catalog yet; nothing happened, retry or use another node";
             return Err(CallError::Misrouted(Error::definite(Reason::Unavailable, message)));
         }
         if members.is_empty() {
@@ -160,8 +162,8 @@ impl Dispatcher {
         }
         let mut hint: Option<Hint> = None;
         let mut followed = 0;
-        let mut pause = FIRST_PAUSE;
-        let mut cut_off = 0_u32;
+        let mut pause = MIN_BACKOFF;
+        let mut timeouts = 0_u32;
         loop {
             let now = Instant::now();
             if now >= deadline {
@@ -169,21 +171,21 @@ impl Dispatcher {
             }
             let believed = self.believed_leader(group);
             let (target, pass_on) = match hint {
-                // Whoever says who leads may reach a leader whom this node does not.
-                Some(hint) if self.leaders.is_out_of_reach(group, hint.leader, now) => (hint.from, true),
+                // The node that gave the hint may be able to reach a leader that this node cannot.
+                Some(hint) if self.leaders.is_unreachable(group, hint.leader, now) => (hint.from, true),
                 Some(hint) => (hint.leader, false),
-                None => (self.leaders.whom(group, believed, &members, now), false),
+                None => (self.leaders.pick(group, believed, &members, now), false),
             };
             let until = match repeat {
                 Repeat::Read | Repeat::Recognised | Repeat::Holder | Repeat::Locking => {
-                    let longer = ATTEMPT.saturating_mul(2_u32.saturating_pow(cut_off.saturating_sub(1)));
-                    deadline.min(now + longer.min(ATTEMPT.max((deadline - now) / 2)))
+                    let longer = ATTEMPT_TIMEOUT.saturating_mul(2_u32.saturating_pow(timeouts.saturating_sub(1)));
+                    deadline.min(now + longer.min(ATTEMPT_TIMEOUT.max((deadline - now) / 2)))
                 }
                 Repeat::Never => deadline,
             };
             let failure = match self.attempt(target, group, op.clone(), pass_on, until).await {
                 Ok(answer) => {
-                    // What was believed before is known already; a hint is not.
+                    // Update the cache only if the leader came from a hint or differs from the believed one.
                     if !pass_on && (hint.is_some() || believed != Some(target)) {
                         self.answered_as_leader(group, target);
                     }
@@ -192,12 +194,13 @@ impl Dispatcher {
                 Err(failure) => failure,
             };
             let now = Instant::now();
-            cut_off += u32::from(now >= until);
-            let doubt = failure.doubt().or(pass_on.then_some(Doubt::NotLeading));
-            // Where there is a connection, it was the time that was too short.
-            let is_likely = |doubt: &Doubt| *doubt != Doubt::OutOfReach || !self.peers.is_connected(target);
-            if let Some(doubt) = doubt.filter(is_likely) {
-                self.leaders.doubt(group, target, doubt, now);
+            timeouts += u32::from(now >= until);
+            let suspicion = failure.suspicion().or(pass_on.then_some(Suspicion::NotLeading));
+            // A connected peer is not unreachable: the attempt just ran out of time.
+            let is_likely =
+                |suspicion: &Suspicion| *suspicion != Suspicion::Unreachable || !self.peers.is_connected(target);
+            if let Some(suspicion) = suspicion.filter(is_likely) {
+                self.leaders.suspect(group, target, suspicion, now);
             }
             let next = decide(repeat, attempts.unknown, failure.clone());
             tracing::trace!(%group, %target, ?failure, ?next, "attempt failed");
@@ -218,17 +221,17 @@ impl Dispatcher {
                     hint = leader
                         .filter(|leader| *leader != target && !pass_on)
                         .map(|leader| Hint { leader, from: target });
-                    // The replica here knows no way to the leader that this node does not know.
+                    // The local replica cannot forward to a leader that this node cannot reach.
                     if target == self.node
-                        && hint.is_some_and(|hint| self.leaders.is_out_of_reach(group, hint.leader, now))
+                        && hint.is_some_and(|hint| self.leaders.is_unreachable(group, hint.leader, now))
                     {
-                        self.leaders.doubt(group, target, Doubt::NotLeading, now);
+                        self.leaders.suspect(group, target, Suspicion::NotLeading, now);
                         hint = None;
                     }
-                    // They may change while the request is under way.
+                    // Membership may change while the request is in flight.
                     let present = self.directory.members(group);
                     members = if present.is_empty() { members } else { present };
-                    // A fresh hint is worth following at once, but two replicas may point at each other.
+                    // Follow a new hint immediately, but only twice in a row: two replicas may point at each other.
                     if hint.is_some() && followed < 2 {
                         followed += 1;
                         continue;
@@ -237,16 +240,16 @@ impl Dispatcher {
                     let jitter = rand::rng().random_range(0.5..1.5);
                     let wake = Instant::now() + pause.mul_f64(jitter);
                     tokio::time::sleep_until(wake.min(deadline).into()).await;
-                    pause = (pause * 2).min(LONGEST_PAUSE);
+                    pause = (pause * 2).min(MAX_BACKOFF);
                 }
             }
         }
     }
 
-    /// Runs one operation on one node, once, whether it leads or not.
+    /// Sends an operation to `target` once, whether or not it is the leader.
     ///
     /// # Errors
-    /// What became of the attempt.
+    /// The attempt's failure.
     pub async fn call_one(
         &self,
         target: NodeId,
@@ -272,25 +275,25 @@ impl Dispatcher {
         self.call_node(target, &call, deadline).await
     }
 
-    /// Lets every replica of a group take a digest, and returns the leader's.
+    /// Makes every replica of a group compute a digest, and returns the leader's.
     ///
     /// # Errors
-    /// As [`Dispatcher::call`], and definite: nothing is changed but the group's log, which gets one more entry.
+    /// Same as [`Dispatcher::call`], but always definite: the only effect is one more entry in the group's log.
     pub async fn digest(&self, group: GroupId, deadline: Instant) -> Result<GroupDigest, Error> {
-        // Asked again, every replica would read all that it has once more.
+        // A retry would make every replica read all its data again.
         let answer = self.call(group, GroupOp::Digest { index: 0 }, Repeat::Never, deadline).await;
         match answer.map_err(Error::of_a_read)? {
             GroupAnswer::Digest(digest) => Ok(digest),
-            other => Err(Error::definite(Reason::Internal, format!("a digest was answered with {other:?}"))),
+            other => Err(Error::definite(Reason::Internal, format!("unexpected response to a digest: {other:?}"))),
         }
     }
 
     async fn call_node(&self, target: NodeId, call: &GroupCall, deadline: Instant) -> Result<GroupAnswer, Failure> {
-        // The pool says how much time is left when the request goes out.
+        // The pool fills in the remaining timeout when it sends the request.
         match self.peers.group_call(target, encode_group_request(call), deadline.into()).await {
             Ok(mut response) => {
                 for delta in take_newer_routes(&mut response) {
-                    // What does not follow comes another way.
+                    // After a gap, the cache's regular feed delivers the missing routes.
                     if self.routes.advance(&Arc::new(delta)).is_err() {
                         break;
                     }

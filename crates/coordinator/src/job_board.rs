@@ -1,3 +1,5 @@
+//! In-memory progress of the jobs that this node drives.
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -6,40 +8,39 @@ use drover_catalog::job::JobProgress;
 use drover_keys::JobId;
 use parking_lot::RwLock;
 
-/// How far the jobs are that are driven on this node. Filled by whoever drives them, on the leader of the default group.
+/// Progress of each job. The migrator updates it on the leader of the default group.
 #[derive(Debug, Default)]
 pub struct JobBoard {
     jobs: RwLock<BTreeMap<JobId, JobProgress>>,
-    /// How often a driver ended badly.
+    /// Number of driver failures.
     failed_drivers: AtomicU64,
 }
 
 impl JobBoard {
-    /// Says how far a job is.
+    /// Records a job's progress.
     pub fn set(&self, progress: JobProgress) {
         self.jobs.write().insert(progress.job, progress);
     }
 
-    /// The driver of a job has ended badly, for the `times`th time; another one begins after `pause`.
+    /// Records that a job's driver has failed `times` times and restarts after `pause`.
     pub fn driver_failed(&self, job: JobId, times: u32, pause: Duration) {
         self.failed_drivers.fetch_add(1, Ordering::Relaxed);
         let mut jobs = self.jobs.write();
         let known = jobs.entry(job).or_insert_with(|| JobProgress { job, ..JobProgress::default() });
-        known.waits_for =
-            format!("another driver, in {} ms: {times} have ended badly, the log says why", pause.as_millis());
+        known.waits_for = format!("a driver restart in {} ms after failure {times}; see the log", pause.as_millis());
     }
 
-    /// How often the driver of any job ended badly, since the process started.
+    /// Number of driver failures across all jobs since the process started.
     pub fn failed_drivers(&self) -> u64 {
         self.failed_drivers.load(Ordering::Relaxed)
     }
 
-    /// Nothing is known of a job any more: it has ended, or is driven elsewhere.
+    /// Drops the progress of a job that has ended or is now driven by another node.
     pub fn remove(&self, job: JobId) {
         self.jobs.write().remove(&job);
     }
 
-    /// How far those of these jobs are of which something is known.
+    /// Returns the progress of `jobs`, omitting those that have reported none.
     pub fn get(&self, jobs: &[JobId]) -> Vec<JobProgress> {
         let known = self.jobs.read();
         jobs.iter().filter_map(|job| known.get(job).cloned()).collect()
@@ -51,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_board_tells_the_last_that_was_said_of_a_job_until_it_is_removed() {
+    fn the_board_keeps_the_latest_progress_until_the_job_is_removed() {
         let board = JobBoard::default();
         let progress = |job, bytes_copied| JobProgress { job: JobId(job), bytes_copied, ..JobProgress::default() };
         board.set(progress(1, 5));
@@ -64,13 +65,13 @@ mod tests {
     }
 
     #[test]
-    fn a_driver_that_ended_badly_is_counted_and_its_job_says_so() {
+    fn a_driver_failure_is_counted_and_shown_in_job_progress() {
         let board = JobBoard::default();
         board.set(JobProgress { job: JobId(1), bytes_copied: 5, ..JobProgress::default() });
         for job in [1, 2] {
             board.driver_failed(JobId(job), 3, Duration::from_millis(400));
         }
-        let waits_for = "another driver, in 400 ms: 3 have ended badly, the log says why".to_owned();
+        let waits_for = "a driver restart in 400 ms after failure 3; see the log".to_owned();
         let progress = |job, bytes_copied| JobProgress {
             job: JobId(job),
             bytes_copied,

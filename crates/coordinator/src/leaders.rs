@@ -1,4 +1,4 @@
-//! Which node is asked for the leader of a group.
+//! Leader cache: chooses the node that receives a group's next request.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -6,78 +6,81 @@ use std::time::{Duration, Instant};
 use drover_keys::{GroupId, NodeId};
 use parking_lot::Mutex;
 
-use crate::retry::Doubt;
+use crate::retry::Suspicion;
 
-/// For how long a node that was no help is asked after all others.
-const DOUBTED_FOR: Duration = Duration::from_secs(5);
+/// How long a suspected node is tried last.
+const SUSPICION_TTL: Duration = Duration::from_secs(5);
 
-/// What those who were asked have told, for all groups.
+/// The last known leader and the suspected nodes of each group.
 #[derive(Debug, Default)]
 pub struct Leaders {
-    groups: Mutex<HashMap<GroupId, Told>>,
+    groups: Mutex<HashMap<GroupId, GroupLeaders>>,
 }
 
 #[derive(Debug, Default)]
-struct Told {
-    /// Who last answered as leader.
-    answered: Option<NodeId>,
-    doubted: Vec<Doubted>,
+struct GroupLeaders {
+    /// The node that last responded as leader.
+    last_leader: Option<NodeId>,
+    suspected: Vec<Suspect>,
 }
 
-/// A node that did not answer as leader, and named nobody else.
+/// A node that neither responded as leader nor gave a leader hint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Doubted {
+struct Suspect {
     node: NodeId,
-    doubt: Doubt,
+    suspicion: Suspicion,
     until: Instant,
 }
 
 impl Leaders {
-    /// Who last answered as leader of `group`.
-    pub fn answered(&self, group: GroupId) -> Option<NodeId> {
-        self.groups.lock().get(&group)?.answered
+    /// The node that last responded as leader of `group`.
+    pub fn last_leader(&self, group: GroupId) -> Option<NodeId> {
+        self.groups.lock().get(&group)?.last_leader
     }
 
-    /// `node` has answered as leader of `group`.
-    pub fn leads(&self, group: GroupId, node: NodeId) {
+    /// Records that `node` responded as leader of `group`.
+    pub fn set_leader(&self, group: GroupId, node: NodeId) {
         let mut groups = self.groups.lock();
-        let told = groups.entry(group).or_default();
-        told.answered = Some(node);
-        told.doubted.retain(|doubted| doubted.node != node);
+        let cached = groups.entry(group).or_default();
+        cached.last_leader = Some(node);
+        cached.suspected.retain(|suspected| suspected.node != node);
     }
 
-    /// `node` was no help.
-    pub fn doubt(&self, group: GroupId, node: NodeId, doubt: Doubt, now: Instant) {
+    /// Marks `node` as suspected after a failed attempt.
+    pub fn suspect(&self, group: GroupId, node: NodeId, suspicion: Suspicion, now: Instant) {
         let mut groups = self.groups.lock();
-        let told = groups.entry(group).or_default();
-        if told.answered == Some(node) && doubt == Doubt::NotLeading {
-            told.answered = None;
+        let cached = groups.entry(group).or_default();
+        if cached.last_leader == Some(node) && suspicion == Suspicion::NotLeading {
+            cached.last_leader = None;
         }
-        told.doubted.retain(|doubted| doubted.node != node);
-        told.doubted.push(Doubted { node, doubt, until: now + DOUBTED_FOR });
+        cached.suspected.retain(|suspected| suspected.node != node);
+        cached.suspected.push(Suspect { node, suspicion, until: now + SUSPICION_TTL });
     }
 
-    /// Whether `node` cannot be reached from here, as it seems.
-    pub fn is_out_of_reach(&self, group: GroupId, node: NodeId, now: Instant) -> bool {
+    /// Whether this node recently failed to reach `node`.
+    pub fn is_unreachable(&self, group: GroupId, node: NodeId, now: Instant) -> bool {
         let groups = self.groups.lock();
-        let mut doubted = groups.get(&group).into_iter().flat_map(|told| &told.doubted);
-        doubted.any(|doubted| doubted.node == node && doubted.doubt == Doubt::OutOfReach && doubted.until > now)
+        let mut suspected = groups.get(&group).into_iter().flat_map(|cached| &cached.suspected);
+        suspected.any(|suspected| {
+            suspected.node == node && suspected.suspicion == Suspicion::Unreachable && suspected.until > now
+        })
     }
 
-    /// The node to ask next: who is believed to lead, or one of `members`, of which there is at least one.
-    pub fn whom(&self, group: GroupId, believed: Option<NodeId>, members: &[NodeId], now: Instant) -> NodeId {
+    /// Picks the node to try next: the believed leader or one of `members`, which must not be empty.
+    pub fn pick(&self, group: GroupId, believed: Option<NodeId>, members: &[NodeId], now: Instant) -> NodeId {
         let mut groups = self.groups.lock();
-        let Some(told) = groups.get_mut(&group) else { return believed.unwrap_or(members[0]) };
-        told.doubted.retain(|doubted| doubted.until > now);
-        choose(believed, members, &told.doubted)
+        let Some(cached) = groups.get_mut(&group) else { return believed.unwrap_or(members[0]) };
+        cached.suspected.retain(|suspected| suspected.until > now);
+        choose(believed, members, &cached.suspected)
     }
 }
 
-/// The first one of whom there is no doubt; or else who answers at least, and whose doubt is the oldest.
-fn choose(believed: Option<NodeId>, members: &[NodeId], doubted: &[Doubted]) -> NodeId {
-    let doubt = |node: NodeId| doubted.iter().find(|doubted| doubted.node == node).map(|one| (one.doubt, one.until));
+/// Picks the first unsuspected node. If all are suspected, prefers reachable nodes, then the oldest suspicion.
+fn choose(believed: Option<NodeId>, members: &[NodeId], suspected: &[Suspect]) -> NodeId {
+    let suspicion =
+        |node: NodeId| suspected.iter().find(|suspected| suspected.node == node).map(|one| (one.suspicion, one.until));
     let first = believed.unwrap_or(members[0]);
-    members.iter().copied().fold(first, |best, node| if doubt(node) < doubt(best) { node } else { best })
+    members.iter().copied().fold(first, |best, node| if suspicion(node) < suspicion(best) { node } else { best })
 }
 
 #[cfg(test)]
@@ -90,11 +93,11 @@ mod tests {
     const C: NodeId = NodeId(5);
 
     #[test]
-    fn who_was_no_help_is_asked_after_the_others() {
-        use Doubt::{NotLeading, OutOfReach};
+    fn a_suspected_node_is_tried_last() {
+        use Suspicion::{NotLeading, Unreachable};
         let now = Instant::now();
-        // Who was doubted, who is believed to lead, who is asked.
-        type Row<'a> = (&'a [(NodeId, Doubt)], Option<NodeId>, NodeId);
+        // Suspected nodes, believed leader, expected choice.
+        type Row<'a> = (&'a [(NodeId, Suspicion)], Option<NodeId>, NodeId);
         let table: [Row<'_>; 8] = [
             (&[], None, A),
             (&[], Some(C), C),
@@ -102,29 +105,29 @@ mod tests {
             (&[(A, NotLeading)], Some(A), B),
             (&[(A, NotLeading), (B, NotLeading)], Some(A), C),
             (&[(C, NotLeading), (A, NotLeading), (B, NotLeading)], Some(A), C),
-            (&[(C, OutOfReach), (B, NotLeading), (A, NotLeading)], Some(C), B),
-            (&[(B, OutOfReach), (C, OutOfReach), (A, OutOfReach)], Some(A), B),
+            (&[(C, Unreachable), (B, NotLeading), (A, NotLeading)], Some(C), B),
+            (&[(B, Unreachable), (C, Unreachable), (A, Unreachable)], Some(A), B),
         ];
-        for (doubted, believed, expect) in table {
+        for (suspected, believed, expect) in table {
             let leaders = Leaders::default();
-            for ((node, doubt), ms) in doubted.iter().zip(0..) {
-                leaders.doubt(GROUP, *node, *doubt, now + Duration::from_millis(ms));
+            for ((node, suspicion), ms) in suspected.iter().zip(0..) {
+                leaders.suspect(GROUP, *node, *suspicion, now + Duration::from_millis(ms));
             }
-            assert_eq!(leaders.whom(GROUP, believed, &[A, B, C], now), expect, "{doubted:?}, {believed:?}");
-            let later = now + DOUBTED_FOR * 2;
-            assert_eq!(leaders.whom(GROUP, believed, &[A, B, C], later), believed.unwrap_or(A), "doubts are forgotten");
+            assert_eq!(leaders.pick(GROUP, believed, &[A, B, C], now), expect, "{suspected:?}, {believed:?}");
+            let later = now + SUSPICION_TTL * 2;
+            assert_eq!(leaders.pick(GROUP, believed, &[A, B, C], later), believed.unwrap_or(A), "suspicions expire");
         }
     }
 
     #[test]
-    fn an_answer_ends_the_doubt_and_a_refusal_the_belief() {
+    fn a_response_clears_the_suspicion_and_a_refusal_clears_the_cached_leader() {
         let (leaders, now) = (Leaders::default(), Instant::now());
-        leaders.leads(GROUP, A);
-        leaders.doubt(GROUP, A, Doubt::OutOfReach, now);
-        assert_eq!((leaders.answered(GROUP), leaders.is_out_of_reach(GROUP, A, now)), (Some(A), true));
-        leaders.leads(GROUP, A);
-        assert!(!leaders.is_out_of_reach(GROUP, A, now));
-        leaders.doubt(GROUP, A, Doubt::NotLeading, now);
-        assert_eq!((leaders.answered(GROUP), leaders.is_out_of_reach(GROUP, A, now)), (None, false));
+        leaders.set_leader(GROUP, A);
+        leaders.suspect(GROUP, A, Suspicion::Unreachable, now);
+        assert_eq!((leaders.last_leader(GROUP), leaders.is_unreachable(GROUP, A, now)), (Some(A), true));
+        leaders.set_leader(GROUP, A);
+        assert!(!leaders.is_unreachable(GROUP, A, now));
+        leaders.suspect(GROUP, A, Suspicion::NotLeading, now);
+        assert_eq!((leaders.last_leader(GROUP), leaders.is_unreachable(GROUP, A, now)), (None, false));
     }
 }

@@ -1,14 +1,15 @@
-//! The part of every node that takes a client's request to the groups that own its keys.
+//! Routes client requests to the groups that own their keys. Every node runs a coordinator.
 //!
 //! # Model
 //!
-//! A request is checked against the limits once, where it enters. A single-key operation goes to the group that the
-//! route map names, stamped with the map's version; a scan or a multi-key read takes a timestamp from the oracle first
-//! and then visits the groups in key order at that snapshot. Each attempt goes to the node that is believed to lead;
-//! what comes back is judged by one pure function ([`retry::decide`]) that knows when another attempt is safe. A group
-//! that refuses because it does not own what was asked of it, or because the map was too old, makes the coordinator wait
-//! for a newer map ([`RouteCache`]) and route the operation anew: each attempt carries the version of its own routing.
-//! New writes to a range that is held back while it moves wait in one bounded queue ([`parking`]).
+//! The coordinator checks a request against the limits once, on entry. It sends a single-key operation to the group in
+//! the route map, stamped with the map's version. For a scan or multi-key read it first fetches a timestamp from the
+//! oracle, then reads each group at that snapshot; a scan visits the groups in key order.
+//!
+//! Each attempt goes to the believed leader. One pure function ([`retry::decide`]) determines whether a failed attempt
+//! is safe to retry. If a group does not own the keys, or the map was stale, the coordinator waits for a newer map
+//! ([`RouteCache`]) and routes the operation again: each attempt carries the version of the map that routed it. New
+//! writes to a fenced range wait in one bounded queue ([`parking`]).
 //!
 //! # Formats
 //!
@@ -17,11 +18,11 @@
 //!
 //! # Invariants
 //!
-//! - Unknown is sticky: once an attempt of a write may have been logged, only an answer from apply makes the result
-//!   definite; and a write without an idempotency key is never sent again after such an attempt.
-//! - A read timestamp that comes from a client is checked here, against what the oracle has issued.
+//! - Unknown is sticky: once a write attempt may have been logged, only a result from apply makes the outcome definite.
+//!   A write without an idempotency key is never retried after such an attempt.
+//! - The coordinator checks every client-supplied read timestamp against the timestamps that the oracle has issued.
 //!
-//! Knows nothing of storage, Raft's log, or gRPC.
+//! This crate knows nothing of storage, the Raft log or gRPC.
 
 mod answer;
 mod coordinator;

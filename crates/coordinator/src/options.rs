@@ -1,3 +1,5 @@
+//! Coordinator settings.
+
 use std::time::Duration;
 
 use drover_kv::Limits;
@@ -7,18 +9,18 @@ use crate::parking::ParkingLimits;
 /// Settings of a coordinator.
 #[derive(Debug, Clone)]
 pub struct CoordinatorOptions {
-    /// Sizes above which requests are refused.
+    /// Request size limits.
     pub limits: Limits,
-    /// Rows of one page of a scan, unless the caller asks for fewer.
+    /// Maximum rows in a scan page. The client may request fewer.
     pub scan_rows: u64,
-    /// Bytes of one page of a scan, unless the caller asks for fewer.
+    /// Maximum bytes in a scan page. The client may request fewer.
     pub scan_bytes: u64,
-    /// Longest time to live that a value may be given, in milliseconds.
+    /// Maximum TTL of a value, in milliseconds.
     pub max_ttl_ms: u64,
-    /// How long the locks of a transaction live unless its coordinator keeps them alive. When they have expired, anybody may
-    /// roll it back.
+    /// TTL of a transaction's locks, which its coordinator extends with heartbeats. After the TTL expires, any blocked
+    /// request may roll the transaction back.
     pub txn_lock_ttl: Duration,
-    /// How many writes may wait for ranges that are held back, and how large they may be together.
+    /// Limits on the number and total size of parked writes.
     pub parking: ParkingLimits,
 }
 

@@ -10,15 +10,15 @@ use drover_keys::GroupId;
 use drover_kv::{Error, ReadAnswer, ReadOp, Versioned};
 use drover_wire::{GroupAnswer, GroupOp};
 
-use crate::coordinator::{Coordinator, misfit};
+use crate::coordinator::{Coordinator, unexpected_response};
 use crate::dispatch::{Attempts, CallError};
 use crate::retry::Repeat;
-use crate::routing::Patience;
+use crate::routing::Backoff;
 
 impl Coordinator {
     pub(crate) async fn read(&self, key: &Bytes, op: ReadOp, deadline: Instant) -> Result<ReadAnswer, Error> {
         let op = match op {
-            // A latest read that had to wait for a lock goes on as one of a fresh snapshot: younger locks do not concern it.
+            // A latest read that hits a lock retries at a fresh snapshot, so that later locks cannot block it.
             ReadOp::Get { key: latest, read_ts: None } => match self.read_latest(&latest, deadline).await? {
                 Some(answer) => return Ok(answer),
                 None => ReadOp::Get { key: latest, read_ts: Some(self.fresh(deadline).await?) },
@@ -28,13 +28,13 @@ impl Coordinator {
         let operation = |version, _: &Route| GroupOp::Read { op: op.clone(), observed_version: Some(version) };
         match self.routed(key, Repeat::Read, deadline, operation).await? {
             GroupAnswer::Read(answer) => Ok(answer),
-            other => Err(misfit(&other)),
+            other => Err(unexpected_response(&other)),
         }
     }
 
-    /// The newest value of a key; `None` if a lock was in the way, which has been seen to.
+    /// Reads the latest value of a key. If a lock blocks the read, resolves it or backs off, and returns `None`.
     async fn read_latest(&self, key: &Bytes, deadline: Instant) -> Result<Option<ReadAnswer>, Error> {
-        let (mut attempts, mut patience) = (Attempts::default(), Patience::default());
+        let (mut attempts, mut backoff) = (Attempts::default(), Backoff::default());
         loop {
             let (group, version) = {
                 let routes = self.routes().current();
@@ -44,20 +44,20 @@ impl Coordinator {
             let op = GroupOp::Read { op, observed_version: Some(version) };
             match self.dispatcher().call_routed(group, op, Repeat::Read, &mut attempts, deadline).await {
                 Ok(GroupAnswer::Read(answer)) => return Ok(Some(answer)),
-                Ok(other) => return Err(misfit(&other)),
+                Ok(other) => return Err(unexpected_response(&other)),
                 Err(CallError::Failed(error)) => return Err(error),
                 Err(CallError::Misrouted(_) | CallError::Fenced(_)) => {
-                    self.newer_routes(version, &mut patience, &attempts, deadline).await?
+                    self.newer_routes(version, &mut backoff, &attempts, deadline).await?
                 }
                 Err(CallError::Blocked(error)) => {
-                    self.unblock(&error, &mut patience, &attempts, deadline).await?;
+                    self.unblock(&error, &mut backoff, &attempts, deadline).await?;
                     return Ok(None);
                 }
             }
         }
     }
 
-    /// Reads keys group by group, all groups at once, at one snapshot.
+    /// Reads keys at one snapshot, with one concurrent request per group.
     pub(crate) async fn batch_get(
         &self,
         keys: Vec<Bytes>,
@@ -66,56 +66,56 @@ impl Coordinator {
     ) -> Result<Vec<Option<Versioned>>, Error> {
         self.limits().check_read_keys(&keys)?;
         let (mut versions, mut bytes) = (vec![None; keys.len()], 0);
-        let mut patience = Patience::default();
+        let mut backoff = Backoff::default();
         let mut attempts: BTreeMap<GroupId, Attempts> = BTreeMap::new();
         let mut open: Vec<usize> = (0..keys.len()).collect();
         while !open.is_empty() {
             let mut by_group: BTreeMap<GroupId, Vec<usize>> = BTreeMap::new();
             let routed_by = {
                 let routes = self.routes().current();
-                for place in open.drain(..) {
-                    by_group.entry(routes.route_of(&keys[place]).group).or_default().push(place);
+                for index in open.drain(..) {
+                    by_group.entry(routes.route_of(&keys[index]).group).or_default().push(index);
                 }
                 routes.version()
             };
-            let calls = by_group.into_iter().map(|(group, places)| {
-                let keys = places.iter().map(|place| keys[*place].clone()).collect();
+            let calls = by_group.into_iter().map(|(group, indexes)| {
+                let keys = indexes.iter().map(|index| keys[*index].clone()).collect();
                 let op = ReadOp::BatchGet { keys, read_ts };
                 let mut tried = attempts.remove(&group).unwrap_or_default();
                 async move {
                     let op = GroupOp::Read { op, observed_version: Some(routed_by) };
                     let answer = self.dispatcher().call_routed(group, op, Repeat::Read, &mut tried, deadline).await;
-                    (group, places, tried, answer)
+                    (group, indexes, tried, answer)
                 }
             });
             let (mut misrouted, mut blocked) = (None, None);
-            for (group, places, tried, answer) in futures::future::join_all(calls).await {
+            for (group, indexes, tried, answer) in futures::future::join_all(calls).await {
                 match answer {
-                    Ok(GroupAnswer::Read(ReadAnswer::BatchGet { versions: found })) if found.len() == places.len() => {
+                    Ok(GroupAnswer::Read(ReadAnswer::BatchGet { versions: found })) if found.len() == indexes.len() => {
                         bytes += found.iter().flatten().map(|version| version.value.len()).sum::<usize>();
                         self.limits().check_answer(bytes)?;
-                        for (place, version) in places.into_iter().zip(found) {
-                            versions[place] = version;
+                        for (index, version) in indexes.into_iter().zip(found) {
+                            versions[index] = version;
                         }
                     }
-                    Ok(other) => return Err(misfit(&other)),
+                    Ok(other) => return Err(unexpected_response(&other)),
                     Err(CallError::Failed(error)) => return Err(error),
                     Err(CallError::Misrouted(_) | CallError::Fenced(_)) => {
-                        open.extend(places);
+                        open.extend(indexes);
                         attempts.insert(group, tried);
                         misrouted = Some(group);
                     }
                     Err(CallError::Blocked(error)) => {
-                        open.extend(places);
+                        open.extend(indexes);
                         attempts.insert(group, tried);
                         blocked = Some((group, error));
                     }
                 }
             }
             if let Some((group, error)) = blocked {
-                self.unblock(&error, &mut patience, &attempts[&group], deadline).await?;
+                self.unblock(&error, &mut backoff, &attempts[&group], deadline).await?;
             } else if let Some(group) = misrouted {
-                self.newer_routes(routed_by, &mut patience, &attempts[&group], deadline).await?;
+                self.newer_routes(routed_by, &mut backoff, &attempts[&group], deadline).await?;
             }
         }
         Ok(versions)

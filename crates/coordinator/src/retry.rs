@@ -1,4 +1,4 @@
-//! When another attempt is safe, and what a failed operation is reported as. Pure.
+//! Decides whether a retry is safe and which error a failed operation returns. Does no I/O.
 
 use drover_guards::{self as guards, Guard};
 use drover_keys::NodeId;
@@ -7,59 +7,65 @@ use drover_kv::{Error, Reason};
 /// How an operation behaves when it is sent twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Repeat {
-    /// It has no effect.
+    /// The operation has no side effects.
     Read,
-    /// Apply recognises the second time by its idempotency key.
+    /// Apply detects the duplicate by its idempotency key.
     Recognised,
-    /// As `Recognised`; it is the step of a transaction that holds locks, which waits for no fence: what the fence waits for may
-    /// be one of them.
+    /// Like `Recognised`, for a transaction that holds locks. It never waits for a fence, because the fence may be
+    /// waiting for one of those locks.
     Holder,
-    /// As `Recognised`; it takes the first locks of a transaction. It may wait for a fence unless an earlier attempt was perhaps
-    /// logged: its locks would stand meanwhile.
+    /// Like `Recognised`, for the step that takes a transaction's first locks. It may wait for a fence unless an
+    /// earlier attempt may have been logged, since that attempt's locks would be held during the wait.
     Locking,
-    /// It would be applied twice.
+    /// A duplicate would be applied twice.
     Never,
 }
 
 /// How one attempt failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Failure {
-    /// The node answered with an error.
+    /// The node returned an error.
     Answered(Error),
     /// The request did not leave this node.
     NotSent(String),
-    /// The request left, the answer did not come.
+    /// The request was sent, but no response arrived.
     Lost(String),
 }
 
-/// Why another node is asked next time.
+/// Why the next attempt prefers a different node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Doubt {
-    /// It is there, or was until now, and does not seem to lead.
+pub enum Suspicion {
+    /// The node is or was recently reachable, but does not appear to be the leader.
     NotLeading,
-    /// There is no way there.
-    OutOfReach,
+    /// The node is unreachable.
+    Unreachable,
 }
 
 impl Failure {
-    /// What it says of the node that was asked for its group's leader. `None`: that it leads, or who does.
-    pub fn doubt(&self) -> Option<Doubt> {
+    /// What this failure implies about the target node. `None` if the node is the leader or gave a leader hint.
+    pub fn suspicion(&self) -> Option<Suspicion> {
         match self {
-            Failure::NotSent(_) => Some(Doubt::OutOfReach),
-            Failure::Lost(_) => Some(Doubt::NotLeading),
+            Failure::NotSent(_) => Some(Suspicion::Unreachable),
+            Failure::Lost(_) => Some(Suspicion::NotLeading),
             Failure::Answered(error) => match error.reason {
                 Reason::NotLeader
                 | Reason::Unavailable
                 | Reason::ShuttingDown
                 | Reason::ReplicaStopped
                 | Reason::Timeout
-                | Reason::TimeoutIndefinite => error.leader_hint.is_none().then_some(Doubt::NotLeading),
+                | Reason::TimeoutIndefinite => error.leader_hint.is_none().then_some(Suspicion::NotLeading),
                 _ => None,
             },
         }
     }
 
-    /// As it is told to somebody who does not try again.
+    // Name in release 0.2.
+    #[doc(hidden)]
+    pub fn doubt(&self) -> Option<Suspicion> {
+        self.suspicion()
+    }
+
+    /// Converts the failure into an error for a caller that does not retry.
     pub fn into_error(self) -> Error {
         match self {
             Failure::Answered(error) => error,
@@ -74,25 +80,27 @@ impl Failure {
 /// What to do after a failed attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Next {
-    /// Give this to the caller.
+    /// Return this error to the caller.
     GiveUp(Error),
-    /// Try again, at the node that is said to lead if it is known.
+    /// Retry, on the hinted leader if there is one.
     Again { leader: Option<NodeId>, unknown: bool },
-    /// The operation went to the wrong group, or was routed by a map that is too old: route it anew.
+    /// Route the operation again: it went to the wrong group or used a stale map.
     Reroute { error: Error, unknown: bool },
-    /// A lock stands in the way, which has to be dealt with first.
+    /// Resolve the blocking lock first.
     Unblock(Error),
-    /// Writes to the range are held back: send it again when its route has changed.
+    /// The range is write-fenced: retry when its route changes.
     Park { error: Error, unknown: bool },
 }
 
-/// Judges a failed attempt. `unknown` tells whether an earlier attempt may have been logged.
+/// Decides how to handle a failed attempt. `unknown` is true if an earlier attempt may have been logged.
 pub fn decide(repeat: Repeat, unknown: bool, failure: Failure) -> Next {
     match failure {
         Failure::NotSent(_) => Next::Again { leader: None, unknown },
         Failure::Lost(why) => after_unknown(repeat, lost(&why)),
-        // Nothing is known of earlier attempts, and never will be: another one gets the same answer.
-        Failure::Answered(error) if error.reason == Reason::IdempotencyExpired => Next::GiveUp(settle(unknown, error)),
+        // The outcome of earlier attempts can no longer be determined, and a retry would get the same error.
+        Failure::Answered(error) if error.reason == Reason::IdempotencyExpired => {
+            Next::GiveUp(preserve_unknown(unknown, error))
+        }
         Failure::Answered(error) if error.is_unknown() => after_unknown(repeat, error),
         Failure::Answered(error) if is_misrouted(error.reason) => Next::Reroute { error, unknown },
         Failure::Answered(error) if error.lock.is_some() => Next::Unblock(error),
@@ -101,23 +109,23 @@ pub fn decide(repeat: Repeat, unknown: bool, failure: Failure) -> Next {
                 && may_hold_locks(repeat, unknown)
                 && guards::on(Guard::HolderNeverParks) =>
         {
-            Next::GiveUp(settle(unknown, error))
+            Next::GiveUp(preserve_unknown(unknown, error))
         }
         Failure::Answered(error) if error.reason == Reason::RouteFenced => Next::Park { error, unknown },
-        // The time of one attempt is over, not the caller's: that is for the caller of this function to know.
+        // Only this attempt timed out. The caller checks the request's deadline.
         Failure::Answered(error) if error.is_transient() || error.reason == Reason::Timeout => {
             Next::Again { leader: error.leader_hint, unknown }
         }
-        Failure::Answered(error) => Next::GiveUp(settle(unknown, error)),
+        Failure::Answered(error) => Next::GiveUp(preserve_unknown(unknown, error)),
     }
 }
 
-/// Whether the group refused because of who owns what: only another route can help.
+/// Whether the group rejected the operation because of range ownership, so that it must be routed again.
 pub fn is_misrouted(reason: Reason) -> bool {
     matches!(reason, Reason::RouteMoved | Reason::StaleRoute | Reason::CutoverPending)
 }
 
-/// Whether locks may stand for as long as an operation waits.
+/// Whether the transaction might hold locks while this operation waits.
 fn may_hold_locks(repeat: Repeat, unknown: bool) -> bool {
     match repeat {
         Repeat::Holder => true,
@@ -137,10 +145,10 @@ fn after_unknown(repeat: Repeat, error: Error) -> Next {
     }
 }
 
-/// What the caller is told at the deadline; `last` is what the last attempt failed with.
+/// The error to return at the deadline. `last` is the most recent failure.
 pub fn at_deadline(unknown: bool, last: Option<&Failure>) -> Error {
     let why = match last {
-        None => "no attempt was finished".to_owned(),
+        None => "no attempt completed".to_owned(),
         Some(Failure::Answered(error)) => error.to_string(),
         Some(Failure::NotSent(why) | Failure::Lost(why)) => why.clone(),
     };
@@ -148,30 +156,28 @@ pub fn at_deadline(unknown: bool, last: Option<&Failure>) -> Error {
         Error::unknown(
             Reason::TimeoutIndefinite,
             format!(
-                "the deadline passed after an attempt whose answer was lost ({why}); it may have happened: settle it by its idempotency key"
+                "the deadline passed after a response was lost ({why}); it may have happened: settle it by its \
+                 idempotency key"
             ),
         )
     } else {
-        Error::definite(
-            Reason::Timeout,
-            format!("the deadline passed and nothing happened; the last attempt ended with: {why}"),
-        )
+        Error::definite(Reason::Timeout, format!("the deadline passed and nothing happened; last error: {why}"))
     }
 }
 
-/// What the caller is told who is not let wait any longer. `unknown` tells whether an attempt may have been logged.
-pub fn turned_away(unknown: bool, error: Error) -> Error {
-    settle(unknown, error)
+/// The error to return when the parking queue rejects a request. `unknown` is true if an attempt may have been logged.
+pub fn parking_rejected(unknown: bool, error: Error) -> Error {
+    preserve_unknown(unknown, error)
 }
 
-/// After an unknown attempt only an answer from apply is definite.
-fn settle(unknown: bool, error: Error) -> Error {
+/// After an attempt with an unknown outcome, only a result from apply is definite.
+fn preserve_unknown(unknown: bool, error: Error) -> Error {
     let from_apply = matches!(error.reason, Reason::IdempotencySettled | Reason::IdempotencyReused);
     if !unknown || from_apply || !guards::on(Guard::UnknownSticks) {
         return error;
     }
     let message = format!("an earlier attempt may have happened: {}", error.message);
-    // A caller that has asked once takes an expired key for a definite refusal: it cannot know of the attempts of this node.
+    // A client on its first attempt treats an expired key as a definite rejection: it cannot see this node's retries.
     let reason = if error.reason == Reason::IdempotencyExpired { Reason::TimeoutIndefinite } else { error.reason };
     Error { certainty: drover_kv::Certainty::Unknown, reason, message, ..error }
 }
@@ -180,7 +186,7 @@ fn lost(why: &str) -> Error {
     Error::unknown(
         Reason::TimeoutIndefinite,
         format!(
-            "the answer was lost ({why}); it may have happened: read the key, or send writes with an idempotency key"
+            "the response was lost ({why}); it may have happened: read the key, or send writes with an idempotency key"
         ),
     )
 }
@@ -197,7 +203,7 @@ mod tests {
         Failure::Answered(Error::unknown(reason, "x"))
     }
 
-    /// (again?, unknown afterwards)
+    /// Returns whether the operation is retried and whether its outcome is now unknown.
     fn verdict(next: &Next) -> (bool, bool) {
         match next {
             Next::Again { unknown, .. } | Next::Reroute { unknown, .. } | Next::Park { unknown, .. } => {
@@ -209,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_that_names_a_lock_leads_to_the_lock() {
+    fn a_lock_error_leads_to_lock_resolution() {
         let lock = drover_kv::LockInfo {
             key: "k".into(),
             txn: drover_kv::TxnRef { id: drover_kv::TxnId([1; 16]), attempt: drover_kv::Attempt::default() },
@@ -225,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_of_failure_meets_every_kind_of_operation() {
+    fn retries_depend_on_the_failure_and_the_operation_kind() {
         use Repeat::{Never, Read, Recognised};
         let gone = || Failure::Lost("reset".to_owned());
         let unsent = || Failure::NotSent("refused".to_owned());
@@ -261,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn an_expired_key_says_so_only_to_who_asks_for_the_first_time() {
+    fn an_expired_key_is_reported_only_without_an_earlier_unknown_attempt() {
         for (before, reason) in [(false, Reason::IdempotencyExpired), (true, Reason::TimeoutIndefinite)] {
             let next = decide(Repeat::Recognised, before, unknown(Reason::IdempotencyExpired));
             assert!(matches!(&next, Next::GiveUp(error) if error.reason == reason && error.is_unknown()), "{next:?}");
@@ -269,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_by_ownership_lead_to_another_route_and_keep_what_is_unknown() {
+    fn ownership_errors_reroute_and_keep_an_unknown_outcome() {
         for reason in Reason::ALL {
             for before in [false, true] {
                 let next = decide(Repeat::Recognised, before, definite(*reason));
@@ -280,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fence_parks_whatever_may_wait_and_who_may_hold_locks_gives_up() {
+    fn a_fence_parks_only_operations_that_hold_no_locks() {
         for before in [false, true] {
             for repeat in [Repeat::Read, Repeat::Recognised, Repeat::Never] {
                 let next = decide(repeat, before, definite(Reason::RouteFenced));
@@ -296,9 +302,9 @@ mod tests {
     }
 
     #[test]
-    fn who_is_turned_away_is_told_that_nothing_happened_only_if_that_is_certain() {
+    fn a_parking_rejection_is_definite_only_without_an_unknown_attempt() {
         for unknown in [false, true] {
-            let error = turned_away(unknown, Error::definite(Reason::Unavailable, "full").retry_after_ms(50));
+            let error = parking_rejected(unknown, Error::definite(Reason::Unavailable, "full").retry_after_ms(50));
             assert_eq!((error.reason, error.is_unknown()), (Reason::Unavailable, unknown));
             assert_eq!(error.retry_after_ms, Some(50));
         }

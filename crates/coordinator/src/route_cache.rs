@@ -1,4 +1,4 @@
-//! What this node knows of the route catalog.
+//! This node's cached copy of the route map.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -11,33 +11,33 @@ use drover_keys::{CatalogVersion, GroupId, Interval, RouteId, ShardId};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-/// Changes that are kept for those who follow this node.
-const KEPT: usize = 4_096;
+/// Number of recent deltas kept for this node's watchers.
+const MAX_DELTAS: usize = 4_096;
 
-/// The newest route map that this node has heard of, an immutable snapshot that is swapped as a whole.
+/// The newest route map that this node has received, as an immutable snapshot that is swapped atomically.
 ///
-/// It only rises. It may be old: groups refuse what was routed by a map that is too old for them, and whoever meets such a
-/// refusal waits here for a newer one.
+/// The version only increases, but the map may be stale. Groups reject requests routed by a map that is too old, and
+/// those requests wait here for a newer one.
 pub struct RouteCache {
     map: ArcSwap<RouteMap>,
-    /// Changes that lead to the present map, without a gap. Also keeps writers apart.
+    /// Contiguous deltas that lead to the current map. The lock also serialises writers.
     recent: Mutex<VecDeque<Arc<RouteDelta>>>,
     version: watch::Sender<CatalogVersion>,
     wanted: watch::Sender<Wanted>,
 }
 
-/// The versions that somebody waits for in this moment, and how many do.
+/// The map versions that requests are waiting for, with the number of waiters for each.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Wanted(BTreeMap<CatalogVersion, usize>);
 
 impl Wanted {
-    /// Whether somebody waits for a newer version than this one.
+    /// Whether any request waits for a version above `version`.
     pub fn is_above(&self, version: CatalogVersion) -> bool {
         self.0.last_key_value().is_some_and(|(wanted, _)| *wanted > version)
     }
 }
 
-/// Somebody who waits for a version.
+/// Registers one waiter in [`Wanted`] until dropped.
 struct Waiting<'a> {
     cache: &'a RouteCache,
     version: CatalogVersion,
@@ -65,7 +65,7 @@ impl Drop for Waiting<'_> {
 }
 
 impl RouteCache {
-    /// A cache that knows `map`.
+    /// Creates a cache that holds `map`.
     pub fn new(map: RouteMap) -> Arc<Self> {
         let version = map.version();
         Arc::new(Self {
@@ -76,7 +76,7 @@ impl RouteCache {
         })
     }
 
-    /// A cache that knows nothing yet: every key leads to the default group, by a version that every group refuses.
+    /// Creates a placeholder cache. It routes every key to the default group, at a version that all groups reject.
     pub fn unknown() -> Arc<Self> {
         let everything = Route {
             id: RouteId(0),
@@ -90,12 +90,12 @@ impl RouteCache {
         )
     }
 
-    /// Whether a map of the catalog has been heard of.
+    /// Whether the cache has received a map from the catalog.
     pub fn is_known(&self) -> bool {
         self.map.load().version() >= CatalogVersion::FIRST
     }
 
-    /// Goes on to the routes of a newer catalog: by its changes if they lead there, otherwise as a whole.
+    /// Catches up with a newer catalog, by deltas if possible and otherwise by replacing the map.
     pub fn follow(&self, catalog: &Catalog) {
         let Some(routes) = catalog.routes() else { return };
         if let Some(deltas) = catalog.deltas_since(self.map.load().version())
@@ -106,47 +106,47 @@ impl RouteCache {
         self.replace(routes.clone());
     }
 
-    /// The present map.
+    /// The current map.
     pub fn current(&self) -> Arc<RouteMap> {
         self.map.load_full()
     }
 
-    /// The version of the present map, as it rises.
+    /// Subscribes to the current map's version.
     pub fn versions(&self) -> watch::Receiver<CatalogVersion> {
         self.version.subscribe()
     }
 
-    /// What is waited for, as it changes: whoever feeds the cache hurries then.
+    /// Subscribes to the versions that requests wait for, so that the cache's feeder can fetch them promptly.
     pub fn wanted(&self) -> watch::Receiver<Wanted> {
         self.wanted.subscribe()
     }
 
-    /// Takes the next change; whether it was news.
+    /// Applies the next delta. Returns false if the map already includes it.
     ///
     /// # Errors
-    /// If it does not follow the present map: the feeder takes a whole map then.
+    /// The delta does not follow the current map. The feeder must then fetch a full map.
     pub fn advance(&self, delta: &Arc<RouteDelta>) -> Result<bool, DeltaError> {
         let mut recent = self.recent.lock();
         let map = self.map.load();
         if delta.version <= map.version() {
             return Ok(false);
         }
-        if !self.hears() {
+        if !self.accepts_updates() {
             return Err(DeltaError::Gap { map: map.version(), delta: delta.version });
         }
         let next = map.apply(delta)?;
         recent.push_back(Arc::clone(delta));
-        if recent.len() > KEPT {
+        if recent.len() > MAX_DELTAS {
             recent.pop_front();
         }
         self.publish(next);
         Ok(true)
     }
 
-    /// Takes a whole map, if it is newer; whether it was.
+    /// Installs `map` if it is newer, and returns whether it was installed.
     pub fn replace(&self, map: RouteMap) -> bool {
         let mut recent = self.recent.lock();
-        if map.version() <= self.map.load().version() || !self.hears() {
+        if map.version() <= self.map.load().version() || !self.accepts_updates() {
             return false;
         }
         recent.clear();
@@ -154,8 +154,8 @@ impl RouteCache {
         true
     }
 
-    /// Whether news reach this node. Only a test can prevent that, and not of the first map.
-    fn hears(&self) -> bool {
+    /// Whether the cache accepts updates. Only a test can block them, and never the first map.
+    fn accepts_updates(&self) -> bool {
         crash_point(Place::RoutesHeard);
         !self.is_known() || !is_held_at(Place::RoutesHeard.into())
     }
@@ -166,8 +166,8 @@ impl RouteCache {
         self.version.send_replace(version);
     }
 
-    /// The changes after `version`, oldest first, at most `max`; `None` if they are no longer kept. Nothing if there are
-    /// none.
+    /// Returns up to `max` deltas after `version`, oldest first. The list is empty if `version` is current. Returns
+    /// `None` if the deltas are no longer kept.
     pub fn since(&self, version: CatalogVersion, max: usize) -> Option<Vec<Arc<RouteDelta>>> {
         let recent = self.recent.lock();
         if version >= self.map.load().version() {
@@ -182,7 +182,7 @@ impl RouteCache {
         Some(recent.iter().skip(skip).take(max).cloned().collect())
     }
 
-    /// Waits until the map is newer than `version`, or until `deadline`; whether it is.
+    /// Waits for a map newer than `version`. Returns false if `deadline` passes first.
     pub async fn newer_than(&self, version: CatalogVersion, deadline: Instant) -> bool {
         let _waiting = Waiting::begin(self, CatalogVersion(version.0.saturating_add(1)));
         let mut versions = self.version.subscribe();
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_are_taken_in_order_once_and_handed_on_without_a_gap() {
+    fn deltas_apply_once_in_order_and_are_served_without_gaps() {
         let cache = RouteCache::new(first());
         assert!(cache.advance(&delta(3)).is_err(), "a gap");
         assert_eq!(cache.current().version(), CatalogVersion(1));
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn a_whole_map_is_taken_only_if_it_is_newer_and_breaks_the_chain() {
+    fn only_a_newer_map_replaces_the_cache_and_clears_its_deltas() {
         let cache = RouteCache::new(first());
         cache.advance(&delta(2)).unwrap();
         assert!(!cache.replace(first()));
@@ -252,12 +252,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn waiting_ends_with_a_newer_map_and_tells_the_feeder() {
+    async fn a_waiter_notifies_the_feeder_and_wakes_on_a_newer_map() {
         let cache = RouteCache::new(first());
         let soon = Instant::now() + Duration::from_millis(20);
         assert!(!cache.newer_than(CatalogVersion(1), soon).await);
         let mut wanted = cache.wanted();
-        assert!(!wanted.borrow_and_update().is_above(CatalogVersion(0)), "nobody waits any more");
+        assert!(!wanted.borrow_and_update().is_above(CatalogVersion(0)), "no waiter is left");
         let waiting = tokio::spawn({
             let cache = Arc::clone(&cache);
             async move { cache.newer_than(CatalogVersion(1), Instant::now() + Duration::from_secs(60)).await }

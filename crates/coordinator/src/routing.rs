@@ -1,4 +1,4 @@
-//! Routing decisions, and what is waited for between two of them.
+//! The routing loop, and its waits for newer routes, locks and fences.
 
 use std::time::{Duration, Instant};
 
@@ -12,13 +12,13 @@ use rand::Rng;
 
 use crate::coordinator::Coordinator;
 use crate::dispatch::{Attempts, CallError};
-use crate::parking::{Interest, Stay, Turned, Woken, is_fenced};
+use crate::parking::{Interest, ParkError, ParkState, WakeReason, is_fenced};
 use crate::retry::Repeat;
 use crate::txn::{Held, Resolution};
 
 impl Coordinator {
-    /// Runs an operation on the group that owns its key, by a new routing decision after each refusal for its route.
-    /// `operation` makes it from the map and the route of the decision.
+    /// Runs an operation on the group that owns `key`, and routes it again after each routing error. `operation` builds
+    /// each attempt from the map version and the route.
     pub(crate) async fn routed(
         &self,
         key: &[u8],
@@ -26,8 +26,9 @@ impl Coordinator {
         deadline: Instant,
         operation: impl Fn(CatalogVersion, &Route) -> GroupOp + Send + Sync,
     ) -> Result<GroupAnswer, Error> {
-        let (mut attempts, mut patience, mut stay) = (Attempts::default(), Patience::default(), Stay::default());
-        let mut woken = Woken::News;
+        let (mut attempts, mut backoff, mut park_state) =
+            (Attempts::default(), Backoff::default(), ParkState::default());
+        let mut woken = WakeReason::News;
         loop {
             let routes = self.routes().current();
             let (route, version) = (routes.route_of(key), routes.version());
@@ -41,10 +42,10 @@ impl Coordinator {
             let interest = || Interest::new([key], &routes);
             if let Some(bytes) = parks
                 && is_fenced(route)
-                && woken == Woken::News
+                && woken == WakeReason::News
             {
-                attempts.held();
-                woken = self.park(interest(), bytes, &mut stay, &attempts, deadline).await?;
+                attempts.note_parked();
+                woken = self.park(interest(), bytes, &mut park_state, &attempts, deadline).await?;
                 continue;
             }
             reached(Place::RequestRouted).await;
@@ -52,99 +53,99 @@ impl Coordinator {
             match call.await {
                 Ok(answer) => return Ok(answer),
                 Err(CallError::Failed(error)) => return Err(error),
-                Err(CallError::Misrouted(_)) => self.newer_routes(version, &mut patience, &attempts, deadline).await?,
-                Err(CallError::Blocked(error)) => self.unblock(&error, &mut patience, &attempts, deadline).await?,
+                Err(CallError::Misrouted(_)) => self.newer_routes(version, &mut backoff, &attempts, deadline).await?,
+                Err(CallError::Blocked(error)) => self.unblock(&error, &mut backoff, &attempts, deadline).await?,
                 Err(CallError::Fenced(_)) => match parks {
-                    Some(bytes) => woken = self.park(interest(), bytes, &mut stay, &attempts, deadline).await?,
-                    None => self.newer_routes(version, &mut patience, &attempts, deadline).await?,
+                    Some(bytes) => woken = self.park(interest(), bytes, &mut park_state, &attempts, deadline).await?,
+                    None => self.newer_routes(version, &mut backoff, &attempts, deadline).await?,
                 },
             }
         }
     }
 
-    /// Holds a new write of `bytes`, of a transaction that holds no lock, until the routes of `interest` have changed or it is time
-    /// to ask the group again.
+    /// Parks a new write of `bytes` until the routes in `interest` change or its backoff elapses. The write's
+    /// transaction must hold no locks.
     pub(crate) async fn park(
         &self,
         interest: Interest,
         bytes: usize,
-        stay: &mut Stay,
+        park_state: &mut ParkState,
         attempts: &Attempts,
         deadline: Instant,
-    ) -> Result<Woken, Error> {
-        let waited = self.parking().wait(self.routes(), interest, bytes, stay, deadline).await;
-        waited.map_err(|turned| match turned {
-            Turned::Late => attempts.at_deadline(),
-            Turned::Full => {
+    ) -> Result<WakeReason, Error> {
+        let waited = self.parking().wait(self.routes(), interest, bytes, park_state, deadline).await;
+        waited.map_err(|cause| match cause {
+            ParkError::Late => attempts.at_deadline(),
+            ParkError::Full => {
                 let (requests, _) = self.parking().size();
                 let message = format!(
-                    "writes to the range are held back while it changes hands, and this node holds {requests} of them \
-                     already; nothing happened, try again later"
+                    "writes to the range are paused for a cutover, and this node has already parked {requests} \
+                     writes; nothing happened, try again later"
                 );
-                attempts.turned_away(Error::definite(Reason::Unavailable, message).retry_after_ms(RETRY_AFTER_MS))
+                attempts.parking_rejected(Error::definite(Reason::Unavailable, message).retry_after_ms(RETRY_AFTER_MS))
             }
-            Turned::Closed => {
-                let message = "writes to the range are held back while it changes hands, and this node is stopping; \
-                               nothing happened, ask another node";
-                attempts.turned_away(Error::definite(Reason::ShuttingDown, message))
+            ParkError::Closed => {
+                let message = "writes to the range are paused for a cutover, and this node is stopping; \
+                               nothing happened, use another node";
+                attempts.parking_rejected(Error::definite(Reason::ShuttingDown, message))
             }
         })
     }
 
-    /// Sees to the lock that `error` names. If its holder may still be at work, waits a little.
+    /// Tries to resolve the lock in `error`. Backs off if its transaction may still be running.
     pub(crate) async fn unblock(
         &self,
         error: &Error,
-        patience: &mut Patience,
+        backoff: &mut Backoff,
         attempts: &Attempts,
         deadline: Instant,
     ) -> Result<(), Error> {
-        match self.see_to_lock(error, patience, deadline).await {
+        match self.resolve_blocking_lock(error, backoff, deadline).await {
             Ok(Resolution::Resolved(_)) if Instant::now() < deadline => Ok(()),
-            // If nobody can tell now, somebody may soon.
-            Ok(_) | Err(_) => patience.wait(attempts, deadline).await,
+            // The transaction's outcome may be available after the backoff.
+            Ok(_) | Err(_) => backoff.wait(attempts, deadline).await,
         }
     }
 
-    /// Resolves the lock that `error` names, if its holder is no longer at work.
-    pub(crate) async fn see_to_lock(
+    /// Resolves the lock in `error` if its transaction has ended or expired.
+    pub(crate) async fn resolve_blocking_lock(
         &self,
         error: &Error,
-        patience: &mut Patience,
+        backoff: &mut Backoff,
         deadline: Instant,
     ) -> Result<Resolution, Error> {
         let Some(lock) = &error.lock else { return Err(error.clone()) };
-        let resolution = match patience.met == Some(lock.txn) {
-            // Whoever comes upon the same attempt again may have thousands of its locks before him.
+        let resolution = match backoff.last_resolved == Some(lock.txn) {
+            // After a second lock of the same attempt, thousands more may follow, so resolve them in a batch.
             true => self.resolve_around(lock, deadline).await?,
             false => self.resolve_held(Held::one(LockInfo::clone(lock)), false, deadline).await?,
         };
         if let Resolution::Resolved(_) = resolution {
-            patience.met = Some(lock.txn);
+            backoff.last_resolved = Some(lock.txn);
         }
         Ok(resolution)
     }
 
-    /// Waits for a map newer than `version`, for a while: the refusal may have come from a replica that lags, so that the
-    /// same map is right the next time.
+    /// Waits at most one backoff for a map newer than `version`. The rejection may have come from a lagging replica, in
+    /// which case a retry with the same map can succeed.
     pub(crate) async fn newer_routes(
         &self,
         version: CatalogVersion,
-        patience: &mut Patience,
+        backoff: &mut Backoff,
         attempts: &Attempts,
         deadline: Instant,
     ) -> Result<(), Error> {
-        let until = deadline.min(Instant::now() + patience.next());
+        let until = deadline.min(Instant::now() + backoff.next());
         self.routes().newer_than(version, until).await;
         if Instant::now() >= deadline { Err(attempts.at_deadline()) } else { Ok(()) }
     }
 }
 
-/// When to try again where too much is parked: a fence stands for some ten milliseconds.
+/// Retry hint when the parking queue is full. A fence typically lasts tens of milliseconds.
 const RETRY_AFTER_MS: u64 = 50;
 
-/// The payload of an operation that a fence holds back for as long as it stands; `None` for all others. A fence waits for the steps
-/// that end transactions, so they are sent whatever the map says.
+/// The payload size of an operation that a write fence blocks, or `None` for any other. A fence waits for the steps
+/// that end transactions, so those are sent regardless of the map.
 fn new_write_bytes(op: &GroupOp) -> Option<usize> {
     match op {
         GroupOp::Write(op) => match &op.kind {
@@ -166,21 +167,21 @@ fn new_write_bytes(op: &GroupOp) -> Option<usize> {
     }
 }
 
-/// Pauses between routing decisions, which grow, so that coordinators do not come back in step.
+/// Exponential backoff between routing attempts, with jitter so that coordinators do not retry in lockstep.
 #[derive(Debug)]
-pub(crate) struct Patience {
+pub(crate) struct Backoff {
     pause: Duration,
-    /// Whose lock was the last that stood in the way and was resolved.
-    met: Option<TxnRef>,
+    /// The transaction whose blocking lock was resolved last.
+    last_resolved: Option<TxnRef>,
 }
 
-impl Default for Patience {
+impl Default for Backoff {
     fn default() -> Self {
-        Self { pause: Duration::from_millis(5), met: None }
+        Self { pause: Duration::from_millis(5), last_resolved: None }
     }
 }
 
-impl Patience {
+impl Backoff {
     const LONGEST: Duration = Duration::from_millis(200);
 
     pub(crate) fn next(&mut self) -> Duration {
@@ -189,7 +190,7 @@ impl Patience {
         pause
     }
 
-    /// Pauses. When the deadline passes meanwhile, `attempts` know what the caller is told.
+    /// Sleeps for the next backoff. Returns the timeout error of `attempts` if the deadline passes.
     pub(crate) async fn wait(&mut self, attempts: &Attempts, deadline: Instant) -> Result<(), Error> {
         let wake = Instant::now() + self.next();
         tokio::time::sleep_until(wake.min(deadline).into()).await;
@@ -207,7 +208,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_fence_waits_for_is_never_parked() {
+    fn steps_that_end_a_transaction_are_never_parked() {
         let txn = TxnRef { id: TxnId([1; 16]), attempt: drover_kv::Attempt::default() };
         let (start_ts, primary) = (drover_hlc::Timestamp::from_raw(1), bytes::Bytes::from_static(b"k"));
         let rollback = TxnRollback { txn, start_ts, primary: primary.clone(), cause: RollbackCause::Asked };

@@ -10,14 +10,14 @@ use drover_kv::{Entry, Error, ReadAnswer, ReadOp, Reason, ScanCursor, ScanLimits
 use drover_wire::{GroupAnswer, GroupOp, ScanPageRequest};
 
 use crate::answer::Answer;
-use crate::coordinator::{Coordinator, misfit};
+use crate::coordinator::{Coordinator, unexpected_response};
 use crate::cursor::{Cursor, request_hash};
 use crate::dispatch::{Attempts, CallError};
 use crate::retry::Repeat;
-use crate::routing::Patience;
+use crate::routing::Backoff;
 
 impl Coordinator {
-    /// One page of a scan: the groups in key order, until the page is full.
+    /// Reads one page of a scan, visiting groups in key order until the page is full.
     pub(crate) async fn scan(&self, scan: ScanPageRequest, deadline: Instant) -> Result<Answer, Error> {
         self.limits().check_interval(&scan.interval)?;
         let hash = request_hash(&scan.interval, &[scan.reverse, scan.keys_only, scan.count_only]);
@@ -25,12 +25,12 @@ impl Coordinator {
         let read_ts = match (&cursor, scan.options.read_ts) {
             (Some(cursor), at) if at.is_none_or(|at| at == cursor.read_ts) => Some(cursor.read_ts),
             (Some(_), _) => {
-                let message = "the cursor belongs to another read timestamp; leave read_ts out or send the same";
+                let message = "the cursor has a different read timestamp; omit read_ts or send the original one";
                 return Err(Error::definite(Reason::CursorInvalid, message));
             }
             (None, at) => at,
         };
-        // A cursor comes from a client like any timestamp: it is checked like one.
+        // The cursor's timestamp comes from the client too, so it needs the same check.
         let read_ts = match &cursor {
             Some(cursor) if !guards::on(Guard::CursorChecked) => cursor.read_ts,
             _ => self.snapshot(read_ts, deadline).await?,
@@ -53,12 +53,12 @@ impl Coordinator {
             rows: within(scan.limits.rows, if scan.count_only { u64::MAX } else { self.options().scan_rows }),
             bytes: within(scan.limits.bytes, self.options().scan_bytes),
         };
-        let mut patience = Patience::default();
+        let mut backoff = Backoff::default();
         let mut attempts = Attempts::default();
         let mut rest = remaining(&scan.interval, start, scan.reverse)?;
-        // What was read is worth nothing if the deadline comes first: then the page ends, and the next one goes on.
+        // A timeout would discard the rows read so far, so end the page once half of the time is used.
         let begun = Instant::now();
-        let enough = begun + deadline.saturating_duration_since(begun) / 2;
+        let page_deadline = begun + deadline.saturating_duration_since(begun) / 2;
         while let Some(interval) = rest.clone() {
             let (group, version, part) = {
                 let routes = self.routes().current();
@@ -85,14 +85,14 @@ impl Coordinator {
             let op = GroupOp::Read { op: ReadOp::Scan(request), observed_version: Some(version) };
             let found = match self.dispatcher().call_routed(group, op, Repeat::Read, &mut attempts, deadline).await {
                 Ok(GroupAnswer::Read(ReadAnswer::Scan(found))) => found,
-                Ok(other) => return Err(misfit(&other)),
+                Ok(other) => return Err(unexpected_response(&other)),
                 Err(CallError::Failed(error)) => return Err(error),
                 Err(CallError::Misrouted(_) | CallError::Fenced(_)) => {
-                    self.newer_routes(version, &mut patience, &attempts, deadline).await?;
+                    self.newer_routes(version, &mut backoff, &attempts, deadline).await?;
                     continue;
                 }
                 Err(CallError::Blocked(error)) => {
-                    self.unblock(&error, &mut patience, &attempts, deadline).await?;
+                    self.unblock(&error, &mut backoff, &attempts, deadline).await?;
                     continue;
                 }
             };
@@ -110,7 +110,7 @@ impl Coordinator {
             }
             rest = beyond(&interval, &part, scan.reverse)?;
             if let Some(next) = &rest
-                && (left.rows == 0 || left.bytes == 0 || Instant::now() >= enough)
+                && (left.rows == 0 || left.bytes == 0 || Instant::now() >= page_deadline)
             {
                 let next = match (scan.reverse, next.end()) {
                     (false, _) => next.start().clone(),
@@ -125,22 +125,22 @@ impl Coordinator {
     }
 }
 
-/// The smaller of a wish and a limit, where zero is no wish.
-fn within(wish: u64, limit: u64) -> u64 {
-    if wish == 0 { limit } else { wish.min(limit) }
+/// Caps `requested` at `limit`. Zero requests the limit itself.
+fn within(requested: u64, limit: u64) -> u64 {
+    if requested == 0 { limit } else { requested.min(limit) }
 }
 
 fn size(entry: &Entry) -> u64 {
     (entry.key.len() + entry.version.value.len()) as u64
 }
 
-/// The first row of what a further group has found, if it does not fit behind the rows of `page`. In each group it fits
-/// whatever its size, so that a scan goes on; a page needs that only once.
+/// Returns the first row from the next group if it does not fit in `page`. Every group returns its first row regardless
+/// of size so that a scan makes progress, but a page needs that exception only once.
 fn not_fitting<'a>(page: &ScanPage, found: &'a ScanPage, left: ScanLimits) -> Option<&'a Entry> {
     found.entries.first().filter(|first| !page.entries.is_empty() && size(first) > left.bytes)
 }
 
-/// What a cursor leaves of an interval; `None` if nothing.
+/// The part of `interval` that remains at cursor position `next`, if any.
 pub(crate) fn remaining(interval: &Interval, next: Option<Bytes>, reverse: bool) -> Result<Option<Interval>, Error> {
     let Some(next) = next else { return Ok(Some(interval.clone())) };
     let rest = if reverse {
@@ -157,7 +157,7 @@ pub(crate) fn remaining(interval: &Interval, next: Option<Bytes>, reverse: bool)
     }
 }
 
-/// What is left of `interval` after its part `part` was dealt with; `None` if nothing.
+/// The part of `interval` that remains after scanning `part`, if any.
 fn beyond(interval: &Interval, part: &Interval, reverse: bool) -> Result<Option<Interval>, Error> {
     let edge = if reverse {
         (part.start() != interval.start()).then(|| part.start().clone())
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_of_a_range_is_what_lies_beyond_the_part_in_the_direction_of_the_scan() {
+    fn the_remaining_range_follows_the_scan_direction() {
         let whole = interval("b", Some("y"));
         assert_eq!(beyond(&whole, &interval("b", Some("m")), false).unwrap(), Some(interval("m", Some("y"))));
         assert_eq!(beyond(&whole, &interval("m", Some("y")), false).unwrap(), None);
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_row_of_a_further_group_fits_only_if_its_bytes_are_left() {
+    fn the_first_row_of_the_next_group_must_fit_the_byte_limit() {
         let page = |sizes: &[usize]| {
             let version = |bytes| Versioned {
                 value: vec![7; bytes].into(),

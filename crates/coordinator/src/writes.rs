@@ -1,4 +1,4 @@
-//! Writes of single keys, and deletes of ranges.
+//! Single-key writes and range deletes.
 
 use std::time::Instant;
 
@@ -10,7 +10,7 @@ use drover_kv::{Error, Idempotency, Outcome, ReadAnswer, ReadOp, Reason, Update,
 use drover_wire::{GroupAnswer, GroupOp};
 
 use crate::answer::Answer;
-use crate::coordinator::{Coordinator, misfit};
+use crate::coordinator::{Coordinator, unexpected_response};
 use crate::cursor::{Cursor, request_hash};
 use crate::retry::Repeat;
 use crate::scan::remaining;
@@ -32,32 +32,33 @@ impl Coordinator {
         let is_recorded = idempotency.is_some();
         let outcome = self.routed_write(kind, idempotency, repeat, deadline).await?;
         match (compared, outcome) {
-            // It may be empty. Or this is the answer to a request that was sent again, out of a record, which keeps no values.
-            (Some(key), Outcome::CompareFailed { current: Some(met) }) if is_recorded && met.value.is_empty() => {
-                let current = Some(self.met(key, met.commit_ts, deadline).await?);
+            // Either the value is empty, or this is a retry served from an idempotency record, which stores no values.
+            (Some(key), Outcome::CompareFailed { current: Some(seen) }) if is_recorded && seen.value.is_empty() => {
+                let current = Some(self.compared_version(key, seen.commit_ts, deadline).await?);
                 Ok(Outcome::CompareFailed { current })
             }
             (_, outcome) => Ok(outcome),
         }
     }
 
-    /// The version of a key that was committed at `commit_ts`, which was the newest one a moment ago.
-    async fn met(&self, key: Bytes, commit_ts: Timestamp, deadline: Instant) -> Result<Versioned, Error> {
-        // As of then; or, if that is too long ago, as of now.
+    /// Reads the version committed at `commit_ts`, which a failed comparison recently found to be the latest.
+    async fn compared_version(&self, key: Bytes, commit_ts: Timestamp, deadline: Instant) -> Result<Versioned, Error> {
+        // Read at `commit_ts`, or read the latest version if that snapshot is too old.
         for read_ts in [Some(commit_ts), None] {
             match self.read(&key, ReadOp::Get { key: key.clone(), read_ts }, deadline).await {
                 Ok(ReadAnswer::Get { version: Some(found), .. }) if found.commit_ts == commit_ts => return Ok(found),
                 Ok(ReadAnswer::Get { .. }) => {}
-                Ok(other) => return Err(misfit(&other)),
+                Ok(other) => return Err(unexpected_response(&other)),
                 Err(error) if error.reason == Reason::SnapshotTooOld => {}
                 Err(error) => return Err(error),
             }
         }
-        let message = "the comparison failed, and what it has met is gone by now; nothing was changed, read the key and compare again";
+        let message = "the comparison failed against a version that no longer exists; nothing was changed, \
+                       read the key and compare again";
         Err(Error::definite(Reason::FailedPrecondition, message))
     }
 
-    /// Runs a write that was checked.
+    /// Routes and runs a validated write.
     pub(crate) async fn routed_write(
         &self,
         kind: WriteKind,
@@ -77,7 +78,7 @@ impl Coordinator {
                 }
                 Ok(outcome)
             }
-            other => Err(misfit(&other)),
+            other => Err(unexpected_response(&other)),
         }
     }
 
@@ -110,7 +111,7 @@ impl Coordinator {
         }
     }
 
-    /// One batch of a range delete.
+    /// Runs one batch of a range delete.
     pub(crate) async fn delete_range(
         &self,
         interval: &Interval,
@@ -130,13 +131,13 @@ impl Coordinator {
                 let cursor = resume.map(|next| Cursor { request: hash, read_ts: Timestamp::ZERO, next }.encode());
                 Ok(Answer::RangeDeleted { deleted, cursor, commit_ts })
             }
-            other => Err(misfit(&other)),
+            other => Err(unexpected_response(&other)),
         }
     }
 }
 
-/// What of a write concerns one route. A range delete says where it goes on in its recorded outcome, so that a retry that
-/// was routed by another map is not taken for more, or less, than what was done.
+/// Clips a write to `route`. A range delete stores its resume key in the recorded outcome, so a retry routed by a
+/// different map reports exactly the part that was deleted.
 fn within_route(kind: &WriteKind, route: &Route) -> WriteKind {
     match kind {
         WriteKind::DeleteRange { interval, resume } => match route.interval.intersection(interval) {
@@ -164,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_delete_stops_at_the_end_of_its_route_and_says_where_it_goes_on() {
+    fn a_range_delete_stops_at_the_route_end_and_returns_a_resume_key() {
         let delete = |interval, resume| WriteKind::DeleteRange { interval, resume };
         let route = |interval| Route {
             id: drover_keys::RouteId(1),

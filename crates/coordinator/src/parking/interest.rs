@@ -1,27 +1,29 @@
+//! Tracks changes to the routes that a parked request waits for.
+
 use bytes::Bytes;
 use drover_catalog::{Route, RouteMap, RouteState};
 
-/// What the map says of the routes that a request waits for.
+/// The state of a parked request's routes in a route map.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Look {
-    /// Writes to one of them are held back.
+pub enum RouteStatus {
+    /// At least one route is write-fenced.
     Fenced,
-    /// Nothing has changed since the last look, and the map does not say that writes are held back. A group says so: the map
-    /// may be late, or the group not done yet.
+    /// No route is fenced or has changed since the last observation, although a group reported a fence. Either the map
+    /// or the group lags behind.
     Unclear,
-    /// Another try may succeed: none of them is held back, and one has another owner, or is open again.
+    /// A retry may succeed: no route is fenced, and at least one has a new owner or is open again.
     Changed,
 }
 
-/// The routes that a request waits for, as they were when they were last looked at.
+/// The routes that a request waits for, as last observed.
 #[derive(Debug)]
 pub struct Interest {
-    /// A key of each route, and the route.
+    /// Each route, with one of the request's keys in it.
     seen: Vec<(Bytes, Route)>,
 }
 
 impl Interest {
-    /// The routes of `keys` by `routes`, the map that the request was routed by.
+    /// Looks up `keys` in `routes`, the map that routed the request.
     pub fn new<'a>(keys: impl IntoIterator<Item = &'a [u8]>, routes: &RouteMap) -> Self {
         let mut seen: Vec<(Bytes, Route)> = Vec::new();
         for key in keys {
@@ -33,8 +35,8 @@ impl Interest {
         Self { seen }
     }
 
-    /// Looks at `routes`, and remembers what it says.
-    pub fn look(&mut self, routes: &RouteMap) -> Look {
+    /// Compares `routes` with the last observation and records the new state.
+    pub fn observe(&mut self, routes: &RouteMap) -> RouteStatus {
         let (mut changed, mut fenced) = (false, false);
         for (key, seen) in &mut self.seen {
             let route = routes.route_of(key);
@@ -45,14 +47,20 @@ impl Interest {
             }
         }
         match (fenced, changed) {
-            (true, _) => Look::Fenced,
-            (false, true) => Look::Changed,
-            (false, false) => Look::Unclear,
+            (true, _) => RouteStatus::Fenced,
+            (false, true) => RouteStatus::Changed,
+            (false, false) => RouteStatus::Unclear,
         }
+    }
+
+    // Name in release 0.2.
+    #[doc(hidden)]
+    pub fn look(&mut self, routes: &RouteMap) -> RouteStatus {
+        self.observe(routes)
     }
 }
 
-/// Whether the map says that writes to `route` are held back.
+/// Whether `route` is write-fenced.
 pub fn is_fenced(route: &Route) -> bool {
     matches!(route.state, RouteState::WriteFenced { .. })
 }
@@ -63,10 +71,10 @@ pub(super) mod tests {
 
     use super::*;
 
-    /// Of each route: the group, and whether it is fenced.
+    /// Each route's group and whether it is fenced.
     pub type Groups = [(u64, bool); 3];
 
-    /// Routes from "", "m" and "x" on.
+    /// Builds three routes that start at "", "m" and "x".
     pub fn map(version: u64, routes: Groups) -> RouteMap {
         let bounds = ["", "m", "x"];
         let routes = routes.into_iter().enumerate().map(|(n, (group, fenced))| Route {
@@ -91,30 +99,30 @@ pub(super) mod tests {
     const MOVED_AND_FENCED: Groups = [(4, false), (2, false), (2, true)];
 
     #[test]
-    fn a_request_goes_on_when_none_of_its_routes_is_held_back_and_one_has_changed() {
-        use Look::{Changed, Fenced, Unclear};
-        // By which map it was routed; then what it is told by which map.
-        type Case = (&'static str, &'static [&'static str], Groups, &'static [(Groups, Look)]);
+    fn a_request_resumes_when_a_route_has_changed_and_none_is_fenced() {
+        use RouteStatus::{Changed, Fenced, Unclear};
+        // Name, keys, the map that routed the request, then each later map with its expected status.
+        type Case = (&'static str, &'static [&'static str], Groups, &'static [(Groups, RouteStatus)]);
         let table: [Case; 8] = [
-            ("the news of the fence comes late", &["z"], OPEN, &[(OPEN, Unclear), (LAST_FENCED, Fenced)]),
+            ("the map shows the fence late", &["z"], OPEN, &[(OPEN, Unclear), (LAST_FENCED, Fenced)]),
             ("it moves", &["z"], OPEN, &[(LAST_FENCED, Fenced), (LAST_MOVED, Changed)]),
             ("the fence is lifted", &["z"], LAST_FENCED, &[(LAST_FENCED, Fenced), (OPEN, Changed)]),
             ("the catalog is ahead of the group", &["z"], OPEN, &[(OPEN, Unclear), (OPEN, Unclear)]),
             ("the map was old", &["z"], OPEN, &[(LAST_MOVED, Changed)]),
             ("another route moves", &["z"], LAST_FENCED, &[(MOVED_AND_FENCED, Fenced)]),
-            ("another route moves, and no news of the fence", &["z"], OPEN, &[(FIRST_MOVED, Unclear)]),
+            ("another route moves and the map shows no fence", &["z"], OPEN, &[(FIRST_MOVED, Unclear)]),
             ("one of two", &["a", "z"], OPEN, &[(MOVED_AND_FENCED, Fenced), (FIRST_MOVED, Changed)]),
         ];
-        for (case, of, routed, looks) in table {
+        for (case, of, routed, maps) in table {
             let mut interest = Interest::new(keys(of), &map(1, routed));
-            for (n, (routes, expect)) in looks.iter().enumerate() {
-                assert_eq!(interest.look(&map(2 + n as u64, *routes)), *expect, "{case}, look {n}");
+            for (n, (routes, expect)) in maps.iter().enumerate() {
+                assert_eq!(interest.observe(&map(2 + n as u64, *routes)), *expect, "{case}, map {n}");
             }
         }
     }
 
     #[test]
-    fn a_route_is_remembered_once_whatever_the_number_of_its_keys() {
+    fn a_route_with_several_keys_is_tracked_once() {
         let interest = Interest::new(keys(&["a", "b", "z", "c", "y"]), &map(1, OPEN));
         let seen: Vec<_> = interest.seen.iter().map(|(key, route)| (key.clone(), route.id.0)).collect();
         assert_eq!(seen, [("a".into(), 1), ("z".into(), 3)]);

@@ -1,21 +1,22 @@
-//! Where writes wait while their range changes hands.
+//! Parks writes while their range is fenced for a cutover.
 //!
 //! # Model
 //!
-//! A write that a group refuses because of a fence, or whose route reads write-fenced in the map, waits in one queue of bounded
-//! size until its routes have changed, and is routed anew then. Whoever waits looks at the queue when the map changes; the first of
-//! them judges all, in the order of their arrival, and gives each a moment at which it goes: a few at a time, so that those who
-//! waited together do not arrive together, and one alone goes at once.
+//! A write is parked when a group rejects it because of a fence, or when the map shows its route as write-fenced. It
+//! waits in one bounded queue until its routes change, and is then routed again. Every waiter wakes when the map
+//! changes. The first to wake evaluates the whole queue in arrival order and assigns release times in small batches.
+//! This avoids a thundering herd without delaying a single waiter.
 //!
-//! The news may be lost, or the map ahead of the group. So each waits no longer than its patience lasts, which grows with each
-//! try, and asks the group again then.
+//! A route update may be lost, or the map may be ahead of the group. Each request therefore also retries after a
+//! backoff that grows with every attempt.
 //!
 //! # Invariants
 //!
-//! - What a fence waits for is never parked: only new writes are, and no transaction that holds a lock.
-//! - A place is given back whatever becomes of the request.
+//! - An operation that a fence waits for is never parked. Only new writes are, and never a transaction that holds a
+//!   lock.
+//! - A request frees its queue slot however it ends, including by cancellation.
 //!
-//! Knows nothing of groups, and decides nothing about what a request is told.
+//! This module knows nothing of groups and does not choose the error that a client sees.
 
 mod interest;
 mod queue;
@@ -27,78 +28,81 @@ use parking_lot::Mutex;
 use rand::Rng;
 use tokio::sync::watch;
 
-pub use interest::{Interest, Look, is_fenced};
+pub use interest::{Interest, RouteStatus, is_fenced};
 pub use queue::{Arrival, ParkingLimits};
+
+// Name in release 0.2.
+#[doc(hidden)]
+pub use self::{ParkError as Turned, ParkState as Stay, RouteStatus as Look, WakeReason as Woken};
 
 use crate::RouteCache;
 use queue::{Entered, Queue, State};
 
-/// Something that happened to a request that waits for its range.
+/// An event in the parking queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ParkingEvent {
-    /// It waits.
+    /// A request entered the queue.
     Parked,
-    /// It waits no longer.
+    /// A request left the queue.
     Left {
-        /// For how long it has waited.
+        /// Time spent in the queue.
         waited: Duration,
     },
-    /// There was no room for it.
+    /// The queue was full and rejected a request.
     Refused,
 }
 
-/// Is told of everything that happens. It must not block.
+/// A callback for every parking event. It must not block.
 pub type ParkingObserver = Arc<dyn Fn(ParkingEvent) + Send + Sync>;
 
-/// Why a request goes on.
+/// Why a parked request woke up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Woken {
-    /// Its routes have changed.
+pub enum WakeReason {
+    /// The request's routes changed.
     News,
-    /// It has waited for long enough; the map may still say that writes are held back.
+    /// The backoff elapsed. The map may still show the fence.
     Impatience,
 }
 
-/// Why a request does not wait any longer without a reason to go on.
+/// Why a request could not be parked, or could not stay parked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Turned {
-    /// There is no room.
+pub enum ParkError {
+    /// The queue is full.
     Full,
     /// The node is stopping.
     Closed,
-    /// Its deadline has passed.
+    /// The request's deadline has passed.
     Late,
 }
 
-/// The patience of one request, over all its tries, and its place in the order of arrival.
+/// One request's backoff and position in the arrival order, kept across its attempts.
 #[derive(Debug)]
-pub struct Stay {
+pub struct ParkState {
     arrival: Option<Arrival>,
     tries: u32,
-    /// See [`patience`].
-    patience: fn(u32) -> (Duration, Duration),
+    /// The backoff schedule; see [`backoff`].
+    backoff: fn(u32) -> (Duration, Duration),
 }
 
-impl Default for Stay {
+impl Default for ParkState {
     fn default() -> Self {
-        Self { arrival: None, tries: 0, patience }
+        Self { arrival: None, tries: 0, backoff }
     }
 }
 
-impl Stay {
-    /// The longest it waits this time before it asks again, while nothing is said of its routes and while they are said to be held
-    /// back. In the first case the group and the map disagree, which is over in a moment.
-    fn patience(&mut self) -> (Duration, Duration) {
+impl ParkState {
+    /// Returns the next jittered backoffs for unclear and for fenced routes. The first is shorter because a group and
+    /// the map disagree only briefly.
+    fn backoff(&mut self) -> (Duration, Duration) {
         let jitter = rand::rng().random_range(0.5..1.5);
-        let (unclear, fenced) = (self.patience)(self.tries);
+        let (unclear, fenced) = (self.backoff)(self.tries);
         self.tries = self.tries.saturating_add(1);
         (unclear.mul_f64(jitter), fenced.mul_f64(jitter))
     }
 }
 
-/// How long a request waits at most after so many tries, while nothing is said of its routes and while they are said to be held
-/// back.
-fn patience(tries: u32) -> (Duration, Duration) {
+/// The backoffs after `tries` attempts, for unclear and for fenced routes.
+fn backoff(tries: u32) -> (Duration, Duration) {
     let doubled = |first_ms: u64, longest_ms: u64| Duration::from_millis((first_ms << tries.min(10)).min(longest_ms));
     (doubled(5, 200), doubled(50, 500))
 }
@@ -110,108 +114,108 @@ pub struct Parking {
     observer: OnceLock<ParkingObserver>,
 }
 
-/// A place in the queue, given back when it is dropped.
-struct Place<'a> {
+/// A queue slot, freed on drop.
+struct QueueSlot<'a> {
     parking: &'a Parking,
     arrival: Arrival,
     since: Instant,
 }
 
-impl Drop for Place<'_> {
+impl Drop for QueueSlot<'_> {
     fn drop(&mut self) {
         self.parking.queue.lock().leave(self.arrival);
-        self.parking.tell(ParkingEvent::Left { waited: self.since.elapsed() });
+        self.parking.notify(ParkingEvent::Left { waited: self.since.elapsed() });
     }
 }
 
 impl Parking {
-    /// An empty one.
+    /// Creates an empty queue.
     pub fn new(limits: ParkingLimits) -> Self {
         Self { queue: Mutex::new(Queue::new(limits)), closed: watch::Sender::new(false), observer: OnceLock::new() }
     }
 
-    /// Tells `observer` of everything that happens from now on. The first one stays.
+    /// Registers `observer` for all future events. Only the first call has an effect.
     pub fn observe(&self, observer: ParkingObserver) {
         let _ = self.observer.set(observer);
     }
 
-    /// Requests and bytes that are parked.
+    /// The number of parked requests and their total bytes.
     pub fn size(&self) -> (usize, usize) {
         self.queue.lock().size()
     }
 
-    /// Turns away who is parked, and who comes from now on.
+    /// Rejects all parked and future requests.
     pub fn close(&self) {
         self.closed.send_replace(true);
     }
 
-    fn tell(&self, event: ParkingEvent) {
+    fn notify(&self, event: ParkingEvent) {
         if let Some(observer) = self.observer.get() {
             observer(event);
         }
     }
 
-    /// Waits until it makes sense to route a request anew that `interest` tells the routes of.
+    /// Parks a request until the routes in `interest` change or its backoff elapses.
     ///
     /// # Errors
-    /// Why it does not wait, or no longer. Nothing was sent meanwhile.
+    /// See [`ParkError`]. The request is not sent while it is parked.
     pub async fn wait(
         &self,
         routes: &RouteCache,
         interest: Interest,
         bytes: usize,
-        stay: &mut Stay,
+        park_state: &mut ParkState,
         deadline: Instant,
-    ) -> Result<Woken, Turned> {
+    ) -> Result<WakeReason, ParkError> {
         let (mut versions, mut closed) = (routes.versions(), self.closed.subscribe());
         if *closed.borrow_and_update() {
-            return Err(Turned::Closed);
+            return Err(ParkError::Closed);
         }
         let entered = {
             let mut queue = self.queue.lock();
-            // Under the lock: nobody has judged by a newer map.
-            queue.enter(interest, bytes, stay.arrival, &routes.current())
+            // Read the map under the lock, so that the queue cannot have been evaluated against a newer one.
+            queue.enter(interest, bytes, park_state.arrival, &routes.current())
         };
         let arrival = match entered {
-            Entered::Waits(arrival) => arrival,
-            Entered::Goes => return Ok(Woken::News),
+            Entered::Parked(arrival) => arrival,
+            Entered::Released => return Ok(WakeReason::News),
             Entered::Full => {
-                self.tell(ParkingEvent::Refused);
-                return Err(Turned::Full);
+                self.notify(ParkingEvent::Refused);
+                return Err(ParkError::Full);
             }
         };
-        self.tell(ParkingEvent::Parked);
-        let place = Place { parking: self, arrival, since: Instant::now() };
-        stay.arrival = Some(arrival);
-        let (unclear, fenced) = stay.patience();
-        let mut woken = Woken::News;
+        self.notify(ParkingEvent::Parked);
+        let queue_slot = QueueSlot { parking: self, arrival, since: Instant::now() };
+        park_state.arrival = Some(arrival);
+        let (unclear, fenced) = park_state.backoff();
+        let mut woken = WakeReason::News;
         loop {
             versions.borrow_and_update();
             let state = {
                 let mut queue = self.queue.lock();
-                queue.judge(&routes.current(), Instant::now());
-                queue.state(arrival).expect("a place is given back when it is dropped, and this one is held here")
+                queue.evaluate(&routes.current(), Instant::now());
+                queue.state(arrival).expect("the slot is held until this function returns")
             };
-            let (wake, goes) = match state {
-                State::Goes(at) => (at, true),
-                State::Fenced => (place.since + fenced, false),
-                State::Unclear => (place.since + unclear, false),
+            let (wake, released) = match state {
+                State::Released(at) => (at, true),
+                State::Fenced => (queue_slot.since + fenced, false),
+                State::Unclear => (queue_slot.since + unclear, false),
             };
             tokio::select! {
                 biased;
-                _ = closed.changed() => return Err(Turned::Closed),
+                _ = closed.changed() => return Err(ParkError::Closed),
                 () = tokio::time::sleep_until(wake.min(deadline).into()) => {
                     let now = Instant::now();
                     if now >= deadline {
-                        return Err(Turned::Late);
+                        return Err(ParkError::Late);
                     }
-                    if goes {
+                    if released {
                         return Ok(woken);
                     }
-                    woken = Woken::Impatience;
-                    self.queue.lock().give_up(arrival, now);
+                    woken = WakeReason::Impatience;
+                    self.queue.lock().release(arrival, now);
                 }
-                _ = versions.changed(), if !goes => {}
+                _ = versions.changed(), if !released => {}
             }
         }
     }

@@ -1,17 +1,19 @@
+//! The bounded queue of parked requests and its release schedule. Does no I/O.
+
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use drover_catalog::RouteMap;
 use drover_keys::CatalogVersion;
 
-use super::interest::{Interest, Look};
+use super::interest::{Interest, RouteStatus};
 
-/// How much may be parked at once on a node.
+/// Capacity of a node's parking queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ParkingLimits {
-    /// Requests.
+    /// Maximum number of requests.
     pub requests: usize,
-    /// Bytes of their payloads.
+    /// Maximum total payload bytes.
     pub bytes: usize,
 }
 
@@ -21,35 +23,35 @@ impl Default for ParkingLimits {
     }
 }
 
-/// Requests that are let go at once, and how long after them the next ones are. A group takes in more than that, and one that has
-/// just got a range is not asked for all of it in one instant.
+/// The queue releases `BATCH` requests per `STEP`. A group can sustain more than this rate, but the range's new owner
+/// is spared the whole queue in one instant.
 const BATCH: usize = 32;
 const STEP: Duration = Duration::from_millis(1);
 
-/// The number of a request in the order of arrival.
+/// A request's sequence number in arrival order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Arrival(u64);
 
-/// What a request that wants to park is told.
+/// The result of trying to park a request.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Entered {
-    /// It waits, under this number.
-    Waits(Arrival),
-    /// The routes have changed already: there is nothing to wait for.
-    Goes,
-    /// There is no room.
+    /// The request is parked with this sequence number.
+    Parked(Arrival),
+    /// The routes have already changed, so the request need not wait.
+    Released,
+    /// The queue is full.
     Full,
 }
 
-/// What a parked request waits for.
+/// The state of a parked request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum State {
-    /// The routes; the map says that writes are held back.
+    /// Waiting for a route change; the map shows a fence.
     Fenced,
-    /// The routes; nothing is said of them.
+    /// Waiting for a route change; the map shows no fence.
     Unclear,
-    /// This moment: its routes have changed, or its patience is over, and those that came before it go first.
-    Goes(Instant),
+    /// Scheduled for release at this time, behind earlier requests. The routes changed or the backoff elapsed.
+    Released(Instant),
 }
 
 #[derive(Debug)]
@@ -59,33 +61,33 @@ struct Waiting {
     state: State,
 }
 
-/// The parked requests of a node. Pure: whoever waits asks it.
+/// The parked requests of a node. The queue is passive: waiters poll it.
 #[derive(Debug)]
 pub struct Queue {
     limits: ParkingLimits,
     waiting: BTreeMap<Arrival, Waiting>,
     bytes: usize,
     arrivals: u64,
-    /// The map by which all of them were judged.
-    judged: CatalogVersion,
-    /// Since when requests are let go in the present step, and how many.
+    /// Version of the last map that all requests were evaluated against.
+    evaluated: CatalogVersion,
+    /// Start of the current release step, and the number of requests assigned to it.
     step: Option<(Instant, usize)>,
 }
 
 impl Queue {
-    /// An empty one.
+    /// Creates an empty queue.
     pub fn new(limits: ParkingLimits) -> Self {
-        let judged = CatalogVersion::default();
-        Self { limits, waiting: BTreeMap::new(), bytes: 0, arrivals: 0, judged, step: None }
+        let evaluated = CatalogVersion::default();
+        Self { limits, waiting: BTreeMap::new(), bytes: 0, arrivals: 0, evaluated, step: None }
     }
 
-    /// Requests and bytes that are parked.
+    /// The number of parked requests and their total bytes.
     pub fn size(&self) -> (usize, usize) {
         (self.waiting.len(), self.bytes)
     }
 
-    /// Lets a request in that `bytes` belong to, unless its routes have changed by now. `earlier` is the number it had when it was
-    /// parked before: it keeps its place in the order of arrival.
+    /// Parks a request with a payload of `bytes`, unless its routes have already changed. A request that was parked
+    /// before passes its sequence number as `earlier` to keep its position.
     pub fn enter(
         &mut self,
         mut interest: Interest,
@@ -93,10 +95,10 @@ impl Queue {
         earlier: Option<Arrival>,
         routes: &RouteMap,
     ) -> Entered {
-        let state = match interest.look(routes) {
-            Look::Changed => return Entered::Goes,
-            Look::Fenced => State::Fenced,
-            Look::Unclear => State::Unclear,
+        let state = match interest.observe(routes) {
+            RouteStatus::Changed => return Entered::Released,
+            RouteStatus::Fenced => State::Fenced,
+            RouteStatus::Unclear => State::Unclear,
         };
         let full = self.waiting.len() >= self.limits.requests || self.bytes.saturating_add(bytes) > self.limits.bytes;
         if full {
@@ -108,48 +110,49 @@ impl Queue {
         });
         self.bytes += bytes;
         self.waiting.insert(arrival, Waiting { interest, bytes, state });
-        Entered::Waits(arrival)
+        Entered::Parked(arrival)
     }
 
-    /// Gives the place of a request back.
+    /// Frees a request's slot.
     pub fn leave(&mut self, arrival: Arrival) {
         if let Some(waiting) = self.waiting.remove(&arrival) {
             self.bytes -= waiting.bytes;
         }
     }
 
-    /// Looks at a newer map. Whose routes have changed by it are let go, in the order of their arrival, a few at a time.
-    pub fn judge(&mut self, routes: &RouteMap, now: Instant) {
-        if routes.version() <= self.judged {
+    /// Evaluates all requests against a newer map. Schedules those whose routes changed for release, in batches and in
+    /// arrival order.
+    pub fn evaluate(&mut self, routes: &RouteMap, now: Instant) {
+        if routes.version() <= self.evaluated {
             return;
         }
-        self.judged = routes.version();
+        self.evaluated = routes.version();
         for waiting in self.waiting.values_mut() {
-            if matches!(waiting.state, State::Goes(_)) {
+            if matches!(waiting.state, State::Released(_)) {
                 continue;
             }
-            waiting.state = match waiting.interest.look(routes) {
-                Look::Fenced => State::Fenced,
-                Look::Unclear => waiting.state,
-                Look::Changed => State::Goes(slot(&mut self.step, now)),
+            waiting.state = match waiting.interest.observe(routes) {
+                RouteStatus::Fenced => State::Fenced,
+                RouteStatus::Unclear => waiting.state,
+                RouteStatus::Changed => State::Released(slot(&mut self.step, now)),
             };
         }
     }
 
-    /// The patience of a request is over: it is let go as well, behind those that are on their way.
-    pub fn give_up(&mut self, arrival: Arrival, now: Instant) {
+    /// Schedules a request whose backoff has elapsed, behind those already scheduled.
+    pub fn release(&mut self, arrival: Arrival, now: Instant) {
         if let Some(waiting) = self.waiting.get_mut(&arrival) {
-            waiting.state = State::Goes(slot(&mut self.step, now));
+            waiting.state = State::Released(slot(&mut self.step, now));
         }
     }
 
-    /// What a request waits for; `None` if it is not parked.
+    /// The request's state, or `None` if it is not parked.
     pub fn state(&self, arrival: Arrival) -> Option<State> {
         self.waiting.get(&arrival).map(|waiting| waiting.state)
     }
 }
 
-/// When the next request may go.
+/// Reserves the next release time.
 fn slot(step: &mut Option<(Instant, usize)>, now: Instant) -> Instant {
     let (since, gone) = match *step {
         Some((since, _)) if now >= since + STEP => (now, 0),
@@ -180,52 +183,52 @@ mod tests {
 
     fn enter(queue: &mut Queue, key: &'static str) -> Arrival {
         match queue.enter(interest(&[key], FENCED), 1, None, &map(1, FENCED)) {
-            Entered::Waits(arrival) => arrival,
+            Entered::Parked(arrival) => arrival,
             other => panic!("{other:?}"),
         }
     }
 
     #[test]
-    fn requests_and_bytes_are_bounded_and_whoever_leaves_makes_room() {
+    fn the_queue_bounds_requests_and_bytes_and_leaving_frees_capacity() {
         let mut queue = queue(3, 10);
         let enter = |queue: &mut Queue, bytes| queue.enter(interest(&["z"], FENCED), bytes, None, &map(1, FENCED));
         let first = enter(&mut queue, 6);
         assert_eq!(enter(&mut queue, 5), Entered::Full, "bytes");
-        assert!(matches!(enter(&mut queue, 4), Entered::Waits(_)));
+        assert!(matches!(enter(&mut queue, 4), Entered::Parked(_)));
         assert_eq!(enter(&mut queue, 1), Entered::Full, "bytes");
-        assert!(matches!(enter(&mut queue, 0), Entered::Waits(_)));
+        assert!(matches!(enter(&mut queue, 0), Entered::Parked(_)));
         assert_eq!(enter(&mut queue, 0), Entered::Full, "requests");
         assert_eq!(queue.size(), (3, 10));
-        let Entered::Waits(first) = first else { panic!("{first:?}") };
+        let Entered::Parked(first) = first else { panic!("{first:?}") };
         queue.leave(first);
         queue.leave(first);
         assert_eq!(queue.size(), (2, 4));
-        assert!(matches!(enter(&mut queue, 6), Entered::Waits(_)));
+        assert!(matches!(enter(&mut queue, 6), Entered::Parked(_)));
     }
 
     #[test]
-    fn what_has_changed_already_needs_no_room() {
+    fn a_request_whose_routes_already_changed_needs_no_capacity() {
         let mut queue = queue(0, 0);
-        assert_eq!(queue.enter(interest(&["z"], FENCED), 9, None, &map(2, OPEN)), Entered::Goes);
+        assert_eq!(queue.enter(interest(&["z"], FENCED), 9, None, &map(2, OPEN)), Entered::Released);
         assert_eq!(queue.enter(interest(&["z"], OPEN), 9, None, &map(2, FENCED)), Entered::Full);
     }
 
     #[test]
-    fn those_whose_routes_changed_go_in_the_order_of_arrival_and_the_others_stay() {
+    fn only_requests_with_changed_routes_are_released_in_arrival_order() {
         let mut queue = queue(10_000, 10_000);
         let now = Instant::now();
         let early = enter(&mut queue, "z");
         let parked: Vec<_> = (0..3 * BATCH).map(|n| enter(&mut queue, if n % 2 == 0 { "z" } else { "n" })).collect();
-        // It is parked a second time, and is still the first.
+        // A request that is parked again keeps its position.
         queue.leave(early);
         let again = queue.enter(interest(&["z"], FENCED), 1, Some(early), &map(1, FENCED));
-        assert_eq!(again, Entered::Waits(early));
-        queue.judge(&map(2, LAST_MOVED), now);
-        queue.judge(&map(2, OPEN), now);
-        let goes: Vec<_> = std::iter::once(&early).chain(parked.iter().step_by(2)).collect();
-        for (n, arrival) in goes.into_iter().enumerate() {
+        assert_eq!(again, Entered::Parked(early));
+        queue.evaluate(&map(2, LAST_MOVED), now);
+        queue.evaluate(&map(2, OPEN), now);
+        let released: Vec<_> = std::iter::once(&early).chain(parked.iter().step_by(2)).collect();
+        for (n, arrival) in released.into_iter().enumerate() {
             let wait = STEP * u32::try_from(n / BATCH).unwrap();
-            assert_eq!(queue.state(*arrival), Some(State::Goes(now + wait)), "{n}");
+            assert_eq!(queue.state(*arrival), Some(State::Released(now + wait)), "{n}");
         }
         for stays in parked.iter().skip(1).step_by(2) {
             assert_eq!(queue.state(*stays), Some(State::Fenced));
@@ -233,36 +236,36 @@ mod tests {
     }
 
     #[test]
-    fn steps_are_filled_one_after_the_other_and_a_quiet_time_is_not_saved_up() {
+    fn release_steps_fill_in_order_and_idle_time_earns_no_burst() {
         let start = Instant::now();
         let at = |ms: u64| start + Duration::from_millis(ms);
         let mut step = None;
         let mut slots = |n: usize, now| (0..n).map(|_| slot(&mut step, now)).collect::<Vec<_>>();
-        assert_eq!(slots(1, at(0)), [at(0)], "one goes at once");
+        assert_eq!(slots(1, at(0)), [at(0)], "the first is not delayed");
         assert!(slots(BATCH - 1, at(0)).iter().all(|slot| *slot == at(0)));
         assert!(slots(BATCH, at(0)).iter().all(|slot| *slot == at(1)));
         assert_eq!(slots(1, at(0)), [at(2)]);
         assert!(slots(BATCH - 1, at(1)).iter().all(|slot| *slot == at(2)), "behind those that wait");
-        assert!(slots(BATCH, at(100)).iter().all(|slot| *slot == at(100)), "nobody waits any more");
+        assert!(slots(BATCH, at(100)).iter().all(|slot| *slot == at(100)), "the queue has drained");
         assert_eq!(slots(1, at(100)), [at(101)]);
     }
 
     #[test]
-    fn a_map_that_says_nothing_new_of_a_route_changes_nothing() {
+    fn only_a_newer_map_changes_the_state_of_a_waiting_request() {
         let mut queue = queue(10, 10);
         let now = Instant::now();
-        let Entered::Waits(unclear) = queue.enter(interest(&["z"], OPEN), 1, None, &map(1, OPEN)) else { panic!() };
+        let Entered::Parked(unclear) = queue.enter(interest(&["z"], OPEN), 1, None, &map(1, OPEN)) else { panic!() };
         let fenced = enter(&mut queue, "z");
         let moved = [(9, false), (2, true), (2, true)];
         assert_eq!(queue.state(unclear), Some(State::Unclear));
-        queue.judge(&map(2, moved), now);
+        queue.evaluate(&map(2, moved), now);
         assert_eq!((queue.state(unclear), queue.state(fenced)), (Some(State::Fenced), Some(State::Fenced)));
-        queue.judge(&map(1, OPEN), now);
+        queue.evaluate(&map(1, OPEN), now);
         assert_eq!(queue.state(fenced), Some(State::Fenced), "an older map");
-        queue.give_up(fenced, now);
-        assert_eq!(queue.state(fenced), Some(State::Goes(now)));
-        queue.judge(&map(3, OPEN), now + STEP);
-        assert_eq!(queue.state(fenced), Some(State::Goes(now)), "it is on its way");
-        assert_eq!(queue.state(unclear), Some(State::Goes(now + STEP)));
+        queue.release(fenced, now);
+        assert_eq!(queue.state(fenced), Some(State::Released(now)));
+        queue.evaluate(&map(3, OPEN), now + STEP);
+        assert_eq!(queue.state(fenced), Some(State::Released(now)), "already scheduled");
+        assert_eq!(queue.state(unclear), Some(State::Released(now + STEP)));
     }
 }

@@ -22,16 +22,20 @@ impl World {
         Self { parking, routes: RouteCache::new(routes), events }
     }
 
-    /// Parks a write of "z" that was routed by the present map, with endless patience.
-    fn park(&self, deadline: Instant) -> tokio::task::JoinHandle<Result<Woken, Turned>> {
+    /// Parks a write of "z", routed by the current map, with a backoff that never elapses during the test.
+    fn park(&self, deadline: Instant) -> tokio::task::JoinHandle<Result<WakeReason, ParkError>> {
         let day = |_| (Duration::from_secs(86_400), Duration::from_secs(86_400));
-        self.park_as(Stay { patience: day, ..Stay::default() }, deadline)
+        self.park_as(ParkState { backoff: day, ..ParkState::default() }, deadline)
     }
 
-    fn park_as(&self, mut stay: Stay, deadline: Instant) -> tokio::task::JoinHandle<Result<Woken, Turned>> {
+    fn park_as(
+        &self,
+        mut park_state: ParkState,
+        deadline: Instant,
+    ) -> tokio::task::JoinHandle<Result<WakeReason, ParkError>> {
         let (parking, routes) = (Arc::clone(&self.parking), Arc::clone(&self.routes));
         let interest = Interest::new(keys(&["z"]), &routes.current());
-        tokio::spawn(async move { parking.wait(&routes, interest, 10, &mut stay, deadline).await })
+        tokio::spawn(async move { parking.wait(&routes, interest, 10, &mut park_state, deadline).await })
     }
 
     async fn until(&self, parked: usize) {
@@ -40,7 +44,7 @@ impl World {
         }
     }
 
-    /// How many were parked, have left, and were refused.
+    /// Counts of parked, left and refused events.
     fn counts(&self) -> (usize, usize, usize) {
         let events = self.events.lock();
         let count = |of: fn(&ParkingEvent) -> bool| events.iter().filter(|event| of(event)).count();
@@ -57,51 +61,51 @@ fn late() -> Instant {
 }
 
 #[test]
-fn patience_grows_with_each_try_up_to_a_bound_and_is_short_while_nothing_is_said() {
+fn backoff_grows_to_a_bound_and_is_shorter_for_unclear_routes() {
     let ms = Duration::from_millis;
     let table =
         [(0, 5, 50), (1, 10, 100), (2, 20, 200), (3, 40, 400), (4, 80, 500), (6, 200, 500), (u32::MAX, 200, 500)];
     for (tries, unclear, fenced) in table {
-        assert_eq!(patience(tries), (ms(unclear), ms(fenced)), "{tries}");
+        assert_eq!(backoff(tries), (ms(unclear), ms(fenced)), "{tries}");
     }
-    let mut stay = Stay { tries: u32::MAX, ..Stay::default() };
+    let mut park_state = ParkState { tries: u32::MAX, ..ParkState::default() };
     for _ in 0..100 {
-        let (unclear, fenced) = stay.patience();
+        let (unclear, fenced) = park_state.backoff();
         assert!(ms(100) <= unclear && unclear < ms(300) && ms(250) <= fenced && fenced < ms(750), "{unclear:?}");
     }
 }
 
 #[tokio::test]
-async fn news_wake_all_who_wait_for_them() {
-    for news in [MOVED, OPEN] {
+async fn a_route_change_wakes_all_its_waiters() {
+    for update in [MOVED, OPEN] {
         let world = World::new(100, map(1, FENCED));
         let waiting: Vec<_> = (0..100).map(|_| world.park(late())).collect();
         world.until(100).await;
-        assert!(world.routes.replace(map(2, news)));
+        assert!(world.routes.replace(map(2, update)));
         for one in waiting {
-            assert_eq!(one.await.unwrap(), Ok(Woken::News));
+            assert_eq!(one.await.unwrap(), Ok(WakeReason::News));
         }
         assert_eq!((world.parking.size(), world.counts()), ((0, 0), (100, 100, 0)));
     }
 }
 
 #[tokio::test]
-async fn without_news_it_is_tried_again_all_the_same() {
+async fn a_parked_request_retries_without_a_route_change() {
     for known in [FENCED, OPEN] {
         let world = World::new(1, map(1, known));
-        assert_eq!(world.park_as(Stay::default(), late()).await.unwrap(), Ok(Woken::Impatience));
+        assert_eq!(world.park_as(ParkState::default(), late()).await.unwrap(), Ok(WakeReason::Impatience));
         assert_eq!((world.parking.size(), world.counts()), ((0, 0), (1, 1, 0)));
     }
 }
 
 #[tokio::test]
-async fn who_finds_no_room_is_turned_away_at_once() {
+async fn a_full_queue_rejects_immediately() {
     let world = World::new(1, map(1, FENCED));
     let first = world.park(late());
     world.until(1).await;
-    assert_eq!(world.park(late()).await.unwrap(), Err(Turned::Full));
+    assert_eq!(world.park(late()).await.unwrap(), Err(ParkError::Full));
     assert!(world.routes.replace(map(2, OPEN)));
-    assert_eq!(first.await.unwrap(), Ok(Woken::News));
+    assert_eq!(first.await.unwrap(), Ok(WakeReason::News));
     assert_eq!(world.counts(), (1, 1, 1));
 }
 
@@ -109,12 +113,12 @@ async fn who_finds_no_room_is_turned_away_at_once() {
 async fn a_deadline_ends_the_wait() {
     let world = World::new(1, map(1, FENCED));
     let soon = Instant::now() + Duration::from_millis(10);
-    assert_eq!(world.park(soon).await.unwrap(), Err(Turned::Late));
+    assert_eq!(world.park(soon).await.unwrap(), Err(ParkError::Late));
     assert_eq!(world.parking.size(), (0, 0));
 }
 
 #[tokio::test]
-async fn who_goes_away_gives_the_place_back() {
+async fn a_cancelled_request_frees_its_slot() {
     let world = World::new(1, map(1, FENCED));
     let gone = world.park(late());
     world.until(1).await;
@@ -124,21 +128,21 @@ async fn who_goes_away_gives_the_place_back() {
 }
 
 #[tokio::test]
-async fn a_node_that_stops_turns_away_who_waits_and_who_comes() {
+async fn closing_rejects_parked_and_new_requests() {
     let world = World::new(2, map(1, FENCED));
     let waiting = world.park(late());
     world.until(1).await;
     world.parking.close();
-    assert_eq!(waiting.await.unwrap(), Err(Turned::Closed));
-    assert_eq!(world.park(late()).await.unwrap(), Err(Turned::Closed));
+    assert_eq!(waiting.await.unwrap(), Err(ParkError::Closed));
+    assert_eq!(world.park(late()).await.unwrap(), Err(ParkError::Closed));
     assert_eq!(world.parking.size(), (0, 0));
 }
 
 #[tokio::test]
-async fn a_change_between_the_refusal_and_the_wait_is_no_reason_to_wait() {
+async fn a_route_change_before_parking_skips_the_wait() {
     let world = World::new(0, map(1, FENCED));
     let interest = Interest::new(keys(&["z"]), &world.routes.current());
     assert!(world.routes.replace(map(2, MOVED)));
-    let woken = world.parking.wait(&world.routes, interest, 10, &mut Stay::default(), late()).await;
-    assert_eq!(woken, Ok(Woken::News));
+    let woken = world.parking.wait(&world.routes, interest, 10, &mut ParkState::default(), late()).await;
+    assert_eq!(woken, Ok(WakeReason::News));
 }

@@ -1,12 +1,17 @@
-//! The commit of a transaction.
+//! The transaction commit protocol.
 //!
-//! If one group holds all that was written and read, one log entry validates and writes it. Otherwise: *prepare* locks on every
-//! group that is written, all at once; then the *commit timestamp*; then the *refresh* of what was read, at that timestamp; then
-//! the *decision*, one entry in the primary's group; then the answer; then the locks elsewhere.
+//! If one group owns every key that the transaction wrote or read, a single log entry validates and applies it.
+//! Otherwise the coordinator runs these steps in order:
 //!
-//! The order is what makes it correct. A read that was served before the locks stood has a timestamp below the commit
-//! timestamp. A write that registers after a refresh has one above it. And once the decision is in the log of the primary's
-//! group, everybody who meets a lock finds it there.
+//! 1. *Prepare*: lock the written keys in all their groups concurrently.
+//! 2. Fetch the *commit timestamp*.
+//! 3. *Refresh*: validate the read set at that timestamp.
+//! 4. *Decide*: write one entry in the primary key's group.
+//! 5. Respond to the client, and resolve the locks in the other groups in the background.
+//!
+//! Correctness depends on this order. A read served before the locks were taken has a timestamp below the commit
+//! timestamp. A write that registers after the refresh has a timestamp above it. Once the decision is in the log of the
+//! primary's group, any request that hits a lock can find the outcome there.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,23 +31,23 @@ use drover_raftgroup::reached;
 use drover_wire::{CommitRequest, GroupAnswer, GroupOp};
 use rand::Rng;
 
-use crate::coordinator::{Coordinator, misfit};
+use crate::coordinator::{Coordinator, unexpected_response};
 use crate::dispatch::{Attempts, CallError};
-use crate::parking::{Interest, Stay, Woken, is_fenced};
+use crate::parking::{Interest, ParkState, WakeReason, is_fenced};
 use crate::retry::Repeat;
-use crate::routing::Patience;
+use crate::routing::Backoff;
 use crate::txn::held::Held;
-use crate::txn::plan::{Plan, divide_keys, divide_reads};
+use crate::txn::plan::{Plan, partition_keys, partition_reads};
 use crate::txn::resolve::Resolution;
 
-/// How long one who holds locks may look after those of others: whoever needs his waits for that.
-const BRIEFLY: Duration = Duration::from_secs(1);
+/// How long a lock holder may spend resolving another transaction's lock. Its own locks block others meanwhile.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long the end of a commit may take when nobody waits for it any more.
-const AFTERWARDS: Duration = Duration::from_secs(10);
+/// Timeout for background lock cleanup after a commit or rollback.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What a transaction is told that does not wait for another one.
-fn in_the_way(lock: &LockInfo) -> Error {
+/// The conflict error for a transaction that does not wait for `lock`.
+fn lock_conflict(lock: &LockInfo) -> Error {
     let message = format!(
         "transaction {} is about to write {}; nothing was changed; run the transaction again",
         lock.txn.id,
@@ -51,18 +56,18 @@ fn in_the_way(lock: &LockInfo) -> Error {
     Error::definite(Reason::TxnConflict, message)
 }
 
-/// How long it is tried to find out what became of an attempt whose outcome is unknown at its deadline.
-const SETTLING: Duration = Duration::from_secs(60);
+/// Timeout for settling an attempt whose outcome is unknown at its deadline.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Why an attempt ended.
+/// Why a commit attempt stopped early.
 enum Ended {
-    /// The transaction was committed by an earlier attempt, whose answer was lost.
+    /// An earlier attempt committed the transaction, but its response was lost.
     Committed(Timestamp),
-    /// This is the answer.
+    /// The commit fails with this error.
     Failed(Error),
-    /// The map was too old, or a lock stood in the way that is gone by now: another attempt may come through.
+    /// A retry may succeed: the map was stale, or a blocking lock has been resolved.
     Again,
-    /// Writes to one of the ranges are held back. Nothing of this attempt is left that a fence would wait for.
+    /// A written range is fenced. The attempt gives up any locks that the fence would wait for.
     Fenced,
 }
 
@@ -72,8 +77,8 @@ impl From<Error> for Ended {
     }
 }
 
-/// One attempt at a transaction.
-struct Try<'a> {
+/// One attempt to commit a transaction.
+struct CommitAttempt<'a> {
     coordinator: &'a Arc<Coordinator>,
     request: &'a CommitRequest,
     txn: TxnRef,
@@ -82,13 +87,13 @@ struct Try<'a> {
 }
 
 impl Coordinator {
-    /// Commits a transaction; its commit timestamp. A transaction that writes nothing is committed at its snapshot. To be driven to
-    /// its end: what a dropped future leaves behind stands until its locks have expired.
+    /// Commits a transaction and returns its commit timestamp. A read-only transaction commits at its snapshot. Poll
+    /// the future to completion: dropping it leaves locks behind until they expire.
     ///
     /// # Errors
-    /// [`Reason::TxnConflict`] if what was read has changed, [`Reason::TxnAborted`] if it was rolled back meanwhile,
-    /// [`Reason::TxnTooOld`], [`Reason::TxnReused`]; as for writes otherwise. After one that is unknown the same request may be
-    /// sent again under a higher number, or its status asked.
+    /// [`Reason::TxnConflict`] if the read set has changed, [`Reason::TxnAborted`] if the transaction was rolled back,
+    /// [`Reason::TxnTooOld`], [`Reason::TxnReused`], or the same errors as a write. After an unknown outcome, the
+    /// client may resend the request with a higher attempt number or query the status.
     pub async fn commit(self: &Arc<Self>, request: CommitRequest, deadline: Instant) -> Result<Timestamp, Error> {
         self.limits().check_txn(&request.mutations, &request.reads)?;
         for mutation in &request.mutations {
@@ -98,35 +103,35 @@ impl Coordinator {
         if request.mutations.is_empty() {
             return Ok(request.start_ts);
         }
-        self.commit_to_the_end(&request, deadline).await
+        self.commit_with_retries(&request, deadline).await
     }
 
-    async fn commit_to_the_end(
+    async fn commit_with_retries(
         self: &Arc<Self>,
         request: &CommitRequest,
         deadline: Instant,
     ) -> Result<Timestamp, Error> {
         let fingerprint = txn_fingerprint(request.start_ts, &request.mutations);
-        // Room for the attempts of this coordinator, which follow each other.
+        // The top bit is clear so that this coordinator can increment the value for each retry.
         let mut attempt = Attempt { number: request.number, coordinator: rand::rng().random::<u64>() >> 1 };
-        // What became of the attempts before, this coordinator does not know.
+        // This coordinator does not know the outcome of the client's earlier attempts.
         let mut attempts = Attempts::after(request.number > 1);
-        let (mut patience, mut first) = (Patience::default(), true);
-        let (mut stay, mut woken) = (Stay::default(), Woken::News);
+        let (mut backoff, mut first) = (Backoff::default(), true);
+        let (mut park_state, mut woken) = (ParkState::default(), WakeReason::News);
         loop {
             let routes = self.routes().current();
             let plan = Plan::new(&routes, &request.mutations, &request.reads);
             let txn = TxnRef { id: request.id, attempt };
-            let this = Try { coordinator: self, request, txn, fingerprint, deadline };
-            let held = woken == Woken::News && this.keys_written().any(|key| is_fenced(routes.route_of(key)));
+            let this = CommitAttempt { coordinator: self, request, txn, fingerprint, deadline };
+            let held = woken == WakeReason::News && this.keys_written().any(|key| is_fenced(routes.route_of(key)));
             let ended = match plan.single() {
-                // It holds no lock yet.
+                // The attempt holds no locks yet, so it can park.
                 _ if held => {
-                    attempts.held();
+                    attempts.note_parked();
                     Err(Ended::Fenced)
                 }
-                Some(_) => this.in_one_group(&plan, &mut attempts).await,
-                None => this.in_several_groups(&plan, first && request.number <= 1, attempts.is_unknown()).await,
+                Some(_) => this.commit_single_group(&plan, &mut attempts).await,
+                None => this.commit_multi_group(&plan, first && request.number <= 1, attempts.is_unknown()).await,
             };
             match ended {
                 Ok(commit_ts) => {
@@ -136,13 +141,13 @@ impl Coordinator {
                 Err(Ended::Committed(commit_ts)) => return Ok(commit_ts),
                 Err(Ended::Failed(error)) => return Err(error),
                 Err(Ended::Again) => {
-                    if let Err(error) = self.newer_routes(plan.version, &mut patience, &attempts, deadline).await {
+                    if let Err(error) = self.newer_routes(plan.version, &mut backoff, &attempts, deadline).await {
                         return Err(if error.is_unknown() { this.unknown(error, &plan) } else { error });
                     }
                 }
                 Err(Ended::Fenced) => {
                     let interest = Interest::new(this.keys_written(), &routes);
-                    match self.park(interest, this.bytes_written(), &mut stay, &attempts, deadline).await {
+                    match self.park(interest, this.bytes_written(), &mut park_state, &attempts, deadline).await {
                         Ok(why) => woken = why,
                         Err(error) => return Err(if error.is_unknown() { this.unknown(error, &plan) } else { error }),
                     }
@@ -156,10 +161,10 @@ impl Coordinator {
         }
     }
 
-    /// Gives a transaction up, all attempts of it, unless it is committed: what became of it.
+    /// Rolls back all attempts of a transaction unless it has committed, and returns its status.
     ///
     /// # Errors
-    /// As for writes; it may be sent again.
+    /// The same errors as a write. The call is safe to retry.
     pub async fn abort(
         &self,
         id: TxnId,
@@ -174,14 +179,14 @@ impl Coordinator {
         match self.txn_step(TxnWrite::Rollback(rollback), deadline).await? {
             Outcome::TxnRolledBack => Ok(TxnStatus::RolledBack { through: Attempt::MAX }),
             Outcome::TxnCommitted { .. } => self.txn_status(id, &primary, deadline).await,
-            other => Err(misfit(&other)),
+            other => Err(unexpected_response(&other)),
         }
     }
 }
 
-impl Try<'_> {
+impl CommitAttempt<'_> {
     /// Validates and writes everything in one entry.
-    async fn in_one_group(&self, plan: &Plan, attempts: &mut Attempts) -> Result<Timestamp, Ended> {
+    async fn commit_single_group(&self, plan: &Plan, attempts: &mut Attempts) -> Result<Timestamp, Ended> {
         let commit = TxnCommit {
             txn: self.txn,
             start_ts: self.request.start_ts,
@@ -191,7 +196,7 @@ impl Try<'_> {
         let step = TxnWrite::Commit(commit);
         let crash = TxnCrash::of(&step);
         let op = self.write(plan, step);
-        let mut patience = Patience::default();
+        let mut backoff = Backoff::default();
         loop {
             reached(crash.point(Moment::Unsent)).await;
             let dispatcher = self.coordinator.dispatcher();
@@ -201,12 +206,12 @@ impl Try<'_> {
                     reached(crash.point(Moment::Answered)).await;
                     return Ok(commit_ts);
                 }
-                Ok(other) => return Err(misfit(&other).into()),
+                Ok(other) => return Err(unexpected_response(&other).into()),
                 Err(CallError::Misrouted(_)) => return Err(Ended::Again),
                 Err(CallError::Fenced(_)) => return Err(Ended::Fenced),
-                // It holds no lock itself, so it may wait.
+                // A single-group commit holds no locks, so it may wait.
                 Err(CallError::Blocked(error)) => {
-                    let unblocked = self.coordinator.unblock(&error, &mut patience, attempts, self.deadline);
+                    let unblocked = self.coordinator.unblock(&error, &mut backoff, attempts, self.deadline);
                     if let Err(error) = unblocked.await {
                         return self.end(error, attempts.is_unknown(), plan).await;
                     }
@@ -216,17 +221,17 @@ impl Try<'_> {
         }
     }
 
-    /// Ends with `error`. If this attempt or an earlier one may be on its way, that is made certain first: what was not applied
-    /// yet never will be.
+    /// Fails with `error`. If this or an earlier attempt may still be in flight, first settles the outcome with a
+    /// rollback, which stops any unapplied attempt from committing.
     async fn end(&self, error: Error, unknown: bool, plan: &Plan) -> Result<Timestamp, Ended> {
         if !unknown {
             return Err(error.into());
         }
-        // What was committed under this id is another transaction, and stays.
+        // A different transaction committed under this id, and stays committed.
         if error.reason == Reason::TxnReused {
             return Err(Error { certainty: Certainty::Definite, ..error }.into());
         }
-        // What is too old may have been forgotten: nobody can tell any more.
+        // The transaction's record may have been garbage collected, so its outcome cannot be determined.
         if error.reason == Reason::TxnTooOld {
             return Err(Error { certainty: Certainty::Unknown, ..error }.into());
         }
@@ -237,27 +242,27 @@ impl Try<'_> {
         }
     }
 
-    /// What the client is told when nobody knows what became of this attempt. It is made certain without anybody waiting for
-    /// it, so that the status tells the outcome later.
+    /// Builds the error for an unknown outcome, and settles the attempt in the background so that a later status query
+    /// returns the outcome.
     fn unknown(&self, error: Error, plan: &Plan) -> Error {
         self.settle_in_the_background(plan);
         let (id, primary) = (self.txn.id, drover_keys::escape(self.primary()));
         let why = match error.reason {
-            Reason::TimeoutIndefinite => "the deadline passed before the answer came, and it may have been committed",
+            Reason::TimeoutIndefinite => "the deadline passed without a response, and it may have been committed",
             _ => &error.message,
         };
-        let message = format!("{why}; the status of transaction {id} under the key {primary} tells later");
+        let message = format!("{why}; check the status of transaction {id} under the key {primary} later");
         Error { certainty: Certainty::Unknown, message, ..error }
     }
 
-    /// `unknown`: an entry of an earlier attempt may be on its way.
-    async fn in_several_groups(&self, plan: &Plan, at_once: bool, unknown: bool) -> Result<Timestamp, Ended> {
+    /// Runs the multi-group protocol. `unknown` is true if an earlier attempt's entry may still be in flight.
+    async fn commit_multi_group(&self, plan: &Plan, is_first: bool, unknown: bool) -> Result<Timestamp, Ended> {
         let undecided = async {
             let mut commit_ts = None;
             if !guards::on(Guard::TxnTimestampAfterPrepares) {
                 commit_ts = Some(self.coordinator.fresh(self.deadline).await?);
             }
-            let changes_at = self.prepare_all(plan, at_once).await?;
+            let changes_at = self.prepare_all(plan, is_first).await?;
             reached(Place::TxnPrepared).await;
             if !guards::on(Guard::TxnRefreshAtCommitTimestamp) {
                 self.refresh(self.coordinator.fresh(self.deadline).await?, changes_at).await?;
@@ -280,7 +285,7 @@ impl Try<'_> {
         let commit_ts = match commit_ts {
             Ok(commit_ts) => commit_ts,
             Err(ended) => {
-                // Nobody but this attempt could send its decision, and it never will.
+                // Only this attempt could send its decision, and it never will, so a rollback is safe.
                 self.roll_back_in_the_background(plan);
                 return match ended {
                     Ended::Failed(error) => self.end(error, unknown, plan).await,
@@ -292,7 +297,7 @@ impl Try<'_> {
             let (coordinator, request, txn) = (Arc::clone(self.coordinator), self.request.clone(), self.txn);
             let (fingerprint, deadline, prepared_by) = (self.fingerprint, self.deadline, plan.version);
             tokio::spawn(async move {
-                let this = Try { coordinator: &coordinator, request: &request, txn, fingerprint, deadline };
+                let this = CommitAttempt { coordinator: &coordinator, request: &request, txn, fingerprint, deadline };
                 drop(this.decide(commit_ts, prepared_by).await);
             });
             return Ok(commit_ts);
@@ -306,13 +311,13 @@ impl Try<'_> {
                 self.resolve_in_the_background(commit_ts, remote);
                 Ok(commit_ts)
             }
-            // Another attempt was committed, and sees to its own locks.
+            // Another attempt committed and resolves its own locks.
             Ok((decided_at, _)) => {
                 self.roll_back_in_the_background(plan);
                 Ok(decided_at)
             }
             Err(error) if error.is_unknown() => Err(self.unknown(error, plan).into()),
-            // Somebody has rolled back its lock there, or the range would not be sealed. It begins again.
+            // A range is sealed only without locks, so the primary lock has been rolled back. Start again.
             Err(error) if error.reason == Reason::RouteFenced => {
                 self.roll_back_in_the_background(plan);
                 Err(Ended::Fenced)
@@ -324,17 +329,18 @@ impl Try<'_> {
         }
     }
 
-    /// Locks everything that is written. Unless it is the first try ever, the primary comes first: from then on no lower
-    /// attempt commits, and their locks may be replaced. When the first of the values under the locks expires, if one does.
-    async fn prepare_all(&self, plan: &Plan, at_once: bool) -> Result<Option<Timestamp>, Ended> {
+    /// Locks all written keys and returns the earliest expiry among their current values, if any. Except on the very
+    /// first attempt, the primary's group goes first: after that no lower attempt can commit, so its locks may be
+    /// replaced.
+    async fn prepare_all(&self, plan: &Plan, is_first: bool) -> Result<Option<Timestamp>, Ended> {
         let mut writers: Vec<GroupId> = plan.writers().map(|(group, _)| group).collect();
         let mut ended = Ok(None);
         let alone = writers.len() == 1;
-        if !at_once {
+        if !is_first {
             ended = Ok(self.prepare(plan, writers.remove(0), true, true).await?);
         }
-        let prepared = writers.into_iter().map(|group| self.prepare(plan, group, !at_once, alone));
-        // All of them: what is still under way would come after the rollback.
+        let prepared = writers.into_iter().map(|group| self.prepare(plan, group, !is_first, alone));
+        // Wait for every prepare: one that is still in flight could arrive after the rollback.
         for one in futures::future::join_all(prepared).await {
             ended = match (ended, one) {
                 (Err(Ended::Committed(at)), _) | (_, Err(Ended::Committed(at))) => Err(Ended::Committed(at)),
@@ -347,7 +353,7 @@ impl Try<'_> {
         ended
     }
 
-    /// Locks what is written in one group. `alone`: no other lock of this attempt can stand meanwhile, so it may wait for a fence.
+    /// Locks the written keys in one group. If `alone`, the attempt can hold no other locks and may wait for a fence.
     async fn prepare(
         &self,
         plan: &Plan,
@@ -370,15 +376,20 @@ impl Try<'_> {
         let op = self.write(plan, step);
         let mut attempts = Attempts::default();
         let repeat = if alone { Repeat::Locking } else { Repeat::Holder };
-        let mut stay = Stay::default();
+        let mut park_state = ParkState::default();
         let answer = loop {
             let routes = self.coordinator.routes().current();
             let dispatcher = self.coordinator.dispatcher();
             match dispatcher.call_routed(group, op.clone(), repeat, &mut attempts, self.deadline).await {
                 Err(CallError::Fenced(_)) => {
                     let interest = Interest::new(self.keys_written(), &routes);
-                    let parked =
-                        self.coordinator.park(interest, self.bytes_written(), &mut stay, &attempts, self.deadline);
+                    let parked = self.coordinator.park(
+                        interest,
+                        self.bytes_written(),
+                        &mut park_state,
+                        &attempts,
+                        self.deadline,
+                    );
                     if let Err(error) = parked.await {
                         break Err(CallError::Failed(error));
                     }
@@ -391,17 +402,17 @@ impl Try<'_> {
                 reached(crash.point(Moment::Answered)).await;
                 Ok(changes_at)
             }
-            // Only the record of the primary tells whether that was this transaction; it is asked first the next time.
+            // Only the primary's record shows whether this is the same transaction. The retry checks it first.
             Ok(GroupAnswer::Written(Outcome::TxnCommitted { .. })) if group != plan.primary => Err(Ended::Again),
             Ok(GroupAnswer::Written(Outcome::TxnCommitted { commit_ts })) => Err(Ended::Committed(commit_ts)),
-            Ok(other) => Err(misfit(&other).into()),
+            Ok(other) => Err(unexpected_response(&other).into()),
             Err(CallError::Misrouted(_)) => Err(Ended::Again),
             Err(CallError::Blocked(error)) => Err(self.blocked(error).await),
-            // It holds locks elsewhere: it gives them up, and begins again.
+            // The attempt holds other locks, so it releases them and starts again.
             Err(CallError::Failed(error) | CallError::Fenced(error)) if error.reason == Reason::RouteFenced => {
                 Err(Ended::Fenced)
             }
-            // Whatever became of the prepare: without a decision it is nothing.
+            // The outcome is definite even if the prepare was applied: nothing commits without a decision.
             Err(CallError::Failed(error)) if error.reason == Reason::TimeoutIndefinite => {
                 let message = "the deadline passed before the transaction was decided; nothing was changed";
                 Err(Error::definite(Reason::Timeout, message).into())
@@ -412,27 +423,27 @@ impl Try<'_> {
         }
     }
 
-    /// A lock stands in the way of one who holds locks: it does not wait. If the lock is left over from somebody who is gone,
-    /// another attempt may come through.
+    /// Handles a lock that blocks a prepare. A lock holder does not wait: it retries if the blocking lock can be
+    /// resolved, and otherwise reports a conflict.
     async fn blocked(&self, error: Error) -> Ended {
         let Some(lock) = &error.lock else { return error.into() };
-        let until = self.deadline.min(Instant::now() + BRIEFLY);
+        let until = self.deadline.min(Instant::now() + RESOLVE_TIMEOUT);
         match self.coordinator.resolve_held(Held::one(LockInfo::clone(lock)), false, until).await {
             Ok(Resolution::Resolved(_)) => Ended::Again,
-            Ok(Resolution::Pending(_)) | Err(_) => in_the_way(lock).into(),
+            Ok(Resolution::Pending(_)) | Err(_) => lock_conflict(lock).into(),
         }
     }
 
-    /// Finds out whether all that was read is at `commit_ts` as it was at the start. Of what this attempt has locked, which is
-    /// as it was by the prepares, only if something expires, at `changes_at`.
+    /// Checks that the read set is unchanged between the start timestamp and `commit_ts`. The prepares already checked
+    /// the locked keys, so those are checked again only if a value has expired (`changes_at`).
     async fn refresh(&self, commit_ts: Timestamp, changes_at: Option<Timestamp>) -> Result<(), Ended> {
-        let (mut patience, mut attempts) = (Patience::default(), Attempts::default());
+        let (mut backoff, mut attempts) = (Backoff::default(), Attempts::default());
         let locked = self.request.mutations.iter().map(|mutation| &mutation.key).collect();
         let mut open = to_refresh(&self.request.reads, &locked, changes_at, commit_ts);
         while !open.is_empty() {
             let routes = self.coordinator.routes().current();
             let version = routes.version();
-            let parts = divide_reads(&routes, &open);
+            let parts = partition_reads(&routes, &open);
             drop(routes);
             let calls = parts.into_iter().map(|(group, reads)| async move {
                 let request = RefreshRequest {
@@ -452,7 +463,7 @@ impl Try<'_> {
             for (reads, tried, answer) in futures::future::join_all(calls).await {
                 match answer {
                     Ok(GroupAnswer::Read(ReadAnswer::Refreshed)) => continue,
-                    Ok(other) => return Err(misfit(&other).into()),
+                    Ok(other) => return Err(unexpected_response(&other).into()),
                     Err(CallError::Failed(error)) => return Err(error.into()),
                     Err(CallError::Misrouted(_) | CallError::Fenced(_)) => misrouted = true,
                     Err(CallError::Blocked(error)) => blocked = Some(error),
@@ -463,21 +474,21 @@ impl Try<'_> {
             }
             if let Some(error) = blocked {
                 self.may_wait_for(&error)?;
-                let until = self.deadline.min(Instant::now() + BRIEFLY);
-                match self.coordinator.see_to_lock(&error, &mut patience, until).await {
+                let until = self.deadline.min(Instant::now() + RESOLVE_TIMEOUT);
+                match self.coordinator.resolve_blocking_lock(&error, &mut backoff, until).await {
                     Ok(Resolution::Resolved(_)) => {}
-                    Ok(Resolution::Pending(_)) => patience.wait(&attempts, self.deadline).await?,
-                    // The group that knows what becomes of it is away.
-                    Err(error_of_look) => return Err(error.lock.as_deref().map_or(error_of_look, in_the_way).into()),
+                    Ok(Resolution::Pending(_)) => backoff.wait(&attempts, self.deadline).await?,
+                    // The group that holds the other transaction's status is unavailable.
+                    Err(lookup_error) => return Err(error.lock.as_deref().map_or(lookup_error, lock_conflict).into()),
                 }
             } else if misrouted {
-                self.coordinator.newer_routes(version, &mut patience, &attempts, self.deadline).await?;
+                self.coordinator.newer_routes(version, &mut backoff, &attempts, self.deadline).await?;
             }
         }
         Ok(())
     }
 
-    /// Of two transactions that stand in each other's way, the one that began first waits, and the other ends.
+    /// Prevents deadlock by wait-die: the older transaction waits and the younger one fails.
     fn may_wait_for(&self, error: &Error) -> Result<(), Ended> {
         let Some(lock) = &error.lock else { return Err(error.clone().into()) };
         let (ours, theirs) = ((self.request.start_ts, self.request.id), (lock.start_ts, lock.txn.id));
@@ -485,26 +496,26 @@ impl Try<'_> {
             return Ok(());
         }
         let message = format!(
-            "transaction {}, which began earlier, is about to write {}, which this one has read; nothing was changed; run \
-             the transaction again",
+            "transaction {}, which began earlier, is about to write {}, which this one has read; nothing was \
+             changed; run the transaction again",
             lock.txn.id,
             drover_keys::escape(&lock.key)
         );
         Err(Error::definite(Reason::TxnConflict, message).into())
     }
 
-    /// Writes the decision; the commit timestamp and the keys whose locks are left to be resolved. `prepared_by` is the version of the map
-    /// by which they were locked.
+    /// Writes the decision. Returns the commit timestamp and the keys whose locks remain to be resolved. `prepared_by`
+    /// is the version of the map that routed the prepares.
     async fn decide(
         &self,
         commit_ts: Timestamp,
         prepared_by: CatalogVersion,
     ) -> Result<(Timestamp, Vec<Bytes>), Error> {
-        let (mut patience, mut attempts) = (Patience::default(), Attempts::default());
+        let (mut backoff, mut attempts) = (Backoff::default(), Attempts::default());
         loop {
             let routes = self.coordinator.routes().current();
             let (version, group) = (routes.version(), routes.route_of(self.primary()).group);
-            let mut parts = divide_keys(&routes, &self.keys());
+            let mut parts = partition_keys(&routes, &self.keys());
             drop(routes);
             let keys = parts.remove(&group).unwrap_or_default();
             let remote: Vec<Bytes> = parts.into_values().flatten().collect();
@@ -525,17 +536,18 @@ impl Try<'_> {
             match dispatcher.call_routed(group, op, Repeat::Recognised, &mut attempts, self.deadline).await {
                 Ok(GroupAnswer::Written(Outcome::TxnCommitted { commit_ts })) => {
                     reached(crash.point(Moment::Answered)).await;
-                    // The answer may be that to an earlier decision, by an older map: what that has left locked elsewhere may be where the
-                    // primary is by now, and among `keys`.
+                    // This may be the result of an earlier decision under an older map. Keys that it left locked in
+                    // other groups may now share the primary's group, and so be missing from `remote`.
                     let left = if version == prepared_by { remote } else { self.keys() };
                     return Ok((commit_ts, left));
                 }
-                Ok(other) => return Err(misfit(&other)),
+                Ok(other) => return Err(unexpected_response(&other)),
                 Err(CallError::Failed(error) | CallError::Blocked(error)) => return Err(error),
-                // It may hold locks, and begins again. If it may have been decided, somebody has to find out.
+                // The attempt may hold locks, so it restarts. If the decision may have been logged, keep retrying
+                // instead.
                 Err(CallError::Fenced(error)) if !attempts.is_unknown() => return Err(error),
                 Err(CallError::Misrouted(_) | CallError::Fenced(_)) => {
-                    self.coordinator.newer_routes(version, &mut patience, &attempts, self.deadline).await?;
+                    self.coordinator.newer_routes(version, &mut backoff, &attempts, self.deadline).await?;
                 }
             }
         }
@@ -549,7 +561,7 @@ impl Try<'_> {
             let heartbeat = TxnHeartbeat { txn: self.txn, primary: self.primary().clone(), ttl_ms };
             let deadline = self.deadline.min(Instant::now() + Duration::from_millis(ttl_ms / 3));
             if let Err(error) = self.coordinator.txn_step(TxnWrite::Heartbeat(heartbeat), deadline).await {
-                tracing::info!(txn = %self.txn, %error, "the locks of a transaction were not kept alive");
+                tracing::info!(txn = %self.txn, %error, "transaction heartbeat failed");
             }
         }
     }
@@ -562,21 +574,21 @@ impl Try<'_> {
         let (txn, start_ts, primary) = (self.txn, self.request.start_ts, self.primary().clone());
         tokio::spawn(async move {
             let committed = UnsettledTxn { txn, start_ts, commit_ts, primary, remote };
-            if let Err(error) = coordinator.finish_txn(&committed, Instant::now() + AFTERWARDS).await {
-                tracing::debug!(%txn, %error, "locks of a committed transaction are left to others");
+            if let Err(error) = coordinator.finish_txn(&committed, Instant::now() + CLEANUP_TIMEOUT).await {
+                tracing::debug!(%txn, %error, "failed to resolve locks after commit; leaving them");
             }
         });
     }
 
-    /// Makes this attempt fail, unless it is committed; then its locks are resolved accordingly.
+    /// Rolls this attempt back unless it has committed, then resolves its locks to match the outcome.
     fn settle_in_the_background(&self, plan: &Plan) {
         let coordinator = Arc::clone(self.coordinator);
         let (txn, start_ts, primary) = (self.txn, self.request.start_ts, self.primary().clone());
         let (rollback, steps, keys) = (self.rollback(), self.undo(plan), self.keys());
         tokio::spawn(async move {
-            let deadline = Instant::now() + SETTLING;
-            let Some(_room) = coordinator.room_to_settle(deadline).await else {
-                tracing::info!(%txn, "too many transactions are unsettled to find out what became of one: it is left to others");
+            let deadline = Instant::now() + SETTLE_TIMEOUT;
+            let Some(_permit) = coordinator.settle_permit(deadline).await else {
+                tracing::info!(%txn, "too many unsettled transactions; leaving this one to lock resolution");
                 return;
             };
             let settled = async {
@@ -595,12 +607,12 @@ impl Try<'_> {
                 }
             };
             if let Err(error) = settled.await {
-                tracing::info!(%txn, %error, "nobody knows yet what became of a transaction");
+                tracing::info!(%txn, %error, "failed to settle transaction; its outcome is still unknown");
             }
         });
     }
 
-    /// What removes the locks of this attempt. In one group it has none.
+    /// The steps that remove this attempt's locks. A single-group commit has none.
     fn undo(&self, plan: &Plan) -> Vec<TxnResolve> {
         let (txn, start_ts, verdict) = (self.txn, self.request.start_ts, Verdict::RolledBack);
         let writers = plan.writers().filter(|_| plan.single().is_none());
@@ -611,12 +623,12 @@ impl Try<'_> {
         let (coordinator, txn) = (Arc::clone(self.coordinator), self.txn);
         let (record, steps) = (self.rollback(), self.undo(plan));
         tokio::spawn(async move {
-            let deadline = Instant::now() + AFTERWARDS;
+            let deadline = Instant::now() + CLEANUP_TIMEOUT;
             let resolved = steps.into_iter().map(|step| coordinator.resolve_keys(step, deadline));
             let (recorded, resolved) =
                 tokio::join!(coordinator.txn_step(record, deadline), futures::future::try_join_all(resolved));
             if let Err(error) = recorded.map(|_| ()).and(resolved.map(|_| ())) {
-                tracing::debug!(%txn, %error, "locks of a transaction that was rolled back are left to others");
+                tracing::debug!(%txn, %error, "failed to resolve locks after rollback; leaving them");
             }
         });
     }
@@ -652,8 +664,8 @@ impl Try<'_> {
     }
 }
 
-/// What has to be looked at again at `commit_ts` of what was read. Keys that are locked are as they were: the prepares saw
-/// nothing younger, and nobody else writes them since. Only time may change them, first at `changes_at`.
+/// The part of the read set to validate at `commit_ts`. Locked keys are unchanged: the prepares found no newer version,
+/// and the locks exclude other writers. Only expiry can change them, at `changes_at` at the earliest.
 fn to_refresh(
     reads: &ReadSet,
     locked: &BTreeSet<&Bytes>,
@@ -661,8 +673,8 @@ fn to_refresh(
     commit_ts: Timestamp,
 ) -> ReadSet {
     let nothing_expires = changes_at.is_none_or(|changes_at| commit_ts < changes_at);
-    let is_sure = |key: &&Bytes| nothing_expires && locked.contains(key);
-    let keys = reads.keys.iter().filter(|key| !is_sure(key)).cloned().collect();
+    let is_unchanged = |key: &&Bytes| nothing_expires && locked.contains(key);
+    let keys = reads.keys.iter().filter(|key| !is_unchanged(key)).cloned().collect();
     ReadSet { keys, intervals: reads.intervals.clone() }
 }
 
@@ -673,7 +685,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_locked_is_looked_at_again_only_if_it_may_have_expired() {
+    fn locked_keys_are_refreshed_only_if_a_value_may_have_expired() {
         let (a, b): (Bytes, Bytes) = ("a".into(), "b".into());
         let reads = ReadSet { keys: vec![a.clone(), b.clone()], intervals: vec![Interval::all()] };
         let at = Timestamp::from_raw;

@@ -1,26 +1,26 @@
-//! Locks by whom they belong to.
+//! Groups locks by the transaction attempt that holds them.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use drover_kv::{Attempt, LockInfo, TxnId};
 
-/// Locks of one attempt of a transaction: one outcome settles all of them.
+/// The locks of one transaction attempt. They all share one outcome.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Held {
-    /// The one that expires last.
+    /// The lock that expires last.
     pub lock: LockInfo,
-    /// The keys of all of them, at least one, in the order in which they were met.
+    /// The locked keys in the order found. Never empty.
     pub keys: Vec<Bytes>,
 }
 
 impl Held {
-    /// One lock.
+    /// Wraps a single lock.
     pub fn one(lock: LockInfo) -> Self {
         Self { keys: vec![lock.key.clone()], lock }
     }
 
-    /// Locks by whom they belong to.
+    /// Groups `locks` by transaction attempt.
     pub fn by_attempt(locks: impl IntoIterator<Item = LockInfo>) -> Vec<Self> {
         let mut found: BTreeMap<(TxnId, Attempt), Held> = BTreeMap::new();
         for lock in locks {
@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn attempts_are_kept_apart_and_each_is_judged_by_its_last_lock() {
+    fn locks_are_grouped_by_attempt_with_the_latest_expiry() {
         let locks =
             [lock("a", 1, 1, 5), lock("b", 2, 1, 5), lock("c", 1, 1, 7), lock("d", 1, 2, 9), lock("e", 1, 1, 6)];
         let expect = [

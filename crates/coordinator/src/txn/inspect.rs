@@ -1,4 +1,4 @@
-//! What is asked about transactions from outside, and what the leader of a group does about locks without being asked.
+//! Transaction queries and manual resolution, and the background lock sweep that group leaders run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,58 +17,58 @@ use drover_wire::{GroupAnswer, GroupOp};
 use futures::stream::{self, StreamExt, TryStreamExt};
 use rand::seq::SliceRandom;
 
-use crate::coordinator::{Coordinator, misfit};
+use crate::coordinator::{Coordinator, unexpected_response};
 use crate::dispatch::{Attempts, CallError};
 use crate::retry::Repeat;
-use crate::routing::Patience;
+use crate::routing::Backoff;
 use crate::txn::held::Held;
 use crate::txn::resolve::Resolution;
 
 /// A transaction that holds locks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PreparedTxn {
-    /// One of its locks.
+    /// One of the transaction's locks.
     pub lock: LockInfo,
-    /// Keys that it has locked.
+    /// The locked keys.
     pub keys: Vec<Bytes>,
-    /// What its primary's group knows; `None` if that one is away.
+    /// The status in the primary's group, or `None` if that group is unavailable.
     pub status: Option<TxnStatus>,
 }
 
-/// Transactions that hold locks, as far as they could be found.
+/// One page of transactions that hold locks. It may be incomplete; see `away`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Prepared {
-    /// The transactions.
+    /// The transactions found.
     pub transactions: Vec<PreparedTxn>,
-    /// Where the rest starts.
+    /// The key at which the next page starts.
     pub rest: Option<Bytes>,
-    /// Groups that did not answer: the locks that they hold are left out.
+    /// Groups that did not respond. Their locks are omitted.
     pub away: BTreeSet<GroupId>,
 }
 
-/// Tells transactions apart, and their attempts.
+/// Identifies one attempt of a transaction.
 type TxnName = (TxnId, Attempt);
 
-/// Where the rounds of [`Coordinator::tend_locks`] go on.
+/// The position at which the next round of [`Coordinator::sweep_locks`] resumes.
 #[derive(Debug, Default)]
 pub struct LockSweep {
     locks: Bytes,
     records: Option<RecordPlace>,
 }
 
-/// Locks that are looked at together, and at most resolved by one entry.
+/// Maximum number of locks read by one request and resolved by one log entry.
 const LOCKS_PER_READ: u32 = 1_000;
 
-/// Transactions whose locks are resolved at once.
-const SIDE_BY_SIDE: usize = 16;
-/// How long it is tried to see to one of them: the group of its primary may be away.
-const EACH: Duration = Duration::from_secs(1);
+/// Number of transactions whose locks are resolved concurrently.
+const RESOLVE_CONCURRENCY: usize = 16;
+/// Timeout for one lookup or one transaction's resolution, since the group it needs may be unavailable.
+const STEP_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Coordinator {
-    /// Keeps the locks of a transaction alive whose commit is under way; what is known of it otherwise.
+    /// Extends the lock TTL of a transaction if its commit is in flight, and returns its status.
     ///
     /// # Errors
-    /// As for writes; it may be sent again.
+    /// The same errors as a write. The call is safe to retry.
     pub async fn keep_alive(&self, id: TxnId, primary: Bytes, deadline: Instant) -> Result<TxnStatus, Error> {
         self.limits().check_key(&primary)?;
         let status = self.txn_status(id, &primary, deadline).await?;
@@ -80,27 +80,27 @@ impl Coordinator {
                 Ok(TxnStatus::Prepared { attempt, start_ts, expire_at })
             }
             Ok(drover_kv::Outcome::TxnCommitted { .. }) => self.txn_status(id, &primary, deadline).await,
-            Ok(other) => Err(misfit(&other)),
+            Ok(other) => Err(unexpected_response(&other)),
             Err(error) if error.reason == Reason::TxnAborted => self.txn_status(id, &primary, deadline).await,
             Err(error) => Err(error),
         }
     }
 
-    /// Transactions that hold locks from the route key `from` on, over at most `limit` (at least 1) locks. A group that is away keeps
-    /// nobody from seeing those elsewhere.
+    /// Lists transactions that hold locks at or after route key `from`, reading up to `limit` locks (at least 1). Skips
+    /// unavailable groups.
     pub async fn prepared(&self, from: Bytes, limit: u32, deadline: Instant) -> Prepared {
         let mut found: BTreeMap<TxnName, PreparedTxn> = BTreeMap::new();
         let (mut rest, mut left, mut away) = (Some(from), limit.clamp(1, LOCKS_PER_READ), BTreeSet::new());
-        // Each group that is away takes its time, and the caller shall still be there to hear of it.
+        // Each unavailable group costs a timeout. Stop early enough to report them before the caller's deadline.
         let (began, due) = (Instant::now(), deadline.saturating_duration_since(Instant::now()) / 2);
         while let Some(start) = rest.clone().filter(|_| left > 0 && (away.is_empty() || began.elapsed() < due)) {
             let route = self.routes().current().route_of(&start).clone();
-            let behind = route.interval.end().as_key().cloned();
-            let soon = deadline.min(Instant::now() + EACH);
-            let looked = if away.contains(&route.group) { None } else { self.locks(start, left, soon).await.ok() };
-            let (locks, next) = looked.unwrap_or_else(|| {
+            let route_end = route.interval.end().as_key().cloned();
+            let soon = deadline.min(Instant::now() + STEP_TIMEOUT);
+            let listed = if away.contains(&route.group) { None } else { self.locks(start, left, soon).await.ok() };
+            let (locks, next) = listed.unwrap_or_else(|| {
                 away.insert(route.group);
-                (Vec::new(), behind)
+                (Vec::new(), route_end)
             });
             left -= u32::try_from(locks.len()).unwrap_or(left).min(left);
             for lock in locks {
@@ -109,14 +109,14 @@ impl Coordinator {
                     known.keys.push(lock.key);
                     continue;
                 }
-                let decides = self.routes().current().route_of(&lock.primary).group;
-                let soon = deadline.min(Instant::now() + EACH);
-                let status = match away.contains(&decides) {
+                let primary_group = self.routes().current().route_of(&lock.primary).group;
+                let soon = deadline.min(Instant::now() + STEP_TIMEOUT);
+                let status = match away.contains(&primary_group) {
                     true => None,
                     false => self.txn_status(lock.txn.id, &lock.primary, soon).await.ok(),
                 };
                 if status.is_none() {
-                    away.insert(decides);
+                    away.insert(primary_group);
                 }
                 found.insert(name, PreparedTxn { keys: vec![lock.key.clone()], status, lock });
             }
@@ -125,11 +125,12 @@ impl Coordinator {
         Prepared { transactions: found.into_values().collect(), rest, away }
     }
 
-    /// As [`Coordinator::resolve_held`], for `lock` and others near it that belong to the same attempt.
+    /// Like [`Coordinator::resolve_held`], for `lock` and nearby locks of the same attempt.
     pub(crate) async fn resolve_around(&self, lock: &LockInfo, deadline: Instant) -> Result<Resolution, Error> {
         let mut keys = vec![lock.key.clone()];
         let route_start = self.routes().current().route_of(&lock.key).interval.start().clone();
-        // Behind it, as a scan meets them; if there are none, from the start, as one in reverse does.
+        // Search after the lock, for forward scans. If that finds none, search from the route's start, for reverse
+        // scans.
         for start in [lock.key.clone(), route_start] {
             let (near, _) = self.locks(start, LOCKS_PER_READ, deadline).await?;
             let same = near.into_iter().filter(|other| other.txn == lock.txn && other.key != lock.key);
@@ -141,14 +142,14 @@ impl Coordinator {
         self.resolve_held(Held { lock: lock.clone(), keys }, false, deadline).await
     }
 
-    /// Locks of the route that holds `start`, from there on, and where the next ones may be.
+    /// Reads locks from `start` to the end of its route. Also returns the key at which to continue.
     async fn locks(
         &self,
         start: Bytes,
         limit: u32,
         deadline: Instant,
     ) -> Result<(Vec<LockInfo>, Option<Bytes>), Error> {
-        let (mut patience, mut attempts) = (Patience::default(), Attempts::default());
+        let (mut backoff, mut attempts) = (Backoff::default(), Attempts::default());
         loop {
             let routes = self.routes().current();
             let (route, version) = (routes.route_of(&start).clone(), routes.version());
@@ -164,20 +165,20 @@ impl Coordinator {
                     };
                     return Ok((locks, resume.or(next)));
                 }
-                Ok(other) => return Err(misfit(&other)),
+                Ok(other) => return Err(unexpected_response(&other)),
                 Err(CallError::Failed(error) | CallError::Blocked(error)) => return Err(error),
                 Err(CallError::Misrouted(_) | CallError::Fenced(_)) => {
-                    self.newer_routes(version, &mut patience, &attempts, deadline).await?
+                    self.newer_routes(version, &mut backoff, &attempts, deadline).await?
                 }
             }
         }
     }
 
-    /// Resolves the locks in a range whose transactions have ended, or have had their time. How many are left: their holders may
-    /// still be at work.
+    /// Resolves the locks in `interval` whose transactions have ended or expired. Returns the number of locks left,
+    /// whose transactions may still be running.
     ///
     /// # Errors
-    /// If a group concerned cannot be reached in time; what was done stays done.
+    /// A required group did not respond in time. Locks that were already resolved stay resolved.
     pub async fn resolve_range(&self, interval: &Interval, deadline: Instant) -> Result<usize, Error> {
         let (mut from, mut left) = (Some(interval.start().clone()), 0);
         while let Some(start) = from {
@@ -188,31 +189,33 @@ impl Coordinator {
                 let resolution = self.resolve_held(held, false, deadline).await?;
                 Ok::<_, Error>(if let Resolution::Pending(_) = resolution { locks } else { 0 })
             });
-            left += resolved.buffer_unordered(SIDE_BY_SIDE).try_fold(0, |sum, n| async move { Ok(sum + n) }).await?;
+            left +=
+                resolved.buffer_unordered(RESOLVE_CONCURRENCY).try_fold(0, |sum, n| async move { Ok(sum + n) }).await?;
             from = next.filter(|next| interval.contains(next));
         }
         Ok(left)
     }
 
-    /// Settles a transaction that holds locks: what became of it. `force`: rolls it back although its time is not over.
+    /// Settles a transaction that holds locks and returns its status. `force` rolls it back before its TTL expires.
     ///
     /// # Errors
-    /// [`Reason::FailedPrecondition`] if it holds no lock, or if its time is not over; otherwise as for writes.
+    /// [`Reason::FailedPrecondition`] if the transaction holds no lock or has not expired, or the same errors as a
+    /// write.
     pub async fn resolve_txn(&self, id: TxnId, force: bool, deadline: Instant) -> Result<TxnStatus, Error> {
         let (mut from, mut last) = (Some(Bytes::new()), None);
-        // A group that is away keeps nobody from resolving the locks elsewhere.
+        // An unavailable group must not prevent resolving the locks in other groups.
         let mut away: BTreeMap<GroupId, Error> = BTreeMap::new();
         while let Some(start) = from {
             let route = self.routes().current().route_of(&start).clone();
-            let behind = route.interval.end().as_key().cloned();
+            let route_end = route.interval.end().as_key().cloned();
             if away.contains_key(&route.group) {
-                from = behind;
+                from = route_end;
                 continue;
             }
-            let looked = self.locks(start, LOCKS_PER_READ, deadline.min(Instant::now() + EACH)).await;
-            let (locks, next) = looked.unwrap_or_else(|error| {
+            let listed = self.locks(start, LOCKS_PER_READ, deadline.min(Instant::now() + STEP_TIMEOUT)).await;
+            let (locks, next) = listed.unwrap_or_else(|error| {
                 away.insert(route.group, error);
-                (Vec::new(), behind)
+                (Vec::new(), route_end)
             });
             for held in Held::by_attempt(locks.into_iter().filter(|lock| lock.txn.id == id)) {
                 let lock = held.lock.clone();
@@ -220,13 +223,12 @@ impl Coordinator {
                     Ok(Resolution::Resolved(_)) => last = Some(lock),
                     Ok(Resolution::Pending(until)) => {
                         let message = format!(
-                            "transaction {id} may still be at work until {until}; nothing was changed; wait, or force it"
+                            "transaction {id} may still be active until {until}; nothing was changed; wait, or force it"
                         );
                         return Err(Error::definite(Reason::FailedPrecondition, message));
                     }
                     Err(error) => {
-                        let message =
-                            format!("transaction {id} may have been rolled back, ask for its status: {error}");
+                        let message = format!("transaction {id} may have been rolled back, check its status: {error}");
                         return Err(Error::unknown(Reason::TimeoutIndefinite, message));
                     }
                 }
@@ -235,8 +237,8 @@ impl Coordinator {
         }
         match (last, away.pop_first()) {
             (Some(lock), _) => {
-                self.txn_status(id, &lock.primary, deadline.max(Instant::now() + EACH)).await.map_err(|error| {
-                    let message = format!("transaction {id} was settled, ask for its status: {error}");
+                self.txn_status(id, &lock.primary, deadline.max(Instant::now() + STEP_TIMEOUT)).await.map_err(|error| {
+                    let message = format!("transaction {id} was settled, check its status: {error}");
                     Error::unknown(Reason::TimeoutIndefinite, message)
                 })
             }
@@ -248,13 +250,13 @@ impl Coordinator {
         }
     }
 
-    /// Looks after the locks of a group that is led here: resolves those whose time is over, and sees to committed
-    /// transactions whose locks elsewhere were left behind. `sweep` is where the last round stopped looking. Transactions are
-    /// seen to side by side, in any order and each for a second at most, so those that cannot be resolved do not hold all others up.
+    /// Sweeps a group that this node leads: resolves expired locks, and finishes committed transactions that left locks
+    /// in other groups. `sweep` holds the position where the last round stopped. Transactions are handled concurrently,
+    /// in any order and for at most a second each, so that an unresolvable one cannot block the rest.
     ///
     /// # Errors
-    /// If there is no timestamp, or the last thing that was in the way; the rest is left to the next round.
-    pub async fn tend_locks(
+    /// The oracle's error, or the last resolution error. The next round handles the remaining locks.
+    pub async fn sweep_locks(
         self: &Arc<Self>,
         group: &Group,
         sweep: &mut LockSweep,
@@ -266,8 +268,8 @@ impl Coordinator {
             let mut expired = Held::by_attempt(self.expired_locks(group, &mut sweep.locks, now));
             expired.shuffle(&mut rand::rng());
             let mut resolved = stream::iter(expired)
-                .map(|held| self.resolve_held(held, false, deadline.min(Instant::now() + EACH)))
-                .buffer_unordered(SIDE_BY_SIDE);
+                .map(|held| self.resolve_held(held, false, deadline.min(Instant::now() + STEP_TIMEOUT)))
+                .buffer_unordered(RESOLVE_CONCURRENCY);
             while let Some(resolved) = resolved.next().await {
                 if let Err(error) = resolved {
                     ended = Err(error);
@@ -278,16 +280,19 @@ impl Coordinator {
             }
         }
         let old = Timestamp::new(now.physical().saturating_sub_ms(self.lock_ttl_ms()), 0);
-        let look = || group.fsm().expired_txn_records(sweep.records.as_ref(), old, u64::from(LOCKS_PER_READ));
-        let found = match blocking::here(look) {
+        let read = || group.fsm().expired_txn_records(sweep.records.as_ref(), old, u64::from(LOCKS_PER_READ));
+        let found = match blocking::here(read) {
             Ok(found) => found,
-            // The replica itself reports what is wrong with it.
+            // The replica reports its own storage errors.
             Err(_) => return ended,
         };
         sweep.records = found.resume;
-        let mut finished = stream::iter(found.unsettled)
-            .map(|committed| async move { self.finish_txn(&committed, deadline.min(Instant::now() + EACH)).await })
-            .buffer_unordered(SIDE_BY_SIDE);
+        let mut finished =
+            stream::iter(found.unsettled)
+                .map(|committed| async move {
+                    self.finish_txn(&committed, deadline.min(Instant::now() + STEP_TIMEOUT)).await
+                })
+                .buffer_unordered(RESOLVE_CONCURRENCY);
         while let Some(finished) = finished.next().await {
             if let Err(error) = finished {
                 ended = Err(error);
@@ -296,7 +301,18 @@ impl Coordinator {
         ended
     }
 
-    /// Locks of a group whose time is over at `now`, of the next ones from the route key `from` on.
+    // Name in release 0.2.
+    #[doc(hidden)]
+    pub async fn tend_locks(
+        self: &Arc<Self>,
+        group: &Group,
+        sweep: &mut LockSweep,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        self.sweep_locks(group, sweep, deadline).await
+    }
+
+    /// Reads the next batch of locks at route key `from`, advances `from`, and returns the locks expired at `now`.
     fn expired_locks(&self, group: &Group, from: &mut Bytes, now: Timestamp) -> Vec<LockInfo> {
         let state = group.fsm().state();
         let mut expired = Vec::new();
@@ -308,11 +324,11 @@ impl Coordinator {
         for owned in &state.owned {
             let Some(part) = owned.interval.intersection(&rest) else { continue };
             let version = Some(self.routes().current().version());
-            let look = || group.fsm().locks(&part, LOCKS_PER_READ, version);
-            let (locks, resume) = match blocking::here(look) {
+            let read = || group.fsm().locks(&part, LOCKS_PER_READ, version);
+            let (locks, resume) = match blocking::here(read) {
                 Ok(found) => found,
                 Err(error) => {
-                    tracing::info!(group = %group.id(), ?error, "the locks of a part of the group could not be looked at");
+                    tracing::info!(group = %group.id(), ?error, "failed to read the locks of an owned range");
                     continue;
                 }
             };
@@ -325,7 +341,7 @@ impl Coordinator {
         expired
     }
 
-    /// The groups that are led by this node.
+    /// The groups that this node leads.
     pub fn led_here(&self) -> Vec<(GroupId, Arc<Group>)> {
         let directory = self.dispatcher().directory();
         let running = directory.groups().into_iter().filter_map(|id| Some((id, directory.running(id)?)));

@@ -1,4 +1,4 @@
-//! Transactions: what a coordinator does with a commit, with locks that stand in the way, and with what it is asked about.
+//! Transaction coordination: commit, resolution of blocking locks, and status queries.
 
 mod commit;
 mod held;

@@ -1,4 +1,4 @@
-//! Which group does which part of a transaction. Pure.
+//! Partitions a transaction by group. Does no I/O.
 
 use std::collections::BTreeMap;
 
@@ -7,54 +7,54 @@ use drover_catalog::RouteMap;
 use drover_keys::{CatalogVersion, GroupId, RouteId};
 use drover_kv::{Mutation, ReadSet};
 
-/// What one group has to do with a transaction.
+/// One group's part of a transaction.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Part {
-    /// What it writes there, in the order of the request.
+    /// The writes to this group, in request order.
     pub mutations: Vec<Mutation>,
-    /// What it has read there.
+    /// The reads from this group.
     pub reads: ReadSet,
 }
 
 impl Part {
-    /// The keys that are written.
+    /// The written keys.
     pub fn keys(&self) -> Vec<Bytes> {
         self.mutations.iter().map(|mutation| mutation.key.clone()).collect()
     }
 }
 
-/// A transaction by groups, as one route map sees it.
+/// A transaction partitioned by group according to one route map.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
     /// The version of the map.
     pub version: CatalogVersion,
-    /// The group of the first key that is written.
+    /// The group that owns the first written key.
     pub primary: GroupId,
-    /// What each group does.
+    /// Each group's part.
     pub parts: BTreeMap<GroupId, Part>,
 }
 
 impl Plan {
-    /// Divides what is written, which is at least one key, and what was read by `routes`.
+    /// Partitions `mutations`, which must not be empty, and `reads` according to `routes`.
     pub fn new(routes: &RouteMap, mutations: &[Mutation], reads: &ReadSet) -> Self {
         let mut parts: BTreeMap<GroupId, Part> = BTreeMap::new();
         for mutation in mutations {
             let group = routes.route_of(&mutation.key).group;
             parts.entry(group).or_default().mutations.push(mutation.clone());
         }
-        for (group, reads) in divide_reads(routes, reads) {
+        for (group, reads) in partition_reads(routes, reads) {
             parts.entry(group).or_default().reads = reads;
         }
         let primary = mutations.first().map_or(GroupId::DEFAULT, |first| routes.route_of(&first.key).group);
         Self { version: routes.version(), primary, parts }
     }
 
-    /// The part of the only group, if there is no other.
+    /// The only part, if the transaction involves a single group.
     pub fn single(&self) -> Option<&Part> {
         self.parts.get(&self.primary).filter(|_| self.parts.len() == 1)
     }
 
-    /// The groups that write something, the primary's first.
+    /// The groups with writes, starting with the primary's.
     pub fn writers(&self) -> impl Iterator<Item = (GroupId, &Part)> {
         let writers = |primary| {
             let parts = self
@@ -67,8 +67,8 @@ impl Plan {
     }
 }
 
-/// What was read, by groups.
-pub fn divide_reads(routes: &RouteMap, reads: &ReadSet) -> BTreeMap<GroupId, ReadSet> {
+/// Partitions a read set by group.
+pub fn partition_reads(routes: &RouteMap, reads: &ReadSet) -> BTreeMap<GroupId, ReadSet> {
     let mut parts: BTreeMap<GroupId, ReadSet> = BTreeMap::new();
     for key in &reads.keys {
         parts.entry(routes.route_of(key).group).or_default().keys.push(key.clone());
@@ -82,8 +82,8 @@ pub fn divide_reads(routes: &RouteMap, reads: &ReadSet) -> BTreeMap<GroupId, Rea
     parts
 }
 
-/// Keys by groups.
-pub fn divide_keys(routes: &RouteMap, keys: &[Bytes]) -> BTreeMap<GroupId, Vec<Bytes>> {
+/// Partitions keys by group.
+pub fn partition_keys(routes: &RouteMap, keys: &[Bytes]) -> BTreeMap<GroupId, Vec<Bytes>> {
     let mut parts: BTreeMap<GroupId, Vec<Bytes>> = BTreeMap::new();
     for key in keys {
         parts.entry(routes.route_of(key).group).or_default().push(key.clone());
@@ -91,8 +91,8 @@ pub fn divide_keys(routes: &RouteMap, keys: &[Bytes]) -> BTreeMap<GroupId, Vec<B
     parts
 }
 
-/// Keys by routes.
-pub fn divide_keys_by_route(routes: &RouteMap, keys: &[Bytes]) -> Vec<Vec<Bytes>> {
+/// Partitions keys by route.
+pub fn partition_keys_by_route(routes: &RouteMap, keys: &[Bytes]) -> Vec<Vec<Bytes>> {
     let mut parts: BTreeMap<RouteId, Vec<Bytes>> = BTreeMap::new();
     for key in keys {
         parts.entry(routes.route_of(key).id).or_default().push(key.clone());
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_that_is_only_read_is_a_part_as_well() {
+    fn a_read_only_group_is_part_of_the_plan() {
         let plan = Plan::new(&routes(), &deletes(&["a", "z"]), &ReadSet::default());
         assert_eq!(plan.single().map(|part| part.mutations.len()), Some(2));
         let plan = Plan::new(&routes(), &deletes(&["a", "z"]), &reads(&["k"], &[]));
@@ -171,8 +171,8 @@ mod tests {
     #[test]
     fn keys_of_one_group_in_two_routes_are_two_parts() {
         let keys: Vec<Bytes> = ["z", "a", "k", "b"].map(Bytes::from).to_vec();
-        assert_eq!(divide_keys(&routes(), &keys).len(), 2);
-        let parts = divide_keys_by_route(&routes(), &keys);
+        assert_eq!(partition_keys(&routes(), &keys).len(), 2);
+        let parts = partition_keys_by_route(&routes(), &keys);
         assert_eq!(parts, [vec!["a".into(), "b".into()], vec!["k".into()], vec![Bytes::from("z")]]);
     }
 }

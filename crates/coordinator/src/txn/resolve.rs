@@ -1,4 +1,4 @@
-//! What becomes of a lock that stands in the way. Readers, writers, the background resolver and the operator all come here.
+//! Lock resolution, shared by readers, writers, the background sweep and operator commands.
 
 use std::time::Instant;
 
@@ -13,28 +13,28 @@ use drover_raftgroup::reached;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
-use crate::coordinator::{Coordinator, misfit};
+use crate::coordinator::{Coordinator, unexpected_response};
 use crate::retry::Repeat;
 use crate::txn::held::Held;
-use crate::txn::plan::{divide_keys, divide_keys_by_route};
+use crate::txn::plan::{partition_keys, partition_keys_by_route};
 
-/// What can be done about a lock, given what its primary's group knows.
+/// The action to take on a lock, given the transaction's status in the primary's group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LockStep {
-    /// Its fate is known.
+    /// The outcome is known, so the lock can be resolved.
     Resolve(Verdict),
-    /// It may be rolled back from this timestamp on.
+    /// The transaction may be rolled back at or after this timestamp.
     RollBackAfter(Timestamp),
 }
 
-/// What to do about `lock`.
-pub fn judge(lock: &LockInfo, status: &TxnStatus) -> LockStep {
+/// Chooses the action for `lock`.
+pub fn lock_step(lock: &LockInfo, status: &TxnStatus) -> LockStep {
     let ours = lock.txn.attempt;
     match status {
         TxnStatus::Committed { attempt, commit_ts, .. } if *attempt == ours => {
             LockStep::Resolve(Verdict::Committed { commit_ts: *commit_ts })
         }
-        // Another attempt has written the key, or will, by a lock of its own.
+        // The committed attempt has written the key, or will write it, through its own lock.
         TxnStatus::Committed { .. } => LockStep::Resolve(Verdict::RolledBack),
         TxnStatus::RolledBack { through } if ours <= *through => LockStep::Resolve(Verdict::RolledBack),
         // A higher attempt holds the primary: this one can no longer prepare or decide there.
@@ -44,42 +44,42 @@ pub fn judge(lock: &LockInfo, status: &TxnStatus) -> LockStep {
     }
 }
 
-/// What became of a lock.
+/// The result of trying to resolve a lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Resolution {
-    /// It is out of the way.
+    /// The lock is resolved.
     Resolved(Verdict),
-    /// Its holder may still be at work, until this timestamp at least.
+    /// The transaction may still be running, at least until this timestamp.
     Pending(Timestamp),
 }
 
 impl Coordinator {
-    /// Finds out what became of the holder of `held`, rolls it back if its time is over, and resolves its locks accordingly, those
-    /// of each route by one entry. `ask`: rolls it back whether its time is over or not.
+    /// Looks up the transaction that holds `held`, rolls it back if it has expired, and resolves its locks with one
+    /// entry per route. `force` rolls it back before it expires.
     ///
     /// # Errors
-    /// If the groups concerned cannot be reached in time; whatever was done can be done again.
-    pub fn resolve_held(&self, held: Held, ask: bool, deadline: Instant) -> BoxFuture<'_, Result<Resolution, Error>> {
+    /// A required group did not respond in time. The call is safe to retry.
+    pub fn resolve_held(&self, held: Held, force: bool, deadline: Instant) -> BoxFuture<'_, Result<Resolution, Error>> {
         async move {
             let Held { lock, keys } = &held;
             loop {
-                let verdict = match judge(lock, &self.txn_status(lock.txn.id, &lock.primary, deadline).await?) {
+                let verdict = match lock_step(lock, &self.txn_status(lock.txn.id, &lock.primary, deadline).await?) {
                     LockStep::Resolve(verdict) => verdict,
                     LockStep::RollBackAfter(at) => {
-                        // What is over needs nobody's word, and is rolled back however long ago that was.
+                        // Prefer `Expired`: it needs no explicit request, and works however old the transaction is.
                         let cause = match self.fresh(deadline).await? >= at {
                             true => RollbackCause::Expired { seen: lock.expire_at },
-                            false if ask => RollbackCause::Asked,
+                            false if force => RollbackCause::Asked,
                             false => return Ok(Resolution::Pending(at)),
                         };
                         let (txn, start_ts, primary) = (lock.txn, lock.start_ts, lock.primary.clone());
                         let rollback = TxnRollback { txn, start_ts, primary, cause };
                         match self.txn_step(TxnWrite::Rollback(rollback), deadline).await {
                             Ok(Outcome::TxnRolledBack) => Verdict::RolledBack,
-                            // By which attempt is told by the status.
+                            // Read the status again to learn which attempt committed.
                             Ok(Outcome::TxnCommitted { .. }) => continue,
-                            Ok(other) => return Err(misfit(&other)),
-                            // Its coordinator has just kept it alive.
+                            Ok(other) => return Err(unexpected_response(&other)),
+                            // A heartbeat has just extended the lock.
                             Err(error) if error.reason == Reason::FailedPrecondition => {
                                 return Ok(Resolution::Pending(lock.expire_at));
                             }
@@ -89,8 +89,8 @@ impl Coordinator {
                 };
                 let (txn, start_ts) = (lock.txn, lock.start_ts);
                 let mut ended = Ok(Resolution::Resolved(verdict));
-                // A route that is on its way elsewhere holds the others up no longer than its own locks.
-                for keys in divide_keys_by_route(&self.routes().current(), keys) {
+                // Resolve each route separately, so that an error on a moving route does not fail the others.
+                for keys in partition_keys_by_route(&self.routes().current(), keys) {
                     let resolve = TxnResolve { txn, start_ts, verdict, keys };
                     if let Err(error) = self.resolve_keys(resolve, deadline).await {
                         ended = Err(error);
@@ -102,10 +102,10 @@ impl Coordinator {
         .boxed()
     }
 
-    /// What is known of a transaction where its primary is.
+    /// Reads a transaction's status from its primary's group.
     ///
     /// # Errors
-    /// Definite.
+    /// All errors are definite.
     pub async fn txn_status(
         &self,
         id: drover_kv::TxnId,
@@ -114,14 +114,14 @@ impl Coordinator {
     ) -> Result<TxnStatus, Error> {
         match self.read(primary, ReadOp::TxnStatus { id, primary: primary.clone() }, deadline).await? {
             ReadAnswer::TxnStatus(status) => Ok(status),
-            other => Err(misfit(&other)),
+            other => Err(unexpected_response(&other)),
         }
     }
 
-    /// Resolves the locks of a committed transaction on `remote` keys, and notes that it is done.
+    /// Resolves a committed transaction's locks on its `remote` keys, then marks its record as finished.
     ///
     /// # Errors
-    /// If a group concerned cannot be reached in time; then it is done again later.
+    /// A required group did not respond in time. The lock sweep retries later.
     pub async fn finish_txn(&self, committed: &drover_fsm::UnsettledTxn, deadline: Instant) -> Result<(), Error> {
         let finish = |txn| TxnWrite::Finish(TxnFinish { txn, primary: committed.primary.clone() });
         if committed.txn.attempt.number > 1 && is_injected(InjectedBug::EarlierAttempt) {
@@ -130,7 +130,7 @@ impl Coordinator {
             self.txn_step(finish(earlier), deadline).await?;
         }
         let verdict = Verdict::Committed { commit_ts: committed.commit_ts };
-        let parts = divide_keys(&self.routes().current(), &committed.remote);
+        let parts = partition_keys(&self.routes().current(), &committed.remote);
         let resolved = parts.into_values().map(|keys| async move {
             let resolve = TxnResolve { txn: committed.txn, start_ts: committed.start_ts, verdict, keys };
             self.resolve_keys(resolve, deadline).await
@@ -139,12 +139,12 @@ impl Coordinator {
         self.txn_step(finish(committed.txn), deadline).await.map(|_| ())
     }
 
-    /// Resolves keys that one group held when they were divided; one by one if they are no longer together.
+    /// Resolves keys that were partitioned into one group. Falls back to one key at a time if a move separates them.
     pub(super) async fn resolve_keys(&self, resolve: TxnResolve, deadline: Instant) -> Result<(), Error> {
         tokio::select! {
             biased;
-            // From then on no group would take them all.
-            () = self.apart(&resolve.keys) => {}
+            // Once the keys span groups, no group accepts the whole batch.
+            () = self.wait_until_separated(&resolve.keys) => {}
             resolved = self.txn_step(TxnWrite::Resolve(resolve.clone()), deadline) => return resolved.map(|_| ()),
         }
         for key in &resolve.keys {
@@ -154,14 +154,14 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Waits until several groups hold these keys.
-    async fn apart(&self, keys: &[bytes::Bytes]) {
-        // Nobody is asked for a newer map: most keys stay together.
+    /// Waits until `keys` span several groups.
+    async fn wait_until_separated(&self, keys: &[bytes::Bytes]) {
+        // Watch passively instead of requesting a newer map: the keys usually stay together.
         let mut versions = self.routes().versions();
-        let _ = versions.wait_for(|_| divide_keys(&self.routes().current(), keys).len() > 1).await;
+        let _ = versions.wait_for(|_| partition_keys(&self.routes().current(), keys).len() > 1).await;
     }
 
-    /// Runs a step that its first key routes. All steps that come here may be sent again.
+    /// Runs a transaction step, routed by its first key. The step must be idempotent.
     pub(super) async fn txn_step(&self, step: TxnWrite, deadline: Instant) -> Result<Outcome, Error> {
         let crash = TxnCrash::of(&step);
         reached(crash.point(Moment::Unsent)).await;
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn the_primary_decides_what_becomes_of_a_lock() {
+    fn the_primary_status_determines_how_a_lock_is_resolved() {
         let lock = LockInfo {
             key: "k".into(),
             txn: TxnRef { id: TxnId([1; 16]), attempt: attempt(2) },
@@ -212,7 +212,7 @@ mod tests {
             ("the primary knows nothing", TxnStatus::Nothing, LockStep::RollBackAfter(ts(20))),
         ];
         for (case, status, expect) in table {
-            assert_eq!(judge(&lock, &status), expect, "{case}");
+            assert_eq!(lock_step(&lock, &status), expect, "{case}");
         }
     }
 }

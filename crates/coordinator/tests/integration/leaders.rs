@@ -1,4 +1,4 @@
-//! Who leads a group is found, although somebody does not answer or cannot be reached.
+//! Leader discovery when a node is unresponsive or unreachable.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,15 +11,15 @@ use futures::FutureExt;
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
-use crate::support::peer::{Answers, play, pool};
+use crate::support::peer::{Handler, pool, start_peer};
 
 const GROUP: GroupId = GroupId(2);
 const ME: NodeId = NodeId(1);
 const FIRST: NodeId = NodeId(2);
 const SECOND: NodeId = NodeId(3);
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A node that asks two others, which hold the group.
+/// A dispatcher and two peers that hold the group.
 struct World {
     dispatcher: Dispatcher,
     servers: Vec<JoinHandle<()>>,
@@ -33,20 +33,20 @@ impl Drop for World {
 }
 
 impl World {
-    /// Whoever has no answers cannot be reached.
-    async fn start(others: [(NodeId, Option<Answers>); 2]) -> Self {
+    /// A peer without a handler is unreachable.
+    async fn start(others: [(NodeId, Option<Handler>); 2]) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let (peers, directory) = (pool(dir.path(), ME), Arc::new(GroupDirectory::default()));
         directory.set_members(GROUP, others.iter().map(|(node, _)| *node).collect());
         let mut servers = Vec::new();
-        for (node, answers) in others {
-            match answers {
-                Some(answers) => {
-                    let (address, server) = play(dir.path(), node, answers).await;
+        for (node, handler) in others {
+            match handler {
+                Some(handler) => {
+                    let (address, server) = start_peer(dir.path(), node, handler).await;
                     peers.set_address(node, &address);
                     servers.push(server);
                 }
-                // Nobody listens on this port.
+                // Nothing listens on this port.
                 None => peers.set_address(node, "127.0.0.1:1"),
             }
         }
@@ -59,33 +59,33 @@ impl World {
     }
 }
 
-fn leads() -> Answers {
+fn leads() -> Handler {
     Arc::new(|_| async { encode_group_response(Ok(GroupAnswer::Moved(true))) }.boxed())
 }
 
 #[tokio::test]
-async fn one_who_says_nothing_is_asked_after_the_others_the_next_time() {
+async fn an_unresponsive_node_is_tried_last_on_the_next_request() {
     let asked = Arc::new(Mutex::new(0));
     let seen = Arc::clone(&asked);
-    let silent: Answers = Arc::new(move |_| {
+    let silent: Handler = Arc::new(move |_| {
         *seen.lock() += 1;
         std::future::pending().boxed()
     });
     let world = World::start([(FIRST, Some(silent)), (SECOND, Some(leads()))]).await;
-    // He has led before, and whoever asks has less time than it takes to give one node up.
+    // The silent node is the cached leader, and the deadline is shorter than the attempt timeout.
     world.dispatcher.answered_as_leader(GROUP, FIRST);
     let error = world.forget_jobs(Duration::from_millis(300)).await.unwrap_err();
     assert!(matches!(error.reason, Reason::Timeout | Reason::TimeoutIndefinite), "{error}");
-    assert_eq!(world.forget_jobs(PATIENCE).await.unwrap(), GroupAnswer::Moved(true));
-    assert_eq!(*asked.lock(), 1, "he was not asked again");
+    assert_eq!(world.forget_jobs(TIMEOUT).await.unwrap(), GroupAnswer::Moved(true));
+    assert_eq!(*asked.lock(), 1, "the silent node is not tried again");
     assert_eq!(world.dispatcher.believed_leader(GROUP), Some(SECOND));
 }
 
 #[tokio::test]
-async fn a_leader_who_cannot_be_reached_gets_the_request_from_who_reaches_him() {
+async fn a_follower_forwards_a_request_to_an_unreachable_leader() {
     let asked = Arc::new(Mutex::new(Vec::new()));
     let seen = Arc::clone(&asked);
-    let follows: Answers = Arc::new(move |request| {
+    let follows: Handler = Arc::new(move |request| {
         seen.lock().push(request.pass_on);
         let follows =
             Error::definite(Reason::NotLeader, "another one leads; nothing happened").leader_hint(Some(FIRST));
@@ -93,6 +93,6 @@ async fn a_leader_who_cannot_be_reached_gets_the_request_from_who_reaches_him() 
         async move { encode_group_response(answer) }.boxed()
     });
     let world = World::start([(FIRST, None), (SECOND, Some(follows))]).await;
-    assert_eq!(world.forget_jobs(PATIENCE).await.unwrap(), GroupAnswer::Moved(true));
+    assert_eq!(world.forget_jobs(TIMEOUT).await.unwrap(), GroupAnswer::Moved(true));
     assert_eq!(*asked.lock(), [false, true]);
 }

@@ -1,4 +1,4 @@
-//! What becomes of locks that stand in the way.
+//! Resolution of blocking locks.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -21,17 +21,17 @@ use tokio_util::sync::CancellationToken;
 use crate::support::*;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn readers_and_writers_settle_what_a_lost_coordinator_left_when_its_time_is_over() {
+async fn readers_and_writers_resolve_the_expired_locks_of_a_lost_coordinator() {
     let fixture = Fixture::new().await;
     let start_ts = fixture.now().await;
     let lost = fixture.prepare(7, start_ts, &["a", "z"]).await;
-    // A read of a snapshot from before it does not care.
+    // The lock does not block a read at an earlier snapshot.
     assert_eq!(fixture.coordinator_value("z", start_ts).await, None);
     let Prepared { transactions: listed, away, .. } = fixture.coordinator.prepared(Bytes::new(), 1_000, soon()).await;
     assert_eq!((listed.len(), away.len()), (1, 0));
     assert_eq!((listed[0].lock.txn, listed[0].keys.len()), (lost, 2));
     assert!(matches!(listed[0].status, Some(TxnStatus::Prepared { .. })));
-    // Others wait, and end when their own time is over. Nothing has happened then.
+    // Other requests wait until their deadline and fail with a definite error.
     let shortly = Instant::now() + Duration::from_millis(100);
     let put = drover_wire::Request::Write {
         kind: WriteKind::Put { key: "z".into(), value: "put".into(), ttl_ms: None },
@@ -52,7 +52,7 @@ async fn readers_and_writers_settle_what_a_lost_coordinator_left_when_its_time_i
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn locks_are_tended_and_settled_by_hand_through_the_same_protocol() {
+async fn the_sweep_and_manual_resolution_both_roll_back_locks() {
     let fixture = Fixture::new().await;
     let start_ts = fixture.now().await;
     fixture.prepare(7, start_ts, &["a", "z"]).await;
@@ -61,19 +61,19 @@ async fn locks_are_tended_and_settled_by_hand_through_the_same_protocol() {
     fixture.prepare(8, start_ts, &["a", "z"]).await;
     fixture.clock.advance(TTL);
     for group in fixture.groups.values() {
-        fixture.coordinator.tend_locks(group, &mut LockSweep::default(), soon()).await.unwrap();
+        fixture.coordinator.sweep_locks(group, &mut LockSweep::default(), soon()).await.unwrap();
     }
     fixture.unlocked().await;
     assert!(matches!(fixture.status(8, "a").await, TxnStatus::RolledBack { .. }));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_refresh_that_meets_the_lock_of_an_earlier_transaction_is_a_conflict_at_once() {
+async fn a_refresh_conflicts_immediately_with_the_lock_of_an_older_transaction() {
     let fixture = Fixture::new().await;
     let earlier = fixture.now().await;
     let holder = fixture.prepare(7, earlier, &["a"]).await;
     let start_ts = fixture.now().await;
-    // Waiting would take all the time that the caller allows: the holder does nothing more.
+    // The holder makes no progress, so waiting would use up the deadline.
     let error = fixture.commit(request(8, start_ts, vec![set("z", "1")], &["a"])).await.unwrap_err();
     assert_eq!((error.reason, error.is_unknown()), (Reason::TxnConflict, false), "{error}");
     assert!(error.message.contains(&holder.id.to_string()), "{error}");
@@ -95,7 +95,7 @@ async fn a_refresh_waits_for_the_lock_of_a_later_transaction_and_sees_what_it_co
         let (coordinator, commit) =
             (Arc::clone(&fixture.coordinator), request(id + 1, start_ts, vec![set("z", "1")], &["a"]));
         let mut waiting = tokio::spawn(async move { coordinator.commit(commit, soon()).await });
-        // It asks for its commit timestamp, and then, whenever it meets the lock, for what time it is.
+        // The waiter fetches its commit timestamp, then another timestamp each time it hits the lock.
         let early = tokio::select! {
             counted = counted.wait_for(|count| *count >= 2) => counted.map(|_| None).unwrap(),
             ended = &mut waiting => Some(ended.unwrap()),
@@ -117,7 +117,7 @@ async fn a_refresh_waits_for_the_lock_of_a_later_transaction_and_sees_what_it_co
         };
         match (before, ended) {
             (true, ended) => {
-                let error = ended.expect_err("what it has read was changed below its commit timestamp");
+                let error = ended.expect_err("its read set changed below its commit timestamp");
                 assert_eq!((error.reason, error.is_unknown()), (Reason::TxnConflict, false), "{error}");
             }
             (false, ended) => assert!(ended.unwrap() < holder_ts, "{id}"),
@@ -126,7 +126,7 @@ async fn a_refresh_waits_for_the_lock_of_a_later_transaction_and_sees_what_it_co
     }
 }
 
-/// Each kind of write to "a", and what "a" is after it, if the transaction in front of it has set it to "prepared".
+/// Each kind of write to "a", with the resulting value if a preceding transaction set it to "prepared".
 fn writes_to_a() -> [(drover_wire::Request, Option<&'static str>); 5] {
     use drover_wire::{Request, WriteOptions};
     let put = |value: &'static str| Update::Put { value: value.into(), ttl_ms: None };
@@ -143,12 +143,12 @@ fn writes_to_a() -> [(drover_wire::Request, Option<&'static str>); 5] {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn writes_of_single_keys_wait_for_a_foreign_lock_and_are_not_pending_meanwhile() {
+async fn single_key_writes_wait_for_a_lock_without_registering_as_pending() {
     let fixture = Fixture::new().await;
     for (id, (kind, expect)) in (10..).zip(writes_to_a()) {
         let start_ts = fixture.now().await;
         let holder = fixture.prepare(id, start_ts, &["a"]).await;
-        // Until their own time is over, and then nothing has happened. No timestamp was asked for.
+        // The write waits until its deadline and has no effect. The group fetches no timestamp for it.
         let (shortly, asked) = (Instant::now() + Duration::from_millis(50), *fixture.clock.asked.borrow());
         let error = fixture.coordinator.handle(kind.clone(), shortly).await.unwrap_err();
         assert_eq!((error.reason, error.is_unknown()), (Reason::Timeout, false), "{kind:?}: {error}");
@@ -156,7 +156,7 @@ async fn writes_of_single_keys_wait_for_a_foreign_lock_and_are_not_pending_meanw
         let mut counted = fixture.counting();
         let (coordinator, waiting) = (Arc::clone(&fixture.coordinator), kind.clone());
         let waiting = tokio::spawn(async move { coordinator.handle(waiting, soon()).await });
-        // It was turned away, and asks what time it is because of the lock.
+        // The lock rejected the write, and the coordinator fetches a timestamp to check its expiry.
         counted.wait_for(|count| *count >= 1).await.unwrap();
         *fixture.clock.hook.lock() = None;
         assert_eq!(fixture.group("a").leadership().unwrap().pending.len(), 0, "{kind:?}");
@@ -171,7 +171,7 @@ async fn writes_of_single_keys_wait_for_a_foreign_lock_and_are_not_pending_meanw
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_commit_in_one_entry_holds_no_locks_and_waits_for_those_of_others() {
+async fn a_single_group_commit_waits_for_locks_and_takes_none() {
     let fixture = Fixture::new().await;
     let start_ts = fixture.now().await;
     let holder = fixture.prepare(7, start_ts, &["a"]).await;
@@ -192,8 +192,8 @@ async fn a_commit_in_one_entry_holds_no_locks_and_waits_for_those_of_others() {
     let again = blind(9);
     let start_ts = fixture.now().await;
     let holder = fixture.prepare(10, start_ts, &["a"]).await;
-    assert_eq!(fixture.commit(again).await, Ok(blind_ts), "its outcome is recorded, whatever is locked by now");
-    // One that has read the key waits as well, for nothing.
+    assert_eq!(fixture.commit(again).await, Ok(blind_ts), "the recorded outcome ignores newer locks");
+    // A transaction that read the key also waits, and then conflicts.
     let mut counted = fixture.counting();
     let (coordinator, waiting) =
         (Arc::clone(&fixture.coordinator), request(11, start_ts, vec![set("b", "lost")], &["a"]));
@@ -206,15 +206,15 @@ async fn a_commit_in_one_entry_holds_no_locks_and_waits_for_those_of_others() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn keys_that_one_group_held_are_resolved_although_one_of_them_has_moved_meanwhile() {
+async fn locks_are_resolved_after_a_move_separates_their_keys() {
     let fixture = Fixture::new().await;
     let start_ts = fixture.now().await;
     let txn = fixture.prepare(7, start_ts, &["a", "n", "y"]).await;
     let commit_ts = fixture.now().await;
     fixture.decide(txn, start_ts, &["a"], commit_ts).await;
     fixture.begin_move().await;
-    fixture.tell(RIGHT, false);
-    // No lock is left in the range that moves: it can be sealed.
+    fixture.publish_route(RIGHT, false);
+    // Resolve the only lock in the moving range so that it can be sealed.
     let verdict = Verdict::Committed { commit_ts };
     let resolve = TxnResolve { txn, start_ts, verdict, keys: vec!["y".into()] };
     write(fixture.right(), WriteKind::Txn(Box::new(TxnWrite::Resolve(resolve)))).await.unwrap();
@@ -223,8 +223,8 @@ async fn keys_that_one_group_held_are_resolved_although_one_of_them_has_moved_me
     let remote = vec!["n".into(), "y".into()];
     let committed = UnsettledTxn { txn, start_ts, commit_ts, primary: "a".into(), remote };
     let mut finishing = Box::pin(fixture.coordinator.finish_txn(&committed, soon()));
-    assert!(finishing.as_mut().now_or_never().is_none(), "both are in the right group, which is giving one away");
-    let version = fixture.tell(LEFT, false);
+    assert!(finishing.as_mut().now_or_never().is_none(), "the source still holds both keys during the cutover");
+    let version = fixture.publish_route(LEFT, false);
     fixture.activate(1, version).await;
     finishing.await.unwrap();
     fixture.unlocked().await;
@@ -234,7 +234,7 @@ async fn keys_that_one_group_held_are_resolved_although_one_of_them_has_moved_me
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn transactions_whose_group_is_away_do_not_keep_others_from_being_looked_after() {
+async fn an_unavailable_group_does_not_block_the_lock_sweep() {
     let fixture = Fixture::new().await;
     let start_ts = fixture.now().await;
     for id in 1..=16 {
@@ -244,16 +244,16 @@ async fn transactions_whose_group_is_away_do_not_keep_others_from_being_looked_a
     fixture.clock.advance(TTL);
     fixture.left().shutdown().await;
     let deadline = Instant::now() + Duration::from_secs(5);
-    let tended = fixture.coordinator.tend_locks(fixture.right(), &mut LockSweep::default(), deadline).await;
-    assert!(tended.is_err(), "nobody knows what became of the others");
+    let swept = fixture.coordinator.sweep_locks(fixture.right(), &mut LockSweep::default(), deadline).await;
+    assert!(swept.is_err(), "the other transactions have unknown outcomes");
     assert_eq!(fixture.right().fsm().state().locks, 16);
 }
 
-/// What a transaction has locked is wanted by others: they do not wait for a group that only somebody else's transaction needs.
+/// Requests blocked by a transaction's locks must not end up waiting for a group that only a third transaction needs.
 #[tokio::test(flavor = "multi_thread")]
-async fn who_holds_locks_does_not_wait_for_a_group_that_is_away() {
+async fn a_lock_holder_does_not_wait_for_an_unavailable_group() {
     let fixture = Fixture::new().await;
-    // From "zz" on keys are in a group of which no node can be reached.
+    // Keys from "zz" on belong to an unreachable group.
     let (away, routes) = (GroupId(9), fixture.coordinator.routes());
     fixture.coordinator.dispatcher().directory().set_members(away, vec![NodeId(2)]);
     let whole = routes.current().route_of(b"zz").clone();
@@ -290,7 +290,7 @@ async fn who_holds_locks_does_not_wait_for_a_group_that_is_away() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_transaction_is_settled_by_hand_although_a_group_is_away() {
+async fn manual_resolution_works_while_a_group_is_unavailable() {
     let fixture = Fixture::new().await;
     fixture.prepare(7, fixture.now().await, &["a"]).await;
     fixture.right().shutdown().await;
@@ -298,21 +298,21 @@ async fn a_transaction_is_settled_by_hand_although_a_group_is_away() {
     let settled = fixture.coordinator.resolve_txn(TxnId([7; 16]), true, deadline).await;
     assert!(matches!(settled, Ok(TxnStatus::RolledBack { .. })), "{settled:?}");
     fixture.prepare(8, fixture.now().await, &["a"]).await;
-    assert!(fixture.coordinator.resolve_txn(TxnId([9; 16]), true, deadline).await.is_err(), "it may lie there");
+    assert!(fixture.coordinator.resolve_txn(TxnId([9; 16]), true, deadline).await.is_err(), "its locks may be there");
 }
 
-/// The answer to the first decision is lost, and the range of the primary changes hands before it is sent again: by the newer map other keys
-/// are elsewhere than the first one has said.
+/// The response to the first decision is lost, and the primary's range moves before the retry. The newer map then
+/// yields a different set of remote keys than the first decision recorded.
 #[tokio::test(flavor = "multi_thread")]
-async fn h42_a_decision_that_is_sent_again_behind_a_move_leaves_no_lock_of_the_first_one() {
+async fn h42_a_decision_retried_after_a_move_leaves_no_locks() {
     let fixture = Fixture::new().await;
     let start_ts = fixture.now().await;
     let mutations = vec![set("y", "1"), set("n", "1"), set("a", "1")];
-    let (told, mut issued) = watch::channel(None);
-    let go_on = CancellationToken::new();
-    let held = go_on.clone();
+    let (issued_tx, mut issued) = watch::channel(None);
+    let resume = CancellationToken::new();
+    let held = resume.clone();
     fixture.on_timestamp(move |at| {
-        told.send_replace(Some(at));
+        issued_tx.send_replace(Some(at));
         held.clone().cancelled_owned().boxed()
     });
     let (coordinator, commit) = (Arc::clone(&fixture.coordinator), request(7, start_ts, mutations.clone(), &[]));
@@ -330,10 +330,10 @@ async fn h42_a_decision_that_is_sent_again_behind_a_move_leaves_no_lock_of_the_f
     fixture.begin_move().await;
     fixture.fence(1).await;
     fixture.fence_reads(1).await;
-    let version = fixture.tell(LEFT, false);
+    let version = fixture.publish_route(LEFT, false);
     fixture.activate(1, version).await;
-    // The coordinator still goes by the map from before, and is sent on.
-    go_on.cancel();
+    // Resume the coordinator, which prepared under the old map.
+    resume.cancel();
     assert_eq!(committing.await.unwrap(), Ok(commit_ts));
     fixture.unlocked().await;
     for key in ["y", "n", "a"] {
@@ -342,7 +342,7 @@ async fn h42_a_decision_that_is_sent_again_behind_a_move_leaves_no_lock_of_the_f
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_request_remembers_while_it_waits_is_less_than_what_a_commit_does() {
+async fn a_request_future_is_smaller_than_a_commit_future() {
     let fixture = Fixture::new().await;
     let put = drover_wire::Request::Write {
         kind: WriteKind::Put { key: "a".into(), value: "1".into(), ttl_ms: None },
@@ -355,13 +355,13 @@ async fn what_a_request_remembers_while_it_waits_is_less_than_what_a_commit_does
     assert!(put < commit, "{put} bytes, {commit} for a commit");
 }
 
-/// Keys on both sides, `each` on either, those of the left group first.
+/// Generates `each` keys per group, the left group's first.
 fn keys_on_both_sides(each: usize) -> [Vec<Bytes>; 2] {
     ["a", "z"].map(|side| (0..each).map(|n| format!("{side}{n:06}").into()).collect())
 }
 
 impl Fixture {
-    /// As [`Fixture::prepare`], with many keys by one entry for each group; the first key is the primary.
+    /// Like [`Fixture::prepare`], with one entry per group for many keys. The first key is the primary.
     async fn prepare_many(&self, id: u8, start_ts: Timestamp, keys: &[Vec<Bytes>; 2]) -> TxnRef {
         let txn = TxnRef { id: TxnId([id; 16]), attempt: Attempt { number: 1, coordinator: 1 } };
         for (group, keys_there) in [LEFT, RIGHT].into_iter().zip(keys) {
@@ -380,7 +380,7 @@ impl Fixture {
         txn
     }
 
-    /// How many locks there are, and how many entries have been applied.
+    /// The total number of locks and of applied entries.
     fn locks_and_entries(&self) -> (u64, u64) {
         let of = |group: &Arc<Group>| {
             let index = group.fsm().applied_log_id().borrow().unwrap().index;
@@ -391,7 +391,7 @@ impl Fixture {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ten_thousand_locks_of_a_lost_coordinator_are_cleared_in_one_round_by_few_entries() {
+async fn one_sweep_clears_ten_thousand_locks_in_few_entries() {
     let fixture = Fixture::new().await;
     let start_ts = fixture.now().await;
     let keys = keys_on_both_sides(5_000);
@@ -400,11 +400,11 @@ async fn ten_thousand_locks_of_a_lost_coordinator_are_cleared_in_one_round_by_fe
     assert_eq!(locks, 10_000);
     fixture.clock.advance(TTL);
     for group in fixture.groups.values() {
-        fixture.coordinator.tend_locks(group, &mut LockSweep::default(), soon()).await.unwrap();
+        fixture.coordinator.sweep_locks(group, &mut LockSweep::default(), soon()).await.unwrap();
     }
     let (locks, after) = fixture.locks_and_entries();
     assert_eq!(locks, 0);
-    // A thousand keys by each entry, and the rollback of the primary, which takes its own lock away.
+    // One entry per thousand keys, plus the rollback, which removes the primary lock.
     assert_eq!(after - before, 11);
     let primary = std::str::from_utf8(&keys[0][0]).unwrap().to_owned().leak();
     assert_eq!(fixture.status(7, primary).await, TxnStatus::RolledBack { through: lost.attempt });
@@ -413,13 +413,13 @@ async fn ten_thousand_locks_of_a_lost_coordinator_are_cleared_in_one_round_by_fe
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn thousands_of_locks_of_a_committed_transaction_become_versions_by_few_entries() {
+async fn thousands_of_committed_locks_resolve_in_few_entries() {
     let fixture = Fixture::new().await;
     let start_ts = fixture.now().await;
     let keys = keys_on_both_sides(2_500);
     let txn = fixture.prepare_many(7, start_ts, &keys).await;
     let commit_ts = fixture.now().await;
-    // Its coordinator is lost behind the commit point: the locks elsewhere are left, and so are the keys in the record.
+    // The coordinator dies after the commit point, leaving the remote locks and their keys in the record.
     let (keys, remote) = (keys[0].clone(), keys[1].clone());
     let decide = TxnDecide { txn, start_ts, commit_ts, fingerprint: 0, keys, remote };
     write(&fixture.groups[&LEFT], WriteKind::Txn(Box::new(TxnWrite::Decide(decide)))).await.unwrap();
@@ -427,14 +427,14 @@ async fn thousands_of_locks_of_a_committed_transaction_become_versions_by_few_en
     assert_eq!(locks, 2_500);
     fixture.clock.advance(TTL);
     let right = &fixture.groups[&RIGHT];
-    fixture.coordinator.tend_locks(right, &mut LockSweep::default(), soon()).await.unwrap();
+    fixture.coordinator.sweep_locks(right, &mut LockSweep::default(), soon()).await.unwrap();
     let (locks, after) = fixture.locks_and_entries();
     assert_eq!((locks, after - before), (0, 3));
     assert_eq!(all_rows(&fixture).await.unwrap(), 5_000);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_scan_in_either_direction_clears_thousands_of_locks_that_it_meets_by_few_entries() {
+async fn a_scan_in_either_direction_clears_thousands_of_locks_in_few_entries() {
     for reverse in [false, true] {
         let fixture = Fixture::new().await;
         let start_ts = fixture.now().await;
@@ -445,12 +445,12 @@ async fn a_scan_in_either_direction_clears_thousands_of_locks_that_it_meets_by_f
         assert_eq!(rows_of_scan(&fixture, reverse).await.unwrap(), 0);
         let (locks, after) = fixture.locks_and_entries();
         assert_eq!(locks, 0);
-        // On each side one alone, and the others by thousands; the rollback.
+        // Per group, one entry for the first lock and one per thousand others; plus the rollback.
         assert!(after - before <= 9, "{} entries, reverse: {reverse}", after - before);
     }
 }
 
-/// How many rows a scan shows.
+/// Counts the rows that a scan returns.
 async fn rows_of_scan(fixture: &Fixture, reverse: bool) -> Result<u64, Error> {
     let scan = drover_wire::ScanPageRequest {
         interval: Interval::all(),

@@ -1,4 +1,4 @@
-//! A coordinator that knows an old map, before a node whose groups own their keys since a newer one.
+//! A coordinator with a stale map talks to a node whose groups acquired their keys in a newer version.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -19,7 +19,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
-use crate::support::peer::{Answers, play, pool};
+use crate::support::peer::{Handler, pool, start_peer};
 
 const ME: NodeId = NodeId(1);
 const PEER: NodeId = NodeId(2);
@@ -35,23 +35,23 @@ fn route(id: u64, group: GroupId, start: &'static str, end: Option<&'static str>
     Route { id: RouteId(id), interval, group, shard, state: RouteState::Active }
 }
 
-/// One group has everything.
+/// The old map: one group owns all keys.
 fn old_map() -> RouteMap {
     RouteMap::new(OLD, vec![route(1, LEFT, "", None)]).unwrap()
 }
 
-/// From "m" on another one has it.
+/// Moves the keys from "m" on to a second group.
 fn delta() -> Arc<RouteDelta> {
     let upserted = vec![route(1, LEFT, "", Some("m")), route(2, RIGHT, "m", None)];
     Arc::new(RouteDelta { version: NEW, removed: Vec::new(), upserted })
 }
 
-/// The node of both groups. It refuses what was not routed by the new map.
+/// The node that hosts both groups. It rejects requests routed by the old map.
 struct Peer {
-    /// Whether its refusals bring the change.
-    tells: bool,
-    /// How long it takes for an answer.
-    takes: Duration,
+    /// Whether rejections include the route delta.
+    sends_delta: bool,
+    /// Response latency.
+    latency: Duration,
     /// Group and version of each request.
     asked: Mutex<Vec<(GroupId, CatalogVersion)>>,
 }
@@ -61,7 +61,7 @@ impl Peer {
         match op {
             GroupOp::Write(op) => op.observed_version.unwrap(),
             GroupOp::Read { observed_version, .. } => observed_version.unwrap(),
-            // It has no route.
+            // A digest is not routed.
             GroupOp::Digest { .. } => NEW,
             other => panic!("{other:?}"),
         }
@@ -112,20 +112,20 @@ impl Peer {
         let call = decode_group_request(request).unwrap();
         let routed_by = Self::version_of(&call.op);
         self.asked.lock().push((call.group, routed_by));
-        tokio::time::sleep(self.takes).await;
+        tokio::time::sleep(self.latency).await;
         if routed_by >= NEW {
             return encode_group_response(Ok(Self::answer(call.group, call.op)));
         }
         let stale = Error::definite(Reason::StaleRoute, "owned since version 2; nothing happened");
-        let newer_routes = if self.tells { vec![encode_route_delta(&delta())] } else { Vec::new() };
+        let newer_routes = if self.sends_delta { vec![encode_route_delta(&delta())] } else { Vec::new() };
         v1::GroupResponse { newer_routes, ..encode_group_response(Err(stale)) }
     }
 }
 
-/// Issues always the same timestamp.
-struct Standing;
+/// Always issues the same timestamp.
+struct FixedTimestamp;
 
-impl TimestampSource for Standing {
+impl TimestampSource for FixedTimestamp {
     fn timestamps(&self, _count: u32, _deadline: Instant) -> BoxFuture<'static, Result<Timestamp, Error>> {
         Box::pin(std::future::ready(Ok(at(1_000))))
     }
@@ -146,25 +146,26 @@ impl Drop for World {
 }
 
 impl World {
-    async fn start(tells: bool) -> Self {
-        Self::slow(tells, Duration::ZERO).await
+    async fn start(sends_delta: bool) -> Self {
+        Self::slow(sends_delta, Duration::ZERO).await
     }
 
-    async fn slow(tells: bool, takes: Duration) -> Self {
+    async fn slow(sends_delta: bool, latency: Duration) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let peer = Arc::new(Peer { tells, takes, asked: Mutex::default() });
+        let peer = Arc::new(Peer { sends_delta, latency, asked: Mutex::default() });
         let asked = Arc::clone(&peer);
-        let answers: Answers = Arc::new(move |request| {
+        let handler: Handler = Arc::new(move |request| {
             let asked = Arc::clone(&asked);
             async move { asked.group_call(request).await }.boxed()
         });
-        let (address, server) = play(dir.path(), PEER, answers).await;
+        let (address, server) = start_peer(dir.path(), PEER, handler).await;
         let peers = pool(dir.path(), ME);
         peers.set_address(PEER, &address);
         let directory = Arc::new(GroupDirectory::default());
         [LEFT, RIGHT].into_iter().for_each(|group| directory.set_members(group, vec![PEER]));
         let dispatcher = Dispatcher::new(ME, directory, peers, RouteCache::new(old_map()));
-        let coordinator = Coordinator::new(Arc::new(dispatcher), Arc::new(Standing), CoordinatorOptions::default());
+        let coordinator =
+            Coordinator::new(Arc::new(dispatcher), Arc::new(FixedTimestamp), CoordinatorOptions::default());
         Self { coordinator: Arc::new(coordinator), peer, server, _dir: dir }
     }
 
@@ -179,7 +180,7 @@ impl World {
 
 fn put(key: &'static str) -> Request {
     let kind = WriteKind::Put { key: key.into(), value: "v".into(), ttl_ms: None };
-    // Without a name of the write: a refusal is certain, so that it may be sent again all the same.
+    // No idempotency key: the rejection is definite, so a retry is still safe.
     Request::Write { kind, options: WriteOptions { idempotency: None, timeout_ms: None } }
 }
 
@@ -200,7 +201,7 @@ fn scan(reverse: bool) -> Request {
     })
 }
 
-/// Every kind of request, what it comes to, and where it goes by the new map.
+/// Each kind of request, its expected response, and its groups under the new map.
 fn table() -> [(Request, Answer, Vec<GroupId>); 5] {
     let read_ts = at(1_000);
     let entries: Vec<Entry> = KEYS.iter().map(|&key| entry(key)).collect();
@@ -217,17 +218,17 @@ fn table() -> [(Request, Answer, Vec<GroupId>); 5] {
     ]
 }
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[tokio::test]
-async fn a_refusal_brings_the_newer_map_and_every_request_is_routed_anew_by_it() {
+async fn a_rejection_carries_the_newer_map_and_the_request_is_rerouted() {
     for (request, expect, groups) in table() {
         let world = World::start(true).await;
-        assert_eq!(world.handle(request.clone(), PATIENCE).await.unwrap(), expect, "{request:?}");
-        assert_eq!(world.coordinator.routes().current().version(), NEW, "the change was taken");
+        assert_eq!(world.handle(request.clone(), TIMEOUT).await.unwrap(), expect, "{request:?}");
+        assert_eq!(world.coordinator.routes().current().version(), NEW, "the delta was applied");
         let mut asked = world.asked();
-        assert_eq!(asked.remove(0), (LEFT, OLD), "{request:?}: by the old map everything is there");
-        // Groups are read side by side where the order does not matter.
+        assert_eq!(asked.remove(0), (LEFT, OLD), "{request:?}: the old map routes all keys left");
+        // A batch get reads its groups concurrently, in any order.
         if matches!(request, Request::BatchGet { .. }) {
             asked.sort();
         }
@@ -236,17 +237,17 @@ async fn a_refusal_brings_the_newer_map_and_every_request_is_routed_anew_by_it()
 }
 
 #[tokio::test]
-async fn a_newer_map_that_comes_another_way_is_waited_for_and_asked_for() {
+async fn a_misrouted_request_waits_for_a_newer_map_from_the_feeder() {
     for (request, expect, _) in table() {
         let world = World::start(false).await;
         let routes = Arc::clone(world.coordinator.routes());
         let feeding = async {
-            // Whoever feeds the cache hurries when somebody wants more than there is.
+            // The feeder delivers the delta once a request waits for a newer version.
             let mut wanted = routes.wanted();
-            tokio::time::timeout(PATIENCE, wanted.wait_for(|wanted| wanted.is_above(OLD))).await.unwrap().unwrap();
+            tokio::time::timeout(TIMEOUT, wanted.wait_for(|wanted| wanted.is_above(OLD))).await.unwrap().unwrap();
             routes.advance(&delta()).unwrap();
         };
-        let (answer, ()) = tokio::join!(world.handle(request.clone(), PATIENCE), feeding);
+        let (answer, ()) = tokio::join!(world.handle(request.clone(), TIMEOUT), feeding);
         assert_eq!(answer.unwrap(), expect, "{request:?}");
         let (first, last) = (world.asked()[0], *world.asked().last().unwrap());
         assert_eq!((first.1, last.1), (OLD, NEW), "{request:?}");
@@ -258,41 +259,41 @@ async fn a_coordinator_that_never_catches_up_tries_until_the_deadline() {
     for (request, _, _) in table() {
         let world = World::start(false).await;
         let error = world.handle(request.clone(), Duration::from_millis(600)).await.unwrap_err();
-        // The deadline may fall into the last attempt, whose answer then counts as lost: only that leaves a write unknown.
+        // A write's outcome is unknown only if the deadline interrupts its last attempt, whose response counts as lost.
         let cut_off = error.reason == Reason::TimeoutIndefinite && matches!(request, Request::Write { .. });
         assert!(error.reason == Reason::Timeout || cut_off, "{request:?}: {error}");
         assert_eq!(error.is_unknown(), cut_off, "{request:?}: {error}");
         let asked = world.asked();
-        // The same map may be right the next time: the refusal may have come from a replica that lags.
+        // The coordinator retries with the same map, since the rejection may have come from a lagging replica.
         assert!(asked.len() > 1 && asked.iter().all(|asked| *asked == (LEFT, OLD)), "{request:?}: {asked:?}");
-        // Pauses grow: a busy loop would have asked thousands of times.
+        // Without backoff there would be thousands of requests.
         assert!(asked.len() < 100, "{request:?}: {}", asked.len());
     }
 }
 
-/// Longer than a node that may hang is waited for at first.
+/// Longer than the initial attempt timeout.
 const SLOW: Duration = Duration::from_millis(1_500);
 
 #[tokio::test]
-async fn what_takes_its_time_is_waited_for_longer_when_it_is_asked_for_again() {
+async fn the_attempt_timeout_grows_for_a_slow_operation() {
     let world = World::slow(true, SLOW).await;
     let expect = table()[2].1.clone();
-    assert_eq!(world.handle(batch_get(), PATIENCE).await.unwrap(), expect);
+    assert_eq!(world.handle(batch_get(), TIMEOUT).await.unwrap(), expect);
 }
 
 #[tokio::test]
-async fn a_digest_is_asked_for_once_however_long_it_takes() {
+async fn a_slow_digest_is_requested_only_once() {
     let world = World::slow(true, SLOW).await;
-    let digest = world.coordinator.dispatcher().digest(LEFT, Instant::now() + PATIENCE).await.unwrap();
+    let digest = world.coordinator.dispatcher().digest(LEFT, Instant::now() + TIMEOUT).await.unwrap();
     assert_eq!((digest.index, digest.digest, digest.rows), (5, 6, 7));
     assert_eq!(world.asked().len(), 1);
 }
 
 #[tokio::test]
-async fn a_page_ends_before_the_time_does_and_the_next_one_goes_on() {
+async fn a_scan_page_ends_before_the_deadline_and_the_next_page_resumes() {
     let world = World::slow(true, Duration::from_millis(600)).await;
     world.coordinator.routes().advance(&delta()).unwrap();
-    // One group fits, two do not.
+    // Enough time to read one group, but not two.
     let limit = Duration::from_millis(1_100);
     let Request::Scan(mut asked) = scan(false) else { unreachable!() };
     for is_last in [false, true] {

@@ -1,4 +1,4 @@
-//! What requests do while their range changes hands.
+//! Request behaviour during a cutover.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -35,8 +35,8 @@ fn named(key: &'static str, value: &'static str, name: &'static str) -> Request 
     Request::Write { kind, options: WriteOptions { idempotency: Some(idempotency), timeout_ms: None } }
 }
 
-/// Every kind of write to the range that moves, alone and together with another one; `n` tells transactions apart. Those read
-/// no snapshot yet.
+/// Every kind of write to the moving range, alone and combined with another range. `n` is the first transaction id. The
+/// caller must set each transaction's start timestamp.
 fn writes(n: u8) -> Vec<Request> {
     let value = || Update::Put { value: "v".into(), ttl_ms: None };
     let cas = WriteKind::CompareAndSet { key: "z".into(), expect: Expectation::Present, update: value() };
@@ -54,22 +54,22 @@ fn writes(n: u8) -> Vec<Request> {
         delete("x"),
         commit(n, &["x1", "x2"]),
         commit(n + 1, &["x3", "n"]),
-        // In two groups, with the range on the side of the primary, and on the other one.
+        // Two-group transactions, with the primary inside and outside the moving range.
         commit(n + 2, &["x4", "a"]),
         commit(n + 3, &["b", "x5"]),
     ]
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_write_that_meets_a_fence_waits_and_succeeds_when_it_is_lifted() {
+async fn a_fenced_write_waits_and_succeeds_when_the_fence_is_lifted() {
     let fixture = Fixture::new().await;
     fixture.put("z", "before").await.unwrap();
     fixture.begin_move().await;
-    fixture.tell(RIGHT, false);
-    // Whether the coordinator hears of the fence, and of its end: at once, late, or never.
-    let (mut epoch, news) =
+    fixture.publish_route(RIGHT, false);
+    // Whether the coordinator learns of the fence early, learns of it late, and learns that it was lifted.
+    let (mut epoch, updates) =
         (1, [(true, false, true), (false, true, true), (true, false, false), (false, false, false)]);
-    for (id, (early, late, lifted)) in (10..).step_by(10).zip(news) {
+    for (id, (early, late, lifted)) in (10..).step_by(10).zip(updates) {
         for mut request in writes(id) {
             if let Request::Commit(commit) = &mut request {
                 commit.start_ts = fixture.now().await;
@@ -77,22 +77,22 @@ async fn a_write_that_meets_a_fence_waits_and_succeeds_when_it_is_lifted() {
             let case = format!("{early} {late} {lifted}: {request:?}");
             fixture.fence(epoch).await;
             if early {
-                fixture.tell(RIGHT, true);
+                fixture.publish_route(RIGHT, true);
             }
             let waiting = send(&fixture, request, soon());
             fixture.parked(1).await;
             if late {
-                fixture.tell(RIGHT, true);
+                fixture.publish_route(RIGHT, true);
             }
             assert!(!waiting.is_finished(), "{case}");
             epoch += 1;
             fixture.lift(epoch).await;
             if lifted {
-                fixture.tell(RIGHT, false);
+                fixture.publish_route(RIGHT, false);
             }
             waiting.await.unwrap().unwrap_or_else(|error| panic!("{case}: {error}"));
             if !lifted {
-                fixture.tell(RIGHT, false);
+                fixture.publish_route(RIGHT, false);
             }
             fixture.unlocked().await;
             fixture.parked(0).await;
@@ -101,25 +101,25 @@ async fn a_write_that_meets_a_fence_waits_and_succeeds_when_it_is_lifted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_write_goes_with_its_range_and_applies_once_whatever_is_sent_again() {
+async fn a_write_follows_its_range_and_applies_once_despite_retries() {
     let fixture = Fixture::new().await;
     let first = send(&fixture, named("z", "first", "one"), soon()).await.unwrap().unwrap();
     fixture.begin_move().await;
-    fixture.tell(RIGHT, false);
+    fixture.publish_route(RIGHT, false);
     fixture.fence(1).await;
-    fixture.tell(RIGHT, true);
+    fixture.publish_route(RIGHT, true);
     let again = send(&fixture, named("z", "first", "one"), soon());
     let second = send(&fixture, named("z", "second", "two"), soon());
     let blind = send(&fixture, put_request("x", "blind"), soon());
     fixture.parked(3).await;
     fixture.fence_reads(1).await;
     assert!(!again.is_finished() && !second.is_finished() && !blind.is_finished());
-    let version = fixture.tell(LEFT, false);
-    // The group that the catalog names holds them until it owns the range.
+    let version = fixture.publish_route(LEFT, false);
+    // The target holds the requests until it owns the range.
     fixture.held(3).await;
     assert!(!again.is_finished() && !second.is_finished() && !blind.is_finished());
     fixture.activate(1, version).await;
-    assert_eq!(again.await.unwrap(), Ok(first.clone()), "it has happened before the move");
+    assert_eq!(again.await.unwrap(), Ok(first.clone()), "it was applied before the move");
     let second = second.await.unwrap().unwrap();
     assert!(matches!(second, Answer::Written(Outcome::Written { .. })), "{second:?}");
     blind.await.unwrap().unwrap();
@@ -132,7 +132,7 @@ async fn a_write_goes_with_its_range_and_applies_once_whatever_is_sent_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn h20_a_commit_that_is_sent_again_after_its_range_has_moved_gets_its_first_answer() {
+async fn h20_a_commit_retried_after_a_move_gets_its_original_response() {
     let fixture = Fixture::new().await;
     let keys = [
         ("two groups, one now", ["a", "z1"]),
@@ -149,10 +149,10 @@ async fn h20_a_commit_that_is_sent_again_after_its_range_has_moved_gets_its_firs
     }
     fixture.unlocked().await;
     fixture.begin_move().await;
-    fixture.tell(RIGHT, false);
+    fixture.publish_route(RIGHT, false);
     fixture.fence(1).await;
     fixture.fence_reads(1).await;
-    let version = fixture.tell(LEFT, false);
+    let version = fixture.publish_route(LEFT, false);
     fixture.activate(1, version).await;
     for request in [put_request("read", "changed"), put_request("z1", "later"), put_request("n", "later")] {
         fixture.coordinator.handle(request, soon()).await.unwrap();
@@ -189,11 +189,11 @@ async fn reads_wait_out_the_cutover_and_see_what_was_acknowledged_before_it() {
         fixture.put(key, "copied").await.unwrap();
     }
     fixture.begin_move().await;
-    fixture.tell(RIGHT, false);
+    fixture.publish_route(RIGHT, false);
     fixture.put("z", "acknowledged").await.unwrap();
     let snapshot = fixture.now().await;
     fixture.fence(1).await;
-    let fenced = fixture.tell(RIGHT, true);
+    let fenced = fixture.publish_route(RIGHT, true);
     // Writes wait, reads do not.
     let late = send(&fixture, put_request("z", "late"), soon());
     fixture.parked(1).await;
@@ -211,10 +211,10 @@ async fn reads_wait_out_the_cutover_and_see_what_was_acknowledged_before_it() {
     ];
     let mut wanted = fixture.coordinator.routes().wanted();
     let waiting: Vec<_> = reads.into_iter().map(|read| send(&fixture, read, soon())).collect();
-    // They were turned away, and wait for a newer map.
+    // The source rejected the reads, which now wait for a newer map.
     wanted.wait_for(|wanted| wanted.is_above(fenced)).await.unwrap();
     assert!(waiting.iter().all(|read| !read.is_finished()));
-    let version = fixture.tell(LEFT, false);
+    let version = fixture.publish_route(LEFT, false);
     fixture.held(7).await;
     assert!(!late.is_finished() && waiting.iter().all(|read| !read.is_finished()));
     fixture.activate(1, version).await;
@@ -242,13 +242,13 @@ async fn reads_wait_out_the_cutover_and_see_what_was_acknowledged_before_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn h45_a_transaction_of_two_groups_that_meets_a_fence_is_committed_when_the_range_has_moved() {
+async fn h45_a_fenced_two_group_transaction_commits_after_the_move() {
     for primary in ["a", "z"] {
         let fixture = Fixture::new().await;
         fixture.begin_move().await;
-        fixture.tell(RIGHT, false);
+        fixture.publish_route(RIGHT, false);
         fixture.fence(1).await;
-        // The coordinator has not heard of the fence: the prepares find out.
+        // The coordinator's map shows no fence, so the prepares run into it.
         let start_ts = fixture.now().await;
         let other = if primary == "a" { "z" } else { "a" };
         let commit = request(7, start_ts, vec![set(primary, "1"), set(other, "1")], &["b", "y"]);
@@ -256,14 +256,14 @@ async fn h45_a_transaction_of_two_groups_that_meets_a_fence_is_committed_when_th
         let before = *applied.borrow_and_update();
         let committing = send(&fixture, Request::Commit(commit), soon());
         fixture.parked(1).await;
-        // It has held its lock in the other group, and gives it up before it waits.
+        // The transaction took a lock in the other group and releases it instead of waiting with it.
         applied.wait_for(|now| *now != before).await.unwrap();
-        fixture.tell(RIGHT, true);
+        fixture.publish_route(RIGHT, true);
         fixture.unlocked().await;
         fixture.fence_reads(1).await;
-        let version = fixture.tell(LEFT, false);
+        let version = fixture.publish_route(LEFT, false);
         fixture.activate(1, version).await;
-        let Answer::Committed(commit_ts) = committing.await.unwrap().unwrap() else { panic!("another answer") };
+        let Answer::Committed(commit_ts) = committing.await.unwrap().unwrap() else { panic!("unexpected response") };
         fixture.unlocked().await;
         for key in ["a", "z"] {
             assert_eq!(fixture.coordinator_value(key, commit_ts).await.unwrap(), "1", "{primary}: {key}");
@@ -272,20 +272,20 @@ async fn h45_a_transaction_of_two_groups_that_meets_a_fence_is_committed_when_th
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_end_of_a_transaction_passes_a_fence_whatever_the_map_says() {
+async fn lock_resolution_passes_a_write_fence() {
     let fixture = Fixture::new().await;
     let start_ts = fixture.now().await;
     let holder = fixture.prepare(7, start_ts, &["a", "z"]).await;
     fixture.begin_move().await;
     fixture.fence(1).await;
-    fixture.tell(RIGHT, true);
+    fixture.publish_route(RIGHT, true);
     let commit_ts = fixture.now().await;
     fixture.decide(holder, start_ts, &["a"], commit_ts).await;
     // A reader resolves the lock that the fence waits for.
     assert_eq!(fixture.coordinator_value("z", commit_ts).await.unwrap(), "prepared");
     fixture.unlocked().await;
     fixture.fence_reads(1).await;
-    let version = fixture.tell(LEFT, false);
+    let version = fixture.publish_route(LEFT, false);
     fixture.activate(1, version).await;
     assert_eq!(fixture.coordinator_value("z", fixture.now().await).await.unwrap(), "prepared");
 }
@@ -295,12 +295,12 @@ async fn fenced(parking: ParkingLimits) -> Fixture {
     let fixture = Fixture::with(options, GroupOptions::default()).await;
     fixture.begin_move().await;
     fixture.fence(1).await;
-    fixture.tell(RIGHT, true);
+    fixture.publish_route(RIGHT, true);
     fixture
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn h44_a_full_queue_refuses_and_what_was_unknown_before_stays_unknown() {
+async fn h44_a_full_queue_rejects_writes_and_keeps_unknown_outcomes() {
     let fixture = fenced(ParkingLimits { requests: 0, bytes: 1_000 }).await;
     let error = send(&fixture, put_request("z", "1"), soon()).await.unwrap().unwrap_err();
     assert_eq!((error.reason, error.is_unknown()), (Reason::Unavailable, false), "{error}");
@@ -310,15 +310,15 @@ async fn h44_a_full_queue_refuses_and_what_was_unknown_before_stays_unknown() {
         let commit = request(id, start_ts, mutations, &[]);
         let error = fixture.commit(commit.clone()).await.unwrap_err();
         assert_eq!((error.reason, error.is_unknown()), (Reason::Unavailable, false), "{error}");
-        // Of an earlier attempt this coordinator knows nothing.
+        // The coordinator does not know the outcome of the earlier attempt.
         let error = fixture.commit(CommitRequest { number: 2, ..commit }).await.unwrap_err();
         assert_eq!((error.reason, error.is_unknown()), (Reason::Unavailable, true), "{error}");
     }
-    // What is not held back goes on.
+    // Requests that the fence does not block still succeed.
     fixture.put("n", "1").await.unwrap();
     assert_eq!(fixture.coordinator_value("z", fixture.now().await).await, None);
     fixture.lift(2).await;
-    fixture.tell(RIGHT, false);
+    fixture.publish_route(RIGHT, false);
     send(&fixture, put_request("z", "1"), soon()).await.unwrap().unwrap();
     for id in [1, 2] {
         assert!(matches!(fixture.outcome(id, "z").await, TxnStatus::RolledBack { .. }));
@@ -326,7 +326,7 @@ async fn h44_a_full_queue_refuses_and_what_was_unknown_before_stays_unknown() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_wait_ends_with_the_deadline_the_caller_or_the_node() {
+async fn parking_ends_on_deadline_cancellation_or_shutdown() {
     let fixture = fenced(ParkingLimits { requests: 10, bytes: 1_000 }).await;
     let shortly = || Instant::now() + Duration::from_millis(100);
     let start_ts = fixture.now().await;
@@ -347,19 +347,19 @@ async fn a_wait_ends_with_the_deadline_the_caller_or_the_node() {
     assert_eq!(fixture.coordinator.parking().size(), (0, 0));
 }
 
-/// The left group holds the copy of the range, and the catalog names it from the version on.
+/// Copies the range to the left group, and returns the map version that assigns the range to it.
 async fn handed_over(hold_arriving: Duration) -> (Fixture, CatalogVersion) {
     let options = GroupOptions { hold_arriving, ..GroupOptions::default() };
     let fixture = Fixture::with(CoordinatorOptions::default(), options).await;
     fixture.begin_move().await;
     fixture.fence(1).await;
     fixture.fence_reads(1).await;
-    let version = fixture.tell(LEFT, false);
+    let version = fixture.publish_route(LEFT, false);
     (fixture, version)
 }
 
-/// A read and a write of the range at the left group itself.
-fn ask(fixture: &Fixture, version: CatalogVersion, deadline: Instant) -> [JoinHandle<Result<(), Error>>; 2] {
+/// Sends a read and a write of the range directly to the left group.
+fn send_to_target(fixture: &Fixture, version: CatalogVersion, deadline: Instant) -> [JoinHandle<Result<(), Error>>; 2] {
     let (left, op) = (Arc::clone(fixture.left()), ReadOp::Get { key: "z".into(), read_ts: None });
     let read = async move { left.read(op, Some(version), deadline).await.map(|_| ()) };
     let (left, kind) = (Arc::clone(fixture.left()), WriteKind::Delete { key: "z".into() });
@@ -369,13 +369,13 @@ fn ask(fixture: &Fixture, version: CatalogVersion, deadline: Instant) -> [JoinHa
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_is_held_for_longer_than_it_makes_sense_or_than_its_caller_waits() {
+async fn the_target_holds_a_request_until_the_hold_limit_or_the_deadline() {
     let day = Duration::from_secs(86_400);
     let table =
         [(Duration::from_millis(50), day, Reason::CutoverPending), (day, Duration::from_millis(50), Reason::Timeout)];
     for (hold, allowed, reason) in table {
         let (fixture, version) = handed_over(hold).await;
-        for answer in ask(&fixture, version, Instant::now() + allowed) {
+        for answer in send_to_target(&fixture, version, Instant::now() + allowed) {
             let error = answer.await.unwrap().unwrap_err();
             assert_eq!((error.reason, error.is_unknown()), (reason, false), "{error}");
         }
@@ -383,9 +383,9 @@ async fn nothing_is_held_for_longer_than_it_makes_sense_or_than_its_caller_waits
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_held_for_a_range_is_judged_anew_when_the_copy_goes() {
+async fn held_requests_are_reevaluated_when_the_copy_is_dropped() {
     let (fixture, version) = handed_over(Duration::from_secs(86_400)).await;
-    let held = ask(&fixture, version, soon());
+    let held = send_to_target(&fixture, version, soon());
     fixture.held(2).await;
     move_step(fixture.left(), 2, MoveStep::Retire).await;
     for answer in held {

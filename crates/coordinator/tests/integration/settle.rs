@@ -1,4 +1,4 @@
-//! What is answered about writes whose first answers were lost.
+//! Settling and retrying writes whose responses were lost.
 
 use bytes::Bytes;
 use drover_coordinator::Answer;
@@ -14,7 +14,7 @@ impl Fixture {
         self.coordinator.handle(request, soon()).await.unwrap()
     }
 
-    /// One batch of the deletion of everything, and the cursor of the next one.
+    /// Runs one batch of a delete of all keys, and returns the next batch's cursor.
     async fn delete(&self, cursor: Option<Bytes>, name: &'static str) -> Option<Bytes> {
         let idempotency = Some(IdempotencyKey { key: name.into(), not_after: Some(Timestamp::MAX) });
         let options = WriteOptions { idempotency, timeout_ms: None };
@@ -26,9 +26,9 @@ impl Fixture {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_batch_of_a_range_delete_is_settled_by_the_start_of_the_range_or_by_its_cursor() {
+async fn a_range_delete_batch_is_settled_by_its_start_key_or_cursor() {
     let fixture = Fixture::new().await;
-    // One in the first batch, two in the second.
+    // One key in the first batch, two in the second.
     for key in ["a", "y", "z"] {
         fixture.put(key, "1").await.unwrap();
     }
@@ -46,7 +46,7 @@ async fn a_batch_of_a_range_delete_is_settled_by_the_start_of_the_range_or_by_it
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_comparison_that_is_sent_again_says_what_the_first_one_has_met() {
+async fn a_retried_comparison_returns_the_originally_compared_value() {
     let fixture = Fixture::new().await;
     fixture.put("a", "1").await.unwrap();
     let compare = || {

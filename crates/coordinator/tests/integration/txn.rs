@@ -24,7 +24,7 @@ async fn a_read_that_changed_before_the_commit_timestamp_is_a_conflict() {
     fixture.put("a", "changed").await.unwrap();
     let error = fixture.commit(request(1, start_ts, vec![set("z", "1")], &["a"])).await.unwrap_err();
     assert_eq!((error.reason, error.is_unknown()), (Reason::TxnConflict, false), "{error}");
-    // With a snapshot from after the change, and once the lock of the first is gone, it comes through.
+    // A transaction with a later snapshot succeeds once the first one's lock is gone.
     fixture.unlocked().await;
     let start_ts = fixture.now().await;
     let commit_ts = fixture.commit(request(2, start_ts, vec![set("z", "1")], &["a"])).await.unwrap();
@@ -36,7 +36,7 @@ async fn a_change_between_refresh_and_commit_timestamp_is_noticed() {
     let fixture = Fixture::new().await;
     fixture.put("a", "read").await.unwrap();
     let start_ts = fixture.now().await;
-    // Whenever the coordinator is on its way to a timestamp that is already fixed.
+    // Change the key each time a timestamp has been issued but has not yet reached the coordinator.
     let left = fixture.group("a");
     fixture.on_timestamp(move |_| {
         let left = Arc::clone(&left);
@@ -44,11 +44,11 @@ async fn a_change_between_refresh_and_commit_timestamp_is_noticed() {
     });
     let commit_ts = fixture.commit(request(1, start_ts, vec![set("z", "1")], &["a"])).await.unwrap();
     assert_eq!(fixture.value_at("z", commit_ts).await.unwrap().unwrap(), "1");
-    assert_eq!(fixture.value_at("a", commit_ts).await.unwrap().unwrap(), "read", "it rests on what was read");
+    assert_eq!(fixture.value_at("a", commit_ts).await.unwrap().unwrap(), "read", "the read is still valid");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_snapshot_that_was_read_while_locks_were_set_stays_as_it_was() {
+async fn a_snapshot_read_during_a_commit_is_repeatable() {
     let fixture = Fixture::new().await;
     let start_ts = fixture.now().await;
     let (right, clock, seen) = (fixture.group("z"), Arc::clone(&fixture.clock), Arc::new(Mutex::new(Vec::new())));
@@ -64,13 +64,13 @@ async fn a_snapshot_that_was_read_while_locks_were_set_stays_as_it_was() {
     });
     fixture.commit(request(1, start_ts, vec![set("a", "1"), set("z", "1")], &[])).await.unwrap();
     *fixture.clock.hook.lock() = None;
-    // Not through the locks: they are versions by now.
+    // Wait until the locks have become versions.
     fixture.unlocked().await;
     let seen = std::mem::take(&mut *seen.lock());
     assert!(!seen.is_empty());
     for (at, before) in seen {
         match before {
-            // A lock was in the way: nothing was served.
+            // A lock blocked the read, so it returned no value.
             Err(error) => assert_eq!(error.reason, Reason::Locked, "{error}"),
             Ok(before) => assert_eq!(fixture.coordinator_value("z", at).await, before, "at {at}"),
         }
@@ -78,10 +78,10 @@ async fn a_snapshot_that_was_read_while_locks_were_set_stays_as_it_was() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nobody_is_answered_before_the_decision_is_in_the_log() {
+async fn a_commit_responds_only_after_its_decision_is_logged() {
     let fixture = Fixture::new().await;
     let start_ts = fixture.now().await;
-    // From the commit timestamp on the groups get none, so that nothing more gets into a log until they do.
+    // Once the commit timestamp is issued, withhold timestamps from the groups so that they cannot append entries.
     let clock = Arc::clone(&fixture.clock);
     fixture.on_timestamp(move |_| {
         clock.held.send_replace(true);
@@ -92,7 +92,7 @@ async fn nobody_is_answered_before_the_decision_is_in_the_log() {
         clock.held.subscribe().wait_for(|held| *held).await.unwrap();
         let asked = *clock.asked.borrow();
         clock.asked.subscribe().wait_for(|now| *now > asked).await.unwrap();
-        // Somebody who does not wait for the decision has answered long before this.
+        // A coordinator that skipped waiting for the decision would respond well within this time.
         tokio::time::sleep(Duration::from_millis(300)).await;
         clock.held.send_replace(false);
     });
@@ -104,7 +104,7 @@ async fn nobody_is_answered_before_the_decision_is_in_the_log() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_commit_that_is_sent_again_gets_the_first_answer_whatever_has_changed_since() {
+async fn a_retried_commit_gets_its_original_response_despite_later_writes() {
     let fixture = Fixture::new().await;
     for (id, mutations) in [(1, vec![set("a", "1")]), (2, vec![set("a", "2"), set("z", "2")])] {
         let start_ts = fixture.now().await;
@@ -122,7 +122,7 @@ async fn a_commit_that_is_sent_again_gets_the_first_answer_whatever_has_changed_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_error_of_a_later_attempt_is_certain_because_the_earlier_ones_are_settled_first() {
+async fn a_retry_settles_earlier_attempts_before_returning_a_definite_error() {
     let fixture = Fixture::new().await;
     let start_ts = fixture.now().await;
     fixture.put("a", "changed").await.unwrap();
@@ -138,14 +138,14 @@ async fn an_error_of_a_later_attempt_is_certain_because_the_earlier_ones_are_set
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_commit_takes_no_timestamp_that_was_issued_before_it_asked_for_one() {
+async fn a_commit_never_uses_a_prefetched_timestamp() {
     let fixture = Fixture::new().await;
     let network = Arc::new(OverNetwork(Arc::clone(&fixture.clock)));
     let options = CoordinatorOptions { txn_lock_ttl: TTL, ..CoordinatorOptions::default() };
     let dispatcher = Arc::clone(fixture.coordinator.dispatcher());
     let other = Arc::new(Coordinator::new(dispatcher, OracleClient::start(network), options));
     let start_ts = other.fresh(soon()).await.unwrap();
-    // What is read here, elsewhere and later, must stay as it is.
+    // This later read through a different coordinator must stay repeatable.
     let at = fixture.now().await;
     assert_eq!(fixture.coordinator_value("z", at).await, None);
     let commit = request(1, start_ts, vec![set("a", "1"), set("z", "1")], &[]);
@@ -155,7 +155,7 @@ async fn a_commit_takes_no_timestamp_that_was_issued_before_it_asked_for_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_value_that_has_expired_since_it_was_read_is_a_change_in_one_group_and_in_several() {
+async fn expiry_of_a_read_value_conflicts_in_one_group_and_in_several() {
     let fixture = Fixture::new().await;
     let put = WriteKind::Put { key: "a".into(), value: "1".into(), ttl_ms: Some(1_000) };
     write(&fixture.groups[&LEFT], put).await.unwrap();
@@ -173,13 +173,13 @@ async fn a_value_that_has_expired_since_it_was_read_is_a_change_in_one_group_and
             fixture.unlocked().await;
         }
     }
-    // It has expired before the snapshot: nothing has changed since.
+    // The value expired before this snapshot, so there is no conflict.
     let start_ts = fixture.now().await;
     fixture.commit(request(5, start_ts, vec![set("z", "1")], &["a"])).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_unknown_at_the_deadline_is_settled_without_anybody_waiting_for_it() {
+async fn an_unknown_outcome_at_the_deadline_is_settled_in_the_background() {
     let fixture = Fixture::new().await;
     for (id, mutations) in [(1, vec![set("a", "1")]), (2, vec![set("a", "1"), set("z", "1")])] {
         let start_ts = fixture.now().await;
@@ -203,18 +203,18 @@ async fn what_is_unknown_at_the_deadline_is_settled_without_anybody_waiting_for_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_id_that_another_transaction_was_committed_under_is_refused_wherever_they_meet() {
+async fn a_reused_transaction_id_is_rejected_on_any_shared_key() {
     let fixture = Fixture::new().await;
     let start_ts = fixture.now().await;
     let commit_ts = fixture.commit(request(1, start_ts, vec![set("a", "1"), set("z", "1")], &[])).await.unwrap();
     fixture.unlocked().await;
-    let strangers = [
+    let other_txns = [
         ("the same primary, one group", vec![set("a", "2")]),
         ("the same primary, several groups", vec![set("a", "2"), set("y", "2")]),
         ("another primary, which the first one has written", vec![set("z", "2"), set("b", "2")]),
         ("another primary, and a key that the first one has written", vec![set("c", "2"), set("z", "2")]),
     ];
-    for (case, mutations) in strangers {
+    for (case, mutations) in other_txns {
         let start_ts = fixture.now().await;
         let error = fixture.commit(request(1, start_ts, mutations, &[])).await.unwrap_err();
         assert_eq!((error.reason, error.is_unknown()), (Reason::TxnReused, false), "{case}: {error}");
@@ -228,7 +228,7 @@ async fn an_id_that_another_transaction_was_committed_under_is_refused_wherever_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn h45_who_holds_locks_waits_for_no_fence() {
+async fn h45_a_lock_holder_never_waits_for_a_fence() {
     let fixture = Fixture::new().await;
     let right = fixture.group("z");
     let interval = Interval::new("x", End::Unbounded).unwrap();
@@ -237,20 +237,20 @@ async fn h45_who_holds_locks_waits_for_no_fence() {
     let (coordinator, start_ts) = (Arc::clone(&fixture.coordinator), fixture.now().await);
     let both = request(7, start_ts, vec![set("a", "both"), set("z", "both")], &[]);
     let committing = tokio::spawn(async move { coordinator.commit(both, soon()).await });
-    // A fence on the left would be waiting for the lock on "a" now; so does a write.
+    // A fence on the left group would now wait for the lock on "a", as would a write to that key.
     let put = drover_wire::Request::Write {
         kind: WriteKind::Put { key: "b".into(), value: "x".into(), ttl_ms: None },
         options: drover_wire::WriteOptions::default(),
     };
     fixture.coordinator.handle(put, soon()).await.unwrap();
     let mut applied = fixture.group("a").fsm().applied_log_id();
-    let patience = Instant::now() + Duration::from_secs(10);
+    let deadline = Instant::now() + Duration::from_secs(10);
     for locked in [true, false, true, false] {
         let until = |group: &Group| (group.fsm().state().locks > 0) == locked;
         while !until(&fixture.group("a")) {
-            tokio::time::timeout_at(patience.into(), applied.changed())
+            tokio::time::timeout_at(deadline.into(), applied.changed())
                 .await
-                .expect("the lock neither comes nor goes")
+                .expect("the lock state did not change")
                 .unwrap();
         }
     }
@@ -262,7 +262,7 @@ async fn h45_who_holds_locks_waits_for_no_fence() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_commit_that_takes_longer_than_its_locks_live_keeps_them_alive() {
+async fn heartbeats_keep_the_locks_of_a_slow_commit_alive() {
     let ttl = Duration::from_millis(300);
     let options = CoordinatorOptions { txn_lock_ttl: ttl, ..CoordinatorOptions::default() };
     let fixture = Fixture::with(options, GroupOptions::default()).await;
@@ -271,7 +271,7 @@ async fn a_commit_that_takes_longer_than_its_locks_live_keeps_them_alive() {
     let (first, (waits, waiting)) = (AtomicBool::new(true), tokio::sync::oneshot::channel());
     let waits = Mutex::new(Some(waits));
     fixture.on_timestamp(move |_| {
-        // Both locks stand; others ask for timestamps as well.
+        // Both locks are held. Only the first timestamp request comes from the commit.
         if !first.swap(false, Ordering::SeqCst) {
             return std::future::ready(()).boxed();
         }
@@ -289,7 +289,7 @@ async fn a_commit_that_takes_longer_than_its_locks_live_keeps_them_alive() {
                 loop {
                     match coordinator.txn_status(TxnId([1; 16]), &"a".into(), soon()).await.unwrap() {
                         TxnStatus::Prepared { expire_at, .. } if expire_at.physical() >= renewed => break,
-                        status => assert!(Instant::now() < until, "half of its time is over, and it is {status:?}"),
+                        status => assert!(Instant::now() < until, "no heartbeat after half the TTL: {status:?}"),
                     }
                     tokio::time::sleep(Duration::from_millis(5)).await;
                 }

@@ -1,5 +1,5 @@
-//! Two groups of one node with the real log and state machine, a coordinator before them, and a source of timestamps that does
-//! something while it is asked.
+//! Test fixture: one node with two groups on the real log and state machine, a coordinator, and a timestamp source that
+//! can run a hook on each request.
 
 pub mod moving;
 pub mod peer;
@@ -37,7 +37,7 @@ pub use moving::*;
 
 /// Owns the keys below "m".
 pub const LEFT: GroupId = GroupId(2);
-/// Owns the others.
+/// Owns the keys from "m" on.
 pub const RIGHT: GroupId = GroupId(3);
 pub const V1: Option<CatalogVersion> = Some(CatalogVersion::FIRST);
 pub const TTL: Duration = Duration::from_secs(10);
@@ -46,10 +46,10 @@ pub fn soon() -> Instant {
     Instant::now() + Duration::from_secs(30)
 }
 
-/// What happens between the moment at which the coordinator's timestamp is fixed and the one at which it gets it.
+/// Runs after the coordinator's timestamp is issued and before the coordinator receives it.
 pub type Hook = Box<dyn Fn(Timestamp) -> BoxFuture<'static, ()> + Send + Sync>;
 
-/// Issues timestamps one after the other.
+/// Issues consecutive timestamps.
 pub struct Clock {
     pub next: AtomicU64,
     pub hook: Mutex<Option<Arc<Hook>>>,
@@ -63,7 +63,7 @@ impl Clock {
         Timestamp::from_raw(self.next.fetch_add(count, Ordering::SeqCst))
     }
 
-    /// Lets time pass, and a little more.
+    /// Advances the clock by `by` plus one millisecond.
     pub fn advance(&self, by: Duration) {
         let now = Timestamp::from_raw(self.next.load(Ordering::SeqCst));
         let ms = now.physical().unix_ms() + u64::try_from(by.as_millis()).unwrap() + 1;
@@ -212,7 +212,7 @@ impl Fixture {
         put(&self.group(key), key, value).await
     }
 
-    /// The value of a key as of `at`, without seeing to locks.
+    /// Reads a key at `at` without resolving locks.
     pub async fn value_at(&self, key: &'static str, at: Timestamp) -> Result<Option<Bytes>, Error> {
         read(&self.group(key), key, at).await
     }
@@ -226,7 +226,7 @@ impl Fixture {
         self.coordinator.commit(request, soon()).await
     }
 
-    /// Waits until no lock is left: those of a commit that failed go after it was answered.
+    /// Waits until no lock is left. A commit cleans up its locks after it responds.
     pub async fn unlocked(&self) {
         for group in self.groups.values() {
             let mut applied = group.fsm().applied_log_id();
@@ -236,7 +236,7 @@ impl Fixture {
         }
     }
 
-    /// One attempt of another coordinator, which stops after its prepares.
+    /// Simulates another coordinator that stops after its prepares.
     pub async fn prepare(&self, id: u8, start_ts: Timestamp, keys: &[&'static str]) -> TxnRef {
         let txn = TxnRef { id: TxnId([id; 16]), attempt: Attempt { number: 1, coordinator: 1 } };
         for key in keys {
@@ -255,7 +255,7 @@ impl Fixture {
         txn
     }
 
-    /// The value of a key as of `at`, after seeing to locks.
+    /// Reads a key at `at` through the coordinator, which resolves locks.
     pub async fn coordinator_value(&self, key: &'static str, at: Timestamp) -> Option<Bytes> {
         let options = drover_wire::ReadOptions { read_ts: Some(at), timeout_ms: None };
         let get = drover_wire::Request::Get { key: key.into(), options };
@@ -269,7 +269,7 @@ impl Fixture {
         self.coordinator.txn_status(TxnId([id; 16]), &primary.into(), soon()).await.unwrap()
     }
 
-    /// Tells how many timestamps the coordinator has asked for since.
+    /// Counts the coordinator's timestamp requests from now on.
     pub fn counting(&self) -> watch::Receiver<usize> {
         let (count, counted) = watch::channel(0);
         self.on_timestamp(move |_| {
@@ -287,7 +287,7 @@ impl Fixture {
         assert_eq!(write(&self.groups[&LEFT], kind).await, Ok(Outcome::TxnCommitted { commit_ts }));
     }
 
-    /// Waits until the outcome of a transaction is known, and tells it.
+    /// Waits for a transaction's outcome and returns it.
     pub async fn outcome(&self, id: u8, primary: &'static str) -> TxnStatus {
         let mut applied = self.group(primary).fsm().applied_log_id();
         loop {

@@ -10,14 +10,14 @@ use super::*;
 
 const JOB: JobId = JobId(1);
 const BUDGET: ExportBudget = ExportBudget { bytes: 1 << 20, scanned_bytes: 1 << 20 };
-/// For the copy.
+/// The shard that receives the copy.
 const SHARD: ShardId = ShardId(9);
 
 pub fn moving() -> Interval {
     Interval::new("x", End::Unbounded).unwrap()
 }
 
-/// Makes a step, or makes sure that it was made.
+/// Applies a move step, which may already have been applied.
 pub async fn move_step(group: &Group, epoch: u64, step: MoveStep) {
     let leadership = group.leadership().unwrap();
     let command = Command::Move(Box::new(MoveCommand { job: JOB, epoch: JobEpoch(epoch), step }));
@@ -34,8 +34,8 @@ impl Fixture {
         &self.groups[&RIGHT]
     }
 
-    /// Lets the coordinator know who has the range, and whether writes to it are held back.
-    pub fn tell(&self, group: GroupId, fenced: bool) -> CatalogVersion {
+    /// Publishes the moving range's owner and fence state to the coordinator.
+    pub fn publish_route(&self, group: GroupId, fenced: bool) -> CatalogVersion {
         let routes = self.coordinator.routes();
         let version = CatalogVersion(routes.current().version().0 + 1);
         let state = if fenced { RouteState::WriteFenced { job: JOB } } else { RouteState::Active };
@@ -52,32 +52,32 @@ impl Fixture {
         version
     }
 
-    /// Copies what is there, and lists what is written from now on.
+    /// Copies the existing rows and starts tracking new writes.
     pub async fn begin_move(&self) {
         move_step(self.left(), 1, MoveStep::PrepareImport { interval: moving(), shard: SHARD, source: RIGHT }).await;
         move_step(self.right(), 1, MoveStep::ArmMigration { interval: moving(), target: LEFT }).await;
         let view = self.right().fsm().move_view().unwrap();
         let armed_at = view.state().moves.source(JOB).unwrap().armed_at;
         for kind in [RowKind::Version, RowKind::Record] {
-            let portion = view.export(JOB, armed_at, kind, &[], BUDGET).unwrap();
-            assert!(portion.done);
-            let (from, to, rows) = (Bytes::new(), portion.cursor, portion.rows);
+            let exported = view.export(JOB, armed_at, kind, &[], BUDGET).unwrap();
+            assert!(exported.done);
+            let (from, to, rows) = (Bytes::new(), exported.cursor, exported.rows);
             let rows = ChunkRows::Copied { kind, from, to, done: true, rows };
             move_step(self.left(), 1, MoveStep::ImportChunk(Chunk { armed_at, rows, close: None })).await;
         }
     }
 
-    /// Holds writes back.
+    /// Fences writes.
     pub async fn fence(&self, epoch: u64) {
         move_step(self.right(), epoch, MoveStep::ApplyWriteFence).await;
     }
 
-    /// Lifts the fence of the epochs before.
+    /// Lifts the fence of earlier epochs.
     pub async fn lift(&self, epoch: u64) {
         move_step(self.right(), epoch, MoveStep::Clear).await;
     }
 
-    /// Copies the rest, compares, and holds reads back as well.
+    /// Copies the remaining rows, verifies the checksum, and fences reads.
     pub async fn fence_reads(&self, epoch: u64) {
         move_step(self.right(), epoch, MoveStep::Seal).await;
         let view = self.right().fsm().move_view().unwrap();
@@ -85,18 +85,18 @@ impl Fixture {
         assert!(source.fence >= Fence::Sealed);
         let armed_at = source.armed_at;
         let from = self.left().fsm().state().moves.import(JOB).unwrap().tracked;
-        let portion =
+        let exported =
             view.export_tracked(JOB, armed_at, from, Some(source.sealed_at), &CopyMarks::default(), BUDGET).unwrap();
-        assert!(portion.done);
+        assert!(exported.done);
         let mut summing = view.summing(JOB, armed_at).unwrap();
         let base = view.base_sum(JOB, armed_at, &mut summing, usize::MAX).unwrap().unwrap();
         let close = Some(RowSum { hash: base.hash, rows: base.rows }.plus(source.change));
-        let rows = ChunkRows::Tracked { from, to: portion.next, rows: portion.rows };
+        let rows = ChunkRows::Tracked { from, to: exported.next, rows: exported.rows };
         move_step(self.left(), epoch, MoveStep::ImportChunk(Chunk { armed_at, rows, close })).await;
         move_step(self.right(), epoch, MoveStep::ArmReadFence).await;
     }
 
-    /// Gives the range to the left group, which the catalog names from `version` on.
+    /// Activates the range on the left group, which owns it from catalog `version` on.
     pub async fn activate(&self, epoch: u64, version: CatalogVersion) {
         let source = self.right().fsm().state();
         let owned = source.owner_of(&moving()).unwrap()[0].clone();
@@ -112,7 +112,7 @@ impl Fixture {
         move_step(self.right(), epoch, MoveStep::Release { version }).await;
     }
 
-    /// Waits until so many requests were held by the left group.
+    /// Waits until the left group has held at least `requests` requests.
     pub async fn held(&self, requests: u64) {
         let until = soon();
         while self.left().stats().snapshot().held_requests < requests {
@@ -121,7 +121,7 @@ impl Fixture {
         }
     }
 
-    /// Waits until so many requests are parked.
+    /// Waits until exactly `requests` requests are parked.
     pub async fn parked(&self, requests: usize) {
         let until = soon();
         while self.coordinator.parking().size().0 != requests {

@@ -1,4 +1,4 @@
-//! A node that a test plays, for a dispatcher to talk to.
+//! A mock peer for dispatcher tests.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,13 +17,13 @@ use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_stream::wrappers::TcpListenerStream;
 
-/// Answers what is asked of a group.
-pub type Answers = Arc<dyn Fn(v1::GroupRequest) -> BoxFuture<'static, v1::GroupResponse> + Send + Sync>;
+/// Handles group requests.
+pub type Handler = Arc<dyn Fn(v1::GroupRequest) -> BoxFuture<'static, v1::GroupResponse> + Send + Sync>;
 
-struct Played(Answers);
+struct MockPeer(Handler);
 
 #[tonic::async_trait]
-impl NodeService for Played {
+impl NodeService for MockPeer {
     fn raft(&self, _group: GroupId, _replica: ReplicaId) -> Option<Arc<dyn RaftEndpoint>> {
         None
     }
@@ -52,7 +52,7 @@ impl NodeService for Played {
     }
 }
 
-/// What `node` reaches others through; what it knows of them is kept in `dir`.
+/// Creates the peer pool of `node`, which stores peer identities in `dir`.
 pub fn pool(dir: &Path, node: NodeId) -> Arc<PeerPool> {
     let options = PeerOptions {
         lease: LeaseTerms { promise_ms: 600, trust_ms: 500 },
@@ -62,11 +62,11 @@ pub fn pool(dir: &Path, node: NodeId) -> Arc<PeerPool> {
     PeerPool::new(options, PeerIdentities::open(dir.join(format!("peers-{node}"))).unwrap())
 }
 
-/// Plays `node`: its address, and the task that serves it.
-pub async fn play(dir: &Path, node: NodeId, answers: Answers) -> (String, JoinHandle<()>) {
+/// Starts a mock `node` and returns its address and server task.
+pub async fn start_peer(dir: &Path, node: NodeId, handler: Handler) -> (String, JoinHandle<()>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let internal = InternalServer::new(pool(dir, node), Arc::new(Played(answers)));
+    let internal = InternalServer::new(pool(dir, node), Arc::new(MockPeer(handler)));
     let server = tokio::spawn(async move {
         let incoming = TcpListenerStream::new(listener);
         server_builder(&Tuning::default()).add_service(internal).serve_with_incoming(incoming).await.unwrap();
