@@ -1,7 +1,7 @@
-//! Rows on their way from source to target.
+//! Copies rows from the source to the target.
 //!
-//! They go in *flights*: portions that follow each other, one for each stream, which are sent at once. The leader of the target puts
-//! them in order. Pacing knows only flights, so the rate and the share of a copy are those of all its streams together.
+//! Rows travel in *batches* of consecutive chunks, one chunk per stream, sent concurrently. The target leader puts them
+//! in order. Pacing applies to whole batches, so the rate limit and duty cycle cover all streams together.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -16,58 +16,58 @@ use drover_transport::RateLimit;
 use futures::StreamExt;
 use futures::stream::{BoxStream, FuturesOrdered};
 
+use crate::chunk_size::ChunkSize;
 use crate::cluster::{Cluster, Lag, Prefer};
-use crate::measure::Measures;
+use crate::measure::Measurements;
 use crate::options::MigratorOptions;
-use crate::portion::PortionSize;
 
-/// How long the next portion may take.
-const STALL: Duration = Duration::from_secs(10);
+/// Timeout for each chunk.
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// One round of a copy: rows of one kind, or of the source's list, from where the copy is until nothing is left.
+/// One copy round: copies rows of one kind, or tracked writes, from the target's position until none are left.
 pub(crate) struct Round<'a> {
     pub(crate) cluster: &'a Cluster,
     pub(crate) options: &'a MigratorOptions,
     pub(crate) job: &'a SplitJob,
     /// Index of the source's log entry that armed the tracker.
     pub(crate) armed_at: u64,
-    /// Where it begins.
+    /// The rows to export and the starting position.
     pub(crate) rows: ExportRows,
-    /// The sum of the range as of the arming: the last portion closes the import.
+    /// The range's checksum when the tracker was armed. If set, the last chunk closes the import.
     pub(crate) close: Option<RowSum>,
     pub(crate) rate: &'a RateLimit,
-    /// Where it ends, although more may be left.
+    /// Limits that end the round early.
     pub(crate) end: RoundEnd,
-    /// Whom it reads.
+    /// Which replicas to export from.
     pub(crate) prefer: Prefer,
-    /// Who had less than the leader lately.
+    /// Replicas that recently lagged behind the leader.
     pub(crate) lag: &'a Lag,
 }
 
-/// How a round of a copy has ended.
+/// How a copy round ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Came {
-    /// As far as it was to go, or the job takes another course.
-    Through,
-    /// The replica of this node had no more, although the leader has listed more.
-    ToWhereTheReplicaIs(NodeId),
+pub(crate) enum RoundResult {
+    /// The round reached its end, or a change to the job interrupted it.
+    Finished,
+    /// This node's replica ran out of rows although the leader has tracked more.
+    ReplicaLags(NodeId),
 }
 
-/// Where a round of a copy ends before nothing is left.
+/// Limits that end a round while rows remain.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct RoundEnd {
-    /// When so many rows of the source's list were copied.
+    /// Stop once the target has this many tracked rows.
     pub(crate) tracked: Option<u64>,
-    /// At the first portion after this.
+    /// Stop at the first batch that completes after this time.
     pub(crate) at: Option<Instant>,
 }
 
 impl RoundEnd {
-    /// How a round has ended in which the replica of `node` had no more behind these rows of the list.
-    fn came(self, node: NodeId, tracked: u64) -> Came {
+    /// Classifies a round in which the replica on `node` ran out of rows at tracker position `tracked`.
+    fn result(self, node: NodeId, tracked: u64) -> RoundResult {
         match self.tracked.is_some_and(|end| tracked < end) {
-            true => Came::ToWhereTheReplicaIs(node),
-            false => Came::Through,
+            true => RoundResult::ReplicaLags(node),
+            false => RoundResult::Finished,
         }
     }
 
@@ -76,38 +76,41 @@ impl RoundEnd {
     }
 }
 
-/// What pacing owes from the last portion, whichever round that was in.
+/// The end of the pacing delay after the last chunk. It carries over between rounds.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Rest(Option<Instant>);
+pub(crate) struct PacingDelay(Option<Instant>);
 
-impl Rest {
-    /// A portion came to its end at `ended`, and a rest is owed for it.
-    fn after(ended: Instant, rest: Duration) -> Self {
-        Self(Some(ended + rest))
+impl PacingDelay {
+    /// Starts a `delay` after a chunk that finished at `ended`.
+    fn after(ended: Instant, delay: Duration) -> Self {
+        Self(Some(ended + delay))
     }
 
-    /// How much of it is left for a portion that begins at `began`: between two rounds the copy has rested already.
+    /// The delay left for a chunk that starts at `began`. Time between rounds counts towards it.
     fn left(self, began: Instant) -> Duration {
         self.0.map_or(Duration::ZERO, |end| end.saturating_duration_since(began))
     }
 }
 
 impl Round<'_> {
-    /// Copies until nothing is left, until the round ends, or until `off` is over: the job takes another course. `note` is told how
-    /// far the copy is. `rest` is what pacing owes from the portion before, and what it owes behind the last one; `size`, how large
-    /// portions are, which what they take decides while nobody waits for the last one; `marks`, what need not come again.
+    /// Copies until no rows are left, the round reaches its end, or `interrupted` signals a change to the job. Reports
+    /// progress to `on_progress`.
+    ///
+    /// Three arguments carry state between rounds. `delay` is the outstanding pacing delay. `size` is the chunk size,
+    /// which adapts to latency except in the closing round. `marks` identify tracked writes that the copy already
+    /// covers.
     ///
     /// # Errors
-    /// If a side cannot be reached, or refuses a portion: whoever drives the job looks again.
+    /// The source or target is unreachable or rejects a chunk. The driver then observes the job again.
     pub(crate) async fn run(
         self,
-        measures: &mut Measures,
-        rest: &mut Rest,
-        size: &mut PortionSize,
+        measures: &mut Measurements,
+        delay: &mut PacingDelay,
+        size: &mut ChunkSize,
         marks: &mut Arc<CopyMarks>,
-        off: impl Future<Output = ()>,
-        note: impl Fn(&Measures, &ImportJob),
-    ) -> Result<Came, Error> {
+        interrupted: impl Future<Output = ()>,
+        on_progress: impl Fn(&Measurements, &ImportJob),
+    ) -> Result<RoundResult, Error> {
         let bytes = if self.close.is_some() { self.options.chunk_bytes } else { size.bytes() };
         let mut request = ExportRequest {
             group: self.job.source,
@@ -116,134 +119,138 @@ impl Round<'_> {
             rows: self.rows.clone(),
             budget: ExportBudget { bytes, scanned_bytes: self.options.scanned_bytes },
         };
-        tokio::pin!(off);
+        tokio::pin!(interrupted);
         if matches!(request.rows, ExportRows::Tracked { .. }) && self.close.is_none() {
-            // What is written while a portion waits has to come with the next one, and at last while writers wait.
+            // Wait before exporting. Writes made while a chunk waits spill into the next one, and finally into the
+            // write pause.
             tokio::select! {
                 biased;
-                () = &mut off => return Ok(Came::Through),
-                () = tokio::time::sleep(rest.left(Instant::now())) => {}
+                () = &mut interrupted => return Ok(RoundResult::Finished),
+                () = tokio::time::sleep(delay.left(Instant::now())) => {}
             }
         }
         let mut began = Instant::now();
-        let (mut node, mut portions) = self.cluster.export(&request, self.prefer, self.lag).await?;
+        let (mut node, mut chunks) = self.cluster.export(&request, self.prefer, self.lag).await?;
         loop {
-            let mut flight = self.read(&mut portions, request.budget.bytes).await?;
-            let Some(done) = flight.last().map(|portion| portion.done) else { return Ok(Came::Through) };
-            if let ChunkRows::Tracked { from, to, .. } = flight[flight.len() - 1].chunk.rows
+            let mut batch = self.read(&mut chunks, request.budget.bytes).await?;
+            let Some(done) = batch.last().map(|exported| exported.done) else { return Ok(RoundResult::Finished) };
+            if let ChunkRows::Tracked { from, to, .. } = batch[batch.len() - 1].chunk.rows
                 && from == to
                 && done
                 && self.close.is_none()
             {
-                flight.pop();
-                if flight.is_empty() {
-                    return Ok(self.end.came(node, to));
+                batch.pop();
+                if batch.is_empty() {
+                    return Ok(self.end.result(node, to));
                 }
             }
-            let (room, streams) = (request.budget.bytes, flight.len());
-            let bytes = flight.iter().flat_map(|portion| portion.chunk.rows.rows()).map(RawRow::bytes).sum::<usize>();
+            let (capacity, streams) = (request.budget.bytes, batch.len());
+            let bytes = batch.iter().flat_map(|exported| exported.chunk.rows.rows()).map(RawRow::bytes).sum::<usize>();
             let got = began.elapsed();
-            let may_go = async {
-                // Writers wait for the last portions.
+            let paced_start = async {
+                // The closing round is not paced, because writers are waiting for it.
                 if self.close.is_none() {
-                    tokio::time::sleep(rest.left(began)).await;
+                    tokio::time::sleep(delay.left(began)).await;
                     self.rate.pass(bytes).await;
                 }
             };
             tokio::select! {
                 biased;
-                () = &mut off => return Ok(Came::Through),
-                () = may_go => {}
+                () = &mut interrupted => return Ok(RoundResult::Finished),
+                () = paced_start => {}
             }
             let sent = Instant::now();
-            let import = self.send(flight, marks).await?;
+            let import = self.send(batch, marks).await?;
             if matches!(request.rows, ExportRows::Copied { .. }) {
                 measures.backfilled(bytes as u64, began.elapsed());
             }
             let imported = sent.elapsed();
-            if bytes < room / 2 {
-                // Little but the commit.
+            if bytes < capacity / 2 {
+                // A small chunk measures mostly commit latency.
                 measures.target_committed(imported);
             }
             let worked = got + imported;
-            measures.copied(bytes as u64, room as u64, worked);
-            note(measures, &import);
+            measures.copied(bytes as u64, capacity as u64, worked);
+            on_progress(measures, &import);
             began = Instant::now();
-            *rest = Rest::after(began, self.options.rest(worked, self.job.options.max_bytes_per_second));
+            *delay =
+                PacingDelay::after(began, self.options.pacing_delay(worked, self.job.options.max_bytes_per_second));
             if self.end.is_reached(&import, began) {
-                return Ok(Came::Through);
+                return Ok(RoundResult::Finished);
             }
             if done {
-                return Ok(self.end.came(node, import.tracked));
+                return Ok(self.end.result(node, import.tracked));
             }
-            if self.close.is_none() && size.took(bytes / streams, worked) {
+            if self.close.is_none() && size.record(bytes / streams, worked) {
                 request.budget.bytes = size.bytes();
                 request.rows = match request.rows {
-                    ExportRows::Copied { kind, .. } => rows_behind(&import, Some(kind), None, marks),
-                    ExportRows::Tracked { sealed_at, .. } => rows_behind(&import, None, sealed_at, marks),
+                    ExportRows::Copied { kind, .. } => remaining_rows(&import, Some(kind), None, marks),
+                    ExportRows::Tracked { sealed_at, .. } => remaining_rows(&import, None, sealed_at, marks),
                 };
-                (node, portions) = self.cluster.export(&request, self.prefer, self.lag).await?;
+                (node, chunks) = self.cluster.export(&request, self.prefer, self.lag).await?;
             }
         }
     }
 
-    /// The next flight, of portions that have `room` bytes at most; empty if the export has ended.
+    /// Reads the next batch of chunks of up to `capacity` bytes each. The batch is empty if the export has ended.
     async fn read(
         &self,
-        portions: &mut BoxStream<'static, Result<Exported, Error>>,
-        room: usize,
+        chunks: &mut BoxStream<'static, Result<Exported, Error>>,
+        capacity: usize,
     ) -> Result<Vec<Exported>, Error> {
         let max = if self.close.is_some() { 0 } else { self.job.options.max_bytes_per_second };
-        let streams = self.options.streams_for(room, max);
-        let mut flight: Vec<Exported> = Vec::new();
-        while flight.last().is_none_or(|last| !last.done && flight.len() < streams) {
-            match tokio::time::timeout(STALL, portions.next()).await {
-                Ok(Some(portion)) => flight.push(portion?),
+        let streams = self.options.streams_for(capacity, max);
+        let mut batch: Vec<Exported> = Vec::new();
+        while batch.last().is_none_or(|last| !last.done && batch.len() < streams) {
+            match tokio::time::timeout(CHUNK_TIMEOUT, chunks.next()).await {
+                Ok(Some(exported)) => batch.push(exported?),
                 Ok(None) => break,
-                Err(_) => return Err(Error::definite(Reason::Timeout, "a replica of the source gives no rows")),
+                Err(_) => return Err(Error::definite(Reason::Timeout, "the export from a source replica stalled")),
             }
         }
-        Ok(flight)
+        Ok(batch)
     }
 
-    /// Has the target take in a flight that is not empty; how far the copy is then. `marks` learn of the portions in front of the
-    /// first one that fails.
-    async fn send(&self, flight: Vec<Exported>, marks: &mut Arc<CopyMarks>) -> Result<ImportJob, Error> {
-        // They share a link, and on a slow one all arrive at the end.
-        let deadline = Instant::now() + STALL * u32::try_from(flight.len()).unwrap_or(u32::MAX);
-        let mut answers = FuturesOrdered::new();
-        for portion in flight {
-            let copied = match &portion.chunk.rows {
+    /// Imports a non-empty batch on the target and returns the import's progress. Updates `marks` for the chunks before
+    /// the first failure.
+    async fn send(&self, batch: Vec<Exported>, marks: &mut Arc<CopyMarks>) -> Result<ImportJob, Error> {
+        // The chunks share a link. On a slow link they all finish near the end.
+        let deadline = Instant::now() + CHUNK_TIMEOUT * u32::try_from(batch.len()).unwrap_or(u32::MAX);
+        let mut responses = FuturesOrdered::new();
+        for exported in batch {
+            let copied = match &exported.chunk.rows {
                 ChunkRows::Copied { kind, from, to, done, .. } => {
                     let to = (!done).then(|| to.clone());
-                    Some((*kind, from.clone(), CopyMark { to, listed: portion.listed }))
+                    Some((*kind, from.clone(), CopyMark { to, listed: exported.listed }))
                 }
                 ChunkRows::Tracked { from, to, .. } => {
-                    if portion.listed == 0 && from < to {
-                        // A node that knows no marks has sent all: maybe as it was before, and what puts that right has to come.
+                    if exported.listed == 0 && from < to {
+                        // A node without support for marks sent every tracked write, possibly including stale row
+                        // states. Clear the marks so that the writes that supersede those are sent too.
                         *marks = Arc::default();
                     }
                     None
                 }
             };
-            let close = self.close.filter(|_| portion.done).map(|base| base.plus(portion.change));
-            let step = MoveStep::ImportChunk(Chunk { close, ..portion.chunk });
+            let close = self.close.filter(|_| exported.done).map(|base| base.plus(exported.change));
+            let step = MoveStep::ImportChunk(Chunk { close, ..exported.chunk });
             let command = MoveCommand { job: self.job.id, epoch: self.job.epoch, step };
-            answers.push_back(async move { (self.cluster.import(self.job.target, &command, deadline).await, copied) });
+            responses
+                .push_back(async move { (self.cluster.import(self.job.target, &command, deadline).await, copied) });
         }
         let mut import = None;
-        while let Some((answer, copied)) = answers.next().await {
-            import = Some(answer?);
+        while let Some((response, copied)) = responses.next().await {
+            import = Some(response?);
             if let Some((kind, from, mark)) = copied {
                 Arc::make_mut(marks).copied(kind, &from, mark);
             }
         }
-        Ok(import.expect("a flight has a portion"))
+        Ok(import.expect("a batch is not empty"))
     }
 }
 
-/// What the target does not have yet of one kind of rows, or of the source's list.
-pub(crate) fn rows_behind(
+/// Selects the rows that the target lacks: rows of `kind`, or tracked writes if `kind` is `None`.
+pub(crate) fn remaining_rows(
     import: &ImportJob,
     kind: Option<RowKind>,
     sealed_at: Option<u64>,
@@ -261,30 +268,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_left_of_a_rest_is_what_has_not_passed_when_the_next_portion_begins() {
+    fn elapsed_time_counts_towards_the_pacing_delay() {
         let ended = Instant::now();
         let ms = Duration::from_millis;
-        let rest = Rest::after(ended, ms(40));
-        // How long after the end of the last portion the next one begins, and how long it rests.
+        let delay = PacingDelay::after(ended, ms(40));
+        // Milliseconds since the last chunk ended, and the remaining delay.
         for (passed, left) in [(0, 40), (15, 25), (40, 0), (9_000, 0)] {
-            assert_eq!(rest.left(ended + ms(passed)), ms(left), "{passed} ms later");
+            assert_eq!(delay.left(ended + ms(passed)), ms(left), "{passed} ms later");
         }
-        assert_eq!(Rest::default().left(ended), Duration::ZERO);
+        assert_eq!(PacingDelay::default().left(ended), Duration::ZERO);
     }
 
     #[test]
-    fn a_replica_that_has_no_more_than_the_leader_has_listed_is_told_from_one_that_lags() {
+    fn a_replica_with_fewer_tracked_rows_than_the_leader_is_lagging() {
         let to = |tracked| RoundEnd { tracked: Some(tracked), at: None };
-        // Where the round was to end, how far it came.
+        // Planned end of the round, position reached, expected result.
         let table = [
-            (RoundEnd::default(), 0, Came::Through),
-            (to(5), 5, Came::Through),
-            (to(5), 6, Came::Through),
-            (to(5), 4, Came::ToWhereTheReplicaIs(NodeId(3))),
-            (to(5), 0, Came::ToWhereTheReplicaIs(NodeId(3))),
+            (RoundEnd::default(), 0, RoundResult::Finished),
+            (to(5), 5, RoundResult::Finished),
+            (to(5), 6, RoundResult::Finished),
+            (to(5), 4, RoundResult::ReplicaLags(NodeId(3))),
+            (to(5), 0, RoundResult::ReplicaLags(NodeId(3))),
         ];
         for (end, tracked, expect) in table {
-            assert_eq!(end.came(NodeId(3), tracked), expect, "{end:?}, {tracked}");
+            assert_eq!(end.result(NodeId(3), tracked), expect, "{end:?}, {tracked}");
         }
     }
 }

@@ -1,46 +1,46 @@
-//! Moves ranges between groups: drives the jobs of the catalog, on the leader of the default group.
+//! Moves ranges between groups by driving the catalog's jobs on the leader of the default group.
 //!
 //! # Model
 //!
-//! While the replica here leads the default group, each job that has not ended has a [`driver`]. It reads the job, looks at
-//! what source and target have durably done, and takes the step that the table of the catalog names
-//! ([`drover_catalog::job::next_step`]); then it looks again. It remembers only what it measures: how fast the copy goes, how
-//! long commits take, since when a fence stands. So it may die at any point, and whoever leads the default group next goes on.
+//! While this node leads the default group, it runs one [`driver`] per unfinished job. In a loop, the driver reads the
+//! job, observes the durable state of the source and the target, and runs the step chosen by
+//! [`drover_catalog::job::next_step`]. It keeps only measurements in memory: the copy rate, commit latency and the age
+//! of the fence. A driver can therefore crash at any point, and the next leader resumes the job.
 //!
-//! A fence is begun when what it is likely to cost fits the budget of the job ([`projection`]). Rows go from a replica of the
-//! source, preferably one that does not lead, through this node to the leader of the target, no faster than the job allows.
+//! The driver fences the range when the projected pause fits the job's budget ([`projection`]). Rows flow from a source
+//! replica, preferably a follower, through this node to the target leader, within the job's rate limit.
 //!
-//! A copy that does not gain on the writers of its range has them slowed down ([`convergence`], [`brake`]), by a rate that is lent to
-//! the leader of the source for a moment at a time. Jobs beyond a number wait for their turn ([`turn`]), and one that does not get
-//! on fails after a while ([`patience`]).
+//! If the copy does not catch up with the range's writers, the driver throttles them through a short lease on the
+//! source leader ([`convergence`], [`throttle`]). Jobs beyond the concurrency limit wait ([`admission`]), and a job
+//! that makes no progress eventually fails ([`stall`]).
 //!
 //! # Invariants
 //!
-//! - No step is taken on what was known before: the job is read behind a proof of leadership, and so are source and target.
-//! - Every step names the epoch of the job that was read; a deposed driver is refused by whoever knows a newer one.
-//! - An unclear answer is not an answer: the driver looks again.
+//! - No step relies on cached state: the driver reads the job, the source and the target after a proof of leadership.
+//! - Every step carries the job's epoch. A group that knows a newer epoch rejects a deposed driver.
+//! - After an unknown outcome the driver assumes nothing and observes again.
 //!
-//! Knows nothing of clients, of the wire's messages, or of how groups apply a step.
+//! This crate knows nothing of clients, of wire encodings, or of how groups apply a step.
 
-mod brake;
-mod calm;
+mod admission;
+mod chunk_size;
 mod cluster;
 mod convergence;
 mod copy;
+mod deferral;
 mod driver;
 mod locks;
-mod look;
 mod measure;
 mod migrator;
+mod observation;
 mod options;
-mod patience;
-mod portion;
 mod projection;
 mod report;
 mod respawn;
+mod stall;
 #[cfg(test)]
 mod test_job;
-mod turn;
+mod throttle;
 
 pub use cluster::{Cluster, ClusterParts};
 pub use migrator::Migrator;

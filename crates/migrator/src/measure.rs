@@ -1,4 +1,4 @@
-//! What a driver measures of its job. Pure.
+//! A driver's measurements of rates, commit latency and pauses. Does no I/O.
 
 use std::time::Duration;
 
@@ -6,12 +6,12 @@ use drover_catalog::job::{CopyTime, JobPause};
 use tokio::time::Instant;
 
 use crate::locks::Locks;
-use crate::projection::open_after;
+use crate::projection::cooldown;
 
-/// Weight of the newest of a series of measurements.
+/// Weight of the newest sample in a moving average.
 const NEWEST: f64 = 0.3;
 
-/// A figure that follows what is measured.
+/// An exponentially weighted moving average.
 #[derive(Debug, Clone, Copy, Default)]
 struct Average(Option<f64>);
 
@@ -21,131 +21,131 @@ impl Average {
     }
 }
 
-/// What a driver measures.
+/// One driver's measurements of its job.
 #[derive(Debug, Clone, Default)]
-pub struct Measures {
+pub struct Measurements {
     rate: Average,
     written: Average,
     commit_s: Average,
     target_commit_s: Average,
     quickest_commit: Option<Duration>,
-    /// Bytes of the rows that the range held, as far as they were copied here, and how long that took.
+    /// The bytes of existing rows that this driver has backfilled, and the time taken.
     backfilled: (u64, Duration),
-    /// While requests are held back.
+    /// The current pause, while the range is fenced.
     held: Option<Held>,
-    /// Since when only the writers are in the way of the fence.
-    catching_up: Option<Instant>,
-    /// Those in the range.
+    /// When the job stalled, if it is stalled.
+    stalled_since: Option<Instant>,
+    /// The age of the range's locks.
     pub(crate) locks: Locks,
-    /// How long requests were held back when they last were.
+    /// Durations of the last pause.
     pub last_pauses: Option<Pauses>,
-    /// When that ended.
+    /// When the last pause ended.
     released_at: Option<Instant>,
-    /// Fences that were lifted, one after the other.
+    /// Number of consecutive fences that were lifted.
     lifted: u32,
-    /// What the record of the job does not say yet.
+    /// Pauses not yet written to the job's catalog record.
     unrecorded: Vec<JobPause>,
 }
 
-/// That requests are held back.
+/// Start times of the current write and read pauses.
 #[derive(Debug, Clone, Copy)]
 struct Held {
-    /// Which fence of the job does that, if this driver has seen it from its beginning.
+    /// The fence's number within the job, if this driver observed it from the start.
     fence: Option<u32>,
     writes: Instant,
     reads: Option<Instant>,
 }
 
-/// How long requests were held back.
+/// How long a fence paused requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pauses {
-    /// Writes.
+    /// The write pause.
     pub write: Duration,
-    /// Reads; zero if they were not.
+    /// The read pause; zero if reads were not fenced.
     pub read: Duration,
 }
 
-impl Measures {
-    /// A portion of so many bytes, of `room` that it might have had, was copied in that time, without what pacing cost. What took a
-    /// portion that is not half full is the commit: it shows that copying is at least that fast, not how fast it is.
-    pub fn copied(&mut self, bytes: u64, room: u64, took: Duration) {
+impl Measurements {
+    /// Records that copying a chunk of `bytes`, out of `capacity`, took `took` without pacing delays. Commit latency
+    /// dominates a chunk that is less than half full, so such a chunk gives only a lower bound on the rate.
+    pub fn copied(&mut self, bytes: u64, capacity: u64, took: Duration) {
         if bytes == 0 || took.is_zero() {
             return;
         }
         let rate = bytes as f64 / took.as_secs_f64();
-        if bytes >= room / 2 || self.rate.0.is_some_and(|known| rate > known) {
+        if bytes >= capacity / 2 || self.rate.0.is_some_and(|known| rate > known) {
             self.rate.add(rate);
         }
     }
 
-    /// A portion of the rows that the range held was copied, and has taken so long with everything that it waited for.
+    /// Records a backfilled chunk. `took` includes all waits.
     pub fn backfilled(&mut self, bytes: u64, took: Duration) {
         let (known, known_took) = self.backfilled;
         self.backfilled = (known + bytes, known_took + took);
     }
 
-    /// What it took to copy the rows that the range held, as far as this driver did; `None` if it copied nothing.
+    /// The size and duration of this driver's part of the backfill, or `None` if it copied nothing.
     pub fn copy_time(&self) -> Option<CopyTime> {
         let (bytes, took) = self.backfilled;
         (bytes > 0).then(|| CopyTime { bytes, ms: u64::try_from(took.as_millis()).unwrap_or(u64::MAX) })
     }
 
-    /// The range was written to at this rate, in bytes a second.
+    /// Records a sample of the range's write rate.
     pub fn written(&mut self, bytes_per_second: u64) {
         self.written.add(bytes_per_second as f64);
     }
 
-    /// A commit of the source or of the catalog has taken that long.
+    /// Records the latency of a source or catalog commit.
     pub fn committed(&mut self, took: Duration) {
         self.commit_s.add(took.as_secs_f64());
         self.quickest_commit = Some(self.quickest_commit.map_or(took, |known| known.min(took)));
     }
 
-    /// A commit of the target has.
+    /// Records the latency of a target commit.
     pub fn target_committed(&mut self, took: Duration) {
         self.target_commit_s.add(took.as_secs_f64());
     }
 
-    /// Bytes a second; zero if nothing was copied yet.
+    /// The copy rate in bytes per second; zero before the first sample.
     pub fn bytes_per_second(&self) -> u64 {
         self.rate.0.map_or(0, |rate| rate as u64)
     }
 
-    /// Bytes a second that are written into the range; zero if nobody has looked yet.
+    /// The range's write rate in bytes per second; zero before the first sample.
     pub fn written_per_second(&self) -> u64 {
         self.written.0.map_or(0, |rate| rate as u64)
     }
 
-    /// How long a commit of the source or of the catalog takes; zero if there was none.
+    /// Average latency of source and catalog commits; zero before the first sample.
     pub fn commit(&self) -> Duration {
         self.commit_s.0.map_or(Duration::ZERO, Duration::from_secs_f64)
     }
 
-    /// How long the quickest of them took; `None` if there was none.
+    /// The lowest latency of a source or catalog commit so far.
     pub fn quickest_commit(&self) -> Option<Duration> {
         self.quickest_commit
     }
 
-    /// How long one of the target takes; as long as the others if there was none.
+    /// Average latency of target commits; [`Self::commit`] before the first sample.
     pub fn target_commit(&self) -> Duration {
         self.target_commit_s.0.map_or(self.commit(), Duration::from_secs_f64)
     }
 
-    /// The fence of this number is about to be proposed. Proposed again, it is the same one.
+    /// Starts timing the write pause just before `fence` is proposed. A repeated proposal keeps the start time.
     pub fn fence_proposed(&mut self, fence: u32, now: Instant) {
         if self.held.is_none_or(|held| held.fence != Some(fence)) {
             self.held = Some(Held { fence: Some(fence), writes: now, reads: None });
         }
     }
 
-    /// The fence of reads is about to be proposed.
+    /// Starts timing the read pause just before the read fence is proposed.
     pub fn read_fence_proposed(&mut self, now: Instant) {
         if let Some(held) = &mut self.held {
             held.reads = held.reads.or(Some(now));
         }
     }
 
-    /// The target serves, or the fence is lifted.
+    /// Ends the pause, because the target serves the range or the fence was lifted.
     pub fn released(&mut self, now: Instant) {
         let Some(Held { fence, writes, reads }) = self.held.take() else { return };
         let pauses = Pauses { write: now - writes, read: reads.map_or(Duration::ZERO, |at| now - at) };
@@ -156,8 +156,8 @@ impl Measures {
         self.unrecorded.extend(fence.map(|fence| JobPause { fence, write_us, read_us, by_catalog: false }));
     }
 
-    /// Takes note of whether writes and reads are seen to be held back. Of a fence that was not seen from its beginning it is
-    /// counted from then on, and `before` that it is known to have stood; it is not recorded.
+    /// Records whether writes and reads are observed to be paused. An inherited fence is timed from `now` minus its
+    /// known age `before`, and its pause is not written to the job's record.
     pub fn seen(&mut self, writes: bool, reads: bool, before: Duration, now: Instant) {
         match (&mut self.held, writes) {
             (Some(_), false) => self.released(now),
@@ -167,53 +167,53 @@ impl Measures {
                 self.held = Some(Held { fence: None, writes: since, reads: reads.then_some(now) });
             }
             (Some(held), true) if reads && held.reads.is_none() => {
-                // Somebody else did that.
+                // Another driver fenced the reads.
                 (held.fence, held.reads) = (None, Some(now));
             }
             (Some(_), true) => {}
         }
     }
 
-    /// For how long writes are not held back again, as they were in vain; `None`: they may be.
-    pub fn stays_open(&self, now: Instant) -> Option<Duration> {
+    /// The remaining cooldown after a lifted fence, or `None` if the range may be fenced again.
+    pub fn cooldown_left(&self, now: Instant) -> Option<Duration> {
         let (at, pauses) = self.released_at.zip(self.last_pauses)?;
-        Some(open_after(pauses.write, self.lifted).saturating_sub(now - at)).filter(|left| !left.is_zero())
+        Some(cooldown(pauses.write, self.lifted).saturating_sub(now - at)).filter(|left| !left.is_zero())
     }
 
-    /// How many fences were lifted one after the other, as this driver has seen it.
+    /// The number of consecutive lifted fences that this driver has observed.
     pub fn lifted(&self) -> u32 {
         self.lifted
     }
 
-    /// People have looked after the job.
+    /// Resets the count and the cooldown, so that an operator's retry starts afresh.
     pub fn forget_lifted(&mut self) {
         (self.lifted, self.released_at) = (0, None);
     }
 
-    /// What is to be put into the record of the job next.
+    /// The next pause to write to the job's record.
     pub fn unrecorded(&self) -> Option<JobPause> {
         self.unrecorded.first().copied()
     }
 
-    /// That was done, or cannot be done.
+    /// Drops the next unrecorded pause, after the catalog has accepted or rejected it.
     pub fn recorded(&mut self) {
         self.unrecorded.remove(0);
     }
 
-    /// Whether requests are held back.
+    /// Whether requests are paused.
     pub fn holds(&self) -> bool {
         self.held.is_some()
     }
 
-    /// How long writes have been held back.
+    /// How long writes have been paused.
     pub fn fenced_for(&self, now: Instant) -> Duration {
         self.held.map_or(Duration::ZERO, |held| now - held.writes)
     }
 
-    /// Takes note of whether only the writers are in the way; for how long they have been.
-    pub fn catching_up(&mut self, is: bool, now: Instant) -> Duration {
-        self.catching_up = is.then(|| self.catching_up.unwrap_or(now));
-        self.catching_up.map_or(Duration::ZERO, |at| now - at)
+    /// Records whether the job is stalled, and returns how long it has been.
+    pub fn track_stall(&mut self, is_stalled: bool, now: Instant) -> Duration {
+        self.stalled_since = is_stalled.then(|| self.stalled_since.unwrap_or(now));
+        self.stalled_since.map_or(Duration::ZERO, |at| now - at)
     }
 }
 
@@ -222,8 +222,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rates_follow_what_is_measured_and_nothing_comes_of_nothing() {
-        let mut measures = Measures::default();
+    fn rates_follow_samples_and_ignore_empty_ones() {
+        let mut measures = Measurements::default();
         assert_eq!((measures.bytes_per_second(), measures.commit()), (0, Duration::ZERO));
         measures.copied(0, 0, Duration::from_secs(1));
         measures.copied(5, 5, Duration::ZERO);
@@ -237,11 +237,11 @@ mod tests {
     }
 
     #[test]
-    fn portions_with_little_in_them_do_not_make_a_copy_look_slow() {
+    fn small_chunks_do_not_lower_the_copy_rate() {
         let ms = Duration::from_millis;
-        let mut measures = Measures::default();
+        let mut measures = Measurements::default();
         measures.copied(500, 256 << 10, ms(50));
-        assert_eq!(measures.bytes_per_second(), 0, "that tells how long a commit takes");
+        assert_eq!(measures.bytes_per_second(), 0, "a small chunk measures only commit latency");
         measures.copied(100_000, 200_000, ms(100));
         measures.copied(500, 200_000, ms(50));
         measures.copied(99_999, 200_000, ms(1_000));
@@ -251,8 +251,8 @@ mod tests {
     }
 
     #[test]
-    fn the_time_of_a_copy_is_that_of_all_its_portions() {
-        let mut measures = Measures::default();
+    fn the_copy_time_is_the_total_of_all_chunks() {
+        let mut measures = Measurements::default();
         measures.backfilled(0, Duration::from_millis(3));
         assert_eq!(measures.copy_time(), None, "nothing was there to be copied");
         measures.backfilled(1_000, Duration::from_micros(20_500));
@@ -262,7 +262,7 @@ mod tests {
 
     #[test]
     fn pauses_are_counted_from_the_proposal_of_the_fence_to_its_end() {
-        let mut measures = Measures::default();
+        let mut measures = Measurements::default();
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         measures.seen(false, false, Duration::ZERO, at(0));
@@ -284,7 +284,7 @@ mod tests {
         );
         measures.recorded();
         assert_eq!(measures.unrecorded(), None);
-        // One that was lifted, as somebody sees.
+        // The driver observes that the next fence was lifted.
         measures.fence_proposed(4, at(60));
         measures.seen(false, false, Duration::ZERO, at(61));
         assert_eq!(measures.last_pauses, Some(Pauses { write: Duration::from_millis(1), read: Duration::ZERO }));
@@ -292,33 +292,33 @@ mod tests {
     }
 
     #[test]
-    fn what_was_closed_in_vain_stays_open_for_a_while() {
+    fn a_lifted_fence_starts_a_cooldown() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
-        let mut measures = Measures::default();
-        assert_eq!((measures.stays_open(at(0)), measures.lifted()), (None, 0));
+        let mut measures = Measurements::default();
+        assert_eq!((measures.cooldown_left(at(0)), measures.lifted()), (None, 0));
         measures.fence_proposed(1, at(0));
         measures.released(at(1_000));
-        assert_eq!(measures.stays_open(at(1_400)), Some(Duration::from_millis(600)));
-        assert_eq!(measures.stays_open(at(2_000)), None);
+        assert_eq!(measures.cooldown_left(at(1_400)), Some(Duration::from_millis(600)));
+        assert_eq!(measures.cooldown_left(at(2_000)), None);
         measures.fence_proposed(2, at(2_000));
         measures.released(at(3_000));
-        assert_eq!((measures.stays_open(at(3_000)), measures.lifted()), (Some(Duration::from_secs(2)), 2));
+        assert_eq!((measures.cooldown_left(at(3_000)), measures.lifted()), (Some(Duration::from_secs(2)), 2));
         measures.forget_lifted();
-        assert_eq!((measures.stays_open(at(3_000)), measures.lifted()), (None, 0));
+        assert_eq!((measures.cooldown_left(at(3_000)), measures.lifted()), (None, 0));
     }
 
     #[test]
-    fn a_fence_that_somebody_else_has_set_has_stood_since_then() {
+    fn an_inherited_fence_includes_its_known_age() {
         let start = Instant::now() + Duration::from_secs(60);
-        let mut measures = Measures::default();
+        let mut measures = Measurements::default();
         measures.seen(true, false, Duration::from_millis(700), start);
         assert_eq!(measures.fenced_for(start + Duration::from_millis(50)), Duration::from_millis(750));
     }
 
     #[test]
-    fn the_target_commits_as_fast_as_the_others_until_it_is_known_better() {
-        let (mut measures, ms) = (Measures::default(), Duration::from_millis);
+    fn target_commit_latency_defaults_to_source_commit_latency() {
+        let (mut measures, ms) = (Measurements::default(), Duration::from_millis);
         measures.committed(ms(4));
         assert_eq!(measures.target_commit(), ms(4));
         measures.target_committed(ms(90));
@@ -326,17 +326,17 @@ mod tests {
     }
 
     #[test]
-    fn a_fence_that_was_not_seen_from_its_beginning_is_not_recorded() {
+    fn an_inherited_fence_is_not_recorded() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
-        let mut taken_over = Measures::default();
+        let mut taken_over = Measurements::default();
         taken_over.seen(true, true, Duration::ZERO, at(10));
         taken_over.read_fence_proposed(at(15));
         taken_over.released(at(20));
         let pauses = Pauses { write: Duration::from_millis(10), read: Duration::from_millis(10) };
         assert_eq!((taken_over.last_pauses, taken_over.unrecorded()), (Some(pauses), None));
-        // Reads were held back by somebody else, who knows since when.
-        let mut half = Measures::default();
+        // Another driver fenced the reads at an unknown time.
+        let mut half = Measurements::default();
         half.fence_proposed(1, at(10));
         half.seen(true, true, Duration::ZERO, at(15));
         half.released(at(20));

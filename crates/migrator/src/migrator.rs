@@ -1,3 +1,5 @@
+//! Starts and supervises the job drivers while this node leads the default group.
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,25 +16,25 @@ use crate::driver::Driver;
 use crate::options::MigratorOptions;
 use crate::respawn::Respawn;
 
-/// The number of the first job: below it there are no marks.
-const FIRST: JobId = JobId(1);
-/// How long one group may take to forget, and when those are asked again that could not be reached.
-const FORGET: Duration = Duration::from_secs(2);
-const AGAIN: Duration = Duration::from_secs(5);
+/// The first job id. No markers exist below it.
+const FIRST_JOB: JobId = JobId(1);
+/// Timeout for one group to drop its job markers, and the retry interval for unreachable groups.
+const FORGET_TIMEOUT: Duration = Duration::from_secs(2);
+const FORGET_RETRY: Duration = Duration::from_secs(5);
 
-/// Drives the jobs of the catalog while the replica here leads the default group.
+/// Drives the catalog's jobs while this node leads the default group.
 pub struct Migrator {
     cluster: Arc<Cluster>,
     options: MigratorOptions,
 }
 
 impl Migrator {
-    /// Drives them over `cluster`.
+    /// Creates a migrator that operates on `cluster`.
     pub fn new(cluster: Arc<Cluster>, options: MigratorOptions) -> Self {
         Self { cluster, options }
     }
 
-    /// Follows the leadership of `group`, the replica of the default group here, until `stop`.
+    /// Drives jobs whenever `group`, the local replica of the default group, is the leader. Runs until `stop`.
     pub fn run(self, group: Arc<Group>, stop: CancellationToken) -> BoxFuture<'static, ()> {
         async move {
             loop {
@@ -51,28 +53,28 @@ impl Migrator {
         .boxed()
     }
 
-    /// Lets every group forget the marks of jobs that are over, as the lowest number of one that is not rises. That number
-    /// never falls, so whoever leads no longer does no harm.
+    /// Makes every group drop the markers of finished jobs as the lowest unfinished job id rises. That id never
+    /// decreases, so a deposed leader's request is harmless.
     async fn forget(&self, group: &Arc<Group>) {
         let mut catalog = group.fsm().catalog();
-        let mut told: BTreeMap<GroupId, JobId> = BTreeMap::new();
+        let mut acknowledged: BTreeMap<GroupId, JobId> = BTreeMap::new();
         loop {
             let horizon = catalog.borrow_and_update().job_horizon();
             for id in self.cluster.directory().groups() {
-                if told.get(&id).copied().unwrap_or(FIRST) < horizon
-                    && self.cluster.forget(id, horizon, Instant::now() + FORGET).await.is_ok()
+                if acknowledged.get(&id).copied().unwrap_or(FIRST_JOB) < horizon
+                    && self.cluster.forget(id, horizon, Instant::now() + FORGET_TIMEOUT).await.is_ok()
                 {
-                    told.insert(id, horizon);
+                    acknowledged.insert(id, horizon);
                 }
             }
             tokio::select! {
                 changed = catalog.changed() => if changed.is_err() { return },
-                () = tokio::time::sleep(AGAIN) => {}
+                () = tokio::time::sleep(FORGET_RETRY) => {}
             }
         }
     }
 
-    /// A driver for each job that has not ended. They end when this is dropped.
+    /// Runs a driver for each unfinished job. Dropping the future aborts the drivers.
     async fn lead(&self, group: &Arc<Group>, leadership: &Arc<Leadership>) {
         let (mut drivers, mut driven) = (JoinSet::new(), BTreeMap::new());
         let mut respawn = Respawn::default();
@@ -113,8 +115,8 @@ impl Migrator {
                     match why {
                         None => respawn.forget(job),
                         Some(error) => {
-                            let (times, pause) = respawn.ended_badly(job, tokio::time::Instant::now());
-                            tracing::error!(%job, %error, times, ?pause, "the driver of a job ended badly; another one goes on");
+                            let (times, pause) = respawn.record_failure(job, tokio::time::Instant::now());
+                            tracing::error!(%job, %error, times, ?pause, "job driver failed; restarting it");
                             self.cluster.directory().jobs().driver_failed(job, times, pause);
                         }
                     }

@@ -1,3 +1,5 @@
+//! Migrator settings and the pacing derived from them.
+
 use std::time::Duration;
 
 use crate::convergence::SLOWEST_WRITERS;
@@ -5,23 +7,23 @@ use crate::convergence::SLOWEST_WRITERS;
 /// Settings of a migrator.
 #[derive(Debug, Clone)]
 pub struct MigratorOptions {
-    /// Most bytes of rows in one portion of a copy, and so in one entry of the target's log.
+    /// Maximum row bytes in one chunk, and therefore in one entry of the target's log.
     pub chunk_bytes: usize,
-    /// How many portions of one copy are on their way to the target at once; at least one.
+    /// Number of chunks that one copy sends concurrently; at least one.
     pub streams: usize,
-    /// Bytes of rows that a replica of the source looks at for one portion.
+    /// Maximum row bytes that a source replica scans for one chunk.
     pub scanned_bytes: usize,
-    /// How much of its time a copy may work, in percent; for the rest it pauses. One that may be as fast as it goes does not.
+    /// Duty cycle of a copy, in percent. It does not apply to a job without a rate limit.
     pub share_percent: u32,
-    /// How many ranges are copied at once. Others wait for their turn.
+    /// Maximum number of ranges copied concurrently. Further jobs wait.
     pub jobs_at_once: usize,
-    /// Writers that outrun a copy are slowed down to no less than this, in bytes a second; zero: they are not slowed down.
+    /// Lower bound for throttling writers that outrun a copy, in bytes per second. Zero disables throttling.
     pub slowest_writers: u64,
-    /// Locks that have stood for so long are gone before writes are held back.
+    /// Locks held this long must be resolved before writes are fenced.
     pub old_lock: Duration,
-    /// How long a job that has failed keeps its copy, for another attempt.
+    /// How long a failed job keeps its copy for a retry.
     pub failed_copy_kept: Duration,
-    /// How long a copy may try to catch up with the writers, or come to nothing, before the job fails.
+    /// How long a copy may fall behind the writers, or make no progress, before the job fails.
     pub catch_up: Duration,
 }
 
@@ -42,24 +44,26 @@ impl Default for MigratorOptions {
 }
 
 impl MigratorOptions {
-    /// How much of its time a copy works that is allowed `max` bytes a second, in percent; zero: it may be as fast as it goes.
+    /// The duty cycle in percent for a rate limit of `max` bytes per second (zero: unlimited).
     fn share(&self, max: u64) -> u32 {
         if max == 0 { 100 } else { self.share_percent.clamp(1, 100) }
     }
 
-    /// How many portions of so many bytes go at once, if `max` bytes a second are allowed; zero: any. Not more than those of a second.
-    pub(crate) fn streams_for(&self, portion_bytes: usize, max: u64) -> usize {
+    /// The number of chunks to send concurrently: at most one second's worth at `max` bytes per second (zero:
+    /// unlimited).
+    pub(crate) fn streams_for(&self, chunk_bytes: usize, max: u64) -> usize {
         let max = usize::try_from(max).ok().filter(|max| *max > 0).unwrap_or(usize::MAX);
-        self.streams.min(max / portion_bytes.max(1)).max(1)
+        self.streams.min(max / chunk_bytes.max(1)).max(1)
     }
 
-    /// How long a copy pauses after it has worked for so long, if `max` bytes a second are allowed; zero: any.
-    pub(crate) fn rest(&self, worked: Duration, max: u64) -> Duration {
+    /// The pacing delay after working for `worked`, with a rate limit of `max` bytes per second (zero: unlimited).
+    pub(crate) fn pacing_delay(&self, worked: Duration, max: u64) -> Duration {
         let share = self.share(max);
         worked * (100 - share) / share
     }
 
-    /// How fast a copy comes along that has this rate while it works, in bytes a second, if `max` is allowed; zero: any.
+    /// The effective copy rate after applying the duty cycle and the limit `max` (zero: unlimited), in bytes per
+    /// second.
     pub(crate) fn paced_rate(&self, bytes_per_second: u64, max: u64) -> u64 {
         let paced = bytes_per_second / 100 * u64::from(self.share(max));
         if max == 0 { paced } else { paced.min(max) }
@@ -71,14 +75,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_more_goes_at_once_than_is_allowed_in_a_second() {
+    fn a_batch_holds_at_most_one_second_of_the_rate_limit() {
         let options = MigratorOptions { streams: 4, ..MigratorOptions::default() };
         assert_eq!([0, 50, 100, 250, 400, 9_000].map(|max| options.streams_for(100, max)), [4, 1, 1, 2, 4, 4]);
     }
 
     #[test]
-    fn a_copy_rests_for_what_its_share_leaves() {
-        // Share in percent, worked, then the rest; the rate while it works, what is allowed, and what comes along.
+    fn pacing_follows_the_duty_cycle() {
+        // Duty cycle in percent, work time, expected delay; raw rate, rate limit, expected effective rate.
         let table = [
             (100, 40, 0, 1_000, 2_000, 1_000),
             (50, 40, 40, 1_000, 2_000, 500),
@@ -88,12 +92,12 @@ mod tests {
             (0, 1, 99, 1_000, 2_000, 10),
             (25, 40, 0, 1_000, 0, 1_000),
         ];
-        for (share_percent, worked, rest, rate, max, paced) in table {
+        for (share_percent, worked, delay, rate, max, paced) in table {
             let options = MigratorOptions { share_percent, ..MigratorOptions::default() };
             let ms = Duration::from_millis;
             assert_eq!(
-                (options.rest(ms(worked), max), options.paced_rate(rate, max)),
-                (ms(rest), paced),
+                (options.pacing_delay(ms(worked), max), options.paced_rate(rate, max)),
+                (ms(delay), paced),
                 "{share_percent}"
             );
         }

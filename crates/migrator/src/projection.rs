@@ -1,41 +1,41 @@
-//! Whether now is the time to hold writes back. Pure.
+//! Projects the write pause of a fence and a job's remaining time. Does no I/O.
 
 use std::time::Duration;
 
 use drover_guards::{self as guards, Guard};
 
-/// Commits of the source and of the catalog that follow each other while writes are held back: the fence, the fence of reads, the
-/// catalog's naming of the target.
+/// Sequential source and catalog commits during the write pause: the write fence, the read fence, and the catalog's
+/// assignment of the range to the target.
 const COMMITS: u32 = 3;
-/// Those of the target between them: the rest of the copy, and the activation.
+/// Target commits during the write pause: the final chunk and the activation.
 const TARGET_COMMITS: u32 = 2;
-/// Both together.
+/// All sequential commits during the write pause.
 pub const ALL_COMMITS: u32 = COMMITS + TARGET_COMMITS;
-/// How fast a copy is taken to be before it was measured, in bytes a second.
+/// The copy rate assumed before the first measurement, in bytes per second.
 const UNMEASURED_RATE: u64 = 10 << 20;
-/// A fence stands at least this long before it is lifted for standing too long.
-const LEAST_LIMIT: Duration = Duration::from_millis(1_000);
-/// A fence may stand this many times longer than it should, before it is lifted.
-const LIMIT_OF_BUDGET: u32 = 5;
-/// Fences that are lifted one after the other before the job is given up.
-pub const MOST_LIFTED: u32 = 10;
+/// Lower bound of a fence's time limit.
+const MIN_FENCE_LIMIT: Duration = Duration::from_millis(1_000);
+/// A fence is lifted after this multiple of the pause budget.
+const FENCE_LIMIT_FACTOR: u32 = 5;
+/// A job fails after this many consecutive lifted fences.
+pub const MAX_LIFTED_FENCES: u32 = 10;
 
-/// What is known of what a fence would cost.
+/// Inputs for projecting the write pause.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Estimate {
     /// Bytes that are not copied yet.
     pub remaining_bytes: u64,
-    /// How fast rows are copied, in bytes a second; zero: that was not measured.
+    /// The copy rate in bytes per second; zero if not measured.
     pub bytes_per_second: u64,
-    /// How long a commit of the source or of the catalog takes.
+    /// Latency of a source or catalog commit.
     pub commit: Duration,
-    /// How long one of the target takes.
+    /// Latency of a target commit.
     pub target_commit: Duration,
-    /// How long transactions that hold locks are likely to take until they have ended.
+    /// Estimated time for the transactions that hold locks to finish.
     pub drain: Duration,
 }
 
-/// How long writes would be held back.
+/// The projected duration of the write pause.
 pub fn projected_pause(estimate: &Estimate) -> Duration {
     copy_time(estimate) + estimate.commit * COMMITS + estimate.target_commit * TARGET_COMMITS + estimate.drain
 }
@@ -45,18 +45,18 @@ fn copy_time(estimate: &Estimate) -> Duration {
     Duration::from_secs_f64(estimate.remaining_bytes as f64 / rate as f64)
 }
 
-/// What stands in the way of a pause that fits.
+/// Why the projected pause exceeds the budget.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Obstacle {
-    /// Commits take so long that it would not fit if nothing were behind and no lock stood.
+    /// Commit latency exceeds the budget even without a backlog or locks.
     Commits,
-    /// Without the locks that stand it would fit.
+    /// The pause would fit without the current locks.
     Locks,
-    /// What is written into the range and not copied yet.
+    /// The backlog of uncopied writes is too large.
     Writers,
 }
 
-/// What stands in the way of a pause of at most `max`; `None`: it fits.
+/// Why the projected pause exceeds `max`, or `None` if it fits.
 pub fn obstacle(estimate: &Estimate, max: Duration) -> Option<Obstacle> {
     let unlocked = Estimate { drain: Duration::ZERO, ..*estimate };
     let fits = |estimate: &Estimate| projected_pause(estimate) <= max;
@@ -68,52 +68,53 @@ pub fn obstacle(estimate: &Estimate, max: Duration) -> Option<Obstacle> {
     }
 }
 
-/// Whether what is left should be copied before writes are held back, although the pause would fit as it is: while it takes longer
-/// than a commit, and each round leaves less than three quarters of what the one before it left (`before`; `None`: there was none).
-/// So what a range is written while it is copied, which grows with its size, is copied before the fence and not behind it.
+/// Whether to run another catch-up round although the pause already fits. That pays off while copying the backlog takes
+/// longer than a commit, and the last round shrank it below three quarters of `before` (`None` before the first round).
+/// The writes made during the backfill grow with the range's size; this rule keeps them out of the pause.
 pub fn is_worth_a_round(left: &Estimate, before: Option<u64>) -> bool {
     let shrinks = before.is_none_or(|before| u128::from(left.remaining_bytes) * 4 < u128::from(before) * 3);
     shrinks && copy_time(left) > left.commit && guards::on(Guard::CaughtUpBeforeFence)
 }
 
-/// What is known of how long a job will take.
+/// Inputs for estimating a job's remaining time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Outlook {
+pub struct EtaInputs {
     /// Bytes that are not copied yet.
     pub left_bytes: u64,
-    /// How fast they are copied, with all that pacing costs, in bytes a second; zero: that was not measured.
+    /// The copy rate including pacing, in bytes per second; zero if not measured.
     pub copied_per_second: u64,
-    /// How fast the range is written to, in bytes a second.
+    /// The range's write rate, in bytes per second.
     pub written_per_second: u64,
-    /// How long writes will be held back.
+    /// The projected write pause.
     pub pause: Duration,
 }
 
-/// How long until the target serves the range; `None` if no rate is known, or if the end is not in sight.
+/// Estimates the time until the target serves the range. `None` if the rate is unknown or the copy does not converge.
 ///
-/// While what is left is copied, more is written, and while that is copied, more again: the rounds add up to what is left, divided by
-/// what the copy gains on the writers.
-pub fn eta(outlook: &Outlook) -> Option<Duration> {
-    let gained = outlook.copied_per_second.checked_sub(outlook.written_per_second).filter(|gained| *gained > 0)?;
-    Duration::try_from_secs_f64(outlook.left_bytes as f64 / gained as f64).ok()?.checked_add(outlook.pause)
+/// Each round copies the writes made during the previous one. This geometric series adds up to the remaining bytes
+/// divided by the difference between the copy rate and the write rate.
+pub fn eta(inputs: &EtaInputs) -> Option<Duration> {
+    let gained = inputs.copied_per_second.checked_sub(inputs.written_per_second).filter(|gained| *gained > 0)?;
+    Duration::try_from_secs_f64(inputs.left_bytes as f64 / gained as f64).ok()?.checked_add(inputs.pause)
 }
 
-/// The longest time for which a range is left open on purpose.
-const LONGEST_OPEN: Duration = Duration::from_secs(60);
+/// The longest cooldown between two fences.
+const MAX_COOLDOWN: Duration = Duration::from_secs(60);
 
-/// How long a range stays open that was closed in vain, so many times by now and the last time for so long: clients have to come to
-/// something between two attempts. No longer than [`LONGEST_OPEN`]: what closed it for minutes was no writer, but a group that was away.
-pub fn open_after(closed_for: Duration, lifted: u32) -> Duration {
-    closed_for.saturating_mul(lifted).min(LONGEST_OPEN)
+/// How long a range stays open after `lifted` lifted fences, the last of which lasted `closed_for`. Clients need time
+/// to make progress between attempts. Capped at [`MAX_COOLDOWN`], because a fence that lasts minutes is caused by an
+/// unavailable group, not by writers.
+pub fn cooldown(closed_for: Duration, lifted: u32) -> Duration {
+    closed_for.saturating_mul(lifted).min(MAX_COOLDOWN)
 }
 
-/// How long a fence may stand before it is lifted.
+/// How long a fence may be held before it is lifted.
 pub fn fence_limit(max_pause: Duration) -> Duration {
-    (max_pause * LIMIT_OF_BUDGET).max(LEAST_LIMIT)
+    (max_pause * FENCE_LIMIT_FACTOR).max(MIN_FENCE_LIMIT)
 }
 
-/// Bytes that `rows` of what was listed are likely to have.
-pub fn likely_bytes(rows: u64, listed_rows: u64, listed_bytes: u64) -> u64 {
+/// Estimates the size of `rows` tracked rows from the tracker's average row size.
+pub fn estimated_bytes(rows: u64, listed_rows: u64, listed_bytes: u64) -> u64 {
     let bytes = u128::from(rows) * u128::from(listed_bytes);
     u64::try_from(bytes.checked_div(u128::from(listed_rows)).unwrap_or(0)).unwrap_or(u64::MAX)
 }
@@ -127,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_is_the_rest_of_the_copy_some_commits_and_the_drain() {
+    fn the_pause_adds_up_the_final_copy_commits_and_lock_drain() {
         let estimate = |remaining_bytes, bytes_per_second, commit, drain| Estimate {
             remaining_bytes,
             bytes_per_second,
@@ -151,9 +152,9 @@ mod tests {
     }
 
     #[test]
-    fn what_is_in_the_way_of_a_pause_is_told_apart() {
+    fn the_obstacle_is_commits_locks_or_writers() {
         use Obstacle::{Commits, Locks, Writers};
-        // Milliseconds of all commits, of the drain, and of the rest of the copy; what is in the way of 100 ms.
+        // Milliseconds for all commits, the drain and the final copy; the expected obstacle for a 100 ms budget.
         let table = [
             (0, 0, 0, None),
             (70, 10, 20, None),
@@ -178,9 +179,9 @@ mod tests {
     }
 
     #[test]
-    fn h7_what_is_left_is_copied_before_the_fence_while_that_makes_the_pause_shorter() {
-        // Bytes that are left, what was left before the last round, whether there is another one. A commit takes 2 ms, and
-        // 100 bytes are copied in a millisecond.
+    fn h7_catch_up_rounds_continue_while_they_shorten_the_pause() {
+        // Backlog in bytes, backlog before the last round, whether another round runs. A commit takes 2 ms, and the
+        // copy rate is 100 bytes per millisecond.
         let table = [
             (0, None, false),
             (200, None, false),
@@ -208,48 +209,48 @@ mod tests {
     }
 
     #[test]
-    fn the_end_is_as_far_as_what_is_left_takes_at_what_the_copy_gains_on_the_writers() {
-        let outlook = |left_bytes, copied_per_second, written_per_second, pause| Outlook {
+    fn the_eta_divides_the_remaining_bytes_by_the_net_copy_rate() {
+        let inputs = |left_bytes, copied_per_second, written_per_second, pause| EtaInputs {
             left_bytes,
             copied_per_second,
             written_per_second,
             pause: ms(pause),
         };
         let table = [
-            (outlook(0, 0, 0, 40), None),
-            (outlook(5_000, 0, 0, 40), None),
-            (outlook(0, 100, 0, 40), Some(40)),
-            (outlook(5_000, 1_000, 0, 0), Some(5_000)),
-            (outlook(5_000, 1_000, 500, 40), Some(10_040)),
-            (outlook(5_000, 1_000, 1_000, 40), None),
-            (outlook(5_000, 1_000, 2_000, 40), None),
+            (inputs(0, 0, 0, 40), None),
+            (inputs(5_000, 0, 0, 40), None),
+            (inputs(0, 100, 0, 40), Some(40)),
+            (inputs(5_000, 1_000, 0, 0), Some(5_000)),
+            (inputs(5_000, 1_000, 500, 40), Some(10_040)),
+            (inputs(5_000, 1_000, 1_000, 40), None),
+            (inputs(5_000, 1_000, 2_000, 40), None),
         ];
-        for (outlook, expect) in table {
-            assert_eq!(eta(&outlook), expect.map(ms), "{outlook:?}");
+        for (inputs, expect) in table {
+            assert_eq!(eta(&inputs), expect.map(ms), "{inputs:?}");
         }
-        assert_eq!(eta(&outlook(u64::MAX, 1, 0, 0)), None, "longer than can be told");
+        assert_eq!(eta(&inputs(u64::MAX, 1, 0, 0)), None, "the duration overflows");
     }
 
     #[test]
-    fn a_range_that_was_closed_in_vain_is_closed_ever_less_often() {
-        for (lifted, open) in [(0, 0), (1, 1_200), (2, 2_400), (MOST_LIFTED, 12_000)] {
-            assert_eq!(open_after(ms(1_200), lifted), ms(open));
+    fn the_cooldown_grows_with_each_lifted_fence() {
+        for (lifted, open) in [(0, 0), (1, 1_200), (2, 2_400), (MAX_LIFTED_FENCES, 12_000)] {
+            assert_eq!(cooldown(ms(1_200), lifted), ms(open));
         }
-        assert_eq!(open_after(ms(360_000), 2), ms(60_000), "a group was away meanwhile");
+        assert_eq!(cooldown(ms(360_000), 2), ms(60_000), "a group was unavailable");
     }
 
     #[test]
-    fn a_fence_may_stand_a_while_longer_than_it_should() {
+    fn the_fence_limit_is_a_multiple_of_the_pause_budget() {
         assert_eq!(fence_limit(ms(10)), ms(1_000));
         assert_eq!(fence_limit(ms(100)), ms(1_000));
         assert_eq!(fence_limit(ms(1_000)), ms(5_000));
     }
 
     #[test]
-    fn what_is_left_of_a_list_is_as_large_as_the_rest_of_it() {
-        assert_eq!(likely_bytes(5, 10, 1_000), 500);
-        assert_eq!(likely_bytes(0, 10, 1_000), 0);
-        assert_eq!(likely_bytes(0, 0, 0), 0, "nothing was listed");
-        assert_eq!(likely_bytes(u64::MAX, u64::MAX, u64::MAX), u64::MAX);
+    fn the_backlog_size_uses_the_average_tracked_row_size() {
+        assert_eq!(estimated_bytes(5, 10, 1_000), 500);
+        assert_eq!(estimated_bytes(0, 10, 1_000), 0);
+        assert_eq!(estimated_bytes(0, 0, 0), 0, "nothing was tracked");
+        assert_eq!(estimated_bytes(u64::MAX, u64::MAX, u64::MAX), u64::MAX);
     }
 }

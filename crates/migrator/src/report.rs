@@ -1,4 +1,4 @@
-//! What people are told of a job. Pure.
+//! Builds a job's progress report for operators. Does no I/O.
 
 use std::time::Duration;
 
@@ -6,33 +6,33 @@ use drover_catalog::job::{JobPhase, JobProgress, JobStep, SplitJob, WaitingFor};
 use drover_fsm::moving::ImportJob;
 use tokio::time::Instant;
 
-use crate::look::{Listed, Look, estimate};
-use crate::measure::Measures;
+use crate::measure::Measurements;
+use crate::observation::{Observation, TrackerSize, estimate};
 use crate::options::MigratorOptions;
-use crate::patience::commits_are_slow;
-use crate::projection::{Outlook, eta, projected_pause};
+use crate::projection::{EtaInputs, eta, projected_pause};
+use crate::stall::commits_are_slow;
 
-/// What it is told from, beside what source and target say.
+/// The inputs of a report, apart from the observed source and target.
 pub(crate) struct Report<'a> {
     pub(crate) job: &'a SplitJob,
     pub(crate) options: &'a MigratorOptions,
-    pub(crate) measures: &'a Measures,
-    /// What the range takes in the store of the source; zero: that is not known, or it lies in write buffers only.
+    pub(crate) measures: &'a Measurements,
+    /// The range's size in the source's store, in bytes. Zero if unknown, or if all rows are still in write buffers.
     pub(crate) size: u64,
-    /// How fast the writers of the range may be, in bytes a second, if they are slowed down.
+    /// The write limit in bytes per second, if writers are throttled.
     pub(crate) limit: Option<u64>,
 }
 
 impl Report<'_> {
-    /// How far the job is before it takes `step`.
-    pub(crate) fn before(&self, look: &Look, step: &JobStep, now: Instant) -> JobProgress {
-        let import = look.target.as_ref().and_then(|facts| facts.import.as_ref());
-        let (tracked_left, behind_bytes) = look.behind();
-        let (bytes_copied, bytes_total) = self.sizes(import, behind_bytes);
-        let projected = look.projected(self.measures);
-        let commits_are_slow = commits_are_slow(step, look.obstacle(self.job, self.measures));
+    /// The job's progress before it runs `step`.
+    pub(crate) fn before(&self, observation: &Observation, step: &JobStep, now: Instant) -> JobProgress {
+        let import = observation.target.as_ref().and_then(|facts| facts.import.as_ref());
+        let (tracked_left, backlog_bytes) = observation.backlog();
+        let (bytes_copied, bytes_total) = self.sizes(import, backlog_bytes);
+        let projected = observation.projected(self.measures);
+        let commits_are_slow = commits_are_slow(step, observation.obstacle(self.job, self.measures));
         let eta = match self.job.phase {
-            JobPhase::Planned | JobPhase::Backfill if is_in_sight(step) && !commits_are_slow => {
+            JobPhase::Planned | JobPhase::Backfill if has_eta(step) && !commits_are_slow => {
                 self.eta(import, bytes_total - bytes_copied, projected)
             }
             JobPhase::Fence | JobPhase::DeltaCopy | JobPhase::Cutover if self.measures.bytes_per_second() > 0 => {
@@ -58,12 +58,12 @@ impl Report<'_> {
         }
     }
 
-    /// How far it is when a portion more was copied: of what the source had `listed` when it was last seen. `known` is what was
-    /// told when the round began.
-    pub(crate) fn during(&self, known: JobProgress, import: &ImportJob, listed: Listed) -> JobProgress {
-        let (tracked_left, behind_bytes) = listed.behind(import.tracked);
-        let (bytes_copied, bytes_total) = self.sizes(Some(import), behind_bytes);
-        let projected = projected_pause(&estimate(behind_bytes, self.measures));
+    /// The job's progress after another chunk. `listed` is the last observed size of the source's tracker, and `known`
+    /// is the report from the start of the round.
+    pub(crate) fn during(&self, known: JobProgress, import: &ImportJob, listed: TrackerSize) -> JobProgress {
+        let (tracked_left, backlog_bytes) = listed.backlog(import.tracked);
+        let (bytes_copied, bytes_total) = self.sizes(Some(import), backlog_bytes);
+        let projected = projected_pause(&estimate(backlog_bytes, self.measures));
         let eta_ms = self.eta(Some(import), bytes_total - bytes_copied, projected).map(ms);
         JobProgress {
             bytes_copied,
@@ -76,7 +76,7 @@ impl Report<'_> {
         }
     }
 
-    /// How fast rows are copied, with all that pacing costs, in bytes a second.
+    /// The copy rate including pacing, in bytes per second.
     fn rate(&self) -> u64 {
         match self.job.paused {
             true => 0,
@@ -86,46 +86,44 @@ impl Report<'_> {
 
     fn pause_that_fits(&self, projected: Duration) -> String {
         let (likely, allowed) = (projected.as_millis(), self.job.options.max_pause_ms);
-        format!("a pause of writes that fits: now it is likely to take {likely} ms, and {allowed} ms are allowed")
+        format!("a write pause within budget: {likely} ms are projected, and {allowed} ms are allowed")
     }
 
-    /// How many bytes were copied, and of how many.
-    fn sizes(&self, import: Option<&ImportJob>, behind_bytes: u64) -> (u64, u64) {
+    /// The copied and total bytes.
+    fn sizes(&self, import: Option<&ImportJob>, backlog_bytes: u64) -> (u64, u64) {
         let copied = import.map_or(0, |import| import.bytes);
         let whole = if import.is_some_and(|import| import.versions.done) { copied } else { copied.max(self.size) };
-        (copied, whole.saturating_add(behind_bytes))
+        (copied, whole.saturating_add(backlog_bytes))
     }
 
     fn eta(&self, import: Option<&ImportJob>, left_bytes: u64, pause: Duration) -> Option<Duration> {
         let is_known = self.size > 0 || import.is_some_and(|import| import.versions.done);
-        let outlook = Outlook {
+        let inputs = EtaInputs {
             left_bytes,
             copied_per_second: self.rate(),
             written_per_second: self.measures.written_per_second(),
             pause,
         };
-        is_known.then(|| eta(&outlook)).flatten()
+        is_known.then(|| eta(&inputs)).flatten()
     }
 
     fn waits_for(&self, projected: Duration, step: &JobStep) -> String {
         if let Some(limit) = self.limit {
-            return format!(
-                "the writers of the range, which its copy does not catch up with: they are slowed down to {limit} bytes a second"
-            );
+            return format!("the copy to catch up: writers are throttled to {limit} bytes per second");
         }
         let what = match step {
-            JobStep::Wait(WaitingFor::Resume) => "somebody to resume it",
-            JobStep::Wait(WaitingFor::Retry) => "somebody to retry it or to abandon it",
+            JobStep::Wait(WaitingFor::Resume) => "an operator to resume it",
+            JobStep::Wait(WaitingFor::Retry) => "an operator to retry or abandon it",
             JobStep::Wait(WaitingFor::Turn) => {
-                return format!("its turn: no more than {} ranges are copied at once", self.options.jobs_at_once);
+                return format!("its turn: at most {} ranges are copied concurrently", self.options.jobs_at_once);
             }
             JobStep::Wait(WaitingFor::Writers) => return self.pause_that_fits(projected),
             JobStep::Wait(WaitingFor::Source) => "a leader of the source",
             JobStep::Wait(WaitingFor::Target) if self.job.range_is_free => {
-                "a leader of the target, to drop its copy; other jobs may have the range"
+                "a leader of the target, to drop its copy; the range is free for other jobs"
             }
             JobStep::Wait(WaitingFor::Target) => "a leader of the target",
-            JobStep::Scan => "the source to sum its rows",
+            JobStep::Scan => "the source to checksum its rows",
             JobStep::ResolveLocks => "transactions that hold locks in the range",
             _ => "",
         };
@@ -133,8 +131,8 @@ impl Report<'_> {
     }
 }
 
-/// Whether the job comes to its end by itself, in a time that can be told. Nobody knows how long a sum takes.
-fn is_in_sight(step: &JobStep) -> bool {
+/// Whether the job will finish unaided in a predictable time. The duration of a checksum is unknown.
+fn has_eta(step: &JobStep) -> bool {
     use WaitingFor::{Nothing, Resume, Retry, Turn, Writers};
     !matches!(step, JobStep::Scan | JobStep::Wait(Resume | Retry | Turn | Writers | Nothing))
 }
@@ -159,37 +157,44 @@ mod tests {
         ImportJob { bytes, versions: stream(versions), records: stream(records), ..begun }
     }
 
-    fn seen(import: ImportJob) -> Look {
-        Look { target: Some(MoveFacts { import: Some(import), ..MoveFacts::default() }), ..Look::default() }
+    fn seen(import: ImportJob) -> Observation {
+        Observation {
+            target: Some(MoveFacts { import: Some(import), ..MoveFacts::default() }),
+            ..Observation::default()
+        }
     }
 
-    /// What is told of a job whose copy takes 10 MiB a second, for half of the time.
-    fn told(phase: JobPhase, size: u64, look: &Look, step: &JobStep) -> JobProgress {
-        let mut measures = Measures::default();
+    /// The progress of a job that copies 10 MiB per second at a 50% duty cycle.
+    fn reported(phase: JobPhase, size: u64, observation: &Observation, step: &JobStep) -> JobProgress {
+        let mut measures = Measurements::default();
         measures.copied(10 * MIB, MIB, Duration::from_secs(1));
         let (job, options) = (job(5, phase), MigratorOptions::default());
         Report { job: &job, options: &options, measures: &measures, size, limit: None }.before(
-            look,
+            observation,
             step,
             Instant::now(),
         )
     }
 
     #[test]
-    fn the_time_that_is_left_is_told_once_size_and_rate_are_known_and_the_job_goes_on() {
+    fn an_eta_needs_a_size_a_rate_and_a_running_job() {
         use JobPhase::{Backfill, Cleanup, Failed, Planned};
         let (copies, waits) = (JobStep::CopyVersions, JobStep::Wait(WaitingFor::Resume));
         let catches_up = JobStep::CopyTracked { close: false };
         let table = [
-            ("nothing is copied yet", told(Planned, 0, &Look::default(), &JobStep::PrepareImport), None),
-            ("half is copied", told(Backfill, 20 * MIB, &seen(import(10 * MIB, false, false)), &copies), Some(2_000)),
-            ("more than was thought", told(Backfill, MIB, &seen(import(10 * MIB, false, false)), &copies), Some(0)),
-            ("nobody knows how much", told(Backfill, 0, &seen(import(10 * MIB, false, false)), &copies), None),
-            ("all is there", told(Backfill, 0, &seen(import(10 * MIB, true, true)), &catches_up), Some(0)),
-            ("it is summed", told(Backfill, 0, &seen(import(10 * MIB, true, true)), &JobStep::Scan), None),
-            ("it is paused", told(Backfill, 20 * MIB, &seen(import(10 * MIB, false, false)), &waits), None),
-            ("it has failed", told(Failed, 20 * MIB, &seen(import(10 * MIB, false, false)), &waits), None),
-            ("it clears up", told(Cleanup, 20 * MIB, &Look::default(), &JobStep::Release), None),
+            ("nothing is copied yet", reported(Planned, 0, &Observation::default(), &JobStep::PrepareImport), None),
+            (
+                "half is copied",
+                reported(Backfill, 20 * MIB, &seen(import(10 * MIB, false, false)), &copies),
+                Some(2_000),
+            ),
+            ("more than estimated", reported(Backfill, MIB, &seen(import(10 * MIB, false, false)), &copies), Some(0)),
+            ("unknown size", reported(Backfill, 0, &seen(import(10 * MIB, false, false)), &copies), None),
+            ("all is copied", reported(Backfill, 0, &seen(import(10 * MIB, true, true)), &catches_up), Some(0)),
+            ("checksumming", reported(Backfill, 0, &seen(import(10 * MIB, true, true)), &JobStep::Scan), None),
+            ("it is paused", reported(Backfill, 20 * MIB, &seen(import(10 * MIB, false, false)), &waits), None),
+            ("it has failed", reported(Failed, 20 * MIB, &seen(import(10 * MIB, false, false)), &waits), None),
+            ("cleaning up", reported(Cleanup, 20 * MIB, &Observation::default(), &JobStep::Release), None),
         ];
         for (case, progress, eta_ms) in table {
             assert_eq!(progress.eta_ms, eta_ms, "{case}");
@@ -197,72 +202,78 @@ mod tests {
     }
 
     #[test]
-    fn a_job_whose_copy_stands_still_says_that_the_source_sums_its_rows() {
-        let told = told(JobPhase::Backfill, 0, &seen(import(10 * MIB, true, true)), &JobStep::Scan);
-        assert_eq!(told.waits_for, "the source to sum its rows");
+    fn a_job_reports_that_it_waits_for_the_checksum() {
+        let reported = reported(JobPhase::Backfill, 0, &seen(import(10 * MIB, true, true)), &JobStep::Scan);
+        assert_eq!(reported.waits_for, "the source to checksum its rows");
     }
 
     #[test]
-    fn what_is_left_shrinks_with_each_portion() {
-        let mut measures = Measures::default();
+    fn the_remaining_work_shrinks_with_each_chunk() {
+        let mut measures = Measurements::default();
         measures.copied(10 * MIB, MIB, Duration::from_secs(1));
         let (job, options) = (job(5, JobPhase::Backfill), MigratorOptions::default());
         let report = Report { job: &job, options: &options, measures: &measures, size: 40 * MIB, limit: None };
-        let known = JobProgress { waits_for: "what was told stays".to_owned(), ..JobProgress::default() };
-        // 5 MiB in five rows were listed, of which the copy has none, then two; then there are eight.
+        let known = JobProgress { waits_for: "kept from the last report".to_owned(), ..JobProgress::default() };
+        // The tracker has five rows of 1 MiB. The copy has none, then two; then the tracker grows to eight.
         let during = |copied: u64, tracked: u64, listed: u64| {
             let import = ImportJob { tracked, ..import(copied * MIB, copied >= 40, copied >= 41) };
-            let told = report.during(known.clone(), &import, Listed { rows: listed, bytes: listed * MIB });
-            assert_eq!(told.waits_for, known.waits_for);
-            let pause_s = told.projected_pause_ms as f64 / 1_000.0;
-            (told.bytes_copied / MIB, told.bytes_total / MIB, told.tracked_left, pause_s, told.eta_ms)
+            let reported = report.during(known.clone(), &import, TrackerSize { rows: listed, bytes: listed * MIB });
+            assert_eq!(reported.waits_for, known.waits_for);
+            let pause_s = reported.projected_pause_ms as f64 / 1_000.0;
+            (reported.bytes_copied / MIB, reported.bytes_total / MIB, reported.tracked_left, pause_s, reported.eta_ms)
         };
         assert_eq!(during(10, 0, 5), (10, 45, 5, 0.5, Some(7_500)));
         assert_eq!(during(40, 0, 5), (40, 45, 5, 0.5, Some(1_500)));
-        assert_eq!(during(43, 2, 5), (43, 46, 3, 0.3, Some(900)), "of the list");
+        assert_eq!(during(43, 2, 5), (43, 46, 3, 0.3, Some(900)), "copying tracked writes");
         assert_eq!(during(43, 2, 8), (43, 49, 6, 0.6, Some(1_800)), "more was written meanwhile");
         assert_eq!(during(49, 8, 8), (49, 49, 0, 0.0, Some(0)));
     }
 
     #[test]
-    fn the_rate_is_the_one_that_the_copy_comes_along_with() {
-        // What is allowed, whether the job is paused, what is told in MiB a second: the copy takes 10 for half of the time, or for all of it.
+    fn the_reported_rate_includes_pacing() {
+        // Rate limit, whether the job is paused, reported rate, in MiB per second. The raw rate is 10, at a duty cycle
+        // of 50% with a limit and 100% without.
         for (allowed, paused, expect) in [(0, false, 10), (20, false, 5), (2, false, 2), (0, true, 0), (2, true, 0)] {
-            let mut measures = Measures::default();
+            let mut measures = Measurements::default();
             measures.copied(10 * MIB, MIB, Duration::from_secs(1));
             let mut job = SplitJob { paused, ..job(5, JobPhase::Backfill) };
             job.options.max_bytes_per_second = allowed * MIB;
             let options = MigratorOptions::default();
             let report = Report { job: &job, options: &options, measures: &measures, size: 20 * MIB, limit: None };
-            let before = report.before(&Look::default(), &JobStep::CopyVersions, Instant::now());
-            let during = report.during(before.clone(), &import(MIB, false, false), Listed::default());
-            let told = (before.bytes_per_second.div_ceil(MIB), during.bytes_per_second.div_ceil(MIB));
-            assert_eq!(told, (expect, expect), "{allowed}, {paused}");
+            let before = report.before(&Observation::default(), &JobStep::CopyVersions, Instant::now());
+            let during = report.during(before.clone(), &import(MIB, false, false), TrackerSize::default());
+            let reported = (before.bytes_per_second.div_ceil(MIB), during.bytes_per_second.div_ceil(MIB));
+            assert_eq!(reported, (expect, expect), "{allowed}, {paused}");
         }
     }
 
     #[test]
-    fn a_job_whose_commits_take_too_long_for_its_pause_says_so_and_no_time() {
-        let (mut measures, options) = (Measures::default(), MigratorOptions::default());
+    fn slow_commits_report_a_wait_reason_and_no_eta() {
+        let (mut measures, options) = (Measurements::default(), MigratorOptions::default());
         measures.copied(10 * MIB, MIB, Duration::from_secs(1));
         measures.committed(Duration::from_millis(10));
-        let look = seen(import(10 * MIB, true, true));
-        // Milliseconds that are allowed, whether the pause fits: five commits and what is behind.
+        let observation = seen(import(10 * MIB, true, true));
+        // The budget in milliseconds, and whether five commits plus the backlog fit in it.
         for (max_pause_ms, fits) in [(49, false), (1_000, true)] {
             let mut job = job(5, JobPhase::Backfill);
             job.options.max_pause_ms = max_pause_ms;
             let report = Report { job: &job, options: &options, measures: &measures, size: 0, limit: None };
-            let told = report.before(&look, &JobStep::CopyTracked { close: false }, Instant::now());
-            assert_eq!((told.waits_for.is_empty(), told.eta_ms.is_some()), (fits, fits), "{told:?}");
+            let reported = report.before(&observation, &JobStep::CopyTracked { close: false }, Instant::now());
+            assert_eq!((reported.waits_for.is_empty(), reported.eta_ms.is_some()), (fits, fits), "{reported:?}");
         }
     }
 
     #[test]
-    fn a_job_says_that_writers_are_slowed_down_and_to_what() {
-        let (job, options, measures) = (job(5, JobPhase::Backfill), MigratorOptions::default(), Measures::default());
+    fn a_job_reports_its_write_limit() {
+        let (job, options, measures) =
+            (job(5, JobPhase::Backfill), MigratorOptions::default(), Measurements::default());
         let limit = Some(70_000);
         let report = Report { job: &job, options: &options, measures: &measures, size: 0, limit };
-        let told = report.before(&Look::default(), &JobStep::CopyTracked { close: false }, Instant::now());
-        assert!(told.waits_for.ends_with("they are slowed down to 70000 bytes a second"), "{}", told.waits_for);
+        let reported = report.before(&Observation::default(), &JobStep::CopyTracked { close: false }, Instant::now());
+        assert!(
+            reported.waits_for.ends_with("writers are throttled to 70000 bytes per second"),
+            "{}",
+            reported.waits_for
+        );
     }
 }

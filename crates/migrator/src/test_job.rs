@@ -4,7 +4,7 @@ use drover_catalog::job::{JobOptions, JobPhase, NewJob, SplitJob};
 use drover_hlc::PhysicalMs;
 use drover_keys::{GroupId, Interval, JobId, RouteId, ShardId};
 
-/// One that has nothing but its number and its phase.
+/// Builds a job with the given id and phase, and placeholder values elsewhere.
 pub(crate) fn job(id: u64, phase: JobPhase) -> SplitJob {
     let begun = SplitJob::begun(NewJob {
         id: JobId(id),

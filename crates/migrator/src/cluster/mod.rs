@@ -1,3 +1,5 @@
+//! The migrator's client for the groups and the catalog: move steps, exports and imports.
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -22,66 +24,66 @@ use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, FuturesUnordered};
 use futures::{StreamExt, TryStreamExt};
 
-use crate::brake::Slowdown;
+use crate::throttle::WriteLimit;
 
-/// How long a replica may take to say that it has what is asked for.
-const FIRST_PORTION: Duration = Duration::from_secs(5);
-/// After how long without an answer the next replica is asked as well: a hedged request (Dean and Barroso, *The Tail at Scale*, 2013).
+/// Timeout for a replica's first chunk.
+const FIRST_CHUNK_TIMEOUT: Duration = Duration::from_secs(5);
+/// Delay before a hedged request to the next replica (Dean and Barroso, *The Tail at Scale*, 2013).
 const HEDGE: Duration = Duration::from_millis(500);
-/// How often it is looked whether a node that is to take rows in still leads.
-const LEADER_LOOK: Duration = Duration::from_millis(50);
-/// Pause before the next node is asked who leads.
+/// Interval for checking that the importing node is still the leader.
+const LEADER_POLL: Duration = Duration::from_millis(50);
+/// Backoff before trying the next node as leader.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// What a migrator reaches the cluster with.
+/// The dependencies of a [`Cluster`].
 pub struct ClusterParts {
     /// This node.
     pub node: NodeId,
     /// Reaches the leaders of groups, and resolves the locks of transactions.
     pub coordinator: Arc<Coordinator>,
-    /// The other nodes.
+    /// Connections to the other nodes.
     pub peers: Arc<PeerPool>,
-    /// What this node does for others, and so for itself.
+    /// This node's peer service, called directly for local replicas.
     pub here: Arc<dyn NodeService>,
 }
 
-/// Whom to ask first for rows.
+/// Which replicas to try first for an export.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Prefer {
-    /// A replica that does not lead: it has less to do.
+    /// Followers, which carry less load.
     Followers,
-    /// The one that leads: it knows first.
+    /// The leader, which has the newest data.
     Leader,
 }
 
-/// Whose replicas had less than the leader, and when that was found.
+/// The nodes whose replicas lagged behind the leader, with the time each lag was detected.
 pub(crate) type Lag = BTreeMap<NodeId, Instant>;
 
-/// The groups and the catalog, as whoever drives a job reaches them.
+/// A job driver's access to the groups and the catalog.
 pub struct Cluster {
     parts: ClusterParts,
 }
 
 impl Cluster {
-    /// Reaches them with these.
+    /// Creates the client.
     pub fn new(parts: ClusterParts) -> Arc<Self> {
         Arc::new(Self { parts })
     }
 
-    /// The replicas here, and where those of every group are.
+    /// The directory of local replicas and group members.
     pub(crate) fn directory(&self) -> &Arc<GroupDirectory> {
         self.parts.coordinator.dispatcher().directory()
     }
 
-    /// What the log of a group says of a job, as of now.
+    /// Reads a group's current replicated state for `job`.
     pub(crate) async fn observe(&self, group: GroupId, job: JobId, deadline: Instant) -> Result<MoveFacts, Error> {
         match self.call(group, GroupOp::ObserveMove { job }, Repeat::Read, deadline).await? {
             GroupAnswer::MoveFacts(facts) => decode_move_facts(facts),
-            other => Err(misfit(&other)),
+            other => Err(unexpected_response(&other)),
         }
     }
 
-    /// Has a group take a step that brings no rows. It may be sent again.
+    /// Proposes a move step that carries no rows. The step is idempotent.
     pub(crate) async fn step(&self, group: GroupId, command: &MoveCommand, deadline: Instant) -> Result<bool, Error> {
         let crash = MoveCrash::of(&command.step);
         reached(crash.point(Moment::Unsent)).await;
@@ -90,40 +92,40 @@ impl Cluster {
         reached(crash.point(Moment::Answered)).await;
         match answer {
             GroupAnswer::Moved(changed) => Ok(changed),
-            other => Err(misfit(&other)),
+            other => Err(unexpected_response(&other)),
         }
     }
 
-    /// Lets a group forget the marks of jobs below `below`.
+    /// Makes a group drop its markers for jobs with ids less than `below`.
     pub(crate) async fn forget(&self, group: GroupId, below: JobId, deadline: Instant) -> Result<(), Error> {
         self.call(group, GroupOp::ForgetJobs { below }, Repeat::Recognised, deadline).await.map(drop)
     }
 
-    /// Lets the leader of the source know how fast the writers of a job's range may be, for `lease`.
+    /// Sets the write limit for a job's range on the source leader, for the duration of `lease`.
     pub(crate) async fn slow_writers(
         &self,
         job: JobId,
-        slowdown: Slowdown,
+        write_limit: WriteLimit,
         lease: Duration,
         deadline: Instant,
     ) -> Result<(), Error> {
-        let Slowdown { source, epoch, bytes_per_second } = slowdown;
+        let WriteLimit { source, epoch, bytes_per_second } = write_limit;
         let duration_ms = u32::try_from(lease.as_millis()).unwrap_or(u32::MAX);
         let op = GroupOp::SlowWriters { job, epoch, bytes_per_second, duration_ms };
         self.call(source, op, Repeat::Read, deadline).await.map(drop)
     }
 
-    /// Bytes of the rows of a range in a group's store; an estimate.
+    /// Estimates the size of a range's rows in a group's store, in bytes.
     pub(crate) async fn size(&self, group: GroupId, interval: &Interval, deadline: Instant) -> Result<u64, Error> {
         match self.call(group, GroupOp::Describe { intervals: vec![interval.clone()] }, Repeat::Read, deadline).await? {
             GroupAnswer::Described(facts) => {
                 Ok(facts.iter().map(|facts| facts.row_bytes.max(facts.approximate_bytes)).sum())
             }
-            other => Err(misfit(&other)),
+            other => Err(unexpected_response(&other)),
         }
     }
 
-    /// Tells the catalog what happens to a job.
+    /// Records a job event in the catalog.
     pub(crate) async fn event(
         &self,
         job: JobId,
@@ -136,25 +138,25 @@ impl Cluster {
         let kind = CatalogCommandKind::JobEvent { job, epoch: Some(epoch), event };
         let request = RequestId(rand::random());
         let actor = format!("node {}", self.parts.node);
-        let told: BoxFuture<'_, _> = Box::pin(self.parts.coordinator.catalog(request, actor, kind, deadline));
-        told.await?;
+        let recorded: BoxFuture<'_, _> = Box::pin(self.parts.coordinator.catalog(request, actor, kind, deadline));
+        recorded.await?;
         reached(crash.point(Moment::Answered)).await;
         Ok(())
     }
 
-    /// A timestamp above all that were issued before.
+    /// Fetches a timestamp above all previously issued ones.
     pub(crate) async fn fresh(&self, deadline: Instant) -> Result<Timestamp, Error> {
         self.parts.coordinator.fresh(deadline).await
     }
 
-    /// Resolves the locks in a range whose transactions have ended, or have had their time; how many are left.
+    /// Resolves the locks in a range whose transactions have ended or expired, and returns the number left.
     pub(crate) async fn resolve_locks(&self, interval: &Interval, deadline: Instant) -> Result<usize, Error> {
         let resolved: BoxFuture<'_, _> = Box::pin(self.parts.coordinator.resolve_range(interval, deadline));
         resolved.await
     }
 
-    /// The sum of a range that moves away, from a replica that has what it takes.
-    pub(crate) async fn sum(
+    /// Fetches the moving range's checksum from the first source replica that can compute it.
+    pub(crate) async fn checksum(
         &self,
         group: GroupId,
         job: JobId,
@@ -164,19 +166,19 @@ impl Cluster {
         let mut last = no_replica(group);
         for node in self.reachable_first(group, Prefer::Followers, &Lag::new()) {
             let op = GroupOp::SumRange { job, armed_at };
-            let asked: BoxFuture<'_, _> =
+            let tried: BoxFuture<'_, _> =
                 Box::pin(self.parts.coordinator.dispatcher().call_one(node, group, op, deadline));
-            match asked.await {
-                Ok(GroupAnswer::RangeSum(sum)) => return Ok(sum),
-                Ok(other) => return Err(misfit(&other)),
+            match tried.await {
+                Ok(GroupAnswer::RangeSum(checksum)) => return Ok(checksum),
+                Ok(other) => return Err(unexpected_response(&other)),
                 Err(failure) => last = failure.into_error(),
             }
         }
         Err(last)
     }
 
-    /// What a range that moves away holds, portion by portion, from the first replica that has what is asked for. One that takes its
-    /// time is not waited for alone: whoever answers first is read from. Who that is comes first; those that `lag` are asked last.
+    /// Streams the moving range in chunks, and returns the exporting node with the stream. If a replica is slow, hedges
+    /// to the next one and uses the first to deliver. Replicas in `lag` are tried last.
     pub(crate) async fn export(
         &self,
         request: &ExportRequest,
@@ -184,19 +186,19 @@ impl Cluster {
         lag: &Lag,
     ) -> Result<(NodeId, BoxStream<'static, Result<Exported, Error>>), Error> {
         let mut others = self.reachable_first(request.group, prefer, lag).into_iter();
-        let mut asked = FuturesUnordered::new();
+        let mut tried = FuturesUnordered::new();
         let mut last = no_replica(request.group);
         loop {
             if let Some(node) = others.next() {
                 let opened: BoxFuture<'_, _> = Box::pin(async move {
-                    let portions = self.open_in_time(node, request).await?;
-                    Ok((node, portions))
+                    let chunks = self.open_with_timeout(node, request).await?;
+                    Ok((node, chunks))
                 });
-                asked.push(opened);
+                tried.push(opened);
             }
             tokio::select! {
                 biased;
-                opened = asked.next() => match opened {
+                opened = tried.next() => match opened {
                     Some(Ok(read)) => return Ok(read),
                     Some(Err(error)) => last = error,
                     None => return Err(last),
@@ -206,18 +208,18 @@ impl Cluster {
         }
     }
 
-    async fn open_in_time(
+    async fn open_with_timeout(
         &self,
         node: NodeId,
         request: &ExportRequest,
     ) -> Result<BoxStream<'static, Result<Exported, Error>>, Error> {
-        let deadline = Instant::now() + FIRST_PORTION;
+        let deadline = Instant::now() + FIRST_CHUNK_TIMEOUT;
         tokio::time::timeout_at(deadline.into(), self.open_export(node, request, deadline)).await.unwrap_or_else(|_| {
-            Err(Error::definite(Reason::Timeout, format!("node {node} gives no rows of group {}", request.group)))
+            Err(Error::definite(Reason::Timeout, format!("export of group {} timed out on node {node}", request.group)))
         })
     }
 
-    /// The portions of one replica, once the first of them is there.
+    /// Opens an export on one replica and waits for its first chunk.
     async fn open_export(
         &self,
         node: NodeId,
@@ -225,19 +227,19 @@ impl Cluster {
         deadline: Instant,
     ) -> Result<BoxStream<'static, Result<Exported, Error>>, Error> {
         let message = encode_export(request);
-        let mut portions = match node == self.parts.node {
+        let mut chunks = match node == self.parts.node {
             true => self.parts.here.export(message),
             false => self.parts.peers.export_range_versions(node, message, deadline.into()).await?,
         };
-        let first = portions.next().await.ok_or_else(|| {
-            Error::definite(Reason::Internal, format!("node {node} gave no portion of group {}", request.group))
+        let first = chunks.next().await.ok_or_else(|| {
+            Error::definite(Reason::Internal, format!("node {node} exported no chunk of group {}", request.group))
         })??;
-        let portions = stream::iter([Ok(first)]).chain(portions);
-        Ok(portions.and_then(|portion| std::future::ready(decode_exported(portion))).boxed())
+        let chunks = stream::iter([Ok(first)]).chain(chunks);
+        Ok(chunks.and_then(|exported| std::future::ready(decode_exported(exported))).boxed())
     }
 
-    /// Has the leader of a group take rows in. Sent once to whoever leads: a portion is taken once, so whoever hears nothing
-    /// looks how far the copy is.
+    /// Imports a chunk on the group's leader. The target accepts each chunk only once, so an unknown outcome is not
+    /// retried: the caller must observe the copy's progress instead.
     pub(crate) async fn import(
         &self,
         group: GroupId,
@@ -248,32 +250,32 @@ impl Cluster {
         reached(crash.point(Moment::Unsent)).await;
         let request = encode_import_request(group, command);
         let replicas = self.replicas(group, Prefer::Leader);
-        let mut asked = 0;
+        let mut tried = 0;
         let mut hint = None;
         loop {
-            let Some(node) = hint.take().or_else(|| replicas.get(asked % replicas.len().max(1)).copied()) else {
+            let Some(node) = hint.take().or_else(|| replicas.get(tried % replicas.len().max(1)).copied()) else {
                 return Err(no_replica(group));
             };
-            let way = self.way_to(node, &replicas, asked);
-            asked += 1;
-            let request = ImportRangeVersionsRequest { pass_on: way != node, ..request.clone() };
+            let hop = self.next_hop(node, &replicas, tried);
+            tried += 1;
+            let request = ImportRangeVersionsRequest { pass_on: hop != node, ..request.clone() };
             let answer = tokio::select! {
-                answer = self.import_on(way, request, deadline) => answer,
+                answer = self.import_on(hop, request, deadline) => answer,
                 () = self.replaced(group, node) => {
-                    let message = format!("another node leads group {group} before node {node} has answered");
+                    let message = format!("the leader of group {group} changed before node {node} responded");
                     return Err(Error::unknown(Reason::TimeoutIndefinite, message));
                 }
             };
             match answer {
                 Ok(import) => {
-                    if way == node {
+                    if hop == node {
                         self.parts.coordinator.dispatcher().answered_as_leader(group, node);
                     }
                     reached(crash.point(Moment::Answered)).await;
                     return decode_import_answer(import);
                 }
                 Err(error) if error.is_transient() && !error.is_unknown() && Instant::now() < deadline => {
-                    hint = error.leader_hint.filter(|leader| *leader != node && asked < 2 * replicas.len());
+                    hint = error.leader_hint.filter(|leader| *leader != node && tried < 2 * replicas.len());
                     tokio::time::sleep(PAUSE).await;
                 }
                 Err(error) => return Err(error),
@@ -295,8 +297,9 @@ impl Cluster {
         self.parts.here.import(ImportRangeVersionsRequest { timeout_ms, ..request }).await
     }
 
-    /// Who is sent what is meant for `node`: one of the others that may reach it, each in its turn, while this node does not.
-    fn way_to(&self, node: NodeId, replicas: &[NodeId], turn: usize) -> NodeId {
+    /// The node to send to in order to reach `node`. Without a direct connection, rotates through the connected
+    /// replicas, which forward the request.
+    fn next_hop(&self, node: NodeId, replicas: &[NodeId], turn: usize) -> NodeId {
         let (me, peers) = (self.parts.node, &self.parts.peers);
         if node == me || peers.is_connected(node) {
             return node;
@@ -305,14 +308,14 @@ impl Cluster {
         others.clone().nth(turn % others.count().max(1)).copied().unwrap_or(node)
     }
 
-    /// Returns when another node than this one has come to lead the group: what was sent to one that cannot be reached any more is
-    /// not answered, and writers may be waiting for it.
+    /// Returns when a node other than `node` becomes the group's leader. An unreachable former leader never responds,
+    /// and fenced writers may be waiting for the import.
     async fn replaced(&self, group: GroupId, node: NodeId) {
         let believed = || self.parts.coordinator.dispatcher().believed_leader(group);
-        // Who was believed to lead before may be wrong: somebody else has named this node.
+        // Ignore the initially believed leader: it may be stale if a hint led to `node`.
         let before = believed();
         loop {
-            tokio::time::sleep(LEADER_LOOK).await;
+            tokio::time::sleep(LEADER_POLL).await;
             if believed().is_some_and(|leader| leader != node && Some(leader) != before) {
                 return;
             }
@@ -320,20 +323,19 @@ impl Cluster {
     }
 
     async fn call(&self, group: GroupId, op: GroupOp, repeat: Repeat, deadline: Instant) -> Result<GroupAnswer, Error> {
-        // Boxed, as in all calls of this file: what they borrow is too deep for the type of a task.
+        // Boxed, like all calls in this file: the nested borrows are too deep for a spawned task's type.
         let called: BoxFuture<'_, _> = Box::pin(self.parts.coordinator.dispatcher().call(group, op, repeat, deadline));
         called.await
     }
 
-    /// The nodes with a replica of a group, in the order in which to ask them.
+    /// The group's member nodes, in the order to try them.
     fn replicas(&self, group: GroupId, prefer: Prefer) -> Vec<NodeId> {
         let dispatcher = self.parts.coordinator.dispatcher();
         let members = dispatcher.directory().members(group).to_vec();
         in_order(members, prefer, self.parts.node, dispatcher.believed_leader(group), |_| true, &Lag::new())
     }
 
-    /// As [`Cluster::replicas`], and those last of which it is known that they cannot be reached now, or will not be for long. Still
-    /// behind them come those that `lag`.
+    /// Like [`Cluster::replicas`], but puts disconnected and departing nodes later, and the nodes in `lag` last.
     fn reachable_first(&self, group: GroupId, prefer: Prefer, lag: &Lag) -> Vec<NodeId> {
         let dispatcher = self.parts.coordinator.dispatcher();
         let members = dispatcher.directory().members(group).to_vec();
@@ -343,8 +345,8 @@ impl Cluster {
     }
 }
 
-/// The order in which to ask nodes: those that do not lag first, then who was found to longest ago. Among the former those that can be
-/// reached come first, then what is preferred, and what is here crosses no network.
+/// Sorts nodes into the order to try them. Lagging nodes come last, the earliest detected first. The others are ordered
+/// by reachability, then by `prefer`, then with the local node first because it needs no network hop.
 fn in_order(
     mut nodes: Vec<NodeId>,
     prefer: Prefer,
@@ -368,8 +370,8 @@ fn no_replica(group: GroupId) -> Error {
     Error::definite(Reason::UnknownGroup, format!("no node is known to hold group {group}; nothing happened"))
 }
 
-fn misfit(answer: &GroupAnswer) -> Error {
-    Error::unknown(Reason::Internal, format!("a step of a move was answered with {answer:?}"))
+fn unexpected_response(answer: &GroupAnswer) -> Error {
+    Error::unknown(Reason::Internal, format!("unexpected response to a move step: {answer:?}"))
 }
 
 #[cfg(test)]

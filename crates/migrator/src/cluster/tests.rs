@@ -1,5 +1,4 @@
-//! Who is asked for a group: whoever answered as its leader last, for as long as that is right; for rows another one as well when the
-//! first takes its time.
+//! Tests of replica selection: the cached leader is used while it is valid, and slow exports are hedged.
 
 use std::path::PathBuf;
 use std::sync::Mutex;
@@ -26,19 +25,19 @@ const PEERS: [NodeId; 3] = [NodeId(2), NodeId(3), NodeId(4)];
 const GROUP: GroupId = GroupId(7);
 const JOB: JobId = JobId(5);
 
-/// The nodes of a group, one of which leads it.
+/// State shared by the mock nodes of one group.
 struct Nodes {
     leader: Mutex<NodeId>,
-    /// Whether the others know who that is.
+    /// Whether followers return a leader hint.
     known: bool,
     asked: Mutex<Vec<u64>>,
-    /// Who was to pass a portion on.
+    /// The nodes that received a chunk to forward.
     passes_on: Mutex<Vec<u64>>,
-    /// Somebody else than the first one was asked for rows.
+    /// Signals that a node other than the first received an export request.
     hedged: Notify,
 }
 
-/// One of them.
+/// One mock node.
 struct Peer {
     node: NodeId,
     nodes: Arc<Nodes>,
@@ -69,10 +68,10 @@ impl NodeService for Peer {
     }
 
     async fn timestamps(&self, _: u32, _: bool) -> Result<Timestamp, Error> {
-        unreachable!("nobody needs a timestamp")
+        unreachable!("these tests need no timestamps")
     }
 
-    /// The first one has rows when another one was asked as well; the others never have.
+    /// The first node returns rows only after the request is hedged. The others never respond.
     fn export(
         &self,
         _: v1::ExportRangeVersionsRequest,
@@ -84,10 +83,10 @@ impl NodeService for Peer {
         }
         let (nodes, rows) = (Arc::clone(&self.nodes), ChunkRows::Tracked { from: 0, to: 0, rows: Vec::new() });
         let chunk = Chunk { armed_at: self.node.0, rows, close: None };
-        let portion = encode_exported(&Exported { chunk, done: true, change: RowSum::default(), listed: 0 });
+        let exported = encode_exported(&Exported { chunk, done: true, change: RowSum::default(), listed: 0 });
         let once_hedged = async move {
             nodes.hedged.notified().await;
-            Ok(portion)
+            Ok(exported)
         };
         stream::once(once_hedged).boxed()
     }
@@ -110,7 +109,7 @@ struct NoClock;
 
 impl TimestampSource for NoClock {
     fn timestamps(&self, _: u32, _: Instant) -> BoxFuture<'static, Result<Timestamp, Error>> {
-        unreachable!("nobody needs a timestamp")
+        unreachable!("these tests need no timestamps")
     }
 }
 
@@ -148,7 +147,7 @@ impl Fixture {
             tokio::spawn(server.serve_with_incoming_shutdown(TcpListenerStream::new(listener), stopped));
         }
         let until = Instant::now() + Duration::from_secs(30);
-        // Who has no connection is asked last, or by way of another node.
+        // A disconnected node would be tried last, or through another node.
         while !PEERS.iter().all(|node| peers.is_connected(*node)) {
             assert!(Instant::now() < until, "the nodes are not connected");
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -164,7 +163,7 @@ impl Fixture {
         Self { cluster, nodes, _stop: stop.drop_guard(), _dir: dir }
     }
 
-    /// Who is asked, in this order, until the leader has answered; whether it is to take a portion in, or to say how far it is.
+    /// Sends an import or an observation, and returns the nodes tried, in order, up to the leader.
     async fn asked(&self, imports: bool) -> Vec<u64> {
         let deadline = Instant::now() + Duration::from_secs(30);
         if imports {
@@ -184,13 +183,13 @@ impl Fixture {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_a_hint_led_to_is_asked_first_until_another_one_leads() {
+async fn a_hinted_leader_is_tried_first_until_leadership_changes() {
     for imports in [false, true] {
         let fixture = Fixture::new(true).await;
         fixture.lead(4);
         assert_eq!(fixture.asked(imports).await, [2, 4], "imports: {imports}");
         assert_eq!(fixture.asked(imports).await, [4], "imports: {imports}");
-        // What one of both has learned is good for the other.
+        // Imports and observations share the leader cache.
         assert_eq!(fixture.asked(!imports).await, [4], "imports: {imports}");
         fixture.lead(3);
         assert_eq!(fixture.asked(imports).await, [4, 3], "imports: {imports}");
@@ -199,7 +198,7 @@ async fn a_leader_that_a_hint_led_to_is_asked_first_until_another_one_leads() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_was_found_without_a_hint_is_asked_first_and_a_former_one_no_longer() {
+async fn a_leader_found_without_a_hint_replaces_the_cached_leader() {
     for imports in [false, true] {
         let fixture = Fixture::new(false).await;
         fixture.lead(3);
@@ -213,32 +212,33 @@ async fn a_leader_that_was_found_without_a_hint_is_asked_first_and_a_former_one_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_portion_for_a_leader_that_cannot_be_reached_goes_by_way_of_another_node() {
+async fn a_chunk_for_an_unreachable_leader_is_forwarded_by_another_node() {
     let fixture = Fixture::new(true).await;
     assert_eq!(fixture.asked(true).await, [2]);
     fixture.cluster.parts.peers.remove(PEERS[0]);
-    assert_eq!(fixture.asked(true).await, [0; 0], "who leads was asked without a connection");
+    assert_eq!(fixture.asked(true).await, [0; 0], "the leader was called without a connection");
     let passes_on = std::mem::take(&mut *fixture.nodes.passes_on.lock().unwrap());
     assert!(matches!(passes_on[..], [3 | 4]), "{passes_on:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_second_replica_is_asked_for_rows_while_the_first_one_takes_its_time_and_whoever_answers_is_read_from() {
+async fn a_slow_export_is_hedged_and_the_first_response_wins() {
     let fixture = Fixture::new(true).await;
     let rows = ExportRows::Tracked { from: 0, sealed_at: None, marks: Arc::default() };
     let budget = ExportBudget { bytes: 1, scanned_bytes: 1 };
     let request = ExportRequest { group: GROUP, job: JOB, armed_at: 1, rows, budget };
-    let (node, portions) = fixture.cluster.export(&request, Prefer::Followers, &Lag::new()).await.unwrap();
+    let (node, chunks) = fixture.cluster.export(&request, Prefer::Followers, &Lag::new()).await.unwrap();
     assert_eq!(node, PEERS[0]);
-    let from: Vec<u64> = portions.map(|portion| portion.unwrap().chunk.armed_at).collect().await;
+    let from: Vec<u64> = chunks.map(|exported| exported.unwrap().chunk.armed_at).collect().await;
     assert_eq!(from, [2]);
     assert_eq!(*fixture.nodes.asked.lock().unwrap(), [2, 3]);
 }
 
 #[test]
-fn nodes_are_asked_in_the_order_of_what_is_known_of_them() {
+fn nodes_are_ordered_by_reachability_preference_and_locality() {
     let nodes = |ids: &[u64]| ids.iter().copied().map(NodeId).collect::<Vec<_>>();
-    // Leader, out of reach, order for followers, order for the leader; this node is node 3.
+    // Leader, unreachable nodes, order when preferring followers, order when preferring the leader. The local node is
+    // 3.
     type Case = (Option<u64>, &'static [u64], &'static [u64], &'static [u64]);
     let table: [Case; 7] = [
         (None, &[], &[3, 1, 2], &[3, 1, 2]),
@@ -259,9 +259,9 @@ fn nodes_are_asked_in_the_order_of_what_is_known_of_them() {
 }
 
 #[test]
-fn a_replica_that_had_less_than_the_leader_is_not_read_again_while_there_are_others() {
+fn a_lagging_replica_is_tried_last() {
     let nodes = |ids: &[u64]| ids.iter().copied().map(NodeId).collect::<Vec<_>>();
-    // Out of reach, who lags, in the order in which that was found, and the order; this node is node 3, and node 1 leads.
+    // Unreachable nodes, lagging nodes in order of detection, expected order. The local node is 3 and node 1 leads.
     let table: [(&[u64], &[u64], &[u64]); 6] = [
         (&[], &[3], &[1, 2, 3]),
         (&[1], &[], &[3, 2, 1]),

@@ -1,4 +1,4 @@
-//! What a driver does wrong when a test asks for it ([`InjectedBug`]), so that the groups and the catalog have something to refuse.
+//! Driver bugs that tests inject ([`InjectedBug`]) to check that the groups and the catalog reject invalid steps.
 
 use std::time::Instant;
 
@@ -12,22 +12,22 @@ use drover_keys::JobEpoch;
 use drover_kv::Error;
 use drover_mvcc::RowSum;
 
-use super::{Driver, STEP, gone};
-use crate::look::Look;
+use super::{Driver, STEP_TIMEOUT, missing_state};
+use crate::observation::Observation;
 
 impl Driver {
-    /// Makes the mistake that is wanted in front of `step`, if one is.
+    /// Runs the injected bug that precedes `step`, if one is enabled.
     pub(super) async fn inject_bug(
         &self,
         job: &SplitJob,
-        look: &Look,
+        observation: &Observation,
         step: &JobStep,
         known: &Catalog,
     ) -> Result<(), Error> {
-        let routes = known.routes().ok_or_else(|| gone(job))?;
+        let routes = known.routes().ok_or_else(|| missing_state(job))?;
         match step {
             JobStep::PrepareImport if is_injected(InjectedBug::ShardInUse) => {
-                let shard = routes.of_group(job.target).next().ok_or_else(|| gone(job))?.shard;
+                let shard = routes.of_group(job.target).next().ok_or_else(|| missing_state(job))?.shard;
                 let prepare = MoveStep::PrepareImport { interval: job.interval.clone(), shard, source: job.source };
                 self.step(job, job.target, prepare).await
             }
@@ -46,15 +46,19 @@ impl Driver {
                 self.step(job, job.source, MoveStep::Release { version: routes.version() }).await
             }
             JobStep::Event(JobEvent::Carve) if is_injected(InjectedBug::OldEpoch) => {
-                let (older, given_up) = (JobEpoch(job.epoch.0 - 1), JobEvent::fail("an older course was given up"));
-                self.cluster.event(job.id, older, given_up, Instant::now() + STEP).await
+                let (older, failure) = (JobEpoch(job.epoch.0 - 1), JobEvent::fail("an older epoch failed"));
+                self.cluster.event(job.id, older, failure, Instant::now() + STEP_TIMEOUT).await
             }
             JobStep::HandOver if is_injected(InjectedBug::LateChunk) => {
-                let import = look.target.as_ref().and_then(|facts| facts.import.as_ref()).ok_or_else(|| gone(job))?;
+                let import = observation
+                    .target
+                    .as_ref()
+                    .and_then(|facts| facts.import.as_ref())
+                    .ok_or_else(|| missing_state(job))?;
                 let rows = ChunkRows::Tracked { from: import.tracked, to: import.tracked, rows: Vec::new() };
                 let chunk = Chunk { armed_at: import.armed_at, rows, close: Some(RowSum::default()) };
                 let command = MoveCommand { job: job.id, epoch: job.epoch, step: MoveStep::ImportChunk(chunk) };
-                self.cluster.import(job.target, &command, Instant::now() + STEP).await.map(drop)
+                self.cluster.import(job.target, &command, Instant::now() + STEP_TIMEOUT).await.map(drop)
             }
             _ => Ok(()),
         }

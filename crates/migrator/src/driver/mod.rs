@@ -1,7 +1,7 @@
 //! Drives one job.
 
 mod injected_bugs;
-mod memory;
+mod state;
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -23,92 +23,92 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use self::memory::Memory;
-use crate::brake::{Brake, Slowdown};
-use crate::calm::{PutOff, Unrest};
+use self::state::DriverState;
+use crate::admission::may_begin;
+use crate::chunk_size::ChunkSize;
 use crate::cluster::{Cluster, Lag, Prefer};
 use crate::convergence::writers_limit;
-use crate::copy::{Came, Round, RoundEnd, rows_behind};
-use crate::look::{Listed, Look};
-use crate::measure::Measures;
+use crate::copy::{Round, RoundEnd, RoundResult, remaining_rows};
+use crate::deferral::{DeferCause, Deferral};
+use crate::measure::Measurements;
+use crate::observation::{Observation, TrackerSize};
 use crate::options::MigratorOptions;
-use crate::patience::commits_are_slow;
-use crate::portion::PortionSize;
 use crate::projection::{Obstacle, fence_limit};
 use crate::report::Report;
-use crate::turn::may_begin;
+use crate::stall::commits_are_slow;
+use crate::throttle::{Throttle, WriteLimit};
 
-/// How long a look may take, and a step of the logs.
-const LOOK: Duration = Duration::from_secs(1);
-const STEP: Duration = Duration::from_secs(5);
-/// How long the sum of a range may take. A node that is lost meanwhile is noticed by its connection; this is for one that hangs.
-const SUM: Duration = Duration::from_secs(24 * 3_600);
-/// A sum that took so long was getting somewhere, also if it did not come to its end.
-const LONG: Duration = Duration::from_secs(15);
-/// Pause after something that did not work, and while something is waited for.
-const PAUSE: Duration = Duration::from_millis(100);
-/// The same while requests are held back.
-const SHORT_PAUSE: Duration = Duration::from_millis(2);
-/// How long rows of the source's list are copied before it is looked whether that gains on the writers.
-const ROUND: Duration = Duration::from_secs(2);
-/// How often it is looked, during a round of a copy, what the source has listed meanwhile.
-const FOLLOW: Duration = Duration::from_secs(1);
-/// How long it is known from a rehearsal how long commits take, and that the target takes rows.
-const REHEARSED: Duration = Duration::from_secs(1);
-/// How long a replica that had less than the leader of the source is read only if there is no other one. If its link to the leader is
-/// broken, it has no more later, either.
-const LAGS: Duration = Duration::from_secs(30);
-/// How long it is waited for people before it is looked again. The catalog's changes are noticed at once.
-const IDLE: Duration = Duration::from_secs(5);
+/// Timeouts for an observation and for a replicated step.
+const OBSERVE_TIMEOUT: Duration = Duration::from_secs(1);
+const STEP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for a range checksum. It only catches a hung node; a dead node breaks the connection.
+const CHECKSUM_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
+/// A checksum that ran this long counts as progress even if it failed.
+const LONG_CHECKSUM: Duration = Duration::from_secs(15);
+/// Backoff after a failed step, and the poll interval while waiting.
+const BACKOFF: Duration = Duration::from_millis(100);
+/// The backoff while the range is fenced.
+const FENCED_BACKOFF: Duration = Duration::from_millis(2);
+/// How long a catch-up round runs before the driver checks convergence.
+const CATCH_UP_ROUND: Duration = Duration::from_secs(2);
+/// Interval for polling the source's tracker during a copy round.
+const TRACKER_POLL: Duration = Duration::from_secs(1);
+/// How long a probe stays valid as evidence of commit latency and of the target accepting rows.
+const PROBE_TTL: Duration = Duration::from_secs(1);
+/// How long a lagging source replica is used only as a last resort. If its link to the leader is broken, it will not
+/// catch up soon.
+const LAG_TTL: Duration = Duration::from_secs(30);
+/// Poll interval while waiting for an operator. Catalog changes wake the driver immediately.
+const IDLE_POLL: Duration = Duration::from_secs(5);
 
 /// Drives one job while this node leads the default group.
 pub(crate) struct Driver {
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) options: MigratorOptions,
-    /// The replica of the default group here.
+    /// The local replica of the default group.
     pub(crate) group: Arc<Group>,
     pub(crate) leadership: Arc<Leadership>,
     pub(crate) job: JobId,
 }
 
-/// What a step has come to.
-enum Taken {
-    /// The next one can be taken.
+/// The result of a step.
+enum StepResult {
+    /// Run the next step immediately.
     Next,
-    /// Something is waited for.
+    /// Wait this long, or until the catalog changes.
     Waits(Duration),
 }
 
 impl Driver {
-    /// Runs until the job has ended. To be dropped when the leadership is over.
+    /// Runs until the job ends. Drop the future when leadership is lost.
     pub(crate) async fn run(self) {
-        let brake = Brake::default();
+        let throttle = Throttle::default();
         tokio::select! {
-            () = self.steps(&brake) => self.cluster.directory().jobs().remove(self.job),
-            () = brake.hold(&self.cluster, self.job) => {}
+            () = self.steps(&throttle) => self.cluster.directory().jobs().remove(self.job),
+            () = throttle.hold(&self.cluster, self.job) => {}
         }
     }
 
-    async fn steps(&self, brake: &Brake) {
-        let mut memory = Memory::default();
+    async fn steps(&self, throttle: &Throttle) {
+        let mut state = DriverState::default();
         let mut catalog = self.group.fsm().catalog();
         loop {
-            // Before the look: what changes while it is taken ends the pause behind it.
+            // Mark before observing, so that a change during the observation cuts the following wait short.
             catalog.mark_unchanged();
-            let pause = match self.advance(&mut memory, brake, &catalog).await {
+            let pause = match self.advance(&mut state, throttle, &catalog).await {
                 Ok(None) => return,
-                Ok(Some(Taken::Next)) => {
-                    memory.failing = None;
+                Ok(Some(StepResult::Next)) => {
+                    state.failing = None;
                     continue;
                 }
-                Ok(Some(Taken::Waits(pause))) => pause,
+                Ok(Some(StepResult::Waits(pause))) => pause,
                 Err(error) => {
-                    tracing::debug!(job = %self.job, %error, "a step of a job is tried again");
-                    // A round that was broken off tells nothing of the writers.
-                    memory.round = None;
-                    memory.failing = Some(error.to_string());
-                    self.waits(error.to_string());
-                    if memory.measures.holds() { SHORT_PAUSE } else { PAUSE }
+                    tracing::debug!(job = %self.job, %error, "job step failed; retrying");
+                    // An interrupted round is not a valid sample of the write rate.
+                    state.round = None;
+                    state.failing = Some(error.to_string());
+                    self.report_wait(error.to_string());
+                    if state.measures.holds() { FENCED_BACKOFF } else { BACKOFF }
                 }
             };
             tokio::select! {
@@ -118,185 +118,193 @@ impl Driver {
         }
     }
 
-    /// Looks and takes one step; `None` if the job has ended.
+    /// Observes the job and runs one step. Returns `None` if the job has ended.
     async fn advance(
         &self,
-        memory: &mut Memory,
-        brake: &Brake,
+        state: &mut DriverState,
+        throttle: &Throttle,
         catalog: &watch::Receiver<Arc<Catalog>>,
-    ) -> Result<Option<Taken>, Error> {
-        // Boxed: what it borrows is too deep for the type of a task.
-        let proven: BoxFuture<'_, _> = Box::pin(self.group.prove_leadership(&self.leadership, Instant::now() + LOOK));
+    ) -> Result<Option<StepResult>, Error> {
+        // Boxed: the nested borrows are too deep for a spawned task's type.
+        let proven: BoxFuture<'_, _> =
+            Box::pin(self.group.prove_leadership(&self.leadership, Instant::now() + OBSERVE_TIMEOUT));
         proven.await?;
         let known = Arc::clone(&catalog.borrow());
         let job = match known.job(self.job) {
             Some(job) if !job.phase.has_ended() => &**job,
             Some(_) | None => return Ok(None),
         };
-        let look: BoxFuture<'_, Look> = Box::pin(self.look(job, &known, memory.measures.holds()));
-        let look = look.await;
+        let observation: BoxFuture<'_, Observation> = Box::pin(self.observe(job, &known, state.measures.holds()));
+        let observation = observation.await;
         let now = Instant::now();
-        if let Some(held) = look.writes_held(job) {
-            memory.measures.seen(held, held && look.reads_held(), look.held_before(job), now.into());
+        if let Some(held) = observation.writes_held(job) {
+            state.measures.seen(held, held && observation.reads_held(), observation.held_before(job), now.into());
         }
         if job.phase == JobPhase::Failed {
-            memory.measures.forget_lifted();
+            state.measures.forget_lifted();
         }
-        if let Some(locks) = look.locks() {
-            memory.measures.locks.seen(locks, self.options.old_lock, now.into());
+        if let Some(locks) = observation.locks() {
+            state.measures.locks.seen(locks, self.options.old_lock, now.into());
         }
-        if self.record_pause(job, &mut memory.measures).await? {
-            return Ok(Some(Taken::Next));
+        if self.record_pause(job, &mut state.measures).await? {
+            return Ok(Some(StepResult::Next));
         }
         if job.phase != JobPhase::Backfill || job.paused {
-            (memory.left_before, memory.put_off) = (None, PutOff::default());
+            (state.left_before, state.deferral) = (None, Deferral::default());
         }
-        let observed = look.observed(job, &memory.measures, memory.left_before, &self.options, now.into());
+        let observed = observation.observed(job, &state.measures, state.left_before, &self.options, now.into());
         let step = next_step(job, &observed);
-        tracing::debug!(job = %job.id, epoch = %job.epoch, phase = %job.phase, ?step, "a step of a job");
-        self.judge_writers(job, &look, memory, brake, now);
-        let import = look.target.as_ref().and_then(|facts| facts.import.as_ref());
+        tracing::debug!(job = %job.id, epoch = %job.epoch, phase = %job.phase, ?step, "next job step");
+        self.update_throttle(job, &observation, state, throttle, now);
+        let import = observation.target.as_ref().and_then(|facts| facts.import.as_ref());
         let is_growing = matches!(job.phase, JobPhase::Backfill | JobPhase::Failed);
-        if is_growing && memory.size.is_none() && import.is_some_and(|import| !import.versions.done) {
-            // Only for what people are told, and for what other moves have to leave free.
-            memory.size = self.cluster.size(job.source, &job.interval, Instant::now() + LOOK).await.ok();
+        if is_growing && state.size.is_none() && import.is_some_and(|import| !import.versions.done) {
+            // Used only for progress reports and for the disk space that other moves must leave free.
+            state.size = self.cluster.size(job.source, &job.interval, Instant::now() + OBSERVE_TIMEOUT).await.ok();
         }
-        self.cluster.directory().jobs().set(memory.report(job, &self.options).before(&look, &step, now.into()));
-        if let Some(why) = memory.gives_up(job, &look, &step, &observed, &self.options, now) {
+        self.cluster.directory().jobs().set(state.report(job, &self.options).before(&observation, &step, now.into()));
+        if let Some(why) = state.should_fail(job, &observation, &step, &observed, &self.options, now) {
             self.event(job, JobEvent::fail(&why)).await?;
-            return Ok(Some(Taken::Next));
+            return Ok(Some(StepResult::Next));
         }
-        let meets_stores = step == JobStep::Fence && look.stores_are_busy() && memory.affords_waiting();
-        if meets_stores && memory.put_off.waits(Unrest::Stores, now) {
-            return Ok(Some(self.put_fence_off(Unrest::Stores, memory)));
+        let stores_busy = step == JobStep::Fence && observation.stores_are_busy() && state.affords_waiting();
+        if stores_busy && state.deferral.should_defer(DeferCause::Stores, now) {
+            return Ok(Some(self.defer_fence(DeferCause::Stores, state)));
         }
-        // With writers at work there is always something to copy, and so no other step that would tell how long a commit takes. And
-        // writers are not held back for a target that takes nothing.
-        let is_due = step == JobStep::Fence || commits_are_slow(&step, look.obstacle(job, &memory.measures));
-        if is_due && memory.rehearsed.is_none_or(|at| now.saturating_duration_since(at) >= REHEARSED) {
-            return self.rehearse_for(job, &look, &step, memory, now).await.map(Some);
+        // Under constant writes there is always more to copy, so no other step measures commit latency. The probe also
+        // avoids fencing writes for a target that rejects rows.
+        let is_due = step == JobStep::Fence || commits_are_slow(&step, observation.obstacle(job, &state.measures));
+        if is_due && state.probed_at.is_none_or(|at| now.saturating_duration_since(at) >= PROBE_TTL) {
+            return self.probe_before(job, &observation, &step, state, now).await.map(Some);
         }
         if step == (JobStep::CopyTracked { close: false }) {
-            memory.left_before = Some(look.behind().1);
-            memory.round = look.lists().map(|lists| (lists, now));
+            state.left_before = Some(observation.backlog().1);
+            state.round = observation.tracker_progress().map(|tracker_progress| (tracker_progress, now));
         }
         if drover_guards::crashes_are_possible() {
-            let injected: BoxFuture<'_, _> = Box::pin(self.inject_bug(job, &look, &step, &known));
+            let injected: BoxFuture<'_, _> = Box::pin(self.inject_bug(job, &observation, &step, &known));
             if let Err(error) = injected.await {
-                tracing::debug!(job = %job.id, %error, "a mistake was refused");
+                tracing::debug!(job = %job.id, %error, "injected bug was rejected");
             }
         }
-        let taken: BoxFuture<'_, _> = Box::pin(self.take(job, &look, step, memory, catalog));
-        taken.await.map(Some)
+        let stepped: BoxFuture<'_, _> = Box::pin(self.run_step(job, &observation, step, state, catalog));
+        stepped.await.map(Some)
     }
 
-    /// Rehearses in the place of `step`. A fence is put off for a while if that shows the disks to be busy.
-    async fn rehearse_for(
+    /// Runs a probe instead of `step`. Defers a fence if the probe shows that the disks are busy.
+    async fn probe_before(
         &self,
         job: &SplitJob,
-        look: &Look,
+        observation: &Observation,
         step: &JobStep,
-        memory: &mut Memory,
+        state: &mut DriverState,
         began: Instant,
-    ) -> Result<Taken, Error> {
-        self.rehearse(job, look, &mut memory.measures).await?;
-        let (rehearsed, max_pause) = (Instant::now(), Duration::from_millis(job.options.max_pause_ms.into()));
-        let meets_commits = *step == JobStep::Fence && !memory.is_calm(rehearsed - began, max_pause);
-        if meets_commits && memory.put_off.waits(Unrest::Commits, rehearsed) {
-            return Ok(self.put_fence_off(Unrest::Commits, memory));
+    ) -> Result<StepResult, Error> {
+        self.probe(job, observation, &mut state.measures).await?;
+        let (probed_at, max_pause) = (Instant::now(), Duration::from_millis(job.options.max_pause_ms.into()));
+        let commits_slow = *step == JobStep::Fence && !state.is_stable(probed_at - began, max_pause);
+        if commits_slow && state.deferral.should_defer(DeferCause::Commits, probed_at) {
+            return Ok(self.defer_fence(DeferCause::Commits, state));
         }
-        memory.rehearsed = Some(rehearsed);
-        Ok(Taken::Next)
+        state.probed_at = Some(probed_at);
+        Ok(StepResult::Next)
     }
 
-    fn put_fence_off(&self, unrest: Unrest, memory: &mut Memory) -> Taken {
-        memory.fence_is_put_off();
-        self.waits(unrest.explain().to_owned());
-        Taken::Waits(PAUSE)
+    fn defer_fence(&self, cause: DeferCause, state: &mut DriverState) -> StepResult {
+        state.fence_deferred();
+        self.report_wait(cause.explain().to_owned());
+        StepResult::Waits(BACKOFF)
     }
 
-    /// Puts what a fence has cost into the record of the job, once it is no more; whether there was anything to be put there.
-    async fn record_pause(&self, job: &SplitJob, measures: &mut Measures) -> Result<bool, Error> {
+    /// Records a finished fence's pause in the job's catalog record. Returns whether there was a pause to record.
+    async fn record_pause(&self, job: &SplitJob, measures: &mut Measurements) -> Result<bool, Error> {
         use JobPhase::{Abandoning, Backfill, Cleanup, Failed, Planned};
         let fence_is_over =
             matches!(job.phase, Planned | Backfill | Cleanup | Abandoning | Failed) && !measures.holds();
         let Some(pause) = measures.unrecorded().filter(|_| fence_is_over) else { return Ok(false) };
         match self.event(job, JobEvent::Held(pause)).await {
-            // A fence that was proposed and never stood is not known to the catalog.
+            // The catalog has no record of a fence that was proposed but never applied.
             Err(error) if error.reason == Reason::FailedPrecondition && !error.is_unknown() => {
-                tracing::debug!(job = %job.id, %error, "a pause is not recorded");
+                tracing::debug!(job = %job.id, %error, "pause was not recorded");
             }
-            told => told?,
+            notified => notified?,
         }
         measures.recorded();
         Ok(true)
     }
 
-    /// Has the writers of the range slowed down if the copy does not gain on them, until the range is fenced.
-    fn judge_writers(&self, job: &SplitJob, look: &Look, memory: &mut Memory, brake: &Brake, now: Instant) {
+    /// Throttles the range's writers until the fence if the copy is not converging.
+    fn update_throttle(
+        &self,
+        job: &SplitJob,
+        observation: &Observation,
+        state: &mut DriverState,
+        throttle: &Throttle,
+        now: Instant,
+    ) {
         if job.phase != JobPhase::Backfill || job.paused || job.base.is_none() {
-            (memory.limit, memory.round, memory.falls_behind) = (None, None, false);
+            (state.limit, state.round, state.falls_behind) = (None, None, false);
         }
-        if let (Some((before, began)), Some(lists)) = (memory.round.take(), look.lists()) {
-            let round = lists.since(&before, now.saturating_duration_since(began));
-            memory.measures.written(round.written_per_second());
-            if round.tells() {
-                memory.falls_behind = !round.converges();
+        if let (Some((before, began)), Some(tracker_progress)) = (state.round.take(), observation.tracker_progress()) {
+            let round = tracker_progress.since(&before, now.saturating_duration_since(began));
+            state.measures.written(round.written_per_second());
+            if round.is_significant() {
+                state.falls_behind = !round.converges();
             }
-            if look.obstacle(job, &memory.measures) == Some(Obstacle::Commits) {
-                memory.limit = None;
-            } else if round.tells() {
-                let limit = writers_limit(memory.limit, &round, self.options.slowest_writers);
-                if let Some(limit) = limit.filter(|_| limit != memory.limit) {
+            if observation.obstacle(job, &state.measures) == Some(Obstacle::Commits) {
+                state.limit = None;
+            } else if round.is_significant() {
+                let limit = writers_limit(state.limit, &round, self.options.slowest_writers);
+                if let Some(limit) = limit.filter(|_| limit != state.limit) {
                     tracing::info!(
                         job = %job.id,
                         written_bytes_per_second = round.written_per_second(),
                         limit_bytes_per_second = limit,
-                        "the copy does not catch up with the writers of the range; they are slowed down"
+                        "the copy is not catching up; throttling writes to the range"
                     );
                 }
-                memory.limit = limit;
+                state.limit = limit;
             }
         }
-        brake.set(memory.limit.map(|bytes_per_second| Slowdown {
+        throttle.set(state.limit.map(|bytes_per_second| WriteLimit {
             source: job.source,
             epoch: job.epoch,
             bytes_per_second,
         }));
     }
 
-    /// `is_seen`: this driver knows since when writes are held back, if they are.
-    async fn look(&self, job: &SplitJob, catalog: &Catalog, is_seen: bool) -> Look {
-        let deadline = Instant::now() + LOOK;
+    /// Observes the source and the target. `is_seen` is true if this driver already knows when the current fence began.
+    async fn observe(&self, job: &SplitJob, catalog: &Catalog, is_seen: bool) -> Observation {
+        let deadline = Instant::now() + OBSERVE_TIMEOUT;
         let (source, target) = tokio::join!(
             self.cluster.observe(job.source, job.id, deadline),
             self.cluster.observe(job.target, job.id, deadline)
         );
-        let source = source.inspect_err(|error| tracing::debug!(job = %job.id, %error, "the source says nothing")).ok();
-        let target = target.inspect_err(|error| tracing::debug!(job = %job.id, %error, "the target says nothing")).ok();
+        let source = source.inspect_err(|error| tracing::debug!(job = %job.id, %error, "source poll failed")).ok();
+        let target = target.inspect_err(|error| tracing::debug!(job = %job.id, %error, "target poll failed")).ok();
         let has_turn = may_begin(job, catalog.jobs().map(|job| &**job), self.options.jobs_at_once);
-        let look = Look { source, target, now: None, incapable: !are_capable(job, catalog), has_turn };
+        let observation = Observation { source, target, now: None, incapable: !are_capable(job, catalog), has_turn };
         let needs_time = match job.phase {
-            JobPhase::Planned | JobPhase::Backfill => look.is_locked(),
+            JobPhase::Planned | JobPhase::Backfill => observation.is_locked(),
             JobPhase::Fence | JobPhase::DeltaCopy | JobPhase::Cutover => !is_seen,
             JobPhase::Failed => true,
             JobPhase::Cleanup | JobPhase::Done | JobPhase::Abandoning | JobPhase::Abandoned => false,
         };
         match needs_time {
-            true => Look { now: self.cluster.fresh(deadline).await.ok(), ..look },
-            false => look,
+            true => Observation { now: self.cluster.fresh(deadline).await.ok(), ..observation },
+            false => observation,
         }
     }
 
-    async fn take(
+    async fn run_step(
         &self,
         job: &SplitJob,
-        look: &Look,
+        observation: &Observation,
         step: JobStep,
-        memory: &mut Memory,
+        state: &mut DriverState,
         catalog: &watch::Receiver<Arc<Catalog>>,
-    ) -> Result<Taken, Error> {
-        let measures = &mut memory.measures;
+    ) -> Result<StepResult, Error> {
+        let measures = &mut state.measures;
         match step {
             JobStep::Event(event) => self.timed(measures, self.event(job, event)).await?,
             JobStep::PrepareImport => {
@@ -308,55 +316,56 @@ impl Driver {
                 self.step(job, job.source, MoveStep::ArmMigration { interval, target }).await?;
             }
             JobStep::CopyVersions => {
-                self.copy(job, look, Some(RowKind::Version), false, memory, catalog).await?;
+                self.copy(job, observation, Some(RowKind::Version), false, state, catalog).await?;
             }
-            JobStep::CopyRecords => self.copy(job, look, Some(RowKind::Record), false, memory, catalog).await?,
-            JobStep::CopyTracked { close } => self.copy(job, look, None, close, memory, catalog).await?,
+            JobStep::CopyRecords => self.copy(job, observation, Some(RowKind::Record), false, state, catalog).await?,
+            JobStep::CopyTracked { close } => self.copy(job, observation, None, close, state, catalog).await?,
             JobStep::Scan => {
-                let (armed_at, began) = (source(job, look)?.job.armed_at, Instant::now());
-                let summed: BoxFuture<'_, _> =
-                    Box::pin(self.cluster.sum(job.source, job.id, armed_at, Instant::now() + SUM));
-                let sum = tokio::select! {
+                let (armed_at, began) = (source(job, observation)?.job.armed_at, Instant::now());
+                let computing: BoxFuture<'_, _> =
+                    Box::pin(self.cluster.checksum(job.source, job.id, armed_at, Instant::now() + CHECKSUM_TIMEOUT));
+                let checksum = tokio::select! {
                     biased;
-                    sum = summed => sum.inspect_err(|_| {
-                        if began.elapsed() > LONG {
-                            memory.measures.catching_up(false, Instant::now().into());
+                    checksum = computing => checksum.inspect_err(|_| {
+                        if began.elapsed() > LONG_CHECKSUM {
+                            state.measures.track_stall(false, Instant::now().into());
                         }
                     })?,
-                    // What was read so far is worth more than another rate, which a sum has no use for.
-                    () = until(catalog.clone(), |known| is_off_course(job, known)) => return Ok(Taken::Next),
+                    // Unlike a copy, ignore option changes: a checksum has no rate limit, and a restart would lose its
+                    // progress.
+                    () = until(catalog.clone(), |known| is_interrupted(job, known)) => return Ok(StepResult::Next),
                 };
-                self.event(job, JobEvent::Scanned(sum)).await?;
+                self.event(job, JobEvent::Scanned(checksum)).await?;
             }
             JobStep::ResolveLocks => {
-                let left = self.cluster.resolve_locks(&job.interval, Instant::now() + LOOK).await?;
+                let left = self.cluster.resolve_locks(&job.interval, Instant::now() + OBSERVE_TIMEOUT).await?;
                 if left > 0 {
-                    // It is the locks that are waited for, whatever went wrong before.
-                    memory.failing = None;
-                    return Ok(Taken::Waits(SHORT_PAUSE));
+                    // The job now waits for locks, so any earlier error is obsolete.
+                    state.failing = None;
+                    return Ok(StepResult::Waits(FENCED_BACKOFF));
                 }
             }
             JobStep::Fence => {
                 measures.fence_proposed(job.fences + 1, Instant::now().into());
                 let fence = JobEvent::Fence { copied: measures.copy_time() };
-                // The log of the source is what counts; the catalog lets coordinators know early.
-                let (fenced, told) =
+                // The source's log is authoritative. The catalog event only notifies coordinators early.
+                let (fenced, notified) =
                     tokio::join!(self.step(job, job.source, MoveStep::ApplyWriteFence), self.event(job, fence));
-                fenced.and(told)?;
+                fenced.and(notified)?;
             }
             JobStep::FenceSource => self.step(job, job.source, MoveStep::ApplyWriteFence).await?,
             JobStep::Seal => self.step(job, job.source, MoveStep::Seal).await?,
             JobStep::CopyRest => {
-                let copied: BoxFuture<'_, _> = Box::pin(self.copy(job, look, None, true, memory, catalog));
-                let (copied, told) = tokio::join!(copied, self.event(job, JobEvent::Sealed));
-                copied.and(told)?;
+                let copied: BoxFuture<'_, _> = Box::pin(self.copy(job, observation, None, true, state, catalog));
+                let (copied, notified) = tokio::join!(copied, self.event(job, JobEvent::Sealed));
+                copied.and(notified)?;
             }
             JobStep::CutOver => {
                 measures.read_fence_proposed(Instant::now().into());
                 let fenced = async {
                     let fenced = self.step(job, job.source, MoveStep::ArmReadFence);
-                    let (fenced, told) = tokio::join!(fenced, self.event(job, JobEvent::CutOver));
-                    fenced.and(told)
+                    let (fenced, notified) = tokio::join!(fenced, self.event(job, JobEvent::CutOver));
+                    fenced.and(notified)
                 };
                 self.timed(measures, fenced).await?;
             }
@@ -364,7 +373,7 @@ impl Driver {
                 measures.read_fence_proposed(Instant::now().into());
                 self.timed(measures, self.step(job, job.source, MoveStep::ArmReadFence)).await?;
             }
-            JobStep::HandOver => self.hand_over(job, look).await?,
+            JobStep::HandOver => self.transfer_ownership(job, observation).await?,
             JobStep::ClearSource => {
                 self.step(job, job.source, MoveStep::Clear).await?;
                 measures.released(Instant::now().into());
@@ -384,59 +393,60 @@ impl Driver {
             }
             JobStep::RetireTarget => self.step(job, job.target, MoveStep::Retire).await?,
             JobStep::Wait(WaitingFor::Resume | WaitingFor::Retry | WaitingFor::Turn | WaitingFor::Nothing) => {
-                return Ok(Taken::Waits(IDLE));
+                return Ok(StepResult::Waits(IDLE_POLL));
             }
             JobStep::Wait(WaitingFor::Writers) => {
-                // What was measured may be of the past.
-                self.rehearse(job, look, measures).await?;
-                return Ok(Taken::Waits(PAUSE));
+                // The latency measurements may be stale.
+                self.probe(job, observation, measures).await?;
+                return Ok(StepResult::Waits(BACKOFF));
             }
-            // Nobody waits for it.
-            JobStep::Wait(WaitingFor::Target) if job.range_is_free => return Ok(Taken::Waits(IDLE)),
+            // The range is free, so nothing depends on this job.
+            JobStep::Wait(WaitingFor::Target) if job.range_is_free => return Ok(StepResult::Waits(IDLE_POLL)),
             JobStep::Wait(WaitingFor::Source | WaitingFor::Target) => {
-                return Ok(Taken::Waits(if measures.holds() { SHORT_PAUSE } else { PAUSE }));
+                return Ok(StepResult::Waits(if measures.holds() { FENCED_BACKOFF } else { BACKOFF }));
             }
         }
-        Ok(Taken::Next)
+        Ok(StepResult::Next)
     }
 
-    /// Copies rows of one kind, or of the source's list, until none is left or the job changes its course.
+    /// Copies rows of `kind`, or tracked writes, until none are left or the job changes.
     async fn copy(
         &self,
         job: &SplitJob,
-        look: &Look,
+        observation: &Observation,
         kind: Option<RowKind>,
         close: bool,
-        memory: &mut Memory,
+        state: &mut DriverState,
         catalog: &watch::Receiver<Arc<Catalog>>,
     ) -> Result<(), Error> {
-        let source = source(job, look)?;
-        let import = look.target.as_ref().and_then(|facts| facts.import.as_ref()).ok_or_else(|| gone(job))?;
+        let source = source(job, observation)?;
+        let import =
+            observation.target.as_ref().and_then(|facts| facts.import.as_ref()).ok_or_else(|| missing_state(job))?;
         let copy = Some((source.job.armed_at, import.shard));
-        if memory.marks.0 != copy {
-            memory.marks = (copy, Arc::default());
+        if state.marks.0 != copy {
+            state.marks = (copy, Arc::default());
         }
-        let rows = rows_behind(import, kind, close.then_some(source.job.sealed_at), &memory.marks.1);
-        let base = job.base.ok_or_else(|| gone(job));
+        let rows = remaining_rows(import, kind, close.then_some(source.job.sealed_at), &state.marks.1);
+        let base = job.base.ok_or_else(|| missing_state(job));
         let close = match close {
             true => Some(base.map(|base| RowSum { hash: base.hash, rows: base.rows })?),
             false => None,
         };
-        let size = memory.size.unwrap_or(0);
-        // Where nothing may change any more, the leader knows first; and where a follower lags, it knows more.
-        memory.lag.retain(|_, found| found.elapsed() < LAGS);
-        // Who has no seal does not answer, and whoever lagged may lead by now.
-        let lag = &if close.is_some() { Lag::new() } else { memory.lag.clone() };
-        let prefer = if close.is_some() || !memory.lag.is_empty() { Prefer::Leader } else { Prefer::Followers };
-        let Memory { measures, rate, limit: writers, rest, portion, marks: (_, marks), .. } = memory;
-        let portion = portion.get_or_insert_with(|| PortionSize::new(self.options.chunk_bytes));
+        let size = state.size.unwrap_or(0);
+        // Prefer the leader once the range is sealed, because it applies the seal first, and when a follower lags.
+        state.lag.retain(|_, found| found.elapsed() < LAG_TTL);
+        // The closing round ignores lag: a replica without the seal does not export, and a lagging one may now lead.
+        let lag = &if close.is_some() { Lag::new() } else { state.lag.clone() };
+        let prefer = if close.is_some() || !state.lag.is_empty() { Prefer::Leader } else { Prefer::Followers };
+        let DriverState { measures, rate, limit: writers, delay, chunk_size, marks: (_, marks), .. } = state;
+        let chunk_size = chunk_size.get_or_insert_with(|| ChunkSize::new(self.options.chunk_bytes));
         let limit = Some(job.options.max_bytes_per_second).filter(|rate| *rate > 0);
-        // People may have adjusted it.
+        // An operator may have changed the rate.
         rate.take_if(|rate| rate.bytes_per_second() != limit);
         let rate: &RateLimit = rate.get_or_insert_with(|| RateLimit::new(limit));
         let end = match kind {
             None if close.is_none() => {
-                RoundEnd { tracked: Some(source.job.tracked_rows), at: Some(Instant::now() + ROUND) }
+                RoundEnd { tracked: Some(source.job.tracked_rows), at: Some(Instant::now() + CATCH_UP_ROUND) }
             }
             Some(_) | None => RoundEnd::default(),
         };
@@ -447,60 +457,63 @@ impl Driver {
         });
         let (cluster, options) = (&self.cluster, &self.options);
         let round = Round { cluster, options, job, armed_at, rows, close, rate, end, prefer, lag };
-        let off = off_course(job, catalog.clone());
-        let (listed, board) = (Mutex::new(Listed::of(&source.job)), self.cluster.directory().jobs());
-        let note = |measures: &Measures, import: &ImportJob| {
+        let interrupted = job_changed(job, catalog.clone());
+        let (listed, board) = (Mutex::new(TrackerSize::of(&source.job)), self.cluster.directory().jobs());
+        let on_progress = |measures: &Measurements, import: &ImportJob| {
             let report = Report { job, options: &self.options, measures, size, limit: *writers };
             if let Some(known) = board.get(&[self.job]).pop() {
                 board.set(report.during(known, import, *listed.lock()));
             }
         };
-        let copied: BoxFuture<'_, _> = Box::pin(round.run(measures, rest, portion, marks, off, note));
-        let followed: BoxFuture<'_, Infallible> = Box::pin(self.follow(job, &listed));
-        // A portion that comes late does no harm, but writers wait: for no longer than they may, and for no job that is called off.
+        let copied: BoxFuture<'_, _> =
+            Box::pin(round.run(measures, delay, chunk_size, marks, interrupted, on_progress));
+        let polling: BoxFuture<'_, Infallible> = Box::pin(self.poll_tracker(job, &listed));
+        // A late chunk is harmless, but writers are waiting. Stop at the fence's time limit, or if the job is
+        // cancelled.
         let is_late = async {
             match limit_of_fence {
                 Some(left) => tokio::select! {
                     () = tokio::time::sleep(left) => true,
-                    () = off_course(job, catalog.clone()) => false,
+                    () = job_changed(job, catalog.clone()) => false,
                 },
                 None => std::future::pending().await,
             }
         };
-        let came = tokio::select! {
+        let result = tokio::select! {
             biased;
             copied = copied => copied?,
-            never = followed => match never {},
+            never = polling => match never {},
             is_late = is_late => {
-                let message = "the rest of the copy was not there in time, while writes were held back";
+                let message = "the final copy round timed out while writes were paused";
                 return if is_late { Err(Error::unknown(Reason::TimeoutIndefinite, message)) } else { Ok(()) };
             }
         };
-        if let Came::ToWhereTheReplicaIs(node) = came {
-            memory.lag.insert(node, Instant::now());
-            // That it stood still is not the writers' doing.
-            memory.round = None;
+        if let RoundResult::ReplicaLags(node) = result {
+            state.lag.insert(node, Instant::now());
+            // The replica stalled the round, so do not throttle the writers for it.
+            state.round = None;
         }
         Ok(())
     }
 
-    /// Keeps up with what the source lists: a round of a copy may take hours, and writers do not rest meanwhile.
-    async fn follow(&self, job: &SplitJob, listed: &Mutex<Listed>) -> Infallible {
+    /// Polls the size of the source's tracker. A copy round can take hours, and writes continue meanwhile.
+    async fn poll_tracker(&self, job: &SplitJob, listed: &Mutex<TrackerSize>) -> Infallible {
         loop {
-            tokio::time::sleep(FOLLOW).await;
-            let facts = self.cluster.observe(job.source, job.id, Instant::now() + LOOK).await;
+            tokio::time::sleep(TRACKER_POLL).await;
+            let facts = self.cluster.observe(job.source, job.id, Instant::now() + OBSERVE_TIMEOUT).await;
             if let Some(source) = facts.ok().and_then(|facts| facts.source) {
-                *listed.lock() = Listed::of(&source.job);
+                *listed.lock() = TrackerSize::of(&source.job);
             }
         }
     }
 
-    /// Names the target in the catalog, above everything that the source has served: it serves nothing any more.
-    async fn hand_over(&self, job: &SplitJob, look: &Look) -> Result<(), Error> {
-        let SourceFacts { history_start, txn_horizon, record_horizon, .. } = *source(job, look)?;
-        let highest = look.target.as_ref().and_then(|facts| Some(facts.import.as_ref()?.highest));
-        let fresh = self.cluster.fresh(Instant::now() + STEP).await?;
-        let floor_ts = fresh.max(highest.ok_or_else(|| gone(job))?);
+    /// Assigns the range to the target in the catalog. The source has stopped serving, so a fresh floor timestamp is
+    /// above everything that it served.
+    async fn transfer_ownership(&self, job: &SplitJob, observation: &Observation) -> Result<(), Error> {
+        let SourceFacts { history_start, txn_horizon, record_horizon, .. } = *source(job, observation)?;
+        let highest = observation.target.as_ref().and_then(|facts| Some(facts.import.as_ref()?.highest));
+        let fresh = self.cluster.fresh(Instant::now() + STEP_TIMEOUT).await?;
+        let floor_ts = fresh.max(highest.ok_or_else(|| missing_state(job))?);
         self.event(job, JobEvent::HandOver(HandoverTerms { floor_ts, history_start, txn_horizon, record_horizon }))
             .await
     }
@@ -508,7 +521,7 @@ impl Driver {
     async fn activate(&self, job: &SplitJob) -> Result<(), Error> {
         let Handover { version, terms } = *handover(job)?;
         let activation = Activation {
-            route: job.own_route.ok_or_else(|| gone(job))?,
+            route: job.own_route.ok_or_else(|| missing_state(job))?,
             acquired_version: version,
             floor_ts: terms.floor_ts,
             history_start: terms.history_start,
@@ -520,30 +533,31 @@ impl Driver {
 
     async fn step(&self, job: &SplitJob, group: GroupId, step: MoveStep) -> Result<(), Error> {
         let command = MoveCommand { job: job.id, epoch: job.epoch, step };
-        self.cluster.step(group, &command, Instant::now() + STEP).await.map(drop)
+        self.cluster.step(group, &command, Instant::now() + STEP_TIMEOUT).await.map(drop)
     }
 
     async fn event(&self, job: &SplitJob, event: JobEvent) -> Result<(), Error> {
-        self.cluster.event(job.id, job.epoch, event, Instant::now() + STEP).await
+        self.cluster.event(job.id, job.epoch, event, Instant::now() + STEP_TIMEOUT).await
     }
 
-    /// Measures how long the commits of a fence are likely to take, by steps that change nothing: one of the source, and a portion
-    /// without rows of the target, which refuses it if it takes none.
-    async fn rehearse(&self, job: &SplitJob, look: &Look, measures: &mut Measures) -> Result<(), Error> {
-        let import = look.target.as_ref().and_then(|facts| facts.import.as_ref()).ok_or_else(|| gone(job))?;
+    /// Measures the commit latency that a fence would see, using no-op steps: one on the source, and an empty chunk on
+    /// the target. A target that cannot accept rows rejects the chunk.
+    async fn probe(&self, job: &SplitJob, observation: &Observation, measures: &mut Measurements) -> Result<(), Error> {
+        let import =
+            observation.target.as_ref().and_then(|facts| facts.import.as_ref()).ok_or_else(|| missing_state(job))?;
         let rows = ChunkRows::Tracked { from: import.tracked, to: import.tracked, rows: Vec::new() };
-        let chunk = Chunk { armed_at: source(job, look)?.job.armed_at, rows, close: None };
+        let chunk = Chunk { armed_at: source(job, observation)?.job.armed_at, rows, close: None };
         let command = MoveCommand { job: job.id, epoch: job.epoch, step: MoveStep::ImportChunk(chunk) };
         let began = Instant::now();
-        self.cluster.import(job.target, &command, began + STEP).await?;
+        self.cluster.import(job.target, &command, began + STEP_TIMEOUT).await?;
         measures.target_committed(began.elapsed());
-        // There is no job of that number to be forgotten.
-        self.timed(measures, self.cluster.forget(job.source, JobId(0), Instant::now() + STEP)).await
+        // No job id is below 0, so this is a no-op.
+        self.timed(measures, self.cluster.forget(job.source, JobId(0), Instant::now() + STEP_TIMEOUT)).await
     }
 
     async fn timed(
         &self,
-        measures: &mut Measures,
+        measures: &mut Measurements,
         commit: impl Future<Output = Result<(), Error>>,
     ) -> Result<(), Error> {
         let began = Instant::now();
@@ -552,51 +566,51 @@ impl Driver {
         Ok(())
     }
 
-    /// Says what is in the way.
-    fn waits(&self, waits_for: String) {
+    /// Publishes what the job is waiting for.
+    fn report_wait(&self, waits_for: String) {
         let board = self.cluster.directory().jobs();
         let known = board.get(&[self.job]).pop();
         board.set(JobProgress { job: self.job, waits_for, ..known.unwrap_or_default() });
     }
 }
 
-/// Waits until the job takes another course than it is known to take, goes on in another way, or cannot go on.
-async fn off_course(job: &SplitJob, catalog: watch::Receiver<Arc<Catalog>>) {
+/// Waits until the job's options change or the job is interrupted.
+async fn job_changed(job: &SplitJob, catalog: watch::Receiver<Arc<Catalog>>) {
     let has_other_options = |known: &Catalog| known.job(job.id).is_some_and(|now| now.options != job.options);
-    until(catalog, |known| has_other_options(known) || is_off_course(job, known)).await;
+    until(catalog, |known| has_other_options(known) || is_interrupted(job, known)).await;
 }
 
-async fn until(mut catalog: watch::Receiver<Arc<Catalog>>, is_so: impl Fn(&Catalog) -> bool) {
-    // Without a catalog there is no replica here, and the driver ends.
-    let _ = catalog.wait_for(|known| is_so(known)).await;
+async fn until(mut catalog: watch::Receiver<Arc<Catalog>>, predicate: impl Fn(&Catalog) -> bool) {
+    // The channel closes only when the local replica is gone, which also ends the driver.
+    let _ = catalog.wait_for(|known| predicate(known)).await;
 }
 
-/// Whether the job takes another course than it is known to take, or cannot go on.
-fn is_off_course(job: &SplitJob, known: &Catalog) -> bool {
+/// Whether the job is gone, has a new epoch or pause state, or involves a node that cannot move ranges.
+fn is_interrupted(job: &SplitJob, known: &Catalog) -> bool {
     known.job(job.id).is_none_or(|now| (now.epoch, now.paused) != (job.epoch, job.paused)) || !are_capable(job, known)
 }
 
-/// Whether all nodes that hold a replica of a group concerned can move ranges.
+/// Whether every node that hosts one of the job's groups can move ranges.
 fn are_capable(job: &SplitJob, catalog: &Catalog) -> bool {
     catalog.all_have(MOVES_RANGES, &holders(job, catalog)).is_ok()
 }
 
-/// The nodes that hold a replica of a group concerned.
+/// The nodes that host a replica of one of the job's groups.
 fn holders(job: &SplitJob, catalog: &Catalog) -> BTreeSet<NodeId> {
     let groups = job.groups();
     let replicas = groups.iter().filter_map(|group| catalog.group(*group)).flat_map(|group| group.replicas.keys());
     replicas.copied().collect()
 }
 
-fn source<'a>(job: &SplitJob, look: &'a Look) -> Result<&'a SourceFacts, Error> {
-    look.source.as_ref().and_then(|facts| facts.source.as_ref()).ok_or_else(|| gone(job))
+fn source<'a>(job: &SplitJob, observation: &'a Observation) -> Result<&'a SourceFacts, Error> {
+    observation.source.as_ref().and_then(|facts| facts.source.as_ref()).ok_or_else(|| missing_state(job))
 }
 
 fn handover(job: &SplitJob) -> Result<&Handover, Error> {
-    job.handover.as_ref().ok_or_else(|| gone(job))
+    job.handover.as_ref().ok_or_else(|| missing_state(job))
 }
 
-/// What a step rests on was there when the step was decided; whoever sees this looks again.
-fn gone(job: &SplitJob) -> Error {
+/// The error for state that a step needs but that is missing. The driver then observes the job again.
+fn missing_state(job: &SplitJob) -> Error {
     Error::definite(Reason::FailedPrecondition, format!("job {} has changed; nothing was changed", job.id))
 }

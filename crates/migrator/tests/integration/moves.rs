@@ -1,4 +1,4 @@
-//! Jobs that are driven to their end over real groups.
+//! Runs jobs to completion on real groups.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,10 +18,10 @@ use openraft::impls::leader_id_std::LeaderId;
 use openraft::raft::AppendEntriesRequest;
 use tokio_util::sync::CancellationToken;
 
-use crate::support::{Fixture, Held, Here, LEFT, RIGHT, SPARE, range, soon};
+use crate::support::{Fixture, Held, LEFT, LocalService, RIGHT, SPARE, range, soon};
 
-/// A budget that a slow machine keeps as well.
-fn patient() -> JobOptions {
+/// A pause budget that even a slow machine meets.
+fn generous_budget() -> JobOptions {
     JobOptions { max_pause_ms: 20_000, max_bytes_per_second: 0 }
 }
 
@@ -30,13 +30,13 @@ fn ended(job: &SplitJob) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_record_of_a_job_says_what_its_copy_took_and_how_long_writes_and_reads_were_held_back() {
+async fn the_job_record_holds_the_copy_time_and_the_pauses() {
     let fixture = Fixture::new(Duration::ZERO).await;
     for n in 0..20 {
         fixture.put(format!("x{n}"), "value").await.unwrap();
     }
     let _driven = fixture.drive(MigratorOptions::default());
-    let job = fixture.start(range("x", ""), LEFT, patient()).await;
+    let job = fixture.start(range("x", ""), LEFT, generous_budget()).await;
     let done = fixture.job(job, ended).await;
     assert_eq!((done.phase, done.fences), (JobPhase::Done, 1));
     let [pause] = done.pauses[..] else { panic!("{:?}", done.pauses) };
@@ -48,11 +48,11 @@ async fn the_record_of_a_job_says_what_its_copy_took_and_how_long_writes_and_rea
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_fence_has_cost_is_told_by_the_catalog_if_no_driver_saw_it_from_its_beginning() {
+async fn the_catalog_measures_the_pause_of_an_inherited_fence() {
     let fixture = Fixture::new(Duration::ZERO).await;
     fixture.put("x", "value").await.unwrap();
-    let job = fixture.start(range("x", ""), LEFT, patient()).await;
-    // Behind the fence, before the copy is closed.
+    let job = fixture.start(range("x", ""), LEFT, generous_budget()).await;
+    // Stop after the fence and before the import closes.
     fixture.here.held.send_replace(Held::Last);
     let driven = fixture.drive(MigratorOptions::default());
     fixture.job(job, |job| job.phase == JobPhase::DeltaCopy).await;
@@ -65,14 +65,14 @@ async fn what_a_fence_has_cost_is_told_by_the_catalog_if_no_driver_saw_it_from_i
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn h35_groups_forget_the_marks_of_jobs_that_are_over_and_refuse_their_late_steps_all_the_same() {
+async fn h35_groups_drop_markers_of_finished_jobs_and_still_reject_their_late_steps() {
     let fixture = Fixture::new(Duration::ZERO).await;
     let _driven = fixture.drive(MigratorOptions::default());
-    let first = fixture.start(range("x", "y"), LEFT, patient()).await;
-    // A live job: those behind it keep their marks.
-    let live = fixture.start(range("y", ""), LEFT, patient()).await;
-    fixture.ask(live, JobEvent::Pause).await;
-    let last = fixture.start(range("n", "o"), LEFT, patient()).await;
+    let first = fixture.start(range("x", "y"), LEFT, generous_budget()).await;
+    // An unfinished job keeps the markers of later jobs alive.
+    let live = fixture.start(range("y", ""), LEFT, generous_budget()).await;
+    fixture.send_event(live, JobEvent::Pause).await;
+    let last = fixture.start(range("n", "o"), LEFT, generous_budget()).await;
     for job in [first, last] {
         assert_eq!(fixture.job(job, ended).await.phase, JobPhase::Done);
     }
@@ -90,11 +90,11 @@ async fn h35_groups_forget_the_marks_of_jobs_that_are_over_and_refuse_their_late
             for step in steps {
                 let refused = fixture.groups[&group].move_step(late(job, step), soon()).await.unwrap_err();
                 assert_eq!(refused.reason, Reason::FailedPrecondition);
-                assert!(refused.message.contains("is over"), "{refused}");
+                assert!(refused.message.contains("has ended"), "{refused}");
             }
         }
     }
-    fixture.ask(live, JobEvent::Abandon).await;
+    fixture.send_event(live, JobEvent::Abandon).await;
     assert_eq!(fixture.job(live, ended).await.phase, JobPhase::Abandoned);
     for group in [LEFT, RIGHT] {
         fixture.state(group, |state| state.moves.horizon == JobId(4) && state.moves.retired.is_empty()).await;
@@ -102,13 +102,13 @@ async fn h35_groups_forget_the_marks_of_jobs_that_are_over_and_refuse_their_late
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_job_waits_for_its_turn_and_says_so() {
+async fn a_job_reports_that_it_waits_for_its_turn() {
     let fixture = Fixture::new(Duration::ZERO).await;
     fixture.put("x", "value").await.unwrap();
     fixture.here.held.send_replace(Held::All);
     let _driven = fixture.drive(MigratorOptions { jobs_at_once: 1, ..MigratorOptions::default() });
-    let first = fixture.start(range("x", "y"), LEFT, patient()).await;
-    let second = fixture.start(range("y", ""), LEFT, patient()).await;
+    let first = fixture.start(range("x", "y"), LEFT, generous_budget()).await;
+    let second = fixture.start(range("y", ""), LEFT, generous_budget()).await;
     fixture.job(first, |job| job.phase == JobPhase::Backfill).await;
     let until = soon();
     while !fixture.waits_for(second).starts_with("its turn") {
@@ -122,40 +122,40 @@ async fn a_job_waits_for_its_turn_and_says_so() {
     }
 }
 
-/// Moves 30 rows, one in each portion, in four streams, and holds the first portion back until `until` is so. How the job ends, and
-/// how many portions were refused.
-async fn overtaken(until: impl Fn(&Here) -> bool) -> (SplitJob, usize) {
+/// Moves 30 rows, one per chunk, in four streams, and holds the first chunk until `until` returns true. Returns the
+/// finished job and the number of rejected chunks.
+async fn overtaken(until: impl Fn(&LocalService) -> bool) -> (SplitJob, usize) {
     let fixture = Fixture::new(Duration::ZERO).await;
     for n in 0..30 {
         fixture.put(format!("x{n}"), "value").await.unwrap();
     }
     fixture.here.held.send_replace(Held::First);
     let _driven = fixture.drive(MigratorOptions { chunk_bytes: 1, streams: 4, ..MigratorOptions::default() });
-    let job = fixture.start(range("x", ""), LEFT, patient()).await;
+    let job = fixture.start(range("x", ""), LEFT, generous_budget()).await;
     let deadline = soon();
     while !until(&fixture.here) {
         assert!(std::time::Instant::now() < deadline, "{}", fixture.waits_for(job));
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
-    assert_eq!(fixture.here.came.load(Ordering::SeqCst), 4, "one for each stream");
+    assert_eq!(fixture.here.received.load(Ordering::SeqCst), 4, "one for each stream");
     fixture.here.held.send_replace(Held::Nothing);
     (fixture.job(job, ended).await, fixture.here.refused.load(Ordering::SeqCst))
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn portions_in_several_streams_overtake_each_other_and_none_is_sent_again() {
-    let (job, refused) = overtaken(|here| here.came.load(Ordering::SeqCst) >= 4).await;
+async fn reordered_chunks_are_imported_without_resending() {
+    let (job, refused) = overtaken(|here| here.received.load(Ordering::SeqCst) >= 4).await;
     assert_eq!((job.phase, job.starts, refused), (JobPhase::Done, 1, 0));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn portions_behind_one_that_does_not_come_are_refused_and_the_copy_is_equal_all_the_same() {
+async fn chunks_after_a_missing_one_are_rejected_and_the_copy_still_completes() {
     let (job, refused) = overtaken(|here| here.refused.load(Ordering::SeqCst) >= 3).await;
     assert_eq!((job.phase, job.starts, refused), (JobPhase::Done, 1, 3));
 }
 
-/// For a moment another node leads the group, if this one does.
-async fn be_led_by_another(group: &Group) {
+/// If this node leads the group, briefly simulates a different leader.
+async fn simulate_other_leader(group: &Group) {
     let Ok(leadership) = group.leadership() else { return };
     let vote = Vote { leader_id: LeaderId { term: leadership.term + 1, voted_for: 2 }, committed: true };
     for _ in 0..20 {
@@ -166,18 +166,18 @@ async fn be_led_by_another(group: &Group) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rows_are_sent_again_when_the_leader_that_they_were_sent_to_was_replaced_and_never_answers() {
+async fn chunks_are_resent_when_an_unresponsive_leader_is_replaced() {
     let fixture = Fixture::new(Duration::ZERO).await;
     fixture.put("x", "value").await.unwrap();
     fixture.here.held.send_replace(Held::All);
     let _driven = fixture.drive(MigratorOptions::default());
-    let job = fixture.start(range("x", ""), LEFT, patient()).await;
+    let job = fixture.start(range("x", ""), LEFT, generous_budget()).await;
     let until = soon();
-    for came in [1, 2] {
-        while fixture.here.came.load(Ordering::SeqCst) < came {
-            assert!(std::time::Instant::now() < until, "{came}: {}", fixture.waits_for(job));
-            if came == 2 {
-                be_led_by_another(&fixture.groups[&LEFT]).await;
+    for received in [1, 2] {
+        while fixture.here.received.load(Ordering::SeqCst) < received {
+            assert!(std::time::Instant::now() < until, "{received}: {}", fixture.waits_for(job));
+            if received == 2 {
+                simulate_other_leader(&fixture.groups[&LEFT]).await;
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
@@ -186,8 +186,8 @@ async fn rows_are_sent_again_when_the_leader_that_they_were_sent_to_was_replaced
     assert_eq!(fixture.job(job, ended).await.phase, JobPhase::Done);
 }
 
-/// Moves a range of which a target that is slow takes one row at a time, while three write into it as fast as they may. How the
-/// job ends, or fails, and whether it said that the writers were slowed down.
+/// Moves a range to a slow target, one row at a time, under three concurrent writers. Returns the finished or failed
+/// job, and whether it reported throttling.
 async fn outrun(fixture: &Fixture, options: MigratorOptions) -> (SplitJob, bool) {
     let options = MigratorOptions { chunk_bytes: 1, share_percent: 100, ..options };
     let value = vec![b'v'; 4 << 10];
@@ -199,69 +199,69 @@ async fn outrun(fixture: &Fixture, options: MigratorOptions) -> (SplitJob, bool)
         while !stop.is_cancelled() {
             let n = written.fetch_add(1, Ordering::Relaxed);
             fixture.put(format!("x-{n}"), value.clone()).await.unwrap();
-            // No faster than a target that takes as long for one row.
-            tokio::time::sleep(fixture.here.import_takes).await;
+            // Each writer is at most as fast as the target.
+            tokio::time::sleep(fixture.here.import_latency).await;
         }
     };
     let work = async {
         let _driven = fixture.drive(options);
         let budget = JobOptions { max_pause_ms: 500, max_bytes_per_second: 0 };
         let job = fixture.start(range("x", ""), LEFT, budget).await;
-        let mut said_so = false;
+        let mut reported_throttle = false;
         let stopped = fixture.job(job, |job| ended(job) || job.phase == JobPhase::Failed);
         tokio::pin!(stopped);
         let stopped = loop {
             tokio::select! {
                 stopped = &mut stopped => break stopped,
                 () = tokio::time::sleep(Duration::from_millis(5)) => {
-                    said_so |= fixture.waits_for(job).contains("they are slowed down to");
+                    reported_throttle |= fixture.waits_for(job).contains("writers are throttled to");
                 }
             }
         };
         stop.cancel();
-        (stopped, said_so)
+        (stopped, reported_throttle)
     };
     let (outcome, ..) = tokio::join!(work, write(), write(), write());
     outcome
 }
 
-/// How much longer the target takes for a row.
+/// The target's extra latency per row.
 const SLOW: Duration = Duration::from_millis(10);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn h34_a_copy_that_its_writers_outrun_fails_if_they_may_not_be_slowed_down() {
+async fn h34_an_outrun_copy_fails_if_throttling_is_disabled() {
     let fixture = Fixture::new(SLOW).await;
     let options =
         MigratorOptions { slowest_writers: 0, catch_up: Duration::from_secs(3), ..MigratorOptions::default() };
-    let (job, said_so) = outrun(&fixture, options).await;
-    assert_eq!((job.phase, said_so), (JobPhase::Failed, false));
+    let (job, reported_throttle) = outrun(&fixture, options).await;
+    assert_eq!((job.phase, reported_throttle), (JobPhase::Failed, false));
     assert!(job.failure.unwrap().why.starts_with("the copy does not catch up with the writers"));
     assert_eq!(fixture.groups[&RIGHT].stats().snapshot().slowed_writes, 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn h34_a_copy_that_its_writers_outrun_has_them_slowed_down_and_catches_up() {
+async fn h34_an_outrun_copy_throttles_the_writers_and_catches_up() {
     let fixture = Fixture::new(SLOW).await;
-    // Writers that nobody slows down have it fail within a time that a test can wait for.
+    // If throttling is broken, this makes the job fail before the test times out.
     let options = MigratorOptions { catch_up: Duration::from_secs(30), ..MigratorOptions::default() };
-    let (job, said_so) = outrun(&fixture, options).await;
-    assert_eq!((job.phase, said_so), (JobPhase::Done, true), "{job:?}");
+    let (job, reported_throttle) = outrun(&fixture, options).await;
+    assert_eq!((job.phase, reported_throttle), (JobPhase::Done, true), "{job:?}");
     assert!(fixture.groups[&RIGHT].stats().snapshot().slowed_writes > 0);
-    assert_eq!(fixture.groups[&LEFT].stats().snapshot().slowed_writes, 0, "who writes elsewhere is not slowed down");
+    assert_eq!(fixture.groups[&LEFT].stats().snapshot().slowed_writes, 0, "other groups are not throttled");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_stops_at_the_next_portion_when_a_node_cannot_move_ranges_any_more() {
+async fn a_copy_stops_at_the_next_chunk_when_a_node_loses_the_move_capability() {
     let fixture = Fixture::new(SLOW).await;
     const ROWS: usize = 200;
     for n in 0..ROWS {
         fixture.put(format!("x{n}"), "value").await.unwrap();
     }
-    let came = || fixture.here.came.load(Ordering::SeqCst);
+    let received = || fixture.here.received.load(Ordering::SeqCst);
     let _driven = fixture.drive(MigratorOptions { chunk_bytes: 1, share_percent: 100, ..MigratorOptions::default() });
-    let job = fixture.start(range("x", ""), LEFT, patient()).await;
+    let job = fixture.start(range("x", ""), LEFT, generous_budget()).await;
     let until = soon();
-    while came() < 3 {
+    while received() < 3 {
         assert!(std::time::Instant::now() < until, "{}", fixture.waits_for(job));
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
@@ -269,42 +269,42 @@ async fn a_copy_stops_at_the_next_portion_when_a_node_cannot_move_ranges_any_mor
     let stopped = fixture.job(job, |job| ended(job) || job.phase == JobPhase::Failed).await;
     assert_eq!(stopped.phase, JobPhase::Failed);
     assert!(stopped.failure.unwrap().why.contains("cannot move ranges any more"));
-    assert!(came() < ROWS, "the copy went on to its end: {} portions", came());
-    // It is seen to, and tried again.
+    assert!(received() < ROWS, "the copy did not stop: {} chunks", received());
+    // Restore the capability and retry.
     fixture.register(&[MOVES_RANGES]).await;
-    fixture.ask(job, JobEvent::Retry).await;
+    fixture.send_event(job, JobEvent::Retry).await;
     assert_eq!(fixture.job(job, ended).await.phase, JobPhase::Done);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn writers_are_not_held_back_for_a_target_that_takes_no_rows_and_the_job_fails() {
+async fn a_job_fails_without_fencing_if_the_target_rejects_rows() {
     let fixture = Fixture::new(Duration::ZERO).await;
     fixture.put("x", "value").await.unwrap();
     fixture.here.held.send_replace(Held::Refused);
     let _driven = fixture.drive(MigratorOptions { catch_up: Duration::from_secs(2), ..MigratorOptions::default() });
-    let job = fixture.start(range("x", ""), LEFT, patient()).await;
+    let job = fixture.start(range("x", ""), LEFT, generous_budget()).await;
     let failed = fixture.job(job, |job| ended(job) || job.phase == JobPhase::Failed).await;
     assert_eq!((failed.phase, failed.fences), (JobPhase::Failed, 0));
-    assert!(failed.failure.as_ref().unwrap().why.contains("there is no room"), "{failed:?}");
+    assert!(failed.failure.as_ref().unwrap().why.contains("the disk is full"), "{failed:?}");
     fixture.here.held.send_replace(Held::Nothing);
-    fixture.ask(job, JobEvent::Retry).await;
+    fixture.send_event(job, JobEvent::Retry).await;
     let done = fixture.job(job, ended).await;
     assert_eq!((done.phase, done.starts, done.fences), (JobPhase::Done, 1, 1));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_job_that_nobody_tries_again_is_called_off_when_its_copy_was_kept_for_long_enough() {
+async fn a_failed_job_is_abandoned_when_its_copy_retention_expires() {
     let fixture = Fixture::new(Duration::ZERO).await;
     fixture.put("x", "value").await.unwrap();
     fixture.here.held.send_replace(Held::All);
     let kept = Duration::from_secs(60);
     let _driven = fixture.drive(MigratorOptions { failed_copy_kept: kept, ..MigratorOptions::default() });
-    let job = fixture.start(range("x", ""), LEFT, patient()).await;
+    let job = fixture.start(range("x", ""), LEFT, generous_budget()).await;
     fixture.job(job, |job| job.phase == JobPhase::Backfill).await;
     fixture.register(&[]).await;
     fixture.here.held.send_replace(Held::Nothing);
     let until = soon();
-    while !fixture.waits_for(job).starts_with("somebody to retry it") {
+    while !fixture.waits_for(job).starts_with("an operator to retry") {
         assert!(std::time::Instant::now() < until, "{}", fixture.waits_for(job));
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
@@ -316,10 +316,10 @@ async fn a_job_that_nobody_tries_again_is_called_off_when_its_copy_was_kept_for_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_fence_is_lifted_in_time_although_the_target_does_not_answer() {
+async fn a_fence_is_lifted_in_time_when_the_target_does_not_respond() {
     let fixture = Fixture::new(Duration::ZERO).await;
     fixture.put("x", "value").await.unwrap();
-    // It never answers while that stands.
+    // The target never responds to the closing chunk.
     fixture.here.held.send_replace(Held::Last);
     let _driven = fixture.drive(MigratorOptions::default());
     let job = fixture.start(range("x", ""), LEFT, JobOptions { max_pause_ms: 1_000, max_bytes_per_second: 0 }).await;
@@ -330,65 +330,65 @@ async fn a_fence_is_lifted_in_time_although_the_target_does_not_answer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_fence_is_lifted_in_time_by_who_comes_to_drive_a_cutover_whose_target_is_not_there() {
+async fn a_new_driver_lifts_the_fence_in_time_when_the_target_is_down() {
     let fixture = Fixture::new(Duration::ZERO).await;
     fixture.put("x", "value").await.unwrap();
     fixture.here.held.send_replace(Held::Last);
     let driven = fixture.drive(MigratorOptions::default());
-    let id = fixture.start(range("x", ""), LEFT, patient()).await;
+    let id = fixture.start(range("x", ""), LEFT, generous_budget()).await;
     let SplitJob { epoch, .. } = fixture.job(id, |job| job.phase == JobPhase::DeltaCopy).await;
     drop(driven);
     fixture.directory.set(LEFT, Replica::Stopped("its disk is gone".to_owned()));
-    // The last step that its driver took.
+    // Simulate the previous driver's last step.
     let step = MoveCommand { job: id, epoch, step: MoveStep::ArmReadFence };
     fixture.groups[&RIGHT].move_step(step, soon()).await.unwrap();
     let event = JobEvent::CutOver;
     fixture.catalog(CatalogCommandKind::JobEvent { job: id, epoch: Some(epoch), event }).await;
-    // From now on it may take a second.
+    // Lower the fence's time limit to one second.
     let shorter = JobAdjustment { max_pause_ms: Some(100), ..JobAdjustment::default() };
-    fixture.ask(id, JobEvent::Adjust(shorter)).await;
+    fixture.send_event(id, JobEvent::Adjust(shorter)).await;
     let _driven = fixture.drive(MigratorOptions::default());
     fixture.put("x", "another").await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn h17_a_range_that_was_called_off_can_be_moved_elsewhere_while_its_target_is_not_there() {
+async fn h17_an_abandoned_range_can_move_elsewhere_while_its_target_is_down() {
     let fixture = Fixture::new(Duration::ZERO).await;
     fixture.put("x", "value").await.unwrap();
     fixture.here.held.send_replace(Held::All);
     let _driven = fixture.drive(MigratorOptions::default());
-    let first = fixture.start(range("x", ""), LEFT, patient()).await;
+    let first = fixture.start(range("x", ""), LEFT, generous_budget()).await;
     fixture.job(first, |job| job.phase == JobPhase::Backfill).await;
     fixture.directory.set(LEFT, Replica::Stopped("its disk is gone".to_owned()));
     fixture.here.held.send_replace(Held::Nothing);
-    fixture.ask(first, JobEvent::Abandon).await;
+    fixture.send_event(first, JobEvent::Abandon).await;
     fixture.job(first, |job| job.range_is_free).await;
-    let second = fixture.start(range("x", "y"), SPARE, patient()).await;
+    let second = fixture.start(range("x", "y"), SPARE, generous_budget()).await;
     assert_eq!(fixture.job(second, ended).await.phase, JobPhase::Done);
     assert_eq!(fixture.job(first, |_| true).await.phase, JobPhase::Abandoning);
-    // It drops its copy as soon as it is there again.
+    // The target drops its copy as soon as it is back.
     fixture.directory.set(LEFT, Replica::Running(Arc::clone(&fixture.groups[&LEFT])));
     assert_eq!(fixture.job(first, ended).await.phase, JobPhase::Abandoned);
     fixture.state(LEFT, |state| state.moves.imports.is_empty()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_under_way_goes_on_at_the_rate_that_it_is_allowed_since() {
+async fn a_running_copy_adopts_a_new_rate_limit() {
     let fixture = Fixture::new(Duration::ZERO).await;
     // At the first rate it would take five minutes.
     for n in 0..80 {
         fixture.put(format!("x{n}"), vec![b'v'; 256 << 10]).await.unwrap();
     }
     let _driven = fixture.drive(MigratorOptions::default());
-    let slow = JobOptions { max_bytes_per_second: 64 << 10, ..patient() };
+    let slow = JobOptions { max_bytes_per_second: 64 << 10, ..generous_budget() };
     let job = fixture.start(range("x", ""), LEFT, slow).await;
     let until = soon();
-    while fixture.here.came.load(Ordering::SeqCst) == 0 {
+    while fixture.here.received.load(Ordering::SeqCst) == 0 {
         assert!(std::time::Instant::now() < until, "{}", fixture.waits_for(job));
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     let unlimited = JobAdjustment { max_bytes_per_second: Some(0), ..JobAdjustment::default() };
-    fixture.ask(job, JobEvent::Adjust(unlimited)).await;
+    fixture.send_event(job, JobEvent::Adjust(unlimited)).await;
     let done = fixture.job(job, ended).await;
     assert_eq!((done.phase, done.starts), (JobPhase::Done, 1));
 }

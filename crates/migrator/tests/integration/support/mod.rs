@@ -1,5 +1,5 @@
-//! One node with the default group, two groups that own keys and one that owns none, over the real log and state machine, and a migrator. What is
-//! copied goes through this node's own service, which a test slows down or holds back.
+//! Test fixture: one node with a migrator, the default group, two groups that own keys and one that owns none, on the
+//! real log and state machine. Chunks pass through the node's own service, where a test can delay or hold them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -38,23 +38,23 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 pub const ME: NodeId = NodeId(1);
 /// Owns the keys below "m".
 pub const LEFT: GroupId = GroupId(2);
-/// Owns the others.
+/// Owns the keys from "m" on.
 pub const RIGHT: GroupId = GroupId(3);
 /// Owns nothing.
 pub const SPARE: GroupId = GroupId(4);
 const GROUPS: [GroupId; 4] = [GroupId::DEFAULT, LEFT, RIGHT, SPARE];
-/// How long anything may take.
-const PATIENCE: Duration = Duration::from_secs(120);
+/// Timeout for every wait.
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 pub fn soon() -> Instant {
-    Instant::now() + PATIENCE
+    Instant::now() + TIMEOUT
 }
 
 pub fn range(start: &'static str, end: &'static str) -> Interval {
     Interval::new(start, if end.is_empty() { End::Unbounded } else { End::Key(end.into()) }).unwrap()
 }
 
-/// Issues timestamps one after the other.
+/// Issues consecutive timestamps.
 struct Clock(AtomicU64);
 
 impl TimestampSource for Clock {
@@ -64,45 +64,45 @@ impl TimestampSource for Clock {
     }
 }
 
-/// What this node does for the migrator.
-pub struct Here {
+/// The local node service that the migrator calls.
+pub struct LocalService {
     directory: Arc<GroupDirectory>,
     dir: PathBuf,
-    /// How much longer it takes to take a portion in.
-    pub import_takes: Duration,
-    /// What is not taken in for now.
+    /// Extra latency of each import.
+    pub import_latency: Duration,
+    /// Which chunks are currently held.
     pub held: watch::Sender<Held>,
-    /// How many portions came here.
-    pub came: AtomicUsize,
-    /// How many of them the target has refused.
+    /// Number of chunks received.
+    pub received: AtomicUsize,
+    /// Number of chunks that the target rejected.
     pub refused: AtomicUsize,
 }
 
-/// Which portions of a copy are held back.
+/// Which chunks the service holds or rejects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Held {
     Nothing,
-    /// The one that closes the import.
+    /// The chunk that closes the import.
     Last,
     All,
-    /// The first one that comes.
+    /// The first chunk received.
     First,
-    /// Those of what was written meanwhile are refused, as by a disk that is full by then.
+    /// Chunks of tracked writes are rejected, as if the disk had filled up.
     Refused,
 }
 
 #[tonic::async_trait]
-impl NodeService for Here {
+impl NodeService for LocalService {
     fn raft(&self, _: GroupId, _: ReplicaId) -> Option<Arc<dyn RaftEndpoint>> {
         None
     }
 
     async fn group_call(&self, _: v1::GroupRequest) -> v1::GroupResponse {
-        unreachable!("groups are asked through the coordinator")
+        unreachable!("group calls go through the coordinator")
     }
 
     async fn timestamps(&self, _: u32, _: bool) -> Result<Timestamp, Error> {
-        unreachable!("timestamps are asked through the coordinator")
+        unreachable!("timestamp requests go through the coordinator")
     }
 
     fn export(
@@ -111,11 +111,11 @@ impl NodeService for Here {
     ) -> BoxStream<'static, Result<v1::ExportRangeVersionsResponse, Error>> {
         let request = decode_export(request).unwrap();
         let group = self.directory.serving(request.group).unwrap();
-        group.export(request).map_ok(|portion| encode_exported(&portion)).boxed()
+        group.export(request).map_ok(|exported| encode_exported(&exported)).boxed()
     }
 
     async fn import(&self, request: v1::ImportRangeVersionsRequest) -> Result<v1::ImportRangeVersionsResponse, Error> {
-        let first = self.came.fetch_add(1, Ordering::SeqCst) == 0;
+        let first = self.received.fetch_add(1, Ordering::SeqCst) == 0;
         let group = self.directory.serving(GroupId(request.group_id))?;
         let command = decode_import_request(request)?;
         let MoveStep::ImportChunk(chunk) = &command.step else { unreachable!("{:?}", command.step) };
@@ -128,10 +128,10 @@ impl NodeService for Here {
         };
         let held = *self.held.subscribe().wait_for(passes).await.unwrap();
         if held == Held::Refused && listed {
-            return Err(Error::definite(Reason::DiskFull, "there is no room"));
+            return Err(Error::definite(Reason::DiskFull, "the disk is full"));
         }
-        if !self.import_takes.is_zero() {
-            tokio::time::sleep(self.import_takes).await;
+        if !self.import_latency.is_zero() {
+            tokio::time::sleep(self.import_latency).await;
         }
         let import = group.import(command, soon()).await;
         self.refused.fetch_add(import.is_err().into(), Ordering::SeqCst);
@@ -147,7 +147,7 @@ pub struct Fixture {
     pub coordinator: Arc<Coordinator>,
     pub groups: BTreeMap<GroupId, Arc<Group>>,
     pub directory: Arc<GroupDirectory>,
-    pub here: Arc<Here>,
+    pub here: Arc<LocalService>,
     clock: Arc<Clock>,
     cluster: Arc<Cluster>,
     _stop: DropGuard,
@@ -192,8 +192,8 @@ async fn open(dir: &Path, id: GroupId, log: &NodeLog, clock: &Arc<Clock>, peers:
 }
 
 impl Fixture {
-    /// `import_takes`: how much longer it takes to take a portion in.
-    pub async fn new(import_takes: Duration) -> Self {
+    /// Starts a node that delays each import by `import_latency`.
+    pub async fn new(import_latency: Duration) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let log = NodeLog::open(&dir.path().join("log"), LogOptions::default()).unwrap();
         let peer_options = PeerOptions::new(ClusterId([1; 16]), ME, StoreId([1; 16]));
@@ -226,12 +226,12 @@ impl Fixture {
         let dispatcher = Arc::new(Dispatcher::new(ME, Arc::clone(&directory), Arc::clone(&peers), cache));
         let timestamps = Arc::clone(&clock);
         let coordinator = Arc::new(Coordinator::new(dispatcher, timestamps, CoordinatorOptions::default()));
-        let here = Arc::new(Here {
+        let here = Arc::new(LocalService {
             directory: Arc::clone(&directory),
             dir: dir.path().to_owned(),
-            import_takes,
+            import_latency,
             held: watch::Sender::new(Held::Nothing),
-            came: AtomicUsize::new(0),
+            received: AtomicUsize::new(0),
             refused: AtomicUsize::new(0),
         });
         let cluster = Cluster::new(ClusterParts {
@@ -259,7 +259,7 @@ impl Fixture {
         self.register(&[MOVES_RANGES]).await;
     }
 
-    /// Registers this node as one that can do that.
+    /// Registers this node with `capabilities`.
     pub async fn register(&self, capabilities: &[&str]) {
         let register = RegisterNode {
             node: Some(ME),
@@ -280,7 +280,7 @@ impl Fixture {
         stop.drop_guard()
     }
 
-    /// Lets so much time pass by the oracle, in whole milliseconds.
+    /// Advances the oracle by `time`, in whole milliseconds.
     pub fn pass(&self, time: Duration) {
         let ms = PhysicalMs::new(time.as_millis().try_into().unwrap()).unwrap();
         self.clock.0.fetch_add(Timestamp::new(ms, 0).raw(), Ordering::SeqCst);
@@ -295,7 +295,7 @@ impl Fixture {
         self.coordinator.catalog(request, "test".to_owned(), kind, soon()).await.unwrap()
     }
 
-    /// Begins to move `interval` to `target`.
+    /// Starts a job that moves `interval` to `target`.
     pub async fn start(&self, interval: Interval, target: GroupId, options: JobOptions) -> JobId {
         let catalog = Arc::clone(&self.default_group().fsm().catalog().borrow());
         let (expected_version, route) = {
@@ -309,15 +309,15 @@ impl Fixture {
         }
     }
 
-    /// Somebody asks something of a job.
-    pub async fn ask(&self, job: JobId, event: JobEvent) {
+    /// Sends an operator's event to a job.
+    pub async fn send_event(&self, job: JobId, event: JobEvent) {
         self.catalog(CatalogCommandKind::JobEvent { job, epoch: None, event }).await;
     }
 
-    /// Waits until a job is as it is wanted.
-    pub async fn job(&self, id: JobId, is: impl Fn(&SplitJob) -> bool) -> SplitJob {
+    /// Waits until the job satisfies the predicate.
+    pub async fn job(&self, id: JobId, predicate: impl Fn(&SplitJob) -> bool) -> SplitJob {
         let mut catalog = self.default_group().fsm().catalog();
-        let wanted = catalog.wait_for(|catalog| catalog.job(id).is_some_and(|job| is(job)));
+        let wanted = catalog.wait_for(|catalog| catalog.job(id).is_some_and(|job| predicate(job)));
         let found = tokio::time::timeout_at(soon().into(), wanted).await.map(|known| Arc::clone(&known.unwrap()));
         match found {
             Ok(catalog) => SplitJob::clone(catalog.job(id).unwrap()),
@@ -325,17 +325,17 @@ impl Fixture {
         }
     }
 
-    /// Waits until a group's state is as it is wanted.
-    pub async fn state(&self, group: GroupId, is: impl Fn(&drover_fsm::GroupState) -> bool) {
+    /// Waits until the group's state satisfies the predicate.
+    pub async fn state(&self, group: GroupId, predicate: impl Fn(&drover_fsm::GroupState) -> bool) {
         let group = &self.groups[&group];
         let mut applied = group.fsm().applied_log_id();
-        while !is(&group.fsm().state()) {
+        while !predicate(&group.fsm().state()) {
             let changed = tokio::time::timeout_at(soon().into(), applied.changed());
             changed.await.unwrap_or_else(|_| panic!("{:?}", group.fsm().state().moves)).unwrap();
         }
     }
 
-    /// What a job waits for, as its driver said last.
+    /// The wait reason that the job's driver last reported.
     pub fn waits_for(&self, job: JobId) -> String {
         self.directory.jobs().get(&[job]).pop().map(|known| known.waits_for).unwrap_or_default()
     }
@@ -350,7 +350,7 @@ impl Fixture {
     }
 }
 
-/// Lets the coordinator know what becomes of the routes.
+/// Feeds catalog changes to the route cache.
 async fn follow(group: Arc<Group>, routes: Arc<RouteCache>, stop: CancellationToken) {
     let mut catalog = group.fsm().catalog();
     loop {

@@ -1,17 +1,17 @@
-//! Whose turn it is, if many ranges are to be moved at once. Pure.
+//! Limits how many jobs copy concurrently. Does no I/O.
 
 use drover_catalog::job::{JobPhase, SplitJob};
 
-/// Whether `job`, which has not begun, may begin beside all that there are, if `at_once` may be copied at once. Those that were
-/// started first come first. One that nobody wants to go on takes no turn, and so does one that only clears up.
-pub fn may_begin<'a>(job: &SplitJob, all: impl IntoIterator<Item = &'a SplitJob>, at_once: usize) -> bool {
+/// Whether the planned `job` may start, given `all` jobs and a limit of `max_concurrent` copies. Jobs start in order of
+/// creation. Paused and failed jobs, and jobs that are only cleaning up, do not count towards the limit.
+pub fn may_begin<'a>(job: &SplitJob, all: impl IntoIterator<Item = &'a SplitJob>, max_concurrent: usize) -> bool {
     let before = |other: &&SplitJob| match other.phase {
         _ if other.id == job.id || other.paused => false,
         JobPhase::Planned => other.id < job.id,
         JobPhase::Backfill | JobPhase::Fence | JobPhase::DeltaCopy | JobPhase::Cutover => true,
         JobPhase::Cleanup | JobPhase::Done | JobPhase::Abandoning | JobPhase::Abandoned | JobPhase::Failed => false,
     };
-    all.into_iter().filter(before).count() < at_once
+    all.into_iter().filter(before).count() < max_concurrent
 }
 
 #[cfg(test)]
@@ -20,11 +20,11 @@ mod tests {
     use crate::test_job::job;
 
     #[test]
-    fn jobs_begin_in_the_order_in_which_they_were_started_while_there_is_room() {
+    fn jobs_start_in_creation_order_within_the_concurrency_limit() {
         use JobPhase::{Abandoning, Backfill, Cleanup, Cutover, Done, Failed, Planned};
         let of = |id, phase| job(id, phase);
         let paused = |id, phase| SplitJob { paused: true, ..job(id, phase) };
-        // The others, how many may be copied at once, whether job 5 may begin.
+        // Other jobs, concurrency limit, whether job 5 may start.
         let table = [
             (vec![], 1, true),
             (vec![of(4, Planned)], 1, false),
@@ -36,9 +36,9 @@ mod tests {
             (vec![paused(2, Backfill), paused(3, Planned)], 1, true),
             (vec![of(1, Done), of(2, Cleanup), of(3, Failed), of(4, Abandoning)], 1, true),
         ];
-        for (n, (others, at_once, expect)) in table.into_iter().enumerate() {
+        for (n, (others, max_concurrent, expect)) in table.into_iter().enumerate() {
             let this = job(5, Planned);
-            assert_eq!(may_begin(&this, others.iter().chain([&this]), at_once), expect, "case {n}");
+            assert_eq!(may_begin(&this, others.iter().chain([&this]), max_concurrent), expect, "case {n}");
         }
     }
 }
