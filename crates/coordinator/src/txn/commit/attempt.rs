@@ -1,0 +1,168 @@
+//! Runs one commit attempt, in one group or across several, and determines whether a failure is definite.
+
+use std::sync::Arc;
+
+use drover_fsm::TxnCrash;
+use drover_guards::{self as guards, Guard, Moment, Place};
+use drover_hlc::Timestamp;
+use drover_kv::{Certainty, Error, Outcome, Reason, TxnCommit, TxnWrite};
+use drover_raftgroup::reached;
+use drover_wire::GroupAnswer;
+
+use super::{CommitAttempt, Ended};
+use crate::coordinator::unexpected_response;
+use crate::dispatch::{Attempts, CallError};
+use crate::retry::Repeat;
+use crate::routing::Backoff;
+use crate::txn::plan::Plan;
+
+impl CommitAttempt<'_> {
+    /// Validates and writes everything in one entry.
+    pub(super) async fn commit_single_group(&self, plan: &Plan, attempts: &mut Attempts) -> Result<Timestamp, Ended> {
+        let commit = TxnCommit {
+            txn: self.txn,
+            start_ts: self.request.start_ts,
+            mutations: self.request.mutations.clone(),
+            reads: self.request.reads.clone(),
+        };
+        let step = TxnWrite::Commit(commit);
+        let crash = TxnCrash::of(&step);
+        let op = self.write(plan, step);
+        let mut backoff = Backoff::default();
+        loop {
+            reached(crash.point(Moment::Unsent)).await;
+            let dispatcher = self.coordinator.dispatcher();
+            let call = dispatcher.call_routed(plan.primary, op.clone(), Repeat::Recognised, attempts, self.deadline);
+            match call.await {
+                Ok(GroupAnswer::Written(Outcome::TxnCommitted { commit_ts })) => {
+                    reached(crash.point(Moment::Answered)).await;
+                    return Ok(commit_ts);
+                }
+                Ok(other) => return Err(unexpected_response(&other).into()),
+                Err(CallError::Misrouted(_)) => return Err(Ended::Again),
+                Err(CallError::Fenced(_)) => return Err(Ended::Fenced),
+                // A single-group commit holds no locks, so it may wait.
+                Err(CallError::Blocked(error)) => {
+                    let unblocked = self.coordinator.unblock(&error, &mut backoff, attempts, self.deadline);
+                    if let Err(error) = unblocked.await {
+                        return self.end(error, attempts.is_unknown(), plan).await;
+                    }
+                }
+                Err(CallError::Failed(error)) => return self.end(error, attempts.is_unknown(), plan).await,
+            }
+        }
+    }
+
+    /// Fails with `error`. If this or an earlier attempt may still be in flight, first settles the outcome with a
+    /// rollback, which stops any unapplied attempt from committing.
+    pub(super) async fn end(&self, error: Error, unknown: bool, plan: &Plan) -> Result<Timestamp, Ended> {
+        if !unknown {
+            return Err(error.into());
+        }
+        // A different transaction committed under this id, and stays committed.
+        if error.reason == Reason::TxnReused {
+            return Err(Error { certainty: Certainty::Definite, ..error }.into());
+        }
+        // The transaction's record may have been garbage collected, so its outcome cannot be determined.
+        if error.reason == Reason::TxnTooOld {
+            return Err(Error { certainty: Certainty::Unknown, ..error }.into());
+        }
+        match self.coordinator.txn_step(self.rollback(), self.deadline).await {
+            Ok(Outcome::TxnCommitted { commit_ts }) => Ok(commit_ts),
+            Ok(Outcome::TxnRolledBack) => Err(Error { certainty: Certainty::Definite, ..error }.into()),
+            Ok(_) | Err(_) => Err(self.unknown(error, plan).into()),
+        }
+    }
+
+    /// Builds the error for an unknown outcome, and settles the attempt in the background so that a later status query
+    /// returns the outcome.
+    pub(super) fn unknown(&self, error: Error, plan: &Plan) -> Error {
+        self.settle_in_the_background(plan);
+        let (id, primary) = (self.txn.id, drover_keys::escape(self.primary()));
+        let why = match error.reason {
+            Reason::TimeoutIndefinite => "the deadline passed without a response, and it may have been committed",
+            _ => &error.message,
+        };
+        let message = format!("{why}; check the status of transaction {id} under the key {primary} later");
+        Error { certainty: Certainty::Unknown, message, ..error }
+    }
+
+    /// Runs the multi-group protocol. `unknown` is true if an earlier attempt's entry may still be in flight.
+    pub(super) async fn commit_multi_group(
+        &self,
+        plan: &Plan,
+        is_first: bool,
+        unknown: bool,
+    ) -> Result<Timestamp, Ended> {
+        let undecided = async {
+            let mut commit_ts = None;
+            if !guards::on(Guard::TxnTimestampAfterPrepares) {
+                commit_ts = Some(self.coordinator.fresh(self.deadline).await?);
+            }
+            let changes_at = self.prepare_all(plan, is_first).await?;
+            reached(Place::TxnPrepared).await;
+            if !guards::on(Guard::TxnRefreshAtCommitTimestamp) {
+                self.refresh(self.coordinator.fresh(self.deadline).await?, changes_at).await?;
+            }
+            let commit_ts = match commit_ts {
+                Some(commit_ts) => commit_ts,
+                None => self.coordinator.fresh(self.deadline).await?,
+            };
+            reached(Place::TxnTimestamped).await;
+            if guards::on(Guard::TxnRefresh) && guards::on(Guard::TxnRefreshAtCommitTimestamp) {
+                self.refresh(commit_ts, changes_at).await?;
+            }
+            reached(Place::TxnRefreshed).await;
+            Ok::<_, Ended>(commit_ts)
+        };
+        let commit_ts = tokio::select! {
+            commit_ts = undecided => commit_ts,
+            never = self.heartbeats() => match never {},
+        };
+        let commit_ts = match commit_ts {
+            Ok(commit_ts) => commit_ts,
+            Err(ended) => {
+                // Only this attempt could send its decision, and it never will, so a rollback is safe.
+                self.roll_back_in_the_background(plan);
+                return match ended {
+                    Ended::Failed(error) => self.end(error, unknown, plan).await,
+                    Ended::Committed(_) | Ended::Again | Ended::Fenced => Err(ended),
+                };
+            }
+        };
+        if !guards::on(Guard::TxnAnswerAfterDecision) {
+            let (coordinator, request, txn) = (Arc::clone(self.coordinator), self.request.clone(), self.txn);
+            let (fingerprint, deadline, prepared_by) = (self.fingerprint, self.deadline, plan.version);
+            tokio::spawn(async move {
+                let this = CommitAttempt { coordinator: &coordinator, request: &request, txn, fingerprint, deadline };
+                drop(this.decide(commit_ts, prepared_by).await);
+            });
+            return Ok(commit_ts);
+        }
+        let decided = tokio::select! {
+            decided = self.decide(commit_ts, plan.version) => decided,
+            never = self.heartbeats() => match never {},
+        };
+        match decided {
+            Ok((decided_at, remote)) if decided_at == commit_ts => {
+                self.resolve_in_the_background(commit_ts, remote);
+                Ok(commit_ts)
+            }
+            // Another attempt committed and resolves its own locks.
+            Ok((decided_at, _)) => {
+                self.roll_back_in_the_background(plan);
+                Ok(decided_at)
+            }
+            Err(error) if error.is_unknown() => Err(self.unknown(error, plan).into()),
+            // A range is sealed only without locks, so the primary lock has been rolled back. Start again.
+            Err(error) if error.reason == Reason::RouteFenced => {
+                self.roll_back_in_the_background(plan);
+                Err(Ended::Fenced)
+            }
+            Err(error) => {
+                self.roll_back_in_the_background(plan);
+                self.end(error, unknown, plan).await
+            }
+        }
+    }
+}

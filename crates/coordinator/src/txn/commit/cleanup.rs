@@ -1,0 +1,87 @@
+//! Background work after an attempt: resolves its locks and settles an unknown outcome. If it fails, blocked requests
+//! and the lock sweep resolve the remaining locks.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use drover_fsm::UnsettledTxn;
+use drover_hlc::Timestamp;
+use drover_kv::{Outcome, TxnResolve, TxnStatus, Verdict};
+
+use super::CommitAttempt;
+use crate::txn::plan::Plan;
+
+/// Timeout for background lock cleanup after a commit or rollback.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for settling an attempt whose outcome is unknown at its deadline.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
+
+impl CommitAttempt<'_> {
+    pub(super) fn resolve_in_the_background(&self, commit_ts: Timestamp, remote: Vec<Bytes>) {
+        if remote.is_empty() {
+            return;
+        }
+        let coordinator = Arc::clone(self.coordinator);
+        let (txn, start_ts, primary) = (self.txn, self.request.start_ts, self.primary().clone());
+        tokio::spawn(async move {
+            let committed = UnsettledTxn { txn, start_ts, commit_ts, primary, remote };
+            if let Err(error) = coordinator.finish_txn(&committed, Instant::now() + CLEANUP_TIMEOUT).await {
+                tracing::debug!(%txn, %error, "failed to resolve locks after commit; leaving them");
+            }
+        });
+    }
+
+    /// Rolls this attempt back unless it has committed, then resolves its locks to match the outcome.
+    pub(super) fn settle_in_the_background(&self, plan: &Plan) {
+        let coordinator = Arc::clone(self.coordinator);
+        let (txn, start_ts, primary) = (self.txn, self.request.start_ts, self.primary().clone());
+        let (rollback, steps, keys) = (self.rollback(), self.undo(plan), self.keys());
+        tokio::spawn(async move {
+            let deadline = Instant::now() + SETTLE_TIMEOUT;
+            let Some(_permit) = coordinator.settle_permit(deadline).await else {
+                tracing::info!(%txn, "too many unsettled transactions; leaving this one to lock resolution");
+                return;
+            };
+            let settled = async {
+                match coordinator.txn_step(rollback, deadline).await? {
+                    Outcome::TxnRolledBack => {
+                        let resolved = steps.into_iter().map(|step| coordinator.resolve_keys(step, deadline));
+                        futures::future::try_join_all(resolved).await.map(|_| ())
+                    }
+                    _ => match coordinator.txn_status(txn.id, &primary, deadline).await? {
+                        TxnStatus::Committed { attempt, commit_ts } if attempt == txn.attempt => {
+                            let committed = UnsettledTxn { txn, start_ts, commit_ts, primary, remote: keys };
+                            coordinator.finish_txn(&committed, deadline).await
+                        }
+                        _ => Ok(()),
+                    },
+                }
+            };
+            if let Err(error) = settled.await {
+                tracing::info!(%txn, %error, "failed to settle transaction; its outcome is still unknown");
+            }
+        });
+    }
+
+    /// The steps that remove this attempt's locks. A single-group commit has none.
+    fn undo(&self, plan: &Plan) -> Vec<TxnResolve> {
+        let (txn, start_ts, verdict) = (self.txn, self.request.start_ts, Verdict::RolledBack);
+        let writers = plan.writers().filter(|_| plan.single().is_none());
+        writers.map(|(_, part)| TxnResolve { txn, start_ts, verdict, keys: part.keys() }).collect()
+    }
+
+    pub(super) fn roll_back_in_the_background(&self, plan: &Plan) {
+        let (coordinator, txn) = (Arc::clone(self.coordinator), self.txn);
+        let (record, steps) = (self.rollback(), self.undo(plan));
+        tokio::spawn(async move {
+            let deadline = Instant::now() + CLEANUP_TIMEOUT;
+            let resolved = steps.into_iter().map(|step| coordinator.resolve_keys(step, deadline));
+            let (recorded, resolved) =
+                tokio::join!(coordinator.txn_step(record, deadline), futures::future::try_join_all(resolved));
+            if let Err(error) = recorded.map(|_| ()).and(resolved.map(|_| ())) {
+                tracing::debug!(%txn, %error, "failed to resolve locks after rollback; leaving them");
+            }
+        });
+    }
+}

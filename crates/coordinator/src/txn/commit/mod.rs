@@ -1,0 +1,209 @@
+//! The transaction commit protocol.
+//!
+//! If one group owns every key that the transaction wrote or read, a single log entry validates and applies it.
+//! Otherwise the coordinator runs these steps in order:
+//!
+//! 1. *Prepare*: lock the written keys in all their groups concurrently.
+//! 2. Fetch the *commit timestamp*.
+//! 3. *Refresh*: validate the read set at that timestamp.
+//! 4. *Decide*: write one entry in the primary key's group.
+//! 5. Respond to the client, and resolve the locks in the other groups in the background.
+//!
+//! Correctness depends on this order. A read served before the locks were taken has a timestamp below the commit
+//! timestamp. A write that registers after the refresh has a timestamp above it. Once the decision is in the log of the
+//! primary's group, any request that hits a lock can find the outcome there.
+
+mod attempt;
+mod cleanup;
+mod decide;
+mod prepare;
+mod refresh;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use drover_fsm::txn_fingerprint;
+use drover_hlc::Timestamp;
+use drover_kv::{
+    Attempt, Error, LockInfo, Mutation, Outcome, Reason, RollbackCause, TxnId, TxnRef, TxnRollback, TxnStatus,
+    TxnWrite, WriteKind, WriteOp,
+};
+use drover_wire::{CommitRequest, GroupOp};
+use rand::Rng;
+
+use crate::coordinator::{Coordinator, unexpected_response};
+use crate::dispatch::Attempts;
+use crate::parking::{Interest, ParkState, WakeReason, is_fenced};
+use crate::routing::Backoff;
+use crate::txn::plan::Plan;
+
+/// How long a lock holder may spend resolving another transaction's lock. Its own locks block others meanwhile.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The conflict error for a transaction that does not wait for `lock`.
+fn lock_conflict(lock: &LockInfo) -> Error {
+    let message = format!(
+        "transaction {} is about to write {}; nothing was changed; run the transaction again",
+        lock.txn.id,
+        drover_keys::escape(&lock.key)
+    );
+    Error::definite(Reason::TxnConflict, message)
+}
+
+/// Why a commit attempt stopped early.
+enum Ended {
+    /// An earlier attempt committed the transaction, but its response was lost.
+    Committed(Timestamp),
+    /// The commit fails with this error.
+    Failed(Error),
+    /// A retry may succeed: the map was stale, or a blocking lock has been resolved.
+    Again,
+    /// A written range is fenced. The attempt gives up any locks that the fence would wait for.
+    Fenced,
+}
+
+impl From<Error> for Ended {
+    fn from(error: Error) -> Self {
+        Ended::Failed(error)
+    }
+}
+
+/// One attempt to commit a transaction.
+struct CommitAttempt<'a> {
+    coordinator: &'a Arc<Coordinator>,
+    request: &'a CommitRequest,
+    txn: TxnRef,
+    fingerprint: u64,
+    deadline: Instant,
+}
+
+impl Coordinator {
+    /// Commits a transaction and returns its commit timestamp. A read-only transaction commits at its snapshot. Poll
+    /// the future to completion: dropping it leaves locks behind until they expire.
+    ///
+    /// # Errors
+    /// [`Reason::TxnConflict`] if the read set has changed, [`Reason::TxnAborted`] if the transaction was rolled back,
+    /// [`Reason::TxnTooOld`], [`Reason::TxnReused`], or the same errors as a write. After an unknown outcome, the
+    /// client may resend the request with a higher attempt number or query the status.
+    pub async fn commit(self: &Arc<Self>, request: CommitRequest, deadline: Instant) -> Result<Timestamp, Error> {
+        self.limits().check_txn(&request.mutations, &request.reads)?;
+        for mutation in &request.mutations {
+            self.check_update(&mutation.update)?;
+        }
+        self.admit(Some(request.start_ts), deadline).await?;
+        if request.mutations.is_empty() {
+            return Ok(request.start_ts);
+        }
+        self.commit_with_retries(&request, deadline).await
+    }
+
+    async fn commit_with_retries(
+        self: &Arc<Self>,
+        request: &CommitRequest,
+        deadline: Instant,
+    ) -> Result<Timestamp, Error> {
+        let fingerprint = txn_fingerprint(request.start_ts, &request.mutations);
+        // The top bit is clear so that this coordinator can increment the value for each retry.
+        let mut attempt = Attempt { number: request.number, coordinator: rand::rng().random::<u64>() >> 1 };
+        // This coordinator does not know the outcome of the client's earlier attempts.
+        let mut attempts = Attempts::after(request.number > 1);
+        let (mut backoff, mut first) = (Backoff::default(), true);
+        let (mut park_state, mut woken) = (ParkState::default(), WakeReason::News);
+        loop {
+            let routes = self.routes().current();
+            let plan = Plan::new(&routes, &request.mutations, &request.reads);
+            let txn = TxnRef { id: request.id, attempt };
+            let this = CommitAttempt { coordinator: self, request, txn, fingerprint, deadline };
+            let held = woken == WakeReason::News && this.keys_written().any(|key| is_fenced(routes.route_of(key)));
+            let ended = match plan.single() {
+                // The attempt holds no locks yet, so it can park.
+                _ if held => {
+                    attempts.note_parked();
+                    Err(Ended::Fenced)
+                }
+                Some(_) => this.commit_single_group(&plan, &mut attempts).await,
+                None => this.commit_multi_group(&plan, first && request.number <= 1, attempts.is_unknown()).await,
+            };
+            match ended {
+                Ok(commit_ts) => {
+                    self.note_issued(commit_ts);
+                    return Ok(commit_ts);
+                }
+                Err(Ended::Committed(commit_ts)) => return Ok(commit_ts),
+                Err(Ended::Failed(error)) => return Err(error),
+                Err(Ended::Again) => {
+                    if let Err(error) = self.newer_routes(plan.version, &mut backoff, &attempts, deadline).await {
+                        return Err(if error.is_unknown() { this.unknown(error, &plan) } else { error });
+                    }
+                }
+                Err(Ended::Fenced) => {
+                    let interest = Interest::new(this.keys_written(), &routes);
+                    match self.park(interest, this.bytes_written(), &mut park_state, &attempts, deadline).await {
+                        Ok(why) => woken = why,
+                        Err(error) => return Err(if error.is_unknown() { this.unknown(error, &plan) } else { error }),
+                    }
+                    if held {
+                        continue;
+                    }
+                }
+            }
+            attempt.coordinator += 1;
+            first = false;
+        }
+    }
+
+    /// Rolls back all attempts of a transaction unless it has committed, and returns its status.
+    ///
+    /// # Errors
+    /// The same errors as a write. The call is safe to retry.
+    pub async fn abort(
+        &self,
+        id: TxnId,
+        primary: Bytes,
+        start_ts: Timestamp,
+        deadline: Instant,
+    ) -> Result<TxnStatus, Error> {
+        self.limits().check_key(&primary)?;
+        self.admit(Some(start_ts), deadline).await?;
+        let txn = TxnRef { id, attempt: Attempt::MAX };
+        let rollback = TxnRollback { txn, start_ts, primary: primary.clone(), cause: RollbackCause::Asked };
+        match self.txn_step(TxnWrite::Rollback(rollback), deadline).await? {
+            Outcome::TxnRolledBack => Ok(TxnStatus::RolledBack { through: Attempt::MAX }),
+            Outcome::TxnCommitted { .. } => self.txn_status(id, &primary, deadline).await,
+            other => Err(unexpected_response(&other)),
+        }
+    }
+}
+
+impl CommitAttempt<'_> {
+    fn rollback(&self) -> TxnWrite {
+        TxnWrite::Rollback(TxnRollback {
+            txn: self.txn,
+            start_ts: self.request.start_ts,
+            primary: self.primary().clone(),
+            cause: RollbackCause::Asked,
+        })
+    }
+
+    fn write(&self, plan: &Plan, step: TxnWrite) -> GroupOp {
+        let kind = WriteKind::Txn(Box::new(step));
+        GroupOp::Write(WriteOp { kind, observed_version: Some(plan.version), idempotency: None })
+    }
+
+    fn primary(&self) -> &Bytes {
+        &self.request.mutations[0].key
+    }
+
+    fn keys_written(&self) -> impl Iterator<Item = &[u8]> {
+        self.request.mutations.iter().map(|mutation| mutation.key.as_ref())
+    }
+
+    fn bytes_written(&self) -> usize {
+        self.request.mutations.iter().map(Mutation::payload_bytes).sum()
+    }
+
+    fn keys(&self) -> Vec<Bytes> {
+        self.request.mutations.iter().map(|mutation| mutation.key.clone()).collect()
+    }
+}

@@ -1,0 +1,140 @@
+//! The prepare step: locks the written keys, and keeps the primary lock alive until the decision.
+
+use std::time::{Duration, Instant};
+
+use drover_fsm::TxnCrash;
+use drover_guards::Moment;
+use drover_hlc::Timestamp;
+use drover_keys::GroupId;
+use drover_kv::{Certainty, Error, LockInfo, Outcome, Reason, TxnHeartbeat, TxnPrepare, TxnWrite};
+use drover_raftgroup::reached;
+use drover_wire::GroupAnswer;
+
+use super::{CommitAttempt, Ended, RESOLVE_TIMEOUT, lock_conflict};
+use crate::coordinator::unexpected_response;
+use crate::dispatch::{Attempts, CallError};
+use crate::parking::{Interest, ParkState};
+use crate::retry::Repeat;
+use crate::txn::held::Held;
+use crate::txn::plan::Plan;
+use crate::txn::resolve::Resolution;
+
+impl CommitAttempt<'_> {
+    /// Locks all written keys and returns the earliest expiry among their current values, if any. Except on the very
+    /// first attempt, the primary's group goes first: after that no lower attempt can commit, so its locks may be
+    /// replaced.
+    pub(super) async fn prepare_all(&self, plan: &Plan, is_first: bool) -> Result<Option<Timestamp>, Ended> {
+        let mut writers: Vec<GroupId> = plan.writers().map(|(group, _)| group).collect();
+        let mut ended = Ok(None);
+        let alone = writers.len() == 1;
+        if !is_first {
+            ended = Ok(self.prepare(plan, writers.remove(0), true, true).await?);
+        }
+        let prepared = writers.into_iter().map(|group| self.prepare(plan, group, !is_first, alone));
+        // Wait for every prepare: one that is still in flight could arrive after the rollback.
+        for one in futures::future::join_all(prepared).await {
+            ended = match (ended, one) {
+                (Err(Ended::Committed(at)), _) | (_, Err(Ended::Committed(at))) => Err(Ended::Committed(at)),
+                (Err(Ended::Failed(error)), _) | (_, Err(Ended::Failed(error))) => Err(Ended::Failed(error)),
+                (Err(Ended::Fenced), _) | (_, Err(Ended::Fenced)) => Err(Ended::Fenced),
+                (Err(Ended::Again), _) | (_, Err(Ended::Again)) => Err(Ended::Again),
+                (Ok(a), Ok(b)) => Ok(a.into_iter().chain(b).min()),
+            };
+        }
+        ended
+    }
+
+    /// Locks the written keys in one group. If `alone`, the attempt can hold no other locks and may wait for a fence.
+    async fn prepare(
+        &self,
+        plan: &Plan,
+        group: GroupId,
+        supersedes: bool,
+        alone: bool,
+    ) -> Result<Option<Timestamp>, Ended> {
+        let prepare = TxnPrepare {
+            txn: self.txn,
+            start_ts: self.request.start_ts,
+            primary: self.primary().clone(),
+            fingerprint: self.fingerprint,
+            ttl_ms: self.coordinator.lock_ttl_ms(),
+            supersedes,
+            mutations: plan.parts[&group].mutations.clone(),
+        };
+        let step = TxnWrite::Prepare(prepare);
+        let crash = TxnCrash::of(&step);
+        reached(crash.point(Moment::Unsent)).await;
+        let op = self.write(plan, step);
+        let mut attempts = Attempts::default();
+        let repeat = if alone { Repeat::Locking } else { Repeat::Holder };
+        let mut park_state = ParkState::default();
+        let answer = loop {
+            let routes = self.coordinator.routes().current();
+            let dispatcher = self.coordinator.dispatcher();
+            match dispatcher.call_routed(group, op.clone(), repeat, &mut attempts, self.deadline).await {
+                Err(CallError::Fenced(_)) => {
+                    let interest = Interest::new(self.keys_written(), &routes);
+                    let parked = self.coordinator.park(
+                        interest,
+                        self.bytes_written(),
+                        &mut park_state,
+                        &attempts,
+                        self.deadline,
+                    );
+                    if let Err(error) = parked.await {
+                        break Err(CallError::Failed(error));
+                    }
+                }
+                answer => break answer,
+            }
+        };
+        match answer {
+            Ok(GroupAnswer::Written(Outcome::TxnLocked { changes_at, .. })) => {
+                reached(crash.point(Moment::Answered)).await;
+                Ok(changes_at)
+            }
+            // Only the primary's record shows whether this is the same transaction. The retry checks it first.
+            Ok(GroupAnswer::Written(Outcome::TxnCommitted { .. })) if group != plan.primary => Err(Ended::Again),
+            Ok(GroupAnswer::Written(Outcome::TxnCommitted { commit_ts })) => Err(Ended::Committed(commit_ts)),
+            Ok(other) => Err(unexpected_response(&other).into()),
+            Err(CallError::Misrouted(_)) => Err(Ended::Again),
+            Err(CallError::Blocked(error)) => Err(self.blocked(error).await),
+            // The attempt holds other locks, so it releases them and starts again.
+            Err(CallError::Failed(error) | CallError::Fenced(error)) if error.reason == Reason::RouteFenced => {
+                Err(Ended::Fenced)
+            }
+            // The outcome is definite even if the prepare was applied: nothing commits without a decision.
+            Err(CallError::Failed(error)) if error.reason == Reason::TimeoutIndefinite => {
+                let message = "the deadline passed before the transaction was decided; nothing was changed";
+                Err(Error::definite(Reason::Timeout, message).into())
+            }
+            Err(CallError::Failed(error) | CallError::Fenced(error)) => {
+                Err(Error { certainty: Certainty::Definite, ..error }.into())
+            }
+        }
+    }
+
+    /// Handles a lock that blocks a prepare. A lock holder does not wait: it retries if the blocking lock can be
+    /// resolved, and otherwise reports a conflict.
+    async fn blocked(&self, error: Error) -> Ended {
+        let Some(lock) = &error.lock else { return error.into() };
+        let until = self.deadline.min(Instant::now() + RESOLVE_TIMEOUT);
+        match self.coordinator.resolve_held(Held::one(LockInfo::clone(lock)), false, until).await {
+            Ok(Resolution::Resolved(_)) => Ended::Again,
+            Ok(Resolution::Pending(_)) | Err(_) => lock_conflict(lock).into(),
+        }
+    }
+
+    /// Keeps the lock on the primary alive.
+    pub(super) async fn heartbeats(&self) -> std::convert::Infallible {
+        let ttl_ms = self.coordinator.lock_ttl_ms();
+        loop {
+            tokio::time::sleep(Duration::from_millis(ttl_ms / 3)).await;
+            let heartbeat = TxnHeartbeat { txn: self.txn, primary: self.primary().clone(), ttl_ms };
+            let deadline = self.deadline.min(Instant::now() + Duration::from_millis(ttl_ms / 3));
+            if let Err(error) = self.coordinator.txn_step(TxnWrite::Heartbeat(heartbeat), deadline).await {
+                tracing::info!(txn = %self.txn, %error, "transaction heartbeat failed");
+            }
+        }
+    }
+}
