@@ -1,0 +1,176 @@
+//! Sets up and supervises copy rounds, and throttles the writers if the copy does not converge.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use drover_catalog::Catalog;
+use drover_catalog::job::{JobPhase, SplitJob};
+use drover_fsm::moving::ImportJob;
+use drover_kv::{Error, Reason};
+use drover_mvcc::{RowKind, RowSum};
+use drover_transport::RateLimit;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use super::observe::job_changed;
+use super::state::DriverState;
+use super::{Driver, OBSERVE_TIMEOUT, missing_state, source};
+use crate::chunk_size::ChunkSize;
+use crate::cluster::{Lag, Prefer};
+use crate::convergence::writers_limit;
+use crate::copy::{Round, RoundEnd, RoundResult, remaining_rows};
+use crate::measure::Measurements;
+use crate::observation::{Observation, TrackerSize};
+use crate::projection::{Obstacle, fence_limit};
+use crate::report::Report;
+use crate::throttle::{Throttle, WriteLimit};
+
+/// How long a catch-up round runs before the driver checks convergence.
+const CATCH_UP_ROUND: Duration = Duration::from_secs(2);
+/// Interval for polling the source's tracker during a copy round.
+const TRACKER_POLL: Duration = Duration::from_secs(1);
+/// How long a lagging source replica is used only as a last resort. If its link to the leader is broken, it will not
+/// catch up soon.
+const LAG_TTL: Duration = Duration::from_secs(30);
+
+impl Driver {
+    /// Throttles the range's writers until the fence if the copy is not converging.
+    pub(super) fn update_throttle(
+        &self,
+        job: &SplitJob,
+        observation: &Observation,
+        state: &mut DriverState,
+        throttle: &Throttle,
+        now: Instant,
+    ) {
+        if job.phase != JobPhase::Backfill || job.paused || job.base.is_none() {
+            (state.limit, state.round, state.falls_behind) = (None, None, false);
+        }
+        if let (Some((before, began)), Some(tracker_progress)) = (state.round.take(), observation.tracker_progress()) {
+            let round = tracker_progress.since(&before, now.saturating_duration_since(began));
+            state.measures.written(round.written_per_second());
+            if round.is_significant() {
+                state.falls_behind = !round.converges();
+            }
+            if observation.obstacle(job, &state.measures) == Some(Obstacle::Commits) {
+                state.limit = None;
+            } else if round.is_significant() {
+                let limit = writers_limit(state.limit, &round, self.options.slowest_writers);
+                if let Some(limit) = limit.filter(|_| limit != state.limit) {
+                    tracing::info!(
+                        job = %job.id,
+                        written_bytes_per_second = round.written_per_second(),
+                        limit_bytes_per_second = limit,
+                        "the copy is not catching up; throttling writes to the range"
+                    );
+                }
+                state.limit = limit;
+            }
+        }
+        throttle.set(state.limit.map(|bytes_per_second| WriteLimit {
+            source: job.source,
+            epoch: job.epoch,
+            bytes_per_second,
+        }));
+    }
+
+    /// Copies rows of `kind`, or tracked writes, until none are left or the job changes.
+    pub(super) async fn copy(
+        &self,
+        job: &SplitJob,
+        observation: &Observation,
+        kind: Option<RowKind>,
+        close: bool,
+        state: &mut DriverState,
+        catalog: &watch::Receiver<Arc<Catalog>>,
+    ) -> Result<(), Error> {
+        let source = source(job, observation)?;
+        let import =
+            observation.target.as_ref().and_then(|facts| facts.import.as_ref()).ok_or_else(|| missing_state(job))?;
+        let copy = Some((source.job.armed_at, import.shard));
+        if state.marks.0 != copy {
+            state.marks = (copy, Arc::default());
+        }
+        let rows = remaining_rows(import, kind, close.then_some(source.job.sealed_at), &state.marks.1);
+        let base = job.base.ok_or_else(|| missing_state(job));
+        let close = match close {
+            true => Some(base.map(|base| RowSum { hash: base.hash, rows: base.rows })?),
+            false => None,
+        };
+        let size = state.size.unwrap_or(0);
+        // Prefer the leader once the range is sealed, because it applies the seal first, and when a follower lags.
+        state.lag.retain(|_, found| found.elapsed() < LAG_TTL);
+        // The closing round ignores lag: a replica without the seal does not export, and a lagging one may now lead.
+        let lag = &if close.is_some() { Lag::new() } else { state.lag.clone() };
+        let prefer = if close.is_some() || !state.lag.is_empty() { Prefer::Leader } else { Prefer::Followers };
+        let DriverState { measures, rate, limit: writers, delay, chunk_size, marks: (_, marks), .. } = state;
+        let chunk_size = chunk_size.get_or_insert_with(|| ChunkSize::new(self.options.chunk_bytes));
+        let limit = Some(job.options.max_bytes_per_second).filter(|rate| *rate > 0);
+        // An operator may have changed the rate.
+        rate.take_if(|rate| rate.bytes_per_second() != limit);
+        let rate: &RateLimit = rate.get_or_insert_with(|| RateLimit::new(limit));
+        let end = match kind {
+            None if close.is_none() => {
+                RoundEnd { tracked: Some(source.job.tracked_rows), at: Some(Instant::now() + CATCH_UP_ROUND) }
+            }
+            Some(_) | None => RoundEnd::default(),
+        };
+        let armed_at = source.job.armed_at;
+        let limit_of_fence = close.map(|_| {
+            let max_pause = Duration::from_millis(job.options.max_pause_ms.into());
+            fence_limit(max_pause).saturating_sub(measures.fenced_for(Instant::now().into()))
+        });
+        let (cluster, options) = (&self.cluster, &self.options);
+        let round = Round { cluster, options, job, armed_at, rows, close, rate, end, prefer, lag };
+        let interrupted = job_changed(job, catalog.clone());
+        let (listed, board) = (Mutex::new(TrackerSize::of(&source.job)), self.cluster.directory().jobs());
+        let on_progress = |measures: &Measurements, import: &ImportJob| {
+            let report = Report { job, options: &self.options, measures, size, limit: *writers };
+            if let Some(known) = board.get(&[self.job]).pop() {
+                board.set(report.during(known, import, *listed.lock()));
+            }
+        };
+        let copied: BoxFuture<'_, _> =
+            Box::pin(round.run(measures, delay, chunk_size, marks, interrupted, on_progress));
+        let polling: BoxFuture<'_, Infallible> = Box::pin(self.poll_tracker(job, &listed));
+        // A late chunk is harmless, but writers are waiting. Stop at the fence's time limit, or if the job is
+        // cancelled.
+        let is_late = async {
+            match limit_of_fence {
+                Some(left) => tokio::select! {
+                    () = tokio::time::sleep(left) => true,
+                    () = job_changed(job, catalog.clone()) => false,
+                },
+                None => std::future::pending().await,
+            }
+        };
+        let result = tokio::select! {
+            biased;
+            copied = copied => copied?,
+            never = polling => match never {},
+            is_late = is_late => {
+                let message = "the final copy round timed out while writes were paused";
+                return if is_late { Err(Error::unknown(Reason::TimeoutIndefinite, message)) } else { Ok(()) };
+            }
+        };
+        if let RoundResult::ReplicaLags(node) = result {
+            state.lag.insert(node, Instant::now());
+            // The replica stalled the round, so do not throttle the writers for it.
+            state.round = None;
+        }
+        Ok(())
+    }
+
+    /// Polls the size of the source's tracker. A copy round can take hours, and writes continue meanwhile.
+    async fn poll_tracker(&self, job: &SplitJob, listed: &Mutex<TrackerSize>) -> Infallible {
+        loop {
+            tokio::time::sleep(TRACKER_POLL).await;
+            let facts = self.cluster.observe(job.source, job.id, Instant::now() + OBSERVE_TIMEOUT).await;
+            if let Some(source) = facts.ok().and_then(|facts| facts.source) {
+                *listed.lock() = TrackerSize::of(&source.job);
+            }
+        }
+    }
+}
