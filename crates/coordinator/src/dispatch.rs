@@ -143,6 +143,7 @@ impl Dispatcher {
     ///
     /// # Errors
     /// The group's error or a timeout. `attempts` determines whether the outcome is definite or unknown.
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: times attempts and sleeps between them")]
     pub async fn call_routed(
         &self,
         group: GroupId,
@@ -176,13 +177,7 @@ impl Dispatcher {
                 Some(hint) => (hint.leader, false),
                 None => (self.leaders.pick(group, believed, &members, now), false),
             };
-            let until = match repeat {
-                Repeat::Read | Repeat::Recognised | Repeat::Holder | Repeat::Locking => {
-                    let longer = ATTEMPT_TIMEOUT.saturating_mul(2_u32.saturating_pow(timeouts.saturating_sub(1)));
-                    deadline.min(now + longer.min(ATTEMPT_TIMEOUT.max((deadline - now) / 2)))
-                }
-                Repeat::Never => deadline,
-            };
+            let until = attempt_deadline(repeat, timeouts, now, deadline);
             let failure = match self.attempt(target, group, op.clone(), pass_on, until).await {
                 Ok(answer) => {
                     // Update the cache only if the leader came from a hint or differs from the believed one.
@@ -303,5 +298,16 @@ impl Dispatcher {
             Err(error) if error.sent == Sent::NotSent => Err(Failure::NotSent(error.to_string())),
             Err(error) => Err(Failure::Lost(error.to_string())),
         }
+    }
+}
+
+/// The deadline of an attempt that starts at `now`, after `timeouts` attempts timed out. See [`ATTEMPT_TIMEOUT`].
+fn attempt_deadline(repeat: Repeat, timeouts: u32, now: Instant, deadline: Instant) -> Instant {
+    match repeat {
+        Repeat::Read | Repeat::Recognised | Repeat::Holder | Repeat::Locking => {
+            let longer = ATTEMPT_TIMEOUT.saturating_mul(2_u32.saturating_pow(timeouts.saturating_sub(1)));
+            deadline.min(now + longer.min(ATTEMPT_TIMEOUT.max((deadline - now) / 2)))
+        }
+        Repeat::Never => deadline,
     }
 }

@@ -21,8 +21,13 @@
 //! - Unknown is sticky: once a write attempt may have been logged, only a result from apply makes the outcome definite.
 //!   A write without an idempotency key is never retried after such an attempt.
 //! - The coordinator checks every client-supplied read timestamp against the timestamps that the oracle has issued.
+//! - Decision logic (retries, backoff, the parking queue, leader cache expiry) never reads the clock: it takes `now` as
+//!   an argument. `clippy.toml` enforces this. Only async I/O drivers read the clock, each under its own
+//!   `#[expect(clippy::disallowed_methods)]`. Do not wrap the clock in a helper that any code could call.
 //!
 //! This crate knows nothing of storage, the Raft log or gRPC.
+
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests may read the clock"))]
 
 mod answer;
 mod coordinator;

@@ -93,6 +93,7 @@ impl Coordinator {
     }
 
     /// Tries to resolve the lock in `error`. Backs off if its transaction may still be running.
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: checks the deadline after resolving a lock")]
     pub(crate) async fn unblock(
         &self,
         error: &Error,
@@ -103,7 +104,7 @@ impl Coordinator {
         match self.resolve_blocking_lock(error, backoff, deadline).await {
             Ok(Resolution::Resolved(_)) if Instant::now() < deadline => Ok(()),
             // The transaction's outcome may be available after the backoff.
-            Ok(_) | Err(_) => backoff.wait(attempts, deadline).await,
+            Ok(_) | Err(_) => self.back_off(backoff, attempts, deadline).await,
         }
     }
 
@@ -126,8 +127,22 @@ impl Coordinator {
         Ok(resolution)
     }
 
+    /// Sleeps for the next backoff. Returns the timeout error of `attempts` if the deadline passes.
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: sleeps, then checks the deadline")]
+    pub(crate) async fn back_off(
+        &self,
+        backoff: &mut Backoff,
+        attempts: &Attempts,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let wake = Instant::now() + backoff.next();
+        tokio::time::sleep_until(wake.min(deadline).into()).await;
+        if Instant::now() >= deadline { Err(attempts.at_deadline()) } else { Ok(()) }
+    }
+
     /// Waits at most one backoff for a map newer than `version`. The rejection may have come from a lagging replica, in
     /// which case a retry with the same map can succeed.
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: waits for routes, then checks the deadline")]
     pub(crate) async fn newer_routes(
         &self,
         version: CatalogVersion,
@@ -188,13 +203,6 @@ impl Backoff {
         let pause = self.pause.mul_f64(rand::rng().random_range(0.5..1.5));
         self.pause = (self.pause * 2).min(Self::LONGEST);
         pause
-    }
-
-    /// Sleeps for the next backoff. Returns the timeout error of `attempts` if the deadline passes.
-    pub(crate) async fn wait(&mut self, attempts: &Attempts, deadline: Instant) -> Result<(), Error> {
-        let wake = Instant::now() + self.next();
-        tokio::time::sleep_until(wake.min(deadline).into()).await;
-        if Instant::now() >= deadline { Err(attempts.at_deadline()) } else { Ok(()) }
     }
 }
 

@@ -41,6 +41,7 @@ impl Coordinator {
         Ok(Answer::Scan { entries: page.entries, count: page.count, cursor, read_ts })
     }
 
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: checks the deadline between reads")]
     async fn collect(
         &self,
         scan: &ScanPageRequest,

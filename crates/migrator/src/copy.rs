@@ -102,6 +102,7 @@ impl Round<'_> {
     ///
     /// # Errors
     /// The source or target is unreachable or rejects a chunk. The driver then observes the job again.
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: times and paces chunks")]
     pub(crate) async fn run(
         self,
         measures: &mut Measurements,
@@ -213,6 +214,7 @@ impl Round<'_> {
 
     /// Imports a non-empty batch on the target and returns the import's progress. Updates `marks` for the chunks before
     /// the first failure.
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
     async fn send(&self, batch: Vec<Exported>, marks: &mut Arc<CopyMarks>) -> Result<ImportJob, Error> {
         // The chunks share a link. On a slow link they all finish near the end.
         let deadline = Instant::now() + CHUNK_TIMEOUT * u32::try_from(batch.len()).unwrap_or(u32::MAX);

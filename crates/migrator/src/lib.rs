@@ -19,8 +19,13 @@
 //! - No step relies on cached state: the driver reads the job, the source and the target after a proof of leadership.
 //! - Every step carries the job's epoch. A group that knows a newer epoch rejects a deposed driver.
 //! - After an unknown outcome the driver assumes nothing and observes again.
+//! - Decision logic (projections, estimates, pacing, backoff, expiry) never reads the clock: it takes `now` as an
+//!   argument. `clippy.toml` enforces this. Only async I/O drivers read the clock, each under its own
+//!   `#[expect(clippy::disallowed_methods)]`. Do not wrap the clock in a helper that any code could call.
 //!
 //! This crate knows nothing of clients, of wire encodings, or of how groups apply a step.
+
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests may read the clock"))]
 
 mod admission;
 mod chunk_size;

@@ -55,6 +55,7 @@ impl Migrator {
 
     /// Makes every group drop the markers of finished jobs as the lowest unfinished job id rises. That id never
     /// decreases, so a deposed leader's request is harmless.
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
     async fn forget(&self, group: &Arc<Group>) {
         let mut catalog = group.fsm().catalog();
         let mut acknowledged: BTreeMap<GroupId, JobId> = BTreeMap::new();
@@ -75,6 +76,7 @@ impl Migrator {
     }
 
     /// Runs a driver for each unfinished job. Dropping the future aborts the drivers.
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: passes the time to the restart backoff")]
     async fn lead(&self, group: &Arc<Group>, leadership: &Arc<Leadership>) {
         let (mut drivers, mut driven) = (JoinSet::new(), BTreeMap::new());
         let mut respawn = Respawn::default();

@@ -122,6 +122,7 @@ struct QueueSlot<'a> {
 }
 
 impl Drop for QueueSlot<'_> {
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: reports how long `Parking::wait` was parked")]
     fn drop(&mut self) {
         self.parking.queue.lock().leave(self.arrival);
         self.parking.notify(ParkingEvent::Left { waited: self.since.elapsed() });
@@ -159,6 +160,7 @@ impl Parking {
     ///
     /// # Errors
     /// See [`ParkError`]. The request is not sent while it is parked.
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: passes the time to the queue and sleeps")]
     pub async fn wait(
         &self,
         routes: &RouteCache,

@@ -88,6 +88,7 @@ impl Coordinator {
 
     /// Lists transactions that hold locks at or after route key `from`, reading up to `limit` locks (at least 1). Skips
     /// unavailable groups.
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
     pub async fn prepared(&self, from: Bytes, limit: u32, deadline: Instant) -> Prepared {
         let mut found: BTreeMap<TxnName, PreparedTxn> = BTreeMap::new();
         let (mut rest, mut left, mut away) = (Some(from), limit.clamp(1, LOCKS_PER_READ), BTreeSet::new());
@@ -201,6 +202,7 @@ impl Coordinator {
     /// # Errors
     /// [`Reason::FailedPrecondition`] if the transaction holds no lock or has not expired, or the same errors as a
     /// write.
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
     pub async fn resolve_txn(&self, id: TxnId, force: bool, deadline: Instant) -> Result<TxnStatus, Error> {
         let (mut from, mut last) = (Some(Bytes::new()), None);
         // An unavailable group must not prevent resolving the locks in other groups.
@@ -256,6 +258,7 @@ impl Coordinator {
     ///
     /// # Errors
     /// The oracle's error, or the last resolution error. The next round handles the remaining locks.
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
     pub async fn sweep_locks(
         self: &Arc<Self>,
         group: &Group,

@@ -208,6 +208,7 @@ impl Cluster {
         }
     }
 
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
     async fn open_with_timeout(
         &self,
         node: NodeId,
@@ -240,6 +241,7 @@ impl Cluster {
 
     /// Imports a chunk on the group's leader. The target accepts each chunk only once, so an unknown outcome is not
     /// retried: the caller must observe the copy's progress instead.
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: checks the deadline between attempts")]
     pub(crate) async fn import(
         &self,
         group: GroupId,
@@ -283,6 +285,7 @@ impl Cluster {
         }
     }
 
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
     async fn import_on(
         &self,
         node: NodeId,

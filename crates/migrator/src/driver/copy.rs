@@ -31,9 +31,6 @@ use crate::throttle::{Throttle, WriteLimit};
 const CATCH_UP_ROUND: Duration = Duration::from_secs(2);
 /// Interval for polling the source's tracker during a copy round.
 const TRACKER_POLL: Duration = Duration::from_secs(1);
-/// How long a lagging source replica is used only as a last resort. If its link to the leader is broken, it will not
-/// catch up soon.
-const LAG_TTL: Duration = Duration::from_secs(30);
 
 impl Driver {
     /// Throttles the range's writers until the fence if the copy is not converging.
@@ -77,6 +74,7 @@ impl Driver {
     }
 
     /// Copies rows of `kind`, or tracked writes, until none are left or the job changes.
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: times a copy round")]
     pub(super) async fn copy(
         &self,
         job: &SplitJob,
@@ -101,7 +99,7 @@ impl Driver {
         };
         let size = state.size.unwrap_or(0);
         // Prefer the leader once the range is sealed, because it applies the seal first, and when a follower lags.
-        state.lag.retain(|_, found| found.elapsed() < LAG_TTL);
+        state.expire_lag(Instant::now());
         // The closing round ignores lag: a replica without the seal does not export, and a lagging one may now lead.
         let lag = &if close.is_some() { Lag::new() } else { state.lag.clone() };
         let prefer = if close.is_some() || !state.lag.is_empty() { Prefer::Leader } else { Prefer::Followers };
@@ -164,6 +162,7 @@ impl Driver {
     }
 
     /// Polls the size of the source's tracker. A copy round can take hours, and writes continue meanwhile.
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
     async fn poll_tracker(&self, job: &SplitJob, listed: &Mutex<TrackerSize>) -> Infallible {
         loop {
             tokio::time::sleep(TRACKER_POLL).await;

@@ -17,6 +17,7 @@ use crate::observation::Observation;
 
 impl Driver {
     /// Runs a probe instead of `step`. Defers a fence if the probe shows that the disks are busy.
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: measures commit latency")]
     pub(super) async fn probe_before(
         &self,
         job: &SplitJob,
@@ -60,6 +61,7 @@ impl Driver {
 
     /// Measures the commit latency that a fence would see, using no-op steps: one on the source, and an empty chunk on
     /// the target. A target that cannot accept rows rejects the chunk.
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: measures commit latency")]
     pub(super) async fn probe(
         &self,
         job: &SplitJob,
@@ -78,6 +80,7 @@ impl Driver {
         self.timed(measures, self.cluster.forget(job.source, JobId(0), Instant::now() + STEP_TIMEOUT)).await
     }
 
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: measures commit latency")]
     pub(super) async fn timed(
         &self,
         measures: &mut Measurements,

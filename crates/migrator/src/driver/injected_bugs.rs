@@ -17,6 +17,7 @@ use crate::observation::Observation;
 
 impl Driver {
     /// Runs the injected bug that precedes `step`, if one is enabled.
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
     pub(super) async fn inject_bug(
         &self,
         job: &SplitJob,

@@ -95,6 +95,7 @@ impl Driver {
     }
 
     /// Observes the job and runs one step. Returns `None` if the job has ended.
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: passes the time to each decision")]
     async fn advance(
         &self,
         state: &mut DriverState,

@@ -15,6 +15,7 @@ use crate::observation::Observation;
 
 impl Driver {
     /// Observes the source and the target. `is_seen` is true if this driver already knows when the current fence began.
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
     pub(super) async fn observe(&self, job: &SplitJob, catalog: &Catalog, is_seen: bool) -> Observation {
         let deadline = Instant::now() + OBSERVE_TIMEOUT;
         let (source, target) = tokio::join!(

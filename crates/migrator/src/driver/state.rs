@@ -19,6 +19,10 @@ use crate::options::MigratorOptions;
 use crate::report::Report;
 use crate::stall::{ProgressSignals, should_fail, stall};
 
+/// How long a lagging source replica is used only as a last resort. If its link to the leader is broken, it will not
+/// catch up soon.
+const LAG_TTL: Duration = Duration::from_secs(30);
+
 /// A driver's in-memory state. It is safe to lose: the next driver starts from the default.
 #[derive(Default)]
 pub(super) struct DriverState {
@@ -56,6 +60,11 @@ pub(super) struct DriverState {
 impl DriverState {
     pub(super) fn report<'a>(&'a self, job: &'a SplitJob, options: &'a MigratorOptions) -> Report<'a> {
         Report { job, options, measures: &self.measures, size: self.size.unwrap_or(0), limit: self.limit }
+    }
+
+    /// Forgets the replicas whose lag was detected at least [`LAG_TTL`] before `now`.
+    pub(super) fn expire_lag(&mut self, now: Instant) {
+        self.lag.retain(|_, found| now.saturating_duration_since(*found) < LAG_TTL);
     }
 
     /// Whether deferring the fence for busy stores is worthwhile. It is not if writers are throttled until the fence or

@@ -26,6 +26,7 @@ const LONG_CHECKSUM: Duration = Duration::from_secs(15);
 const IDLE_POLL: Duration = Duration::from_secs(5);
 
 impl Driver {
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: sets deadlines and times fences")]
     pub(super) async fn run_step(
         &self,
         job: &SplitJob,
@@ -141,6 +142,7 @@ impl Driver {
 
     /// Assigns the range to the target in the catalog. The source has stopped serving, so a fresh floor timestamp is
     /// above everything that it served.
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
     async fn transfer_ownership(&self, job: &SplitJob, observation: &Observation) -> Result<(), Error> {
         let SourceFacts { history_start, txn_horizon, record_horizon, .. } = *source(job, observation)?;
         let highest = observation.target.as_ref().and_then(|facts| Some(facts.import.as_ref()?.highest));
@@ -163,11 +165,13 @@ impl Driver {
         self.step(job, job.target, MoveStep::Activate(activation)).await
     }
 
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
     pub(super) async fn step(&self, job: &SplitJob, group: GroupId, step: MoveStep) -> Result<(), Error> {
         let command = MoveCommand { job: job.id, epoch: job.epoch, step };
         self.cluster.step(group, &command, Instant::now() + STEP_TIMEOUT).await.map(drop)
     }
 
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
     pub(super) async fn event(&self, job: &SplitJob, event: JobEvent) -> Result<(), Error> {
         self.cluster.event(job.id, job.epoch, event, Instant::now() + STEP_TIMEOUT).await
     }

@@ -1,6 +1,7 @@
 //! Integration tests of `drover-migrator`.
 
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "test helpers may panic and print")]
+#![allow(clippy::disallowed_methods, reason = "tests may read the clock")]
 
 mod moves;
 mod support;

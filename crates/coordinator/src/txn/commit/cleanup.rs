@@ -18,6 +18,7 @@ const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl CommitAttempt<'_> {
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: the spawned task sets its deadline")]
     pub(super) fn resolve_in_the_background(&self, commit_ts: Timestamp, remote: Vec<Bytes>) {
         if remote.is_empty() {
             return;
@@ -33,6 +34,7 @@ impl CommitAttempt<'_> {
     }
 
     /// Rolls this attempt back unless it has committed, then resolves its locks to match the outcome.
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: the spawned task sets its deadline")]
     pub(super) fn settle_in_the_background(&self, plan: &Plan) {
         let coordinator = Arc::clone(self.coordinator);
         let (txn, start_ts, primary) = (self.txn, self.request.start_ts, self.primary().clone());
@@ -71,6 +73,7 @@ impl CommitAttempt<'_> {
         writers.map(|(_, part)| TxnResolve { txn, start_ts, verdict, keys: part.keys() }).collect()
     }
 
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: the spawned task sets its deadline")]
     pub(super) fn roll_back_in_the_background(&self, plan: &Plan) {
         let (coordinator, txn) = (Arc::clone(self.coordinator), self.txn);
         let (record, steps) = (self.rollback(), self.undo(plan));

@@ -116,6 +116,7 @@ impl CommitAttempt<'_> {
 
     /// Handles a lock that blocks a prepare. A lock holder does not wait: it retries if the blocking lock can be
     /// resolved, and otherwise reports a conflict.
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
     async fn blocked(&self, error: Error) -> Ended {
         let Some(lock) = &error.lock else { return error.into() };
         let until = self.deadline.min(Instant::now() + RESOLVE_TIMEOUT);
@@ -126,6 +127,7 @@ impl CommitAttempt<'_> {
     }
 
     /// Keeps the lock on the primary alive.
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
     pub(super) async fn heartbeats(&self) -> std::convert::Infallible {
         let ttl_ms = self.coordinator.lock_ttl_ms();
         loop {

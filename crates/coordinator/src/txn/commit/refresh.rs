@@ -19,6 +19,7 @@ use crate::txn::resolve::Resolution;
 impl CommitAttempt<'_> {
     /// Checks that the read set is unchanged between the start timestamp and `commit_ts`. The prepares already checked
     /// the locked keys, so those are checked again only if a value has expired (`changes_at`).
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
     pub(super) async fn refresh(&self, commit_ts: Timestamp, changes_at: Option<Timestamp>) -> Result<(), Ended> {
         let (mut backoff, mut attempts) = (Backoff::default(), Attempts::default());
         let locked = self.request.mutations.iter().map(|mutation| &mutation.key).collect();
@@ -60,7 +61,9 @@ impl CommitAttempt<'_> {
                 let until = self.deadline.min(Instant::now() + RESOLVE_TIMEOUT);
                 match self.coordinator.resolve_blocking_lock(&error, &mut backoff, until).await {
                     Ok(Resolution::Resolved(_)) => {}
-                    Ok(Resolution::Pending(_)) => backoff.wait(&attempts, self.deadline).await?,
+                    Ok(Resolution::Pending(_)) => {
+                        self.coordinator.back_off(&mut backoff, &attempts, self.deadline).await?
+                    }
                     // The group that holds the other transaction's status is unavailable.
                     Err(lookup_error) => return Err(error.lock.as_deref().map_or(lookup_error, lock_conflict).into()),
                 }
