@@ -1,8 +1,8 @@
-//! Watches the free space of the data directory's file system, and how much the directory takes.
+//! Monitors the size of the data directory and the free space on its file system.
 //!
-//! The decision is [`is_full`], a pure function with hysteresis: a disk that hovers at the reserve must not let every other
-//! write through. The watch publishes it; whoever accepts writes refuses them while [`DiskState::full`] holds. What a group
-//! needs to go on, its replicas take further down: a leader without timestamps and proofs serves no reads either.
+//! [`is_full`] uses hysteresis, so a disk that hovers at the reserve does not flap. [`DiskWatch`] publishes the result,
+//! and the node refuses writes while [`DiskState::full`] is set. Replicas accept Raft entries down to half of the
+//! reserve, because a leader that cannot get timestamps or prove its leadership cannot serve reads either.
 
 use std::collections::HashSet;
 use std::io;
@@ -14,52 +14,63 @@ use drover_seams::{blocking, is_simulated};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-/// What is known of the disk.
+/// The latest measurement of the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DiskState {
     /// Bytes that this process can still write.
     pub free_bytes: u64,
-    /// Those that are to stay free.
+    /// Bytes that must stay free.
     pub reserve_bytes: u64,
-    /// Bytes of the files in the directory.
+    /// Total size of the files in the directory.
     pub used_bytes: u64,
-    /// Whether writes are to be refused.
+    /// Whether the node refuses writes.
     pub full: bool,
-    /// Whether deletes are to be refused as well: a quarter of the reserve is gone. They make room, and need some before.
+    /// Whether the node also refuses deletes, which use space before they free any. Set when a quarter of the reserve
+    /// is used.
     pub tight: bool,
-    /// Whether entries of leaders are to be refused as well: half of the reserve is gone.
+    /// Whether followers also refuse Raft entries. Set when half of the reserve is used.
     pub exhausted: bool,
 }
 
-/// What an operation does to the space of a disk.
+/// How much disk space an operation needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Takes {
-    /// It takes next to none, and lets others go on.
+pub enum SpaceUse {
+    /// Almost none, and the operation may unblock others.
     Nothing,
-    /// It takes little, and makes room in the end.
+    /// A little, and the operation eventually frees space.
     Little,
-    /// It takes some for good.
+    /// The operation uses space permanently.
     Room,
 }
 
+// Name in release 0.2.
+#[doc(hidden)]
+pub use SpaceUse as Takes;
+
 impl DiskState {
     /// Whether an operation is refused.
-    pub fn refuses(&self, takes: Takes) -> bool {
-        match takes {
-            Takes::Nothing => false,
-            Takes::Little => self.tight,
-            Takes::Room => self.full,
+    pub fn refuses(&self, space_use: SpaceUse) -> bool {
+        match space_use {
+            SpaceUse::Nothing => false,
+            SpaceUse::Little => self.tight,
+            SpaceUse::Room => self.full,
         }
     }
 
-    /// Whether so many more bytes leave the reserve free.
-    pub fn has_room(&self, bytes: u64) -> bool {
+    /// Whether `bytes` more fit without using the reserve.
+    pub fn has_space(&self, bytes: u64) -> bool {
         !self.full && self.free_bytes >= self.reserve_bytes.saturating_add(bytes)
+    }
+
+    // Name in release 0.2.
+    #[doc(hidden)]
+    pub fn has_room(&self, bytes: u64) -> bool {
+        self.has_space(bytes)
     }
 }
 
-/// Whether a disk counts as full: below the reserve it does, above five quarters of it it does not, and in between it stays
-/// what it was. With a reserve of zero it never does.
+/// Whether a disk is full: true below the reserve, false above 125% of it, and unchanged in between. Always false if
+/// the reserve is zero.
 pub fn is_full(was_full: bool, free_bytes: u64, reserve_bytes: u64) -> bool {
     let clear_bytes = reserve_bytes.saturating_add(reserve_bytes / 4);
     match () {
@@ -73,16 +84,16 @@ pub fn is_full(was_full: bool, free_bytes: u64, reserve_bytes: u64) -> bool {
 /// Free space of a simulated disk.
 const SIMULATED_BYTES: u64 = 1 << 40;
 
-/// How often the files of the directory are counted: each is asked for its size.
+/// Interval between measurements of the directory size, which stat every file.
 const COUNT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Looks once, but for the bytes in use, which stay what they were.
+/// Measures free space. Carries `used_bytes` over from `before`.
 ///
 /// # Errors
-/// If the file system cannot be asked.
+/// If `statvfs` fails.
 pub fn measure(path: &Path, before: Option<DiskState>, reserve_bytes: u64) -> io::Result<DiskState> {
     let free_bytes = match is_simulated() {
-        // What others do to this machine's disk is no part of a simulation.
+        // A simulation must not depend on the host's disk.
         true => SIMULATED_BYTES,
         false => {
             let stat = rustix::fs::statvfs(path)?;
@@ -100,10 +111,10 @@ pub fn measure(path: &Path, before: Option<DiskState>, reserve_bytes: u64) -> io
     })
 }
 
-/// Bytes of all files below a folder, each counted once, by whatever names it has; what cannot be read counts as nothing.
-pub fn used_bytes(folder: &Path) -> u64 {
-    fn below(folder: &Path, linked: &mut HashSet<u64>) -> u64 {
-        let Ok(entries) = std::fs::read_dir(folder) else { return 0 };
+/// Total size of all files under a directory. Hard-linked files count once; unreadable ones count as zero.
+pub fn used_bytes(directory: &Path) -> u64 {
+    fn below(directory: &Path, linked: &mut HashSet<u64>) -> u64 {
+        let Ok(entries) = std::fs::read_dir(directory) else { return 0 };
         entries
             .flatten()
             .map(|entry| match entry.metadata() {
@@ -114,10 +125,10 @@ pub fn used_bytes(folder: &Path) -> u64 {
             })
             .sum()
     }
-    below(folder, &mut HashSet::new())
+    below(directory, &mut HashSet::new())
 }
 
-/// Looks again and again until dropped.
+/// Polls the disk until dropped.
 #[derive(Debug)]
 pub struct DiskWatch {
     state: watch::Receiver<DiskState>,
@@ -125,10 +136,10 @@ pub struct DiskWatch {
 }
 
 impl DiskWatch {
-    /// Looks once, then goes on every `interval`. Needs a tokio runtime.
+    /// Measures the disk now and then every `interval`. Needs a tokio runtime.
     ///
     /// # Errors
-    /// If the first look fails.
+    /// If the first measurement fails.
     pub fn start(path: PathBuf, reserve_bytes: u64, interval: Duration) -> io::Result<Self> {
         let (sender, state) = watch::channel(measure(&path, None, reserve_bytes)?);
         report(None, *state.borrow(), reserve_bytes);
@@ -136,7 +147,7 @@ impl DiskWatch {
         Ok(Self { state, task })
     }
 
-    /// What was found last, and changes of it.
+    /// Subscribes to the latest measurement.
     pub fn subscribe(&self) -> watch::Receiver<DiskState> {
         self.state.clone()
     }
@@ -158,8 +169,8 @@ async fn run(path: PathBuf, reserve_bytes: u64, interval: Duration, sender: watc
         let before = *sender.borrow();
         let mut used = before.used_bytes;
         if !is_simulated() && counted.is_none_or(|counted| counted.elapsed() >= COUNT_INTERVAL) {
-            let folder = path.clone();
-            used = blocking::aside(move || used_bytes(&folder)).await.unwrap_or(used);
+            let directory = path.clone();
+            used = blocking::aside(move || used_bytes(&directory)).await.unwrap_or(used);
             counted = Some(Instant::now());
         }
         match measure(&path, Some(DiskState { used_bytes: used, ..before }), reserve_bytes) {
@@ -168,10 +179,10 @@ async fn run(path: PathBuf, reserve_bytes: u64, interval: Duration, sender: watc
                 report(Some(before), after, reserve_bytes);
                 sender.send_if_modified(|state| std::mem::replace(state, after) != after);
             }
-            // The last answer stands: a file system that cannot be asked says nothing new about its space.
+            // Keep the last measurement: the error says nothing about free space.
             Err(error) if !failing => {
                 failing = true;
-                tracing::error!(path = %path.display(), %error, "cannot ask for the free space of the disk");
+                tracing::error!(path = %path.display(), %error, "cannot measure free disk space");
             }
             Err(_) => {}
         }
@@ -182,14 +193,14 @@ fn report(before: Option<DiskState>, after: DiskState, reserve_bytes: u64) {
     let free_bytes = after.free_bytes;
     match (before.is_some_and(|state| state.full), after.full) {
         (false, true) => tracing::warn!(free_bytes, reserve_bytes, "the disk is full: writes are refused"),
-        (true, false) => tracing::info!(free_bytes, reserve_bytes, "the disk has space again: writes are taken"),
+        (true, false) => tracing::info!(free_bytes, reserve_bytes, "the disk has space again: accepting writes"),
         (true, true) | (false, false) => {}
     }
     match (before.is_some_and(|state| state.exhausted), after.exhausted) {
         (false, true) => {
-            tracing::warn!(free_bytes, reserve_bytes, "half of the reserve is gone: replicas here take no entries");
+            tracing::warn!(free_bytes, reserve_bytes, "half of the reserve is gone: replicas refuse log entries");
         }
-        (true, false) => tracing::info!(free_bytes, reserve_bytes, "replicas here take entries again"),
+        (true, false) => tracing::info!(free_bytes, reserve_bytes, "replicas accept log entries again"),
         (true, true) | (false, false) => {}
     }
 }
@@ -218,10 +229,10 @@ mod tests {
     }
 
     #[test]
-    fn replicas_go_on_for_half_of_the_reserve() {
+    fn replicas_accept_entries_down_to_half_of_the_reserve() {
         let dir = tempfile::tempdir().unwrap();
         let free = measure(dir.path(), None, 0).unwrap().free_bytes;
-        // Others use the disk too, so the figures keep far from the bounds.
+        // Other processes share the disk, so stay far from the thresholds.
         for (reserve, full, exhausted) in
             [(free / 2, false, false), (free / 2 * 3, true, false), (free * 3, true, true)]
         {
@@ -231,14 +242,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_watch_tells_the_space_of_a_real_file_system_and_the_size_of_the_folder() {
+    async fn the_watch_reports_free_space_and_directory_size() {
         let temp = tempfile::tempdir().unwrap();
         std::fs::write(temp.path().join("file"), vec![1; 3_000]).unwrap();
-        let roomy = DiskWatch::start(temp.path().to_owned(), 0, Duration::from_millis(10)).unwrap();
-        let state = *roomy.subscribe().wait_for(|state| state.used_bytes > 0).await.unwrap();
+        let no_reserve = DiskWatch::start(temp.path().to_owned(), 0, Duration::from_millis(10)).unwrap();
+        let state = *no_reserve.subscribe().wait_for(|state| state.used_bytes > 0).await.unwrap();
         assert!(state.free_bytes > 0 && state.used_bytes == 3_000 && !state.full, "{state:?}");
-        let greedy = DiskWatch::start(temp.path().to_owned(), u64::MAX / 2, Duration::from_millis(10)).unwrap();
-        assert!(greedy.subscribe().borrow().full);
+        let huge_reserve = DiskWatch::start(temp.path().to_owned(), u64::MAX / 2, Duration::from_millis(10)).unwrap();
+        assert!(huge_reserve.subscribe().borrow().full);
     }
 
     #[tokio::test]
@@ -249,26 +260,26 @@ mod tests {
         let before = states.borrow_and_update().free_bytes;
         std::fs::write(temp.path().join("fill"), vec![1; 1 << 20]).unwrap();
         std::fs::File::open(temp.path().join("fill")).unwrap().sync_all().unwrap();
-        // Others use the disk too, so only a change is certain, not its size.
+        // Other processes share the disk, so the size of the change is unpredictable.
         let after = states.wait_for(|state| state.free_bytes != before).await.unwrap();
         assert_ne!(after.free_bytes, before);
     }
 
     #[test]
-    fn a_file_counts_once_by_whatever_names_and_in_whatever_folder() {
+    fn hard_linked_files_count_once() {
         let temp = tempfile::tempdir().unwrap();
-        let (one, folder) = (temp.path().join("one"), temp.path().join("folder"));
-        std::fs::create_dir(&folder).unwrap();
+        let (one, directory) = (temp.path().join("one"), temp.path().join("folder"));
+        std::fs::create_dir(&directory).unwrap();
         std::fs::write(&one, vec![1; 5_000]).unwrap();
-        std::fs::write(folder.join("two"), vec![1; 70]).unwrap();
+        std::fs::write(directory.join("two"), vec![1; 70]).unwrap();
         assert_eq!(used_bytes(temp.path()), 5_070);
-        std::fs::hard_link(&one, folder.join("one again")).unwrap();
+        std::fs::hard_link(&one, directory.join("one again")).unwrap();
         assert_eq!(used_bytes(temp.path()), 5_070);
         assert_eq!(used_bytes(&temp.path().join("nothing")), 0);
     }
 
     #[tokio::test]
-    async fn a_path_that_cannot_be_asked_is_an_error_at_the_start() {
+    async fn the_watch_fails_to_start_on_a_missing_path() {
         assert!(DiskWatch::start("/nonexistent/dir".into(), 0, Duration::from_secs(1)).is_err());
     }
 }

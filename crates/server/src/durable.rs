@@ -1,21 +1,21 @@
-//! Files that are there completely or not at all, whatever happens to the machine.
+//! Crash-safe file operations.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-/// The name under which [`write`] prepares `path`. A crash may leave it behind; it means nothing.
+/// The temporary file that [`write`] renames to `path`. A crash may leave it behind; it is safe to ignore.
 pub fn temporary_name(path: &Path) -> PathBuf {
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(".tmp");
     path.with_file_name(name)
 }
 
-/// Replaces the content of `path`. When it returns, the new content survives a crash; if it fails or the machine stops before,
-/// the old content, or the absence of the file, is left as it was.
+/// Atomically replaces the content of `path`. On success the new content is durable. A failure or crash before the
+/// rename leaves `path` unchanged.
 ///
 /// # Errors
-/// If the operating system refuses.
+/// If a file system operation fails.
 pub fn write(path: &Path, content: &[u8]) -> io::Result<()> {
     let temporary = temporary_name(path);
     let mut file = File::create(&temporary)?;
@@ -25,19 +25,19 @@ pub fn write(path: &Path, content: &[u8]) -> io::Result<()> {
     sync_dir(path.parent().unwrap_or(Path::new(".")))
 }
 
-/// Makes sure that what was created, renamed or removed in a directory stays so.
+/// Makes creations, renames and deletions in a directory durable.
 ///
 /// # Errors
-/// If the operating system refuses.
+/// If the directory cannot be opened or synced.
 pub fn sync_dir(dir: &Path) -> io::Result<()> {
     let dir = if dir.as_os_str().is_empty() { Path::new(".") } else { dir };
     File::open(dir)?.sync_all()
 }
 
-/// Creates a directory and those above it, durably.
+/// Durably creates a directory and its parents.
 ///
 /// # Errors
-/// If the operating system refuses.
+/// If a file system operation fails.
 pub fn create_dir_all(dir: &Path) -> io::Result<()> {
     if dir.is_dir() {
         return Ok(());

@@ -1,4 +1,4 @@
-//! What the fuzz targets run of this crate's private decoders. No part of the API.
+//! Fuzz entry points and seed inputs for this crate's private decoders. Not part of the API.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -13,7 +13,7 @@ use crate::services::fuzzing as services;
 /// Whether the bytes are a configuration file.
 ///
 /// # Panics
-/// If what is wrong cannot be told.
+/// If an error has an empty message.
 pub fn configuration(bytes: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(bytes) else { return false };
     match Config::from_text(Some((Path::new("drover.toml"), text)), &Sources::default()) {
@@ -25,7 +25,7 @@ pub fn configuration(bytes: &[u8]) -> bool {
     }
 }
 
-/// Configuration files.
+/// Seeds for [`configuration`].
 pub fn configurations() -> Vec<Vec<u8>> {
     let small = r#"
 [node]
@@ -43,17 +43,17 @@ routes = [{ start = "", end = "m", group = 1 }, { start = "m", group = 1 }]
     vec![small.into()]
 }
 
-/// Whether the bytes are a file of replicas.
+/// Whether the bytes are a `replicas` file.
 ///
 /// # Panics
-/// If what was read is written in another way.
+/// If the decoded records encode to different bytes.
 pub fn replica_records(bytes: &[u8]) -> bool {
     let Ok(records) = decode(bytes) else { return false };
     assert_eq!(encode(&records), bytes);
     true
 }
 
-/// Files of replicas.
+/// Seeds for [`replica_records`].
 pub fn replica_files() -> Vec<Vec<u8>> {
     use RecordState::{Founding, Gone, Held, Removing};
     let records = [Founding, Held, Removing, Gone].into_iter().zip(1u64..);
@@ -64,14 +64,14 @@ pub fn replica_files() -> Vec<Vec<u8>> {
 /// Whether the bytes are a `nodes` file with an address in it.
 ///
 /// # Panics
-/// If what was read does not survive being written and read again.
+/// If the addresses do not round-trip.
 pub fn nodes(bytes: &[u8]) -> bool {
     let addresses = parse_nodes(bytes);
     assert_eq!(parse_nodes(render_nodes(&addresses).as_bytes()), addresses);
     !addresses.is_empty()
 }
 
-/// `nodes` files.
+/// Seeds for [`nodes`].
 pub fn nodes_files() -> Vec<Vec<u8>> {
     let addresses = ["127.0.0.1:7400".to_owned(), "b.example:2".to_owned()];
     vec![render_nodes(&addresses).into_bytes(), render_nodes(&addresses[1..]).into_bytes()]
@@ -80,25 +80,25 @@ pub fn nodes_files() -> Vec<Vec<u8>> {
 /// Whether the bytes are a `grpc-timeout` header.
 ///
 /// # Panics
-/// If a deadline after that time cannot be told.
+/// If the timeout overflows a deadline.
 pub fn timeout_header(bytes: &[u8]) -> bool {
     services::timeout_header(bytes)
 }
 
-/// `grpc-timeout` headers.
+/// Seeds for [`timeout_header`].
 pub fn timeout_headers() -> Vec<Vec<u8>> {
     services::timeout_headers()
 }
 
-/// Whether the bytes are a request of a call, told apart by the first byte.
+/// Whether the bytes are a valid request. The first byte selects the RPC.
 ///
 /// # Panics
-/// If a command for the catalog reaches its group as another one.
+/// If a catalog command does not round-trip.
 pub fn unary_request(bytes: &[u8]) -> bool {
     services::unary_request(bytes)
 }
 
-/// One request of each call.
+/// Seeds for [`unary_request`], one per RPC.
 pub fn unary_requests() -> Vec<Vec<u8>> {
     services::unary_requests()
 }

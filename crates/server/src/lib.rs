@@ -1,22 +1,23 @@
-//! The composition root: everything a node is made of that is not protocol.
+//! The composition root: assembles a node from the protocol and storage crates.
 //!
 //! # Model
 //!
-//! [`config::Config`] (file, variables, flags) and [`datadir::DataDir`] (locked, with an identity) go into [`node::run`], which
-//! builds the node from the lower layers and serves until [`lifecycle::Shutdown`] says to stop. Around it stand the watch over
-//! free space ([`disk`]), health and metrics over HTTP ([`admin`], [`metrics`]), and the ports ([`listen`]).
+//! [`node::run`] takes a [`config::Config`] and a locked [`datadir::DataDir`], builds the node, and runs the gRPC
+//! [`services`] until [`lifecycle::Shutdown`] stops it. The other modules monitor free space ([`disk`]), serve health
+//! and metrics over HTTP ([`admin`], [`metrics`]), and bind the ports ([`listen`]).
 //!
 //! # Formats
 //!
-//! The identity file of the data directory (`datadir/identity.rs`). Everything else on disk belongs to lower layers.
+//! This crate defines the `identity`, `replicas`, `nodes` and `promise` files (see [`datadir`]). Lower layers define
+//! the other files on disk.
 //!
 //! # Invariants
 //!
-//! - Nothing is opened, created or locked before the whole configuration has been checked.
-//! - Nothing of a data directory is read before it is locked and its identity has been compared with the configuration.
-//! - A panic anywhere ends the process.
+//! - The node validates the whole configuration before it opens, creates or locks anything.
+//! - The node locks the data directory and checks its identity before it reads any other file in it.
+//! - Any panic aborts the process.
 //!
-//! Knows nothing of the command line: that is the binary's.
+//! Command line parsing belongs to the `drover` binary.
 
 pub mod admin;
 pub mod config;

@@ -1,4 +1,4 @@
-//! Opens the ports of the node.
+//! Binds the node's ports.
 
 use std::io;
 use std::net::SocketAddr;
@@ -6,37 +6,38 @@ use std::net::SocketAddr;
 use drover_seams::net;
 use tokio::net::TcpListener;
 
-/// Why a port is not open. Nothing was started on it.
+/// A failure to bind a port.
 #[derive(Debug, thiserror::Error)]
 pub enum ListenError {
-    /// Another process has it.
+    /// Another process is using the port.
     #[error(
         "cannot listen on {address} ({setting}): the port is in use by another process; stop it or choose another port"
     )]
     InUse {
         /// The address.
         address: SocketAddr,
-        /// The setting that asks for it.
+        /// The setting that holds the address.
         setting: &'static str,
     },
-    /// The address is not one of this machine's.
+    /// The address does not belong to this machine.
     #[error(
-        "cannot listen on {address} ({setting}): this machine has no such address; choose one of its own, or 0.0.0.0 for all"
+        "cannot listen on {address} ({setting}): this machine has no such address; use a local address, or 0.0.0.0 for \
+         all interfaces"
     )]
     NotOurs {
         /// The address.
         address: SocketAddr,
-        /// The setting that asks for it.
+        /// The setting that holds the address.
         setting: &'static str,
     },
-    /// The operating system refused.
+    /// Binding failed for another reason.
     #[error("cannot listen on {address} ({setting}): {source}")]
     Io {
         /// The address.
         address: SocketAddr,
-        /// The setting that asks for it.
+        /// The setting that holds the address.
         setting: &'static str,
-        /// What the operating system says.
+        /// The operating system's error.
         source: io::Error,
     },
 }
@@ -44,7 +45,7 @@ pub enum ListenError {
 /// Opens a port. `setting` is the path of the setting that holds `address`.
 ///
 /// # Errors
-/// If the port is taken, the address is foreign, or the operating system refuses.
+/// If the port is in use, the address is not local, or binding fails for another reason.
 pub async fn listen(setting: &'static str, address: SocketAddr) -> Result<TcpListener, ListenError> {
     TcpListener::bind(address).await.map_err(|source| match source.kind() {
         io::ErrorKind::AddrInUse => ListenError::InUse { address, setting },
@@ -53,15 +54,15 @@ pub async fn listen(setting: &'static str, address: SocketAddr) -> Result<TcpLis
     })
 }
 
-/// What comes to a port that is open.
+/// A source of incoming connections.
 pub enum Incoming {
-    /// Over TCP.
+    /// A TCP listener.
     Tcp(TcpListener),
-    /// Over the network of a simulation.
+    /// A listener on the simulated network.
     Simulated(net::Incoming),
 }
 
-/// As [`listen`], on the network of the simulation if this process simulates.
+/// Like [`listen`], but uses the simulated network in a simulation.
 ///
 /// # Errors
 /// As [`listen`].

@@ -1,14 +1,14 @@
-//! Health and metrics over HTTP, for machines that look after the node.
+//! HTTP endpoints for health probes and metrics.
 //!
 //! | path | 200 | otherwise |
 //! |---|---|---|
-//! | `/healthz` | the process is alive and can answer | no answer |
-//! | `/readyz` | the node can serve; the body says what was checked | 503, the body says what is missing |
-//! | `/readyz/traffic` | the node takes requests, whatever its replicas do | as above |
+//! | `/healthz` | the process is alive | no response |
+//! | `/readyz` | the node can serve; the body lists the checks | 503; the body shows which checks fail |
+//! | `/readyz/traffic` | the node accepts requests, even if some replicas are down | as above |
 //! | `/metrics` | Prometheus text | 500 |
 //!
-//! The server is up before the storage is open, so that a long recovery can be told from a dead process. Knows nothing of
-//! what readiness means: the node says so through [`Readiness`].
+//! The server starts before storage opens, so a probe can distinguish a long recovery from a dead process. The node
+//! defines readiness by implementing [`Readiness`].
 
 mod readiness;
 
@@ -29,7 +29,7 @@ pub use readiness::{Check, Readiness, ReadinessReport, ReadinessSlot};
 use crate::listen::{ListenError, listen};
 use crate::metrics::Metrics;
 
-/// The admin port, open.
+/// The HTTP server, bound to the admin port.
 #[derive(Debug)]
 pub struct AdminServer {
     listener: TcpListener,
@@ -54,15 +54,15 @@ impl AdminServer {
         Ok(Self { listener, address })
     }
 
-    /// The address that is listened on, with the port that was chosen if 0 was asked for.
+    /// The bound address, with the actual port if the caller requested port 0.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Answers until `stop` completes, then finishes the answers that have begun.
+    /// Serves until `stop` completes, then finishes the requests in flight.
     ///
     /// # Errors
-    /// If the operating system takes the port away.
+    /// If the listener fails.
     pub async fn serve(
         self,
         readiness: Arc<ReadinessSlot>,
@@ -80,14 +80,14 @@ impl AdminServer {
 }
 
 async fn ready(State(shared): State<Shared>) -> Response {
-    answer(shared.readiness.report())
+    respond(shared.readiness.report())
 }
 
 async fn ready_for_traffic(State(shared): State<Shared>) -> Response {
-    answer(shared.readiness.report().for_traffic())
+    respond(shared.readiness.report().for_traffic())
 }
 
-fn answer(report: ReadinessReport) -> Response {
+fn respond(report: ReadinessReport) -> Response {
     let status = if report.is_ready() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     (status, Json(report)).into_response()
 }

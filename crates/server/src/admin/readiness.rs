@@ -3,32 +3,32 @@ use std::sync::Arc;
 use arc_swap::ArcSwapOption;
 use serde::Serialize;
 
-/// Tells whether the node can serve. Implemented by the node.
+/// Reports whether the node can serve. The node implements it.
 pub trait Readiness: Send + Sync {
-    /// What was looked at just now: that the storage is open, and for each local replica that it has a leader and has caught
-    /// up. Must not block.
+    /// Runs the checks: the node accepts requests and knows the routes, and each local replica has a leader and has
+    /// caught up. Must not block.
     fn checks(&self) -> Vec<Check>;
 }
 
-/// One thing that must hold for the node to be ready.
+/// One condition for readiness.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Check {
-    /// What, as in `group 2`.
+    /// The name of the check, such as `group 2`.
     pub what: String,
-    /// Whether it holds.
+    /// Whether the check passes.
     pub ok: bool,
-    /// How it stands, for people.
+    /// A human-readable explanation.
     pub detail: String,
 }
 
 impl Check {
-    /// Something that holds, or not.
+    /// Creates the result of a check.
     pub fn new(what: impl Into<String>, ok: bool, detail: impl Into<String>) -> Self {
         Self { what: what.into(), ok, detail: detail.into() }
     }
 }
 
-/// The answer of `/readyz`.
+/// The response body of `/readyz`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct ReadinessReport {
     ready: bool,
@@ -36,13 +36,13 @@ pub struct ReadinessReport {
 }
 
 impl ReadinessReport {
-    /// Ready if every check holds; nothing checked is not ready.
+    /// Creates a report that is ready if there is at least one check and all checks pass.
     pub fn new(checks: Vec<Check>) -> Self {
         Self { ready: !checks.is_empty() && checks.iter().all(|check| check.ok), checks }
     }
 
-    /// Only what a node needs to take requests: it passes them on to groups of which it has no replica, or none that works. One that is
-    /// in touch with no group at all reaches nobody.
+    /// Drops the group checks if at least one passes: a node forwards requests to groups of which it has no working
+    /// replica. If all group checks fail, the node counts as isolated and stays unready.
     #[must_use]
     pub fn for_traffic(self) -> Self {
         let is_group = |check: &Check| check.what.starts_with("group ");
@@ -55,30 +55,30 @@ impl ReadinessReport {
         self.ready
     }
 
-    /// What was looked at.
+    /// The individual checks.
     pub fn checks(&self) -> &[Check] {
         &self.checks
     }
 }
 
-/// Where the node puts its [`Readiness`] once there is one.
+/// Holds the node's [`Readiness`], which is created after the admin server starts.
 #[derive(Default)]
 pub struct ReadinessSlot {
     source: ArcSwapOption<Box<dyn Readiness>>,
 }
 
 impl ReadinessSlot {
-    /// A node that is still starting.
+    /// Creates an empty slot, which reports that the node is starting.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// From now on `source` is asked.
+    /// Uses `source` for all later reports.
     pub fn set(&self, source: impl Readiness + 'static) {
         self.source.store(Some(Arc::new(Box::new(source))));
     }
 
-    /// How the node stands now.
+    /// Reports the node's current readiness.
     pub fn report(&self) -> ReadinessReport {
         ReadinessReport::new(match &*self.source.load() {
             Some(source) => source.checks(),
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_replica_that_has_stopped_does_not_keep_others_from_being_served() {
+    fn a_stopped_replica_does_not_block_traffic_readiness() {
         let check = |what: &str, ok| Check::new(what, ok, "");
         let table = [
             (vec![check("serving", true), check("group 2", false), check("group 3", true)], true),
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn ready_means_that_something_was_checked_and_all_of_it_holds() {
+    fn ready_requires_at_least_one_check_and_no_failures() {
         let (good, bad) = (Check::new("a", true, ""), Check::new("b", false, ""));
         let table = [(vec![], false), (vec![good.clone()], true), (vec![good, bad.clone()], false), (vec![bad], false)];
         for (checks, expect) in table {

@@ -1,4 +1,4 @@
-//! What a cluster consists of when it starts for the first time.
+//! The `[bootstrap]` section: the initial nodes, groups and routes of a cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -17,7 +17,7 @@ const NODES: &str = "bootstrap.nodes";
 const GROUPS: &str = "bootstrap.groups";
 const ROUTES: &str = "bootstrap.routes";
 
-/// Which lists the others can be compared with.
+/// Which lists were parsed, so that references to them can be checked.
 #[derive(Debug, Clone, Copy)]
 struct Known {
     nodes: bool,
@@ -27,58 +27,58 @@ struct Known {
 /// A node of the new cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BootstrapNode {
-    /// Its number.
+    /// The node id.
     pub id: NodeId,
-    /// Where clients and other nodes reach it.
+    /// The gRPC address for clients and peers.
     pub grpc: Address,
-    /// Where its health and metrics are.
+    /// The HTTP address for health and metrics.
     pub admin: Address,
 }
 
 /// A Raft group of the new cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BootstrapGroup {
-    /// Its number.
+    /// The group id.
     pub id: GroupId,
     /// The nodes that hold a replica.
     pub replicas: Vec<NodeId>,
 }
 
-/// A route of the new cluster as it is configured.
+/// A route of the new cluster, as configured.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RouteSpec {
-    /// The keys.
+    /// The key range.
     pub interval: Interval,
-    /// The group that owns them.
+    /// The group that owns the range.
     pub group: GroupId,
 }
 
-/// A route of the new cluster with the numbers that belong to it.
+/// A route of the new cluster, with its assigned ids.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BootstrapRoute {
-    /// Its name for people.
+    /// The id by which operators refer to the route.
     pub route: RouteId,
     /// The physical keyspace of its rows.
     pub shard: ShardId,
-    /// The keys.
+    /// The key range.
     pub interval: Interval,
-    /// The group that owns them.
+    /// The group that owns the range.
     pub group: GroupId,
 }
 
 impl Bootstrap {
-    /// The node with this number.
+    /// The node with this id.
     pub fn node(&self, id: NodeId) -> Option<&BootstrapNode> {
         self.nodes.iter().find(|node| node.id == id)
     }
 
-    /// The groups of which this node holds a replica.
+    /// The groups that have a replica on the given node.
     pub fn groups_of(&self, id: NodeId) -> impl Iterator<Item = &BootstrapGroup> {
         self.groups.iter().filter(move |group| group.replicas.contains(&id))
     }
 
-    /// The routes in key order. The n-th has route id n and shard id n, in whatever order they were written down, so
-    /// nodes whose files differ in that order agree.
+    /// The routes in key order. The n-th gets route id n and shard id n, so nodes agree on the ids even if their files
+    /// list the routes in different orders.
     pub fn assigned_routes(&self) -> Vec<BootstrapRoute> {
         let mut routes: Vec<&RouteSpec> = self.routes.iter().collect();
         routes.sort_by(|a, b| a.interval.start().cmp(b.interval.start()));
@@ -93,26 +93,26 @@ impl Bootstrap {
             .collect()
     }
 
-    /// Notes everything about the lists that cannot be. A node that joins a cluster has none.
+    /// Validates the lists and records every problem. A node that joins an existing cluster must omit them.
     pub(super) fn check(&self, this_node: NodeId, joins: bool, reader: &mut Reader<'_>) {
-        if reader.is_wrong("cluster.join") {
+        if reader.is_invalid("cluster.join") {
             return;
         }
         let lists =
             [(NODES, self.nodes.is_empty()), (GROUPS, self.groups.is_empty()), (ROUTES, self.routes.is_empty())];
         for (path, is_empty) in lists {
             match joins {
-                _ if reader.is_wrong(path) => {}
+                _ if reader.is_invalid(path) => {}
                 true if is_empty => {}
-                true => reader.refuse(path, "leave it out: this node joins a cluster that exists (cluster.join)"),
-                false if is_empty => reader.lacks(path),
+                true => reader.refuse(path, "remove this setting: the node joins an existing cluster (cluster.join)"),
+                false if is_empty => reader.report_missing(path),
                 false => {}
             }
         }
         if joins {
             return;
         }
-        // A list that cannot be read is not compared with the others: it might hold what they name.
+        // Skip references to a list that failed to parse: it might contain the referenced ids.
         let known = Known { nodes: !self.nodes.is_empty(), groups: !self.groups.is_empty() };
         if known.nodes {
             self.check_nodes(this_node, reader);
@@ -143,8 +143,8 @@ impl Bootstrap {
             }
         }
         if self.node(this_node).is_none() {
-            let message = format!("node {this_node}, which is this one (node.id), is not listed");
-            reader.refuse_relation(NODES, &["node.id"], message);
+            let message = format!("this node (node.id = {this_node}) is not listed");
+            reader.refuse_constraint(NODES, &["node.id"], message);
         }
     }
 
@@ -199,37 +199,37 @@ impl Bootstrap {
     }
 }
 
-/// The fields of one table of a list, and what is wrong with them.
+/// Reads the fields of one table in a list and collects their errors.
 struct Fields<'a, 'i> {
     item: &'a Spanned<DeValue<'i>>,
     table: &'a DeTable<'i>,
     bad: Vec<BadValue>,
-    /// Fields that were probably meant by names that there are not.
-    meant: Vec<&'static str>,
+    /// Known fields that closely match an unknown name in the table.
+    suggested: Vec<&'static str>,
 }
 
 impl<'a, 'i> Fields<'a, 'i> {
-    /// Refuses what is not a table, and notes fields that are not in `known`.
+    /// Fails if `item` is not a table. Records an error for each field that is not in `known`.
     fn open(item: &'a Spanned<DeValue<'i>>, known: &[&'static str]) -> Result<Self, Vec<BadValue>> {
         let DeValue::Table(table) = item.as_ref() else {
             let message = format!("expected a table, found {}", item.as_ref().type_str());
             return Err(vec![BadValue::new(item.span(), message)]);
         };
-        let mut fields = Self { item, table, bad: Vec::new(), meant: Vec::new() };
+        let mut fields = Self { item, table, bad: Vec::new(), suggested: Vec::new() };
         for name in table.keys().filter(|name| !known.contains(&name.as_ref().as_ref())) {
-            fields.meant.extend(nearest(name.as_ref(), known.iter().copied()));
+            fields.suggested.extend(nearest(name.as_ref(), known.iter().copied()));
             let message = format!("there is no such field; the fields are {}", known.join(", "));
             fields.refuse(name.as_ref(), name.span(), message);
         }
         Ok(fields)
     }
 
-    /// Notes that a field is wrong.
+    /// Records an error for a field.
     fn refuse(&mut self, name: &str, span: Range<usize>, message: impl Into<String>) {
         self.bad.push(BadValue::new(span, message).inside(&format!(".{name}")));
     }
 
-    /// A field that may be left out: `None` if it is wrong.
+    /// Reads an optional field. Returns `None` if it is invalid and `Some(None)` if it is absent.
     fn optional<T: SettingValue>(&mut self, name: &str) -> Option<Option<T>> {
         match self.table.get(name).map(T::from_toml).transpose() {
             Ok(value) => Some(value),
@@ -243,25 +243,25 @@ impl<'a, 'i> Fields<'a, 'i> {
     fn required<T: SettingValue>(&mut self, name: &str) -> Option<T> {
         let value = self.optional(name)?;
         if value.is_none() {
-            self.lacks(name, "is missing");
+            self.report_missing(name, "is missing");
         }
         value
     }
 
-    /// Notes that a field is missing, unless it may have been given under a wrong name.
-    fn lacks(&mut self, name: &str, message: &str) {
-        if !self.meant.contains(&name) {
+    /// Records a missing field, unless it appears to be present under a misspelled name.
+    fn report_missing(&mut self, name: &str, message: &str) {
+        if !self.suggested.contains(&name) {
             self.refuse(name, self.item.span(), message);
         }
     }
 
-    /// A bound, under its own name as escaped text or with `_hex` behind it as digits.
+    /// Reads a range bound, either from `name` as escaped text or from `<name>_hex` as hexadecimal digits.
     fn bound(&mut self, name: &str) -> Option<Option<Bytes>> {
         let hex_name = format!("{name}_hex");
         let (text, digits) = (self.optional::<EscapedKey>(name), self.optional::<HexKey>(&hex_name));
         match (text?, digits?) {
             (Some(_), Some(_)) => {
-                let message = format!("{name} and {hex_name} are both given; give one");
+                let message = format!("{name} and {hex_name} are both set; set only one");
                 self.refuse(&hex_name, self.item.span(), message);
                 None
             }
@@ -270,13 +270,13 @@ impl<'a, 'i> Fields<'a, 'i> {
         }
     }
 
-    /// The element, if nothing was wrong with its fields.
+    /// Returns the element if all fields were valid.
     fn close<T>(self, element: Option<T>) -> Result<T, Vec<BadValue>> {
         element.filter(|_| self.bad.is_empty()).ok_or(self.bad)
     }
 }
 
-/// A list element that is read from the tables of a list.
+/// An element of a list setting.
 trait Item: Sized {
     fn read(item: &Spanned<DeValue<'_>>) -> Result<Self, Vec<BadValue>>;
 }
@@ -302,10 +302,10 @@ impl Item for RouteSpec {
         let mut fields = Fields::open(item, &["start", "start_hex", "end", "end_hex", "group"])?;
         let (start, end, group) = (fields.bound("start"), fields.bound("end"), fields.required("group"));
         if start == Some(None) {
-            fields.lacks("start", "is missing; the first route has the start ''");
+            fields.report_missing("start", "is missing; use '' for the first route");
         }
         if end == Some(Some(Bytes::new())) {
-            let message = "the end is empty, so no key is below it; leave it out for a route without upper bound";
+            let message = "the end is empty, so the route covers no key; omit it for a route without an upper bound";
             fields.refuse("end", item.span(), message);
         } else if let (Some(Some(start)), Some(end)) = (&start, &end)
             && let Err(error) = Interval::new(start.clone(), end.clone().map_or(End::Unbounded, End::Key))
@@ -333,12 +333,12 @@ impl<T: Item> SettingValue for Vec<T> {
     }
 
     fn from_text(text: &str) -> Result<Self, String> {
-        let value = DeValue::parse(text).map_err(|error| format!("not a list as in TOML: {}", error.message()))?;
-        let told = |bad: BadValue| match bad.at.as_str() {
+        let value = DeValue::parse(text).map_err(|error| format!("not a TOML array: {}", error.message()))?;
+        let describe = |bad: BadValue| match bad.at.as_str() {
             "" => bad.message,
             at => format!("{at}: {}", bad.message),
         };
-        Self::from_toml(&value).map_err(|all| all.into_iter().map(told).collect::<Vec<_>>().join("; "))
+        Self::from_toml(&value).map_err(|all| all.into_iter().map(describe).collect::<Vec<_>>().join("; "))
     }
 
     fn from_toml(value: &Spanned<DeValue<'_>>) -> Result<Self, Vec<BadValue>> {

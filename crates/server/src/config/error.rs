@@ -4,7 +4,7 @@ use std::path::PathBuf;
 /// Where the value of a setting comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Origin {
-    /// A place in the configuration file; line and column count from 1.
+    /// A position in the configuration file. Line and column start at 1.
     File {
         /// The file.
         path: PathBuf,
@@ -17,9 +17,9 @@ pub enum Origin {
     Variable(String),
     /// A command line flag, without the dashes.
     Flag(String),
-    /// Nobody gave it, and its default holds.
+    /// The setting is unset and uses its default.
     Default,
-    /// Nobody gave it, and it has no default.
+    /// The setting is unset and has no default.
     Missing,
 }
 
@@ -35,14 +35,14 @@ impl fmt::Display for Origin {
     }
 }
 
-/// One thing that is wrong with the configuration.
+/// One error in the configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
-    /// The setting, as `section.field` or a part of it as `bootstrap.routes[2].start`; empty if there is none.
+    /// The setting (`section.field`) or part of one (`bootstrap.routes[2].start`). Empty if no setting applies.
     pub field: String,
-    /// Where it was given.
+    /// The source of the value.
     pub origin: Origin,
-    /// What is wrong, and what is right.
+    /// The error and how to fix it.
     pub message: String,
 }
 
@@ -55,7 +55,7 @@ impl fmt::Display for Problem {
     }
 }
 
-/// Why there is no configuration. Nothing was started or changed.
+/// A failure to load the configuration. Nothing was started or changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
     /// The file cannot be read.
@@ -63,16 +63,16 @@ pub enum ConfigError {
     Unreadable {
         /// The file.
         path: PathBuf,
-        /// What the operating system says.
+        /// The operating system's error.
         reason: String,
     },
-    /// The configuration is wrong; every problem is listed.
+    /// The configuration is invalid. Lists every problem.
     #[error("{}", list(.0))]
     Wrong(Vec<Problem>),
 }
 
 impl ConfigError {
-    /// The problems found in what was read.
+    /// The problems found; empty if the file could not be read.
     pub fn problems(&self) -> &[Problem] {
         match self {
             ConfigError::Unreadable { .. } => &[],
@@ -83,5 +83,5 @@ impl ConfigError {
 
 fn list(problems: &[Problem]) -> String {
     let lines: Vec<String> = problems.iter().map(|problem| format!("\n  {problem}")).collect();
-    format!("the configuration is wrong; nothing was started:{}", lines.concat())
+    format!("the configuration is invalid; nothing was started:{}", lines.concat())
 }

@@ -1,19 +1,18 @@
-//! Configuration: a TOML file, environment variables and command line flags, for every setting.
+//! Configuration from a TOML file, environment variables and command line flags.
 //!
 //! # Model
 //!
-//! [`SECTIONS`] is the one table of settings; its macro also declares the typed [`Config`]. A setting `raft.heartbeat_ms`
-//! is `heartbeat_ms` in section `[raft]` of the file, the variable `DROVER_RAFT_HEARTBEAT_MS` and the flag
-//! `--raft-heartbeat-ms`. A flag wins over a variable, a variable over the file, the file over the default.
+//! [`SECTIONS`] lists all settings; the same macro declares the typed [`Config`]. The setting `raft.heartbeat_ms` is
+//! `heartbeat_ms` in section `[raft]` of the file, the variable `DROVER_RAFT_HEARTBEAT_MS` and the flag
+//! `--raft-heartbeat-ms`. Precedence, highest first: flag, variable, file, default.
 //!
 //! # Invariants
 //!
-//! - A name that is not in the table is refused, in the file, and in the environment if it starts like a section.
-//! - Every problem found is reported at once, each with file, line and column, or with the variable or flag. What only follows from
-//!   another problem is none: a relation is checked between settings that could be read, and a setting is missing if nothing that
-//!   was given may have been meant for it. A file that is not TOML is read no further than to the place
-//!   where it is not: what would follow from that cannot be told apart.
-//! - A [`Config`] that exists holds together: ranges and relations between settings have been checked.
+//! - Unknown names in the file are errors, as are unknown variables with the prefix of a section.
+//! - Loading reports all problems together, each with its file position, variable or flag.
+//! - Errors do not cascade. Constraints apply only between valid settings, a misspelled setting is not also reported as
+//!   missing, and parsing of the file stops at the first TOML syntax error.
+//! - A loaded [`Config`] is valid: all ranges and constraints between settings hold.
 
 mod bootstrap;
 mod error;
@@ -38,10 +37,10 @@ pub use tiling::TilingError;
 pub use value::{Address, Addresses, Kind, LogFilter, LogFormat};
 
 impl Config {
-    /// Reads file, variables and flags.
+    /// Loads the configuration from the file, variables and flags.
     ///
     /// # Errors
-    /// If the file cannot be read, and for everything that is wrong in what was given.
+    /// If the file cannot be read or any setting is invalid.
     pub fn load(sources: &Sources) -> Result<Self, ConfigError> {
         match &sources.file {
             None => Self::from_text(None, sources),
@@ -56,7 +55,7 @@ impl Config {
     pub(crate) fn from_text(file: Option<(&Path, &str)>, sources: &Sources) -> Result<Self, ConfigError> {
         let mut reader = Reader::new(file, sources);
         let config = Self::read(&mut reader);
-        if reader.is_read() {
+        if reader.is_parsed() {
             config.bootstrap.check(config.node.id, !config.cluster.join.0.is_empty(), &mut reader);
             rules::check(&config, &mut reader);
         }
@@ -64,13 +63,13 @@ impl Config {
         if problems.is_empty() { Ok(config) } else { Err(ConfigError::Wrong(problems)) }
     }
 
-    /// Where clients and other nodes reach this node.
+    /// The gRPC address at which clients and peers reach this node.
     pub fn advertised_grpc(&self) -> Address {
         let listed = self.bootstrap.node(self.node.id).map(|node| node.grpc.clone());
         self.node.grpc_advertise.clone().or(listed).unwrap_or_else(|| self.node.grpc_listen.into())
     }
 
-    /// Where health and metrics of this node are.
+    /// The HTTP address of this node's health and metrics endpoints.
     pub fn advertised_admin(&self) -> Address {
         let listed = self.bootstrap.node(self.node.id).map(|node| node.admin.clone());
         self.node.admin_advertise.clone().or(listed).unwrap_or_else(|| self.node.admin_listen.into())
@@ -78,7 +77,7 @@ impl Config {
 }
 
 impl Config {
-    /// The limits on requests as the domain knows them.
+    /// The request limits as a [`drover_kv::Limits`].
     pub fn request_limits(&self) -> drover_kv::Limits {
         let bytes = |size: ByteSize| usize::try_from(size.0).unwrap_or(usize::MAX);
         let number = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
@@ -93,30 +92,30 @@ impl Config {
     }
 }
 
-/// How much larger than its keys and values the message of a request may be: around a key of one byte stand a tag and a length.
+/// Maximum ratio of message size to payload size. Even a one-byte key needs a tag and a length.
 const MESSAGE_TO_PAYLOAD: usize = 4;
-/// What stands around one key of a transaction: tags and lengths, an expectation, a time to live.
-const AROUND_A_KEY: usize = 64;
-/// What stands around a request besides, and the small ones that a client puts into one message with it.
-const AROUND_A_REQUEST: usize = 1 << 20;
+/// Encoding overhead per key of a transaction: tags, lengths, an expectation and a TTL.
+const KEY_OVERHEAD_BYTES: usize = 64;
+/// Allowance for the other request fields, and for small requests that a client batches into the same message.
+const REQUEST_OVERHEAD_BYTES: usize = 1 << 20;
 
 impl Config {
-    /// The largest message that is read from a client. One that keeps to the limits fits, and of one that breaks a limit by less than
-    /// as much again it is told which one, and by how much.
+    /// The largest client message that the node decodes, in bytes. It fits any request of up to twice the limits, so
+    /// the error for such a request can name the limit and the excess.
     pub fn message_bytes(&self) -> usize {
         let limits = self.request_limits();
         let payload = limits.batch_bytes.saturating_mul(MESSAGE_TO_PAYLOAD);
-        let around = limits.txn_mutations.saturating_add(limits.txn_reads).saturating_mul(AROUND_A_KEY);
-        payload.saturating_add(around).saturating_add(AROUND_A_REQUEST).min(drover_wire::MAX_MESSAGE_BYTES)
+        let overhead = limits.txn_mutations.saturating_add(limits.txn_reads).saturating_mul(KEY_OVERHEAD_BYTES);
+        payload.saturating_add(overhead).saturating_add(REQUEST_OVERHEAD_BYTES).min(drover_wire::MAX_MESSAGE_BYTES)
     }
 
-    /// What a move is allowed if whoever begins it does not say.
+    /// The default options of a move.
     pub fn job_options(&self) -> drover_catalog::job::JobOptions {
         let max_bytes_per_second = self.migration.bytes_per_second.0;
         drover_catalog::job::JobOptions { max_bytes_per_second, ..Default::default() }
     }
 
-    /// How ranges are moved.
+    /// The options of the migrator, which drives moves.
     pub fn migrator_options(&self) -> drover_migrator::MigratorOptions {
         let migration = &self.migration;
         drover_migrator::MigratorOptions {

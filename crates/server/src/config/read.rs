@@ -1,4 +1,4 @@
-//! Collects what file, variables and flags say about each setting, and reads typed values out of it.
+//! Merges the file, variables and flags, and parses the typed value of each setting.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -11,14 +11,14 @@ use super::error::{Origin, Problem};
 use super::table::{self, SECTIONS, Setting};
 use super::value::{Kind, SettingValue};
 
-/// Everything that can give settings.
+/// The sources of settings.
 #[derive(Debug, Clone, Default)]
 pub struct Sources {
     /// The configuration file.
     pub file: Option<PathBuf>,
-    /// Environment variables. Those that do not start with `DROVER_` and the name of a section are left alone.
+    /// Environment variables. Only those that start with `DROVER_<SECTION>_` are read.
     pub env: Vec<(String, String)>,
-    /// Paths of settings (`section.field`) with what the command line says about them.
+    /// Command line values, by setting path (`section.field`).
     pub flags: Vec<(&'static str, String)>,
 }
 
@@ -27,77 +27,77 @@ enum Raw<'i> {
     Text(String),
 }
 
-/// What was given, and what was wrong with it so far.
+/// The raw values and the problems found so far.
 pub(super) struct Reader<'i> {
     file: Option<(&'i Path, &'i str)>,
     given: BTreeMap<&'static str, Raw<'i>>,
     origins: BTreeMap<String, Origin>,
     problems: Vec<Problem>,
-    /// Settings whose values are wrong or missing: something else stands in their places.
-    wrong: BTreeSet<&'static str>,
-    /// Settings and sections that were probably meant by names that there are not.
-    meant: BTreeSet<String>,
-    /// Whether the file is TOML, or there is none.
-    is_read: bool,
+    /// Invalid or missing settings. They hold placeholder values.
+    invalid: BTreeSet<&'static str>,
+    /// Known settings and sections that closely match an unknown name.
+    suggested: BTreeSet<String>,
+    /// False if the file has a TOML syntax error.
+    is_parsed: bool,
 }
 
 impl<'i> Reader<'i> {
-    /// Reads the text of the file, if there is one, then the variables, then the flags: the later wins.
+    /// Reads the file, if any, then the variables, then the flags. Later sources override earlier ones.
     pub fn new(file: Option<(&'i Path, &'i str)>, sources: &Sources) -> Self {
         let mut reader = Self {
             file,
             given: BTreeMap::new(),
             origins: BTreeMap::new(),
             problems: Vec::new(),
-            wrong: BTreeSet::new(),
-            meant: BTreeSet::new(),
-            is_read: true,
+            invalid: BTreeSet::new(),
+            suggested: BTreeSet::new(),
+            is_parsed: true,
         };
         reader.read_file();
         reader.read_variables(&sources.env);
         for (path, text) in &sources.flags {
             let flag = table::find(path).map_or_else(|| (*path).to_owned(), Setting::flag);
-            reader.give(path, Origin::Flag(flag), Raw::Text(text.clone()));
+            reader.set_raw(path, Origin::Flag(flag), Raw::Text(text.clone()));
         }
         reader
     }
 
-    /// Notes that something is wrong with a setting or a part of it.
+    /// Records a problem with a setting or part of one.
     pub fn refuse(&mut self, field: impl Into<String>, message: impl Into<String>) {
         let field = field.into();
         self.problems.push(Problem { origin: self.origin(&field), field, message: message.into() });
     }
 
-    /// Notes that a setting does not fit others, unless the value of one of them is wrong anyway.
-    pub fn refuse_relation(&mut self, field: &'static str, others: &[&'static str], message: impl Into<String>) {
-        if !self.is_wrong(field) && !others.iter().any(|other| self.is_wrong(other)) {
+    /// Records a violated constraint between settings, unless one of them is already invalid.
+    pub fn refuse_constraint(&mut self, field: &'static str, others: &[&'static str], message: impl Into<String>) {
+        if !self.is_invalid(field) && !others.iter().any(|other| self.is_invalid(other)) {
             self.refuse(field, message);
         }
     }
 
-    /// Whether the value of a setting is wrong or missing, so that nothing can be told from it.
-    pub fn is_wrong(&self, path: &str) -> bool {
-        self.wrong.contains(path)
+    /// Whether a setting is invalid or missing, and so holds a placeholder.
+    pub fn is_invalid(&self, path: &str) -> bool {
+        self.invalid.contains(path)
     }
 
-    /// Whether what was given could be read at all.
-    pub fn is_read(&self) -> bool {
-        self.is_read
+    /// Whether the file, if any, is valid TOML.
+    pub fn is_parsed(&self) -> bool {
+        self.is_parsed
     }
 
-    /// What is wrong.
+    /// Returns all recorded problems.
     pub fn into_problems(self) -> Vec<Problem> {
         self.problems
     }
 
-    /// Where a setting, or the part of one, was given.
+    /// The source of a setting or part of one.
     pub fn origin(&self, field: &str) -> Origin {
         let mut part = field;
         loop {
             if let Some(origin) = self.origins.get(part) {
                 return origin.clone();
             }
-            // `a.b[2].c` is known at least as well as `a.b[2]`, and that as `a.b`.
+            // Fall back to the parent: from `a.b[2].c` to `a.b[2]` to `a.b`.
             match part.rfind(['.', '[']) {
                 Some(at) => part = &part[..at],
                 None => return Origin::Default,
@@ -105,16 +105,16 @@ impl<'i> Reader<'i> {
         }
     }
 
-    /// The value of a setting. If it is wrong, that is noted, and another value stands in its place.
+    /// Parses a setting. If it is invalid, records the problem and returns a placeholder.
     pub fn take<T: SettingValue>(&mut self, path: &'static str) -> T {
-        let setting = table::find(path).expect("the table is made from the same list as the callers of this function");
-        self.take_right(setting).unwrap_or_else(|| {
-            self.wrong.insert(path);
-            stand_in(setting)
+        let setting = table::find(path).expect("one macro generates both the table and the callers");
+        self.take_valid(setting).unwrap_or_else(|| {
+            self.invalid.insert(path);
+            placeholder(setting)
         })
     }
 
-    fn take_right<T: SettingValue>(&mut self, setting: &'static Setting) -> Option<T> {
+    fn take_valid<T: SettingValue>(&mut self, setting: &'static Setting) -> Option<T> {
         let path = setting.path;
         let value = match self.given.remove(path) {
             Some(Raw::Toml(value)) => self.take_toml(path, &value),
@@ -123,7 +123,7 @@ impl<'i> Reader<'i> {
                 (Some(default), _) => self.take_text(path, default),
                 (None, Some(absent)) => Some(absent),
                 (None, None) => {
-                    self.lacks(path);
+                    self.report_missing(path);
                     None
                 }
             },
@@ -137,10 +137,10 @@ impl<'i> Reader<'i> {
         }
     }
 
-    /// Notes that a setting has no value and needs one, unless it may have been given under a wrong name.
-    pub fn lacks(&mut self, path: &str) {
+    /// Records a missing required setting, unless it appears to be present under a misspelled name.
+    pub fn report_missing(&mut self, path: &str) {
         let section = path.split('.').next().unwrap_or(path);
-        if !self.is_read || self.meant.contains(path) || self.meant.contains(section) {
+        if !self.is_parsed || self.suggested.contains(path) || self.suggested.contains(section) {
             return;
         }
         let message = table::find(path).map(missing).unwrap_or_default();
@@ -152,12 +152,12 @@ impl<'i> Reader<'i> {
     }
 
     fn take_toml<T: SettingValue>(&mut self, path: &str, value: &Spanned<DeValue<'i>>) -> Option<T> {
-        self.note_places(path, value);
+        self.record_positions(path, value);
         match T::from_toml(value) {
             Ok(value) => Some(value),
             Err(all) => {
                 for bad in all {
-                    let origin = self.place(&bad.span);
+                    let origin = self.file_position(&bad.span);
                     self.problems.push(Problem { field: format!("{path}{}", bad.at), origin, message: bad.message });
                 }
                 None
@@ -165,27 +165,27 @@ impl<'i> Reader<'i> {
         }
     }
 
-    /// Remembers where each part of a list was given.
-    fn note_places(&mut self, path: &str, value: &Spanned<DeValue<'i>>) {
+    /// Records the file position of each part of a list.
+    fn record_positions(&mut self, path: &str, value: &Spanned<DeValue<'i>>) {
         match value.as_ref() {
             DeValue::Array(items) => {
                 for (index, item) in items.iter().enumerate() {
                     let path = format!("{path}[{index}]");
-                    self.origins.insert(path.clone(), self.place(&item.span()));
-                    self.note_places(&path, item);
+                    self.origins.insert(path.clone(), self.file_position(&item.span()));
+                    self.record_positions(&path, item);
                 }
             }
             DeValue::Table(fields) => {
                 for name in fields.keys() {
-                    let place = self.place(&name.span());
-                    self.origins.insert(format!("{path}.{}", name.as_ref()), place);
+                    let file_position = self.file_position(&name.span());
+                    self.origins.insert(format!("{path}.{}", name.as_ref()), file_position);
                 }
             }
             _ => {}
         }
     }
 
-    fn give(&mut self, path: &'static str, origin: Origin, raw: Raw<'i>) {
+    fn set_raw(&mut self, path: &'static str, origin: Origin, raw: Raw<'i>) {
         self.origins.insert(path.to_owned(), origin);
         self.given.insert(path, raw);
     }
@@ -195,8 +195,8 @@ impl<'i> Reader<'i> {
         let root = match DeTable::parse(text) {
             Ok(root) => root.into_inner(),
             Err(error) => {
-                self.is_read = false;
-                let origin = self.place(&error.span().unwrap_or(0..0));
+                self.is_parsed = false;
+                let origin = self.file_position(&error.span().unwrap_or(0..0));
                 let message = error.message().to_owned();
                 self.problems.push(Problem { field: String::new(), origin, message });
                 return;
@@ -208,13 +208,13 @@ impl<'i> Reader<'i> {
             match (known, value.into_inner()) {
                 (Some(section), DeValue::Table(fields)) => self.read_section(section, fields),
                 (Some(section), other) => {
-                    self.meant.insert(section.name.to_owned());
+                    self.suggested.insert(section.name.to_owned());
                     let message = format!("expected a section [{}], found {}", name.as_ref(), other.type_str());
                     self.refuse_at(&span, name.as_ref(), message);
                 }
                 (None, _) => {
                     let near = nearest(name.as_ref(), SECTIONS.iter().map(|section| section.name));
-                    self.meant.extend(near.map(str::to_owned));
+                    self.suggested.extend(near.map(str::to_owned));
                     self.refuse_at(&name.span(), name.as_ref(), unknown("section", name.as_ref(), near));
                 }
             }
@@ -226,13 +226,13 @@ impl<'i> Reader<'i> {
             let known = section.settings.iter().find(|setting| setting.section_and_field().1 == name.as_ref());
             match known {
                 Some(setting) => {
-                    let origin = self.place(&name.span());
-                    self.give(setting.path, origin, Raw::Toml(value));
+                    let origin = self.file_position(&name.span());
+                    self.set_raw(setting.path, origin, Raw::Toml(value));
                 }
                 None => {
                     let names = section.settings.iter().map(|setting| setting.section_and_field().1);
                     let near = nearest(name.as_ref(), names);
-                    self.meant.extend(near.map(|near| format!("{}.{near}", section.name)));
+                    self.suggested.extend(near.map(|near| format!("{}.{near}", section.name)));
                     let message = unknown("setting", name.as_ref(), near);
                     self.refuse_at(&name.span(), &format!("{}.{}", section.name, name.as_ref()), message);
                 }
@@ -245,15 +245,15 @@ impl<'i> Reader<'i> {
         for (variable, text) in env {
             let origin = Origin::Variable(variable.clone());
             if let Some((_, path)) = names.iter().find(|(name, _)| name == variable) {
-                self.give(path, origin, Raw::Text(text.clone()));
+                self.set_raw(path, origin, Raw::Text(text.clone()));
             } else if SECTIONS.iter().any(|section| {
                 variable.strip_prefix("DROVER_").is_some_and(|rest| {
                     rest.strip_prefix(&section.name.to_uppercase()).is_some_and(|rest| rest.starts_with('_'))
                 })
             }) {
                 let near = nearest(variable, names.iter().map(|(name, _)| name.as_str()));
-                let meant = names.iter().find(|(name, _)| Some(name.as_str()) == near);
-                self.meant.extend(meant.map(|(_, path)| (*path).to_owned()));
+                let suggested = names.iter().find(|(name, _)| Some(name.as_str()) == near);
+                self.suggested.extend(suggested.map(|(_, path)| (*path).to_owned()));
                 let message = unknown("variable", variable, near);
                 self.problems.push(Problem { field: String::new(), origin, message });
             }
@@ -261,11 +261,11 @@ impl<'i> Reader<'i> {
     }
 
     fn refuse_at(&mut self, span: &Range<usize>, field: &str, message: String) {
-        let origin = self.place(span);
+        let origin = self.file_position(span);
         self.problems.push(Problem { field: field.to_owned(), origin, message });
     }
 
-    fn place(&self, span: &Range<usize>) -> Origin {
+    fn file_position(&self, span: &Range<usize>) -> Origin {
         let Some((path, text)) = self.file else { return Origin::Default };
         let before = text.get(..span.start).unwrap_or(text);
         let line_start = before.rfind('\n').map_or(0, |at| at + 1);
@@ -277,31 +277,30 @@ impl<'i> Reader<'i> {
     }
 }
 
-/// Says how a value is given to a setting that has none.
+/// Explains how to supply a missing setting.
 fn missing(setting: &Setting) -> String {
     let (section, field) = setting.section_and_field();
     format!(
-        "write {field} into section [{section}] of the file, set the variable {}, or give the \
-         flag --{}",
+        "set {field} in section [{section}] of the file, set the variable {}, or pass --{}",
         setting.variable(),
         setting.flag()
     )
 }
 
-/// A value that everything else can be checked with.
-fn stand_in<T: SettingValue>(setting: &Setting) -> T {
+/// A valid substitute value, so that validation of the other settings can continue.
+fn placeholder<T: SettingValue>(setting: &Setting) -> T {
     let default = || T::from_text(setting.default?).ok();
     let example = || T::from_toml(&DeValue::parse(setting.example?).ok()?).ok();
-    T::absent().or_else(default).or_else(example).expect("a setting that must be given has an example")
+    T::absent().or_else(default).or_else(example).expect("every required setting has an example")
 }
 
-/// The name that may have been meant.
+/// The known name closest to `name`, if it is close enough to suggest a typo.
 pub(super) fn nearest<'n>(name: &str, known: impl Iterator<Item = &'n str>) -> Option<&'n str> {
     let (distance, other) = known.map(|other| (distance(name, other), other)).min()?;
     (distance <= 1 + name.len() / 4).then_some(other)
 }
 
-/// Says that there is no such name, and which one may have been meant.
+/// The message for an unknown name, with a suggestion if there is one.
 fn unknown(what: &str, name: &str, nearest: Option<&str>) -> String {
     match nearest {
         Some(other) => format!("there is no {what} {name}; did you mean {other}?"),
@@ -324,7 +323,7 @@ fn distance(a: &str, b: &str) -> usize {
     row[b.len()]
 }
 
-/// A number as people write it in a setting of this kind.
+/// Formats a number with the unit of its kind.
 pub(super) fn unit(n: u64, kind: Kind) -> String {
     match kind {
         Kind::Size => [(30, "GiB"), (20, "MiB"), (10, "KiB")]
@@ -336,7 +335,7 @@ pub(super) fn unit(n: u64, kind: Kind) -> String {
     }
 }
 
-/// The allowed values of a setting, for people.
+/// Formats the allowed range of a setting.
 pub(super) fn range_text(setting: &Setting) -> String {
     let Some(range) = &setting.range else { return String::new() };
     let (low, high) = (unit(*range.start(), setting.kind), unit(*range.end(), setting.kind));

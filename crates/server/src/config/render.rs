@@ -1,4 +1,4 @@
-//! The example file and the reference page, made from the table of settings.
+//! Generates the example file and the reference page from the table of settings.
 
 use std::fmt::Write;
 
@@ -9,34 +9,31 @@ use super::value::Kind;
 const EXAMPLE_HEAD: &str = "\
 # Configuration of one node: drover server --config drover.toml
 #
-# Settings in comments show their defaults. What each means, and how to give it as a variable or as a flag, is told in
-# docs/configuration.md. This file is made from the table of settings in crates/server/src/config/table.rs.
+# Commented settings show their defaults. See docs/configuration.md for allowed values, variables and flags.
+# Generated from crates/server/src/config/table.rs.
 ";
 
 const PAGE_HEAD: &str = "\
 # Configuration
 
-<!-- Made from crates/server/src/config/table.rs. After a change there: DROVER_UPDATE_DOCS=1 cargo test -p drover-server -->
+<!-- Generated from crates/server/src/config/table.rs by DROVER_UPDATE_DOCS=1 cargo test -p drover-server -->
 
-`drover server` takes each setting from a TOML file (`--config FILE`, or the variable `DROVER_CONFIG`), from an environment
-variable, or from a flag. A flag wins over a variable, a variable over the file, the file over the default. A complete file is
-[drover.example.toml](drover.example.toml).
+`drover server` takes each setting from the first source below that has it, or uses the default.
+[drover.example.toml](drover.example.toml) is a complete file.
 
-| the setting `raft.heartbeat_ms` | is |
+| source | example for `raft.heartbeat_ms` |
 |---|---|
-| in the file | `heartbeat_ms = \"100ms\"` in section `[raft]` |
-| as a variable | `DROVER_RAFT_HEARTBEAT_MS=100ms` |
-| as a flag | `--raft-heartbeat-ms 100ms` |
+| flag | `--raft-heartbeat-ms 100ms` |
+| environment variable | `DROVER_RAFT_HEARTBEAT_MS=100ms` |
+| TOML file (`--config FILE` or `DROVER_CONFIG`) | `heartbeat_ms = \"100ms\"` in `[raft]` |
 
-- A **duration** is a whole number of milliseconds, or text with a unit: `\"250ms\"`, `\"10s\"`, `\"1m 30s\"`, `\"2h\"`, `\"7d\"`.
-- A **size** is a whole number of bytes, or text with a unit: `\"4KiB\"`, `\"64MiB\"`, `\"1GiB\"` (powers of 1024), `\"1MB\"` (powers
-  of 1000).
-- A **list of tables** is written as `[[section.field]]` in the file. As a variable or flag it is one TOML array:
+- A **duration** is whole milliseconds, or text with a unit: `\"250ms\"`, `\"1m 30s\"`, `\"2h\"`, `\"7d\"`.
+- A **size** is whole bytes, or text with a unit: `\"64MiB\"` (powers of 1024), `\"1MB\"` (powers of 1000).
+- A **list of tables** is `[[section.field]]` in the file, and one TOML array in a variable or flag:
   `--bootstrap-groups '[{id = 1, replicas = [1, 2, 3]}]'`.
 
-A node that finds anything wrong lists every problem, with file, line and column or with the variable or flag, and does not
-start. That includes names it does not know: in the file, on the command line, and variables that start with `DROVER_` and
-the name of a section, such as `DROVER_RAFT_HEARTBEAT`.
+If the configuration is invalid, the node lists every problem with its file position, variable or flag, and exits.
+Unknown names are errors, including variables with a section prefix such as `DROVER_RAFT_HEARTBEAT`.
 ";
 
 /// The example file.
@@ -101,7 +98,7 @@ fn reference_section(out: &mut String, section: &Section) {
     }
 }
 
-/// The text of a value as it stands in a file.
+/// Formats a value as a TOML literal.
 fn as_toml(setting: &Setting, text: &str) -> String {
     match setting.kind {
         Kind::Number => text.to_owned(),

@@ -1,12 +1,12 @@
-//! Relations between settings. Each rule is noted under the setting that should be changed, with the figures, if all the settings
-//! that it compares could be read.
+//! Constraints between settings. A violation names the setting to change and the values involved. A constraint is
+//! skipped if any of its settings is invalid.
 
 use std::time::Duration;
 
 use super::read::Reader;
 use super::table::Config;
 
-/// Notes every relation that does not hold.
+/// Records every violated constraint.
 pub(super) fn check(config: &Config, reader: &mut Reader<'_>) {
     addresses(config, reader);
     elections(config, reader);
@@ -17,7 +17,7 @@ pub(super) fn check(config: &Config, reader: &mut Reader<'_>) {
 
 fn migration(config: &Config, reader: &mut Reader<'_>) {
     if let Err(why) = config.job_options().check() {
-        reader.refuse_relation("migration.bytes_per_second", &[], why);
+        reader.refuse_constraint("migration.bytes_per_second", &[], why);
     }
 }
 
@@ -25,7 +25,7 @@ fn addresses(config: &Config, reader: &mut Reader<'_>) {
     let (grpc, admin) = (config.node.grpc_listen, config.node.admin_listen);
     if grpc.port() != 0 && grpc.port() == admin.port() && (grpc.ip() == admin.ip() || grpc.ip().is_unspecified()) {
         let message = format!("{admin} is taken by node.grpc_listen ({grpc}); use another port");
-        reader.refuse_relation("node.admin_listen", &["node.grpc_listen"], message);
+        reader.refuse_constraint("node.admin_listen", &["node.grpc_listen"], message);
     }
 }
 
@@ -41,17 +41,17 @@ fn elections(config: &Config, reader: &mut Reader<'_>) {
         reader,
         ("raft.election_min_ms", raft.election_min),
         ("raft.election_max_ms", &["raft.election_max_ms"], raft.election_max),
-        "the random time between them keeps followers from running against each other",
+        "randomized timeouts prevent split votes",
     );
     below(
         reader,
         ("raft.lease_margin_ms", raft.lease_margin),
         (
-            "raft.election_max_ms less raft.heartbeat_ms",
+            "raft.election_max_ms minus raft.heartbeat_ms",
             &["raft.election_max_ms", "raft.heartbeat_ms"],
             raft.election_max.saturating_sub(raft.heartbeat),
         ),
-        "a leader must get a heartbeat answered before it stops to trust its lease",
+        "a heartbeat must renew the leader's lease before it expires",
     );
 }
 
@@ -82,7 +82,7 @@ fn sizes(config: &Config, reader: &mut Reader<'_>) {
             &["limits.batch_bytes"],
             limits.parked_bytes.0 >= batch,
             format!(
-                "{} is below limits.batch_bytes ({}): the largest request could never wait for its range",
+                "{} is below limits.batch_bytes ({}): the largest request could never be parked",
                 limits.parked_bytes, limits.batch_bytes
             ),
         ),
@@ -100,7 +100,8 @@ fn sizes(config: &Config, reader: &mut Reader<'_>) {
             &["storage.block_cache_bytes"],
             storage.write_buffer_bytes.0 <= storage.block_cache_bytes.0 / 2,
             format!(
-                "{} is more than half of storage.block_cache_bytes ({}), which it is taken from: reads would find little in memory",
+                "{} is more than half of storage.block_cache_bytes ({}), which includes it: too little cache would \
+                 remain for reads",
                 storage.write_buffer_bytes, storage.block_cache_bytes
             ),
         ),
@@ -109,7 +110,7 @@ fn sizes(config: &Config, reader: &mut Reader<'_>) {
             &["storage.raftlog_file_bytes"],
             storage.raftlog_max_bytes.0 / 2 >= storage.raftlog_file_bytes.0,
             format!(
-                "{} is below two files of storage.raftlog_file_bytes ({}): there would be nothing to free",
+                "{} is below two files of storage.raftlog_file_bytes ({}): no file could be reclaimed",
                 storage.raftlog_max_bytes, storage.raftlog_file_bytes
             ),
         ),
@@ -118,7 +119,7 @@ fn sizes(config: &Config, reader: &mut Reader<'_>) {
             &["raft.snapshot_entries"],
             raft.purge_batch_entries <= raft.snapshot_entries,
             format!(
-                "{} is above raft.snapshot_entries ({}): the log would never be cut",
+                "{} is above raft.snapshot_entries ({}): the log would never be purged",
                 raft.purge_batch_entries, raft.snapshot_entries
             ),
         ),
@@ -127,7 +128,7 @@ fn sizes(config: &Config, reader: &mut Reader<'_>) {
             &["txn.max_reads"],
             txn.max_validated_rows >= txn.max_reads,
             format!(
-                "{} is below txn.max_reads ({}): as many ranges of one row each could be read, and not committed",
+                "{} is below txn.max_reads ({}): a transaction that read that many one-row ranges could not commit",
                 txn.max_validated_rows, txn.max_reads
             ),
         ),
@@ -145,14 +146,14 @@ fn sizes(config: &Config, reader: &mut Reader<'_>) {
             &["server.http2_stream_window_bytes"],
             config.server.http2_connection_window_bytes >= config.server.http2_stream_window_bytes,
             format!(
-                "{} is below server.http2_stream_window_bytes ({}): one request would hold up all others",
+                "{} is below server.http2_stream_window_bytes ({}): one request could block all others",
                 config.server.http2_connection_window_bytes, config.server.http2_stream_window_bytes
             ),
         ),
     ];
     for (field, others, holds, message) in table {
         if !holds {
-            reader.refuse_relation(field, others, message);
+            reader.refuse_constraint(field, others, message);
         }
     }
 }
@@ -163,38 +164,42 @@ fn times(config: &Config, reader: &mut Reader<'_>) {
         reader,
         ("oracle.ceiling_ahead_ms", oracle.ceiling_ahead),
         ("twice oracle.ceiling_renew_ms", &["oracle.ceiling_renew_ms"], oracle.ceiling_renew * 2),
-        "a single late renewal must not stop the timestamps",
+        "a single late renewal must not stall the oracle",
     );
     at_least(
         reader,
         ("oracle.max_clock_step_ms", oracle.max_clock_step),
         ("oracle.ceiling_ahead_ms", &["oracle.ceiling_ahead_ms"], oracle.ceiling_ahead),
-        "a clock that is as far ahead as a failed leader's ceiling is no error",
+        "advancing to a failed leader's ceiling must not count as a clock error",
     );
     at_least(
         reader,
         ("storage.gc_retention_ms", config.storage.gc_retention),
         ("limits.default_deadline_ms", &["limits.default_deadline_ms"], config.limits.default_deadline),
-        "a request must find its snapshot until its deadline",
+        "a request's snapshot must stay readable until its deadline",
     );
 }
 
-/// A bound in words, the settings that it is made of, and its value.
+/// A bound: its description, the settings it derives from, and its value.
 type Bound<'a> = (&'a str, &'a [&'static str], Duration);
 
-fn at_least(reader: &mut Reader<'_>, it: (&'static str, Duration), bound: Bound<'_>, why: &str) {
-    if it.1 < bound.2 {
-        refuse(reader, it, "below", bound, why);
+fn at_least(reader: &mut Reader<'_>, setting: (&'static str, Duration), bound: Bound<'_>, why: &str) {
+    if setting.1 < bound.2 {
+        refuse(reader, setting, "below", bound, why);
     }
 }
 
-fn below(reader: &mut Reader<'_>, it: (&'static str, Duration), bound: Bound<'_>, why: &str) {
-    if it.1 >= bound.2 {
-        refuse(reader, it, "not below", bound, why);
+fn below(reader: &mut Reader<'_>, setting: (&'static str, Duration), bound: Bound<'_>, why: &str) {
+    if setting.1 >= bound.2 {
+        refuse(reader, setting, "not below", bound, why);
     }
 }
 
-fn refuse(reader: &mut Reader<'_>, it: (&'static str, Duration), how: &str, bound: Bound<'_>, why: &str) {
+fn refuse(reader: &mut Reader<'_>, setting: (&'static str, Duration), how: &str, bound: Bound<'_>, why: &str) {
     let (text, (words, settings, value)) = (humantime::format_duration, bound);
-    reader.refuse_relation(it.0, settings, format!("{} is {how} {words} ({}): {why}", text(it.1), text(value)));
+    reader.refuse_constraint(
+        setting.0,
+        settings,
+        format!("{} is {how} {words} ({}): {why}", text(setting.1), text(value)),
+    );
 }

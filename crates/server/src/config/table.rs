@@ -1,5 +1,5 @@
-//! The table of all settings. Everything else that knows of settings is made from it: the fields of [`Config`], the
-//! arguments of `drover server`, the names of variables, the example file and the reference page.
+//! The table of all settings. It generates the fields of [`Config`], the flags of `drover server`, the variable names,
+//! the example file and the reference page.
 
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
@@ -18,17 +18,17 @@ use super::value::{Address, Addresses, Kind, LogFilter, LogFormat, SettingValue}
 pub struct Setting {
     /// `section.field`, as in the file.
     pub path: &'static str,
-    /// How a value is written.
+    /// The value syntax.
     pub kind: Kind,
-    /// The value that holds if none is given, as text; `None`: there is none.
+    /// The default as text, if there is one.
     pub default: Option<&'static str>,
-    /// A value that makes sense, as it stands in a file; for lists, whole `[[section.field]]` tables.
+    /// An example in TOML syntax; for lists, complete `[[section.field]]` tables.
     pub example: Option<&'static str>,
-    /// Whether a value must be given.
+    /// Whether the setting is required.
     pub required: bool,
     /// Allowed values, in milliseconds, bytes or as plain numbers.
     pub range: Option<RangeInclusive<u64>>,
-    /// What it means, one item for each line.
+    /// The description, one item per line.
     pub doc: &'static [&'static str],
 }
 
@@ -38,17 +38,17 @@ impl Setting {
         self.path.split_once('.').expect("the macro below joins section and field with a dot")
     }
 
-    /// The environment variable that gives a value.
+    /// The name of the environment variable.
     pub fn variable(&self) -> String {
         format!("DROVER_{}", self.path.replace('.', "_").to_uppercase())
     }
 
-    /// The command line flag that gives a value, without the leading dashes.
+    /// The name of the command line flag, without the leading dashes.
     pub fn flag(&self) -> String {
         self.path.replace(['.', '_'], "-")
     }
 
-    /// The meaning as one paragraph.
+    /// The description as one paragraph.
     pub fn description(&self) -> String {
         self.doc.iter().map(|line| line.trim()).collect::<Vec<_>>().join(" ")
     }
@@ -59,13 +59,13 @@ impl Setting {
 pub struct Section {
     /// Name in the file.
     pub name: &'static str,
-    /// What it is about, one item for each line.
+    /// The description, one item per line.
     pub doc: &'static [&'static str],
-    /// Its settings in the order of the documentation.
+    /// The settings, in documentation order.
     pub settings: &'static [Setting],
 }
 
-/// Every setting in the order of the documentation.
+/// All settings, in documentation order.
 pub fn all() -> impl Iterator<Item = &'static Setting> {
     SECTIONS.iter().flat_map(|section| section.settings)
 }
@@ -109,20 +109,20 @@ macro_rules! settings {
             }
         )+
 
-        /// What a node is told when it starts. A setting `section.name_ms` is the [`Duration`] `section.name`.
+        /// A node's configuration. The setting `section.name_ms` is the [`Duration`] field `section.name`.
         #[derive(Debug, Clone, PartialEq, Eq)]
         pub struct Config {
             $( $(#[doc = $section_doc])+ pub $section: $Section, )+
         }
 
         impl Config {
-            /// With something else in place of each value that is wrong: the reader knows which.
+            /// Reads all settings. Invalid ones get placeholders, and `reader` records their problems.
             pub(super) fn read(reader: &mut Reader<'_>) -> Self {
                 Self { $( $section: $Section::read(reader), )+ }
             }
         }
 
-        /// Every section in the order of the documentation.
+        /// All sections, in documentation order.
         pub static SECTIONS: &[Section] = &[$(
             Section {
                 name: stringify!($section),
@@ -149,44 +149,43 @@ macro_rules! settings {
 const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
 const GIB: u64 = 1 << 30;
-/// What clients can send and read.
+/// The largest payload that clients can send and receive.
 const MAX_PAYLOAD: u64 = drover_wire::MAX_PAYLOAD_BYTES as u64;
 const SECOND: u64 = 1_000;
 const MINUTE: u64 = 60 * SECOND;
 const DAY: u64 = 24 * 60 * MINUTE;
 
 settings! {
-    /// This process.
+    /// Identity, data directory and addresses of this node.
     node: Node {
-        /// Number of this node, unique in the cluster, never given to another node. The data directory remembers it.
+        /// Node id. Unique in the cluster, never reused, and recorded in the data directory.
         "id" => id: NodeId, example "1", range 1..=u64::MAX;
-        /// Directory for everything that this node stores. Created if it does not exist; one process at a time uses it.
+        /// Data directory. Created if missing and locked by one process at a time.
         "data_dir" => data_dir: PathBuf, example "\"/var/lib/drover\"";
-        /// Address on which clients and other nodes are served (gRPC).
+        /// gRPC listen address for clients and peers.
         "grpc_listen" => grpc_listen: SocketAddr, default "127.0.0.1:7400";
-        /// Address by which clients and other nodes reach `grpc_listen`. Without it: the one that `bootstrap.nodes`
-        /// gives for this node.
+        /// gRPC address that clients and peers connect to. Defaults to this node's entry in `bootstrap.nodes`, then to
+        /// `grpc_listen`.
         "grpc_advertise" => grpc_advertise: Option<Address>;
-        /// Address on which health and metrics are served (HTTP).
+        /// HTTP listen address for health and metrics.
         "admin_listen" => admin_listen: SocketAddr, default "127.0.0.1:7401";
-        /// Address by which others reach `admin_listen`. Without it: the one that `bootstrap.nodes` gives for this node.
+        /// Advertised HTTP address. Defaults to this node's entry in `bootstrap.nodes`, then to `admin_listen`.
         "admin_advertise" => admin_advertise: Option<Address>;
     }
 
     /// The cluster that this node belongs to.
     cluster: Cluster {
-        /// Identity of the cluster: 32 hexadecimal digits, chosen at random when it is created, the same on all nodes.
-        /// Nodes of different clusters refuse each other.
+        /// Cluster id, chosen at random at creation and the same on all nodes. Nodes reject peers with another id.
         "id" => id: ClusterId, example "\"6e1f0a5c3b7d4d0f9a2c8e4b71d35f60\"";
-        /// For a node that joins a cluster that exists, instead of `[bootstrap]`: gRPC addresses of some of its nodes,
-        /// of which one has to answer when the node starts. `drover node join` writes the file of such a node.
+        /// gRPC addresses of nodes in the cluster to join; one must be reachable at startup. Replaces `[bootstrap]`.
+        /// `drover node join` writes this setting.
         "join" => join: Addresses;
     }
 
-    /// What the cluster consists of when it starts for the first time; the same on all nodes that it is created with. Its
-    /// replicas and routes are taken from here once, and never again.
+    /// Initial layout of the cluster, the same on all founding nodes. Replicas and routes apply only when the cluster
+    /// is founded.
     bootstrap: Bootstrap {
-        /// The nodes: `id`, `grpc` and `admin` (the addresses by which others reach the node).
+        /// Nodes, each with an `id` and the advertised `grpc` and `admin` addresses.
         "nodes" => nodes: Vec<BootstrapNode>, example "\
 [[bootstrap.nodes]]
 id = 1
@@ -203,8 +202,8 @@ id = 3
 grpc = \"10.0.0.3:7400\"
 admin = \"10.0.0.3:7401\"
 ";
-        /// The Raft groups: `id`, and `replicas`, the nodes that hold one. Group 1 must be there: it holds the catalog
-        /// and the timestamp oracle.
+        /// Raft groups, each with an `id` and `replicas` (node ids). Group 1 is required and holds the catalog and the
+        /// timestamp oracle.
         "groups" => groups: Vec<BootstrapGroup>, example "\
 [[bootstrap.groups]]
 id = 1
@@ -218,10 +217,9 @@ replicas = [1, 2, 3]
 id = 3
 replicas = [1, 2, 3]
 ";
-        /// Which group owns which keys: `start`, `end` (exclusive; absent: no upper bound) and `group`. Together the
-        /// routes cover every key once. A bound is text with the escapes `\xNN` and `\\` (write it in single quotes), or
-        /// hexadecimal digits under the names `start_hex` and `end_hex`. In the order of their keys, the routes get the route ids
-        /// and shard ids 1, 2, 3 and so on.
+        /// Key ranges, each with `start`, `end` (exclusive; omit for unbounded) and the owning `group`. They must cover
+        /// every key exactly once. Write a bound in single quotes with the escapes `\xNN` and `\\`, or in hexadecimal
+        /// as `start_hex` or `end_hex`. Route and shard ids count from 1 in key order.
         "routes" => routes: Vec<RouteSpec>, example "\
 [[bootstrap.routes]]
 start = ''
@@ -234,189 +232,178 @@ group = 3
 ";
     }
 
-    /// Replication.
+    /// Replication. A follower starts an election after the leader lease (`election_max_ms`) plus a random election
+    /// timeout have passed. With the defaults, that is 900-1,200 ms after the last heartbeat.
     raft: Raft {
-        /// How often a leader tells its followers that it is alive.
+        /// Interval between leader heartbeats.
         "heartbeat_ms" => heartbeat: Duration, default "100ms", range 10..=MINUTE;
-        /// A follower that hears nothing for a random time between this and `raft.election_max_ms` starts an election.
-        /// At least two heartbeats.
+        /// Minimum election timeout, counted from the end of the leader lease. At least two heartbeats.
         "election_min_ms" => election_min: Duration, default "300ms", range 20..=10 * MINUTE;
-        /// Upper bound of the time above. Followers vote for no one else for this long after they heard from a leader.
+        /// Maximum election timeout, and the length of the leader lease. A follower refuses votes for this long after a
+        /// heartbeat.
         "election_max_ms" => election_max: Duration, default "600ms", range 30..=10 * MINUTE;
-        /// What may pass between the moment at which a leader stops to trust its lease and the moment at which followers may
-        /// vote for another, to allow for clocks that run at different speeds. Also added to the time for which a node
-        /// that restarts does not vote.
+        /// Allowance for clock drift. A leader stops using its lease this much early, and a restarted node waits this
+        /// much longer than the lease before it votes.
         "lease_margin_ms" => lease_margin: Duration, default "100ms", range 5..=10 * MINUTE;
-        /// Bytes of writes that a group accepts before the earlier ones are applied. Above it, writes wait.
+        /// Maximum accepted but unapplied writes per group. Further writes wait.
         "max_inflight_bytes" => max_inflight_bytes: ByteSize, default "64MiB", range MIB..=16 * GIB;
-        /// After this many applied entries a replica's state is flushed before its time (`storage.flush_interval_ms`),
-        /// so that the log behind it can be purged.
+        /// Applied entries that trigger a flush ahead of `storage.flush_interval_ms`, so the log can be purged.
         "snapshot_entries" => snapshot_entries: u64, default "200000", range 100..=u64::MAX;
-        /// Entries that stay in the log behind the last flush, so that a replica that was away for a while catches up
-        /// from the log. One that asks for older ones gets a snapshot. Fewer stay where `raft.log_retention_bytes` or
-        /// `storage.raftlog_max_bytes` is reached.
+        /// Flushed entries kept in the log for lagging replicas, subject to `raft.log_retention_bytes` and
+        /// `storage.raftlog_max_bytes`. A replica further behind gets a snapshot.
         "log_retention_entries" => log_retention_entries: u64, default "50000", range 0..=u64::MAX;
-        /// Bytes that the log of a replica may hold behind the last flush, whatever `raft.log_retention_entries` says: what is older is
-        /// removed, and a replica that is still there and slower than the writers gets a snapshot. One that has just got one, or
-        /// comes nearer by itself, is waited for.
+        /// Maximum size of the flushed entries kept per replica. Purging waits for a follower that has just received a
+        /// snapshot or is closing its lag.
         "log_retention_bytes" => log_retention_bytes: ByteSize, default "512MiB", range MIB..=u64::MAX;
-        /// Entries that are removed from the log at a time.
+        /// Log entries purged per batch.
         "purge_batch_entries" => purge_batch_entries: u64, default "256", range 1..=1_000_000;
-        /// A new replica may vote when it is at most this many entries behind.
+        /// Maximum lag at which a learner becomes a voter.
         "learner_max_lag_entries" => learner_max_lag_entries: u64, default "1000", range 0..=1_000_000;
-        /// Bytes of snapshots that this node sends per second to replicas that are new or too far behind, over all of
-        /// them. Sending as fast as possible would take the disk and the network away from clients.
+        /// Rate limit for all snapshots that this node sends. Leaves disk and network bandwidth for clients.
         "snapshot_bytes_per_second" => snapshot_bytes_per_second: ByteSize, default "32MiB", range 64 * KIB..=u64::MAX;
     }
 
-    /// Memory, files and retention of the stores of this node.
+    /// Memory, files and retention.
     storage: Storage {
-        /// Memory of the stores of all replicas of the node together: uncompressed blocks of their files, and writes that
-        /// are not in files yet.
+        /// Memory for uncompressed blocks and write buffers, shared by all replicas on the node.
         "block_cache_bytes" => block_cache_bytes: ByteSize, default "128MiB", range MIB..=u64::MAX;
-        /// The part of `block_cache_bytes` that writes may take which are not in files yet; at most half of it.
+        /// Part of `block_cache_bytes` available to unflushed writes; at most half.
         "write_buffer_bytes" => write_buffer_bytes: ByteSize, default "64MiB", range MIB..=u64::MAX;
-        /// Threads that flush and compact, shared by all replicas of the node.
+        /// Flush and compaction threads per node.
         "background_threads" => background_threads: u64, default "2", range 1..=1024;
-        /// Bytes that they write per second, over all replicas of the node: about two thirds of what the disk takes, and of that its share for each
-        /// of several nodes on one disk. A disk that is given all that it takes keeps everybody else waiting, first of all the Raft log.
+        /// Flush and compaction write rate per node. Use about two thirds of the disk's throughput, divided among the
+        /// nodes that share it. A saturated disk stalls the Raft log.
         "background_bytes_per_second" => background_bytes_per_second: ByteSize, default "100MiB", range MIB..=u64::MAX;
-        /// Files that one replica keeps open.
+        /// Maximum open files per replica.
         "max_open_files" => max_open_files: u64, default "1024", range 64..=1_000_000;
-        /// Size of one file of the Raft log.
+        /// Size of one Raft log file.
         "raftlog_file_bytes" => raftlog_file_bytes: ByteSize, default "64MiB", range MIB..=4 * GIB;
-        /// Size of the Raft log of the node above which its oldest files are freed. Replicas that keep much in them for others that are
-        /// away give that up, down to a sixteenth of `raft.log_retention_bytes`; what is left is written once more.
+        /// Raft log size at which the node reclaims the oldest files. Replicas purge entries kept for absent followers,
+        /// down to 1/16 of `raft.log_retention_bytes`; the rest is rewritten.
         "raftlog_max_bytes" => raftlog_max_bytes: ByteSize, default "1GiB", range 2 * MIB..=u64::MAX;
-        /// Bytes that wait for the writer of the Raft log. Above it, replication waits.
+        /// Size of the Raft log's write queue. Replication waits while it is full.
         "raftlog_queue_bytes" => raftlog_queue_bytes: ByteSize, default "64MiB", range MIB..=4 * GIB;
-        /// For how long old versions can be read. Snapshots below are refused, and their versions may be removed.
+        /// How long old versions stay readable. Reads at older snapshots are refused.
         "gc_retention_ms" => gc_retention: Duration, default "10m", range SECOND..=3650 * DAY;
-        /// Bytes of rows that this node looks at per second, over all of its replicas, to remove what was deleted or has expired
-        /// for longer than `storage.gc_retention_ms`. It looks only when there may be something.
+        /// Scan rate per node for collecting rows that were deleted or expired more than `storage.gc_retention_ms` ago.
+        /// Scans run only if there may be garbage.
         "gc_bytes_per_second" => gc_bytes_per_second: ByteSize, default "16MiB", range 64 * KIB..=u64::MAX;
-        /// How often the replicas write to files what they hold in memory. A restart replays the log since then.
+        /// Interval between flushes. A restart replays the log since the last flush.
         "flush_interval_ms" => flush_interval: Duration, default "30s", range 100..=DAY;
     }
 
-    /// What a request may ask for. Requests above a limit are refused before anything happened, by the node that they come to and
-    /// with the limit in the message: clients know none. So they should be the same on all nodes.
+    /// Request limits; use the same values on all nodes. Clients do not check them. The receiving node refuses a
+    /// request over a limit, changes nothing, and names the limit in the error.
     limits: Limits {
-        /// Longest key.
+        /// Maximum key size.
         "key_bytes" => key_bytes: ByteSize, default "4KiB", range 1..=64 * KIB;
-        /// Longest value.
+        /// Maximum value size.
         "value_bytes" => value_bytes: ByteSize, default "8MiB", range 1..=MAX_PAYLOAD;
-        /// Largest request as a whole: its keys and values together.
+        /// Maximum total size of the keys and values in a request.
         "batch_bytes" => batch_bytes: ByteSize, default "16MiB", range 1..=MAX_PAYLOAD;
-        /// Longest idempotency key.
+        /// Maximum idempotency key size.
         "idempotency_key_bytes" => idempotency_key_bytes: ByteSize, default "64", range 16..=KIB;
-        /// Most rows in a page of a scan.
+        /// Maximum rows per scan page.
         "scan_rows" => scan_rows: u64, default "10000", range 1..=10_000_000;
-        /// Requests that the node works on at once. Above it, requests are refused as `OVERLOADED`.
+        /// Maximum concurrent requests per node. Further requests fail with `OVERLOADED`.
         "max_requests" => max_requests: u64, default "4096", range 1..=1_000_000;
-        /// Writes that the node holds at once while their ranges change hands. They count as requests, too. Above it, writes to
-        /// such a range are refused as `UNAVAILABLE`.
+        /// Maximum writes parked per node during cutovers; they count toward `max_requests`. Further writes to those
+        /// ranges fail with `UNAVAILABLE`.
         "max_parked_requests" => max_parked_requests: u64, default "2048", range 0..=1_000_000;
-        /// Their keys and values together.
+        /// Maximum total size of the keys and values in parked writes.
         "parked_bytes" => parked_bytes: ByteSize, default "64MiB", range 1..=u64::MAX / 2;
-        /// How long a request may take if its caller does not say.
+        /// Timeout for requests that specify none.
         "default_deadline_ms" => default_deadline: Duration, default "10s", range 1..=DAY;
     }
 
     /// Transactions.
     txn: Txn {
-        /// How long the locks of a transaction live when nobody keeps them alive. Then anybody whom they stand in the way of may
-        /// roll it back.
+        /// Lock lifetime without a heartbeat. After it expires, any blocked request may roll the transaction back.
         "lock_ttl_ms" => lock_ttl: Duration, default "10s", range 100..=10 * MINUTE;
-        /// The oldest snapshot, counted from now, that a transaction which is committed may have read. For so long its outcome
-        /// is remembered.
+        /// Maximum age of a transaction's snapshot at commit. Outcomes are kept for this long.
         "max_age_ms" => max_age: Duration, default "5m", range SECOND..=DAY;
-        /// How long a commit may take, whatever its caller allows: for so long it may hold locks. A caller that allows more is
-        /// answered when this time is over.
+        /// Cap on a commit's timeout, and so on how long it holds locks.
         "max_deadline_ms" => max_deadline: Duration, default "1m", range 100..=DAY;
-        /// Most keys that a transaction may write.
+        /// Maximum keys written per transaction.
         "max_mutations" => max_mutations: u64, default "100000", range 1..=10_000_000;
-        /// Most keys and ranges that a transaction may have read, and most keys that are read together.
+        /// Maximum keys and ranges read per transaction, and keys per batch read.
         "max_reads" => max_reads: u64, default "100000", range 1..=10_000_000;
-        /// Most rows that the ranges which a transaction has read may hold in one group: those that it can have seen. All of them
-        /// are looked at again when it commits.
+        /// Maximum visible rows per group in a transaction's read ranges. Commit validates each one.
         "max_validated_rows" => max_validated_rows: u64, default "100000", range 1..=10_000_000;
-        /// Most keys that are looked at for that in one group. Keys that were deleted or have expired are no rows, but stand in these
-        /// ranges until they are collected, `storage.gc_retention_ms` later at the earliest. While it looks, a group applies nothing
-        /// else.
+        /// Maximum keys scanned per group during validation, including deleted and expired keys not yet collected
+        /// (`storage.gc_retention_ms`). The scan blocks apply in the group.
         "max_validated_keys" => max_validated_keys: u64, default "1000000", range 1..=1_000_000_000;
     }
 
-    /// Ranges that move between groups. What a job does is decided by the node that leads group 1, so these are the same on all
-    /// nodes.
+    /// Range moves. The leader of group 1 drives all jobs, so use the same values on all nodes.
     migration: Migration {
-        /// Most bytes of rows that are copied at a time: one entry of the target's log. Who commits or reads behind it waits for it,
-        /// so less is copied at a time, down to 256KiB, while an entry takes long.
+        /// Maximum chunk size. A chunk is one entry in the target's log and delays requests behind it, so chunks
+        /// shrink, down to 256KiB, while entries are slow.
         "chunk_bytes" => chunk_bytes: ByteSize, default "1MiB", range 16 * KIB..=4 * MIB;
-        /// Bytes of a range that are copied per second if whoever begins to move it does not say. Zero: as fast as it goes.
+        /// Default copy rate limit of a move; 0 is unlimited.
         "bytes_per_second" => bytes_per_second: ByteSize, default "50MiB", range 0..=u64::MAX;
-        /// How much of its time a copy may be at work, in percent. For the rest it leaves the machines to clients. Once writes are
-        /// held back it does not rest, nor does one that may be as fast as it goes.
+        /// Duty cycle of a copy, in percent. Lower values favour clients and lengthen the move. Ignored once writes are
+        /// held back, or if the rate is unlimited.
         "share_percent" => share_percent: u64, default "50", range 1..=100;
-        /// Parallel streams of one copy: so many chunks are on their way to the target at once. More of them help where nodes are far
-        /// from each other; who commits behind them waits for all. The rate and the share are those of all streams together.
+        /// Chunks in flight per copy, sharing its rate and duty cycle. More help on high-latency links but delay
+        /// commits on the target.
         "streams" => streams: u64, default "1", range 1..=16;
-        /// Ranges that are copied at once. Further jobs wait for their turn, in the order in which they were started.
+        /// Maximum concurrent copies. Further jobs queue in start order.
         "jobs_at_once" => jobs_at_once: u64, default "4", range 1..=64;
-        /// If the copy of a range does not catch up with what is written into it, the writers of that range are slowed down, to no
-        /// less than this many bytes per second. Zero: they are not slowed down.
+        /// Lowest rate to which writes to a range are throttled when its copy falls behind; 0 disables throttling.
         "slowest_writers_bytes_per_second" => slowest_writers_bytes_per_second: ByteSize, default "64KiB", range 0..=u64::MAX;
-        /// How long a copy may try to catch up, or come to nothing as a group has no leader or takes no rows, before the job fails.
+        /// How long a copy may try to catch up, or stall on a group that is leaderless or refuses rows, before the job
+        /// fails.
         "catch_up_ms" => catch_up: Duration, default "10m", range SECOND..=7 * DAY;
-        /// How long a job that has failed keeps its copy for another attempt. Then it is called off.
+        /// How long a failed job keeps its copy for a retry before it is abandoned.
         "failed_copy_kept_ms" => failed_copy_kept: Duration, default "1h", range 0..=30 * DAY;
     }
 
-    /// The source of timestamps, on the leader of group 1.
+    /// The timestamp oracle, which runs on the leader of group 1.
     oracle: Oracle {
-        /// How far ahead of the clock the ceiling of timestamps is agreed. After a failure of the leader, timestamps may run
-        /// ahead of the clock by this much.
+        /// How far ahead of the clock the timestamp ceiling is set. After a failover, timestamps may lead the clock by
+        /// this much.
         "ceiling_ahead_ms" => ceiling_ahead: Duration, default "3s", range 100..=10 * MINUTE;
-        /// How often the ceiling is raised.
+        /// Interval between ceiling renewals.
         "ceiling_renew_ms" => ceiling_renew: Duration, default "1s", range 10..=MINUTE;
-        /// The largest jump of the clock that the oracle follows at once. A larger one is reported, and followed in
-        /// steps of this size.
+        /// Largest clock jump that the oracle follows immediately. It reports larger jumps and follows them in steps of
+        /// this size.
         "max_clock_step_ms" => max_clock_step: Duration, default "1m", range 100..=DAY;
     }
 
     /// Free space.
     disk: Disk {
-        /// Writes are refused as `DISK_FULL` while less than this is free, and taken again when a quarter more than this is
-        /// free. Zero: never refused.
+        /// Free space below which writes fail with `DISK_FULL`. They resume above 125% of this value; 0 disables the
+        /// check.
         "reserve_bytes" => reserve_bytes: ByteSize, default "1GiB", range 0..=u64::MAX / 2;
-        /// How often free space is looked at.
+        /// Interval between free space checks.
         "check_interval_ms" => check_interval: Duration, default "1s", range 10..=10 * MINUTE;
     }
 
     /// Connections and shutdown.
     server: Server {
-        /// How long a node that was told to stop may take to hand over leadership and finish its requests.
+        /// Time that a stopping node has to transfer leadership and finish its requests.
         "drain_timeout_ms" => drain_timeout: Duration, default "15s", range 0..=60 * MINUTE;
-        /// How often an idle connection is probed.
+        /// Interval between pings on an idle connection.
         "http2_keepalive_interval_ms" => http2_keepalive_interval: Duration, default "1s", range 100..=60 * MINUTE;
-        /// How long the answer to a probe may take before the connection is given up.
+        /// Time to wait for a ping response before closing the connection.
         "http2_keepalive_timeout_ms" => http2_keepalive_timeout: Duration, default "2s", range 100..=60 * MINUTE;
-        /// Requests at once on one connection.
+        /// Maximum concurrent requests per connection.
         "http2_max_streams" => http2_max_streams: u64, default "1024", range 1..=1_000_000;
-        /// Bytes on the way to one request or stream before its sender waits.
+        /// Flow control window per stream.
         "http2_stream_window_bytes" => http2_stream_window_bytes: ByteSize, default "2MiB", range 64 * KIB..=2 * GIB - MIB;
-        /// Bytes on the way over one connection before its sender waits.
+        /// Flow control window per connection.
         "http2_connection_window_bytes" => http2_connection_window_bytes: ByteSize,
             default "8MiB", range 64 * KIB..=2 * GIB - MIB;
     }
 
-    /// What the node writes to standard error.
+    /// Logging to standard error.
     log: Log {
-        /// Which events: a level (`error`, `warn`, `info`, `debug`, `trace`), or levels for parts as in
+        /// A level (`error`, `warn`, `info`, `debug`, `trace`), or levels per module as in
         /// `info,drover_raftgroup=debug`.
-        // Whoever asks openraft for other members is told why they could not be changed; it logs that as an error of its own as well.
+        // The default silences openraft's log of failed membership changes: the caller receives the same error.
         "filter" => filter: LogFilter, default "info,openraft=error,openraft::raft::api::management=off";
-        /// `text` for people, `json` for programs (one object for each line).
+        /// Output format; `json` writes one object per line.
         "format" => format: LogFormat, default "text";
     }
 }

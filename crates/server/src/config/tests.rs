@@ -15,7 +15,7 @@ fn parse(text: &str, env: &[(&str, &str)], flags: &[(&'static str, &str)]) -> Re
     Config::from_text(Some((Path::new("node.toml"), text)), &sources)
 }
 
-/// The line, counted from 1, on which `needle` stands first.
+/// The 1-based number of the first line that contains `needle`.
 fn line_of(text: &str, needle: &str) -> usize {
     text.lines().position(|line| line.contains(needle)).unwrap() + 1
 }
@@ -52,13 +52,13 @@ fn the_documents_are_up_to_date() {
 }
 
 #[test]
-fn every_setting_can_be_given_by_file_variable_and_flag_and_the_later_wins() {
+fn flags_override_variables_and_variables_override_the_file() {
     let example = render::example();
     let from_example = parse(&example, &[], &[]).unwrap();
     for setting in all().filter(|setting| setting.kind != Kind::List) {
         let (section, field) = setting.section_and_field();
         let (variable, flag) = (setting.variable(), setting.flag());
-        // Wrong values show who is heard: the message names the origin. Empty text is wrong for every setting.
+        // The origin of the error shows which source won. Empty text is invalid for every setting.
         let header = format!("[{section}]\n");
         let file = without(&example, section, field).replacen(&header, &format!("{header}{field} = false\n"), 1);
         let line = line_of(&file, &format!("{field} = false"));
@@ -125,7 +125,7 @@ fn a_missing_setting_says_how_to_give_it() {
 }
 
 #[test]
-fn unknown_names_are_refused_with_their_place_and_the_nearest_name() {
+fn unknown_names_are_refused_with_position_and_suggestion() {
     let example = render::example();
     let table = [
         (
@@ -244,9 +244,9 @@ fn relations_between_settings_are_checked_and_name_the_setting_to_change() {
         ),
         (&[("oracle.max_clock_step_ms", "1s")], "oracle.max_clock_step_ms: 1s is below oracle.ceiling_ahead_ms (3s)"),
         (&[("storage.gc_retention_ms", "1s")], "storage.gc_retention_ms: 1s is below limits.default_deadline_ms (10s)"),
-        (&[("migration.bytes_per_second", "63KiB")], "migration.bytes_per_second: the rate is 64512 bytes a second"),
+        (&[("migration.bytes_per_second", "63KiB")], "migration.bytes_per_second: the rate is 64512 bytes per second"),
         (&[("node.admin_listen", "127.0.0.1:7400")], "node.admin_listen: 127.0.0.1:7400 is taken by node.grpc_listen"),
-        (&[("node.id", "4")], "bootstrap.nodes: node 4, which is this one (node.id), is not listed"),
+        (&[("node.id", "4")], "bootstrap.nodes: this node (node.id = 4) is not listed"),
     ];
     for (flags, expect) in table {
         let error = parse(&render::example(), &[], flags).unwrap_err();
@@ -256,7 +256,7 @@ fn relations_between_settings_are_checked_and_name_the_setting_to_change() {
 }
 
 #[test]
-fn what_makes_no_sense_for_a_move_is_refused_with_line_and_field() {
+fn invalid_migration_settings_are_refused_with_line_and_field() {
     let table = [
         ("chunk_bytes", "0"),
         ("chunk_bytes", "5MiB"),
@@ -288,7 +288,7 @@ fn what_makes_no_sense_for_a_move_is_refused_with_line_and_field() {
     assert_eq!(unlimited.job_options().max_bytes_per_second, 0);
 }
 
-/// Where each problem is and what it is about.
+/// The line and field of each problem.
 fn problems(error: &ConfigError) -> Vec<(Option<usize>, &str)> {
     let line = |origin: &Origin| match origin {
         Origin::File { line, .. } => Some(*line),
@@ -298,7 +298,7 @@ fn problems(error: &ConfigError) -> Vec<(Option<usize>, &str)> {
 }
 
 #[test]
-fn every_problem_is_reported_at_once() {
+fn all_problems_are_reported_together() {
     let error = parse(&render::example(), &[("DROVER_LOG_FORMAT", "xml")], &[("raft.heartbeat_ms", "x")]).unwrap_err();
     assert_eq!(error.problems().len(), 2, "{error}");
 
@@ -340,7 +340,7 @@ group = 2
     let mut found = problems(&error);
     found.sort();
     let expect = [
-        // The relation between the two that could be read.
+        // Constraints between valid settings are still checked.
         (None, "limits.batch_bytes"),
         (Some(3), "node.data_dir"),
         (Some(4), "node.grpc_listen"),
@@ -354,14 +354,14 @@ group = 2
         (Some(21), "bootstrap.nodes[1].port"),
         (Some(24), "bootstrap.groups[0].replicas[1]"),
         (Some(24), "bootstrap.groups[0].replicas[3]"),
-        // No first key, an overlap, no last key.
+        // A gap at the start, an overlap, and a gap at the end.
         (Some(25), "bootstrap.routes[0]"),
         (Some(29), "bootstrap.routes[1]"),
         (Some(29), "bootstrap.routes[1]"),
     ];
     assert_eq!(found, expect, "{error}");
 
-    // Lists that can be read are compared with each other.
+    // References between valid lists are checked.
     let text = BOOTSTRAP.replacen("id = 1\nreplicas = [1]", "id = 2\nreplicas = [1, 8]", 1).replacen(
         "group = 1",
         "group = 7",
@@ -377,9 +377,9 @@ group = 2
     assert_eq!(problems(&error), expect, "{error}");
 }
 
-/// What follows from another mistake is none of its own.
+/// Only the root cause is reported.
 #[test]
-fn a_problem_brings_no_false_ones_with_it() {
+fn errors_do_not_cascade() {
     let example = render::example();
     let table: [(String, usize, &[&str]); 13] = [
         (example.replacen("[node]\n", "[node]\nid = = 3\n", 1), 1, &[""]),
@@ -414,9 +414,9 @@ fn a_problem_brings_no_false_ones_with_it() {
     let misspelt = parse(&without(&example, "node", "data_dir"), &[("DROVER_NODE_DATADIR", "d")], &[]).unwrap_err();
     assert_eq!(misspelt.problems().len(), 1, "{misspelt}");
     assert_eq!(misspelt.problems()[0].origin, Origin::Variable("DROVER_NODE_DATADIR".into()));
-    // A flag that does not fit what stands in a file that cannot be read.
-    let unread = parse("[raft]\nelection_max_ms = = '2s'\n", &[], &[("raft.election_min_ms", "1s")]).unwrap_err();
-    assert_eq!(problems(&unread), [(Some(2), "")], "{unread}");
+    // The flag is not checked against a file that failed to parse.
+    let unparsed = parse("[raft]\nelection_max_ms = = '2s'\n", &[], &[("raft.election_min_ms", "1s")]).unwrap_err();
+    assert_eq!(problems(&unparsed), [(Some(2), "")], "{unparsed}");
 }
 
 /// The example without a section.
@@ -460,7 +460,7 @@ fn routes_are_numbered_in_key_order_whatever_the_order_of_the_file() {
 }
 
 #[test]
-fn a_bootstrap_that_cannot_be_is_refused_with_line_and_field() {
+fn an_invalid_bootstrap_is_refused_with_line_and_field() {
     let table = [
         ("start = ''", "start = 'a'", 8, "bootstrap.routes[0]: no route covers the keys below 'a'"),
         ("end = 'b\\x00'", "end = 'a'", 12, "bootstrap.routes[1]: no route covers the keys from 'a' to 'b\\x00'"),
@@ -516,14 +516,14 @@ fn a_bootstrap_that_cannot_be_is_refused_with_line_and_field() {
     }
 }
 
-/// What stands in single quotes reaches the reader of bounds as it is: one backslash too many would silently be another bound.
+/// TOML passes single-quoted text through unchanged, so an extra backslash would silently change the bound.
 #[test]
-fn the_escapes_of_bounds_are_told_as_they_have_to_be_written() {
+fn documented_escapes_parse_as_written() {
     let routes = all().find(|setting| setting.path == "bootstrap.routes").unwrap();
     let description = routes.description();
-    let mut told = description.split('`').skip(1).step_by(2).filter(|text| text.contains('\\'));
+    let mut documented = description.split('`').skip(1).step_by(2).filter(|text| text.contains('\\'));
     for bound in [&[0xff][..], b"\\"] {
-        let notation = told.next().unwrap();
+        let notation = documented.next().unwrap();
         for document in [render::reference(), render::example()] {
             assert!(document.contains(&format!("`{notation}`")), "{notation}");
         }
@@ -532,11 +532,11 @@ fn the_escapes_of_bounds_are_told_as_they_have_to_be_written() {
         let routes = bootstrap(&text).unwrap().bootstrap.assigned_routes();
         assert_eq!(routes[1].interval.start(), bound, "{notation}");
     }
-    assert_eq!(told.next(), None);
+    assert_eq!(documented.next(), None);
 }
 
 #[test]
-fn what_is_read_from_a_client_follows_from_the_limits_and_never_exceeds_what_a_client_sends() {
+fn message_size_follows_the_limits_up_to_the_wire_maximum() {
     const MIB: usize = 1 << 20;
     let table: &[(&[(&'static str, &str)], usize)] = &[
         (&[], 4 * 16 * MIB + 64 * 200_000 + MIB),

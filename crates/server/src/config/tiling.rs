@@ -1,19 +1,19 @@
-//! Whether intervals cover every key exactly once.
+//! Checks that a set of intervals covers every key exactly once.
 
 use drover_keys::{End, Interval, escape};
 
-/// Why intervals do not tile the key space. `index` counts from 0 in the order in which they were given.
+/// Why the intervals do not tile the key space. `index` is a 0-based position in the input.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TilingError {
-    /// There is none.
+    /// There are no intervals.
     #[error("there is no route; every key needs one")]
     Empty,
-    /// The lowest one does not start at the start of the key space.
+    /// The lowest interval does not start at the empty key.
     #[error("no route covers the keys below '{start}', where the lowest one starts; its start must be ''")]
     FirstStart {
         /// The lowest interval.
         index: usize,
-        /// Its start.
+        /// The start of that interval.
         start: String,
     },
     /// Keys between two neighbours belong to neither.
@@ -36,21 +36,21 @@ pub enum TilingError {
         /// The lower neighbour.
         other: String,
     },
-    /// The highest one does not reach the end of the key space.
+    /// The highest interval does not reach the end of the key space.
     #[error("no route covers the keys from '{end}' on, where the highest one ends; it must have no end")]
     LastEnd {
         /// The highest interval.
         index: usize,
-        /// Its end.
+        /// The end of that interval.
         end: String,
     },
 }
 
-/// The places, in key order, where a key does not lie in exactly one of the intervals, in whatever order they are given.
+/// Returns all gaps and overlaps, in key order. The input may be in any order.
 pub fn check(intervals: &[&Interval]) -> Vec<TilingError> {
     let mut sorted: Vec<(usize, &Interval)> = intervals.iter().copied().enumerate().collect();
     sorted.sort_by(|(_, a), (_, b)| a.start().cmp(b.start()));
-    // The one that reaches furthest so far.
+    // The interval with the highest end so far.
     let Some((&(mut highest), rest)) = sorted.split_first() else { return vec![TilingError::Empty] };
     let mut errors = Vec::new();
     if !highest.1.start().is_empty() {
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn each_defect_is_named_with_the_interval_that_shows_it() {
+    fn each_error_names_the_offending_interval() {
         let (low, mid, high) = (interval(b"", Some(b"b")), interval(b"b", Some(b"c")), interval(b"c", None));
         let tiled = [high.clone(), low.clone(), mid.clone()];
         assert_eq!(verdict(&tiled), []);
@@ -108,7 +108,7 @@ mod tests {
         assert_eq!(verdict(&[high.clone(), low.clone()]), [gap]);
         let last_end = |index, end: &str| TilingError::LastEnd { index, end: end.into() };
         assert_eq!(verdict(&[low.clone(), mid.clone()]), [last_end(1, "c")]);
-        // One that lies within another leaves no gap behind itself.
+        // The end of a nested interval does not start a gap.
         let within = [interval(b"b", Some(b"x")), interval(b"d", Some(b"e")), interval(b"y", Some(b"z"))];
         let overlap = TilingError::Overlap { index: 1, interval: "[d, e)".into(), other: "[b, x)".into() };
         let gap = TilingError::Gap { index: 2, from: "x".into(), to: "y".into() };

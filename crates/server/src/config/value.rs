@@ -1,4 +1,4 @@
-//! The types of settings, and how their values are written.
+//! The types of settings and their parsers.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -13,7 +13,7 @@ use toml::Spanned;
 use toml::de::DeValue;
 use tracing_subscriber::EnvFilter;
 
-/// How the values of a setting are written.
+/// The syntax of a setting's value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// A whole number.
@@ -22,11 +22,11 @@ pub enum Kind {
     Size,
     /// A whole number of milliseconds, or text with a unit.
     Duration,
-    /// Text; the word says which.
+    /// Text, with a description of the expected content.
     Text(&'static str),
-    /// One of some words.
+    /// One of a fixed set of words.
     Choice(&'static [&'static str]),
-    /// A list of tables; its fields are told in the description.
+    /// A list of tables. The setting's description names the fields.
     List,
 }
 
@@ -43,14 +43,14 @@ impl fmt::Display for Kind {
     }
 }
 
-/// Why something is not a value.
+/// A parse error in a value.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct BadValue {
-    /// Where inside the value, as in `[2].start`; empty: the value itself.
+    /// The path inside the value, such as `[2].start`; empty for the value itself.
     pub at: String,
-    /// Where in the text it was read from.
+    /// The byte range in the source text.
     pub span: Range<usize>,
-    /// What is wrong, and what is right.
+    /// The error and how to fix it.
     pub message: String,
 }
 
@@ -59,42 +59,42 @@ impl BadValue {
         Self { at: String::new(), span, message: message.into() }
     }
 
-    /// The same, seen from one level further out.
+    /// Prepends `outer` to the path.
     pub fn inside(mut self, outer: &str) -> Self {
         self.at.insert_str(0, outer);
         self
     }
 }
 
-/// A value that can stand in a file, a variable or a flag.
+/// A type that can be parsed from a file, a variable or a flag.
 pub(super) trait SettingValue: Sized {
-    /// How it is written.
+    /// The value syntax.
     const KIND: Kind;
-    /// Whether leaving the setting out is a value of its own.
+    /// Whether the setting may be omitted even without a default.
     const MAY_BE_ABSENT: bool = false;
 
-    /// Reads the text of a variable, a flag or a default.
+    /// Parses the text of a variable, a flag or a default.
     fn from_text(text: &str) -> Result<Self, String>;
 
-    /// Reads a value of a file. A list may be wrong in several places.
+    /// Parses a TOML value. A list may yield several errors.
     fn from_toml(value: &Spanned<DeValue<'_>>) -> Result<Self, Vec<BadValue>> {
         scalar_text(value, Self::KIND)
             .and_then(|text| Self::from_text(&text))
             .map_err(|message| vec![BadValue::new(value.span(), message)])
     }
 
-    /// The value that stands for a setting that is left out.
+    /// The value of an omitted setting.
     fn absent() -> Option<Self> {
         None
     }
 
-    /// The value as a number, for the check against the range of the setting.
+    /// The value as a number, for the range check.
     fn magnitude(&self) -> Option<u64> {
         None
     }
 }
 
-/// The text of a scalar, if a setting of this kind may be written that way.
+/// The text of a scalar, if its TOML type is allowed for `kind`.
 fn scalar_text(value: &Spanned<DeValue<'_>>, kind: Kind) -> Result<String, String> {
     let value = value.as_ref();
     match (value, kind) {
@@ -208,7 +208,7 @@ impl SettingValue for ClusterId {
     }
 }
 
-/// Where others reach a node: host name or IP address, and port.
+/// An advertised address: a host name or IP address, and a port.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Address(String);
@@ -233,7 +233,7 @@ impl FromStr for Address {
         let bad = |why: &str| Err(format!("{text:?} is not an address others can connect to ({why}): write HOST:PORT"));
         if let Ok(socket) = text.parse::<SocketAddr>() {
             return match (socket.ip().is_unspecified(), socket.port()) {
-                (true, _) => bad("it names every interface"),
+                (true, _) => bad("wildcard address"),
                 (_, 0) => bad("port 0"),
                 _ => Ok(Self(text.to_owned())),
             };
@@ -313,7 +313,7 @@ impl<T: SettingValue> SettingValue for Option<T> {
     }
 }
 
-/// Which events are logged, in the language of `tracing_subscriber`'s `EnvFilter`.
+/// A log filter in the syntax of `tracing_subscriber`'s `EnvFilter`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogFilter(String);
 
@@ -323,7 +323,7 @@ impl LogFilter {
         &self.0
     }
 
-    /// The filter.
+    /// Builds the `EnvFilter`.
     pub(crate) fn to_env_filter(&self) -> EnvFilter {
         EnvFilter::new(&self.0)
     }
@@ -341,12 +341,12 @@ impl SettingValue for LogFilter {
     }
 }
 
-/// The form of a log line.
+/// The format of a log line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     Text,
-    /// For programs.
+    /// One JSON object per line.
     Json,
 }
 

@@ -3,10 +3,10 @@ use std::path::{Path, PathBuf};
 
 use super::identity::IdentityError;
 
-/// Why a data directory is not opened. Nothing in it was changed.
+/// A failure to open a data directory. Its existing contents are unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum DataDirError {
-    /// Another process uses it.
+    /// Another process holds the lock.
     #[error(
         "the directory {} is in use{}; stop that process, or use another directory",
         root.display(),
@@ -15,18 +15,18 @@ pub enum DataDirError {
     InUse {
         /// The directory.
         root: PathBuf,
-        /// Process id of its user, as far as known.
+        /// The process id of the lock holder, if known.
         user: Option<String>,
     },
-    /// It belongs to someone else, or cannot be understood.
-    #[error("the data directory {} is refused: {source}; nothing was changed", root.display())]
+    /// The identity file is unreadable, or names another node or cluster.
+    #[error("cannot use the data directory {}: {source}; nothing was changed", root.display())]
     Identity {
         /// The directory.
         root: PathBuf,
-        /// Why.
+        /// The cause.
         source: IdentityError,
     },
-    /// It is not empty and holds no identity.
+    /// The directory is not empty but has no identity file.
     #[error(
         "the data directory {} holds {found:?} but no identity file: it was not made by drover, or is damaged; use an empty \
          directory (if a node lost its identity, replace the node by a new one); nothing was changed",
@@ -35,36 +35,37 @@ pub enum DataDirError {
     NoIdentity {
         /// The directory.
         root: PathBuf,
-        /// Something that is there.
+        /// The name of one unexpected entry.
         found: String,
     },
-    /// It is a node's already.
+    /// The directory already belongs to a node.
     #[error(
-        "the data directory {} belongs to a node already: start that node, or use an empty directory; nothing was changed",
+        "the data directory {} already belongs to a node: start that node, or use an empty directory; nothing was \
+         changed",
         root.display()
     )]
     Taken {
         /// The directory.
         root: PathBuf,
     },
-    /// It is empty, and nobody has said that the cluster is new.
+    /// The directory of a founding node is empty, and the operator did not pass `--found`.
     #[error(
-        "the data directory {} is empty, and by [bootstrap] this node is one of those that found the cluster. If the cluster is new, start \
-         each of them with --found this once. If it is not, this is not the directory of the node: mount its disk, or replace the node by a \
-         new one; no group was founded",
+        "the data directory {} is empty, and [bootstrap] lists this node as a founder. If the cluster is new, start \
+         each founder with --found this once. Otherwise this is not the node's directory: mount its disk, or replace \
+         the node with a new one; no group was founded",
         root.display()
     )]
     NothingToGoOnWith {
         /// The directory.
         root: PathBuf,
     },
-    /// Something stands where only stores of groups may.
+    /// An entry in `groups/` is not the store of a group.
     #[error("{} is not the store of a group; move it away; nothing was changed", path.display())]
     Foreign {
-        /// What it is.
+        /// The unexpected entry.
         path: PathBuf,
     },
-    /// The file of replicas cannot be used.
+    /// The `replicas` file is missing or invalid.
     #[error(
         "{}: {what}; restore it from the same directory, or replace the node by a new one; nothing was changed",
         path.display()
@@ -72,27 +73,27 @@ pub enum DataDirError {
     Replicas {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The cause.
         what: &'static str,
     },
-    /// The Raft log is gone.
+    /// The Raft log is missing.
     #[error(
-        "the Raft log of this node is missing: there is none in {} (or its file DURABLE is gone), and its replicas may have voted \
-         and acknowledged writes; put the folder back as it was, or replace the node by a new one; nothing was changed",
+        "the Raft log of this node is missing from {} (or its DURABLE file is), but its replicas may have voted and \
+         acknowledged writes; restore the directory unchanged, or replace the node with a new one; nothing was changed",
         path.display()
     )]
     LogLost {
-        /// Where it was.
+        /// The log directory.
         path: PathBuf,
     },
-    /// The operating system refused.
+    /// A file system operation failed.
     #[error("cannot {doing} {}: {source}", path.display())]
     Io {
-        /// What was tried.
+        /// The operation.
         doing: &'static str,
-        /// On what.
+        /// The file or directory.
         path: PathBuf,
-        /// What the operating system says.
+        /// The operating system's error.
         source: io::Error,
     },
 }

@@ -1,20 +1,22 @@
 //! The identity file.
 //!
 //! ```text
-//! magic "DROVERID" (8) | version = 1 (1) | directory format (4, BE) | cluster (16) | node (8, BE) | store (16) | crc (4, BE)
+//! magic "DROVERID" (8) | version = 1 (1) | directory format (4, BE) | cluster (16) | node (8, BE)
+//!     | store (16) | crc (4, BE)
 //! ```
 //!
-//! `crc` is the CRC-32C of everything before it, in every version, so that damage and a newer version are told apart.
+//! In every version, `crc` is the CRC-32C of all preceding bytes, so a reader can distinguish corruption from a newer
+//! version.
 
 use drover_keys::{ClusterId, NodeId, StoreId};
 
-/// Format of the directory as a whole that this build writes. A directory with a higher one is refused.
+/// The directory format that this build writes. It refuses directories with a higher format.
 pub const DIRECTORY_FORMAT: u32 = 1;
 
 const MAGIC: &[u8; 8] = b"DROVERID";
 const VERSION: u8 = 1;
 
-/// Whose data directory it is.
+/// Identifies a data directory and its owner.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
     /// Format of the directory.
@@ -23,47 +25,47 @@ pub struct Identity {
     pub cluster: ClusterId,
     /// The node.
     pub node: NodeId,
-    /// The directory itself.
+    /// The random id of the directory itself.
     pub store: StoreId,
 }
 
 /// Why an identity is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum IdentityError {
-    /// The bytes are not an identity.
+    /// The file is corrupt.
     #[error("its identity file is damaged ({what}); the node must be replaced by a new one")]
     Damaged {
-        /// How it shows.
+        /// The check that failed.
         what: &'static str,
     },
-    /// A newer build wrote it.
+    /// A newer build wrote the file or directory.
     #[error("it has format {found}, which is newer than the {known} this build knows; start the newer build")]
     Newer {
-        /// Its format.
+        /// The format on disk.
         found: u32,
-        /// The newest known one.
+        /// The newest format that this build supports.
         known: u32,
     },
-    /// It belongs to another cluster.
-    #[error("it belongs to cluster {found}, and the configuration (cluster.id) says {expected}")]
+    /// The directory belongs to another cluster.
+    #[error("it belongs to cluster {found}, but cluster.id is {expected}")]
     OtherCluster {
-        /// Its cluster.
+        /// The cluster id on disk.
         found: ClusterId,
-        /// The configured one.
+        /// The configured cluster id.
         expected: ClusterId,
     },
-    /// It belongs to another node.
-    #[error("it belongs to node {found}, and the configuration (node.id) says node {expected}")]
+    /// The directory belongs to another node.
+    #[error("it belongs to node {found}, but this is node {expected} (node.id)")]
     OtherNode {
-        /// Its node.
+        /// The node id on disk.
         found: NodeId,
-        /// The configured one.
+        /// The configured node id.
         expected: NodeId,
     },
 }
 
 impl Identity {
-    /// The content of the identity file.
+    /// Encodes the identity file.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(57);
         out.extend_from_slice(MAGIC);
@@ -77,7 +79,7 @@ impl Identity {
         out
     }
 
-    /// Reads the content of an identity file.
+    /// Decodes an identity file.
     ///
     /// # Errors
     /// If it is damaged, or the file or the directory has a newer format.
@@ -145,7 +147,7 @@ mod tests {
             &[0xc1; 16],
             &[0, 0, 0, 0, 0, 0, 2, 3],
             &[0x5e; 16],
-            // Computed by hand from the definition of CRC-32C.
+            // Computed independently from the definition of CRC-32C.
             &[0x01, 0x52, 0x0a, 0x14],
         ]
         .concat();
@@ -154,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_file_is_told_from_a_damaged_one() {
+    fn a_newer_file_is_distinguished_from_a_corrupt_one() {
         let mut bytes = sample().encode();
         bytes[8] = 2;
         assert_eq!(Identity::decode(&bytes), Err(IdentityError::Damaged { what: "wrong checksum" }));
@@ -166,7 +168,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn identities_come_back(cluster: [u8; 16], node: u64, store: [u8; 16]) {
+        fn node_identities_round_trip(cluster: [u8; 16], node: u64, store: [u8; 16]) {
             let identity =
                 Identity { format: 1, cluster: ClusterId(cluster), node: NodeId(node), store: StoreId(store) };
             prop_assert_eq!(Identity::decode(&identity.encode()), Ok(identity));

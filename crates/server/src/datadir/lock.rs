@@ -6,14 +6,14 @@ use rustix::fs::{FlockOperation, flock};
 
 use super::error::DataDirError;
 
-/// The right of this process to use a directory. Ends when dropped, and with the process however it ends.
+/// An exclusive lock on a directory, released on drop or when the process exits for any reason.
 #[derive(Debug)]
 pub struct DirLock {
     _file: File,
 }
 
 impl DirLock {
-    /// Name of the file that carries the lock.
+    /// The name of the lock file.
     pub const FILE: &str = "LOCK";
 
     /// Takes the lock of an existing directory without waiting.
@@ -29,7 +29,7 @@ impl DirLock {
             Ok(()) => {}
             Err(rustix::io::Errno::WOULDBLOCK) => {
                 let mut user = String::new();
-                // The id is a courtesy: its absence changes nothing.
+                // The process id only improves the error message, so ignore a failure to read it.
                 let known = file.read_to_string(&mut user).is_ok() && !user.trim().is_empty();
                 return Err(DataDirError::InUse { root: dir.to_owned(), user: known.then(|| user.trim().to_owned()) });
             }

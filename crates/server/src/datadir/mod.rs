@@ -1,24 +1,25 @@
-//! The directory in which a node keeps everything it stores.
+//! The data directory, which holds all of a node's persistent state.
 //!
 //! ```text
 //! LOCK            held by the process that uses the directory
-//! identity        whose directory this is (see `identity.rs` for its format)
-//! identity.new    the same until the first start has noted its replicas
+//! identity        the owner of the directory (format in `identity.rs`)
+//! identity.new    the identity, until the first start has recorded the replicas
 //! raftlog/        the Raft log of all groups
 //! groups/<id>/    the store of one replica
-//! snapshots/      snapshots on their way in or out
-//! peers           what this node remembers of the others
-//! nodes           where the nodes of the cluster were when that last changed, one address in a line
-//! promise         by which longest election timeout voters here may have made promises, in milliseconds
-//! replicas        which replicas this node holds (see `replicas.rs` for its format)
+//! snapshots/      snapshots in transit
+//! peers           the store ids of known peers
+//! nodes           the last known node addresses, one per line
+//! promise         the longest lease that local voters may have granted, in milliseconds
+//! replicas        the replicas that this node holds (format in `replicas.rs`)
 //! ```
 //!
 //! # Invariants
 //!
-//! - One process at a time: the lock is taken before anything is read and held until the [`DataDir`] is dropped.
-//! - The identity is written once, before anything else is created, and never changes. A directory of another node, of another
-//!   cluster, of a newer format, or with data but without an identity is refused and left as it was.
-//! - It gets its name when the log and the replicas are there. Where it has it and they are not, they are lost, and with them the votes of the node.
+//! - A process locks the directory before reading anything, and holds the lock until it drops the [`DataDir`].
+//! - The identity is written first and never changes. Opening refuses, without modifying it, a directory that belongs
+//!   to another node or cluster, has a newer format, or has data but no identity.
+//! - `identity.new` becomes `identity` once the log and the `replicas` file exist. If either is missing after that, the
+//!   node has lost it, and its votes with it.
 
 mod error;
 mod identity;
@@ -49,7 +50,7 @@ const REPLICAS: &str = "replicas";
 const NODES: &str = "nodes";
 const PROMISE: &str = "promise";
 
-/// An empty directory that is to become the data directory of a node whose number is not known yet.
+/// An empty, locked directory for a node that has no id yet.
 #[derive(Debug)]
 pub struct NewDataDir {
     root: PathBuf,
@@ -58,10 +59,10 @@ pub struct NewDataDir {
 }
 
 impl NewDataDir {
-    /// Makes sure that `root` is empty or absent, and that nobody else uses it.
+    /// Creates `root` if necessary, locks it, and checks that it is empty.
     ///
     /// # Errors
-    /// See [`DataDirError`]; nothing that was there before has been changed.
+    /// See [`DataDirError`]. Existing contents are unchanged.
     pub fn prepare(root: &Path) -> Result<Self, DataDirError> {
         durable::create_dir_all(root).map_err(|source| DataDirError::Io {
             doing: "create",
@@ -76,21 +77,21 @@ impl NewDataDir {
         Ok(Self { root: root.to_owned(), store: StoreId(rand::random()), _lock: lock })
     }
 
-    /// Identity of the directory.
+    /// The random id of the directory.
     pub fn store_id(&self) -> StoreId {
         self.store
     }
 
-    /// Makes it the data directory of a node.
+    /// Assigns the directory to a node by writing its identity.
     ///
     /// # Errors
-    /// If the identity cannot be written; the directory is as before then.
+    /// If the identity cannot be written. The directory is then unchanged.
     pub fn claim(self, cluster: ClusterId, node: NodeId) -> Result<(), DataDirError> {
         write_identity(&self.root, cluster, node, self.store).map(drop)
     }
 }
 
-/// A data directory that belongs to this node and is used by this process.
+/// This node's data directory, locked by this process.
 #[derive(Debug)]
 pub struct DataDir {
     root: PathBuf,
@@ -101,11 +102,11 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// Opens the data directory of a node, or makes one if `root` is absent or empty, and `may_be_new`. Of a node that founds a cluster
-    /// with others nobody can tell the first start from one without its disk, or with one that is not mounted: somebody has to say so.
+    /// Opens a node's data directory. If `root` is absent or empty, initializes it only if `may_be_new`: a founding
+    /// node cannot distinguish its first start from a lost or unmounted disk, so the operator must confirm.
     ///
     /// # Errors
-    /// See [`DataDirError`]; nothing that was there before has been changed.
+    /// See [`DataDirError`]. Existing contents are unchanged.
     pub fn open(root: &Path, cluster: ClusterId, node: NodeId, may_be_new: bool) -> Result<Self, DataDirError> {
         let failed =
             |doing: &'static str| move |source: io::Error| DataDirError::Io { doing, path: root.to_owned(), source };
@@ -123,27 +124,27 @@ impl DataDir {
         };
         identity.check_owner(cluster, node).map_err(|error| DataDirError::identity(root, error))?;
         for dir in [RAFTLOG, GROUPS, SNAPSHOTS] {
-            durable::create_dir_all(&root.join(dir)).map_err(failed("create folders in"))?;
+            durable::create_dir_all(&root.join(dir)).map_err(failed("create subdirectories in"))?;
         }
         Ok(Self { root: root.to_owned(), identity, created, may_be_new, _lock: lock })
     }
 
-    /// The directory.
+    /// The path of the directory.
     pub fn root(&self) -> &Path {
         &self.root
     }
 
-    /// Whose it is.
+    /// The identity of the directory and its owner.
     pub fn identity(&self) -> &Identity {
         &self.identity
     }
 
-    /// Identity of this directory, random, different after the directory was lost.
+    /// The random id of this directory. A replacement directory gets a different one.
     pub fn store_id(&self) -> StoreId {
         self.identity.store
     }
 
-    /// Whether the directory was made by this process: the node has no history of its own, and cannot have voted.
+    /// Whether this process initialized the directory. If so, the node has no history and cannot have voted.
     pub fn created(&self) -> bool {
         self.created
     }
@@ -175,28 +176,30 @@ impl DataDir {
         Ok(groups)
     }
 
-    /// Snapshots on their way in or out.
+    /// The directory for snapshots in transit.
     pub fn snapshots(&self) -> PathBuf {
         self.root.join(SNAPSHOTS)
     }
 
-    /// Makes sure that a log which was there is not gone: a replica that has forgotten its votes and entries would vote again, and
-    /// be counted for what it no longer has. The replicas are noted behind the first opening of the log, so where they are noted
-    /// there must be one.
+    /// Checks that the Raft log has not been lost. A replica without its log could vote twice, and would count toward
+    /// the quorum of entries it no longer has. The node records its replicas after it first opens the log, so the
+    /// records imply that a log existed.
     ///
     /// # Errors
     /// [`DataDirError::LogLost`].
     pub fn expect_log(&self, log: LogDir) -> Result<(), DataDirError> {
         let path = self.root.join(REPLICAS);
-        let noted = path.try_exists().map_err(|source| DataDirError::Io { doing: "look for", path, source })?;
+        let recorded = path.try_exists().map_err(|source| DataDirError::Io { doing: "look for", path, source })?;
         match log {
-            LogDir::Nothing if noted || self.has_settled()? => Err(DataDirError::LogLost { path: self.raftlog() }),
+            LogDir::Nothing if recorded || self.is_initialized()? => {
+                Err(DataDirError::LogLost { path: self.raftlog() })
+            }
             LogDir::Nothing | LogDir::Unused | LogDir::Used => Ok(()),
         }
     }
 
-    /// Which replicas this node holds. A directory that is new is given `founding`, those that the cluster is created with. `log` is
-    /// how the log was found before it was opened.
+    /// Loads the replica records, or initializes them from `founding` in a new directory. `log` is the state of the log
+    /// directory before the log was opened.
     ///
     /// # Errors
     /// If the file is damaged or missing, or cannot be read or written; [`DataDirError::NothingToGoOnWith`].
@@ -205,18 +208,18 @@ impl DataDir {
         founding: impl IntoIterator<Item = (GroupId, ReplicaId)>,
         log: LogDir,
     ) -> Result<ReplicaRecords, DataDirError> {
-        let has_settled = self.has_settled()?;
-        let used = has_settled || log == LogDir::Used || !self.groups()?.is_empty();
+        let is_initialized = self.is_initialized()?;
+        let used = is_initialized || log == LogDir::Used || !self.groups()?.is_empty();
         let path = self.root.join(REPLICAS);
         let mut founding = founding.into_iter().peekable();
         if !self.may_be_new && !used && founding.peek().is_some() {
-            let noted = path.try_exists();
-            if !noted.map_err(|source| DataDirError::Io { doing: "look for", path: path.clone(), source })? {
+            let recorded = path.try_exists();
+            if !recorded.map_err(|source| DataDirError::Io { doing: "look for", path: path.clone(), source })? {
                 return Err(DataDirError::NothingToGoOnWith { root: self.root.clone() });
             }
         }
         let records = ReplicaRecords::open(path, founding, used)?;
-        if !has_settled {
+        if !is_initialized {
             let path = self.root.join(IDENTITY);
             fs::rename(self.root.join(NEW_IDENTITY), &path)
                 .and_then(|()| durable::sync_dir(&self.root))
@@ -225,22 +228,22 @@ impl DataDir {
         Ok(records)
     }
 
-    /// Whether a first start has come so far that there is a log, and that replicas are noted.
-    fn has_settled(&self) -> Result<bool, DataDirError> {
+    /// Whether a first start has created the log and recorded the replicas.
+    fn is_initialized(&self) -> Result<bool, DataDirError> {
         let path = self.root.join(IDENTITY);
         path.try_exists().map_err(|source| DataDirError::Io { doing: "look for", path, source })
     }
 
-    /// Where the nodes of the cluster were when that was last noted. Hints, to be tried: nothing if they cannot be read.
+    /// The last saved node addresses. They are only hints, so an unreadable file yields none.
     pub fn known_nodes(&self) -> Vec<String> {
         parse_nodes(&fs::read(self.root.join(NODES)).unwrap_or_default())
     }
 
-    /// Notes where the nodes of the cluster are.
+    /// Saves the addresses of the cluster's nodes.
     ///
     /// # Errors
-    /// If the file cannot be written; then the older hints are left.
-    pub fn note_nodes(&self, addresses: &[String]) -> Result<(), DataDirError> {
+    /// If the file cannot be written. The previous addresses remain.
+    pub fn save_nodes(&self, addresses: &[String]) -> Result<(), DataDirError> {
         let path = self.root.join(NODES);
         durable::write(&path, render_nodes(addresses).as_bytes()).map_err(|source| DataDirError::Io {
             doing: "write",
@@ -249,32 +252,38 @@ impl DataDir {
         })
     }
 
-    /// The longest election timeout, in milliseconds, by which voters here may have promised a leader not to vote for another one. From
-    /// now on they promise by `present_ms`, which is noted before.
+    // Name in release 0.2.
+    #[doc(hidden)]
+    pub fn note_nodes(&self, addresses: &[String]) -> Result<(), DataDirError> {
+        self.save_nodes(addresses)
+    }
+
+    /// Returns the longest lease, in milliseconds, that local voters may have granted a leader by promising not to vote
+    /// for another. If the configured lease `present_ms` is longer than the saved one, saves it first.
     ///
     /// # Errors
     /// If the file cannot be read or written.
     pub fn promised_ms(&self, present_ms: u64) -> Result<u64, DataDirError> {
         let path = self.root.join(PROMISE);
         let unreadable = |source| DataDirError::Io { doing: "read", path: path.clone(), source };
-        let noted = match fs::read_to_string(&path) {
+        let recorded = match fs::read_to_string(&path) {
             Ok(text) => {
                 text.trim().parse().map_err(|error| unreadable(io::Error::new(io::ErrorKind::InvalidData, error)))?
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => 0,
             Err(error) => return Err(unreadable(error)),
         };
-        if noted < present_ms {
-            self.note_promise(present_ms)?;
+        if recorded < present_ms {
+            self.save_promise(present_ms)?;
         }
-        Ok(present_ms.max(noted))
+        Ok(present_ms.max(recorded))
     }
 
-    /// Notes that all promises that are not over were made by this election timeout, or a shorter one.
+    /// Records that no unexpired lease is longer than `election_max_ms`.
     ///
     /// # Errors
-    /// If the file cannot be written; then the longer one is left.
-    pub fn note_promise(&self, election_max_ms: u64) -> Result<(), DataDirError> {
+    /// If the file cannot be written. The previous value remains.
+    pub fn save_promise(&self, election_max_ms: u64) -> Result<(), DataDirError> {
         let path = self.root.join(PROMISE);
         durable::write(&path, format!("{election_max_ms}\n").as_bytes()).map_err(|source| DataDirError::Io {
             doing: "write",
@@ -283,10 +292,16 @@ impl DataDir {
         })
     }
 
-    /// Removes what is left of a replica, durably. Nothing in it is open.
+    // Name in release 0.2.
+    #[doc(hidden)]
+    pub fn note_promise(&self, election_max_ms: u64) -> Result<(), DataDirError> {
+        self.save_promise(election_max_ms)
+    }
+
+    /// Durably deletes a replica's store and snapshots. The store must be closed.
     ///
     /// # Errors
-    /// If the operating system refuses; then a part may be left.
+    /// If a file system operation fails. Some files may remain.
     pub fn remove_group(&self, group: GroupId) -> Result<(), DataDirError> {
         for path in [self.group(group), self.snapshots().join(group.to_string())] {
             let failed = |source| DataDirError::Io { doing: "remove", path: path.clone(), source };
@@ -299,13 +314,13 @@ impl DataDir {
         Ok(())
     }
 
-    /// What this node remembers of the others.
+    /// The file that holds the store ids of known peers.
     pub fn peers(&self) -> PathBuf {
         self.root.join(PEERS)
     }
 }
 
-/// The addresses in a `nodes` file; none if it is no text.
+/// Parses a `nodes` file. Returns no addresses if it is not UTF-8.
 pub(crate) fn parse_nodes(bytes: &[u8]) -> Vec<String> {
     let text = std::str::from_utf8(bytes).unwrap_or_default();
     text.lines().map(str::trim).filter(|line| !line.is_empty()).map(str::to_owned).collect()
@@ -330,7 +345,7 @@ fn read_identity(root: &Path) -> Result<Option<Identity>, DataDirError> {
     Ok(None)
 }
 
-/// Makes an empty directory the data directory of a node.
+/// Writes a new identity into an empty directory.
 fn create_identity(root: &Path, cluster: ClusterId, node: NodeId) -> Result<Identity, DataDirError> {
     refuse_foreign(root)?;
     write_identity(root, cluster, node, StoreId(rand::random()))
@@ -345,7 +360,7 @@ fn write_identity(root: &Path, cluster: ClusterId, node: NodeId, store: StoreId)
     }
 }
 
-/// Refuses a directory without identity in which there is anything that was not made by a first start.
+/// Checks that a directory without an identity holds only files that a first start may leave.
 fn refuse_foreign(root: &Path) -> Result<(), DataDirError> {
     let failed = |doing, path: &Path| {
         let path = path.to_owned();
@@ -407,18 +422,18 @@ mod tests {
         let temp = tempfile::tempdir().unwrap();
         let dir = open(temp.path()).unwrap();
         assert_eq!(dir.known_nodes(), [""; 0]);
-        dir.note_nodes(&["a:1".to_owned(), "b:2".to_owned()]).unwrap();
+        dir.save_nodes(&["a:1".to_owned(), "b:2".to_owned()]).unwrap();
         assert_eq!(dir.known_nodes(), ["a:1", "b:2"]);
         fs::write(temp.path().join(NODES), [0xff, 0xfe]).unwrap();
         assert_eq!(dir.known_nodes(), [""; 0]);
     }
 
     #[test]
-    fn a_longer_promise_is_known_until_it_is_said_to_be_over() {
+    fn a_longer_lease_persists_until_it_is_overwritten() {
         let temp = tempfile::tempdir().unwrap();
         let promised = |present_ms| open(temp.path()).unwrap().promised_ms(present_ms).unwrap();
         assert_eq!([600, 3_000, 600, 600].map(promised), [600, 3_000, 3_000, 3_000]);
-        open(temp.path()).unwrap().note_promise(600).unwrap();
+        open(temp.path()).unwrap().save_promise(600).unwrap();
         assert_eq!(promised(500), 600);
         fs::write(temp.path().join(PROMISE), "soon").unwrap();
         assert!(matches!(open(temp.path()).unwrap().promised_ms(600), Err(DataDirError::Io { .. })));
@@ -426,12 +441,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_addresses_of_nodes_come_back(addresses in proptest::collection::vec("[!-~]{1,24}", 0..6)) {
+        fn node_addresses_round_trip(addresses in proptest::collection::vec("[!-~]{1,24}", 0..6)) {
             prop_assert_eq!(parse_nodes(render_nodes(&addresses).as_bytes()), addresses);
         }
 
         #[test]
-        fn whatever_is_read_as_addresses_of_nodes_is_written_so_that_it_comes_back(
+        fn addresses_parsed_from_any_bytes_round_trip(
             bytes in proptest::collection::vec(prop_oneof![any::<u8>(), Just(b'\n'), Just(b' '), Just(b'a')], 0..40),
         ) {
             let addresses = parse_nodes(&bytes);
@@ -444,12 +459,12 @@ mod tests {
         let addresses = ["127.0.0.1:7400".to_owned(), "b.example:2".to_owned()];
         assert_eq!(render_nodes(&addresses), "127.0.0.1:7400\nb.example:2\n");
         assert_eq!(parse_nodes(b"127.0.0.1:7400\nb.example:2\n"), addresses);
-        // As an editor may leave it.
+        // Whitespace from manual editing is ignored.
         assert_eq!(parse_nodes(b"127.0.0.1:7400 \r\n\n b.example:2"), addresses);
     }
 
     #[test]
-    fn a_directory_is_prepared_for_a_node_without_a_number_only_if_it_is_empty() {
+    fn prepare_requires_an_empty_directory() {
         let temp = tempfile::tempdir().unwrap();
         let root = temp.path().join("new");
         let prepared = NewDataDir::prepare(&root).unwrap();
@@ -463,7 +478,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_in_use_is_refused_and_free_again_when_its_user_is_gone() {
+    fn a_locked_directory_is_refused_until_released() {
         let temp = tempfile::tempdir().unwrap();
         let held = open(temp.path()).unwrap();
         let error = open(temp.path()).unwrap_err();
@@ -474,7 +489,7 @@ mod tests {
     }
 
     #[test]
-    fn directories_of_others_are_refused_and_left_as_they_were() {
+    fn a_directory_of_another_node_or_cluster_is_refused_unchanged() {
         let temp = tempfile::tempdir().unwrap();
         drop(open(temp.path()).unwrap());
         let before = listing(temp.path());
@@ -509,7 +524,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_with_files_of_someone_else_is_not_taken() {
+    fn a_directory_with_unrelated_files_is_refused() {
         let temp = tempfile::tempdir().unwrap();
         fs::write(temp.path().join("thesis.tex"), "x").unwrap();
         let error = open(temp.path()).unwrap_err();
@@ -518,34 +533,34 @@ mod tests {
     }
 
     #[test]
-    fn a_first_start_that_was_interrupted_is_taken_up_again() {
+    fn an_interrupted_first_start_resumes() {
         let temp = tempfile::tempdir().unwrap();
         fs::write(durable::temporary_name(&temp.path().join(NEW_IDENTITY)), "half").unwrap();
         assert!(open(temp.path()).unwrap().created());
     }
 
     #[test]
-    fn where_replicas_are_noted_there_must_be_a_log_and_where_a_log_was_used_replicas() {
+    fn records_require_a_log_and_a_used_log_requires_records() {
         let temp = tempfile::tempdir().unwrap();
         let dir = open(temp.path()).unwrap();
         let all = [LogDir::Nothing, LogDir::Unused, LogDir::Used];
-        assert_eq!(all.map(|log| dir.expect_log(log).is_ok()), [true; 3], "nothing is noted yet");
+        assert_eq!(all.map(|log| dir.expect_log(log).is_ok()), [true; 3], "no replicas are recorded yet");
         assert!(dir.replicas([], LogDir::Used).is_err());
-        // A first start that ended between the two.
+        // The first start exited after creating the log and before recording the replicas.
         dir.replicas([], LogDir::Unused).unwrap();
         assert_eq!(all.map(|log| dir.expect_log(log).is_ok()), [false, true, true]);
         assert_eq!(all.map(|log| dir.replicas([], log).is_ok()), [true; 3]);
     }
 
     #[test]
-    fn an_empty_directory_founds_a_cluster_only_if_somebody_says_so() {
+    fn an_empty_directory_founds_a_cluster_only_when_allowed() {
         let temp = tempfile::tempdir().unwrap();
         let founding = [(GroupId(1), ReplicaId(1))];
         let reopen = |may_be_new| DataDir::open(temp.path(), CLUSTER, NODE, may_be_new);
         assert!(matches!(reopen(false), Err(DataDirError::NothingToGoOnWith { .. })));
-        // Another node may be given the place.
+        // The directory remains available to another node.
         assert!(!temp.path().join(NEW_IDENTITY).exists());
-        // A first start that ended before the replicas were noted.
+        // The first start exited before recording the replicas.
         drop(reopen(true).unwrap());
         let refused = reopen(false).unwrap().replicas(founding, LogDir::Unused);
         assert!(matches!(refused, Err(DataDirError::NothingToGoOnWith { .. })), "{refused:?}");
@@ -554,7 +569,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_of_which_nothing_is_left_but_its_identity_is_not_taken_for_a_new_one() {
+    fn a_directory_with_only_an_identity_is_not_treated_as_new() {
         let temp = tempfile::tempdir().unwrap();
         let founding = [(GroupId(1), ReplicaId(1))];
         let first = open(temp.path()).unwrap();
@@ -568,17 +583,17 @@ mod tests {
     }
 
     #[test]
-    fn stores_of_groups_are_listed_in_order_and_strangers_among_them_are_refused() {
+    fn group_stores_are_listed_in_order_and_other_entries_are_refused() {
         let temp = tempfile::tempdir().unwrap();
         let dir = open(temp.path()).unwrap();
         for group in [10, 2] {
             fs::create_dir(dir.group(GroupId(group))).unwrap();
         }
         assert_eq!(dir.groups().unwrap(), [GroupId(2), GroupId(10)]);
-        for stranger in ["lost", "02", "+3"] {
-            let path = temp.path().join(GROUPS).join(stranger);
+        for unexpected in ["lost", "02", "+3"] {
+            let path = temp.path().join(GROUPS).join(unexpected);
             fs::create_dir(&path).unwrap();
-            assert!(matches!(dir.groups(), Err(DataDirError::Foreign { .. })), "{stranger}");
+            assert!(matches!(dir.groups(), Err(DataDirError::Foreign { .. })), "{unexpected}");
             fs::remove_dir(path).unwrap();
         }
     }

@@ -1,12 +1,13 @@
-//! The file that says which replicas this node holds.
+//! The `replicas` file, which records the replicas that this node holds.
 //!
 //! ```text
-//! magic "DROVERRP" (8) | version = 1 (1) | count (4, BE) | for each: group (8, BE) | replica (8, BE) | state (1) | crc (4, BE)
+//! magic "DROVERRP" (8) | version = 1 (1) | count (4, BE) | record * count | crc (4, BE)
+//! record = group (8, BE) | replica (8, BE) | state (1)
 //! ```
 //!
-//! States: 1 founding, 2 held, 3 being removed, 4 gone. `crc` is the CRC-32C of everything before it, in every version. The file
-//! is replaced as a whole. It is written before a replica is opened for the first time, and before its data is removed:
-//! whatever lies in `groups/` without a record was never opened.
+//! States: 1 founding, 2 held, 3 removing, 4 gone. In every version, `crc` is the CRC-32C of all preceding bytes. The
+//! node replaces the file atomically before it first opens a replica and before it deletes one, so a store in `groups/`
+//! without a record was never opened.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -23,29 +24,29 @@ const MAGIC: &[u8; 8] = b"DROVERRP";
 const VERSION: u8 = 1;
 const ENTRY: usize = 17;
 
-/// What a node knows of a replica that it holds.
+/// The durable record of a local replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReplicaRecord {
-    /// Its number within the group.
+    /// The replica's id within its group.
     pub id: ReplicaId,
-    /// How it came here, and whether it stays.
+    /// The replica's lifecycle state.
     pub state: RecordState,
 }
 
-/// How a replica came to a node, and whether it stays.
+/// The lifecycle state of a local replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RecordState {
-    /// The group was created with it.
+    /// The replica is an initial member of its group.
     Founding,
-    /// The group got it later.
+    /// The replica was added to an existing group.
     Held,
-    /// The group goes on without it; its data is being removed.
+    /// The replica has left its group, and the node is deleting its data.
     Removing,
-    /// Nothing is left of it. Its number is kept: it is never opened again.
+    /// The data is deleted. The record keeps the replica id so that it is never opened again.
     Gone,
 }
 
-/// Which replicas a node holds, durably.
+/// The durable records of a node's replicas.
 #[derive(Debug)]
 pub struct ReplicaRecords {
     path: PathBuf,
@@ -53,8 +54,8 @@ pub struct ReplicaRecords {
 }
 
 impl ReplicaRecords {
-    /// Reads the file, or writes it with `founding`, the replicas that the cluster is created with, if there is none.
-    /// `used` tells that replicas were opened in this directory before, so that there must be one.
+    /// Reads the file, or creates it from the `founding` replicas if it is absent. If `used`, replicas have been opened
+    /// in this directory before, so the file must exist.
     ///
     /// # Errors
     /// If it is damaged, from a newer build or missing, or cannot be read or written.
@@ -79,19 +80,19 @@ impl ReplicaRecords {
         Ok(Self { path, records: Mutex::new(records) })
     }
 
-    /// Those that are here, or are being removed.
+    /// The records of all replicas that are present or being removed.
     pub fn here(&self) -> BTreeMap<GroupId, ReplicaRecord> {
         let mut records = self.all();
         records.retain(|_, record| record.state != RecordState::Gone);
         records
     }
 
-    /// All of them, those that are gone included.
+    /// All records, including those of deleted replicas.
     pub fn all(&self) -> BTreeMap<GroupId, ReplicaRecord> {
         self.records.lock().clone()
     }
 
-    /// Notes what is known of a replica now.
+    /// Durably sets a group's record.
     ///
     /// # Errors
     /// If the file cannot be written; then nothing has changed.
@@ -99,7 +100,7 @@ impl ReplicaRecords {
         self.put(group, Some(record))
     }
 
-    /// Notes what is known of a replica now: nothing, if there is no record.
+    /// Durably sets a group's record, or deletes it if `record` is `None`.
     ///
     /// # Errors
     /// If the file cannot be written; then nothing has changed.
@@ -124,7 +125,7 @@ fn write(path: &Path, records: &BTreeMap<GroupId, ReplicaRecord>) -> Result<(), 
     })
 }
 
-/// The content of the file.
+/// Encodes the file.
 pub(crate) fn encode(records: &BTreeMap<GroupId, ReplicaRecord>) -> Vec<u8> {
     let mut out = MAGIC.to_vec();
     out.push(VERSION);
@@ -143,10 +144,10 @@ pub(crate) fn encode(records: &BTreeMap<GroupId, ReplicaRecord>) -> Vec<u8> {
     out
 }
 
-/// Reads the content of the file.
+/// Decodes the file.
 ///
 /// # Errors
-/// What is wrong with it.
+/// A description of why the file is invalid.
 pub(crate) fn decode(bytes: &[u8]) -> Result<BTreeMap<GroupId, ReplicaRecord>, &'static str> {
     let (body, crc) = bytes.split_last_chunk::<4>().ok_or("it is too short")?;
     if crc32c::crc32c(body) != u32::from_be_bytes(*crc) {
@@ -207,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn the_founding_replicas_are_written_once_and_the_configuration_is_not_asked_again() {
+    fn founding_replicas_are_recorded_only_once() {
         let temp = tempfile::tempdir().unwrap();
         let records = open(temp.path(), false).unwrap();
         assert!(records.all().values().all(|record| record.state == RecordState::Founding));
@@ -242,7 +243,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn records_come_back(records in proptest::collection::btree_map(any::<u64>(), (any::<u64>(), 0usize..4), 0..8)) {
+        fn replica_records_round_trip(records in proptest::collection::btree_map(any::<u64>(), (any::<u64>(), 0usize..4), 0..8)) {
             let states = [RecordState::Founding, RecordState::Held, RecordState::Removing, RecordState::Gone];
             let record = |(group, (id, state)): (u64, (u64, usize))| {
                 (GroupId(group), ReplicaRecord { id: ReplicaId(id), state: states[state] })

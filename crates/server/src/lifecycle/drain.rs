@@ -1,36 +1,36 @@
-//! The state machine of the end of a node, as a pure function.
+//! The shutdown state machine, as a pure function.
 
-/// Where the node stands on its way to the end.
+/// The shutdown phase of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
-    /// It serves.
+    /// The node is serving.
     Running,
-    /// It was told to stop: it takes no new requests and finishes those it has.
+    /// The node refuses new requests and finishes those in flight.
     Draining,
     /// All requests are finished.
     Drained,
-    /// The time for the drain is over; what was not finished is cut off.
+    /// The drain timed out, and unfinished requests are aborted.
     TimedOut,
-    /// It was told a second time to stop: what is not finished is cut off.
+    /// A second stop request arrived, and unfinished requests are aborted.
     Forced,
-    /// It cannot go on.
+    /// The node hit a fatal error.
     Failed,
 }
 
-/// What happens to the node.
+/// An input to the state machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Event {
-    /// Someone asks it to stop.
+    /// A signal or trigger requested shutdown.
     StopRequested,
     /// The drain is complete.
     DrainComplete,
-    /// The time for the drain is over.
+    /// The drain timeout expired.
     DrainTimeout,
-    /// A part of it failed.
+    /// A component failed.
     Failure,
 }
 
-/// What follows from an event.
+/// Returns the phase after `event`.
 pub fn step(phase: Phase, event: Event) -> Phase {
     match (phase, event) {
         (Phase::Running, Event::StopRequested) => Phase::Draining,

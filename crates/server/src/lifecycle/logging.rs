@@ -6,15 +6,15 @@ use tracing_subscriber::{EnvFilter, Layer, Registry, layer::SubscriberExt, util:
 
 use crate::config::{Log, LogFormat};
 
-/// Why events are not logged as configured.
+/// A failure to initialize logging.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot set up the log: {0}")]
+#[error("cannot initialize logging: {0}")]
 pub struct LoggingError(#[from] TryInitError);
 
-/// Sends the events of the process to standard error. Once for each process.
+/// Sends log events to standard error. Call it once per process.
 ///
 /// # Errors
-/// If it was done before.
+/// If logging is already initialized.
 pub fn init_logging(log: &Log) -> Result<(), LoggingError> {
     let filter: EnvFilter = log.filter.to_env_filter();
     let layer: Box<dyn Layer<Registry> + Send + Sync> = match log.format {

@@ -1,4 +1,4 @@
-//! How the process begins and ends: log output, panics, open files, signals, drain.
+//! Process startup and shutdown: logging, panics, the open file limit, signals and draining.
 
 mod drain;
 mod logging;
@@ -12,5 +12,5 @@ pub use panic::abort_on_panic;
 pub use rlimit::raise_open_files;
 pub use shutdown::{Drain, Ended, Shutdown, ShutdownTrigger};
 
-/// Exit status of a process that a second signal ended at once, without drain.
+/// The exit status when a second signal terminates the process without draining.
 pub const FORCED_EXIT_STATUS: i32 = 130;

@@ -2,8 +2,8 @@ use std::backtrace::Backtrace;
 use std::io::Write;
 use std::panic::PanicHookInfo;
 
-/// From now on a panic of any thread or task is logged and ends the process. A node that lost a part of itself (the task of a
-/// Raft group, say) would go on to answer for it otherwise; a node that is gone is replaced by the others.
+/// Installs a hook that logs a panic in any thread or task and aborts the process. Otherwise a node could keep serving
+/// with a dead component, such as a group's Raft task. Aborting lets the other nodes take over.
 pub fn abort_on_panic() {
     std::panic::set_hook(Box::new(|info| {
         report(info);
@@ -18,7 +18,7 @@ fn report(info: &PanicHookInfo<'_>) {
     let place = info.location().map_or_else(String::new, ToString::to_string);
     let backtrace = Backtrace::force_capture();
     if tracing::enabled!(tracing::Level::ERROR) {
-        // Not `message`, which the log calls its own text.
+        // The field is named `panic` because tracing uses `message` for the event text.
         tracing::error!(thread, place, panic = message, %backtrace, "panic: the process is aborted");
     } else {
         // There is nowhere left to report a failure to.

@@ -2,10 +2,10 @@ use std::io;
 
 use rustix::process::{Resource, getrlimit, setrlimit};
 
-/// Allows the process as many open files as the system lets it have. Returns how many; `None`: no limit.
+/// Raises the soft limit on open files to the hard limit. Returns the new limit, or `None` if unlimited.
 ///
 /// # Errors
-/// If the operating system refuses; the limit is then what it was.
+/// If `setrlimit` fails. The limit is then unchanged.
 pub fn raise_open_files() -> io::Result<Option<u64>> {
     let mut limit = getrlimit(Resource::Nofile);
     if limit.current != limit.maximum {
@@ -20,7 +20,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_process_may_open_as_many_files_as_the_hard_limit_says() {
+    fn the_open_file_limit_rises_to_the_hard_limit() {
         let hard = getrlimit(Resource::Nofile).maximum;
         assert_eq!(raise_open_files().unwrap(), hard);
         assert_eq!(getrlimit(Resource::Nofile).current, hard);

@@ -14,40 +14,40 @@ use tokio::sync::watch;
 use super::FORCED_EXIT_STATUS;
 use super::drain::{Event, Phase, step};
 
-/// A node that can be asked to finish. Implemented by the node.
+/// Graceful shutdown. The node implements it.
 pub trait Drain: Send + Sync {
-    /// Takes no new requests, hands leadership over, finishes what was begun, and completes. Called once; dropped if the
-    /// time for it is over.
+    /// Transfers leadership, refuses new requests and finishes those in flight. Called once; the future is dropped when
+    /// the drain times out.
     fn drain(&self) -> BoxFuture<'_, ()>;
 }
 
-/// How a node came to its end.
+/// How a node stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ended<E> {
-    /// It was asked to stop and finished everything.
+    /// The drain completed.
     Drained,
-    /// It was asked to stop; something did not finish in time.
+    /// The drain timed out.
     TimedOut,
-    /// It was asked a second time.
+    /// A second stop request interrupted the drain.
     Forced,
-    /// It failed.
+    /// The node failed.
     Failed(E),
 }
 
-/// Asks a node to stop, from inside the process.
+/// Requests shutdown from inside the process.
 #[derive(Debug, Clone)]
 pub struct ShutdownTrigger {
     requests: Arc<watch::Sender<u32>>,
 }
 
 impl ShutdownTrigger {
-    /// Asks. The second time, the node does not finish what it has begun.
+    /// Requests shutdown. A second request interrupts the drain.
     pub fn request(&self) {
         self.requests.send_modify(|count| *count = count.saturating_add(1));
     }
 }
 
-/// Knows when the node is to stop, and for how long it may drain.
+/// Waits for a stop request and enforces the drain timeout.
 #[derive(Debug)]
 pub struct Shutdown {
     requests: watch::Receiver<u32>,
@@ -56,22 +56,22 @@ pub struct Shutdown {
 }
 
 impl Shutdown {
-    /// Stops only by its trigger.
+    /// Creates a shutdown that only its trigger can start.
     pub fn new(drain_timeout: Duration) -> Self {
         let (sender, requests) = watch::channel(0);
         Self { requests, trigger: ShutdownTrigger { requests: Arc::new(sender) }, drain_timeout }
     }
 
-    /// Stops by SIGTERM, SIGINT or its trigger. A second signal ends the process at once with [`FORCED_EXIT_STATUS`], in the
-    /// signal handler, so that it works whatever the process is stuck in. Needs a tokio runtime.
+    /// Creates a shutdown that SIGTERM, SIGINT or its trigger can start. A second signal exits with
+    /// [`FORCED_EXIT_STATUS`] from the signal handler, which works even if the process is stuck. Needs a tokio runtime.
     ///
     /// # Errors
-    /// If the operating system refuses.
+    /// If the signal handlers cannot be installed.
     pub fn on_signals(drain_timeout: Duration) -> io::Result<Self> {
         let shutdown = Self::new(drain_timeout);
         let signalled = Arc::new(AtomicBool::new(false));
         for number in [SIGTERM, SIGINT] {
-            // In this order: the first looks at what earlier signals left, the second leaves it.
+            // Order matters: the first handler must check the flag before the second one sets it.
             flag::register_conditional_shutdown(number, FORCED_EXIT_STATUS, signalled.clone())?;
             flag::register(number, signalled.clone())?;
         }
@@ -79,7 +79,7 @@ impl Shutdown {
             let (mut signals, trigger) = (signal(kind)?, shutdown.trigger());
             tokio::spawn(async move {
                 while signals.recv().await.is_some() {
-                    tracing::info!(signal = name, "asked to stop; a second signal stops without drain");
+                    tracing::info!(signal = name, "shutdown requested; a second signal exits without draining");
                     trigger.request();
                 }
             });
@@ -87,18 +87,18 @@ impl Shutdown {
         Ok(shutdown)
     }
 
-    /// Asks for the same end from inside the process.
+    /// Returns a handle that requests shutdown from inside the process.
     pub fn trigger(&self) -> ShutdownTrigger {
         self.trigger.clone()
     }
 
-    /// Completes when the node is to stop: for work that comes before [`Shutdown::run`].
+    /// Completes when shutdown is requested. Use it to cancel work that precedes [`Shutdown::run`].
     pub fn requested(&self) -> impl Future<Output = ()> + Send + 'static {
         let requests = self.requests.clone();
         async move { at_least(requests, 1).await }
     }
 
-    /// Waits until the node is asked to stop, drains it, and tells how it ended. `failure` completes if the node cannot go on.
+    /// Waits for a stop request, drains the node and returns the outcome. `failure` completes on a fatal error.
     pub async fn run<E>(self, node: &dyn Drain, failure: impl Future<Output = E>) -> Ended<E> {
         let mut failure = pin!(failure);
         let first = tokio::select! {
@@ -123,7 +123,7 @@ impl Shutdown {
         match end {
             Ok(Phase::Forced) => Ended::Forced,
             Ok(Phase::TimedOut) => {
-                tracing::warn!("the time to drain is over; what was not finished is cut off");
+                tracing::warn!("drain timed out; aborting unfinished requests");
                 Ended::TimedOut
             }
             Ok(_) => Ended::Drained,
@@ -134,7 +134,7 @@ impl Shutdown {
 
 async fn at_least(mut requests: watch::Receiver<u32>, count: u32) {
     if requests.wait_for(|&found| found >= count).await.is_err() {
-        // Nobody is left who could ask.
+        // All triggers were dropped, so no request can arrive.
         std::future::pending::<()>().await;
     }
 }
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nothing_drains_before_someone_asks() {
+    async fn nothing_drains_without_a_stop_request() {
         let shutdown = Shutdown::new(LONG);
         assert!(shutdown.requested().now_or_never().is_none());
         assert_eq!(shutdown.run(&Quick, pending::<()>()).now_or_never(), None);
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_drain_that_is_stuck_ends_with_its_time() {
+    async fn a_stuck_drain_times_out() {
         let shutdown = Shutdown::new(Duration::from_millis(1));
         let trigger = shutdown.trigger();
         trigger.request();

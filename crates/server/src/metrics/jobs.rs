@@ -3,21 +3,21 @@ use prometheus::IntGaugeVec;
 
 use super::{Families, gauge_value};
 
-/// Moves of ranges that have not ended; label `state` says whether they go on.
+/// Counts unfinished move jobs by the label `state`.
 pub struct JobMetrics {
     jobs: IntGaugeVec,
 }
 
-/// Those of a job that has not ended.
+/// The states of an unfinished job.
 const STATES: [&str; 4] = ["running", "paused", "failed", "abandoning"];
 
 impl JobMetrics {
     pub(super) fn register(families: &Families<'_>) -> Self {
-        let help = "Moves of ranges that have not ended, on the leader of the default group";
+        let help = "Unfinished move jobs, reported by the leader of the default group";
         Self { jobs: families.gauges("drover_migration_jobs", help, &["state"]) }
     }
 
-    /// Shows how many of these jobs go on, and how many stand still.
+    /// Sets the count of each state from `jobs`.
     pub fn observe<'a>(&self, jobs: impl Iterator<Item = &'a SplitJob>) {
         let found: Vec<&str> = jobs.filter_map(state).collect();
         for name in STATES {
@@ -26,7 +26,7 @@ impl JobMetrics {
         }
     }
 
-    /// Shows nothing any more: another node knows.
+    /// Removes the series when this node does not lead the default group.
     pub fn forget(&self) {
         self.jobs.reset();
     }
@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn jobs_that_stand_still_are_told_from_those_that_go_on_until_another_node_knows() {
+    fn jobs_are_counted_by_state_until_reset() {
         let metrics = Metrics::new();
         let shown = || {
             let text = metrics.render().unwrap();
@@ -80,7 +80,7 @@ mod tests {
         assert_eq!(shown(), [None; 4]);
         let jobs = JobPhase::ALL.map(|phase| [job(phase, false), job(phase, true)]);
         metrics.jobs.observe(jobs.iter().flatten());
-        // Whether a job was paused that has failed since, or is called off, makes no difference.
+        // A failed or abandoning job counts as such even if it was paused.
         assert_eq!(shown(), [Some(6), Some(6), Some(2), Some(2)]);
         metrics.jobs.observe(std::iter::empty());
         assert_eq!(shown(), [Some(0); 4]);

@@ -1,12 +1,13 @@
-//! What a node counts and measures, in the form Prometheus reads.
+//! The node's Prometheus metrics.
 //!
 //! # Model
 //!
-//! [`Metrics`] owns one registry and a handle for each family. Code that handles an event writes to its family. Totals that
-//! others keep (the Raft log, links, the kernel) are copied in by *samplers*, closures that run before each scrape:
-//! [`Metrics::on_scrape`] with [`follow_total`] for counters and `set` for gauges.
+//! [`Metrics`] owns one registry and a handle for each family. Event handlers update their families directly.
+//! *Samplers* ([`Metrics::on_scrape`]) run before each scrape and copy in values that other components keep, such as
+//! the Raft log, the peer links and the kernel. They use [`follow_total`] for counters and `set` for gauges.
 //!
-//! Names start with `drover_`, and end in their unit; labels have few values (`group`, `peer`, `method`, `reason`), never keys.
+//! Names start with `drover_` and end in their unit. Labels have low cardinality (`group`, `peer`, `method`, `reason`)
+//! and never hold keys.
 
 mod jobs;
 mod parking;
@@ -31,19 +32,19 @@ use crate::disk::DiskState;
 
 type Sampler = Box<dyn Fn(&Metrics) + Send>;
 
-/// Every family of the node.
+/// All metric families of a node.
 pub struct Metrics {
     registry: Registry,
     samplers: Mutex<Vec<Sampler>>,
     /// Client requests.
     pub requests: RequestMetrics,
-    /// Writes that wait while their range changes hands.
+    /// Writes parked during a cutover.
     pub parking: ParkingMetrics,
-    /// Moves of ranges.
+    /// Move jobs.
     pub jobs: JobMetrics,
-    /// Times that the driver of a job ended badly.
+    /// Abnormal exits of job drivers.
     pub failed_drivers: IntCounter,
-    /// Replicas of groups.
+    /// Local replicas.
     pub replicas: ReplicaMetrics,
     /// The Raft log of the node.
     pub raftlog: RaftLogMetrics,
@@ -58,13 +59,13 @@ pub struct Metrics {
 
 /// The Raft log of the node.
 pub struct RaftLogMetrics {
-    /// Times that the log was forced to disk.
+    /// Number of fsyncs.
     pub fsyncs: IntCounter,
     /// Entries appended, over all groups.
     pub appends: IntCounter,
     /// Bytes appended.
     pub bytes: IntCounter,
-    /// Time spent writing and forcing to disk, in microseconds.
+    /// Time spent writing and syncing, in microseconds.
     pub write_micros: IntCounter,
 }
 
@@ -72,7 +73,7 @@ pub struct RaftLogMetrics {
 pub struct DiskMetrics {
     /// Bytes that can still be written.
     pub free_bytes: IntGauge,
-    /// Bytes of the files in the directory.
+    /// Total size of the files in the directory.
     pub used_bytes: IntGauge,
     /// 1 while writes are refused.
     pub full: IntGauge,
@@ -80,9 +81,9 @@ pub struct DiskMetrics {
 
 /// Connections to other nodes; label `peer` is a node id.
 pub struct LinkMetrics {
-    /// 1 while the connection stands.
+    /// 1 while the peer is connected.
     pub connected: IntGaugeVec,
-    /// Times that it was made.
+    /// Connections established.
     pub connects: IntCounterVec,
     /// Messages; label `direction` is `in` or `out`.
     pub messages: IntCounterVec,
@@ -91,10 +92,10 @@ pub struct LinkMetrics {
 }
 
 impl LinkMetrics {
-    /// Shows nothing any more of a node that was removed.
+    /// Removes the series of a removed node.
     pub fn forget(&self, node: NodeId) {
         let peer = node.to_string();
-        // Each fails if it showed nothing.
+        // Removal fails only if the series does not exist.
         let _ = self.connected.remove_label_values(&[&peer]);
         let _ = self.connects.remove_label_values(&[&peer]);
         for direction in ["in", "out"] {
@@ -106,9 +107,9 @@ impl LinkMetrics {
 
 /// The node's hybrid logical clock.
 pub struct ClockMetrics {
-    /// Physical half of the highest timestamp seen, in Unix milliseconds.
+    /// Physical part of the highest timestamp seen, in Unix milliseconds.
     pub last_physical_ms: IntGauge,
-    /// By how many milliseconds this machine's clock is ahead of it.
+    /// Lead of the local clock over that timestamp, in milliseconds.
     pub ahead_ms: IntGauge,
     /// Timestamps that were too far ahead of this machine's clock.
     pub refused: IntCounter,
@@ -119,7 +120,7 @@ pub(crate) struct Families<'a>(&'a Registry);
 
 impl Families<'_> {
     fn add<C: Collector + Clone + 'static>(&self, made: prometheus::Result<C>) -> C {
-        let family = made.expect("names, labels and buckets are constants, and a test makes them all");
+        let family = made.expect("names, labels and buckets are constants covered by a test");
         self.0.register(Box::new(family.clone())).expect("no name is used twice, and a test registers them all");
         family
     }
@@ -150,7 +151,7 @@ impl Families<'_> {
 }
 
 impl Metrics {
-    /// All families, at zero.
+    /// Registers all families.
     pub fn new() -> Self {
         let registry = Registry::new();
         let families = Families(&registry);
@@ -159,10 +160,8 @@ impl Metrics {
             requests: RequestMetrics::register(&families),
             parking: ParkingMetrics::register(&families),
             jobs: JobMetrics::register(&families),
-            failed_drivers: families.counter(
-                "drover_migration_failed_drivers_total",
-                "Times that what drives the move of a range ended badly here",
-            ),
+            failed_drivers: families
+                .counter("drover_migration_failed_drivers_total", "Abnormal exits of move job drivers on this node"),
             replicas: ReplicaMetrics::register(&families),
             raftlog: RaftLogMetrics::register(&families),
             disk: DiskMetrics::register(&families),
@@ -173,17 +172,18 @@ impl Metrics {
         }
     }
 
-    /// Runs `sample` before each scrape. It must not block for long, and not call [`Metrics::on_scrape`] or [`Metrics::render`].
+    /// Runs `sample` before each scrape. It must not block for long or call [`Metrics::on_scrape`] or
+    /// [`Metrics::render`].
     pub fn on_scrape(&self, sample: impl Fn(&Metrics) + Send + 'static) {
         self.samplers.lock().push(Box::new(sample));
     }
 
-    /// Everything in Prometheus' text format, sampled now.
+    /// Runs the samplers and renders all metrics in the Prometheus text format.
     ///
     /// # Errors
-    /// If a family contradicts itself: a defect.
+    /// If a family is inconsistent, which is a bug.
     pub fn render(&self) -> prometheus::Result<String> {
-        // Held while sampling, so that two scrapes at once do not add the same difference twice.
+        // Hold the lock while sampling, so that concurrent scrapes do not add the same delta twice.
         let samplers = self.samplers.lock();
         for sample in samplers.iter() {
             sample(self);
@@ -204,13 +204,11 @@ impl Default for Metrics {
 impl RaftLogMetrics {
     fn register(families: &Families<'_>) -> Self {
         Self {
-            fsyncs: families.counter("drover_raftlog_fsyncs_total", "Times that the Raft log was forced to disk"),
+            fsyncs: families.counter("drover_raftlog_fsyncs_total", "Fsyncs of the Raft log"),
             appends: families.counter("drover_raftlog_appends_total", "Entries appended to the Raft log"),
             bytes: families.counter("drover_raftlog_appended_bytes_total", "Bytes appended to the Raft log"),
-            write_micros: families.counter(
-                "drover_raftlog_write_microseconds_total",
-                "Time spent writing the Raft log and forcing it to disk",
-            ),
+            write_micros: families
+                .counter("drover_raftlog_write_microseconds_total", "Time spent writing and syncing the Raft log"),
         }
     }
 }
@@ -219,12 +217,12 @@ impl DiskMetrics {
     fn register(families: &Families<'_>) -> Self {
         Self {
             free_bytes: families.gauge("drover_disk_free_bytes", "Bytes that can still be written"),
-            used_bytes: families.gauge("drover_disk_used_bytes", "Bytes of the files in the data directory"),
-            full: families.gauge("drover_disk_full", "1 while writes are refused for want of space"),
+            used_bytes: families.gauge("drover_disk_used_bytes", "Total size of the files in the data directory"),
+            full: families.gauge("drover_disk_full", "1 while writes are refused because the disk is full"),
         }
     }
 
-    /// Takes over what the watch found.
+    /// Sets the gauges from a disk measurement.
     pub fn set(&self, state: DiskState) {
         self.free_bytes.set(gauge_value(state.free_bytes));
         self.used_bytes.set(gauge_value(state.used_bytes));
@@ -237,16 +235,14 @@ impl ClockMetrics {
         Self {
             last_physical_ms: families.gauge(
                 "drover_clock_last_seen_unix_ms",
-                "Physical half of the highest timestamp that the node has seen, in Unix milliseconds",
+                "Physical part of the highest timestamp seen, in Unix milliseconds",
             ),
             ahead_ms: families.gauge(
                 "drover_clock_ahead_ms",
-                "By how many milliseconds this machine's clock is ahead of the highest timestamp seen",
+                "Lead of the local clock over the highest timestamp seen, in milliseconds",
             ),
-            refused: families.counter(
-                "drover_clock_refused_total",
-                "Timestamps that were too far ahead of this machine's clock to be taken note of",
-            ),
+            refused: families
+                .counter("drover_clock_refused_total", "Timestamps ignored for being too far ahead of the local clock"),
         }
     }
 }
@@ -254,7 +250,7 @@ impl ClockMetrics {
 impl LinkMetrics {
     fn register(families: &Families<'_>) -> Self {
         Self {
-            connected: families.gauges("drover_link_connected", "1 while the connection to a node stands", &["peer"]),
+            connected: families.gauges("drover_link_connected", "1 while the peer is connected", &["peer"]),
             connects: families.counters("drover_link_connects_total", "Connections made to a node", &["peer"]),
             messages: families.counters(
                 "drover_link_messages_total",
@@ -266,17 +262,17 @@ impl LinkMetrics {
     }
 }
 
-/// Brings a counter up to a total that someone else keeps. A total that went back (its keeper started anew) adds nothing.
+/// Raises a counter to a total kept elsewhere. A lower total, as after its source restarts, adds nothing.
 pub fn follow_total(counter: &IntCounter, total: u64) {
     counter.inc_by(total.saturating_sub(counter.get()));
 }
 
-/// A number of any size as the value of a gauge.
+/// Converts to a gauge value, saturating at `i64::MAX`.
 pub fn gauge_value(n: u64) -> i64 {
     i64::try_from(n).unwrap_or(i64::MAX)
 }
 
-/// From 50 µs to about 26 s, each twice the one before.
+/// Buckets that double from 50 µs to about 26 s.
 fn latency_buckets() -> Vec<f64> {
     (0..20).map(|n| 50e-6 * f64::from(1u32 << n)).collect()
 }
@@ -286,7 +282,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_family_is_registered_once_with_a_name_of_ours() {
+    fn every_family_is_registered_once_with_the_drover_prefix() {
         let metrics = Metrics::new();
         metrics.requests.start("Get").finish(Ok(()));
         metrics.requests.start("Get").finish(Err(drover_kv::Reason::Timeout));
@@ -323,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn the_disk_is_shown_as_the_watch_found_it() {
+    fn disk_gauges_match_the_measurement() {
         let metrics = Metrics::new();
         metrics.disk.set(DiskState {
             free_bytes: 3,

@@ -3,7 +3,7 @@ use prometheus::{Histogram, IntCounter, IntGauge};
 
 use super::{Families, latency_buckets};
 
-/// Writes that wait while their range changes hands.
+/// Writes parked during a cutover.
 pub struct ParkingMetrics {
     parked: IntGauge,
     total: IntCounter,
@@ -14,25 +14,20 @@ pub struct ParkingMetrics {
 impl ParkingMetrics {
     pub(super) fn register(families: &Families<'_>) -> Self {
         Self {
-            parked: families.gauge("drover_parked_requests", "Writes that wait while their range changes hands"),
-            total: families.counter(
-                "drover_parked_requests_total",
-                "Times that a write began to wait while its range changed hands",
-            ),
-            refused: families.counter(
-                "drover_parking_refused_total",
-                "Writes refused because too many waited for ranges that change hands",
-            ),
+            parked: families.gauge("drover_parked_requests", "Writes currently parked for a cutover"),
+            total: families.counter("drover_parked_requests_total", "Times that a write was parked for a cutover"),
+            refused: families
+                .counter("drover_parking_refused_total", "Writes refused because the parking limit was reached"),
             seconds: families.histogram(
                 "drover_parked_seconds",
-                "For how long writes waited while their range changed hands",
+                "Time that writes spent parked for a cutover",
                 latency_buckets(),
             ),
         }
     }
 
-    /// Takes note of what happened.
-    pub fn note(&self, event: ParkingEvent) {
+    /// Records a parking event.
+    pub fn record(&self, event: ParkingEvent) {
         match event {
             ParkingEvent::Parked => {
                 self.parked.inc();
@@ -45,6 +40,12 @@ impl ParkingMetrics {
             ParkingEvent::Refused => self.refused.inc(),
         }
     }
+
+    // Name in release 0.2.
+    #[doc(hidden)]
+    pub fn note(&self, event: ParkingEvent) {
+        self.record(event)
+    }
 }
 
 #[cfg(test)]
@@ -56,12 +57,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_waits_is_counted_until_it_leaves_and_who_is_refused_by_itself() {
+    fn parked_and_refused_writes_are_counted_separately() {
         let metrics = Metrics::new();
         let waited = Duration::from_millis(30);
         for event in [ParkingEvent::Parked, ParkingEvent::Parked, ParkingEvent::Left { waited }, ParkingEvent::Refused]
         {
-            metrics.parking.note(event);
+            metrics.parking.record(event);
         }
         let text = metrics.render().unwrap();
         for line in [

@@ -4,7 +4,7 @@ use prometheus::IntGauge;
 
 use super::{Families, gauge_value};
 
-/// The process as the kernel sees it.
+/// Resource usage of the process.
 pub(super) struct ProcessMetrics {
     resident_bytes: IntGauge,
     open_files: IntGauge,
@@ -16,11 +16,11 @@ impl ProcessMetrics {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
         start.set(gauge_value(now));
         families
-            .gauges("drover_build_info", "1; the label tells the version", &["version"])
+            .gauges("drover_build_info", "Always 1; the label holds the version", &["version"])
             .with_label_values(&[env!("CARGO_PKG_VERSION")])
             .set(1);
         Self {
-            resident_bytes: families.gauge("drover_process_resident_bytes", "Memory of the process that is in RAM"),
+            resident_bytes: families.gauge("drover_process_resident_bytes", "Resident memory of the process"),
             open_files: families.gauge("drover_process_open_files", "Open file descriptors"),
         }
     }
@@ -35,7 +35,7 @@ impl ProcessMetrics {
     }
 }
 
-/// Memory of this process that is in RAM, in bytes. `None` where the kernel does not tell.
+/// Resident memory in bytes, or `None` if the kernel does not report it.
 fn resident_bytes() -> Option<u64> {
     let text = std::fs::read_to_string("/proc/self/statm").ok()?;
     let pages: u64 = text.split_whitespace().nth(1)?.parse().ok()?;

@@ -6,10 +6,10 @@ use prometheus::{IntCounterVec, IntGaugeVec};
 
 use super::{Families, follow_total, gauge_value};
 
-/// What a replica shows of itself at one moment.
+/// A point-in-time sample of a replica's statistics.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ReplicaSample {
-    /// Whether it leads its group.
+    /// Whether the replica leads its group.
     pub is_leader: bool,
     /// Raft term.
     pub term: u64,
@@ -25,41 +25,41 @@ pub struct ReplicaSample {
     pub purged_index: u64,
     /// Size of the state.
     pub state_bytes: u64,
-    /// Files of its store that were flushed and not compacted yet, of the family that has most of them.
+    /// Flushed files awaiting compaction, in the column family that has the most.
     pub flushed_files: u64,
-    /// Bytes that compactions of its store are behind.
+    /// The store's compaction backlog in bytes.
     pub pending_compaction_bytes: u64,
-    /// Whether its store slows writes down, or stops them, until flushes and compactions catch up.
+    /// Whether the store slows or stops writes until flushes and compactions catch up.
     pub is_stalled: bool,
-    /// Entries with writes that it proposed as leader.
+    /// Write entries proposed as leader.
     pub proposed_entries: u64,
-    /// Writes in them.
+    /// Writes in those entries.
     pub proposed_operations: u64,
     /// Proofs of leadership for reads and timestamps.
     pub leadership_proofs: u64,
     /// Reads that waited for a pending write.
     pub waited_reads: u64,
-    /// Requests that it held until a range was activated.
+    /// Requests held until an incoming range was activated.
     pub held_requests: u64,
-    /// Writes that it slowed down because the copy of their range did not keep up.
+    /// Writes throttled because the copy of their range fell behind.
     pub slowed_writes: u64,
-    /// How long it held them back, together, in microseconds.
+    /// Total delay of the throttled writes, in microseconds.
     pub slowed_us: u64,
-    /// Versions that it removed for good as their keys were deleted or had expired.
+    /// Versions of deleted or expired keys removed by garbage collection.
     pub swept_versions: u64,
-    /// Ranges that move away: each is pinned, and what is written into it is listed.
+    /// Ranges moving out of the group. Each is pinned, and its writes are tracked.
     pub leaving_ranges: u64,
-    /// Of these, ranges with a fence.
+    /// Outgoing ranges that are fenced.
     pub fenced_ranges: u64,
-    /// Ranges that are copied here.
+    /// Ranges being copied into the group.
     pub arriving_ranges: u64,
-    /// Moves that are over and remembered, so that nothing that comes late counts.
+    /// Finished moves, remembered so that their late messages have no effect.
     pub ended_moves: u64,
-    /// Locks of transactions.
+    /// Transaction locks.
     pub locks: u64,
 }
 
-/// Replicas of groups; label `group` is a group id.
+/// Metrics of local replicas; label `group` is a group id.
 pub struct ReplicaMetrics {
     is_leader: IntGaugeVec,
     term: IntGaugeVec,
@@ -89,8 +89,8 @@ pub struct ReplicaMetrics {
     stray_ranges: IntGaugeVec,
     gauges: Vec<IntGaugeVec>,
     counters: Vec<IntCounterVec>,
-    /// The groups of which something is shown.
-    shown: Mutex<BTreeSet<GroupId>>,
+    /// The groups that currently have series.
+    exported: Mutex<BTreeSet<GroupId>>,
 }
 
 impl ReplicaMetrics {
@@ -119,15 +119,15 @@ impl ReplicaMetrics {
             state_bytes: gauge("drover_replica_state_bytes", "Size of the replica's state"),
             flushed_files: gauge(
                 "drover_replica_flushed_files",
-                "Files of the replica's store that were flushed and not compacted yet",
+                "Flushed files awaiting compaction in the replica's store",
             ),
             pending_compaction_bytes: gauge(
                 "drover_replica_pending_compaction_bytes",
-                "Bytes that compactions of the replica's store are behind",
+                "Compaction backlog of the replica's store",
             ),
             is_stalled: gauge(
                 "drover_replica_is_stalled",
-                "1 if the replica's store holds writes back until flushes and compactions catch up",
+                "1 while the replica's store stalls writes until flushes and compactions catch up",
             ),
             proposed_entries: counter(
                 "drover_replica_proposed_entries_total",
@@ -141,48 +141,48 @@ impl ReplicaMetrics {
             waited_reads: counter("drover_replica_waited_reads_total", "Reads that waited for a pending write"),
             held_requests: counter(
                 "drover_replica_held_requests_total",
-                "Requests held until a range that came to the group was activated",
+                "Requests held until an incoming range was activated",
             ),
             slowed_writes: counter(
                 "drover_replica_slowed_writes_total",
-                "Writes slowed down because the copy of their range did not keep up",
+                "Writes throttled because the copy of their range fell behind",
             ),
             slowed_us: counter(
                 "drover_replica_slowed_microseconds_total",
-                "How long writes were held back because the copy of their range did not keep up",
+                "Total delay of writes throttled because the copy of their range fell behind",
             ),
             swept_versions: counter(
                 "drover_replica_swept_versions_total",
-                "Versions removed for good as their keys were deleted or had expired",
+                "Versions of deleted or expired keys removed by garbage collection",
             ),
-            leaving_ranges: gauge("drover_replica_leaving_ranges", "Ranges that move away from the group"),
-            fenced_ranges: gauge("drover_replica_fenced_ranges", "Ranges that move away and are fenced"),
-            arriving_ranges: gauge("drover_replica_arriving_ranges", "Ranges that are copied to the group"),
-            ended_moves: gauge("drover_replica_ended_moves", "Moves that are over and still remembered"),
-            locks: gauge("drover_replica_locks", "Locks of transactions that have prepared"),
+            leaving_ranges: gauge("drover_replica_leaving_ranges", "Ranges moving out of the group"),
+            fenced_ranges: gauge("drover_replica_fenced_ranges", "Outgoing ranges that are fenced"),
+            arriving_ranges: gauge("drover_replica_arriving_ranges", "Ranges being copied into the group"),
+            ended_moves: gauge("drover_replica_ended_moves", "Finished moves that the group still remembers"),
+            locks: gauge("drover_replica_locks", "Locks held by prepared transactions"),
             stray_ranges: gauge(
                 "drover_replica_stray_ranges",
-                "Places of the store that hold rows although the group neither owns nor copies them",
+                "Key ranges that hold rows although the group neither owns nor imports them",
             ),
             gauges,
             counters,
-            shown: Mutex::default(),
+            exported: Mutex::default(),
         }
     }
 
-    /// Shows nothing any more of replicas of other groups than these: what they were is no figure of now.
+    /// Removes the series of all other groups, so that stopped replicas do not report stale values.
     pub fn keep_only(&self, groups: &BTreeSet<GroupId>) {
-        let mut shown = self.shown.lock();
-        for gone in shown.difference(groups) {
+        let mut exported = self.exported.lock();
+        for gone in exported.difference(groups) {
             let label = [gone.to_string()];
-            // Each fails if it showed nothing.
+            // Removal fails only if the series does not exist.
             self.gauges.iter().for_each(|gauge| drop(gauge.remove_label_values(&label)));
             self.counters.iter().for_each(|counter| drop(counter.remove_label_values(&label)));
         }
-        shown.clone_from(groups);
+        exported.clone_from(groups);
     }
 
-    /// Shows how a replica stands.
+    /// Updates a replica's series from a sample.
     pub fn observe(&self, group: GroupId, sample: &ReplicaSample) {
         let lag = sample.committed_index.saturating_sub(sample.applied_index);
         for (gauge, value) in [
@@ -220,13 +220,12 @@ impl ReplicaMetrics {
         }
     }
 
-    /// Shows in how many places of a replica's store there are rows although nothing should be there; `None`: that could not be
-    /// found out, so nothing is shown.
+    /// Sets the number of key ranges that hold stray rows. `None` means that the scan failed, and removes the series.
     pub fn observe_strays(&self, group: GroupId, strays: Option<u64>) {
         let label = [group.to_string()];
         match strays {
             Some(strays) => self.stray_ranges.with_label_values(&label).set(gauge_value(strays)),
-            // It fails if there was nothing to be removed.
+            // Removal fails only if the series does not exist.
             None => drop(self.stray_ranges.remove_label_values(&label)),
         }
     }
@@ -239,20 +238,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_could_not_be_found_out_is_not_shown_as_nothing() {
+    fn an_unknown_stray_count_is_omitted() {
         let metrics = Metrics::new();
-        for (strays, shown) in
+        for (strays, exported) in
             [(Some(0), Some("0")), (Some(3), Some("3")), (None, None), (None, None), (Some(1), Some("1"))]
         {
             metrics.replicas.observe_strays(GroupId(2), strays);
             let text = metrics.render().unwrap();
             let line = text.lines().find_map(|line| line.strip_prefix("drover_replica_stray_ranges{group=\"2\"} "));
-            assert_eq!(line, shown, "{strays:?}");
+            assert_eq!(line, exported, "{strays:?}");
         }
     }
 
     #[test]
-    fn what_a_replica_was_is_not_shown_when_it_has_stopped() {
+    fn a_stopped_replica_exports_no_series() {
         let metrics = Metrics::new();
         let running = [GroupId(2), GroupId(3)];
         for group in running {

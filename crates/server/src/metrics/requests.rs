@@ -5,7 +5,7 @@ use prometheus::{HistogramVec, IntCounterVec, IntGauge};
 
 use super::{Families, latency_buckets};
 
-/// Client requests; label `method` is the name of the call as in the protocol.
+/// Client requests; label `method` is the RPC name.
 pub struct RequestMetrics {
     seconds: HistogramVec,
     errors: IntCounterVec,
@@ -17,42 +17,42 @@ impl RequestMetrics {
         Self {
             seconds: families.histograms(
                 "drover_request_seconds",
-                "Time from the arrival of a request to its answer",
+                "Request latency, from arrival to response",
                 &["method"],
                 latency_buckets(),
             ),
             errors: families.counters(
                 "drover_request_errors_total",
-                "Requests answered with an error",
+                "Requests that returned an error",
                 &["method", "reason"],
             ),
-            in_flight: families.gauge("drover_requests_in_flight", "Requests that are being worked on"),
+            in_flight: families.gauge("drover_requests_in_flight", "Requests in flight"),
         }
     }
 
-    /// A request arrived.
+    /// Starts timing a request.
     pub fn start(&self, method: &'static str) -> RequestTimer<'_> {
         self.in_flight.inc();
-        RequestTimer { metrics: self, method, start: Instant::now(), answered: false }
+        RequestTimer { metrics: self, method, start: Instant::now(), finished: false }
     }
 }
 
-/// One request on its way. Dropped without an answer (the client went away), it counts as [`RequestTimer::CANCELLED`].
+/// Times one request. Dropping it unfinished, as when the client disconnects, counts as [`RequestTimer::CANCELLED`].
 pub struct RequestTimer<'a> {
     metrics: &'a RequestMetrics,
     method: &'static str,
     start: Instant,
-    answered: bool,
+    finished: bool,
 }
 
 impl RequestTimer<'_> {
-    /// The reason under which requests count whose clients did not wait for the answer.
+    /// The `reason` label of requests that the client cancelled.
     pub const CANCELLED: &'static str = "CANCELLED";
 
-    /// The request is answered.
-    pub fn finish(mut self, answer: Result<(), Reason>) {
-        self.answered = true;
-        if let Err(reason) = answer {
+    /// Records the result of the request.
+    pub fn finish(mut self, result: Result<(), Reason>) {
+        self.finished = true;
+        if let Err(reason) = result {
             self.count(reason.as_str());
         }
     }
@@ -66,7 +66,7 @@ impl Drop for RequestTimer<'_> {
     fn drop(&mut self) {
         self.metrics.in_flight.dec();
         self.metrics.seconds.with_label_values(&[self.method]).observe(self.start.elapsed().as_secs_f64());
-        if !self.answered {
+        if !self.finished {
             self.count(Self::CANCELLED);
         }
     }

@@ -4,8 +4,7 @@
 //! "drover compatibility version: " | major.minor, padded with spaces to 16 bytes
 //! ```
 //!
-//! The stamp is read where it stands, so that a rehearsal of an upgrade can make a second build from the same source by
-//! writing another version over it.
+//! The node reads the stamp at run time, so an upgrade test can produce a second version by patching the binary.
 
 use drover_catalog::Version;
 
@@ -34,9 +33,9 @@ const fn stamp(version: &str) -> [u8; STAMP_BYTES] {
 /// The version of this build.
 ///
 /// # Errors
-/// If somebody has written something over the stamp that is no version.
+/// If the stamp was overwritten with an invalid version.
 pub fn version() -> Result<Version, String> {
-    // Kept from the optimiser, which knows what the source says.
+    // Prevent constant folding, which would ignore a patched stamp.
     parse(std::hint::black_box(&STAMP))
 }
 
@@ -50,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_stamp_says_what_cargo_says_until_another_version_is_written_over_it() {
+    fn the_stamp_holds_the_cargo_version_unless_patched() {
         let own = version().unwrap();
         assert_eq!(own.to_string(), concat!(env!("CARGO_PKG_VERSION_MAJOR"), ".", env!("CARGO_PKG_VERSION_MINOR")));
         assert!(own > Version::default());

@@ -1,4 +1,6 @@
-//! How a node learns of the catalog, and how a new cluster gets one.
+//! Keeps the node's routes and topology current, and creates the catalog of a new cluster.
+//!
+//! The node follows its own replica of the default group while that replica is current, and another node otherwise.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,75 +31,74 @@ use tonic::transport::{Channel, Endpoint};
 use super::topology::TopologyCache;
 use crate::config::Config;
 
-/// How long one attempt to create the catalog may take.
-const ATTEMPT: Duration = Duration::from_secs(5);
-/// How often it is asked whether a replica here is in touch with its group, and for how long one that is heard nothing
-/// of counts as that.
-const LOOK: Duration = Duration::from_secs(1);
-const IN_TOUCH: Duration = Duration::from_secs(3);
-/// How long a node that knows the catalog may take to say so.
-const FIRST_WORD: Duration = Duration::from_secs(1);
-/// How long one node is followed before another one is.
-const FOLLOW_ONE: Duration = Duration::from_secs(30);
-/// How long a node may take at first to tell routes that somebody waits for. Twice as long each time that another one tells no more.
-const PATIENCE: Duration = Duration::from_secs(1);
-/// Pause before another node, or the same one again, is asked for its routes.
-const PAUSE: Duration = Duration::from_millis(200);
+/// Timeout for one attempt to create or read the catalog.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often to check the local replica's contact with its group, and how long a silence counts as lost contact.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const CONTACT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Timeout for the first message of a topology watch.
+const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long to follow one node before switching to the next.
+const ROTATE_INTERVAL: Duration = Duration::from_secs(30);
+/// Initial time that a source has to deliver awaited routes. It doubles with each source that has none.
+const INITIAL_LAG_TIMEOUT: Duration = Duration::from_secs(1);
+/// Delay before trying the next source or retrying catalog creation.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// What a node follows the catalog with.
+/// The node's cached view of the catalog.
 #[derive(Clone)]
-pub struct Followed {
-    /// Whose catalog it is. That of another cluster is not followed.
+pub struct CatalogCaches {
+    /// The cluster whose catalog the node follows.
     pub cluster: ClusterId,
     /// The routes.
     pub routes: Arc<RouteCache>,
     /// Nodes and replicas.
     pub topology: Arc<TopologyCache>,
-    /// Whether a replica here tells all that is known, so that no other node need be asked.
-    pub by_replica: Arc<watch::Sender<bool>>,
+    /// Whether the local replica is current, so that no remote source is needed.
+    pub replica_is_current: Arc<watch::Sender<bool>>,
 }
 
-/// Follows the catalog of the replica here, on `node`, until `stop`.
-pub async fn follow_replica(group: Arc<Group>, node: NodeId, followed: Followed, stop: CancellationToken) {
+/// Updates the caches from the local replica of the default group until `stop`.
+pub async fn follow_replica(group: Arc<Group>, node: NodeId, caches: CatalogCaches, stop: CancellationToken) {
     let mut catalog = group.fsm().catalog();
     loop {
         let seen = Arc::clone(&catalog.borrow_and_update());
-        followed.routes.follow(&seen);
+        caches.routes.follow(&seen);
         if seen.is_bootstrapped() {
-            followed.topology.follow(seen.topology());
+            caches.topology.follow(seen.topology());
         }
-        let tells = tells_all(&seen, &followed.topology.current(), node, group.last_contact());
-        followed.by_replica.send_if_modified(|told| std::mem::replace(told, tells) != tells);
+        let up_to_date = is_current(&seen, &caches.topology.current(), node, group.last_contact());
+        caches.replica_is_current.send_if_modified(|flag| std::mem::replace(flag, up_to_date) != up_to_date);
         tokio::select! {
             () = stop.cancelled() => break,
             changed = catalog.changed() => if changed.is_err() { break },
-            () = tokio::time::sleep(LOOK) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
     }
-    followed.by_replica.send_replace(false);
+    caches.replica_is_current.send_replace(false);
 }
 
-/// Whether the replica on `node`, whose catalog this is, tells all that is known: it knows no less than other nodes told, it
-/// stays, and it is in touch with its group. One that leaves hears of nothing any more once it has left, not even that.
-fn tells_all(catalog: &Catalog, known: &Topology, node: NodeId, last_contact: Option<Duration>) -> bool {
+/// Whether the replica on `node` can be the only source: its catalog is at least as new as `known`, it is active, and
+/// it is in contact with its group. A leaving replica stops receiving entries and may never see its own removal.
+fn is_current(catalog: &Catalog, known: &Topology, node: NodeId, last_contact: Option<Duration>) -> bool {
     let mine = catalog.group(GroupId::DEFAULT).and_then(|group| group.replicas.get(&node));
     catalog.revision() >= known.revision
         && mine.is_some_and(|replica| replica.state == ReplicaState::Active)
-        && last_contact.is_some_and(|silent| silent < IN_TOUCH)
+        && last_contact.is_some_and(|silent| silent < CONTACT_TIMEOUT)
 }
 
-/// Follows what one of the other nodes knows, while no replica here tells it, until `stop`. `seeds` are asked until the nodes
-/// of the cluster are known.
-pub async fn follow_nodes(me: String, seeds: Vec<String>, followed: Followed, stop: CancellationToken) {
-    let mut by_replica = followed.by_replica.subscribe();
-    let (mut next, mut patience) = (0, PATIENCE);
+/// Updates the caches from other nodes whenever the local replica is absent or stale, until `stop`. Uses `seeds` to
+/// discover the cluster.
+pub async fn follow_nodes(me: String, seeds: Vec<String>, caches: CatalogCaches, stop: CancellationToken) {
+    let mut replica_is_current = caches.replica_is_current.subscribe();
+    let (mut next, mut lag_timeout) = (0, INITIAL_LAG_TIMEOUT);
     while !stop.is_cancelled() {
-        let known = followed.topology.current();
-        // Those that hold the catalog: others may follow this node.
+        let known = caches.topology.current();
+        // Prefer members of the default group: any other node may itself be following this one.
         let members = known.groups.get(&GroupId::DEFAULT).into_iter().flat_map(|group| group.replicas.keys());
         let mut sources: Vec<&str> =
             members.filter_map(|node| known.nodes.get(node)).map(|node| node.address.as_str()).collect();
-        // Every other time the seeds, too: all nodes that were known may have moved.
+        // Include the seeds on every other attempt, in case all known nodes have changed address.
         if known.revision == 0 || next % 2 == 1 {
             sources.extend(seeds.iter().map(String::as_str));
         }
@@ -106,34 +107,34 @@ pub async fn follow_nodes(me: String, seeds: Vec<String>, followed: Followed, st
         next += 1;
         tokio::select! {
             () = stop.cancelled() => return,
-            told = by_replica.wait_for(|told| !*told) => if told.is_err() { return },
+            flag = replica_is_current.wait_for(|flag| !*flag) => if flag.is_err() { return },
         }
-        let before = followed.routes.current().version();
+        let before = caches.routes.current().version();
         let following = async {
             match source {
-                Some(address) => follow_node(address, &followed).await,
+                Some(address) => follow_node(address, &caches).await,
                 None => Err("no other node is known".into()),
             }
         };
         tokio::select! {
             () = stop.cancelled() => return,
-            _ = by_replica.wait_for(|told| *told) => continue,
-            // A source that hears of nothing any more looks like a catalog in which nothing happens.
-            () = tokio::time::sleep(FOLLOW_ONE) => continue,
-            () = is_behind(&followed.routes, patience) => patience = (2 * patience).min(FOLLOW_ONE),
+            _ = replica_is_current.wait_for(|flag| *flag) => continue,
+            // Rotate sources, because an isolated source looks the same as an idle catalog.
+            () = tokio::time::sleep(ROTATE_INTERVAL) => continue,
+            () = is_behind(&caches.routes, lag_timeout) => lag_timeout = (2 * lag_timeout).min(ROTATE_INTERVAL),
             ended = following => if let Err(error) = ended {
-                tracing::debug!(?source, %error, "what a node knows cannot be followed any further");
+                tracing::debug!(?source, %error, "the catalog watch on a peer failed");
             },
         }
-        if followed.routes.current().version() > before {
-            patience = PATIENCE;
+        if caches.routes.current().version() > before {
+            lag_timeout = INITIAL_LAG_TIMEOUT;
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
-/// Returns when somebody has waited for newer routes for as long as `patience`, and none came: whoever tells them may be behind.
-async fn is_behind(routes: &RouteCache, patience: Duration) {
+/// Completes when a request has waited `lag_timeout` for newer routes in vain, so the source may be stale.
+async fn is_behind(routes: &RouteCache, lag_timeout: Duration) {
     let (mut wanted, mut versions) = (routes.wanted(), routes.versions());
     loop {
         let known = *versions.borrow_and_update();
@@ -141,10 +142,10 @@ async fn is_behind(routes: &RouteCache, patience: Duration) {
         let _ = wanted.wait_for(|wanted| wanted.is_above(known)).await;
         tokio::select! {
             _ = versions.changed() => {}
-            () = tokio::time::sleep(patience) => {
-                // Whoever waits asks the group again in between.
+            () = tokio::time::sleep(lag_timeout) => {
+                // A waiter retries the group between waits, so give it time to wait again.
                 let still = wanted.wait_for(|wanted| wanted.is_above(known));
-                if tokio::time::timeout(patience, still).await.is_ok() {
+                if tokio::time::timeout(lag_timeout, still).await.is_ok() {
                     return;
                 }
             }
@@ -152,22 +153,22 @@ async fn is_behind(routes: &RouteCache, patience: Duration) {
     }
 }
 
-/// Whether one of these nodes knows the catalog of the cluster. Those that cannot be reached, or know nothing, do not count.
+/// Whether any reachable node at `addresses` knows this cluster's catalog.
 pub async fn exists_elsewhere(addresses: &[String], cluster: ClusterId) -> bool {
-    let asked = addresses.iter().map(|address| async move {
+    let probes = addresses.iter().map(|address| async move {
         let known = async {
             let mut client = ClusterClient::new(net::connect_to(address).await.ok()?);
             let request = v1::WatchTopologyRequest { cluster_id: cluster.to_string(), ..Default::default() };
             client.watch_topology(request).await.ok()?.into_inner().message().await.ok()?
         };
-        tokio::time::timeout(FIRST_WORD, known).await.ok().flatten().is_some()
+        tokio::time::timeout(FIRST_MESSAGE_TIMEOUT, known).await.ok().flatten().is_some()
     });
-    futures::future::join_all(asked).await.into_iter().any(|known| known)
+    futures::future::join_all(probes).await.into_iter().any(|known| known)
 }
 
 type FollowError = Box<dyn std::error::Error + Send + Sync>;
 
-async fn follow_node(address: &str, followed: &Followed) -> Result<(), FollowError> {
+async fn follow_node(address: &str, caches: &CatalogCaches) -> Result<(), FollowError> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))?
         .connect_timeout(Duration::from_secs(2))
         .http2_keep_alive_interval(Duration::from_secs(2))
@@ -175,31 +176,31 @@ async fn follow_node(address: &str, followed: &Followed) -> Result<(), FollowErr
         .keep_alive_while_idle(true);
     let channel = net::connect(endpoint).await?;
     tokio::select! {
-        ended = follow_topology(channel.clone(), followed) => ended,
-        ended = follow_routes(channel, followed) => ended,
+        ended = follow_topology(channel.clone(), caches) => ended,
+        ended = follow_routes(channel, caches) => ended,
     }
 }
 
-async fn follow_topology(channel: Channel, followed: &Followed) -> Result<(), FollowError> {
-    let topology = &followed.topology;
-    let (known_revision, cluster_id) = (topology.current().revision, followed.cluster.to_string());
+async fn follow_topology(channel: Channel, caches: &CatalogCaches) -> Result<(), FollowError> {
+    let topology = &caches.topology;
+    let (known_revision, cluster_id) = (topology.current().revision, caches.cluster.to_string());
     let request = v1::WatchTopologyRequest { known_revision, cluster_id, only_nodes: false };
-    let mut told = ClusterClient::new(channel).watch_topology(request).await?.into_inner();
+    let mut updates = ClusterClient::new(channel).watch_topology(request).await?.into_inner();
     if known_revision == 0 {
-        // One that knows nothing itself says nothing; another one may know.
-        let first = tokio::time::timeout(FIRST_WORD, told.message()).await?;
+        // A node without a catalog sends nothing. Time out and try another.
+        let first = tokio::time::timeout(FIRST_MESSAGE_TIMEOUT, updates.message()).await?;
         first?.map(decode_topology).transpose()?.into_iter().for_each(|first| topology.follow(first));
     }
-    while let Some(next) = told.message().await? {
+    while let Some(next) = updates.message().await? {
         topology.follow(decode_topology(next)?);
     }
     Ok(())
 }
 
-async fn follow_routes(channel: Channel, followed: &Followed) -> Result<(), FollowError> {
-    let routes = &followed.routes;
+async fn follow_routes(channel: Channel, caches: &CatalogCaches) -> Result<(), FollowError> {
+    let routes = &caches.routes;
     let mut client = DistributionClient::new(channel);
-    let (known_version, cluster_id) = (routes.current().version().0, followed.cluster.to_string());
+    let (known_version, cluster_id) = (routes.current().version().0, caches.cluster.to_string());
     let mut events = client.watch_routes(v1::WatchRoutesRequest { known_version, cluster_id }).await?.into_inner();
     let mut parts: Vec<Route> = Vec::new();
     while let Some(event) = events.message().await? {
@@ -223,19 +224,19 @@ async fn follow_routes(channel: Channel, followed: &Followed) -> Result<(), Foll
                 }
                 routes.advance(&Arc::new(delta))?;
             }
-            None => return Err("an event of a kind that this build does not know".into()),
+            None => return Err("unknown kind of route event".into()),
         }
     }
     Ok(())
 }
 
-/// What a new group owns from the start: what the catalog says, never the configuration of a node, which may have been
-/// changed since the cluster was created. A group that the catalog does not know gets nothing.
+/// The source of a new group's initial grants. They come from the catalog, because a node's configuration may have
+/// changed since the cluster was founded. A group that is not in the catalog gets none.
 pub fn founding_grants(group: GroupId, coordinator: Arc<Coordinator>) -> GrantSource {
     Arc::new(move || {
         let coordinator = Arc::clone(&coordinator);
         async move {
-            let deadline = Instant::now() + ATTEMPT;
+            let deadline = Instant::now() + ATTEMPT_TIMEOUT;
             let groups = coordinator.read_catalog(CatalogPart::Groups, u32::MAX, deadline).await?;
             if groups.is_empty() {
                 return Err(Error::definite(Reason::Unavailable, "the catalog is not created yet"));
@@ -245,7 +246,7 @@ pub fn founding_grants(group: GroupId, coordinator: Arc<Coordinator>) -> GrantSo
                 tracing::error!(%group, "the catalog does not know this group; it owns nothing");
                 return Ok(None);
             }
-            // Any version will do: before its first grant a group can only have its routes divided.
+            // Any version works: before a group's first grant, its routes can only be split.
             if !coordinator.routes().newer_than(CatalogVersion(0), deadline).await {
                 return Err(Error::definite(Reason::Unavailable, "the routes are not known yet"));
             }
@@ -262,10 +263,10 @@ pub fn founding_grants(group: GroupId, coordinator: Arc<Coordinator>) -> GrantSo
     })
 }
 
-/// The command that creates the catalog of a new cluster. After it was applied, routes come from the catalog alone.
+/// The command that creates the catalog of a new cluster. Once it is applied, routes come only from the catalog.
 ///
 /// # Errors
-/// If the configuration cannot be a catalog.
+/// If the configuration does not yield a valid command.
 pub fn creation(config: &Config) -> Result<CatalogCommand, Error> {
     let bootstrap = &config.bootstrap;
     let routes = bootstrap.assigned_routes().into_iter().map(|route| Route {
@@ -284,7 +285,7 @@ pub fn creation(config: &Config) -> Result<CatalogCommand, Error> {
         ..CatalogSettings::default()
     };
     let command = CatalogCommand {
-        // The same from every node and at every attempt: it is the same request.
+        // Every node and attempt uses the same id, so the command takes effect once.
         request_id: RequestId(config.cluster.id.0),
         actor: "bootstrap".to_owned(),
         now: PhysicalMs::default(),
@@ -298,7 +299,7 @@ pub fn creation(config: &Config) -> Result<CatalogCommand, Error> {
     encode_catalog_command(&command).map(|_| command)
 }
 
-/// Creates the catalog when this replica of the default group leads and there is none, until there is one.
+/// Proposes the bootstrap command whenever this replica leads the default group, until the catalog exists.
 pub async fn create(group: Arc<Group>, command: CatalogCommand, stop: CancellationToken) {
     let mut catalog = group.fsm().catalog();
     while !catalog.borrow_and_update().is_bootstrapped() {
@@ -313,7 +314,7 @@ pub async fn create(group: Arc<Group>, command: CatalogCommand, stop: Cancellati
             _ = group.led() => {}
         }
         let created = match encode_catalog_command(&command) {
-            Ok(bytes) => group.catalog(bytes, Instant::now() + ATTEMPT).await.map(drop),
+            Ok(bytes) => group.catalog(bytes, Instant::now() + ATTEMPT_TIMEOUT).await.map(drop),
             Err(error) => Err(error),
         };
         match created {
@@ -323,7 +324,7 @@ pub async fn create(group: Arc<Group>, command: CatalogCommand, stop: Cancellati
             }
             Err(error) => tracing::error!(%error, "the catalog cannot be created from the configuration"),
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
@@ -332,13 +333,13 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_source_is_behind_when_somebody_waits_for_what_it_does_not_tell() {
+    async fn a_source_is_behind_only_while_a_request_waits_for_routes() {
         let routes = RouteCache::unknown();
         let version = routes.current().version();
-        let patience = Duration::from_millis(50);
+        let lag_timeout = Duration::from_millis(50);
         routes.newer_than(version, std::time::Instant::now()).await;
-        let calm = tokio::time::timeout(4 * patience, is_behind(&routes, patience)).await;
-        assert!(calm.is_err(), "nobody waits any more");
+        let idle = tokio::time::timeout(4 * lag_timeout, is_behind(&routes, lag_timeout)).await;
+        assert!(idle.is_err(), "no request is waiting");
         let waiting = async {
             for _ in 0..3_000 {
                 routes.newer_than(version, std::time::Instant::now() + Duration::from_millis(20)).await;
@@ -346,13 +347,13 @@ mod tests {
             }
         };
         tokio::select! {
-            () = is_behind(&routes, patience) => {}
-            () = waiting => panic!("nobody has noticed"),
+            () = is_behind(&routes, lag_timeout) => {}
+            () = waiting => panic!("the lag was not detected"),
         }
     }
 
     #[test]
-    fn a_replica_is_asked_alone_only_while_it_must_know_everything() {
+    fn the_local_replica_is_the_only_source_only_while_current() {
         let id = |n: u64| NodeId(n);
         let node = |n: u64| (id(n), BootstrapNode { address: format!("n{n}:1"), admin_address: format!("n{n}:2") });
         let route = Route {
@@ -379,7 +380,7 @@ mod tests {
             nodes: [1, 2].map(node).into(),
         };
         run(&mut catalog, 1, CatalogCommandKind::Bootstrap(Box::new(bootstrap)));
-        let (now, long_ago) = (Some(Duration::ZERO), Some(IN_TOUCH));
+        let (now, long_ago) = (Some(Duration::ZERO), Some(CONTACT_TIMEOUT));
         let known = catalog.topology();
         let newer = Topology { revision: known.revision + 1, ..known.clone() };
         let table = [
@@ -390,9 +391,14 @@ mod tests {
             (&newer, 1, now, false),
             (&Topology::default(), 1, now, true),
         ];
-        for (known, node, contact, tells) in table {
-            assert_eq!(tells_all(&catalog, known, id(node), contact), tells, "{} {node} {contact:?}", known.revision);
+        for (known, node, contact, up_to_date) in table {
+            assert_eq!(
+                is_current(&catalog, known, id(node), contact),
+                up_to_date,
+                "{} {node} {contact:?}",
+                known.revision
+            );
         }
-        assert!(!tells_all(&Catalog::default(), &Topology::default(), id(1), now));
+        assert!(!is_current(&Catalog::default(), &Topology::default(), id(1), now));
     }
 }

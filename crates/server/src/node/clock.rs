@@ -9,10 +9,10 @@ use drover_raftgroup::{SharedTimestamps, TimestampSource};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
-/// By how many milliseconds [`SystemClock`] differs from the machine's.
+/// The offset of [`SystemClock`] from the machine's clock, in milliseconds.
 static SHIFT_MS: AtomicI64 = AtomicI64::new(0);
 
-/// Shifts what this process takes for the time, to rehearse what clocks that are wrong do to a cluster.
+/// Offsets this process's wall clock, for testing clock skew.
 pub fn shift_clock(ms: i64) {
     SHIFT_MS.store(ms, Ordering::Relaxed);
 }
@@ -23,7 +23,7 @@ pub struct SystemClock;
 
 impl WallClock for SystemClock {
     fn now(&self) -> PhysicalMs {
-        // A clock that stands before 1970 counts as zero: the oracle ignores clocks that are behind.
+        // Treat a time before 1970 as zero. The oracle ignores a clock that is behind.
         let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let unix_ms = u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX);
         let shifted = unix_ms.saturating_add_signed(SHIFT_MS.load(Ordering::Relaxed));
@@ -31,8 +31,8 @@ impl WallClock for SystemClock {
     }
 }
 
-/// The hybrid logical clock of a node: at or above every timestamp the node has seen. It shows how far the oracle's
-/// time and this machine's lie apart; nothing is decided by it.
+/// A node's hybrid logical clock, which tracks the highest timestamp seen. It only reports the skew between the oracle
+/// and this machine; no decision depends on it.
 pub struct NodeClock {
     hlc: Hlc,
     wall: Arc<dyn WallClock>,
@@ -46,12 +46,12 @@ impl fmt::Debug for NodeClock {
 }
 
 impl NodeClock {
-    /// A clock that takes no note of timestamps more than `max_ahead_ms` ahead of `wall`, this machine's clock.
+    /// Creates a clock that ignores timestamps more than `max_ahead_ms` ahead of `wall`.
     pub fn new(max_ahead_ms: u64, wall: Arc<dyn WallClock>) -> Arc<Self> {
         Arc::new(Self { hlc: Hlc::new(max_ahead_ms), wall, refused: AtomicU64::new(0) })
     }
 
-    /// Takes note of a timestamp.
+    /// Advances the clock to `seen`, unless that is too far ahead.
     pub fn observe(&self, seen: Timestamp) {
         if let Err(error) = self.hlc.observe(seen, self.wall.now())
             && self.refused.fetch_add(1, Ordering::Relaxed) == 0
@@ -60,13 +60,13 @@ impl NodeClock {
         }
     }
 
-    /// Timestamps that were too far ahead.
+    /// The number of timestamps ignored for being too far ahead.
     pub fn refused(&self) -> u64 {
         self.refused.load(Ordering::Relaxed)
     }
 
-    /// The highest timestamp seen, and by how many milliseconds this machine's clock is ahead of it: negative if
-    /// timestamps run ahead of this clock. Meaningful while the node sees timestamps; `None` before the first.
+    /// The highest timestamp seen, and the wall clock's lead over it in milliseconds (negative if it lags). The lead is
+    /// meaningful only while the node sees timestamps. `None` before the first one.
     pub fn reading(&self) -> Option<(Timestamp, i64)> {
         let last = self.hlc.last();
         let difference = |wall: u64, seen: u64| i64::try_from(i128::from(wall) - i128::from(seen)).unwrap_or(i64::MAX);
@@ -74,14 +74,14 @@ impl NodeClock {
     }
 }
 
-/// A source of timestamps whose answers the node's clock takes note of.
+/// A timestamp source that reports each result to the node's clock.
 pub struct Observed {
     source: SharedTimestamps,
     clock: Arc<NodeClock>,
 }
 
 impl Observed {
-    /// Lets `clock` see what `source` answers.
+    /// Wraps `source` so that `clock` observes its timestamps.
     pub fn new(source: SharedTimestamps, clock: Arc<NodeClock>) -> Self {
         Self { source, clock }
     }
@@ -89,8 +89,8 @@ impl Observed {
 
 impl TimestampSource for Observed {
     fn timestamps(&self, count: u32, deadline: Instant) -> BoxFuture<'static, Result<Timestamp, Error>> {
-        let (asked, clock) = (self.source.timestamps(count, deadline), Arc::clone(&self.clock));
-        asked.inspect(move |answer| answer.iter().for_each(|first| clock.observe(*first))).boxed()
+        let (request, clock) = (self.source.timestamps(count, deadline), Arc::clone(&self.clock));
+        request.inspect(move |result| result.iter().for_each(|first| clock.observe(*first))).boxed()
     }
 }
 

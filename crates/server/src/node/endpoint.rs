@@ -1,13 +1,13 @@
-//! The Raft of a replica as its peers see it, with a guard for a full disk in front.
+//! A replica's Raft endpoint for peers, with admission checks for a full disk and for shutdown.
 //!
-//! A node whose disk is full refuses writes, not entries: a leader whose entries nobody takes can neither begin its term nor
-//! renew the oracle's ceiling, and where a majority is full nothing could be read. Only when half of the reserve is gone as
-//! well, a follower takes no entries. Votes and heartbeats go on, so the group keeps its leader. Snapshots are large: they
-//! are refused as soon as the disk is full.
+//! A node with a full disk refuses writes and snapshots, which are large, but still accepts entries. Without them a
+//! leader could neither start its term nor renew the oracle's ceiling, so a full majority would also block reads. A
+//! follower refuses entries only when half of the reserve is used. Votes and heartbeats continue, so the group keeps
+//! its leader.
 //!
-//! What a leader sends and the replica accepts is noted as contact with the group.
+//! Each accepted message from a leader counts as contact with the group.
 //!
-//! A replica that is to stop takes nothing more, and finishes what it has before its Raft ends.
+//! A stopping replica refuses new RPCs and finishes those in flight before Raft shuts down.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,33 +28,33 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use crate::disk::DiskState;
 
-/// How long what peers have begun may take when a replica is to stop.
+/// How long a stopping replica waits for peer RPCs in flight.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Lets nothing in once a replica is to stop, and knows when what was let in has ended.
+/// Tracks peer RPCs in flight, and refuses new ones once the replica is stopping.
 #[derive(Clone)]
-pub struct Door {
+pub struct RpcTracker {
     stop: CancellationToken,
-    at_work: TaskTracker,
+    in_flight: TaskTracker,
 }
 
-impl Door {
-    /// Open until `stop`.
+impl RpcTracker {
+    /// Admits RPCs until `stop`.
     pub fn new(stop: CancellationToken) -> Self {
-        Self { stop, at_work: TaskTracker::new() }
+        Self { stop, in_flight: TaskTracker::new() }
     }
 
-    /// What peers have begun has ended, or had its time. Comes after `stop`.
-    pub async fn shut(&self) {
-        self.at_work.close();
-        // Raft answers what is left.
-        let _ = tokio::time::timeout(FINISH_TIMEOUT, self.at_work.wait()).await;
+    /// Waits up to [`FINISH_TIMEOUT`] for RPCs in flight. Call it after cancelling `stop`.
+    pub async fn drain(&self) {
+        self.in_flight.close();
+        // After a timeout, Raft responds to the remaining RPCs.
+        let _ = tokio::time::timeout(FINISH_TIMEOUT, self.in_flight.wait()).await;
     }
 
-    /// Held for as long as something is under way.
+    /// Admits an RPC. The caller holds the token until the RPC finishes.
     fn enter(&self) -> Result<TaskTrackerToken, EndpointError> {
-        // In this order: whoever waits for all that is under way has closed the door before.
-        let token = self.at_work.token();
+        // Take the token before checking `stop`. Shutdown cancels before it waits, so it cannot miss an admitted RPC.
+        let token = self.in_flight.token();
         match self.stop.is_cancelled() {
             false => Ok(token),
             true => Err(EndpointError("the replica is being stopped; nothing was changed".to_owned())),
@@ -67,18 +67,18 @@ pub struct GuardedRaft {
     inner: Arc<dyn RaftEndpoint>,
     group: Arc<Group>,
     disk: watch::Receiver<DiskState>,
-    door: Door,
+    rpcs: RpcTracker,
 }
 
 impl GuardedRaft {
     /// Guards the replica of `group`.
-    pub fn new(group: Arc<Group>, disk: watch::Receiver<DiskState>, door: Door) -> Self {
-        Self { inner: Arc::new(group.raft().clone()), group, disk, door }
+    pub fn new(group: Arc<Group>, disk: watch::Receiver<DiskState>, rpcs: RpcTracker) -> Self {
+        Self { inner: Arc::new(group.raft().clone()), group, disk, rpcs }
     }
 }
 
 fn no_space() -> EndpointError {
-    EndpointError("the disk of this node is too full to take entries; nothing was appended".to_owned())
+    EndpointError("the disk of this node is too full to accept entries; nothing was appended".to_owned())
 }
 
 fn needs_space(request: &AppendEntriesRequest<TypeConfig>) -> bool {
@@ -91,11 +91,11 @@ impl RaftEndpoint for GuardedRaft {
         &self,
         requests: BoxStream<'static, AppendEntriesRequest<TypeConfig>>,
     ) -> BoxStream<'static, Result<StreamAppendResult<TypeConfig>, EndpointError>> {
-        let entered = match self.door.enter() {
+        let entered = match self.rpcs.enter() {
             Ok(entered) => entered,
             Err(refusal) => return stream::once(async move { Err(refusal) }).boxed(),
         };
-        let requests = requests.take_until(self.door.stop.clone().cancelled_owned());
+        let requests = requests.take_until(self.rpcs.stop.clone().cancelled_owned());
         let disk = self.disk.clone();
         let stopped = Arc::new(std::sync::atomic::AtomicBool::new(false));
         let tripped = Arc::clone(&stopped);
@@ -107,17 +107,17 @@ impl RaftEndpoint for GuardedRaft {
             std::future::ready(admit)
         });
         let group = Arc::clone(&self.group);
-        let answers = self.inner.stream_append(admitted.boxed()).inspect(move |answer| {
-            if !matches!(answer, Ok(Err(StreamAppendError::HigherVote(_))) | Err(_)) {
+        let responses = self.inner.stream_append(admitted.boxed()).inspect(move |response| {
+            if !matches!(response, Ok(Err(StreamAppendError::HigherVote(_))) | Err(_)) {
                 group.heard_from_leader();
             }
         });
         let refusal = stream::once(async move { stopped.load(std::sync::atomic::Ordering::SeqCst).then(no_space) });
         let refusal = refusal.filter_map(|refused| std::future::ready(refused.map(Err)));
-        // Held until the last answer is given.
-        let answers = answers.chain(refusal).boxed();
-        stream::unfold((answers, entered), |(mut answers, entered)| async move {
-            Some((answers.next().await?, (answers, entered)))
+        // Hold the token until the last response.
+        let responses = responses.chain(refusal).boxed();
+        stream::unfold((responses, entered), |(mut responses, entered)| async move {
+            Some((responses.next().await?, (responses, entered)))
         })
         .boxed()
     }
@@ -126,24 +126,24 @@ impl RaftEndpoint for GuardedRaft {
         &self,
         request: AppendEntriesRequest<TypeConfig>,
     ) -> Result<AppendEntriesResponse<TypeConfig>, EndpointError> {
-        let _entered = self.door.enter()?;
+        let _entered = self.rpcs.enter()?;
         if needs_space(&request) && self.disk.borrow().exhausted {
             return Err(no_space());
         }
-        let answer = self.inner.append(request).await?;
-        if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
+        let response = self.inner.append(request).await?;
+        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
             self.group.heard_from_leader();
         }
-        Ok(answer)
+        Ok(response)
     }
 
     async fn vote(&self, request: VoteRequest<TypeConfig>) -> Result<VoteResponse<TypeConfig>, EndpointError> {
-        let _entered = self.door.enter()?;
+        let _entered = self.rpcs.enter()?;
         self.inner.vote(request).await
     }
 
     async fn pre_vote(&self, request: VoteRequest<TypeConfig>) -> Result<VoteResponse<TypeConfig>, EndpointError> {
-        let _entered = self.door.enter()?;
+        let _entered = self.rpcs.enter()?;
         self.inner.pre_vote(request).await
     }
 
@@ -151,7 +151,7 @@ impl RaftEndpoint for GuardedRaft {
         &self,
         request: TransferLeaderRequest<TypeConfig>,
     ) -> Result<TransferLeaderResponse<TypeConfig>, EndpointError> {
-        let _entered = self.door.enter()?;
+        let _entered = self.rpcs.enter()?;
         self.inner.transfer_leader(request).await
     }
 
@@ -160,13 +160,13 @@ impl RaftEndpoint for GuardedRaft {
         vote: Vote,
         snapshot: Snapshot,
     ) -> Result<SnapshotResponse<TypeConfig>, EndpointError> {
-        let _entered = self.door.enter()?;
+        let _entered = self.rpcs.enter()?;
         if self.disk.borrow().full {
             return Err(no_space());
         }
-        let answer = self.inner.install_snapshot(vote, snapshot).await?;
+        let response = self.inner.install_snapshot(vote, snapshot).await?;
         self.group.heard_from_leader();
-        Ok(answer)
+        Ok(response)
     }
 }
 
@@ -177,16 +177,16 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_door_lets_nothing_in_after_the_stop_and_is_shut_when_all_inside_have_ended() {
+    async fn a_stopped_tracker_refuses_new_rpcs_and_waits_for_running_ones() {
         let stop = CancellationToken::new();
-        let door = Door::new(stop.clone());
-        let (first, second) = (door.enter().unwrap(), door.enter().unwrap());
+        let rpcs = RpcTracker::new(stop.clone());
+        let (first, second) = (rpcs.enter().unwrap(), rpcs.enter().unwrap());
         stop.cancel();
-        assert!(door.enter().is_err());
+        assert!(rpcs.enter().is_err());
         for inside in [first, second] {
-            assert_eq!(door.shut().now_or_never(), None, "something is inside");
+            assert_eq!(rpcs.drain().now_or_never(), None, "an RPC is in flight");
             drop(inside);
         }
-        assert_eq!(door.shut().now_or_never(), Some(()));
+        assert_eq!(rpcs.drain().now_or_never(), Some(()));
     }
 }

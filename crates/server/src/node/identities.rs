@@ -1,10 +1,9 @@
-//! By which data directories the nodes are known that this one has not met.
+//! Learns from the catalog the store ids of peers that this node has not met.
 //!
-//! Whoever comes first under the number of a node is taken for it, and whoever comes later with another directory is told to end
-//! ([`drover_transport::PeerIdentities`]). First may be the node without its disk, because that is not mounted. Those who have met it
-//! turn it away; one that has not would turn its real directory away from then on. So a node asks the catalog about all that it has
-//! not met, as soon as it hears of them: the catalog takes one directory for a number and never another one, so what it says does not
-//! grow old.
+//! A node trusts the first store id that it sees for a peer, and tells a later one with another id to exit
+//! ([`drover_transport::PeerIdentities`]). If the peer first connects with its disk unmounted, that would lock out its
+//! real directory permanently. So the node looks up each new peer in the catalog as soon as it appears in the topology.
+//! The catalog never changes a node's store id, so the result cannot become stale.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,14 +18,14 @@ use drover_wire::CatalogPart;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// How long one question may take.
-const ATTEMPT: Duration = Duration::from_secs(5);
-/// Pause after one that was not answered.
-const PAUSE: Duration = Duration::from_millis(500);
+/// Timeout for one catalog read.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Delay after a failed read.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 type LearnError = Box<dyn std::error::Error + Send + Sync>;
 
-/// Remembers by the catalog whom this node has not met, until `stop`. `newest` tells which nodes there are.
+/// Records the store ids of unknown peers as they appear in `newest`, until `stop`.
 pub async fn learn(
     coordinator: Arc<Coordinator>,
     peers: Arc<PeerPool>,
@@ -36,9 +35,9 @@ pub async fn learn(
     let me = peers.options().node_id;
     loop {
         let known = Arc::clone(&newest.borrow_and_update());
-        let all_met = known.nodes.keys().all(|node| *node == me || peers.identities().get(*node).is_some());
+        let all_known = known.nodes.keys().all(|node| *node == me || peers.identities().get(*node).is_some());
         let introduced = async {
-            match all_met {
+            match all_known {
                 true => Ok(()),
                 false => introduce(&coordinator, &peers).await,
             }
@@ -48,19 +47,19 @@ pub async fn learn(
             introduced = introduced => introduced,
         };
         if let Err(error) = &introduced {
-            tracing::debug!(%error, "the catalog does not say yet by which directories the nodes are known");
+            tracing::debug!(%error, "cannot load the peers' store ids from the catalog yet");
         }
         tokio::select! {
             () = stop.cancelled() => return,
             changed = newest.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(PAUSE), if introduced.is_err() => {}
+            () = tokio::time::sleep(RETRY_DELAY), if introduced.is_err() => {}
         }
     }
 }
 
-/// Remembers those that are registered. One that is not is met as it comes.
+/// Records the store ids of all registered nodes. An unregistered node is trusted on first contact.
 async fn introduce(coordinator: &Coordinator, peers: &PeerPool) -> Result<(), LearnError> {
-    let rows = coordinator.read_catalog(CatalogPart::Nodes, u32::MAX, Instant::now() + ATTEMPT).await?;
+    let rows = coordinator.read_catalog(CatalogPart::Nodes, u32::MAX, Instant::now() + ATTEMPT_TIMEOUT).await?;
     let directory = |row| match row {
         CatalogRow::Node(node) => Some((node.id, node.presence?.store)),
         _ => None,

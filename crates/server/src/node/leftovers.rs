@@ -1,7 +1,7 @@
-//! What had arrived of snapshots when the node stopped.
+//! Expires partial snapshots left from before a restart.
 //!
-//! A transfer goes on where it broke off, so this is kept at the start. But the replica may get what it lacks from the log
-//! instead, and then nobody offers it a snapshot, at which what is not needed any more would be removed.
+//! The node keeps them at startup so that a transfer can resume. Normally the next snapshot offer removes unneeded
+//! files, but no offer comes if the replica catches up from the log.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -12,13 +12,13 @@ use std::{fs, io};
 use drover_seams::blocking;
 use tokio_util::sync::CancellationToken;
 
-/// The names in a folder, with their sizes.
+/// The file names in a directory, with their sizes.
 type Listing = BTreeMap<OsString, u64>;
 
-/// Removes what is in the folders below `snapshots` when nothing more has come for `keep`. Called before anything can arrive, inside a
-/// tokio runtime.
+/// Empties each subdirectory of `snapshots` that is still unchanged after `keep`. Call it inside a tokio runtime,
+/// before any snapshot can arrive.
 pub fn expire(snapshots: &Path, keep: Duration, stop: CancellationToken) {
-    let found = look(snapshots);
+    let found = scan(snapshots);
     if found.is_empty() {
         return;
     }
@@ -26,36 +26,36 @@ pub fn expire(snapshots: &Path, keep: Duration, stop: CancellationToken) {
         tokio::select! {
             () = stop.cancelled() => {}
             () = tokio::time::sleep(keep) => {
-                // A panic has said so itself.
+                // The only possible error is a panic, which the panic hook reports.
                 let _ = blocking::aside(move || remove_untouched(&found)).await;
             }
         }
     });
 }
 
-/// The folders in which something is left. What was being installed is removed: that begins anew.
-fn look(snapshots: &Path) -> BTreeMap<PathBuf, Listing> {
-    let Ok(folders) = fs::read_dir(snapshots) else { return BTreeMap::new() };
-    let left = |folder: PathBuf| {
-        for path in fs::read_dir(&folder).ok()?.flatten().map(|entry| entry.path()).filter(|path| path.is_dir()) {
+/// Lists the non-empty staging directories. Deletes interrupted installations, which must start over.
+fn scan(snapshots: &Path) -> BTreeMap<PathBuf, Listing> {
+    let Ok(directories) = fs::read_dir(snapshots) else { return BTreeMap::new() };
+    let left = |directory: PathBuf| {
+        for path in fs::read_dir(&directory).ok()?.flatten().map(|entry| entry.path()).filter(|path| path.is_dir()) {
             report(&path, fs::remove_dir_all(&path));
         }
-        let listing = list(&folder).ok().filter(|listing| !listing.is_empty())?;
-        Some((folder, listing))
+        let listing = list(&directory).ok().filter(|listing| !listing.is_empty())?;
+        Some((directory, listing))
     };
-    folders.flatten().filter_map(|folder| left(folder.path())).collect()
+    directories.flatten().filter_map(|directory| left(directory.path())).collect()
 }
 
-fn list(folder: &Path) -> io::Result<Listing> {
+fn list(directory: &Path) -> io::Result<Listing> {
     let size =
         |entry: io::Result<fs::DirEntry>| entry.and_then(|entry| Ok((entry.file_name(), entry.metadata()?.len())));
-    fs::read_dir(folder)?.map(size).collect()
+    fs::read_dir(directory)?.map(size).collect()
 }
 
-/// Where something has come since, its receiver knows when it is no longer needed.
+/// Empties the unchanged directories. The snapshot receiver cleans up the others.
 fn remove_untouched(found: &BTreeMap<PathBuf, Listing>) {
-    for (folder, left) in found.iter().filter(|(folder, left)| list(folder).is_ok_and(|now| now == **left)) {
-        for path in left.keys().map(|name| folder.join(name)) {
+    for (directory, left) in found.iter().filter(|(directory, left)| list(directory).is_ok_and(|now| now == **left)) {
+        for path in left.keys().map(|name| directory.join(name)) {
             report(&path, fs::remove_file(&path));
         }
     }
@@ -63,7 +63,7 @@ fn remove_untouched(found: &BTreeMap<PathBuf, Listing>) {
 
 fn report(path: &Path, removed: io::Result<()>) {
     if let Err(error) = removed {
-        tracing::warn!(path = %path.display(), %error, "what is left of a snapshot could not be removed");
+        tracing::warn!(path = %path.display(), %error, "cannot remove a partial snapshot");
     }
 }
 
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_nobody_went_on_with_is_removed_and_nothing_else() {
+    fn only_abandoned_partial_snapshots_are_removed() {
         let dir = tempfile::tempdir().unwrap();
         let write = |name: &str, content: &str| {
             let path = dir.path().join(name);
@@ -84,9 +84,9 @@ mod tests {
         let left = write("1/content-a", "half");
         let grown = write("2/content-b", "half");
         let needed = write("3/content-c", "whole");
-        let found = look(dir.path());
-        assert!(!installing.exists(), "it begins anew");
-        assert!(left.exists(), "a transfer may go on");
+        let found = scan(dir.path());
+        assert!(!installing.exists(), "an installation starts over");
+        assert!(left.exists(), "a transfer may resume");
         write("2/content-b", "whole");
         write("3/install-1/c", "whole");
         remove_untouched(&found);

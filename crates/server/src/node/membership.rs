@@ -1,4 +1,4 @@
-//! How the driver of a group's membership hears of the catalog, and tells it what was done.
+//! Connects a group's membership driver to the catalog: it reads the desired replicas and reports progress.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -16,7 +16,7 @@ use tokio::sync::watch;
 
 use super::topology::TopologyCache;
 
-/// The catalog, for the replicas of one group.
+/// The catalog's desired membership for one group.
 pub struct CatalogPlan {
     group: GroupId,
     actor: String,
@@ -25,7 +25,7 @@ pub struct CatalogPlan {
 }
 
 impl CatalogPlan {
-    /// What the catalog wants of `group`, whose leader is on `node`.
+    /// Creates the plan for the driver of `group` on `node`.
     pub fn new(group: GroupId, node: NodeId, coordinator: Arc<Coordinator>, topology: &TopologyCache) -> Self {
         Self { group, actor: format!("node {node}"), coordinator, known: topology.subscribe() }
     }

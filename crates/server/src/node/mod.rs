@@ -1,25 +1,25 @@
-//! The node: everything composed.
+//! Assembles, runs and stops a node.
 //!
-//! Order matters twice. At the start the ports come first, so that a port in use is noticed before anything is opened,
-//! and a replica's messages are delivered only when it takes part in its group. At the end leadership goes first, then
-//! the requests that were admitted finish, then the replicas stop, then the log is closed.
+//! Startup binds the ports first, so a port conflict fails before any store opens. A replica receives messages only
+//! once it may participate in its group. Shutdown transfers leadership, finishes admitted requests, stops the replicas
+//! and closes the log, in that order.
 
 mod build;
 mod catalog;
 mod clock;
 mod endpoint;
+mod environment;
+mod full_disk;
 mod identities;
 mod leftovers;
 mod locks;
 mod membership;
 mod peers;
 mod presence;
-mod relief;
 mod replicas;
 mod serve;
 mod status;
 mod strays;
-mod surroundings;
 mod topology;
 
 use std::sync::Arc;
@@ -48,82 +48,86 @@ use crate::services::{Front, FrontParts, Nodes};
 
 pub use build::version as build_version;
 pub use clock::{NodeClock, SystemClock, shift_clock};
+pub use environment::{Environment, OpenLog};
 pub use presence::CAPABILITIES;
 pub use status::NodeView;
-pub use surroundings::{OpenLog, Surroundings};
 
-use catalog::Followed;
+// Name in release 0.2.
+#[doc(hidden)]
+pub use Environment as Surroundings;
+
+use catalog::CatalogCaches;
 use clock::Observed;
 use peers::{OraclePeers, PeerService};
 use replicas::{ReplicaParts, Replicas, Successors, TimeParts};
 use topology::TopologyCache;
 
-/// Why a node ended, or did not begin.
+/// Why a node failed to start or had to exit.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
     /// A port cannot be opened.
     #[error(transparent)]
     Listen(#[from] ListenError),
-    /// The configuration cannot be the first catalog of a cluster.
+    /// The configuration does not yield a valid initial catalog.
     #[error("bootstrap: {0}")]
     Bootstrap(#[from] drover_kv::Error),
     /// The data directory cannot be used.
     #[error(transparent)]
     Data(#[from] DataDirError),
     /// The Raft log cannot be opened.
-    #[error("the Raft log cannot be opened; no replica of this node takes part in its group: {0}")]
+    #[error("the Raft log cannot be opened, so no replica on this node can start: {0}")]
     Log(#[from] LogError),
     /// The stores of the replicas cannot be set up.
     #[error("the stores of this node cannot be set up: {0}")]
     Store(#[from] drover_mvcc::StoreError),
-    /// The file of peers cannot be read.
-    #[error("the file that remembers the peers cannot be used: {0}")]
+    /// The `peers` file cannot be read.
+    #[error("cannot use the peers file: {0}")]
     Peers(#[from] IdentityError),
-    /// An address is not one, or a server failed.
+    /// An address is invalid, or the gRPC server failed.
     #[error("the gRPC server failed: {0}")]
     Grpc(#[from] tonic::transport::Error),
-    /// The operating system refused something.
+    /// A system call failed.
     #[error("{what}: {source}")]
     Io {
-        /// What was tried.
+        /// The failed operation.
         what: &'static str,
-        /// What the operating system says.
+        /// The operating system's error.
         source: std::io::Error,
     },
-    /// The cluster does not want this node.
+    /// The cluster rejected this node.
     #[error("the cluster refuses this node: {0}")]
     Refused(drover_kv::Error),
-    /// A part of the node ended that must not.
+    /// An essential component failed or exited.
     #[error("{0}")]
     Failed(String),
 }
 
-/// How a node that was asked to stop ended.
+/// The outcome of a requested shutdown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stopped {
-    /// Everything that was begun was finished.
+    /// All work in flight finished.
     Drained,
-    /// The time for the drain was over, or it was asked a second time.
+    /// Shutdown timed out, or a second stop request interrupted it.
     CutOff,
 }
 
-/// Whether a node founds its cluster with others, by its configuration.
+/// Whether the configuration gives this node a founding replica.
 pub fn founds(config: &Config) -> bool {
     replicas::founding(config).next().is_some()
 }
 
-/// How long the parts of a node may take to end after the drain.
+/// Timeout for stopping the node's components after the drain.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Runs a node until it is asked to stop. `data` stays locked for as long.
+/// Runs a node until shutdown. `data` stays locked throughout.
 ///
 /// # Errors
-/// If it cannot start, or cannot go on.
+/// If the node cannot start or hits a fatal error.
 pub fn run(config: Config, data: DataDir, shutdown: Shutdown) -> BoxFuture<'static, Result<Stopped, NodeError>> {
-    run_in(config, data, shutdown, Surroundings::machine())
+    run_in(config, data, shutdown, Environment::machine())
 }
 
-/// As [`run`], in other surroundings than the machine's own. A simulated node has no admin port.
+/// Like [`run`], with a custom environment. A simulated node has no admin port.
 ///
 /// # Errors
 /// As [`run`].
@@ -131,18 +135,18 @@ pub fn run_in(
     config: Config,
     data: DataDir,
     shutdown: Shutdown,
-    surroundings: Surroundings,
+    environment: Environment,
 ) -> BoxFuture<'static, Result<Stopped, NodeError>> {
-    live(config, data, shutdown, surroundings).boxed()
+    run_node(config, data, shutdown, environment).boxed()
 }
 
-async fn live(
+async fn run_node(
     config: Config,
     data: DataDir,
     shutdown: Shutdown,
-    surroundings: Surroundings,
+    environment: Environment,
 ) -> Result<Stopped, NodeError> {
-    let Surroundings { wall, clock_lead, open_log, stores_in_step, observe } = surroundings;
+    let Environment { wall, clock_lead, open_log, stores_in_step, observe } = environment;
     let started = Instant::now();
     let stop = CancellationToken::new();
     let admin = match is_simulated() {
@@ -158,26 +162,26 @@ async fn live(
     });
 
     let watch = DiskWatch::start(data.root().to_owned(), config.disk.reserve_bytes.0, config.disk.check_interval)
-        .map_err(|source| NodeError::Io { what: "the free space of the data directory cannot be asked for", source })?;
+        .map_err(|source| NodeError::Io { what: "cannot measure the free space of the data directory", source })?;
     let data = Arc::new(data);
-    // A simulated log lies in no folder.
+    // A simulated log has no directory.
     let found = if is_simulated() { LogDir::Unused } else { NodeLog::look(&data.raftlog())? };
     data.expect_log(found)?;
-    // The log comes first: whoever has noted replicas has a log.
+    // Open the log first, so that replica records always imply that a log exists.
     let log = Arc::new(open_raftlog(&config, &data, open_log).await?);
     let records = Arc::new(data.replicas(replicas::founding(&config), found)?);
     let directory = Arc::new(GroupDirectory::default());
     for group in &config.bootstrap.groups {
         directory.set_members(group.id, group.replicas.clone());
     }
-    // Before the port answers: a replica that is not there yet must not be taken for one that does not exist.
+    // Register the replicas before serving, so that a starting replica is not reported as nonexistent.
     for group in records.here().into_keys() {
         directory.set(group, Replica::Starting);
     }
     let peers = PeerPool::new(peer_options(&config, &data), PeerIdentities::open(data.peers())?);
     for node in &config.bootstrap.nodes {
         peers.set_address(node.id, node.grpc.as_str());
-        // The catalog has the last word, but what it says here may be from before all nodes have moved.
+        // The catalog takes precedence, but the local copy may predate an address change of all nodes.
         peers.also_at(node.id, node.grpc.as_str());
     }
     let keep = Duration::from_millis(peers.options().tuning.snapshot_keep_ms);
@@ -185,8 +189,8 @@ async fn live(
     let routes = RouteCache::unknown();
     let configured = config.bootstrap.nodes.iter().map(|node| node.id).filter(|node| *node != config.node.id).collect();
     let topology = TopologyCache::new(Arc::clone(&directory), Arc::clone(&peers), configured);
-    let (cluster, by_replica) = (config.cluster.id, Arc::default());
-    let followed = Followed { cluster, routes: Arc::clone(&routes), topology, by_replica };
+    let (cluster, replica_is_current) = (config.cluster.id, Arc::default());
+    let caches = CatalogCaches { cluster, routes: Arc::clone(&routes), topology, replica_is_current };
     let clock = NodeClock::new(millis(config.oracle.max_clock_step), Arc::clone(&wall));
     let service = PeerService::new(
         config.node.id,
@@ -203,7 +207,7 @@ async fn live(
     let timestamps: SharedTimestamps = Arc::new(Observed::new(oracle.clone(), Arc::clone(&clock)));
     let coordinator = Coordinator::new(Arc::new(dispatcher), Arc::clone(&timestamps), coordinator_options(&config));
     let parking = Arc::clone(&metrics);
-    coordinator.parking().observe(Arc::new(move |event| parking.parking.note(event)));
+    coordinator.parking().observe(Arc::new(move |event| parking.parking.record(event)));
     let front = Front::new(FrontParts {
         coordinator: Arc::new(coordinator),
         metrics: Arc::clone(&metrics),
@@ -219,7 +223,7 @@ async fn live(
         started,
         directory: Arc::clone(&directory),
         records: Arc::clone(&records),
-        topology: Arc::clone(&followed.topology),
+        topology: Arc::clone(&caches.topology),
         disk: watch.subscribe(),
         disk_reserve_bytes: config.disk.reserve_bytes.0,
         front: Arc::clone(&front),
@@ -259,7 +263,7 @@ async fn live(
         directory,
         peers,
         coordinator: Arc::clone(front.coordinator()),
-        followed: followed.clone(),
+        caches: caches.clone(),
         registered,
         time: TimeParts { oracle, timestamps, wall, clock_lead },
         stores_in_step,
@@ -267,16 +271,16 @@ async fn live(
     let (replaced, pool) = (parts.peers.replaced(), Arc::clone(&parts.peers));
     let replicas = Arc::new(Replicas::new(&config, seeds(&config, &data), parts)?);
     let me = config.advertised_grpc().as_str().to_owned();
-    tokio::spawn(topology::remember(followed.topology.subscribe(), Arc::clone(&data), stop.clone()));
-    let (coordinator, newest) = (Arc::clone(front.coordinator()), followed.topology.subscribe());
+    tokio::spawn(topology::persist_addresses(caches.topology.subscribe(), Arc::clone(&data), stop.clone()));
+    let (coordinator, newest) = (Arc::clone(front.coordinator()), caches.topology.subscribe());
     tokio::spawn(identities::learn(coordinator, Arc::clone(&pool), newest, stop.clone()));
-    tokio::spawn(catalog::follow_nodes(me, seeds(&config, &data), followed, stop.clone()));
+    tokio::spawn(catalog::follow_nodes(me, seeds(&config, &data), caches, stop.clone()));
     replicas.start(&stop).await;
-    tokio::spawn(Arc::clone(&replicas).host(stop.clone()));
-    tokio::spawn(locks::tend(Arc::clone(front.coordinator()), config.txn.lock_ttl, stop.clone()));
-    tokio::spawn(relief::relieve(Arc::clone(&replicas), nodes, watch.subscribe(), stop.clone()));
+    tokio::spawn(Arc::clone(&replicas).reconcile_loop(stop.clone()));
+    tokio::spawn(locks::sweep_loop(Arc::clone(front.coordinator()), config.txn.lock_ttl, stop.clone()));
+    tokio::spawn(full_disk::shed_leadership(Arc::clone(&replicas), nodes, watch.subscribe(), stop.clone()));
     let leaving = CancellationToken::new();
-    tokio::spawn(tell_health(health.clone(), readiness_view, leaving.clone()));
+    tokio::spawn(report_health(health.clone(), readiness_view, leaving.clone()));
     let node = Node { front, service, replicas: Arc::clone(&replicas), peers: pool, health, leaving };
     let failure = fail(server, log, tokio::spawn(announced), replaced);
     let ended = shutdown.run(&node, failure).await;
@@ -332,7 +336,7 @@ fn peer_options(config: &Config, data: &DataDir) -> PeerOptions {
         tuning: Tuning {
             keep_alive_interval_ms: millis(server.http2_keepalive_interval),
             keep_alive_timeout_ms: millis(server.http2_keepalive_timeout),
-            // The largest entry, and room for what stands around it.
+            // Fit the largest entry plus its encoding overhead.
             max_message_bytes: tuning.max_message_bytes.max(batch.saturating_mul(2)),
             stream_window_bytes: window.max(tuning.stream_window_bytes),
             snapshot_bytes_per_second: Some(config.raft.snapshot_bytes_per_second.0),
@@ -358,7 +362,7 @@ fn coordinator_options(config: &Config) -> CoordinatorOptions {
     }
 }
 
-/// Completes if the node cannot go on: its server ended, its log failed, or the cluster does not want it.
+/// Completes on a fatal error: the server exited, the log failed, or the cluster rejected this node.
 async fn fail(
     server: tokio::task::JoinHandle<Result<(), tonic::transport::Error>>,
     log: Arc<NodeLog>,
@@ -370,7 +374,7 @@ async fn fail(
             Ok(Some(error)) => NodeError::Refused(error),
             // The node is being stopped.
             Ok(None) => std::future::pending().await,
-            Err(error) => NodeError::Failed(format!("the node's announcements ended: {error}")),
+            Err(error) => NodeError::Failed(format!("the node's heartbeat task failed: {error}")),
         }
     };
     let replaced = async {
@@ -389,9 +393,9 @@ async fn fail(
     };
     tokio::select! {
         ended = server => match ended {
-            Ok(Ok(())) => NodeError::Failed("the gRPC server ended by itself".to_owned()),
+            Ok(Ok(())) => NodeError::Failed("the gRPC server exited unexpectedly".to_owned()),
             Ok(Err(error)) => NodeError::Grpc(error),
-            Err(error) => NodeError::Failed(format!("the gRPC server ended: {error}")),
+            Err(error) => NodeError::Failed(format!("the gRPC server task failed: {error}")),
         },
         error = log_failed => error,
         error = refused => error,
@@ -399,21 +403,21 @@ async fn fail(
     }
 }
 
-/// The parts of a node that take part in its end.
+/// The components involved in draining a node.
 struct Node {
     front: Arc<Front>,
     service: Arc<PeerService>,
     replicas: Arc<Replicas>,
     peers: Arc<PeerPool>,
     health: tonic_health::server::HealthReporter,
-    /// Cancelled when the node begins to stop: from then on it is not healthy, whatever its replicas are.
+    /// Cancelled when shutdown begins. The node then reports unhealthy regardless of its replicas.
     leaving: CancellationToken,
 }
 
-/// How often the health service is told whether the node is ready.
+/// Interval between updates of the gRPC health service.
 const HEALTH_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The services that the standard health service knows; the empty name is the node as a whole.
+/// The service names in the gRPC health service. The empty name is the whole node.
 const SERVICES: [&str; 6] =
     ["", "drover.v1.Kv", "drover.v1.Txn", "drover.v1.Cluster", "drover.v1.Distribution", "drover.v1.Compat"];
 
@@ -424,14 +428,14 @@ async fn set_health(health: &tonic_health::server::HealthReporter, ready: bool) 
     }
 }
 
-/// Lets the standard health service say what `/readyz/traffic` says, until the node begins to stop.
-async fn tell_health(health: tonic_health::server::HealthReporter, view: NodeView, leaving: CancellationToken) {
-    let mut told = None;
+/// Mirrors `/readyz/traffic` in the gRPC health service until shutdown begins.
+async fn report_health(health: tonic_health::server::HealthReporter, view: NodeView, leaving: CancellationToken) {
+    let mut reported = None;
     loop {
         let ready = ReadinessReport::new(crate::admin::Readiness::checks(&view)).for_traffic().is_ready();
-        if told != Some(ready) {
+        if reported != Some(ready) {
             set_health(&health, ready).await;
-            told = Some(ready);
+            reported = Some(ready);
         }
         tokio::select! {
             () = leaving.cancelled() => return,
@@ -440,30 +444,30 @@ async fn tell_health(health: tonic_health::server::HealthReporter, view: NodeVie
     }
 }
 
-/// How long the others may take to hear that this node leaves, and to say whether they stay.
-const TELL_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long handing over leadership may take before requests are refused all the same.
-const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for notifying peers of the shutdown and learning which of them keep running.
+const NOTIFY_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout for leadership transfer, after which the drain proceeds anyway.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Drain for Node {
     fn drain(&self) -> BoxFuture<'_, ()> {
         async move {
             self.leaving.cancel();
             set_health(&self.health, false).await;
-            // Of two nodes that begin to leave at the same time at least one hears of the other before it chooses a successor.
-            let staying = self.peers.leave((Instant::now() + TELL_TIMEOUT).into()).await;
+            // If two nodes stop concurrently, at least one learns of the other before it chooses a successor.
+            let staying = self.peers.leave((Instant::now() + NOTIFY_TIMEOUT).into()).await;
             let staying = Successors::Staying(&staying);
-            self.replicas.hand_over(staying, HAND_OVER_TIMEOUT).await;
+            self.replicas.transfer_leadership(staying, TRANSFER_TIMEOUT).await;
             self.front.drain().await;
-            // What came here meanwhile, from a node that had not heard yet that this one leaves.
-            self.replicas.hand_over(staying, HAND_OVER_TIMEOUT).await;
+            // Transfer again: a peer unaware of this shutdown may have transferred leadership here in the meantime.
+            self.replicas.transfer_leadership(staying, TRANSFER_TIMEOUT).await;
             self.service.idle().await;
         }
         .boxed()
     }
 }
 
-/// Where other nodes may be: those that the configuration names, and those that this node last knew.
+/// Candidate peer addresses: those in the configuration and those last saved in the data directory.
 fn seeds(config: &Config, data: &DataDir) -> Vec<String> {
     let me = config.advertised_grpc();
     let created = config.bootstrap.nodes.iter().map(|node| &node.grpc);

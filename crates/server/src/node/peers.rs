@@ -1,4 +1,4 @@
-//! What this node does for its peers, and how it asks them for timestamps.
+//! Serves RPCs from peers, and requests timestamps from a remote oracle.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -22,16 +22,16 @@ use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 
 use super::NodeClock;
-use crate::disk::{DiskState, Takes};
+use crate::disk::{DiskState, SpaceUse};
 use crate::services::disk_full;
 
-/// How long the oracle here may take for a request from a peer.
+/// Timeout for serving a peer's timestamp request.
 const TIMESTAMP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Most changes of routes that go along with a refusal.
+/// Maximum route deltas attached to the error for a misrouted request.
 const NEWER_ROUTES: usize = 64;
 
-/// The replica that this node holds of a group, and where its messages go.
+/// A local replica's id and Raft endpoint.
 type Endpoint = (ReplicaId, Arc<dyn RaftEndpoint>);
 
 /// Serves the peers of this node.
@@ -40,18 +40,18 @@ pub struct PeerService {
     peers: Arc<PeerPool>,
     directory: Arc<GroupDirectory>,
     routes: Arc<RouteCache>,
-    /// Replicas that take part in their groups; one that still keeps silent is not here.
+    /// Replicas that receive Raft messages. Excludes those still waiting out the lease after a restart.
     endpoints: RwLock<HashMap<GroupId, Endpoint>>,
     oracle: RwLock<Option<Arc<Oracle>>>,
     disk: watch::Receiver<DiskState>,
     snapshots: PathBuf,
     clock: Arc<NodeClock>,
-    /// Operations of peers at work here.
+    /// Peer requests in flight.
     calls: TaskTracker,
 }
 
 impl PeerService {
-    /// A service without replicas; `snapshots` is the folder for arriving snapshots.
+    /// Creates a service without replicas. Incoming snapshots are staged in the directory `snapshots`.
     pub fn new(
         node: NodeId,
         peers: Arc<PeerPool>,
@@ -66,8 +66,8 @@ impl PeerService {
         Arc::new(Self { node, peers, directory, routes, endpoints, oracle, disk, snapshots, clock, calls })
     }
 
-    /// Completes at a moment when no operation of a peer is at work here. After the leadership was handed over new ones
-    /// are refused at once, so that moment comes.
+    /// Completes when no peer request is in flight. After leadership has been transferred, new requests fail
+    /// immediately, so the wait ends.
     pub async fn idle(&self) {
         self.calls.close();
         self.calls.wait().await;
@@ -78,37 +78,37 @@ impl PeerService {
         self.disk.clone()
     }
 
-    /// From now on the messages to this replica of `group` are delivered.
+    /// Starts delivering Raft messages to this replica of `group`.
     pub fn deliver(&self, group: GroupId, replica: ReplicaId, endpoint: Arc<dyn RaftEndpoint>) {
         self.endpoints.write().insert(group, (replica, endpoint));
     }
 
-    /// The messages of `group` are no longer delivered.
+    /// Stops delivering the Raft messages of `group`.
     pub fn withdraw(&self, group: GroupId) {
         self.endpoints.write().remove(&group);
     }
 
-    /// Who leads a group, if that is another node than this one, as the replica here knows.
-    fn leads_elsewhere(&self, group: GroupId) -> Option<NodeId> {
+    /// The group's leader according to the local replica, if it is another node.
+    fn remote_leader(&self, group: GroupId) -> Option<NodeId> {
         self.directory.running(group)?.known_leader().filter(|leader| *leader != self.node)
     }
 
-    /// Passes a request on for somebody who does not reach the leader. Not further than to him: two replicas may each take the
-    /// other one for the leader.
-    async fn pass_on(&self, leader: NodeId, request: v1::GroupRequest) -> v1::GroupResponse {
+    /// Forwards a request for a peer that cannot reach the leader. Allows only one hop, because two replicas may each
+    /// believe that the other leads.
+    async fn forward(&self, leader: NodeId, request: v1::GroupRequest) -> v1::GroupResponse {
         let deadline = Instant::now() + Duration::from_millis(u64::from(request.timeout_ms));
         let request = v1::GroupRequest { pass_on: false, ..request };
-        let answer = self.peers.group_call(leader, request, deadline.into()).await;
-        answer.unwrap_or_else(|error| {
+        let result = self.peers.group_call(leader, request, deadline.into()).await;
+        result.unwrap_or_else(|error| {
             encode_group_response(Err(match error.sent {
-                // Whatever the reason is, somebody else may reach him.
+                // Retryable whatever the cause: another node may reach the leader.
                 Sent::NotSent => Error::definite(Reason::Unavailable, format!("{error}; nothing happened")),
                 Sent::Unknown => error.into(),
             }))
         })
     }
 
-    /// Makes the oracle of this node known, or that it has none any more.
+    /// Sets or clears the local oracle.
     pub fn set_oracle(&self, oracle: Option<Arc<Oracle>>) {
         *self.oracle.write() = oracle;
     }
@@ -123,42 +123,42 @@ impl NodeService for PeerService {
     }
 
     async fn group_call(&self, request: v1::GroupRequest) -> v1::GroupResponse {
-        // While this node is being stopped, it only says who leads.
+        // A stopping node returns a leader hint instead of forwarding.
         if request.pass_on
             && !self.calls.is_closed()
-            && let Some(leader) = self.leads_elsewhere(GroupId(request.group_id))
+            && let Some(leader) = self.remote_leader(GroupId(request.group_id))
         {
-            let _at_work = self.calls.token();
-            return self.pass_on(leader, request).await;
+            let _in_flight = self.calls.token();
+            return self.forward(leader, request).await;
         }
         let observed = CatalogVersion(request.observed_version);
         let call = decode_group_request(request);
-        // A sum reads all of a range, for as long as that takes. Whoever wants it asks another node when this one ends.
-        let is_sum = call.as_ref().is_ok_and(|call| matches!(call.op, GroupOp::SumRange { .. }));
-        let _at_work = (!is_sum).then(|| self.calls.token());
-        let answer = match call {
-            Ok(call) if self.disk.borrow().refuses(takes(&call.op)) => Err(disk_full()),
+        // A checksum scans a whole range, so the drain does not wait for it. The caller retries on another node.
+        let is_checksum = call.as_ref().is_ok_and(|call| matches!(call.op, GroupOp::SumRange { .. }));
+        let _in_flight = (!is_checksum).then(|| self.calls.token());
+        let result = match call {
+            Ok(call) if self.disk.borrow().refuses(space_use(&call.op)) => Err(disk_full()),
             Ok(call) => {
                 let deadline = Instant::now() + Duration::from_millis(u64::from(call.timeout_ms));
                 self.directory.serve(call, deadline).await
             }
             Err(error) => Err(error.into()),
         };
-        let newer_routes = match &answer {
+        let newer_routes = match &result {
             Err(error) if is_misrouted(error.reason) => self.routes.since(observed, NEWER_ROUTES).unwrap_or_default(),
             Ok(_) | Err(_) => Vec::new(),
         };
-        let mut response = encode_group_response(answer);
+        let mut response = encode_group_response(result);
         response.newer_routes = newer_routes.iter().map(|delta| encode_route_delta(delta)).collect();
         response
     }
 
     fn room_for_snapshot(&self, bytes: u64) -> Result<(), Error> {
-        if self.disk.borrow().has_room(bytes) { Ok(()) } else { Err(disk_full()) }
+        if self.disk.borrow().has_space(bytes) { Ok(()) } else { Err(disk_full()) }
     }
 
     async fn timestamps(&self, count: u32, pass_on: bool) -> Result<Timestamp, Error> {
-        if pass_on && let Some(oracle) = self.leads_elsewhere(GroupId::DEFAULT) {
+        if pass_on && let Some(oracle) = self.remote_leader(GroupId::DEFAULT) {
             let deadline = Instant::now() + TIMESTAMP_TIMEOUT;
             return self.peers.timestamps(oracle, count, false, deadline.into()).await;
         }
@@ -179,16 +179,16 @@ impl NodeService for PeerService {
     ) -> BoxStream<'static, Result<v1::ExportRangeVersionsResponse, Error>> {
         let found = decode_export(request).and_then(|request| Ok((self.directory.serving(request.group)?, request)));
         match found {
-            Ok((group, request)) => group.export(request).map_ok(|portion| encode_exported(&portion)).boxed(),
+            Ok((group, request)) => group.export(request).map_ok(|chunk| encode_exported(&chunk)).boxed(),
             Err(error) => stream::iter([Err(error)]).boxed(),
         }
     }
 
     async fn import(&self, request: v1::ImportRangeVersionsRequest) -> Result<v1::ImportRangeVersionsResponse, Error> {
         let deadline = Instant::now() + Duration::from_millis(u64::from(request.timeout_ms));
-        let passed_on = request.pass_on && !self.calls.is_closed();
-        let _at_work = self.calls.token();
-        if passed_on && let Some(leader) = self.leads_elsewhere(GroupId(request.group_id)) {
+        let may_forward = request.pass_on && !self.calls.is_closed();
+        let _in_flight = self.calls.token();
+        if may_forward && let Some(leader) = self.remote_leader(GroupId(request.group_id)) {
             let request = v1::ImportRangeVersionsRequest { pass_on: false, ..request };
             return self.peers.import_range_versions(leader, request, deadline.into()).await;
         }
@@ -205,21 +205,21 @@ impl NodeService for PeerService {
     }
 }
 
-/// What a request does to the space of this node. One that does not decode is refused for that, elsewhere.
-fn takes(op: &GroupOp) -> Takes {
+/// The disk space that a request needs. An undecodable command passes here and is refused later.
+fn space_use(op: &GroupOp) -> SpaceUse {
     match op {
         GroupOp::Write(op) => match &op.kind {
-            // Locks that stay hold others up for as long as disks are full.
-            WriteKind::Txn(step) if step.ends_a_transaction() => Takes::Nothing,
-            WriteKind::Settle { .. } => Takes::Little,
-            kind if kind.only_deletes() => Takes::Little,
-            _ => Takes::Room,
+            // Otherwise its locks would block other requests for as long as the disk is full.
+            WriteKind::Txn(step) if step.ends_a_transaction() => SpaceUse::Nothing,
+            WriteKind::Settle { .. } => SpaceUse::Little,
+            kind if kind.only_deletes() => SpaceUse::Little,
+            _ => SpaceUse::Room,
         },
         GroupOp::Catalog { command } => match decode_catalog_command(command.clone()) {
-            Ok(command) if !command.kind.is_upkeep() => Takes::Room,
-            Ok(_) | Err(_) => Takes::Nothing,
+            Ok(command) if !command.kind.is_upkeep() => SpaceUse::Room,
+            Ok(_) | Err(_) => SpaceUse::Nothing,
         },
-        // What was begun is finished: the steps themselves need next to nothing, and free more.
+        // Let running moves finish: their steps need almost no space and free more than they use.
         GroupOp::MoveStep { .. }
         | GroupOp::ObserveMove { .. }
         | GroupOp::SumRange { .. }
@@ -230,11 +230,11 @@ fn takes(op: &GroupOp) -> Takes {
         | GroupOp::Describe { .. }
         | GroupOp::ReadCatalog { .. }
         | GroupOp::JudgeCatalog { .. }
-        | GroupOp::JobProgress { .. } => Takes::Nothing,
+        | GroupOp::JobProgress { .. } => SpaceUse::Nothing,
     }
 }
 
-/// How this node asks others for timestamps.
+/// The oracle client's network, backed by the peer pool.
 pub struct OraclePeers {
     node: NodeId,
     directory: Arc<GroupDirectory>,
@@ -242,7 +242,7 @@ pub struct OraclePeers {
 }
 
 impl OraclePeers {
-    /// Asks over `peers`.
+    /// Creates a network that sends requests through `peers`.
     pub fn new(node: NodeId, directory: Arc<GroupDirectory>, peers: Arc<PeerPool>) -> Self {
         Self { node, directory, peers }
     }
@@ -261,11 +261,11 @@ impl OracleNetwork for OraclePeers {
         let peers = Arc::clone(&self.peers);
         async move {
             match peers.timestamps(node, count, false, deadline.into()).await {
-                // Whoever names the oracle may reach it if this node does not.
+                // This node cannot reach the oracle, but the peer that sent the hint may be able to forward.
                 Err(error) if error.leader_hint.is_some_and(|oracle| !peers.is_connected(oracle)) => {
                     peers.timestamps(node, count, true, deadline.into()).await
                 }
-                answer => answer,
+                result => result,
             }
         }
         .boxed()

@@ -1,4 +1,4 @@
-//! How a node tells the catalog that it is there: it registers when it starts, and again and again says that it serves.
+//! Registers the node in the catalog at startup, then sends periodic heartbeats.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,36 +19,35 @@ use tokio_util::sync::CancellationToken;
 
 use crate::admin::Readiness;
 
-/// What this build can do, for commands that need all nodes to be able to.
+/// This build's capabilities. Some commands require a capability on every node.
 pub const CAPABILITIES: &[&str] = &["catalog", "split", CHANGES_REPLICAS, MOVES_RANGES];
 
-/// How often a node says that it is there; a tenth of the time after which it counts as gone.
+/// The heartbeat interval: a tenth of the liveness timeout.
 const INTERVAL: Duration = Duration::from_secs(3);
-/// How long one attempt may take.
-const ATTEMPT: Duration = Duration::from_secs(5);
-/// How long one node may take that is asked as by a client.
-const SEED: Duration = Duration::from_secs(3);
-/// Pause after an attempt that failed.
-const PAUSE: Duration = Duration::from_millis(500);
+/// Timeout for one registration or heartbeat.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for registering through one seed.
+const SEED_TIMEOUT: Duration = Duration::from_secs(3);
+/// Delay after a failed attempt.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// What a node says of itself.
+/// The details that a node registers.
 #[derive(Debug, Clone)]
 pub struct Announcement {
-    /// Its number.
+    /// The node id.
     pub node: NodeId,
-    /// Its data directory.
+    /// The id of the data directory.
     pub store: StoreId,
-    /// Where clients and other nodes reach it.
+    /// The gRPC address for clients and peers.
     pub address: String,
-    /// Where its health and metrics are.
+    /// The HTTP address for health and metrics.
     pub admin_address: String,
-    /// Of its build.
+    /// The build's compatibility version.
     pub version: Version,
-    /// Of its configuration.
+    /// The configured cluster id.
     pub cluster: ClusterId,
-    /// Where other nodes are by its configuration. They are asked as a client asks while the cluster cannot be reached
-    /// otherwise: peers that know another data directory under this number take nothing from this node, and cannot tell
-    /// it why.
+    /// Addresses for registering through the client API when the peer protocol fails. Peers that know another store id
+    /// for this node reject its peer traffic, so the catalog's reason cannot reach it that way.
     pub seeds: Vec<String>,
 }
 
@@ -68,10 +67,10 @@ impl Announcement {
         })
     }
 
-    /// Registers as a client would, with whichever node answers first.
+    /// Registers through the client API, trying each seed in turn.
     async fn register_by_seed(&self, id: RequestId, actor: &str) -> Result<(), Error> {
         let mut last = Error::definite(Reason::Unavailable, "no other node is configured");
-        // An address may have come to a node of another cluster. That is a reason to stop only if nobody else can be asked.
+        // Another cluster may have reused a seed's address. That is fatal only if it is true of every seed.
         let (mut foreign, mut others) = (None, 0);
         for seed in &self.seeds {
             let request = v1::RegisterNodeRequest {
@@ -85,21 +84,21 @@ impl Announcement {
                 capabilities: Self::capabilities().into_iter().collect(),
                 request_id: Bytes::copy_from_slice(&id.0),
                 actor: actor.to_owned(),
-                timeout_ms: u32::try_from(SEED.as_millis()).unwrap_or(u32::MAX),
+                timeout_ms: u32::try_from(SEED_TIMEOUT.as_millis()).unwrap_or(u32::MAX),
                 node_id: self.node.0,
                 cluster_id: self.cluster.to_string(),
             };
-            let asked = async {
+            let call = async {
                 let mut client = ClusterClient::new(net::connect_to(seed).await.ok()?);
                 Some(client.register_node(request).await.map(drop).map_err(|status| status_to_error(&status)))
             };
-            match tokio::time::timeout(SEED, asked).await {
+            match tokio::time::timeout(SEED_TIMEOUT, call).await {
                 Ok(Some(Ok(()))) => return Ok(()),
                 Ok(Some(Err(error))) if error.reason == Reason::WrongCluster => {
                     foreign = Some(error);
                     others += 1;
                 }
-                Ok(Some(Err(error))) if judge(false, Some(&error)) == Next::Stop => return Err(error),
+                Ok(Some(Err(error))) if next_action(false, Some(&error)) == Next::Stop => return Err(error),
                 Ok(Some(Err(error))) => last = error,
                 Ok(None) | Err(_) => {}
             }
@@ -107,8 +106,10 @@ impl Announcement {
         match foreign {
             Some(error) if others == self.seeds.len() => Err(error),
             Some(error) => {
-                let message =
-                    format!("no node of this cluster answers, and one of another cluster does: {}", error.message);
+                let message = format!(
+                    "no node of this cluster responds, and a seed belongs to another cluster: {}",
+                    error.message
+                );
                 Err(Error::definite(Reason::Unavailable, message))
             }
             None => Err(last),
@@ -129,35 +130,36 @@ impl Announcement {
 /// What to do after an attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Next {
-    /// Say it again after the interval.
+    /// Send a heartbeat after the interval.
     Renew,
-    /// The same again, soon.
-    Again,
-    /// The catalog does not know this node any more: register.
+    /// Retry after a short delay.
+    Retry,
+    /// Register again, because the catalog refused the heartbeat.
     Register,
-    /// The cluster does not want this node. It must not go on.
+    /// Exit, because the cluster rejected this node.
     Stop,
 }
 
-/// Judges an attempt: `registered` tells whether it was a heartbeat.
-fn judge(registered: bool, error: Option<&Error>) -> Next {
+/// Chooses the next action. `registered` is true if the attempt was a heartbeat.
+fn next_action(registered: bool, error: Option<&Error>) -> Next {
     match error {
         None => Next::Renew,
-        Some(error) if error.is_unknown() || error.is_transient() => Next::Again,
+        Some(error) if error.is_unknown() || error.is_transient() => Next::Retry,
         Some(error) => match error.reason {
-            Reason::Timeout => Next::Again,
+            Reason::Timeout => Next::Retry,
             _ if registered => Next::Register,
             Reason::WrongNode
             | Reason::WrongCluster
             | Reason::UnknownNode
             | Reason::FailedPrecondition
             | Reason::InvalidArgument => Next::Stop,
-            _ => Next::Again,
+            _ => Next::Retry,
         },
     }
 }
 
-/// Announces a node, and says in `known` when the cluster has taken it, until `stop`, or until the cluster refuses it for good; then the reason.
+/// Registers the node, sets `known` on success, and sends heartbeats. Returns `None` on `stop`, or the error if the
+/// cluster rejects the node permanently.
 pub async fn announce(
     me: Announcement,
     coordinator: Arc<Coordinator>,
@@ -173,30 +175,30 @@ pub async fn announce(
             false => me.register(),
         };
         let id = RequestId(rand::rng().random());
-        let deadline = Instant::now() + ATTEMPT;
-        let answer = tokio::select! {
+        let deadline = Instant::now() + ATTEMPT_TIMEOUT;
+        let result = tokio::select! {
             () = stop.cancelled() => return None,
-            answer = coordinator.catalog(id, actor.clone(), kind, deadline) => answer.map(drop),
+            result = coordinator.catalog(id, actor.clone(), kind, deadline) => result.map(drop),
         };
-        let answer = match judge(registered, answer.as_ref().err()) {
-            Next::Again if !registered => tokio::select! {
+        let result = match next_action(registered, result.as_ref().err()) {
+            Next::Retry if !registered => tokio::select! {
                 () = stop.cancelled() => return None,
-                answer = me.register_by_seed(id, &actor) => answer,
+                result = me.register_by_seed(id, &actor) => result,
             },
-            _ => answer,
+            _ => result,
         };
-        let pause = match judge(registered, answer.as_ref().err()) {
+        let pause = match next_action(registered, result.as_ref().err()) {
             Next::Renew => {
                 registered = true;
                 known.send_if_modified(|known| !std::mem::replace(known, true));
                 INTERVAL
             }
-            Next::Again => PAUSE,
+            Next::Retry => RETRY_DELAY,
             Next::Register => {
                 registered = false;
                 Duration::ZERO
             }
-            Next::Stop => return answer.err(),
+            Next::Stop => return result.err(),
         };
         tokio::select! {
             () = stop.cancelled() => return None,
@@ -210,14 +212,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_goes_on_trying_registers_again_or_stops_by_what_it_is_told() {
+    fn the_error_decides_between_retry_register_and_stop() {
         let definite = |reason| Some(Error::definite(reason, ""));
         let table = [
             (false, None, Next::Renew),
             (true, None, Next::Renew),
-            (false, definite(Reason::Unavailable), Next::Again),
-            (true, definite(Reason::Timeout), Next::Again),
-            (false, Some(Error::unknown(Reason::WrongNode, "")), Next::Again),
+            (false, definite(Reason::Unavailable), Next::Retry),
+            (true, definite(Reason::Timeout), Next::Retry),
+            (false, Some(Error::unknown(Reason::WrongNode, "")), Next::Retry),
             (true, definite(Reason::FailedPrecondition), Next::Register),
             (true, definite(Reason::UnknownNode), Next::Register),
             (false, definite(Reason::FailedPrecondition), Next::Stop),
@@ -226,7 +228,7 @@ mod tests {
             (false, definite(Reason::UnknownNode), Next::Stop),
         ];
         for (registered, error, next) in table {
-            assert_eq!(judge(registered, error.as_ref()), next, "{registered} {error:?}");
+            assert_eq!(next_action(registered, error.as_ref()), next, "{registered} {error:?}");
         }
     }
 }

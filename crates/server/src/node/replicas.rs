@@ -1,7 +1,7 @@
-//! The replicas of a node: opened, started, watched, handed over, stopped and removed.
+//! Manages the lifecycle of a node's replicas.
 //!
-//! Which ones there are is said by the file of replicas, written first of all from the configuration, and changed since as
-//! the catalog says.
+//! The `replicas` file records which replicas exist. It starts from the bootstrap configuration and then follows the
+//! catalog.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,8 +26,8 @@ use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use super::catalog::Followed;
-use super::endpoint::{Door, GuardedRaft};
+use super::catalog::CatalogCaches;
+use super::endpoint::{GuardedRaft, RpcTracker};
 use super::membership::CatalogPlan;
 use super::peers::PeerService;
 use super::{NodeError, catalog, millis};
@@ -35,48 +35,48 @@ use crate::config::{BootstrapGroup, Config};
 use crate::datadir::{DataDir, RecordState, ReplicaRecord, ReplicaRecords};
 use crate::disk::DiskState;
 
-/// What the replicas of a node share with its other parts.
+/// The components that replicas share with the rest of the node.
 pub struct ReplicaParts {
-    /// Where they are stored.
+    /// The data directory.
     pub data: Arc<DataDir>,
-    /// Which there are.
+    /// The durable records of the local replicas.
     pub records: Arc<ReplicaRecords>,
-    /// The Raft log of all of them.
+    /// The Raft log that all replicas share.
     pub log: Arc<NodeLog>,
     /// Serves the peers of this node.
     pub service: Arc<PeerService>,
-    /// Where replicas are made known.
+    /// The registry through which requests find local replicas.
     pub directory: Arc<GroupDirectory>,
-    /// The other nodes.
+    /// Connections to the other nodes.
     pub peers: Arc<PeerPool>,
-    /// How the node asks the catalog.
+    /// Sends requests to the catalog.
     pub coordinator: Arc<Coordinator>,
-    /// What the node knows of the catalog.
-    pub followed: Followed,
-    /// Whether the catalog has taken this directory for the node's.
+    /// The cached routes and topology.
+    pub caches: CatalogCaches,
+    /// Whether the catalog has accepted this node's registration, and so its data directory.
     pub registered: tokio::sync::watch::Receiver<bool>,
-    /// Where timestamps come from.
+    /// Clocks and timestamp sources.
     pub time: TimeParts,
-    /// Whether the stores do nothing by themselves.
+    /// Whether stores compact only during explicit flushes, for deterministic simulation.
     pub stores_in_step: bool,
 }
 
-/// Where timestamps come from.
+/// Clocks and timestamp sources.
 pub struct TimeParts {
-    /// Is told of the oracle here.
+    /// The oracle client, to which the local oracle attaches.
     pub oracle: Arc<OracleClient>,
-    /// Is asked by the groups.
+    /// The timestamp source for groups.
     pub timestamps: SharedTimestamps,
     /// The wall clock.
     pub wall: Arc<dyn WallClock>,
-    /// Tells suspensions of the machine.
+    /// Detects that the machine was suspended.
     pub clock_lead: ClockLead,
 }
 
-/// A replica that was opened, and how to end it.
+/// The handles needed to stop an open replica.
 struct Opened {
     stop: CancellationToken,
-    door: Door,
+    rpcs: RpcTracker,
     tasks: JoinHandle<()>,
 }
 
@@ -88,23 +88,23 @@ pub struct Replicas {
     oracle: OracleOptions,
     migrator: MigratorOptions,
     parts: ReplicaParts,
-    /// What creates the catalog, on a node that the cluster is created with.
+    /// The command that creates the catalog; `None` on a node that joins an existing cluster.
     creation: Option<CatalogCommand>,
-    /// The voters of groups that the cluster is created with.
+    /// The initial voters of each bootstrap group.
     founders: BTreeMap<GroupId, BTreeMap<u64, Node>>,
-    /// Where other nodes may be.
+    /// Candidate peer addresses.
     seeds: Vec<String>,
     disk: tokio::sync::watch::Receiver<DiskState>,
     opened: Mutex<BTreeMap<GroupId, Opened>>,
 }
 
-/// To whom a leadership may be handed over.
+/// The nodes eligible for a leadership transfer.
 #[derive(Debug, Clone, Copy)]
 pub enum Successors<'a> {
-    /// To these nodes, which are not being stopped.
+    /// Nodes that are not shutting down.
     Staying(&'a BTreeSet<NodeId>),
-    /// To these nodes, which have space, if they are a majority: otherwise the new leader would take writes until the
-    /// others take no entries any more, and then could not even serve reads.
+    /// Nodes with free disk space, provided they form a majority. Otherwise the new leader would accept writes until
+    /// the full followers refuse entries, and then could not even serve reads.
     WithSpace(&'a BTreeSet<NodeId>),
 }
 
@@ -113,25 +113,25 @@ impl Successors<'_> {
         let others = voters.iter().copied().filter(|node| *node != me);
         match self {
             Successors::Staying(staying) => others.filter(|node| staying.contains(node)).collect(),
-            Successors::WithSpace(roomy) => {
-                let roomy: BTreeSet<NodeId> = others.filter(|node| roomy.contains(node)).collect();
-                if roomy.len() > voters.len() / 2 { roomy } else { BTreeSet::new() }
+            Successors::WithSpace(with_space) => {
+                let with_space: BTreeSet<NodeId> = others.filter(|node| with_space.contains(node)).collect();
+                if with_space.len() > voters.len() / 2 { with_space } else { BTreeSet::new() }
             }
         }
     }
 }
 
-/// How long a replica that is removed may take to let go of its store, before the next attempt. Other changes wait meanwhile.
+/// How long one removal attempt waits for the store to close. Other replica changes wait meanwhile.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// How often it is looked whether it has.
+/// Interval between checks that the store has closed.
 const CLOSE_POLL: Duration = Duration::from_millis(10);
-/// How long the sole voter of a new group waits for peers that know its node by another directory. They try to connect at
-/// least every second.
-const OBJECTIONS: Duration = Duration::from_millis(1_500);
-/// Pause after something that could not be done about a replica.
-const PAUSE: Duration = Duration::from_secs(1);
+/// How long the sole voter of a new group waits for a rejection from peers that know another store id for its node.
+/// Peers try to connect at least once per second.
+const REJECTION_WAIT: Duration = Duration::from_millis(1_500);
+/// Delay before retrying an incomplete replica change.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// The replicas that a new cluster has on this node.
+/// This node's replicas in the bootstrap configuration.
 pub fn founding(config: &Config) -> impl Iterator<Item = (GroupId, ReplicaId)> {
     let node = config.node.id;
     config.bootstrap.groups.iter().filter_map(move |group| {
@@ -142,10 +142,10 @@ pub fn founding(config: &Config) -> impl Iterator<Item = (GroupId, ReplicaId)> {
 }
 
 impl Replicas {
-    /// The replicas of this node. None is opened yet.
+    /// Sets up the shared resources without opening any replica.
     ///
     /// # Errors
-    /// If the memory and threads they share cannot be had.
+    /// If the shared cache and threads, the `promise` file or the bootstrap command cannot be set up.
     pub fn new(config: &Config, seeds: Vec<String>, parts: ReplicaParts) -> Result<Self, NodeError> {
         let storage = &config.storage;
         let env = StoreEnv::new(StoreEnvOptions {
@@ -176,17 +176,17 @@ impl Replicas {
         })
     }
 
-    /// Opens every replica and lets it take part in its group. One that cannot be opened is reported and left out; the
-    /// others go on. What an interrupted removal has left is removed first.
+    /// Starts all recorded replicas and finishes interrupted removals. A replica that fails to open is reported as
+    /// stopped and does not affect the others.
     pub async fn start(self: &Arc<Self>, stop: &CancellationToken) {
         let opened = self.parts.records.all().into_iter().map(|(group, record)| async move {
             match record.state {
                 RecordState::Removing => {
                     if let Err(why) = self.remove(group, record.id).await {
-                        tracing::error!(%group, %why, "what is left of a replica was not removed yet");
+                        tracing::error!(%group, %why, "cannot finish removing a replica yet");
                     }
                 }
-                // What went wrong was said, and is shown.
+                // `open` logs a failure and reports it in the node's status.
                 RecordState::Founding | RecordState::Held => drop(self.open(group, record, stop).await),
                 RecordState::Gone => {}
             }
@@ -195,10 +195,10 @@ impl Replicas {
         let (data, options) = (Arc::clone(&self.parts.data), self.options.clone());
         if options.promised_ms > options.election_max_ms {
             tokio::spawn(async move {
-                // What was promised by the longer timeout is over then.
+                // After this wait, all leases granted under the previous, longer timeout have expired.
                 tokio::time::sleep(options.silence_after_restart()).await;
-                if let Err(error) = data.note_promise(options.election_max_ms) {
-                    tracing::warn!(%error, "the next start will wait for longer than it has to");
+                if let Err(error) = data.save_promise(options.election_max_ms) {
+                    tracing::warn!(%error, "cannot save the shorter lease; the next start will wait longer than necessary");
                 }
             });
         }
@@ -214,9 +214,9 @@ impl Replicas {
         let stop = stop.child_token();
         match self.try_open(group).await {
             Ok(running) => {
-                let door = Door::new(stop.clone());
-                let tasks = tokio::spawn(Arc::clone(self).take_part(running, record, stop.clone(), door.clone()));
-                self.opened.lock().insert(group, Opened { stop, door, tasks });
+                let rpcs = RpcTracker::new(stop.clone());
+                let tasks = tokio::spawn(Arc::clone(self).run_replica(running, record, stop.clone(), rpcs.clone()));
+                self.opened.lock().insert(group, Opened { stop, rpcs, tasks });
                 Ok(())
             }
             Err(why) => {
@@ -248,13 +248,19 @@ impl Replicas {
         .map_err(|error| error.to_string())
     }
 
-    /// Lets a replica take part in its group until `stop`, or until it fails.
-    async fn take_part(self: Arc<Self>, group: Arc<Group>, record: ReplicaRecord, stop: CancellationToken, door: Door) {
+    /// Runs a replica and its background tasks until `stop` or a failure.
+    async fn run_replica(
+        self: Arc<Self>,
+        group: Arc<Group>,
+        record: ReplicaRecord,
+        stop: CancellationToken,
+        rpcs: RpcTracker,
+    ) {
         let id = group.id();
         let mut tasks = tokio::task::JoinSet::new();
         if id == GroupId::DEFAULT {
-            let followed = self.parts.followed.clone();
-            tasks.spawn(catalog::follow_replica(Arc::clone(&group), self.node, followed, stop.clone()));
+            let caches = self.parts.caches.clone();
+            tasks.spawn(catalog::follow_replica(Arc::clone(&group), self.node, caches, stop.clone()));
         }
         group.run().await;
         if stop.is_cancelled() {
@@ -263,7 +269,7 @@ impl Replicas {
             while tasks.join_next().await.is_some() {}
             return;
         }
-        let endpoint = Arc::new(GuardedRaft::new(Arc::clone(&group), self.disk.clone(), door));
+        let endpoint = Arc::new(GuardedRaft::new(Arc::clone(&group), self.disk.clone(), rpcs));
         self.parts.service.deliver(id, record.id, endpoint);
         self.parts.directory.set(id, Replica::Running(Arc::clone(&group)));
         if id == GroupId::DEFAULT {
@@ -292,7 +298,7 @@ impl Replicas {
         }
         let grants = catalog::founding_grants(id, Arc::clone(&self.parts.coordinator));
         tasks.spawn(Arc::clone(&group).run_duties(grants, stop.clone()));
-        let plan = CatalogPlan::new(id, self.node, Arc::clone(&self.parts.coordinator), &self.parts.followed.topology);
+        let plan = CatalogPlan::new(id, self.node, Arc::clone(&self.parts.coordinator), &self.parts.caches.topology);
         let plan: Arc<dyn ReplicaPlan> = Arc::new(plan);
         tasks.spawn(Arc::clone(&group).drive_membership(plan, stop.clone()));
         self.watch(&group, &stop).await;
@@ -300,8 +306,8 @@ impl Replicas {
         while tasks.join_next().await.is_some() {}
     }
 
-    /// Makes a group exist. If the cluster exists already, this node may only be late, or its directory may be an empty one in
-    /// the place of another: then the catalog has to take the directory for the node's, and to list the replica.
+    /// Initializes a new group. If the cluster already exists, this node is either late or has lost its data directory.
+    /// It then proceeds only if the catalog accepts its directory and lists the replica.
     async fn found(
         self: Arc<Self>,
         group: Arc<Group>,
@@ -312,14 +318,14 @@ impl Replicas {
         let id = group.id();
         let may_found = async {
             if voters.len() == 1 {
-                // Nobody has to agree, so nobody would object: peers that know another directory get the time to say so.
-                tokio::time::sleep(OBJECTIONS).await;
+                // A sole voter needs no peer's vote, so give peers time to reject a replaced data directory.
+                tokio::time::sleep(REJECTION_WAIT).await;
             }
-            let followed = &self.parts.followed;
-            if !catalog::exists_elsewhere(&self.seeds, followed.cluster).await {
+            let caches = &self.parts.caches;
+            if !catalog::exists_elsewhere(&self.seeds, caches.cluster).await {
                 return true;
             }
-            let (mut registered, mut topology) = (self.parts.registered.clone(), followed.topology.subscribe());
+            let (mut registered, mut topology) = (self.parts.registered.clone(), caches.topology.subscribe());
             if registered.wait_for(|registered| *registered).await.is_err() {
                 return false;
             }
@@ -342,8 +348,7 @@ impl Replicas {
         }
     }
 
-    /// Notices when Raft stops by itself because the log or apply failed, and when a read finds the store damaged: the
-    /// replica stops, the others go on.
+    /// Stops this replica, and no other, if Raft exits after a log or apply failure or a read finds corruption.
     async fn watch(&self, group: &Arc<Group>, stop: &CancellationToken) {
         let mut metrics = group.raft().metrics();
         let mut store = group.fsm().failure();
@@ -354,14 +359,14 @@ impl Replicas {
                     () = stop.cancelled() => return,
                     changed = metrics.changed() => match changed {
                         Ok(()) => continue,
-                        Err(_) => "its Raft task ended".to_owned(),
+                        Err(_) => "its Raft task exited".to_owned(),
                     },
                     failed = store.wait_for(Option::is_some) => match failed.as_deref() {
                         Ok(Some(why)) => why.clone(),
-                        Ok(None) | Err(_) => "its state machine ended".to_owned(),
+                        Ok(None) | Err(_) => "its state machine exited".to_owned(),
                     },
                 },
-                // Of a state machine that has stopped, Raft may know no more than that it has.
+                // Prefer the state machine's error: Raft may know only that it stopped.
                 Err(error) => store.borrow().clone().unwrap_or_else(|| error.to_string()),
             };
             if !stop.is_cancelled() {
@@ -369,61 +374,61 @@ impl Replicas {
                 self.parts.service.withdraw(group.id());
                 self.parts.directory.set(group.id(), Replica::Stopped(why));
                 group.shutdown().await;
-                // Its helpers have nothing left to do.
+                // Stop the replica's background tasks.
                 stop.cancel();
             }
             return;
         }
     }
 
-    /// Does what the catalog says about the replicas of this node, as it changes, until `stop`.
-    pub async fn host(self: Arc<Self>, stop: CancellationToken) {
-        let mut topology = self.parts.followed.topology.subscribe();
+    /// Adds and removes local replicas as the catalog changes, until `stop`.
+    pub async fn reconcile_loop(self: Arc<Self>, stop: CancellationToken) {
+        let mut topology = self.parts.caches.topology.subscribe();
         loop {
             let seen = Arc::clone(&topology.borrow_and_update());
-            let done = self.follow(&seen, &stop).await;
+            let done = self.reconcile(&seen, &stop).await;
             tokio::select! {
                 () = stop.cancelled() => return,
                 changed = topology.changed() => if changed.is_err() { return },
-                () = tokio::time::sleep(PAUSE), if !done => {}
+                () = tokio::time::sleep(RETRY_DELAY), if !done => {}
             }
         }
     }
 
-    /// Whether nothing is left to be done.
-    async fn follow(self: &Arc<Self>, topology: &Topology, stop: &CancellationToken) -> bool {
+    /// Reconciles the local replicas with `topology`. Returns false if another pass is needed.
+    async fn reconcile(self: &Arc<Self>, topology: &Topology, stop: &CancellationToken) -> bool {
         let holding = |(group, record): (GroupId, ReplicaRecord)| match record.state {
             RecordState::Gone => (group, Holding::Gone(record.id)),
             RecordState::Founding | RecordState::Held | RecordState::Removing => (group, Holding::Held(record.id)),
         };
         let have = self.parts.records.all().into_iter().map(holding).collect();
-        // Each is about a group of its own.
+        // Each step affects a different group, so they can run concurrently.
         let steps = hosting_steps(self.node, &have, topology);
-        let taken = futures::future::join_all(steps.into_iter().map(|step| self.take(step, stop))).await;
+        let results = futures::future::join_all(steps.into_iter().map(|step| self.run_step(step, stop))).await;
         self.forget_stopped(topology);
-        taken.into_iter().all(|done| done)
+        results.into_iter().all(|done| done)
     }
 
-    /// Takes one step. Whether nothing is left to be done about the group.
-    async fn take(self: &Arc<Self>, step: HostingStep, stop: &CancellationToken) -> bool {
+    /// Runs one step. Returns false if the group needs another pass.
+    async fn run_step(self: &Arc<Self>, step: HostingStep, stop: &CancellationToken) -> bool {
         match step {
             HostingStep::Open { group, replica } => {
-                tracing::info!(%group, %replica, "a replica of a group comes here");
+                tracing::info!(%group, %replica, "adding a local replica");
                 let opened = self.add(group, replica, stop).await;
-                opened.inspect_err(|why| tracing::error!(%group, %why, "it did not come; this is tried again")).is_ok()
+                opened.inspect_err(|why| tracing::error!(%group, %why, "cannot add the replica; will retry")).is_ok()
             }
             HostingStep::Destroy { group, replica } => {
-                tracing::info!(%group, %replica, "the group goes on without the replica here, which is removed");
+                tracing::info!(%group, %replica, "removing the local replica, which has left its group");
                 let removed = self.remove(group, replica).await;
                 if let Err(why) = removed {
-                    tracing::warn!(%group, %why, "it is not removed yet");
+                    tracing::warn!(%group, %why, "cannot remove the replica yet");
                 }
-                // Another one may be wanted in its place.
+                // The catalog may assign a new replica of the same group to this node.
                 false
             }
             HostingStep::Lost { group, replica } => {
                 let why = format!(
-                    "replica {replica} of group {group} shall be here and its data is gone; remove it \
+                    "replica {replica} of group {group} is assigned to this node but its data is gone; remove it \
                      (drover group remove-replica {group} {}) and add it again",
                     self.node
                 );
@@ -436,7 +441,7 @@ impl Replicas {
         }
     }
 
-    /// A replica of which there is neither data nor record is no longer told of once the catalog does not want it here.
+    /// Stops reporting a replica that has no data or record once the catalog no longer assigns it to this node.
     fn forget_stopped(&self, topology: &Topology) {
         let records = self.parts.records.here();
         for (id, replica) in self.parts.directory.replicas() {
@@ -447,27 +452,27 @@ impl Replicas {
         }
     }
 
-    /// Opens a new replica, with nothing in it.
+    /// Creates and opens an empty replica.
     async fn add(self: &Arc<Self>, group: GroupId, id: ReplicaId, stop: &CancellationToken) -> Result<(), String> {
         let before = self.parts.records.all().get(&group).copied();
-        // Nothing without a record was ever part of a group.
+        // Data without a record never participated in a group, so deleting it is safe.
         self.clear(group).await?;
         crash_point(Place::ReplicaAddCleared);
         let record = ReplicaRecord { id, state: RecordState::Held };
         self.parts.records.set(group, record).map_err(|error| error.to_string())?;
         crash_point(Place::ReplicaAddRecorded);
         if let Err(why) = self.open(group, record, stop).await {
-            // It has taken part in nothing, so it may come again as if for the first time.
+            // The replica never participated, so restore the previous record and let a retry start from scratch.
             return Err(match self.parts.records.put(group, before) {
                 Ok(()) => why,
-                Err(error) => format!("{why}; it stays out until the node starts again: {error}"),
+                Err(error) => format!("{why}; the replica stays stopped until the node restarts: {error}"),
             });
         }
         crash_point(Place::ReplicaAddOpened);
         Ok(())
     }
 
-    /// Stops a replica, if it runs, and removes everything that is left of it. May be repeated after a crash at any point.
+    /// Stops a replica if it is running and deletes its data. Safe to repeat after a crash at any point.
     async fn remove(&self, group: GroupId, id: ReplicaId) -> Result<(), String> {
         let record = ReplicaRecord { id, state: RecordState::Removing };
         self.parts.records.set(group, record).map_err(|error| error.to_string())?;
@@ -480,7 +485,7 @@ impl Replicas {
         let opened = self.opened.lock().remove(&group);
         if let Some(opened) = &opened {
             opened.stop.cancel();
-            opened.door.shut().await;
+            opened.rpcs.drain().await;
         }
         if let Some(Replica::Running(running)) = self.parts.directory.remove(group) {
             running.shutdown().await;
@@ -488,7 +493,7 @@ impl Replicas {
         if let Some(opened) = opened
             && opened.tasks.await.is_err()
         {
-            return Err("its tasks ended badly".to_owned());
+            return Err("its background tasks failed".to_owned());
         }
         self.clear(group).await?;
         crash_point(Place::ReplicaRemoveCleared);
@@ -496,17 +501,17 @@ impl Replicas {
         self.parts.records.set(group, record).map_err(|error| error.to_string())
     }
 
-    /// Removes store and log of a group of which nothing is open, or will be soon.
+    /// Waits for a group's store to close, then deletes the store and the log.
     async fn clear(&self, group: GroupId) -> Result<(), String> {
         let data = Arc::clone(&self.parts.data);
         let closed = async {
-            // Those who still read from it may run on this thread.
+            // Poll instead of blocking: the remaining readers may run on this thread.
             while !self.env.wait_closed(&data.group(group), Duration::ZERO) {
                 tokio::time::sleep(CLOSE_POLL).await;
             }
         };
         let closed = tokio::time::timeout(CLOSE_TIMEOUT, closed).await;
-        closed.map_err(|_| "somebody still reads from its store".to_owned())?;
+        closed.map_err(|_| "its store still has readers".to_owned())?;
         let cleared = blocking::aside(move || data.remove_group(group).map_err(|error| error.to_string()));
         cleared.await.map_err(|error| error.to_string())??;
         crash_point(Place::ReplicaClearStore);
@@ -526,44 +531,44 @@ impl Replicas {
         self.led().next().is_some()
     }
 
-    /// Hands the leadership of every group that this node leads to the follower that is least behind, of those that are
-    /// wanted and not being stopped themselves. One that goes meanwhile is not waited for; the next one is asked. Returns at once where
-    /// there is none: then the voters elect a leader, or the group stands still, once this node is gone.
-    pub async fn hand_over(&self, wanted: Successors<'_>, timeout: Duration) {
+    /// Transfers each group that this node leads to the most up-to-date eligible follower that is not shutting down. If
+    /// the target goes away, tries the next one. Returns immediately if there is no candidate; once this node is gone,
+    /// the group elects a leader or becomes unavailable.
+    pub async fn transfer_leadership(&self, wanted: Successors<'_>, timeout: Duration) {
         let deadline = Instant::now() + timeout;
-        futures::future::join_all(self.led().map(|group| self.hand_over_group(group, wanted, deadline))).await;
+        futures::future::join_all(self.led().map(|group| self.transfer_group(group, wanted, deadline))).await;
     }
 
-    async fn hand_over_group(&self, group: Arc<Group>, wanted: Successors<'_>, deadline: Instant) {
+    async fn transfer_group(&self, group: Arc<Group>, wanted: Successors<'_>, deadline: Instant) {
         let id = group.id();
-        let mut asked = BTreeSet::new();
+        let mut tried = BTreeSet::new();
         while group.is_leader() {
-            let Some(to) = self.successor(&group, wanted, &asked) else {
-                // Raft knows before the group does that somebody has taken it over.
+            let Some(to) = self.successor(&group, wanted, &tried) else {
+                // Raft's metrics show a leader change before `is_leader` does.
                 if group.raft().metrics().borrow_watched().replication.is_some() {
-                    tracing::info!(group = %id, "nobody is there to take the leadership over");
+                    tracing::info!(group = %id, "no successor is available for leadership transfer");
                 }
                 return;
             };
-            asked.insert(to);
+            tried.insert(to);
             tokio::select! {
                 biased;
-                handed = group.transfer_leader(to, deadline) => match handed {
-                    Ok(_) => return tracing::info!(group = %id, %to, "leadership handed over"),
-                    Err(error) => tracing::info!(group = %id, %to, %error, "leadership was not handed over"),
+                transferred = group.transfer_leader(to, deadline) => match transferred {
+                    Ok(_) => return tracing::info!(group = %id, %to, "leadership transferred"),
+                    Err(error) => tracing::info!(group = %id, %to, %error, "leadership transfer failed"),
                 },
                 () = self.parts.peers.gone(to) => {
-                    tracing::info!(group = %id, %to, "leadership was not handed over: that node is going, too");
+                    tracing::info!(group = %id, %to, "leadership transfer failed: the target is leaving");
                 }
             }
         }
     }
 
-    fn successor(&self, group: &Group, wanted: Successors<'_>, asked: &BTreeSet<NodeId>) -> Option<NodeId> {
+    fn successor(&self, group: &Group, wanted: Successors<'_>, tried: &BTreeSet<NodeId>) -> Option<NodeId> {
         let metrics = group.raft().metrics().borrow_watched().clone();
         let voters: BTreeSet<NodeId> = metrics.membership_config.membership().voter_ids().map(NodeId).collect();
         let (peers, mut candidates) = (&self.parts.peers, wanted.among(self.node, &voters));
-        candidates.retain(|node| !asked.contains(node) && peers.is_connected(*node) && !peers.is_leaving(*node));
+        candidates.retain(|node| !tried.contains(node) && peers.is_connected(*node) && !peers.is_leaving(*node));
         let progress = metrics.replication?;
         progress
             .into_iter()
@@ -574,16 +579,16 @@ impl Replicas {
 
     /// Stops every replica and makes its state durable, so that the next start replays little.
     pub async fn stop(&self) {
-        // Nothing is asked of others any more, and what they answer would come to a Raft that has ended.
+        // Close the peer connections first, so that no response arrives after Raft has shut down.
         self.parts.peers.close();
-        let doors: BTreeMap<GroupId, Door> =
-            self.opened.lock().iter().map(|(group, opened)| (*group, opened.door.clone())).collect();
-        let doors = &doors;
+        let trackers: BTreeMap<GroupId, RpcTracker> =
+            self.opened.lock().iter().map(|(group, opened)| (*group, opened.rpcs.clone())).collect();
+        let trackers = &trackers;
         let stopped = self.parts.directory.replicas().into_iter().map(|(id, replica)| async move {
             if let Replica::Running(group) = replica {
                 self.parts.service.withdraw(id);
-                if let Some(door) = doors.get(&id) {
-                    door.shut().await;
+                if let Some(rpcs) = trackers.get(&id) {
+                    rpcs.drain().await;
                 }
                 group.shutdown().await;
                 if let Err(error) = group.fsm().flush().await {
@@ -595,7 +600,7 @@ impl Replicas {
     }
 }
 
-/// The voters of a group that the cluster is created with, and where they are.
+/// The initial voters of a bootstrap group, with their addresses.
 fn voters(config: &Config, group: &BootstrapGroup) -> BTreeMap<u64, Node> {
     let created = drover_catalog::GroupDescriptor::new(group.id, &group.replicas.iter().copied().collect());
     let member = |(node, replica): (&NodeId, &drover_catalog::Replica)| {
@@ -637,10 +642,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_leadership_goes_to_a_node_with_space_only_if_a_majority_has_space() {
+    fn a_full_leader_transfers_only_if_a_majority_has_space() {
         let nodes = |ids: &[u64]| ids.iter().copied().map(NodeId).collect::<BTreeSet<_>>();
         let me = NodeId(1);
-        // voters, those with space, candidates
+        // Voters, nodes with space, expected candidates.
         let table: &[(&[u64], &[u64], &[u64])] = &[
             (&[1, 2, 3], &[2, 3], &[2, 3]),
             (&[1, 2, 3], &[3], &[]),
@@ -650,16 +655,16 @@ mod tests {
             (&[1, 2], &[2], &[]),
             (&[2, 3, 4], &[2, 3], &[2, 3]),
         ];
-        for (voters, roomy, expect) in table {
-            let among = Successors::WithSpace(&nodes(roomy)).among(me, &nodes(voters));
-            assert_eq!(among, nodes(expect), "{voters:?} {roomy:?}");
+        for (voters, with_space, expect) in table {
+            let among = Successors::WithSpace(&nodes(with_space)).among(me, &nodes(voters));
+            assert_eq!(among, nodes(expect), "{voters:?} {with_space:?}");
         }
     }
 
     #[test]
-    fn a_leadership_goes_to_any_other_voter_that_stays_and_to_nobody_where_none_does() {
+    fn a_stopping_leader_transfers_only_to_voters_that_keep_running() {
         let nodes = |ids: &[u64]| ids.iter().copied().map(NodeId).collect::<BTreeSet<_>>();
-        // voters, those that stay, candidates
+        // Voters, nodes that keep running, expected candidates.
         let table: &[(&[u64], &[u64], &[u64])] = &[
             (&[1, 2, 3], &[2, 3], &[2, 3]),
             (&[1, 2, 3], &[3], &[3]),

@@ -1,4 +1,4 @@
-//! The gRPC server of a node, and the figures that are copied into the metrics before each scrape.
+//! Starts the node's gRPC server and registers its metric samplers.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -31,13 +31,13 @@ use crate::disk::DiskState;
 use crate::listen::Incoming;
 use crate::metrics::{Metrics, follow_total};
 use crate::services::{
-    ClusterService, CompatService, DistributionService, KvService, Nodes, TxnService, only_meant_for, unread,
+    ClusterService, CompatService, DistributionService, KvService, Nodes, TxnService, require_cluster, unread,
 };
 
-/// Starts to answer what comes in, until `stop`.
+/// Spawns the gRPC server, which runs until `stop`.
 ///
 /// # Errors
-/// If an address of the configuration cannot be one.
+/// If the reflection service cannot be built.
 pub fn start(
     config: &Config,
     incoming: Incoming,
@@ -67,16 +67,16 @@ pub fn start(
             .register_encoded_file_descriptor_set(proto::DESCRIPTORS)
             .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
     };
-    let unbuilt = |error| NodeError::Failed(format!("the reflection service cannot be built: {error}"));
-    // Older clients know the first version of reflection only.
+    let build_error = |error| NodeError::Failed(format!("the reflection service cannot be built: {error}"));
+    // Older clients support only v1alpha reflection.
     let (reflection, reflection_alpha) =
-        (described().build_v1().map_err(unbuilt)?, described().build_v1alpha().map_err(unbuilt)?);
+        (described().build_v1().map_err(build_error)?, described().build_v1alpha().map_err(build_error)?);
     let streams = u32::try_from(config.server.http2_max_streams).unwrap_or(u32::MAX);
     let window = u32::try_from(config.server.http2_connection_window_bytes.0).unwrap_or(u32::MAX);
     let tuning = &peers.options().tuning;
     let router = server_builder(tuning)
-        .layer(InterceptorLayer::new(only_meant_for(config.cluster.id)))
-        .layer(MapResponseLayer::new(unread::told))
+        .layer(InterceptorLayer::new(require_cluster(config.cluster.id)))
+        .layer(MapResponseLayer::new(unread::rewrite_response))
         .max_concurrent_streams(Some(streams))
         .initial_connection_window_size(window.max(tuning.stream_window_bytes.saturating_mul(4)))
         .add_service(kv)
@@ -99,7 +99,7 @@ pub fn start(
     Ok((server, health))
 }
 
-/// Registers what others count, so that it is copied before each scrape.
+/// Registers samplers that copy each component's statistics into the metrics before a scrape.
 pub fn export(
     metrics: &Metrics,
     log: &Arc<NodeLog>,
@@ -144,12 +144,12 @@ pub fn export(
         follow_total(&metrics.raftlog.bytes, stats.written_bytes);
         follow_total(&metrics.raftlog.write_micros, stats.write_micros);
     });
-    let (peers, shown) = (Arc::clone(peers), Mutex::new(BTreeSet::new()));
+    let (peers, exported) = (Arc::clone(peers), Mutex::new(BTreeSet::new()));
     metrics.on_scrape(move |metrics| {
         let known = peers.stats();
         let now: BTreeSet<NodeId> = known.iter().map(|(node, _)| *node).collect();
-        // Of one that was removed nothing is connected, nor lost.
-        let before = std::mem::replace(&mut *shown.lock(), now.clone());
+        // Drop the series of removed nodes, so that they appear neither connected nor disconnected.
+        let before = std::mem::replace(&mut *exported.lock(), now.clone());
         before.difference(&now).for_each(|gone| metrics.links.forget(*gone));
         for (node, stats) in known {
             let peer = node.to_string();

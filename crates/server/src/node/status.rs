@@ -1,4 +1,4 @@
-//! What this node says of itself.
+//! The node's status, readiness checks and replica statistics.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -23,35 +23,35 @@ use crate::services::Front;
 use super::NodeClock;
 use super::topology::TopologyCache;
 
-/// Looks at the parts of a node.
+/// A view of a node's components, for status reporting.
 #[derive(Clone)]
 pub struct NodeView {
-    /// This node.
+    /// The node id.
     pub node: NodeId,
-    /// Where others reach it.
+    /// The gRPC address for clients and peers.
     pub grpc_address: String,
-    /// Where its health and metrics are.
+    /// The HTTP address for health and metrics.
     pub admin_address: String,
     /// When the process started.
     pub started: Instant,
-    /// Its replicas.
+    /// The runtime state of the local replicas.
     pub directory: Arc<GroupDirectory>,
-    /// Which replicas it holds.
+    /// The durable records of the local replicas.
     pub records: Arc<ReplicaRecords>,
-    /// What it knows of where nodes and replicas are.
+    /// The cached topology.
     pub topology: Arc<TopologyCache>,
     /// Free space.
     pub disk: watch::Receiver<DiskState>,
-    /// What has to stay free of it.
+    /// Bytes that must stay free.
     pub disk_reserve_bytes: u64,
-    /// Its client side.
+    /// The entry point for client requests.
     pub front: Arc<Front>,
-    /// Its hybrid logical clock.
+    /// The node's hybrid logical clock.
     pub clock: Arc<NodeClock>,
 }
 
 impl NodeView {
-    /// Everything that is known of this node.
+    /// The current status of the node and its replicas.
     pub fn status(&self) -> v1::NodeStatus {
         let disk = *self.disk.borrow();
         v1::NodeStatus {
@@ -76,7 +76,7 @@ impl Readiness for NodeView {
     fn checks(&self) -> Vec<Check> {
         let routes = self.front.coordinator().routes();
         let mut checks = vec![
-            Check::new("serving", !self.front.is_draining(), "client requests are taken"),
+            Check::new("serving", !self.front.is_draining(), "accepting client requests"),
             match routes.is_known() {
                 true => Check::new("routes", true, format!("version {}", routes.current().version())),
                 false => Check::new("routes", false, "the catalog is not known yet"),
@@ -86,7 +86,7 @@ impl Readiness for NodeView {
         for group in topology.groups.values().filter(|group| !here.contains_key(&group.id)) {
             let mine = group.replicas.get(&self.node).is_some_and(|replica| replica.state == ReplicaState::Active);
             if mine {
-                checks.push(Check::new(format!("group {}", group.id), false, "the replica that shall be here is lost"));
+                checks.push(Check::new(format!("group {}", group.id), false, "the assigned replica is lost"));
             }
         }
         for (group, record) in here {
@@ -94,7 +94,7 @@ impl Readiness for NodeView {
             let listed = topology.groups.get(&group).and_then(|group| group.replicas.get(&self.node));
             match (record.state, listed.map(|replica| replica.state)) {
                 (RecordState::Removing | RecordState::Gone, _) | (_, Some(ReplicaState::Leaving)) => continue,
-                // It does not serve yet, and the node serves all the same.
+                // A joining replica does not serve yet, so it does not affect readiness.
                 (_, Some(ReplicaState::Joining)) => {
                     checks.push(Check::new(what, true, "the replica is joining"));
                     continue;
@@ -111,16 +111,17 @@ impl Readiness for NodeView {
     }
 }
 
-/// A replica is ready when it is in touch with its group and has applied what it knows to be committed.
+/// A replica is ready if it is in contact with its group, knows a leader, has its initial grants, and is at most 1,000
+/// entries behind its commit index.
 fn ready(what: String, group: &Group) -> Check {
     let sample = sample(group);
     let lag = sample.committed_index.saturating_sub(sample.applied_index);
-    // A few elections fit in; a stored vote names a leader that was never heard of since the start.
-    let patience = std::time::Duration::from_millis(group.options().election_max_ms.saturating_mul(5));
+    // Allow time for a few elections. Knowing a leader is not enough: a vote stored before a restart also names one.
+    let contact_timeout = std::time::Duration::from_millis(group.options().election_max_ms.saturating_mul(5));
     match group.last_contact() {
-        None => return Check::new(what, false, "no leader was heard of since the start"),
-        Some(silent) if silent > patience => {
-            return Check::new(what, false, format!("out of touch with the group for {} ms", silent.as_millis()));
+        None => return Check::new(what, false, "no contact with a leader since startup"),
+        Some(silent) if silent > contact_timeout => {
+            return Check::new(what, false, format!("no contact with the group for {} ms", silent.as_millis()));
         }
         Some(_) => {}
     }
@@ -128,7 +129,7 @@ fn ready(what: String, group: &Group) -> Check {
         None => Check::new(what, false, "no leader is known"),
         Some(leader) if lag > 1_000 => Check::new(what, false, format!("led by node {leader}; {lag} entries behind")),
         Some(_) if !group.fsm().state().bootstrapped => {
-            Check::new(what, false, "its first intervals are not granted yet")
+            Check::new(what, false, "waiting for the group's initial ranges")
         }
         Some(leader) => Check::new(what, true, format!("led by node {leader}")),
     }
@@ -138,7 +139,7 @@ fn index(log_id: Option<LogId>) -> u64 {
     log_id.map_or(0, |log_id| log_id.index)
 }
 
-/// The figures of a replica that are exported as metrics.
+/// Samples a replica's statistics for metrics.
 pub fn sample(group: &Group) -> ReplicaSample {
     let metrics = group.raft().metrics().borrow_watched().clone();
     let stats = group.stats().snapshot();
@@ -195,7 +196,7 @@ fn replica_status(id: GroupId, replica: &Replica) -> v1::ReplicaStatus {
         ServerState::Shutdown => v1::replica_status::Role::Stopped,
     };
     let last_log_index = sample.last_log_index;
-    // Where a follower is that a new leader has not heard from is not known.
+    // A follower's lag is unknown until it has responded to the new leader.
     let lag = |matched: &Option<LogId>| matched.map(|matched| last_log_index.saturating_sub(index(Some(matched))));
     let follower_lag = metrics.replication.iter().flatten();
     v1::ReplicaStatus {

@@ -1,4 +1,4 @@
-//! What this node knows of where nodes and replicas are.
+//! The node's cache of node addresses and replica placement.
 
 use std::sync::Arc;
 
@@ -13,17 +13,18 @@ use tokio_util::sync::CancellationToken;
 
 use crate::datadir::DataDir;
 
-/// The newest topology that this node has heard of. It only rises; the address book and the directory of groups follow it.
+/// The newest topology that this node has received. Its revision only increases. Each update also refreshes the peer
+/// addresses and the group directory.
 pub struct TopologyCache {
     newest: watch::Sender<Arc<Topology>>,
     directory: Arc<GroupDirectory>,
     peers: Arc<PeerPool>,
-    /// The nodes that the address book knew before there was a topology.
+    /// The peers known from the configuration before the first topology arrives.
     configured: Vec<NodeId>,
 }
 
 impl TopologyCache {
-    /// Knows nothing yet, except that `peers` was given the addresses of `configured`.
+    /// Creates an empty cache. `peers` already holds the addresses of the `configured` nodes.
     pub fn new(directory: Arc<GroupDirectory>, peers: Arc<PeerPool>, configured: Vec<NodeId>) -> Arc<Self> {
         Arc::new(Self { newest: watch::Sender::default(), directory, peers, configured })
     }
@@ -33,12 +34,12 @@ impl TopologyCache {
         Arc::clone(&self.newest.borrow())
     }
 
-    /// The newest topology, as it changes.
+    /// Subscribes to topology changes.
     pub fn subscribe(&self) -> watch::Receiver<Arc<Topology>> {
         self.newest.subscribe()
     }
 
-    /// Goes on to a newer topology; an older one is left alone. Must be called inside a tokio runtime.
+    /// Installs `next` if it is newer than the cached topology. Must be called inside a tokio runtime.
     pub fn follow(&self, next: Topology) {
         self.newest.send_if_modified(|newest| {
             if next.revision <= newest.revision {
@@ -67,19 +68,22 @@ impl TopologyCache {
     }
 }
 
-/// Notes where the nodes are whenever that changes, until `stop`: all those that the configuration names may be gone when this
-/// node starts the next time.
-pub async fn remember(mut newest: watch::Receiver<Arc<Topology>>, data: Arc<DataDir>, stop: CancellationToken) {
-    let mut noted = data.known_nodes();
+/// Saves the node addresses whenever they change, until `stop`. All configured peers may be gone by the next start.
+pub async fn persist_addresses(
+    mut newest: watch::Receiver<Arc<Topology>>,
+    data: Arc<DataDir>,
+    stop: CancellationToken,
+) {
+    let mut saved = data.known_nodes();
     loop {
         let known = Arc::clone(&newest.borrow_and_update());
         let addresses: Vec<String> = known.nodes.values().map(|node| node.address.clone()).collect();
-        if known.revision > 0 && addresses != noted {
+        if known.revision > 0 && addresses != saved {
             let (data, copy) = (Arc::clone(&data), addresses.clone());
-            match blocking::aside(move || data.note_nodes(&copy)).await {
-                Ok(Ok(())) => noted = addresses,
-                Ok(Err(error)) => tracing::warn!(%error, "the addresses of the nodes are not noted"),
-                Err(error) => tracing::warn!(%error, "the addresses of the nodes are not noted"),
+            match blocking::aside(move || data.save_nodes(&copy)).await {
+                Ok(Ok(())) => saved = addresses,
+                Ok(Err(error)) => tracing::warn!(%error, "cannot save the node addresses"),
+                Err(error) => tracing::warn!(%error, "cannot save the node addresses"),
             }
         }
         tokio::select! {

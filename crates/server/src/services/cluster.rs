@@ -16,7 +16,7 @@ use tonic::{Response, Status};
 use super::distribution::check_cluster;
 use super::{Front, Nodes, membership};
 
-/// How long a transfer or a digest may take if the caller does not say.
+/// Default timeout for a leadership transfer or a digest comparison.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// `drover.v1.Cluster`.
@@ -25,12 +25,12 @@ pub struct ClusterService {
     nodes: Arc<Nodes>,
     front: Arc<Front>,
     directory: Arc<GroupDirectory>,
-    /// What is remembered of the data directories of peers.
+    /// Provides the known store ids of peers.
     peers: Arc<PeerPool>,
 }
 
 impl ClusterService {
-    /// The service of a node.
+    /// Creates the service.
     pub fn new(cluster: ClusterId, nodes: Arc<Nodes>, front: Arc<Front>, peers: Arc<PeerPool>) -> Self {
         let directory = Arc::clone(&nodes.view().directory);
         Self { cluster, nodes, front, directory, peers }
@@ -47,7 +47,7 @@ impl ClusterService {
         Ok(group)
     }
 
-    /// The client of the node that leads `group`; `None` if it is this one.
+    /// A client for the leader of `group`, or `None` if this node leads it.
     fn leader(&self, group: GroupId) -> Result<Option<ClusterClient<Channel>>, Error> {
         let leader = self.front.coordinator().dispatcher().believed_leader(group);
         match leader {
@@ -70,12 +70,13 @@ impl ClusterService {
         let timeout = timeout(request.timeout_ms);
         if let Some(mut leader) = self.leader(group)? {
             let forwarded = tonic::Request::new(request);
-            // Whoever asks may have to ask another node, as this one does not reach the leader.
-            let answer = tokio::time::timeout(timeout / 2, leader.transfer_leader(forwarded)).await;
-            let late =
-                || Error::unknown(Reason::Unavailable, "the leader did not answer in time; it may still hand over");
-            let answer = answer.map_err(|_| late())?;
-            return answer.map(Response::into_inner).map_err(|status| status_to_error(&status));
+            // Use half of the timeout, so the client can try another node if this one cannot reach the leader.
+            let result = tokio::time::timeout(timeout / 2, leader.transfer_leader(forwarded)).await;
+            let late = || {
+                Error::unknown(Reason::Unavailable, "the leader did not respond in time; the transfer may still happen")
+            };
+            let result = result.map_err(|_| late())?;
+            return result.map(Response::into_inner).map_err(|status| status_to_error(&status));
         }
         let replica = self.directory.running(group).ok_or_else(|| {
             Error::definite(Reason::ReplicaStopped, "the replica on this node has stopped; nothing was changed")
@@ -90,16 +91,16 @@ impl ClusterService {
         let dispatcher = self.front.coordinator().dispatcher();
         let first = dispatcher.digest(group, deadline).await?;
         let members = self.directory.members(group);
-        // Of a replica that does not come there, because it does not hear the leader, the answer has to say so in time.
+        // Reserve time to report a replica that never reaches the index because it is cut off from the leader.
         let deadline = deadline - deadline.saturating_duration_since(Instant::now()) / 8;
-        let asked = members.iter().map(|node| async move {
+        let calls = members.iter().map(|node| async move {
             let op = GroupOp::Digest { index: first.index };
             (*node, dispatcher.call_one(*node, group, op, deadline).await)
         });
-        let digests: Vec<_> = futures::future::join_all(asked)
+        let digests: Vec<_> = futures::future::join_all(calls)
             .await
             .into_iter()
-            .map(|(node, answer)| replica_digest(node, answer))
+            .map(|(node, result)| replica_digest(node, result))
             .collect();
         let expect = &first.digest.to_be_bytes()[..];
         let equal = digests.iter().all(|digest| digest.error.is_empty() && digest.digest == expect);
@@ -111,13 +112,13 @@ fn timeout(timeout_ms: u32) -> Duration {
     if timeout_ms == 0 { DEFAULT_TIMEOUT } else { Duration::from_millis(u64::from(timeout_ms)) }
 }
 
-fn replica_digest(node: NodeId, answer: Result<GroupAnswer, Failure>) -> v1::ReplicaDigest {
-    let error = match answer {
+fn replica_digest(node: NodeId, result: Result<GroupAnswer, Failure>) -> v1::ReplicaDigest {
+    let error = match result {
         Ok(GroupAnswer::Digest(GroupDigest { digest, rows, .. })) => {
             let digest = digest.to_be_bytes().to_vec().into();
             return v1::ReplicaDigest { node_id: node.0, digest, rows, error: String::new() };
         }
-        Ok(other) => format!("an answer that does not fit: {other:?}"),
+        Ok(other) => format!("unexpected response: {other:?}"),
         Err(Failure::Answered(error)) => error.to_string(),
         Err(Failure::NotSent(why) | Failure::Lost(why)) => why,
     };
@@ -160,24 +161,24 @@ impl Cluster for ClusterService {
         &self,
         request: tonic::Request<v1::ListNodesRequest>,
     ) -> Result<Response<v1::ListNodesResponse>, Status> {
-        let answer = membership::list_nodes(self.front.coordinator(), &request.into_inner()).await;
-        answer.map(Response::new).map_err(|error| error_to_status(&error))
+        let result = membership::list_nodes(self.front.coordinator(), &request.into_inner()).await;
+        result.map(Response::new).map_err(|error| error_to_status(&error))
     }
 
     async fn drain_node(
         &self,
         request: tonic::Request<v1::DrainNodeRequest>,
     ) -> Result<Response<v1::DrainNodeResponse>, Status> {
-        let answer = membership::drain_node(&self.front, request.into_inner()).await;
-        answer.map(Response::new).map_err(|error| error_to_status(&error))
+        let result = membership::drain_node(&self.front, request.into_inner()).await;
+        result.map(Response::new).map_err(|error| error_to_status(&error))
     }
 
     async fn remove_node(
         &self,
         request: tonic::Request<v1::RemoveNodeRequest>,
     ) -> Result<Response<v1::RemoveNodeResponse>, Status> {
-        let answer = membership::remove_node(&self.front, request.into_inner()).await;
-        answer.map(Response::new).map_err(|error| error_to_status(&error))
+        let result = membership::remove_node(&self.front, request.into_inner()).await;
+        result.map(Response::new).map_err(|error| error_to_status(&error))
     }
 
     async fn register_node(
@@ -185,24 +186,24 @@ impl Cluster for ClusterService {
         request: tonic::Request<v1::RegisterNodeRequest>,
     ) -> Result<Response<v1::RegisterNodeResponse>, Status> {
         let remembered = |node| self.peers.identities().get(node);
-        let answer = membership::register_node(self.cluster, &self.front, remembered, request.into_inner()).await;
-        answer.map(Response::new).map_err(|error| error_to_status(&error))
+        let result = membership::register_node(self.cluster, &self.front, remembered, request.into_inner()).await;
+        result.map(Response::new).map_err(|error| error_to_status(&error))
     }
 
     async fn add_replica(
         &self,
         request: tonic::Request<v1::AddReplicaRequest>,
     ) -> Result<Response<v1::AddReplicaResponse>, Status> {
-        let answer = membership::add_replica(&self.front, request.into_inner()).await;
-        answer.map(Response::new).map_err(|error| error_to_status(&error))
+        let result = membership::add_replica(&self.front, request.into_inner()).await;
+        result.map(Response::new).map_err(|error| error_to_status(&error))
     }
 
     async fn remove_replicas(
         &self,
         request: tonic::Request<v1::RemoveReplicasRequest>,
     ) -> Result<Response<v1::RemoveReplicasResponse>, Status> {
-        let answer = membership::remove_replicas(&self.front, &self.nodes, request.into_inner()).await;
-        answer.map(Response::new).map_err(|error| error_to_status(&error))
+        let result = membership::remove_replicas(&self.front, &self.nodes, request.into_inner()).await;
+        result.map(Response::new).map_err(|error| error_to_status(&error))
     }
 
     type WatchTopologyStream = BoxStream<'static, Result<v1::Topology, Status>>;
@@ -215,16 +216,16 @@ impl Cluster for ClusterService {
         check_cluster(self.cluster, &request.cluster_id).map_err(|error| error_to_status(&error))?;
         let (known, only_nodes) = (request.known_revision, request.only_nodes);
         let (newest, drained) = (self.nodes.view().topology.subscribe(), self.front.drained());
-        let told = futures::stream::unfold((newest, known, None), move |(mut newest, known, told)| {
+        let updates = futures::stream::unfold((newest, known, None), move |(mut newest, known, last_sent)| {
             let drained = drained.clone();
             async move {
-                let is_news = |topology: &Arc<Topology>| {
-                    let same = |told: &Arc<Topology>| only_nodes && told.nodes == topology.nodes;
-                    topology.revision > known && !told.as_ref().is_some_and(same)
+                let is_update = |topology: &Arc<Topology>| {
+                    let same = |last_sent: &Arc<Topology>| only_nodes && last_sent.nodes == topology.nodes;
+                    topology.revision > known && !last_sent.as_ref().is_some_and(same)
                 };
                 let next = tokio::select! {
                     () = drained.cancelled() => return None,
-                    next = newest.wait_for(is_news) => Arc::clone(&*next.ok()?),
+                    next = newest.wait_for(is_update) => Arc::clone(&*next.ok()?),
                 };
                 let mut message = encode_topology(&next);
                 if only_nodes {
@@ -233,22 +234,22 @@ impl Cluster for ClusterService {
                 Some((Ok(message), (newest, next.revision, Some(next))))
             }
         });
-        Ok(Response::new(Box::pin(told)))
+        Ok(Response::new(Box::pin(updates)))
     }
 
     async fn list_groups(
         &self,
         request: tonic::Request<v1::ListGroupsRequest>,
     ) -> Result<Response<v1::ListGroupsResponse>, Status> {
-        let answer = membership::list_groups(self.front.coordinator(), &request.into_inner()).await;
-        answer.map(Response::new).map_err(|error| error_to_status(&error))
+        let result = membership::list_groups(self.front.coordinator(), &request.into_inner()).await;
+        result.map(Response::new).map_err(|error| error_to_status(&error))
     }
 
     async fn list_audit_events(
         &self,
         request: tonic::Request<v1::ListAuditEventsRequest>,
     ) -> Result<Response<v1::ListAuditEventsResponse>, Status> {
-        let answer = membership::list_audit_events(self.front.coordinator(), &request.into_inner()).await;
-        answer.map(Response::new).map_err(|error| error_to_status(&error))
+        let result = membership::list_audit_events(self.front.coordinator(), &request.into_inner()).await;
+        result.map(Response::new).map_err(|error| error_to_status(&error))
     }
 }

@@ -1,4 +1,4 @@
-//! `drover.v1.Compat`: which version of the software the cluster understands.
+//! `drover.v1.Compat`: reads, freezes and unfreezes the cluster's compatibility version.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,9 +14,9 @@ use drover_wire::{CatalogPart, error_to_status};
 use tonic::{Request, Response, Status};
 
 use super::Front;
-use super::distribution::{actor, misfit, request_id};
+use super::distribution::{actor, request_id, unexpected_reply};
 
-/// How long a call may take if the caller does not say.
+/// Timeout for calls that specify none.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// `drover.v1.Compat`.
@@ -25,23 +25,23 @@ pub struct CompatService {
 }
 
 impl CompatService {
-    /// The service of a node.
+    /// Creates the service.
     pub fn new(front: Arc<Front>) -> Self {
         Self { front }
     }
 
-    /// Runs one command, and answers with the state that it left. The command is one entry of the log, so it happened
-    /// as a whole or not at all; what the nodes can do is added by a read.
+    /// Runs one command and returns the resulting state. The command is a single log entry, so it is atomic. A separate
+    /// read adds the nodes' capabilities.
     async fn run(
         &self,
         request: Request<v1::CompatRequest>,
         kind: CatalogCommandKind,
     ) -> Result<Response<v1::CompatResponse>, Status> {
         let request = request.into_inner();
-        self.answer(request, kind).await.map(Response::new).map_err(|error| error_to_status(&error))
+        self.execute(request, kind).await.map(Response::new).map_err(|error| error_to_status(&error))
     }
 
-    async fn answer(&self, request: v1::CompatRequest, kind: CatalogCommandKind) -> Result<v1::CompatResponse, Error> {
+    async fn execute(&self, request: v1::CompatRequest, kind: CatalogCommandKind) -> Result<v1::CompatResponse, Error> {
         let timeout = match request.timeout_ms {
             0 => DEFAULT_TIMEOUT,
             timeout_ms => Duration::from_millis(u64::from(timeout_ms)),
@@ -51,29 +51,29 @@ impl CompatService {
         let coordinator = self.front.coordinator();
         let (outcome, state) = match self.front.change_catalog(id, actor(request.actor), kind, deadline).await? {
             CatalogReply::Compat { outcome, state } => (outcome, state),
-            other => return Err(misfit(&other)),
+            other => return Err(unexpected_reply(&other)),
         };
-        answered(outcome, &state, coordinator.read_catalog(CatalogPart::Nodes, u32::MAX, deadline).await)
+        build_response(outcome, &state, coordinator.read_catalog(CatalogPart::Nodes, u32::MAX, deadline).await)
     }
 }
 
-/// The command was carried out, and what the nodes can do could not be read. An answer without it would look like nodes that
-/// can do nothing; asking again, under the same request id, gets the outcome and the rest.
-fn after_the_command(error: Error) -> Error {
+/// The error for a failed capability read after the command was applied. A response without capabilities would suggest
+/// that the nodes have none. A retry with the same request id returns the complete response.
+fn error_after_apply(error: Error) -> Error {
     let reason = if error.reason == Reason::Timeout { Reason::TimeoutIndefinite } else { error.reason };
     let message =
-        format!("it was carried out, but what the nodes can do could not be read ({}); ask again", error.message);
+        format!("the command was applied, but reading the node capabilities failed ({}); retry", error.message);
     Error { reason, certainty: Certainty::Unknown, message, ..error }
 }
 
-/// The state that a command left, and what the nodes can do by the rows of the catalog that were read after it.
-fn answered(
+/// Builds the response from the command's result and the node rows read after it.
+fn build_response(
     outcome: CompatOutcome,
     state: &CompatState,
     rows: Result<Vec<CatalogRow>, Error>,
 ) -> Result<v1::CompatResponse, Error> {
     let mut capabilities: BTreeMap<NodeId, Vec<String>> = rows
-        .map_err(after_the_command)?
+        .map_err(error_after_apply)?
         .into_iter()
         .filter_map(|row| match row {
             CatalogRow::Node(node) => Some((node.id, node.presence?.capabilities.into_iter().collect())),
@@ -100,7 +100,7 @@ fn answered(
     })
 }
 
-/// A version as a message.
+/// Converts a version to its protobuf message.
 pub(super) fn software_version(version: Version) -> v1::SoftwareVersion {
     v1::SoftwareVersion { major: u32::from(version.major), minor: u32::from(version.minor) }
 }
@@ -135,18 +135,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_could_not_be_read_after_the_command_leaves_an_error_that_says_so() {
+    fn a_failed_read_after_the_command_has_an_unknown_outcome() {
         let table = [
             (Error::definite(Reason::Timeout, "late"), Reason::TimeoutIndefinite),
             (Error::definite(Reason::Unavailable, "no leader"), Reason::Unavailable),
         ];
         let state =
             CompatState { cluster_version: None, high_water: Version::default(), freeze: None, nodes: Vec::new() };
-        assert_eq!(answered(CompatOutcome::Frozen, &state, Ok(Vec::new())).unwrap().outcome(), Outcome::Frozen);
+        assert_eq!(build_response(CompatOutcome::Frozen, &state, Ok(Vec::new())).unwrap().outcome(), Outcome::Frozen);
         for (error, reason) in table {
-            let error = answered(CompatOutcome::Frozen, &state, Err(error)).unwrap_err();
+            let error = build_response(CompatOutcome::Frozen, &state, Err(error)).unwrap_err();
             assert_eq!((error.reason, error.certainty), (reason, Certainty::Unknown), "{error}");
-            assert!(error.message.contains("it was carried out"), "{error}");
+            assert!(error.message.contains("the command was applied"), "{error}");
         }
     }
 }

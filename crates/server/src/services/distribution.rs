@@ -1,4 +1,4 @@
-//! `drover.v1.Distribution`: routes, and how they are changed.
+//! `drover.v1.Distribution`: lists, watches, splits and moves routes.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -24,15 +24,15 @@ use tonic::{Request, Response, Status};
 use super::jobs::Jobs;
 use super::{Front, Nodes};
 
-/// Routes in one answer, or in one part of a snapshot.
+/// Maximum routes per response or snapshot part.
 const PAGE: usize = 1_000;
-/// Changes that are taken from the cache at a time.
+/// Maximum deltas read from the cache at a time.
 const DELTAS: usize = 256;
-/// How long a group may take to describe its ranges. Whoever lists routes asks page by page.
-const DESCRIBES: Duration = Duration::from_secs(1);
-/// How long a node that has just started may take to hear of the routes, before another one had better be asked.
-const HEARS: Duration = Duration::from_secs(1);
-/// How long a call may take if the caller does not say.
+/// Timeout for a group to describe its ranges. A listing may incur it on every page.
+const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a newly started node waits for routes before it sends the client to another node.
+const ROUTES_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout for calls that specify none.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// `drover.v1.Distribution`.
@@ -45,7 +45,7 @@ pub struct DistributionService {
 type Events = Pin<Box<dyn Stream<Item = Result<v1::RouteEvent, Status>> + Send>>;
 
 impl DistributionService {
-    /// The service of a node; `defaults` are allowed to moves whose caller does not say.
+    /// Creates the service. `defaults` supplies the move options that a request omits.
     pub fn new(cluster: ClusterId, front: Arc<Front>, nodes: Arc<Nodes>, defaults: JobOptions) -> Self {
         let jobs = Jobs::new(Arc::clone(&front), nodes, defaults);
         Self { cluster, front, jobs }
@@ -55,25 +55,26 @@ impl DistributionService {
         self.front.coordinator().routes()
     }
 
-    /// The map that this node knows. What it routes by until it has heard of one is none of the catalog's, and is told to nobody.
+    /// The cached route map. Never returns the placeholder map that the node uses before it knows the catalog.
     async fn map(&self, deadline: Instant) -> Result<Arc<RouteMap>, Error> {
         let cache = self.routes();
-        if cache.is_known() || cache.newer_than(CatalogVersion(0), deadline.min(Instant::now() + HEARS)).await {
+        if cache.is_known() || cache.newer_than(CatalogVersion(0), deadline.min(Instant::now() + ROUTES_TIMEOUT)).await
+        {
             return Ok(cache.current());
         }
-        let message = "this node does not know the routes yet; nothing happened, try again or ask another node";
+        let message = "this node does not know the routes yet; nothing happened, retry or use another node";
         Err(Error::definite(Reason::Unavailable, message))
     }
 
-    fn shown(&self, route: &Route) -> v1::Route {
-        shown(&self.front, route)
+    fn route_message(&self, route: &Route) -> v1::Route {
+        route_message(&self.front, route)
     }
 
     async fn list(&self, request: v1::ListRoutesRequest) -> Result<v1::ListRoutesResponse, Error> {
         let deadline = deadline(request.timeout_ms);
         let map = self.map(deadline).await?;
         if request.version != 0 && map.version().0 != request.version {
-            return Err(other_version(CatalogVersion(request.version), &map));
+            return Err(version_mismatch(CatalogVersion(request.version), &map));
         }
         let limit = match request.limit {
             0 => PAGE,
@@ -81,7 +82,7 @@ impl DistributionService {
         };
         let rest = Interval::new(request.start, drover_keys::End::Unbounded)
             .map_err(|error| Error::definite(Reason::InvalidArgument, error.to_string()))?;
-        // A page starts with a route, not within one.
+        // A page starts at a route boundary.
         let mut found = map.intersecting(&rest).filter(|route| route.interval.start() >= rest.start());
         let page: Vec<&Route> = found.by_ref().take(limit).collect();
         let next = found.next().map(|route| route.interval.start().clone());
@@ -89,8 +90,8 @@ impl DistributionService {
             true => self.facts(&page, deadline).await,
             false => Vec::new(),
         };
-        // Whoever was asked for facts is known to lead now.
-        let mut routes: Vec<v1::Route> = page.iter().map(|route| self.shown(route)).collect();
+        // Encode after fetching the facts, which refreshes the leader hints.
+        let mut routes: Vec<v1::Route> = page.iter().map(|route| self.route_message(route)).collect();
         for (route, facts) in routes.iter_mut().zip(facts) {
             route.approximate_bytes = facts.as_ref().map(|facts| facts.approximate_bytes);
             route.acquired_version =
@@ -99,25 +100,25 @@ impl DistributionService {
         Ok(v1::ListRoutesResponse { version: map.version().0, routes, next })
     }
 
-    /// What the groups say of the routes, each asked of its group's leader, all groups at once. A group that does not answer within a
-    /// second says nothing: who is to serve a range is wanted most when nobody does.
+    /// Fetches facts about the routes from their groups' leaders, concurrently. A group that does not respond within a
+    /// second yields `None`, because operators need the listing most when a group is down.
     async fn facts(&self, routes: &[&Route], deadline: Instant) -> Vec<Option<RangeFacts>> {
-        let until = deadline.min(Instant::now() + DESCRIBES);
+        let until = deadline.min(Instant::now() + DESCRIBE_TIMEOUT);
         let mut by_group: BTreeMap<GroupId, Vec<usize>> = BTreeMap::new();
-        for (place, route) in routes.iter().enumerate() {
-            by_group.entry(route.group).or_default().push(place);
+        for (index, route) in routes.iter().enumerate() {
+            by_group.entry(route.group).or_default().push(index);
         }
-        let asked = by_group.into_iter().map(|(group, places)| async move {
-            let intervals = places.iter().map(|place| routes[*place].interval.clone()).collect();
+        let requested = by_group.into_iter().map(|(group, indexes)| async move {
+            let intervals = indexes.iter().map(|index| routes[*index].interval.clone()).collect();
             let facts = describe(&self.front, group, intervals, until).await;
             let facts =
-                facts.inspect_err(|error| tracing::debug!(%group, %error, "a group does not describe its ranges"));
-            (places, facts.unwrap_or_default())
+                facts.inspect_err(|error| tracing::debug!(%group, %error, "a group failed to describe its ranges"));
+            (indexes, facts.unwrap_or_default())
         });
         let mut found = vec![None; routes.len()];
-        for (places, facts) in futures::future::join_all(asked).await {
-            for (place, facts) in places.into_iter().zip(facts) {
-                found[place] = Some(facts);
+        for (indexes, facts) in futures::future::join_all(requested).await {
+            for (index, facts) in indexes.into_iter().zip(facts) {
+                found[index] = Some(facts);
             }
         }
         found
@@ -129,7 +130,11 @@ impl DistributionService {
         let route = map.route_of(&request.key);
         let facts = describe(&self.front, route.group, vec![Interval::point(request.key)], deadline).await?;
         let ownership = facts.into_iter().flat_map(|facts| facts.owned).next().map(|owned| ownership(&owned));
-        Ok(v1::GetRouteOwnershipResponse { version: map.version().0, route: Some(self.shown(route)), ownership })
+        Ok(v1::GetRouteOwnershipResponse {
+            version: map.version().0,
+            route: Some(self.route_message(route)),
+            ownership,
+        })
     }
 
     async fn intersecting(
@@ -143,9 +148,9 @@ impl DistributionService {
         }
         let map = self.map(deadline).await?;
         if map.version() != version {
-            return Err(other_version(version, &map));
+            return Err(version_mismatch(version, &map));
         }
-        let routes = map.intersecting(&interval).map(|route| self.shown(route)).collect();
+        let routes = map.intersecting(&interval).map(|route| self.route_message(route)).collect();
         Ok(v1::GetIntersectingRoutesResponse { routes })
     }
 
@@ -160,15 +165,15 @@ impl DistributionService {
         match self.front.change_catalog(id, actor(request.actor), kind, deadline).await? {
             CatalogReply::Split(split) => Ok(v1::SplitRangeResponse {
                 version: split.version.0,
-                left: Some(self.shown(&split.left)),
-                right: Some(self.shown(&split.right)),
+                left: Some(self.route_message(&split.left)),
+                right: Some(self.route_message(&split.right)),
             }),
-            other => Err(misfit(&other)),
+            other => Err(unexpected_reply(&other)),
         }
     }
 }
 
-/// What the leader of a group says of ranges, in their order.
+/// Requests facts about `intervals` from a group's leader. The results are in input order.
 pub(super) async fn describe(
     front: &Front,
     group: GroupId,
@@ -179,11 +184,11 @@ pub(super) async fn describe(
     let dispatcher = front.coordinator().dispatcher();
     match dispatcher.call(group, GroupOp::Describe { intervals }, Repeat::Read, deadline).await? {
         GroupAnswer::Described(facts) if facts.len() == count => Ok(facts),
-        other => Err(Error::definite(Reason::Internal, format!("the group answered with {other:?}"))),
+        other => Err(Error::definite(Reason::Internal, format!("unexpected response from the group: {other:?}"))),
     }
 }
 
-/// The identity of a request, from its bytes.
+/// Parses a request id.
 pub(super) fn request_id(bytes: &Bytes) -> Result<RequestId, Error> {
     let id: [u8; 16] = bytes.as_ref().try_into().map_err(|_| {
         let message = format!("request_id has {} bytes; send 16, the same in every attempt", bytes.len());
@@ -192,37 +197,39 @@ pub(super) fn request_id(bytes: &Bytes) -> Result<RequestId, Error> {
     Ok(RequestId(id))
 }
 
-/// Refuses a caller that takes this cluster for another one. What one cluster knows must never be followed by a node of
-/// another: it would give up replicas that it shall keep.
-pub(super) fn check_cluster(cluster: ClusterId, asked: &str) -> Result<(), Error> {
-    if asked.is_empty() || asked == cluster.to_string() {
+/// Refuses a caller that expects another cluster. A node that followed another cluster's catalog would delete replicas
+/// that it must keep.
+pub(super) fn check_cluster(cluster: ClusterId, requested: &str) -> Result<(), Error> {
+    if requested.is_empty() || requested == cluster.to_string() {
         return Ok(());
     }
-    let message = format!("this is cluster {cluster}, not {asked}; nothing was changed");
+    let message = format!("this is cluster {cluster}, not {requested}; nothing was changed");
     Err(Error::definite(Reason::WrongCluster, message))
 }
 
-/// Refuses all that names another cluster in its metadata, whatever it is, and before anything of it was read.
-pub fn only_meant_for(cluster: ClusterId) -> impl Fn(tonic::Request<()>) -> Result<tonic::Request<()>, Status> + Clone {
+/// An interceptor that refuses any request whose metadata names another cluster, before its body is read.
+pub fn require_cluster(
+    cluster: ClusterId,
+) -> impl Fn(tonic::Request<()>) -> Result<tonic::Request<()>, Status> + Clone {
     let id: Arc<str> = cluster.to_string().into();
     move |request| match request.metadata().get(drover_wire::CLUSTER_HEADER) {
-        Some(meant) if meant.as_encoded_bytes() != id.as_bytes() => {
-            let meant = String::from_utf8_lossy(meant.as_encoded_bytes());
-            check_cluster(cluster, &meant).map_err(|error| error_to_status(&error))?;
+        Some(expected) if expected.as_encoded_bytes() != id.as_bytes() => {
+            let expected = String::from_utf8_lossy(expected.as_encoded_bytes());
+            check_cluster(cluster, &expected).map_err(|error| error_to_status(&error))?;
             Ok(request)
         }
         Some(_) | None => Ok(request),
     }
 }
 
-/// Who asks, for the audit log.
+/// The caller's name for the audit log.
 pub(super) fn actor(named: String) -> String {
     if named.is_empty() { "unnamed".to_owned() } else { named }
 }
 
-pub(super) fn misfit(reply: &CatalogReply) -> Error {
-    tracing::error!(?reply, "the catalog gave an answer that does not fit the request");
-    Error::unknown(Reason::Internal, "the catalog gave an answer that does not fit the request; it may have happened")
+pub(super) fn unexpected_reply(reply: &CatalogReply) -> Error {
+    tracing::error!(?reply, "unexpected reply from the catalog");
+    Error::unknown(Reason::Internal, "unexpected reply from the catalog; the request may have been applied")
 }
 
 pub(super) fn deadline(timeout_ms: u32) -> Instant {
@@ -230,10 +237,10 @@ pub(super) fn deadline(timeout_ms: u32) -> Instant {
     Instant::now() + timeout
 }
 
-pub(super) fn other_version(wanted: CatalogVersion, map: &RouteMap) -> Error {
+pub(super) fn version_mismatch(wanted: CatalogVersion, map: &RouteMap) -> Error {
     let known = map.version();
     let message = format!(
-        "this node knows version {known} of the catalog, not {wanted}; nothing was changed, read the routes anew"
+        "this node knows version {known} of the catalog, not {wanted}; nothing was changed, read the routes again"
     );
     Error::definite(Reason::VersionMismatch, message)
 }
@@ -250,14 +257,14 @@ fn ownership(owned: &OwnershipFacts) -> v1::Ownership {
     }
 }
 
-/// A route, and who is believed to lead its group.
-fn shown(front: &Front, route: &Route) -> v1::Route {
+/// Encodes a route with its group's leader hint.
+fn route_message(front: &Front, route: &Route) -> v1::Route {
     encode_route(route, front.coordinator().dispatcher().believed_leader(route.group))
 }
 
-/// A whole map, in parts.
+/// Encodes a whole map as snapshot parts.
 fn snapshot(front: &Front, map: &RouteMap) -> Vec<v1::RouteEvent> {
-    let routes: Vec<v1::Route> = map.routes().map(|route| shown(front, route)).collect();
+    let routes: Vec<v1::Route> = map.routes().map(|route| route_message(front, route)).collect();
     let parts = routes.chunks(PAGE);
     let last = parts.len().saturating_sub(1);
     let event = |(at, routes): (usize, &[v1::Route])| v1::RouteEvent {
@@ -270,7 +277,7 @@ fn snapshot(front: &Front, map: &RouteMap) -> Vec<v1::RouteEvent> {
     parts.enumerate().map(event).collect()
 }
 
-/// What leads a watcher that knows `known` to the present, and what it knows then.
+/// The next events for a watcher at version `known`, and its version after them.
 fn next_events(front: &Front, known: CatalogVersion) -> (Vec<v1::RouteEvent>, CatalogVersion) {
     let cache = front.coordinator().routes();
     let deltas = if known.0 == 0 { None } else { cache.since(known, DELTAS) };
@@ -311,7 +318,7 @@ impl Distribution for DistributionService {
             async move {
                 let cache = front.coordinator().routes();
                 let mut versions = cache.versions();
-                // Whoever knows nothing yet says nothing, instead of that there is nothing.
+                // Wait for the catalog, so that the watcher never receives the placeholder map.
                 if !cache.is_known() {
                     tokio::select! {
                         () = drained.cancelled() => return None,

@@ -1,4 +1,4 @@
-//! Where every client request passes, whichever call or session message it came in: admission, deadline, figures.
+//! The entry point for client requests from unary calls and sessions: admission, deadlines and metrics.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,20 +13,20 @@ use drover_wire::{Request, WireError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::disk::{DiskState, Takes};
+use crate::disk::{DiskState, SpaceUse};
 use crate::metrics::Metrics;
 
-/// What a [`Front`] is made of.
+/// The dependencies and limits of a [`Front`].
 pub struct FrontParts {
     /// Runs the requests.
     pub coordinator: Arc<Coordinator>,
-    /// Counts them.
+    /// Records request metrics.
     pub metrics: Arc<Metrics>,
-    /// Requests at once; above it they are refused.
+    /// Maximum concurrent requests. Further requests are refused.
     pub max_requests: usize,
-    /// How long a request may take if its caller does not say.
+    /// Timeout for requests that specify none.
     pub default_deadline: Duration,
-    /// How long a commit may take, whatever its caller says.
+    /// Cap on the timeout of a commit.
     pub max_commit: Duration,
     /// Free space.
     pub disk: watch::Receiver<DiskState>,
@@ -35,16 +35,16 @@ pub struct FrontParts {
 /// Admits client requests and runs them.
 pub struct Front {
     parts: FrontParts,
-    room: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     draining: AtomicBool,
     drained: CancellationToken,
 }
 
 impl Front {
-    /// A front that takes requests at once.
+    /// Creates a front that accepts requests immediately.
     pub fn new(parts: FrontParts) -> Arc<Self> {
-        let room = Arc::new(Semaphore::new(parts.max_requests));
-        Arc::new(Self { parts, room, draining: AtomicBool::new(false), drained: CancellationToken::new() })
+        let permits = Arc::new(Semaphore::new(parts.max_requests));
+        Arc::new(Self { parts, permits, draining: AtomicBool::new(false), drained: CancellationToken::new() })
     }
 
     /// The coordinator.
@@ -52,14 +52,14 @@ impl Front {
         &self.parts.coordinator
     }
 
-    /// From now on requests are refused; completes when those that were admitted are answered.
+    /// Refuses new requests and waits for the admitted ones to finish.
     pub async fn drain(&self) {
         self.draining.store(true, Ordering::SeqCst);
-        // What waits for a range has not begun, and another node takes it.
+        // Parked writes have not started, so clients can retry them on another node.
         self.parts.coordinator.parking().close();
         let all = u32::try_from(self.parts.max_requests).unwrap_or(u32::MAX);
-        if let Ok(finished) = self.room.acquire_many(all).await {
-            // Kept for good: a request that was about to be admitted finds no room.
+        if let Ok(finished) = self.permits.acquire_many(all).await {
+            // Keep all permits, so that a request racing with the drain cannot be admitted.
             finished.forget();
         }
         self.drained.cancel();
@@ -70,15 +70,15 @@ impl Front {
         self.draining.load(Ordering::SeqCst)
     }
 
-    /// Cancelled when every admitted request is answered: streams may end.
+    /// A token that is cancelled once the drain finishes and streams may close.
     pub fn drained(&self) -> CancellationToken {
         self.drained.clone()
     }
 
-    /// Runs one request. `transport_deadline` is what gRPC says, if it says anything.
+    /// Runs one request. `transport_deadline` is the gRPC timeout, if any.
     ///
     /// # Errors
-    /// Each says whether anything happened.
+    /// Every error states whether its outcome is definite or unknown.
     pub async fn run(
         &self,
         request: Result<Request, WireError>,
@@ -87,59 +87,61 @@ impl Front {
         let arrived = Instant::now();
         let request = request?;
         let timer = self.parts.metrics.requests.start(method(&request));
-        let answer = match self.admit(&request) {
-            Ok(room) => {
+        let result = match self.admit(&request) {
+            Ok(permit) => {
                 let mut allowed = self.allowed(request.timeout_ms().unwrap_or(0), transport_deadline);
                 if matches!(request, Request::Commit(_)) {
-                    // It may hold locks for as long.
+                    // Bound how long the commit can hold locks.
                     allowed = allowed.min(self.parts.max_commit);
                 }
                 let deadline = arrived + allowed;
                 match request {
-                    // It goes on to its end when its caller goes away, and takes room for as long.
+                    // A commit runs to completion, and keeps its permit, even if the client disconnects.
                     Request::Commit(_) => {
                         let coordinator = Arc::clone(&self.parts.coordinator);
                         let committing = tokio::spawn(async move {
-                            let answer = coordinator.handle(request, deadline).await;
-                            drop(room);
-                            answer
+                            let result = coordinator.handle(request, deadline).await;
+                            drop(permit);
+                            result
                         });
                         committing.await.unwrap_or_else(|error| {
-                            let message = format!("the task that commits has ended: {error}; ask for its status");
+                            let message = format!("the commit task failed: {error}; check the transaction's status");
                             Err(Error::unknown(Reason::Internal, message))
                         })
                     }
                     request => {
-                        let answer = self.parts.coordinator.handle(request, deadline).await;
-                        drop(room);
-                        answer
+                        let result = self.parts.coordinator.handle(request, deadline).await;
+                        drop(permit);
+                        result
                     }
                 }
             }
             Err(error) => Err(error),
         };
-        timer.finish(answer.as_ref().map(|_| ()).map_err(|error| error.reason));
-        answer
+        timer.finish(result.as_ref().map(|_| ()).map_err(|error| error.reason));
+        result
     }
 
     fn admit(&self, request: &Request) -> Result<OwnedSemaphorePermit, Error> {
         if self.is_draining() {
             return Err(stopping());
         }
-        if self.parts.disk.borrow().refuses(takes(request)) {
+        if self.parts.disk.borrow().refuses(space_use(request)) {
             return Err(disk_full());
         }
-        Arc::clone(&self.room).try_acquire_owned().map_err(|_| {
+        Arc::clone(&self.permits).try_acquire_owned().map_err(|_| {
             let limit = self.parts.max_requests;
-            let message = format!("this node works on {limit} requests already; nothing happened, try again later");
+            let message =
+                format!("this node already has {limit} requests in flight; nothing happened, try again later");
             Error::definite(Reason::Overloaded, message).retry_after_ms(20)
         })
     }
 
-    /// Has the catalog carry out what somebody asks for.
+    /// Runs a catalog command for a client.
     ///
     /// # Errors
-    /// What the catalog refused; [`Reason::ShuttingDown`]; [`Reason::DiskFull`], unless it is upkeep; otherwise as for writes.
+    /// The catalog's refusal, [`Reason::ShuttingDown`], [`Reason::DiskFull`] (except for upkeep commands), or any write
+    /// error.
     pub async fn change_catalog(
         &self,
         id: RequestId,
@@ -154,8 +156,8 @@ impl Front {
         self.parts.coordinator.catalog(id, actor, kind, deadline).await
     }
 
-    /// Refuses what settles something that was begun, while this node is stopping. Full disks do not matter: it may be what makes
-    /// room, or lets others go on.
+    /// Admits a request that settles earlier work, unless the node is stopping. Ignores a full disk, because the
+    /// request may free space or unblock others.
     ///
     /// # Errors
     /// [`Reason::ShuttingDown`]; definite.
@@ -163,7 +165,7 @@ impl Front {
         if self.is_draining() { Err(stopping()) } else { Ok(()) }
     }
 
-    /// Refuses what would write something, while this node cannot help with that.
+    /// Admits a write, unless the node is stopping or its disk is full.
     ///
     /// # Errors
     /// [`Reason::ShuttingDown`], [`Reason::DiskFull`]; definite.
@@ -175,18 +177,18 @@ impl Front {
         }
     }
 
-    /// When a call ends whose caller allows `timeout_ms` (zero: does not say) and gRPC `transport`.
+    /// The deadline of a call, from the request's `timeout_ms` (0 if unset) and the gRPC timeout `transport`.
     pub fn deadline(&self, timeout_ms: u32, transport: Option<Duration>) -> Instant {
         Instant::now() + self.allowed(timeout_ms, transport)
     }
 
     fn allowed(&self, timeout_ms: u32, transport: Option<Duration>) -> Duration {
-        let asked = (timeout_ms != 0).then(|| Duration::from_millis(u64::from(timeout_ms)));
-        let limit = asked.or(transport).unwrap_or(self.parts.default_deadline);
+        let requested = (timeout_ms != 0).then(|| Duration::from_millis(u64::from(timeout_ms)));
+        let limit = requested.or(transport).unwrap_or(self.parts.default_deadline);
         limit.min(transport.unwrap_or(limit))
     }
 
-    /// The node that is believed to lead the group of the key that a request is about.
+    /// The last known leader of the group that owns `key`.
     pub fn leader_hint(&self, key: &Bytes) -> Option<NodeId> {
         let coordinator = &self.parts.coordinator;
         coordinator.dispatcher().believed_leader(coordinator.group_of(key))
@@ -194,26 +196,27 @@ impl Front {
 }
 
 fn stopping() -> Error {
-    Error::definite(Reason::ShuttingDown, "this node is stopping; nothing happened, ask another node")
+    Error::definite(Reason::ShuttingDown, "this node is stopping; nothing happened, use another node")
 }
 
-/// What a write is told while there is no space.
+/// The error for a write to a node with a full disk.
 pub fn disk_full() -> Error {
     Error::definite(
         Reason::DiskFull,
-        "the disk of this node is too full to take writes; nothing happened; free space, or write through another node",
+        "the disk of this node is too full to accept writes; nothing happened; free space, or write through another \
+         node",
     )
 }
 
-fn takes(request: &Request) -> Takes {
+fn space_use(request: &Request) -> SpaceUse {
     match request {
-        Request::Write { kind, .. } if !kind.only_deletes() => Takes::Room,
-        Request::Write { .. } | Request::DeleteRange { .. } | Request::Settle { .. } => Takes::Little,
-        Request::Commit(commit) if commit.mutations.is_empty() => Takes::Nothing,
-        Request::Commit(commit) if commit.mutations.iter().all(|one| one.update == Update::Delete) => Takes::Little,
-        Request::Commit(_) => Takes::Room,
+        Request::Write { kind, .. } if !kind.only_deletes() => SpaceUse::Room,
+        Request::Write { .. } | Request::DeleteRange { .. } | Request::Settle { .. } => SpaceUse::Little,
+        Request::Commit(commit) if commit.mutations.is_empty() => SpaceUse::Nothing,
+        Request::Commit(commit) if commit.mutations.iter().all(|one| one.update == Update::Delete) => SpaceUse::Little,
+        Request::Commit(_) => SpaceUse::Room,
         Request::Get { .. } | Request::BatchGet { .. } | Request::Scan(_) | Request::LatestCommitTs { .. } => {
-            Takes::Nothing
+            SpaceUse::Nothing
         }
     }
 }
@@ -234,7 +237,7 @@ fn method(request: &Request) -> &'static str {
     }
 }
 
-/// The time that a caller allows, from the `grpc-timeout` header. A header that is not one is ignored, as gRPC says.
+/// Parses the `grpc-timeout` header. Ignores a header that does not follow the gRPC syntax.
 pub fn grpc_timeout(metadata: &tonic::metadata::MetadataMap) -> Option<Duration> {
     let text = metadata.get("grpc-timeout")?.to_str().ok()?;
     let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;

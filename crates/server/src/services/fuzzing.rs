@@ -1,4 +1,4 @@
-//! What the fuzz targets run of what the services read beyond the messages themselves.
+//! Fuzz entry points for the parsing that services do on top of protobuf decoding.
 
 use std::time::{Duration, Instant};
 
@@ -21,7 +21,7 @@ use super::{jobs, membership, txn};
 /// Whether the bytes are a `grpc-timeout` header.
 ///
 /// # Panics
-/// If a deadline after that time cannot be told.
+/// If the timeout overflows a deadline.
 pub(crate) fn timeout_header(bytes: &[u8]) -> bool {
     let Ok(value) = AsciiMetadataValue::try_from(bytes) else { return false };
     let mut metadata = MetadataMap::new();
@@ -32,15 +32,15 @@ pub(crate) fn timeout_header(bytes: &[u8]) -> bool {
     true
 }
 
-/// `grpc-timeout` headers.
+/// Seeds for [`timeout_header`].
 pub(crate) fn timeout_headers() -> Vec<Vec<u8>> {
     ["5S", "20m", "99999999H", "1M", "7u", "00000000n"].map(|text| text.as_bytes().to_vec()).into()
 }
 
-/// The cluster that all requests come to, here.
+/// The id of the cluster that receives the fuzzed requests.
 const CLUSTER: ClusterId = ClusterId([9; 16]);
 
-/// Whether a message is read, and what stands in it beyond its fields.
+/// Whether the bytes decode as `M` and pass the further validation in `rest`.
 fn read<M: Message + Default>(bytes: &[u8], rest: impl FnOnce(M) -> bool) -> bool {
     M::decode(bytes).is_ok_and(rest)
 }
@@ -52,21 +52,21 @@ where
     read(bytes, |message: M| Request::try_from(message).is_ok())
 }
 
-/// Whether a request for the catalog is one, with an identity. What becomes of it must be read by the group as it was meant.
+/// Whether a catalog request and its id are valid. Asserts that the resulting command round-trips.
 fn is_change(id: &Bytes, named: String, kind: Result<CatalogCommandKind, Error>) -> bool {
     let (Ok(request_id), Ok(kind)) = (request_id(id), kind) else { return false };
     assert_eq!(RequestId(request_id.0).0[..], id[..]);
     let command = CatalogCommand { request_id, actor: actor(named), now: PhysicalMs::default(), kind };
-    // What no catalog would accept is not sent on.
+    // The encoder rejects commands that no catalog would accept.
     let Ok(sent) = drover_fsm::encode_catalog_command(&command) else { return false };
     assert_eq!(drover_fsm::decode_catalog_command(sent).ok(), Some(command));
     true
 }
 
-/// Whether the bytes are a request of a unary or streaming call, told apart by the first byte.
+/// Whether the bytes are a valid request of a unary or streaming RPC. The first byte selects the RPC.
 ///
 /// # Panics
-/// If a command for the catalog reaches its group as another one.
+/// If a catalog command does not round-trip.
 pub(crate) fn unary_request(bytes: &[u8]) -> bool {
     let Some((&call, bytes)) = bytes.split_first() else { return false };
     let same_cluster = |named: &str| check_cluster(CLUSTER, named).is_ok();
@@ -130,7 +130,7 @@ pub(crate) fn unary_request(bytes: &[u8]) -> bool {
         }),
         26 => read(bytes, |request: v1::StartSplitMigrationRequest| {
             let (id, actor) = (request.request_id.clone(), request.actor.clone());
-            // The route that holds a split key ends where the map says: here, nowhere.
+            // Assume that the route containing the split key is unbounded.
             is_change(
                 &id,
                 actor,
@@ -166,7 +166,7 @@ pub(crate) fn unary_request(bytes: &[u8]) -> bool {
     }
 }
 
-/// What a split key stands for in a map of one route.
+/// The range that a split key selects in a map with one route.
 fn right_half(key: &Bytes) -> Result<Interval, Error> {
     Interval::new(key.clone(), End::Unbounded).map_err(|error| WireError::from(error).into())
 }
@@ -186,7 +186,7 @@ fn second_page_of_jobs() -> v1::ListSplitJobsRequest {
     request
 }
 
-/// One request of each call.
+/// Seeds for [`unary_request`], one per RPC.
 pub(crate) fn unary_requests() -> Vec<Vec<u8>> {
     let options = || Some(v1::Options { idempotency_key: "id".into(), not_after: 1 << 40, ..v1::Options::default() });
     let range = || Some(v1::KeyRange { start: "a".into(), end: Some("b".into()) });

@@ -1,11 +1,11 @@
-//! Which jobs a page of a listing shows, and where the next one begins. Pure.
+//! Filters and page tokens for job listings. Does no I/O.
 //!
 //! ```text
-//! token = version (1) | xxh3-64 of which jobs are listed (8, BE) | number of the last job that was shown (8, BE)
+//! token = version (1) | xxh3-64 of the filter (8, BE) | id of the last job returned (8, BE)
+//! filter = ended (1) | source (8, BE) | target (8, BE) | phases (4 each, BE, ascending)
 //! ```
 //!
-//! What is hashed: `ended (1): 0 either, 1 live, 2 ended | source (8, BE) | target (8, BE) | phases (4 each, BE), ascending`; a group
-//! that may be any is zero.
+//! `ended` is 0 for all jobs, 1 for live jobs and 2 for ended jobs. Group 0 matches any group.
 
 use std::collections::BTreeSet;
 
@@ -18,22 +18,22 @@ use drover_wire::{decode_phase, encode_phase};
 use xxhash_rust::xxh3::xxh3_64;
 
 const TOKEN_VERSION: u8 = 2;
-/// Version, which jobs, and the last one.
+/// The version, the filter hash and the last job id.
 const TOKEN_BYTES: usize = 17;
 
-/// Which jobs somebody wants to see.
+/// Selects the jobs of a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JobFilter {
-    /// Whether they have ended; `None`: either.
+    /// Whether to match ended or live jobs; `None` matches both.
     ended: Option<bool>,
-    /// Empty: all.
+    /// The phases to match; empty matches all.
     phases: BTreeSet<JobPhase>,
     source: Option<GroupId>,
     target: Option<GroupId>,
 }
 
 impl JobFilter {
-    /// What a request asks for.
+    /// Parses the filter of a request.
     ///
     /// # Errors
     /// [`Reason::InvalidArgument`] for a phase or a choice that this build does not know.
@@ -43,7 +43,7 @@ impl JobFilter {
             Ok(Which::Live) => Some(false),
             Ok(Which::Ended) => Some(true),
             Err(_) => {
-                let message = format!("{} does not say which jobs; nothing was changed", request.which);
+                let message = format!("unknown job selector {}; nothing was changed", request.which);
                 return Err(Error::definite(Reason::InvalidArgument, message));
             }
         };
@@ -68,7 +68,7 @@ impl JobFilter {
         xxh3_64(&out)
     }
 
-    /// Whether it is one of them.
+    /// Whether `job` passes the filter.
     pub fn matches(&self, job: &SplitJob) -> bool {
         self.ended.is_none_or(|ended| ended == job.phase.has_ended())
             && (self.phases.is_empty() || self.phases.contains(&job.phase))
@@ -77,32 +77,32 @@ impl JobFilter {
     }
 }
 
-/// The token of what comes behind this job in a listing of these.
+/// Encodes the token for the page after job `last`.
 pub fn encode_token(filter: &JobFilter, last: JobId) -> Bytes {
     [&[TOKEN_VERSION][..], &filter.fingerprint().to_be_bytes(), &last.0.to_be_bytes()].concat().into()
 }
 
-/// The newest job that a page may show of a listing of these; `None`: there is none.
+/// Decodes a token into the highest job id of its page, or `None` if no jobs remain.
 ///
 /// # Errors
-/// [`Reason::CursorInvalid`] if no page of such a listing has given this token out.
+/// [`Reason::CursorInvalid`] if the token is malformed or belongs to another filter.
 pub fn decode_token(filter: &JobFilter, token: &[u8]) -> Result<Option<JobId>, Error> {
     if token.is_empty() {
         return Ok(Some(JobId(u64::MAX)));
     }
     let refused = |why| {
-        let message = format!("{why}; nothing was changed, begin with the first page");
+        let message = format!("{why}; nothing was changed, restart from the first page");
         Err(Error::definite(Reason::CursorInvalid, message))
     };
     let Some([TOKEN_VERSION, rest @ ..]) = token.first_chunk::<TOKEN_BYTES>().filter(|_| token.len() == TOKEN_BYTES)
     else {
-        return refused("the page token was not given out by this cluster, or by another version of it");
+        return refused("the page token is malformed or comes from another software version");
     };
-    let [asked, last] =
+    let [filter_hash, last] =
         [&rest[..8], &rest[8..]].map(|field| u64::from_be_bytes(field.try_into().expect("eight bytes")));
-    match asked == filter.fingerprint() {
+    match filter_hash == filter.fingerprint() {
         true => Ok(last.checked_sub(1).map(JobId)),
-        false => refused("the page token is of a listing of other jobs: all pages ask for the same ones"),
+        false => refused("the page token belongs to a listing of other jobs: use the same filter for every page"),
     }
 }
 
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_leads_behind_the_last_job_and_nothing_else_is_a_token() {
+    fn a_token_resumes_after_the_last_job_and_malformed_tokens_are_refused() {
         let all = JobFilter::of(&ListSplitJobsRequest::default()).unwrap();
         let token = encode_token(&all, JobId(0x0102));
         let hash = xxh3_64(&[0; 17]).to_be_bytes();
@@ -191,7 +191,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_token_leads_to_the_job_before_in_the_same_listing_and_nowhere_in_another(
+        fn a_token_is_valid_only_for_its_filter(
             job: u64,
             (listing, other) in (any_listing(), any_listing()),
         ) {
@@ -205,7 +205,7 @@ mod tests {
         }
 
         #[test]
-        fn whatever_is_read_as_a_token_is_the_token_of_that_job(
+        fn every_accepted_page_token_round_trips(
             listing in any_listing(),
             (version, last) in (0u8..4, any::<u64>()),
             len in 0usize..19,

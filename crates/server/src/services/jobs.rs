@@ -1,8 +1,8 @@
-//! The part of `drover.v1.Distribution` about jobs that move ranges.
+//! The move job RPCs of `drover.v1.Distribution`.
 //!
-//! What is refused is the catalog's to say, also of a dry run: the same command is judged by the leader of the default
-//! group instead of being logged. Three things are added here, because no catalog knows them: which key a route ends with, where only
-//! the key is named at which it is to be cut; whether somebody leads the target; and whether its nodes have room for the copy.
+//! The catalog validates every request. In a dry run, the leader of the default group evaluates the same command
+//! without logging it. This module adds three steps: it expands a split key to the end of its route, checks that the
+//! target has a leader, and checks that the target's nodes have space for the copy.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,35 +27,35 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 use super::copy_time::likely_copy_ms;
-use super::distribution::{actor, deadline, describe, misfit, other_version, request_id};
+use super::distribution::{actor, deadline, describe, request_id, unexpected_reply, version_mismatch};
 use super::job_list::{JobFilter, decode_token, encode_token};
-use super::room::{RangeSize, check_room, note_pending, room_of};
+use super::space::{RangeSize, check_space, set_pending, space_of};
 use super::{Front, Nodes};
 
-/// Jobs in one answer, if the caller does not say.
+/// Default and maximum number of jobs per response.
 const PAGE: usize = 100;
-/// Jobs that are read at a time, to find those that a listing shows.
-const READ: u32 = 256;
-/// How often a job that is watched is looked at.
-const LOOK: Duration = Duration::from_millis(250);
-/// How long one look may take.
-const LOOK_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long this node may take to hear of the version that a caller has looked at.
-const CATCH_UP: Duration = Duration::from_secs(1);
+/// Jobs read from the catalog per batch while filtering.
+const READ_BATCH: u32 = 256;
+/// Interval between polls of a watched job.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Timeout for one poll or best-effort estimate.
+const POLL_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long to wait for the route cache to reach the caller's version.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Events = BoxStream<'static, Result<v1::SplitJobStatus, Status>>;
 
-/// What clients ask of jobs.
+/// Handles client requests about jobs.
 #[derive(Clone)]
 pub(super) struct Jobs {
     front: Arc<Front>,
     nodes: Arc<Nodes>,
-    /// What a caller does not say.
+    /// Defaults for the options that a request omits.
     defaults: JobOptions,
 }
 
 impl Jobs {
-    /// Over `front`; `nodes` say how much room they have.
+    /// Creates the handler. `nodes` provides each node's free space.
     pub(super) fn new(front: Arc<Front>, nodes: Arc<Nodes>, defaults: JobOptions) -> Self {
         Self { front, nodes, defaults }
     }
@@ -70,38 +70,38 @@ impl Jobs {
             return Ok(v1::StartSplitMigrationResponse { job: None, plan });
         }
         let (id, actor) = (request_id(&request.request_id)?, actor(request.actor.clone()));
-        let kind = CatalogCommandKind::StartJob(self.asked(&request, deadline).await?);
-        // Room is looked at before there is a job, but not for the answer to a request that was carried out before.
-        let judged = self.judge_start(id, actor.clone(), kind.clone(), deadline).await?;
-        if let (CatalogReply::Job(job), true) = judged {
+        let kind = CatalogCommandKind::StartJob(self.start_command(&request, deadline).await?);
+        // Check space before creating a job, but not for a retry of a request that was already applied.
+        let evaluated = self.evaluate_start(id, actor.clone(), kind.clone(), deadline).await?;
+        if let (CatalogReply::Job(job), true) = evaluated {
             let size = self.size(job.source, &job.interval, deadline).await?;
-            check_room(job.target, size, &self.rooms(job.target, None, deadline).await?.0)?;
+            check_space(job.target, size, &self.target_space(job.target, None, deadline).await?.0)?;
         }
-        let job = self.carried_out(id, actor, kind, deadline).await?;
+        let job = self.execute(id, actor, kind, deadline).await?;
         Ok(v1::StartSplitMigrationResponse { job: Some(job), plan: None })
     }
 
-    /// What the catalog would answer to the start of a job, and whether that would change anything. It knows which nodes are live, and
-    /// not whether their replicas have stopped: so the target has to answer, too.
-    async fn judge_start(
+    /// Evaluates a start command without logging it. Returns the catalog's reply and whether the command would change
+    /// anything. Also probes the target's leader, because the catalog tracks live nodes but not stopped replicas.
+    async fn evaluate_start(
         &self,
         id: RequestId,
         actor: String,
         kind: CatalogCommandKind,
         deadline: Instant,
     ) -> Result<(CatalogReply, bool), Error> {
-        let judged = self.front.coordinator().judge_catalog(id, actor, kind, deadline).await?;
-        if let (CatalogReply::Job(job), true) = &judged {
+        let evaluated = self.front.coordinator().judge_catalog(id, actor, kind, deadline).await?;
+        if let (CatalogReply::Job(job), true) = &evaluated {
             let now = Instant::now();
-            // An election may be under way. The rest of the time is for whoever asks to be told.
-            let patience = deadline.saturating_duration_since(now) / 2;
-            let led = describe(&self.front, job.target, Vec::new(), now + patience).await;
+            // Allow half of the time for an election, and keep the rest for responding to the client.
+            let timeout = deadline.saturating_duration_since(now) / 2;
+            let led = describe(&self.front, job.target, Vec::new(), now + timeout).await;
             led.map_err(|error| leaderless(job.target, error))?;
         }
-        Ok(judged)
+        Ok(evaluated)
     }
 
-    async fn carried_out(
+    async fn execute(
         &self,
         id: RequestId,
         actor: String,
@@ -110,16 +110,16 @@ impl Jobs {
     ) -> Result<v1::SplitJob, Error> {
         match self.front.change_catalog(id, actor, kind, deadline).await? {
             CatalogReply::Job(job) => Ok(encode_job(&job)),
-            other => Err(misfit(&other)),
+            other => Err(unexpected_reply(&other)),
         }
     }
 
-    /// What a move would come to.
+    /// Plans a move for a dry run.
     async fn plan(&self, request: &v1::StartSplitMigrationRequest, deadline: Instant) -> Result<v1::MovePlan, Error> {
         let mut plan = v1::MovePlan { target_group: request.target_group, ..v1::MovePlan::default() };
         match self.fill(&mut plan, request, deadline).await {
             Ok(()) => {}
-            Err(error) if is_verdict(&error) => {
+            Err(error) if is_refusal(&error) => {
                 let (reason, message) = (error.reason.to_string(), error.message);
                 plan.refusal = Some(v1::MoveRefusal { reason, message });
             }
@@ -128,29 +128,29 @@ impl Jobs {
         Ok(plan)
     }
 
-    /// Puts into the plan what can be told; the error is why the move would be refused.
+    /// Fills in as much of the plan as possible, and returns the error that the move would get.
     async fn fill(
         &self,
         plan: &mut v1::MovePlan,
         request: &v1::StartSplitMigrationRequest,
         deadline: Instant,
     ) -> Result<(), Error> {
-        let start = self.asked(request, deadline).await?;
+        let start = self.start_command(request, deadline).await?;
         let (interval, target, options) = (start.interval.clone(), start.target, start.options);
         (plan.start, plan.end) = (interval.start().clone(), interval.end().as_key().cloned());
         let route = self.front.coordinator().routes().current().route(start.route).cloned();
         let kind = CatalogCommandKind::StartJob(start);
         let id = RequestId(rand::rng().random());
-        let judged = self.judge_start(id, actor(request.actor.clone()), kind, deadline).await;
+        let evaluated = self.evaluate_start(id, actor(request.actor.clone()), kind, deadline).await;
         let Some(route) = route.filter(|route| route.interval.covers(&interval)) else {
-            // What is told of a range is of one route.
-            return judged.map(drop);
+            // Estimates need a range that lies within one route.
+            return evaluated.map(drop);
         };
         plan.source_group = route.group.0;
-        let soon = deadline.min(Instant::now() + LOOK_TIMEOUT);
-        let size = match &judged {
+        let soon = deadline.min(Instant::now() + POLL_TIMEOUT);
+        let size = match &evaluated {
             Ok(_) => Some(self.size(route.group, &interval, deadline).await?),
-            // Among the refusals is that a group cannot answer.
+            // The refusal may be due to an unavailable group, so wait only briefly.
             Err(_) => self.size(route.group, &interval, soon).await.ok(),
         };
         let bytes = size.map(|size| size.files);
@@ -162,13 +162,17 @@ impl Jobs {
             plan.likely_copy_ms = likely_copy_ms(size.rows, &options, earlier);
         }
         plan.keys = if bytes.is_some() { self.keys(interval, soon).await } else { None };
-        plan.rooms = self.rooms(target, None, deadline).await?.0;
-        judged?;
-        check_room(target, size.unwrap_or_default(), &plan.rooms)
+        plan.rooms = self.target_space(target, None, deadline).await?.0;
+        evaluated?;
+        check_space(target, size.unwrap_or_default(), &plan.rooms)
     }
 
-    /// What is asked for, as the catalog is to judge it.
-    async fn asked(&self, request: &v1::StartSplitMigrationRequest, deadline: Instant) -> Result<StartJob, Error> {
+    /// Converts a request to a catalog command, resolving its split key if it has one.
+    async fn start_command(
+        &self,
+        request: &v1::StartSplitMigrationRequest,
+        deadline: Instant,
+    ) -> Result<StartJob, Error> {
         let half = match &request.what {
             Some(What::SplitKey(key)) => {
                 let (expected, route) = (CatalogVersion(request.expected_version), RouteId(request.route_id));
@@ -176,10 +180,10 @@ impl Jobs {
             }
             Some(What::Range(_)) | None => None,
         };
-        command(request, self.defaults, |_| Ok(half.expect("there is one where there is a key")))
+        command(request, self.defaults, |_| Ok(half.expect("the split key was resolved above")))
     }
 
-    /// From `key` to the end of the route, by the map that the caller has looked at.
+    /// The range from `key` to the end of the route, at the caller's map version.
     async fn right_half(
         &self,
         expected: CatalogVersion,
@@ -189,21 +193,23 @@ impl Jobs {
     ) -> Result<Interval, Error> {
         let routes = self.front.coordinator().routes();
         if let Some(before) = expected.0.checked_sub(1) {
-            routes.newer_than(CatalogVersion(before), deadline.min(Instant::now() + CATCH_UP)).await;
+            routes.newer_than(CatalogVersion(before), deadline.min(Instant::now() + CATCH_UP_TIMEOUT)).await;
         }
         let map = routes.current();
         if map.version() < expected {
-            return Err(other_version(expected, &map));
+            return Err(version_mismatch(expected, &map));
         }
         if map.version() == expected {
             return right_half(&map, route, key);
         }
-        // The catalog refuses this for its version, whatever the interval is; unless it was carried out before, and then it
-        // has to be the same request.
+        // The version is stale, so the catalog refuses any interval unless this is a retry of an applied request. A
+        // retry must repeat the original command, so recover the interval from its job.
         let rows = self.front.coordinator().read_catalog(all_jobs(), u32::MAX, deadline).await?;
         let mut earlier = rows.iter().filter_map(job_of).filter(|job| job.from_route == route);
         let interval = earlier.find(|job| job.interval.start() == key).map(|job| job.interval.clone());
-        Ok(interval.unwrap_or_else(|| Interval::new(key.clone(), End::Unbounded).expect("any key is below no end")))
+        Ok(interval.unwrap_or_else(|| {
+            Interval::new(key.clone(), End::Unbounded).expect("an unbounded end is above every key")
+        }))
     }
 
     async fn size(&self, source: GroupId, interval: &Interval, deadline: Instant) -> Result<RangeSize, Error> {
@@ -212,9 +218,9 @@ impl Jobs {
         Ok(RangeSize { files, rows: facts.iter().map(|facts| facts.row_bytes).sum::<u64>().max(files) })
     }
 
-    /// The room on the nodes of a group, and what moves that are under way or may be tried again will take of it; what `retried` will
-    /// take is told by itself.
-    async fn rooms(
+    /// Returns the disk space of the target's nodes, including the bytes that running or retryable moves will add. The
+    /// remaining size of the job `retried` is excluded and returned separately.
+    async fn target_space(
         &self,
         target: GroupId,
         retried: Option<JobId>,
@@ -222,20 +228,21 @@ impl Jobs {
     ) -> Result<(Vec<v1::NodeRoom>, RangeSize), Error> {
         let members = |group| self.nodes.view().directory.members(group);
         let holders = members(target);
-        let mut rooms: Vec<v1::NodeRoom> = self.nodes.some(&holders).await.iter().map(room_of).collect();
+        let mut spaces: Vec<v1::NodeRoom> = self.nodes.statuses(&holders).await.iter().map(space_of).collect();
         let rows = self.front.coordinator().read_catalog(all_jobs(), u32::MAX, deadline).await?;
-        let meets = |job: &SplitJob| members(job.target).iter().any(|node| holders.contains(node));
+        let shares_node = |job: &SplitJob| members(job.target).iter().any(|node| holders.contains(node));
         let copied = |job: &&SplitJob| match job.phase {
             JobPhase::Planned | JobPhase::Backfill => true,
-            // What was tried before is no reason against another attempt.
+            // Other failed jobs must not block a retry.
             JobPhase::Failed => retried.is_none_or(|retried| retried == job.id),
             _ => false,
         };
-        let jobs: Vec<&SplitJob> = rows.iter().filter_map(job_of).filter(copied).filter(|job| meets(job)).collect();
+        let jobs: Vec<&SplitJob> =
+            rows.iter().filter_map(job_of).filter(copied).filter(|job| shares_node(job)).collect();
         let progress = self.front.coordinator().job_progress(jobs.iter().map(|job| job.id).collect(), deadline).await?;
-        let soon = deadline.min(Instant::now() + LOOK_TIMEOUT);
+        let soon = deadline.min(Instant::now() + POLL_TIMEOUT);
         let left = join_all(jobs.iter().map(|job| async {
-            // That its source does not answer is no reason against another move.
+            // An unavailable source must not block an unrelated move.
             let size = self.size(job.source, &job.interval, soon).await.unwrap_or_default();
             size.left(progress.iter().find(|known| known.job == job.id && known.bytes_total > 0))
         }));
@@ -247,11 +254,11 @@ impl Jobs {
                 false => pending.push((members(job.target), left.files)),
             }
         }
-        note_pending(&mut rooms, &pending);
-        Ok((rooms, of_retried))
+        set_pending(&mut spaces, &pending);
+        Ok((spaces, of_retried))
     }
 
-    /// How many keys have a value now, if one page of a scan can tell.
+    /// The number of live keys, if one scan page can count them all.
     async fn keys(&self, interval: Interval, deadline: Instant) -> Option<u64> {
         let limits = ScanLimits { rows: 0, bytes: 0 };
         let options = ReadOptions { read_ts: None, timeout_ms: None };
@@ -263,14 +270,14 @@ impl Jobs {
         }
     }
 
-    /// A job, and how far it is.
+    /// Reads a job and its progress.
     async fn status(&self, id: JobId, deadline: Instant) -> Result<v1::SplitJobStatus, Error> {
         let coordinator = self.front.coordinator();
         let rows = coordinator.read_catalog(CatalogPart::Jobs { newest: id }, 1, deadline).await?;
         let Some(job) = rows.first().and_then(job_of).filter(|job| job.id == id) else {
             return Err(catalog_refusal_to_error(&CatalogRefusal::Job(JobRefusal::Unknown { job: id })));
         };
-        // A node that has driven it once may remember how far it was then.
+        // Skip ended jobs: a node that once drove the job may still hold stale progress.
         let live = if job.phase.has_ended() { Vec::new() } else { vec![id] };
         let progress = coordinator.job_progress(live, deadline).await?;
         Ok(status(job, progress.first()))
@@ -291,11 +298,11 @@ impl Jobs {
         let mut newest = decode_token(&filter, &request.page_token)?;
         let (mut found, mut next_page_token) = (Vec::new(), Bytes::new());
         'pages: while let Some(from) = newest {
-            let rows = coordinator.read_catalog(CatalogPart::Jobs { newest: from }, READ, deadline).await?;
+            let rows = coordinator.read_catalog(CatalogPart::Jobs { newest: from }, READ_BATCH, deadline).await?;
             newest = rows.last().and_then(job_of).and_then(|job| job.id.0.checked_sub(1)).map(JobId);
             for job in rows.iter().filter_map(job_of).filter(|job| filter.matches(job)) {
                 if found.len() == limit {
-                    // There is one more: the page ends before it.
+                    // Another job matches, so there is a next page.
                     let last: Option<&SplitJob> = found.last();
                     next_page_token = last.map(|job| encode_token(&filter, job.id)).unwrap_or_default();
                     break 'pages;
@@ -320,14 +327,14 @@ impl Jobs {
         let is_retry = event == JobEvent::Retry;
         let kind = CatalogCommandKind::JobEvent { job: JobId(request.job_id), epoch: None, event };
         if is_retry {
-            // Others may have taken the room since it failed.
-            let judged = self.front.coordinator().judge_catalog(id, actor.clone(), kind.clone(), deadline).await?;
-            if let (CatalogReply::Job(job), true) = judged {
-                let (rooms, left) = self.rooms(job.target, Some(job.id), deadline).await?;
-                check_room(job.target, left, &rooms)?;
+            // Free space may have shrunk since the job failed.
+            let evaluated = self.front.coordinator().judge_catalog(id, actor.clone(), kind.clone(), deadline).await?;
+            if let (CatalogReply::Job(job), true) = evaluated {
+                let (spaces, left) = self.target_space(job.target, Some(job.id), deadline).await?;
+                check_space(job.target, left, &spaces)?;
             }
         }
-        let job = self.carried_out(id, actor, kind, deadline).await?;
+        let job = self.execute(id, actor, kind, deadline).await?;
         Ok(v1::ChangeSplitJobResponse { job: Some(job) })
     }
 
@@ -338,8 +345,8 @@ impl Jobs {
         self.change(request, JobEvent::Adjust(adjustment)).await
     }
 
-    /// What a job is like now, and whenever that changes. The first look is taken here, so that a job that there is not is
-    /// told at once.
+    /// Streams a job's current status and later changes. Polls once before returning, so that an unknown job fails
+    /// immediately.
     pub(super) async fn watch(&self, request: v1::WatchSplitJobRequest) -> Result<Events, Error> {
         let id = JobId(request.job_id);
         let first = self.status(id, deadline(0)).await?;
@@ -352,14 +359,14 @@ impl Jobs {
     }
 }
 
-/// A job that is watched.
+/// The state of a job watch stream.
 struct Watch {
     jobs: Jobs,
     drained: CancellationToken,
     id: JobId,
-    /// What was told last.
+    /// The last status sent.
     last: v1::SplitJobStatus,
-    /// An error was told: that was the end.
+    /// Whether an error was sent, which ends the stream.
     failed: bool,
 }
 
@@ -369,9 +376,9 @@ impl Watch {
         while !self.failed && !has_ended(&self.last) {
             tokio::select! {
                 () = self.drained.cancelled() => return None,
-                () = tokio::time::sleep(LOOK) => {}
+                () = tokio::time::sleep(POLL_INTERVAL) => {}
             }
-            match self.jobs.status(self.id, Instant::now() + LOOK_TIMEOUT).await {
+            match self.jobs.status(self.id, Instant::now() + POLL_TIMEOUT).await {
                 Ok(status) if status == self.last => {}
                 Ok(status) => {
                     self.last = status.clone();
@@ -408,23 +415,24 @@ fn all_jobs() -> CatalogPart {
     CatalogPart::Jobs { newest: JobId(u64::MAX) }
 }
 
-/// From `key` to the end of the route that it lies in.
+/// The range from `key` to the end of the route that contains it.
 fn right_half(map: &RouteMap, route: RouteId, key: &Bytes) -> Result<Interval, Error> {
     let holder = map.holder(route, key).map_err(|refusal| catalog_refusal_to_error(&refusal))?;
     Ok(Interval::new(key.clone(), holder.interval.end().clone()).expect("the key lies in the route"))
 }
 
-/// What a request asks of the catalog, with `defaults` for the options that it leaves out. `right_half` tells what a split key stands for.
+/// Builds the catalog command for a request. `defaults` supplies omitted options, and `right_half` resolves a split key
+/// to a range.
 ///
 /// # Errors
-/// What is missing or malformed, or what `right_half` says.
+/// If a field is missing or malformed, or `right_half` fails.
 pub(super) fn command(
     request: &v1::StartSplitMigrationRequest,
     defaults: JobOptions,
     right_half: impl FnOnce(&Bytes) -> Result<Interval, Error>,
 ) -> Result<StartJob, Error> {
     let interval = match &request.what {
-        None => return Err(WireError::Missing("what is to be moved, split_key or range,").into()),
+        None => return Err(WireError::Missing("split_key or range").into()),
         Some(What::Range(range)) => decode_key_range(Some(range.clone()))?,
         Some(What::SplitKey(key)) => right_half(key)?,
     };
@@ -437,28 +445,28 @@ pub(super) fn command(
     })
 }
 
-/// The options of a move. Those that are wrong are told in the order of their names.
+/// Parses move options in name order, so that errors are deterministic.
 pub(super) fn adjustment<'a>(named: impl Iterator<Item = (&'a String, &'a String)>) -> Result<JobAdjustment, Error> {
     let named: BTreeMap<&str, &str> = named.map(|(name, value)| (name.as_str(), value.as_str())).collect();
     JobAdjustment::named(named).map_err(|why| catalog_refusal_to_error(&CatalogRefusal::BadJobOptions { why }))
 }
 
-/// Why no range moves to `target`, which was asked whether anybody leads it. That nobody answered in time is what refuses the move.
+/// Turns a timeout of the leader probe on `target` into a definite refusal of the move.
 fn leaderless(target: GroupId, error: Error) -> Error {
     if error.reason != Reason::Timeout {
         return error;
     }
     let message = format!(
-        "nobody answers as the leader of group {target}, which is to take the range ({}); nothing was changed. `drover status` shows \
-         its replicas",
+        "the leader of group {target}, the move's target, does not respond ({}); nothing was changed. Check its \
+         replicas with `drover status`",
         error.message
     );
     Error::definite(Reason::FailedPrecondition, message)
 }
 
-/// Whether a request itself was refused, not just this attempt of it.
-fn is_verdict(error: &Error) -> bool {
-    let told = matches!(
+/// Whether the error refuses the request itself, so that a retry would fail too.
+fn is_refusal(error: &Error) -> bool {
+    let refused = matches!(
         error.reason,
         Reason::InvalidArgument
             | Reason::RangeReversed
@@ -468,5 +476,5 @@ fn is_verdict(error: &Error) -> bool {
             | Reason::VersionMismatch
             | Reason::FailedPrecondition
     );
-    told && !error.is_unknown()
+    refused && !error.is_unknown()
 }

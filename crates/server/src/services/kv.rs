@@ -16,7 +16,7 @@ pub struct KvService {
 }
 
 impl KvService {
-    /// The service over this front.
+    /// Creates the service.
     pub fn new(front: Arc<Front>) -> Self {
         Self { front }
     }
@@ -30,48 +30,48 @@ impl KvService {
         Request: TryFrom<M, Error = WireError>,
     {
         let timeout = grpc_timeout(request.metadata());
-        let answered = self.front.run(Request::try_from(request.into_inner()), timeout).await;
-        answered.and_then(answer).map(Response::new).map_err(|error| error_to_status(&error))
+        let result = self.front.run(Request::try_from(request.into_inner()), timeout).await;
+        result.and_then(answer).map(Response::new).map_err(|error| error_to_status(&error))
     }
 }
 
-/// An answer that does not fit its question is a defect, whichever question it was.
-pub(super) fn misfit(answer: &Answer) -> Error {
-    Error::unknown(Reason::Internal, format!("the answer does not fit the request: {answer:?}; it may have happened"))
+/// The error for a response of the wrong type, which is always a bug.
+pub(super) fn unexpected_reply(answer: &Answer) -> Error {
+    Error::unknown(Reason::Internal, format!("unexpected response: {answer:?}; the request may have been applied"))
 }
 
 pub(super) fn get(answer: Answer) -> Result<v1::GetResponse, Error> {
     match answer {
         Answer::Get { version, read_ts } => Ok(drover_wire::get_response(version, read_ts)),
-        other => Err(misfit(&other)),
+        other => Err(unexpected_reply(&other)),
     }
 }
 
 pub(super) fn batch_get(answer: Answer) -> Result<v1::BatchGetResponse, Error> {
     match answer {
         Answer::BatchGet { versions, read_ts } => Ok(drover_wire::batch_get_response(versions, read_ts)),
-        other => Err(misfit(&other)),
+        other => Err(unexpected_reply(&other)),
     }
 }
 
 pub(super) fn put(answer: Answer) -> Result<v1::PutResponse, Error> {
     match answer {
         Answer::Written(outcome) => drover_wire::put_response(&outcome),
-        other => Err(misfit(&other)),
+        other => Err(unexpected_reply(&other)),
     }
 }
 
 pub(super) fn delete(answer: Answer) -> Result<v1::DeleteResponse, Error> {
     match answer {
         Answer::Written(outcome) => drover_wire::delete_response(&outcome),
-        other => Err(misfit(&other)),
+        other => Err(unexpected_reply(&other)),
     }
 }
 
 pub(super) fn compare_and_set(answer: Answer) -> Result<v1::CompareAndSetResponse, Error> {
     match answer {
         Answer::Written(outcome) => drover_wire::compare_and_set_response(outcome),
-        other => Err(misfit(&other)),
+        other => Err(unexpected_reply(&other)),
     }
 }
 
@@ -80,7 +80,7 @@ pub(super) fn scan(answer: Answer) -> Result<v1::ScanResponse, Error> {
         Answer::Scan { entries, count, cursor, read_ts } => {
             Ok(drover_wire::scan_response(entries, count, cursor, read_ts))
         }
-        other => Err(misfit(&other)),
+        other => Err(unexpected_reply(&other)),
     }
 }
 
@@ -89,28 +89,28 @@ pub(super) fn delete_range(answer: Answer) -> Result<v1::DeleteRangeResponse, Er
         Answer::RangeDeleted { deleted, cursor, commit_ts } => {
             Ok(drover_wire::delete_range_response(deleted, cursor, commit_ts))
         }
-        other => Err(misfit(&other)),
+        other => Err(unexpected_reply(&other)),
     }
 }
 
 pub(super) fn latest_commit_ts(answer: Answer) -> Result<v1::LatestCommitTsResponse, Error> {
     match answer {
         Answer::LatestCommitTs(commit_ts) => Ok(drover_wire::latest_commit_ts_response(commit_ts)),
-        other => Err(misfit(&other)),
+        other => Err(unexpected_reply(&other)),
     }
 }
 
 pub(super) fn settle(answer: Answer) -> Result<v1::SettleResponse, Error> {
     match answer {
         Answer::Settled(outcome) => drover_wire::settle_response(&outcome),
-        other => Err(misfit(&other)),
+        other => Err(unexpected_reply(&other)),
     }
 }
 
 pub(super) fn commit(answer: Answer) -> Result<v1::TxnCommitResponse, Error> {
     match answer {
         Answer::Committed(commit_ts) => Ok(v1::TxnCommitResponse { commit_ts: commit_ts.raw() }),
-        other => Err(misfit(&other)),
+        other => Err(unexpected_reply(&other)),
     }
 }
 

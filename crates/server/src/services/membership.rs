@@ -15,12 +15,12 @@ use drover_wire::proto::v1::replica_status::Role;
 use drover_wire::{CatalogPart, catalog_refusal_to_error, encode_replicas};
 
 use super::compat::software_version;
-use super::distribution::{actor, check_cluster, misfit, request_id};
+use super::distribution::{actor, check_cluster, request_id, unexpected_reply};
 use super::{Front, Nodes};
 
-/// How long a call may take if the caller does not say.
+/// Timeout for calls that specify none.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Audit events in one answer, if the caller does not say.
+/// Default number of audit events per response.
 const EVENTS: u32 = 100;
 
 fn deadline(timeout_ms: u32) -> Instant {
@@ -37,7 +37,7 @@ async fn groups(coordinator: &Coordinator, deadline: Instant) -> Result<Vec<Grou
     Ok(rows.into_iter().filter_map(group).collect())
 }
 
-/// The nodes as the catalog knows them.
+/// Lists the nodes in the catalog.
 pub async fn list_nodes(
     coordinator: &Coordinator,
     request: &v1::ListNodesRequest,
@@ -75,27 +75,27 @@ pub async fn list_nodes(
     Ok(v1::ListNodesResponse { nodes: rows.into_iter().filter_map(node).collect() })
 }
 
-/// Lets a node get no new replicas, or get them again.
+/// Sets or clears a node's draining flag. A draining node gets no new replicas.
 pub async fn drain_node(front: &Front, request: v1::DrainNodeRequest) -> Result<v1::DrainNodeResponse, Error> {
     let kind = CatalogCommandKind::DrainNode { node: NodeId(request.node_id), on: request.on };
     let id = request_id(&request.request_id)?;
     match front.change_catalog(id, actor(request.actor), kind, deadline(request.timeout_ms)).await? {
         CatalogReply::Drain { changed, .. } => Ok(v1::DrainNodeResponse { changed }),
-        other => Err(misfit(&other)),
+        other => Err(unexpected_reply(&other)),
     }
 }
 
-/// Forgets a node that holds no replica.
+/// Removes a node that holds no replica from the catalog.
 pub async fn remove_node(front: &Front, request: v1::RemoveNodeRequest) -> Result<v1::RemoveNodeResponse, Error> {
     let kind = CatalogCommandKind::RemoveNode { node: NodeId(request.node_id) };
     let id = request_id(&request.request_id)?;
     match front.change_catalog(id, actor(request.actor), kind, deadline(request.timeout_ms)).await? {
         CatalogReply::Removed { .. } => Ok(v1::RemoveNodeResponse {}),
-        other => Err(misfit(&other)),
+        other => Err(unexpected_reply(&other)),
     }
 }
 
-/// The groups and their replicas as the catalog wants them.
+/// Lists the groups and their desired replicas.
 pub async fn list_groups(
     coordinator: &Coordinator,
     request: &v1::ListGroupsRequest,
@@ -113,8 +113,8 @@ fn group_info(coordinator: &Coordinator, group: &GroupDescriptor) -> v1::GroupIn
     }
 }
 
-/// Gives a new node its number, or registers one that has a number. `remembered` is the data directory that this node
-/// knows a peer by.
+/// Registers a node, assigning an id if it has none. `remembered` returns the store id that this node has recorded for
+/// a peer.
 pub async fn register_node(
     cluster: ClusterId,
     front: &Front,
@@ -125,7 +125,7 @@ pub async fn register_node(
     let id = request_id(&request.request_id)?;
     let (actor, deadline) = (actor(request.actor.clone()), deadline(request.timeout_ms));
     let registration = registration(request)?;
-    // The catalog may never have heard of the directory that its peers have met, and promised things to.
+    // Peers may have exchanged votes and entries with a data directory that never registered in the catalog.
     let store = registration.store;
     if let Some((node, registered)) = registration.node.and_then(|node| Some((node, remembered(node)?)))
         && registered != store
@@ -136,11 +136,11 @@ pub async fn register_node(
         CatalogReply::Registered { node, .. } => {
             Ok(v1::RegisterNodeResponse { node_id: node.0, cluster_id: cluster.to_string() })
         }
-        other => Err(misfit(&other)),
+        other => Err(unexpected_reply(&other)),
     }
 }
 
-/// What a node says of itself.
+/// Parses a registration request.
 pub(super) fn registration(request: v1::RegisterNodeRequest) -> Result<RegisterNode, Error> {
     let invalid = |what: &str| Error::definite(Reason::InvalidArgument, format!("{what}; nothing was changed"));
     Ok(RegisterNode {
@@ -163,7 +163,7 @@ fn version_of(version: Option<v1::SoftwareVersion>) -> Option<Version> {
     Some(Version::new(u16::try_from(major).ok()?, u16::try_from(minor).ok()?))
 }
 
-/// Lets a node get a replica of a group.
+/// Adds a replica of a group on a node.
 pub async fn add_replica(front: &Front, request: v1::AddReplicaRequest) -> Result<v1::AddReplicaResponse, Error> {
     let kind = CatalogCommandKind::AddReplica { group: GroupId(request.group_id), node: NodeId(request.node_id) };
     let id = request_id(&request.request_id)?;
@@ -171,12 +171,12 @@ pub async fn add_replica(front: &Front, request: v1::AddReplicaRequest) -> Resul
         CatalogReply::Group(group) => {
             Ok(v1::AddReplicaResponse { group: Some(group_info(front.coordinator(), &group)) })
         }
-        other => Err(misfit(&other)),
+        other => Err(unexpected_reply(&other)),
     }
 }
 
-/// Refuses to leave a group of whose replicas fewer than a majority are at work. The catalog knows which nodes live, but not that a
-/// replica on one of them has stopped.
+/// Refuses a removal unless a majority of the remaining replicas is running. The catalog tracks live nodes but not
+/// stopped replicas.
 async fn check_remainder(
     front: &Front,
     nodes: &Nodes,
@@ -187,7 +187,7 @@ async fn check_remainder(
     let groups = groups(front.coordinator(), deadline).await?;
     let active = groups.iter().find(|known| known.id == group).map(GroupDescriptor::active).unwrap_or_default();
     let left: Vec<NodeId> = active.difference(removed).copied().collect();
-    // Nothing is taken from those who vote, or everything: the catalog says what it thinks of that.
+    // If the request removes no voter or all voters, let the catalog decide.
     if left.len() == active.len() || left.is_empty() || !guards::on(Guard::QuorumStays) {
         return Ok(());
     }
@@ -195,20 +195,20 @@ async fn check_remainder(
         let idle = matches!(replica.role(), Role::Unspecified | Role::Stopped);
         replica.group_id == group.0 && !idle
     };
-    let told = nodes.some(&left).await;
-    let working = told.iter().filter(|node| node.replicas.iter().any(works)).count();
+    let reports = nodes.statuses(&left).await;
+    let working = reports.iter().filter(|node| node.replicas.iter().any(works)).count();
     if working > left.len() / 2 {
         return Ok(());
     }
     let message = format!(
-        "only {working} of the {} replicas that group {group} would have left are at work, fewer than a majority; nothing was \
-         changed, look at the status of their nodes, and replace those that have stopped first",
+        "only {working} of the {} replicas that group {group} would have left are running, fewer than a majority; \
+         nothing was changed. Check `drover status` and replace the stopped replicas first",
         left.len()
     );
     Err(Error::definite(Reason::FailedPrecondition, message))
 }
 
-/// Lets nodes give up their replicas of a group.
+/// Removes a group's replicas from the given nodes.
 pub async fn remove_replicas(
     front: &Front,
     nodes: &Nodes,
@@ -222,11 +222,11 @@ pub async fn remove_replicas(
         CatalogReply::Group(group) => {
             Ok(v1::RemoveReplicasResponse { group: Some(group_info(front.coordinator(), &group)) })
         }
-        other => Err(misfit(&other)),
+        other => Err(unexpected_reply(&other)),
     }
 }
 
-/// Who changed what, when.
+/// Lists events from the audit log.
 pub async fn list_audit_events(
     coordinator: &Coordinator,
     request: &v1::ListAuditEventsRequest,

@@ -1,4 +1,4 @@
-//! The gRPC services that clients use, over the coordinator.
+//! The client-facing gRPC services, built on the coordinator.
 
 mod cluster;
 mod compat;
@@ -11,15 +11,19 @@ mod jobs;
 mod kv;
 mod membership;
 mod nodes;
-mod room;
 mod session;
+mod space;
 mod txn;
 pub mod unread;
 
 pub use cluster::ClusterService;
 pub use compat::CompatService;
-pub use distribution::{DistributionService, only_meant_for};
+pub use distribution::{DistributionService, require_cluster};
 pub use front::{Front, FrontParts, disk_full};
 pub use kv::KvService;
 pub use nodes::Nodes;
 pub use txn::TxnService;
+
+// Name in release 0.2.
+#[doc(hidden)]
+pub use require_cluster as only_meant_for;

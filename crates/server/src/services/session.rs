@@ -1,8 +1,8 @@
-//! A session: many calls over one stream, answered in any order and packed into as few messages as possible. A message is
-//! bounded in bytes, because a client that cannot decode one loses the stream, and every call that is on it.
+//! Sessions multiplex calls over one stream. Responses return in any order, batched into as few messages as possible.
+//! Message size is bounded, because a client that cannot decode a message loses the stream and every call on it.
 //!
-//! A client may ask faster than it takes the answers. Those that wait for it are bounded in bytes as well: while one has no room,
-//! no further call is taken in, and in the end HTTP/2 holds the client back.
+//! A client may send calls faster than it reads responses, so the response queue is bounded in bytes too. While it is
+//! full the session accepts no calls, and HTTP/2 flow control eventually blocks the client.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -23,23 +23,23 @@ use tonic::{Status, Streaming};
 use super::front::Front;
 use super::{kv, unread};
 
-/// Answers that go into one message at most.
-const ANSWERS_PER_MESSAGE: usize = 256;
-/// No answer is added to a message that has reached this size. One answer alone may be larger.
+/// Maximum responses per message.
+const RESPONSES_PER_MESSAGE: usize = 256;
+/// A message is sent once it reaches this size. A single response may be larger.
 const MESSAGE_BYTES: usize = 1 << 20;
-/// What the answers of a session that its client has not taken may have in all. One answer alone may be larger.
-const WAITING_BYTES: u32 = 32 << 20;
+/// Maximum total size of a session's queued responses. A single response may be larger.
+const QUEUE_BYTES: u32 = 32 << 20;
 
-/// Serves a session until its client ends it, or until this node has drained. A message that is not read, because it is too large or is none,
-/// ends it as well: what came before is answered, and the end says that what came with it and after it was not looked at.
+/// Serves a session until the client closes it or the node has drained. An oversized or malformed message also ends it:
+/// earlier calls get their responses, and the final status reports that the remaining calls did not run.
 pub fn serve(
     front: Arc<Front>,
     mut incoming: Streaming<v1::SessionRequest>,
 ) -> BoxStream<'static, Result<v1::SessionResponse, Status>> {
     let (outbox, messages) = Outbox::new();
     let drained = front.drained();
-    let (farewell, last_words) = oneshot::channel();
-    let run = move |call, waited| carry_out(Arc::clone(&front), call, waited);
+    let (status_sender, final_status) = oneshot::channel();
+    let run = move |call, waited| execute(Arc::clone(&front), call, waited);
     tokio::spawn(async move {
         loop {
             let message = tokio::select! {
@@ -47,84 +47,85 @@ pub fn serve(
                 () = drained.cancelled() => return,
             };
             match message {
-                Ok(Some(request)) => outbox.take_in(request.calls, &run).await,
-                // The client went away; what it asked for goes on and its answers are dropped.
+                Ok(Some(request)) => outbox.accept(request.calls, &run).await,
+                // The client closed its side. Calls in flight still run to completion.
                 Ok(None) => return,
                 Err(status) => {
                     if let Some(refusal) = unread::refusal(&status) {
-                        let _ = farewell.send(refusal);
+                        let _ = status_sender.send(refusal);
                     }
                     return;
                 }
             }
         }
     });
-    let last_words = stream::once(last_words).filter_map(|status| async { status.ok().map(Err) });
-    messages.map(Ok).chain(last_words).boxed()
+    let final_status = stream::once(final_status).filter_map(|status| async { status.ok().map(Err) });
+    messages.map(Ok).chain(final_status).boxed()
 }
 
-/// Where the answers of a session wait for its client, each with the room that it takes.
+/// A session's response queue. Each response holds permits for its size.
 #[derive(Clone)]
 struct Outbox {
     answers: mpsc::UnboundedSender<(v1::SessionAnswer, OwnedSemaphorePermit)>,
-    /// In bytes. Whoever waits for some gets all that becomes free, in turn.
-    room: Arc<Semaphore>,
+    /// Free capacity in bytes. The semaphore is fair: released permits go to waiters in order.
+    capacity: Arc<Semaphore>,
 }
 
 impl Outbox {
     fn new() -> (Self, Messages) {
         let (answers, outgoing) = mpsc::unbounded_channel();
-        let room = Arc::new(Semaphore::new(WAITING_BYTES as usize));
-        (Self { answers, room }, Messages { answers: outgoing })
+        let capacity = Arc::new(Semaphore::new(QUEUE_BYTES as usize));
+        (Self { answers, capacity }, Messages { answers: outgoing })
     }
 
-    /// Has calls answered by `run`, each in a task of its own. Waits behind answers that have no room.
-    async fn take_in<R, F>(&self, calls: Vec<v1::SessionCall>, run: &R)
+    /// Spawns a task that executes `run` for each call. Waits while the queue is full.
+    async fn accept<R, F>(&self, calls: Vec<v1::SessionCall>, run: &R)
     where
         R: Fn(v1::SessionCall, Duration) -> F + Clone + Send + Sync + 'static,
         F: Future<Output = v1::SessionAnswer> + Send + 'static,
     {
         let since = Instant::now();
         for call in calls {
-            if self.room.available_permits() == 0 {
-                // For its turn only: the room is for answers.
-                let _ = self.room.acquire().await;
+            if self.capacity.available_permits() == 0 {
+                // Wait behind the blocked responses, then release the permit immediately.
+                let _ = self.capacity.acquire().await;
             }
             tokio::spawn(self.clone().answer(call, since.elapsed(), run.clone()));
         }
     }
 
-    /// Has a call answered by `run`, which is told for how long it has `waited` because there was no room for answers: its caller may
-    /// have given it up.
+    /// Executes a call and queues its response. `run` receives the time spent waiting for queue capacity, which counts
+    /// against the call's timeout.
     async fn answer<R, F>(self, call: v1::SessionCall, waited: Duration, run: R)
     where
         R: Fn(v1::SessionCall, Duration) -> F,
         F: Future<Output = v1::SessionAnswer>,
     {
-        let again = call.call.as_ref().is_some_and(changes_nothing).then(|| call.clone());
+        let again = call.call.as_ref().is_some_and(is_read_only).then(|| call.clone());
         let mut answer = run(call, waited).await;
-        let bytes = u32::try_from(answer.encoded_len()).unwrap_or(u32::MAX).min(WAITING_BYTES);
-        let room = match Arc::clone(&self.room).try_acquire_many_owned(bytes) {
-            Ok(room) => room,
+        let bytes = u32::try_from(answer.encoded_len()).unwrap_or(u32::MAX).min(QUEUE_BYTES);
+        let capacity = match Arc::clone(&self.capacity).try_acquire_many_owned(bytes) {
+            Ok(capacity) => capacity,
             Err(_) => {
                 let since = Instant::now();
-                // As many answers may come at once as calls were taken in: what can be read again is not kept.
+                // All accepted calls may finish together. To bound memory, drop a read's result and repeat the read
+                // later.
                 if again.is_some() {
                     answer = v1::SessionAnswer::default();
                 }
-                let Ok(room) = Arc::clone(&self.room).acquire_many_owned(bytes).await else { return };
+                let Ok(capacity) = Arc::clone(&self.capacity).acquire_many_owned(bytes).await else { return };
                 if let Some(call) = again.filter(|_| !self.answers.is_closed()) {
                     answer = run(call, waited + since.elapsed()).await;
                 }
-                room
+                capacity
             }
         };
-        // The client may be gone; its request was carried out all the same.
-        let _ = self.answers.send((answer, room));
+        // The client may have disconnected. The request has run regardless.
+        let _ = self.answers.send((answer, capacity));
     }
 }
 
-/// The answers of a session, packed: each message takes what is ready, up to a number and a size.
+/// The outgoing stream. Each message batches the ready responses, up to the count and size limits.
 struct Messages {
     answers: mpsc::UnboundedReceiver<(v1::SessionAnswer, OwnedSemaphorePermit)>,
 }
@@ -134,9 +135,9 @@ impl Stream for Messages {
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let (mut answers, mut bytes) = (Vec::new(), 0);
-        while answers.len() < ANSWERS_PER_MESSAGE && bytes < MESSAGE_BYTES {
+        while answers.len() < RESPONSES_PER_MESSAGE && bytes < MESSAGE_BYTES {
             match self.answers.poll_recv(cx) {
-                Poll::Ready(Some((answer, _room))) => {
+                Poll::Ready(Some((answer, _permit))) => {
                     bytes += answer.encoded_len();
                     answers.push(answer);
                 }
@@ -149,8 +150,8 @@ impl Stream for Messages {
     }
 }
 
-/// The answer to a call whose caller has waited for so long already.
-async fn carry_out(front: Arc<Front>, call: v1::SessionCall, waited: Duration) -> v1::SessionAnswer {
+/// Executes a call, deducting `waited` from its timeout.
+async fn execute(front: Arc<Front>, call: v1::SessionCall, waited: Duration) -> v1::SessionAnswer {
     let id = call.id;
     let Some(kind) = call.call.as_ref().map(Kind::of) else {
         let error = Error::from(drover_wire::WireError::Missing("call"));
@@ -167,8 +168,8 @@ async fn carry_out(front: Arc<Front>, call: v1::SessionCall, waited: Duration) -
     v1::SessionAnswer { id, leader_hint, answer: Some(answer) }
 }
 
-/// Whether a call may be carried out twice.
-fn changes_nothing(call: &Call) -> bool {
+/// Whether a call is read-only, and so safe to execute twice.
+fn is_read_only(call: &Call) -> bool {
     match call {
         Call::Get(_) | Call::BatchGet(_) | Call::Scan(_) | Call::LatestCommitTs(_) => true,
         Call::Put(_)
@@ -194,7 +195,7 @@ fn key_of(call: &Call) -> Option<Bytes> {
     }
 }
 
-/// Which answer a call wants.
+/// The response type that a call expects.
 #[derive(Clone, Copy)]
 enum Kind {
     Get,
@@ -254,13 +255,13 @@ mod tests {
         v1::SessionAnswer { id, leader_hint: 0, answer: Some(answer) }
     }
 
-    /// Sends an answer for which there is always room.
+    /// Queues a response without using capacity.
     fn send(outbox: &Outbox, answer: v1::SessionAnswer) {
-        let room = Arc::clone(&outbox.room).try_acquire_many_owned(0).unwrap();
-        outbox.answers.send((answer, room)).unwrap();
+        let capacity = Arc::clone(&outbox.capacity).try_acquire_many_owned(0).unwrap();
+        outbox.answers.send((answer, capacity)).unwrap();
     }
 
-    /// How answers of these sizes are packed: the number in each message.
+    /// The number of responses in each message, given the response sizes.
     fn packed(sizes: &[usize]) -> Vec<usize> {
         let (outbox, messages) = Outbox::new();
         for (id, bytes) in sizes.iter().enumerate() {
@@ -270,12 +271,12 @@ mod tests {
         let messages: Vec<v1::SessionResponse> = futures::executor::block_on_stream(messages).collect();
         let ids: Vec<u64> =
             messages.iter().flat_map(|message| message.answers.iter().map(|answer| answer.id)).collect();
-        assert_eq!(ids, (0..sizes.len() as u64).collect::<Vec<_>>(), "every answer once, in order");
+        assert_eq!(ids, (0..sizes.len() as u64).collect::<Vec<_>>(), "every response once, in order");
         messages.iter().map(|message| message.answers.len()).collect()
     }
 
     #[test]
-    fn a_message_is_closed_by_its_number_of_answers_or_by_its_size() {
+    fn messages_are_bounded_by_response_count_and_size() {
         let table = [
             (vec![], vec![]),
             (vec![10; 3], vec![3]),
@@ -290,7 +291,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_ready_does_not_wait_for_more() {
+    async fn ready_responses_are_sent_immediately() {
         let (outbox, mut messages) = Outbox::new();
         for id in 1..3 {
             send(&outbox, answer(id, Bytes::new()));
@@ -299,7 +300,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn while_answers_have_no_room_no_call_is_taken_in_and_all_are_answered_when_the_client_takes_them() {
+    async fn a_full_queue_blocks_new_calls_until_the_client_reads() {
         let (outbox, mut messages) = Outbox::new();
         let (value, runs) = (Bytes::from(vec![7; 1 << 20]), Arc::new(AtomicU64::new(0)));
         let counted = Arc::clone(&runs);
@@ -310,15 +311,15 @@ mod tests {
         let gets = |ids: std::ops::Range<u64>| -> Vec<v1::SessionCall> {
             ids.map(|id| v1::SessionCall { id, call: Some(Call::Get(v1::GetRequest::default())) }).collect()
         };
-        outbox.take_in(gets(0..100), &run).await;
+        outbox.accept(gets(0..100), &run).await;
         while runs.load(Ordering::SeqCst) < 100 {
             tokio::task::yield_now().await;
         }
         assert_eq!(messages.answers.len(), 31, "each has a little more than 1 MiB");
-        let mut more = Box::pin(outbox.take_in(gets(100..200), &run));
+        let mut more = Box::pin(outbox.accept(gets(100..200), &run));
         assert!(futures::poll!(&mut more).is_pending());
         tokio::task::yield_now().await;
-        assert_eq!(runs.load(Ordering::SeqCst), 100, "no further call was taken in");
+        assert_eq!(runs.load(Ordering::SeqCst), 100, "no further call was accepted");
         let mut answered = Vec::new();
         let taking = async {
             while answered.len() < 200 {
@@ -328,19 +329,19 @@ mod tests {
         tokio::join!(more, taking);
         answered.sort_unstable();
         assert_eq!(answered, (0..200).collect::<Vec<_>>());
-        assert_eq!(outbox.room.available_permits(), WAITING_BYTES as usize);
+        assert_eq!(outbox.capacity.available_permits(), QUEUE_BYTES as usize);
     }
 
     #[tokio::test]
-    async fn a_call_that_has_waited_to_be_taken_in_has_so_much_less_time() {
+    async fn queue_wait_counts_against_the_call_timeout() {
         let (outbox, mut messages) = Outbox::new();
-        let full = Arc::clone(&outbox.room).try_acquire_many_owned(WAITING_BYTES).unwrap();
+        let full = Arc::clone(&outbox.capacity).try_acquire_many_owned(QUEUE_BYTES).unwrap();
         let run = |call: v1::SessionCall, waited: Duration| {
             std::future::ready(answer(waited.as_millis() as u64, call.id.to_string().into()))
         };
         let calls = vec![v1::SessionCall { id: 7, call: Some(Call::Put(v1::PutRequest::default())) }];
         let held = Duration::from_millis(20);
-        tokio::join!(outbox.take_in(calls, &run), async {
+        tokio::join!(outbox.accept(calls, &run), async {
             tokio::time::sleep(held).await;
             drop(full);
         });
@@ -348,7 +349,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_without_room_is_read_again_later_but_nothing_is_written_twice() {
+    async fn a_full_queue_repeats_reads_but_never_writes() {
         let table = [
             (Call::Get(v1::GetRequest::default()), 2),
             (Call::BatchGet(v1::BatchGetRequest::default()), 2),
@@ -363,7 +364,7 @@ mod tests {
         ];
         for (call, expect) in table {
             let (outbox, mut messages) = Outbox::new();
-            let full = Arc::clone(&outbox.room).try_acquire_many_owned(WAITING_BYTES).unwrap();
+            let full = Arc::clone(&outbox.capacity).try_acquire_many_owned(QUEUE_BYTES).unwrap();
             let (runs, what) = (AtomicU64::new(0), format!("{call:?}"));
             let run = |call: v1::SessionCall, _: Duration| {
                 runs.fetch_add(1, Ordering::SeqCst);

@@ -1,4 +1,4 @@
-//! `drover.v1.Txn`: transactions, and what is asked about them.
+//! `drover.v1.Txn`: begins, commits, aborts, inspects and resolves transactions.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use tonic::{Request, Response, Status};
 use super::front::{Front, grpc_timeout};
 use super::kv;
 
-/// Locks that one page of a list holds if the caller does not say.
+/// Default number of locks per page.
 const LOCKS_PER_PAGE: u32 = 1_000;
 
 /// `drover.v1.Txn`.
@@ -23,7 +23,7 @@ pub struct TxnService {
 }
 
 impl TxnService {
-    /// The service over this front.
+    /// Creates the service.
     pub fn new(front: Arc<Front>) -> Self {
         Self { front }
     }
@@ -51,7 +51,7 @@ fn prepared(txn: PreparedTxn) -> v1::PreparedTxn {
     }
 }
 
-/// The identity of a transaction, from its bytes.
+/// Parses a transaction id.
 pub(super) fn id(bytes: &[u8]) -> Result<TxnId, Error> {
     decode_txn_id(bytes).map_err(|_| {
         let message = format!("a transaction id has 16 bytes, not {}; nothing was changed", bytes.len());
@@ -59,7 +59,7 @@ pub(super) fn id(bytes: &[u8]) -> Result<TxnId, Error> {
     })
 }
 
-fn answer<T>(result: Result<T, Error>) -> Result<Response<T>, Status> {
+fn respond<T>(result: Result<T, Error>) -> Result<Response<T>, Status> {
     result.map(Response::new).map_err(|error| error_to_status(&error))
 }
 
@@ -71,13 +71,13 @@ impl Txn for TxnService {
             txn_id: encode_txn_id(TxnId(rand::random())),
             start_ts: start_ts.raw(),
         });
-        answer(begun)
+        respond(begun)
     }
 
     async fn commit(&self, request: Request<v1::TxnCommitRequest>) -> Result<Response<v1::TxnCommitResponse>, Status> {
         let timeout = grpc_timeout(request.metadata());
-        let answered = self.front.run(drover_wire::Request::try_from(request.into_inner()), timeout).await;
-        answer(answered.and_then(kv::commit))
+        let committed = self.front.run(drover_wire::Request::try_from(request.into_inner()), timeout).await;
+        respond(committed.and_then(kv::commit))
     }
 
     async fn abort(&self, request: Request<v1::TxnAbortRequest>) -> Result<Response<v1::TxnState>, Status> {
@@ -88,7 +88,7 @@ impl Txn for TxnService {
             let start_ts = Timestamp::from_raw(start_ts);
             self.front.coordinator().abort(id(&txn_id)?, primary, start_ts, deadline).await
         };
-        answer(aborted.await.map(|status| state(&status)))
+        respond(aborted.await.map(|status| state(&status)))
     }
 
     async fn heartbeat(&self, request: Request<v1::TxnHeartbeatRequest>) -> Result<Response<v1::TxnState>, Status> {
@@ -98,7 +98,7 @@ impl Txn for TxnService {
             self.front.may_settle()?;
             self.front.coordinator().keep_alive(id(&txn_id)?, primary, deadline).await
         };
-        answer(kept.await.map(|status| state(&status)))
+        respond(kept.await.map(|status| state(&status)))
     }
 
     async fn status(&self, request: Request<v1::TxnStatusRequest>) -> Result<Response<v1::TxnState>, Status> {
@@ -112,7 +112,7 @@ impl Txn for TxnService {
             }
             self.front.coordinator().txn_status(id, &primary, deadline).await
         };
-        answer(known.await.map(|status| state(&status)))
+        respond(known.await.map(|status| state(&status)))
     }
 
     async fn list_prepared(
@@ -137,6 +137,6 @@ impl Txn for TxnService {
             self.front.may_settle()?;
             self.front.coordinator().resolve_txn(id(&txn_id)?, force, deadline).await
         };
-        answer(resolved.await.map(|status| state(&status)))
+        respond(resolved.await.map(|status| state(&status)))
     }
 }

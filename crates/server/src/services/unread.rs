@@ -1,5 +1,5 @@
-//! Messages that this node does not read, because they are too large or are not what the method takes: nothing of them was looked at,
-//! and whoever sent one is told so.
+//! Turns tonic's errors for oversized or malformed requests into definite errors, so that the client knows that the
+//! request did not run.
 
 use drover_kv::{Error, Reason};
 use drover_wire::error_to_status;
@@ -7,7 +7,7 @@ use tonic::body::Body;
 use tonic::codegen::http;
 use tonic::{Code, Status};
 
-/// What the gRPC library says of a request that it cannot make sense of, before any service sees it.
+/// Prefixes of tonic's messages for a request that fails to decode before any service sees it.
 const UNREADABLE: [&str; 4] = [
     "failed to decode Protobuf message",
     "protocol error: received message with",
@@ -15,36 +15,38 @@ const UNREADABLE: [&str; 4] = [
     "Missing request message",
 ];
 
-/// What to tell instead of what gRPC itself says of a message that was not read; `None` if this is something else.
-pub fn refusal(said: &Status) -> Option<Status> {
-    // Whatever this node says by itself carries details.
-    if !said.details().is_empty() {
+/// The definite error that replaces a tonic decoding error, or `None` for any other status.
+pub fn refusal(original: &Status) -> Option<Status> {
+    // Drover's own errors always carry details.
+    if !original.details().is_empty() {
         return None;
     }
-    let said_of_it = said.message();
-    let (reason, what) = match said.code() {
-        Code::OutOfRange => (
-            Reason::BatchTooLarge,
-            "the message is larger than any that keeps to the limits on requests (limits.batch_bytes), and was not read",
-        ),
-        Code::Internal if UNREADABLE.iter().any(|known| said_of_it.starts_with(known)) => (
-            Reason::InvalidArgument,
-            "the bytes of the message are not a request of this method, and nothing of it was looked at",
-        ),
+    let cause = original.message();
+    let (reason, what) = match original.code() {
+        Code::OutOfRange => {
+            (Reason::BatchTooLarge, "the message exceeds the request limits (limits.batch_bytes) and was not read")
+        }
+        Code::Internal if UNREADABLE.iter().any(|known| cause.starts_with(known)) => {
+            (Reason::InvalidArgument, "the message is not a valid request for this method and was not executed")
+        }
         _ => return None,
     };
-    let message = format!("{what}: {said_of_it}; nothing was changed");
+    let message = format!("{what}: {cause}; nothing was changed");
     Some(error_to_status(&Error::definite(reason, message)))
 }
 
-/// An answer, with what this module says in place of what gRPC does.
-pub fn told(answer: http::Response<Body>) -> http::Response<Body> {
-    let said = Status::from_header_map(answer.headers());
-    match said.as_ref().and_then(refusal) {
+/// Replaces a tonic decoding error in an HTTP response with its [`refusal`].
+pub fn rewrite_response(response: http::Response<Body>) -> http::Response<Body> {
+    let original = Status::from_header_map(response.headers());
+    match original.as_ref().and_then(refusal) {
         Some(status) => status.into_http(),
-        None => answer,
+        None => response,
     }
 }
+
+// Name in release 0.2.
+#[doc(hidden)]
+pub use rewrite_response as told;
 
 #[cfg(test)]
 mod tests {
@@ -53,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_that_was_not_read_is_refused_for_good_and_whatever_else_is_said_stays_as_it_is() {
+    fn only_decoding_errors_become_definite_refusals() {
         let ours = error_to_status(&Error::definite(Reason::Timeout, "late"));
         let table = [
             (Status::out_of_range("found 9 bytes, the limit is: 8 bytes"), Some(Reason::BatchTooLarge)),
@@ -67,17 +69,17 @@ mod tests {
             (Status::unknown("failed to decode Protobuf message: x"), None),
             (Status::internal("a bug"), None),
         ];
-        for (said, expect) in table {
-            let told = told(said.clone().into_http());
-            let error = status_to_error(&Status::from_header_map(told.headers()).unwrap());
+        for (original, expect) in table {
+            let rewritten = rewrite_response(original.clone().into_http());
+            let error = status_to_error(&Status::from_header_map(rewritten.headers()).unwrap());
             match expect {
                 Some(reason) => {
-                    assert_eq!((error.reason, error.is_unknown()), (reason, false), "{said:?}");
-                    assert!(error.message.contains(said.message()), "{error}");
+                    assert_eq!((error.reason, error.is_unknown()), (reason, false), "{original:?}");
+                    assert!(error.message.contains(original.message()), "{error}");
                 }
-                None => assert_eq!(error, status_to_error(&said), "{said:?}"),
+                None => assert_eq!(error, status_to_error(&original), "{original:?}"),
             }
         }
-        assert!(Status::from_header_map(told(http::Response::new(Body::empty())).headers()).is_none());
+        assert!(Status::from_header_map(rewrite_response(http::Response::new(Body::empty())).headers()).is_none());
     }
 }

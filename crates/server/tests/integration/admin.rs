@@ -33,9 +33,9 @@ async fn start() -> Server {
 impl Server {
     async fn get(&self, path: &str) -> (u16, String) {
         let client: Client<_, Body> = Client::builder(TokioExecutor::new()).build_http();
-        let answer = client.get(format!("http://{}{path}", self.address).parse().unwrap()).await.unwrap();
-        let status = answer.status().as_u16();
-        let body = answer.into_body().collect().await.unwrap().to_bytes();
+        let response = client.get(format!("http://{}{path}", self.address).parse().unwrap()).await.unwrap();
+        let status = response.status().as_u16();
+        let body = response.into_body().collect().await.unwrap().to_bytes();
         (status, String::from_utf8(body.to_vec()).unwrap())
     }
 }
@@ -86,7 +86,7 @@ async fn metrics_are_sampled_when_they_are_read() {
 }
 
 #[tokio::test]
-async fn other_paths_are_not_found_and_the_server_ends_when_told() {
+async fn unknown_paths_return_404_and_the_server_stops_on_request() {
     let server = start().await;
     assert_eq!(server.get("/").await.0, 404);
     let address = server.address;

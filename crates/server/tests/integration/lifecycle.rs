@@ -87,7 +87,7 @@ impl Started {
         let mut line = String::new();
         while !line.contains(wanted) {
             line.clear();
-            assert_ne!(self.stderr.read_line(&mut line).unwrap(), 0, "ended before it said {wanted:?}");
+            assert_ne!(self.stderr.read_line(&mut line).unwrap(), 0, "exited before printing {wanted:?}");
         }
     }
 
@@ -114,7 +114,7 @@ fn a_signal_drains_the_process() {
 }
 
 #[test]
-fn a_second_signal_ends_the_process_at_once() {
+fn a_second_signal_exits_immediately() {
     let mut process = start("is_stuck");
     process.wait_for_line("serving");
     process.signal(Signal::TERM);

@@ -10,23 +10,23 @@ use super::{NodeView, SystemClock};
 /// Opens the Raft log in a directory.
 pub type OpenLog = Box<dyn FnOnce(&Path, LogOptions) -> Result<NodeLog, LogError> + Send>;
 
-/// What a node takes from the machine that it runs on, beside its data directory. What else a simulation replaces is in
+/// The host facilities that a node uses besides its data directory. A simulation replaces these and the ones in
 /// [`drover_seams`].
-pub struct Surroundings {
+pub struct Environment {
     /// The wall clock.
     pub wall: Arc<dyn WallClock>,
-    /// Tells suspensions of the machine.
+    /// Detects that the machine was suspended.
     pub clock_lead: ClockLead,
     /// Opens the Raft log.
     pub open_log: OpenLog,
-    /// Whether the stores do nothing by themselves ([`drover_mvcc::StoreEnvOptions::in_step`]).
+    /// Whether stores compact only during explicit flushes ([`drover_mvcc::StoreEnvOptions::in_step`]).
     pub stores_in_step: bool,
-    /// Is shown the parts of the node before its replicas are opened.
+    /// Called with a view of the node before its replicas open.
     pub observe: Box<dyn FnOnce(&NodeView) + Send>,
 }
 
-impl Surroundings {
-    /// The machine's own.
+impl Environment {
+    /// The production environment.
     pub fn machine() -> Self {
         Self {
             wall: Arc::new(SystemClock),
