@@ -1,0 +1,86 @@
+//! Founds the groups of a new cluster from the `[bootstrap]` configuration.
+//!
+//! The voter with the lowest node id initializes each group. It must not found the group a second time after losing its
+//! data directory.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use drover_catalog::Topology;
+use drover_keys::{GroupId, NodeId, ReplicaId};
+use drover_raftgroup::Group;
+use drover_rafttypes::Node;
+use tokio_util::sync::CancellationToken;
+
+use super::Replicas;
+use crate::config::{BootstrapGroup, Config};
+use crate::node::catalog;
+
+/// How long the sole voter of a new group waits for a rejection from peers that know another store id for its node.
+/// Peers try to connect at least once per second.
+const REJECTION_WAIT: Duration = Duration::from_millis(1_500);
+
+/// This node's replicas in the bootstrap configuration.
+pub fn founding(config: &Config) -> impl Iterator<Item = (GroupId, ReplicaId)> {
+    let node = config.node.id;
+    config.bootstrap.groups.iter().filter_map(move |group| {
+        let voters = group.replicas.iter().copied().collect();
+        let created = drover_catalog::GroupDescriptor::new(group.id, &voters);
+        created.replicas.get(&node).map(|replica| (group.id, replica.id))
+    })
+}
+
+impl Replicas {
+    /// Initializes a new group. If the cluster already exists, this node is either late or has lost its data directory.
+    /// It then proceeds only if the catalog accepts its directory and lists the replica.
+    pub(super) async fn found(
+        self: Arc<Self>,
+        group: Arc<Group>,
+        replica: ReplicaId,
+        voters: BTreeMap<u64, Node>,
+        stop: CancellationToken,
+    ) {
+        let id = group.id();
+        let may_found = async {
+            if voters.len() == 1 {
+                // A sole voter needs no peer's vote, so give peers time to reject a replaced data directory.
+                tokio::time::sleep(REJECTION_WAIT).await;
+            }
+            let caches = &self.parts.caches;
+            if !catalog::exists_elsewhere(&self.seeds, caches.cluster).await {
+                return true;
+            }
+            let (mut registered, mut topology) = (self.parts.registered.clone(), caches.topology.subscribe());
+            if registered.wait_for(|registered| *registered).await.is_err() {
+                return false;
+            }
+            let listed = |topology: &Topology| {
+                let mine = topology.groups.get(&id).and_then(|group| group.replicas.get(&self.node));
+                mine.is_some_and(|mine| mine.id == replica)
+            };
+            topology.wait_for(|topology| topology.revision > 0).await.is_ok_and(|topology| listed(&topology))
+        };
+        tokio::select! {
+            () = stop.cancelled() => {}
+            may = may_found => match may {
+                true => {
+                    if let Err(error) = group.initialize(voters).await {
+                        tracing::error!(group = %id, %error, "the group cannot be founded");
+                    }
+                }
+                false => tracing::error!(group = %id, "the catalog does not know this group here; it is not founded"),
+            }
+        }
+    }
+}
+
+/// The initial voters of a bootstrap group, with their addresses.
+pub(super) fn voters(config: &Config, group: &BootstrapGroup) -> BTreeMap<u64, Node> {
+    let created = drover_catalog::GroupDescriptor::new(group.id, &group.replicas.iter().copied().collect());
+    let member = |(node, replica): (&NodeId, &drover_catalog::Replica)| {
+        let known = config.bootstrap.node(*node).map(|node| node.grpc.as_str().to_owned());
+        (node.0, Node::new(known.unwrap_or_default(), replica.id))
+    };
+    created.replicas.iter().map(member).collect()
+}

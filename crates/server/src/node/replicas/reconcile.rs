@@ -1,0 +1,163 @@
+//! Adds and removes local replicas to match the catalog.
+//!
+//! [`hosting_steps`] decides what to change. The node updates a replica's durable record before it opens or deletes the
+//! replica, so a restart can finish an interrupted step.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use drover_catalog::{Holding, HostingStep, Topology, hosting_steps};
+use drover_coordinator::Replica;
+use drover_guards::{Place, crash_point};
+use drover_keys::{GroupId, ReplicaId};
+use drover_seams::blocking;
+use tokio_util::sync::CancellationToken;
+
+use super::Replicas;
+use crate::datadir::{RecordState, ReplicaRecord};
+
+/// How long one removal attempt waits for the store to close. Other replica changes wait meanwhile.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Interval between checks that the store has closed.
+const CLOSE_POLL: Duration = Duration::from_millis(10);
+/// Delay before retrying an incomplete replica change.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+impl Replicas {
+    /// Adds and removes local replicas as the catalog changes, until `stop`.
+    pub async fn reconcile_loop(self: Arc<Self>, stop: CancellationToken) {
+        let mut topology = self.parts.caches.topology.subscribe();
+        loop {
+            let seen = Arc::clone(&topology.borrow_and_update());
+            let done = self.reconcile(&seen, &stop).await;
+            tokio::select! {
+                () = stop.cancelled() => return,
+                changed = topology.changed() => if changed.is_err() { return },
+                () = tokio::time::sleep(RETRY_DELAY), if !done => {}
+            }
+        }
+    }
+
+    /// Reconciles the local replicas with `topology`. Returns false if another pass is needed.
+    async fn reconcile(self: &Arc<Self>, topology: &Topology, stop: &CancellationToken) -> bool {
+        let holding = |(group, record): (GroupId, ReplicaRecord)| match record.state {
+            RecordState::Gone => (group, Holding::Gone(record.id)),
+            RecordState::Founding | RecordState::Held | RecordState::Removing => (group, Holding::Held(record.id)),
+        };
+        let have = self.parts.records.all().into_iter().map(holding).collect();
+        // Each step affects a different group, so they can run concurrently.
+        let steps = hosting_steps(self.node, &have, topology);
+        let results = futures::future::join_all(steps.into_iter().map(|step| self.run_step(step, stop))).await;
+        self.forget_stopped(topology);
+        results.into_iter().all(|done| done)
+    }
+
+    /// Runs one step. Returns false if the group needs another pass.
+    async fn run_step(self: &Arc<Self>, step: HostingStep, stop: &CancellationToken) -> bool {
+        match step {
+            HostingStep::Open { group, replica } => {
+                tracing::info!(%group, %replica, "adding a local replica");
+                let opened = self.add(group, replica, stop).await;
+                opened.inspect_err(|why| tracing::error!(%group, %why, "cannot add the replica; will retry")).is_ok()
+            }
+            HostingStep::Destroy { group, replica } => {
+                tracing::info!(%group, %replica, "removing the local replica, which has left its group");
+                let removed = self.remove(group, replica).await;
+                if let Err(why) = removed {
+                    tracing::warn!(%group, %why, "cannot remove the replica yet");
+                }
+                // The catalog may assign a new replica of the same group to this node.
+                false
+            }
+            HostingStep::Lost { group, replica } => {
+                let why = format!(
+                    "replica {replica} of group {group} is assigned to this node but its data is gone; remove it \
+                     (drover group remove-replica {group} {}) and add it again",
+                    self.node
+                );
+                if self.parts.directory.replica(group).is_none() {
+                    tracing::error!(%group, %why, "a replica is lost");
+                    self.parts.directory.set(group, Replica::Stopped(why));
+                }
+                true
+            }
+        }
+    }
+
+    /// Stops reporting a replica that has no data or record once the catalog no longer assigns it to this node.
+    fn forget_stopped(&self, topology: &Topology) {
+        let records = self.parts.records.here();
+        for (id, replica) in self.parts.directory.replicas() {
+            let listed = topology.groups.get(&id).is_some_and(|group| group.replicas.contains_key(&self.node));
+            if matches!(replica, Replica::Stopped(_)) && !records.contains_key(&id) && !listed {
+                self.parts.directory.remove(id);
+            }
+        }
+    }
+
+    /// Creates and opens an empty replica.
+    async fn add(self: &Arc<Self>, group: GroupId, id: ReplicaId, stop: &CancellationToken) -> Result<(), String> {
+        let before = self.parts.records.all().get(&group).copied();
+        // Data without a record never participated in a group, so deleting it is safe.
+        self.clear(group).await?;
+        crash_point(Place::ReplicaAddCleared);
+        let record = ReplicaRecord { id, state: RecordState::Held };
+        self.parts.records.set(group, record).map_err(|error| error.to_string())?;
+        crash_point(Place::ReplicaAddRecorded);
+        if let Err(why) = self.open(group, record, stop).await {
+            // The replica never participated, so restore the previous record and let a retry start from scratch.
+            return Err(match self.parts.records.put(group, before) {
+                Ok(()) => why,
+                Err(error) => format!("{why}; the replica stays stopped until the node restarts: {error}"),
+            });
+        }
+        crash_point(Place::ReplicaAddOpened);
+        Ok(())
+    }
+
+    /// Stops a replica if it is running and deletes its data. Safe to repeat after a crash at any point.
+    pub(super) async fn remove(&self, group: GroupId, id: ReplicaId) -> Result<(), String> {
+        let record = ReplicaRecord { id, state: RecordState::Removing };
+        self.parts.records.set(group, record).map_err(|error| error.to_string())?;
+        crash_point(Place::ReplicaRemoveRecorded);
+        self.parts.service.withdraw(group);
+        if group == GroupId::DEFAULT {
+            self.parts.service.set_oracle(None);
+            self.parts.time.oracle.detach();
+        }
+        let opened = self.opened.lock().remove(&group);
+        if let Some(opened) = &opened {
+            opened.stop.cancel();
+            opened.rpcs.drain().await;
+        }
+        if let Some(Replica::Running(running)) = self.parts.directory.remove(group) {
+            running.shutdown().await;
+        }
+        if let Some(opened) = opened
+            && opened.tasks.await.is_err()
+        {
+            return Err("its background tasks failed".to_owned());
+        }
+        self.clear(group).await?;
+        crash_point(Place::ReplicaRemoveCleared);
+        let record = ReplicaRecord { id, state: RecordState::Gone };
+        self.parts.records.set(group, record).map_err(|error| error.to_string())
+    }
+
+    /// Waits for a group's store to close, then deletes the store and the log.
+    async fn clear(&self, group: GroupId) -> Result<(), String> {
+        let data = Arc::clone(&self.parts.data);
+        let closed = async {
+            // Poll instead of blocking: the remaining readers may run on this thread.
+            while !self.env.wait_closed(&data.group(group), Duration::ZERO) {
+                tokio::time::sleep(CLOSE_POLL).await;
+            }
+        };
+        let closed = tokio::time::timeout(CLOSE_TIMEOUT, closed).await;
+        closed.map_err(|_| "its store still has readers".to_owned())?;
+        let cleared = blocking::aside(move || data.remove_group(group).map_err(|error| error.to_string()));
+        cleared.await.map_err(|error| error.to_string())??;
+        crash_point(Place::ReplicaClearStore);
+        self.parts.log.remove_group(group).await.map_err(|error| error.to_string())
+    }
+}

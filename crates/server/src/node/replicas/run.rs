@@ -1,0 +1,160 @@
+//! Opens one replica, runs its background tasks, and stops it if it fails.
+//!
+//! The replica receives peer messages only after [`Group::run`] returns. After a restart, that call waits out any lease
+//! that the replica may have granted.
+
+use std::sync::Arc;
+
+use drover_coordinator::Replica;
+use drover_fsm::FsmStateMachine;
+use drover_keys::GroupId;
+use drover_migrator::{Cluster, ClusterParts, Migrator};
+use drover_oracle::Oracle;
+use drover_raftgroup::{AnyNetwork, Group, GroupParts, ReplicaPlan};
+use drover_seams::blocking;
+use drover_transport::NodeService;
+use openraft::async_runtime::WatchReceiver;
+use tokio_util::sync::CancellationToken;
+
+use super::{Opened, Replicas};
+use crate::datadir::{RecordState, ReplicaRecord};
+use crate::node::catalog;
+use crate::node::endpoint::{GuardedRaft, RpcTracker};
+use crate::node::membership::CatalogPlan;
+
+impl Replicas {
+    pub(super) async fn open(
+        self: &Arc<Self>,
+        group: GroupId,
+        record: ReplicaRecord,
+        stop: &CancellationToken,
+    ) -> Result<(), String> {
+        self.parts.directory.set(group, Replica::Starting);
+        let stop = stop.child_token();
+        match self.try_open(group).await {
+            Ok(running) => {
+                let rpcs = RpcTracker::new(stop.clone());
+                let tasks = tokio::spawn(Arc::clone(self).run_replica(running, record, stop.clone(), rpcs.clone()));
+                self.opened.lock().insert(group, Opened { stop, rpcs, tasks });
+                Ok(())
+            }
+            Err(why) => {
+                tracing::error!(%group, %why, "the replica cannot be opened and stays out of its group");
+                self.parts.directory.set(group, Replica::Stopped(why.clone()));
+                Err(why)
+            }
+        }
+    }
+
+    async fn try_open(&self, id: GroupId) -> Result<Arc<Group>, String> {
+        let (env, dir) = (self.env.clone(), self.parts.data.group(id));
+        let (state_machine, fsm) = blocking::aside(move || FsmStateMachine::open(env, &dir, id))
+            .await
+            .map_err(|error| error.to_string())?
+            .map_err(|error| error.to_string())?;
+        Group::open(GroupParts {
+            group: id,
+            node: self.node,
+            log: self.parts.log.group(id),
+            state_machine,
+            fsm,
+            network: AnyNetwork::new(self.parts.peers.raft_network(id)),
+            timestamps: Arc::clone(&self.parts.time.timestamps),
+            clock_lead: Arc::clone(&self.parts.time.clock_lead),
+            options: self.options.clone(),
+        })
+        .await
+        .map_err(|error| error.to_string())
+    }
+
+    /// Runs a replica and its background tasks until `stop` or a failure.
+    async fn run_replica(
+        self: Arc<Self>,
+        group: Arc<Group>,
+        record: ReplicaRecord,
+        stop: CancellationToken,
+        rpcs: RpcTracker,
+    ) {
+        let id = group.id();
+        let mut tasks = tokio::task::JoinSet::new();
+        if id == GroupId::DEFAULT {
+            let caches = self.parts.caches.clone();
+            tasks.spawn(catalog::follow_replica(Arc::clone(&group), self.node, caches, stop.clone()));
+        }
+        group.run().await;
+        if stop.is_cancelled() {
+            group.shutdown().await;
+            drop(group);
+            while tasks.join_next().await.is_some() {}
+            return;
+        }
+        let endpoint = Arc::new(GuardedRaft::new(Arc::clone(&group), self.disk.clone(), rpcs));
+        self.parts.service.deliver(id, record.id, endpoint);
+        self.parts.directory.set(id, Replica::Running(Arc::clone(&group)));
+        if id == GroupId::DEFAULT {
+            let oracle = Oracle::new(Arc::clone(&group), Arc::clone(&self.parts.time.wall), self.oracle.clone());
+            self.parts.service.set_oracle(Some(Arc::clone(&oracle)));
+            self.parts.time.oracle.attach(&oracle);
+            tasks.spawn(oracle.run(stop.clone()));
+            let cluster = Cluster::new(ClusterParts {
+                node: self.node,
+                coordinator: Arc::clone(&self.parts.coordinator),
+                peers: Arc::clone(&self.parts.peers),
+                here: Arc::clone(&self.parts.service) as Arc<dyn NodeService>,
+            });
+            let migrator = Migrator::new(cluster, self.migrator.clone());
+            tasks.spawn(migrator.run(Arc::clone(&group), stop.clone()));
+            if let Some(creation) = &self.creation {
+                tasks.spawn(catalog::create(Arc::clone(&group), creation.clone(), stop.clone()));
+            }
+        }
+        if let Some(voters) = self.founders.get(&id)
+            && record.state == RecordState::Founding
+            && voters.keys().next() == Some(&self.node.0)
+            && !group.has_history()
+        {
+            tasks.spawn(Arc::clone(&self).found(Arc::clone(&group), record.id, voters.clone(), stop.clone()));
+        }
+        let grants = catalog::founding_grants(id, Arc::clone(&self.parts.coordinator));
+        tasks.spawn(Arc::clone(&group).run_duties(grants, stop.clone()));
+        let plan = CatalogPlan::new(id, self.node, Arc::clone(&self.parts.coordinator), &self.parts.caches.topology);
+        let plan: Arc<dyn ReplicaPlan> = Arc::new(plan);
+        tasks.spawn(Arc::clone(&group).drive_membership(plan, stop.clone()));
+        self.watch(&group, &stop).await;
+        drop(group);
+        while tasks.join_next().await.is_some() {}
+    }
+
+    /// Stops this replica, and no other, if Raft exits after a log or apply failure or a read finds corruption.
+    async fn watch(&self, group: &Arc<Group>, stop: &CancellationToken) {
+        let mut metrics = group.raft().metrics();
+        let mut store = group.fsm().failure();
+        loop {
+            let running = metrics.borrow_watched().running_state.clone();
+            let why = match running {
+                Ok(()) => tokio::select! {
+                    () = stop.cancelled() => return,
+                    changed = metrics.changed() => match changed {
+                        Ok(()) => continue,
+                        Err(_) => "its Raft task exited".to_owned(),
+                    },
+                    failed = store.wait_for(Option::is_some) => match failed.as_deref() {
+                        Ok(Some(why)) => why.clone(),
+                        Ok(None) | Err(_) => "its state machine exited".to_owned(),
+                    },
+                },
+                // Prefer the state machine's error: Raft may know only that it stopped.
+                Err(error) => store.borrow().clone().unwrap_or_else(|| error.to_string()),
+            };
+            if !stop.is_cancelled() {
+                tracing::error!(group = %group.id(), %why, "the replica has stopped");
+                self.parts.service.withdraw(group.id());
+                self.parts.directory.set(group.id(), Replica::Stopped(why));
+                group.shutdown().await;
+                // Stop the replica's background tasks.
+                stop.cancel();
+            }
+            return;
+        }
+    }
+}
