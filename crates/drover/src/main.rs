@@ -1,4 +1,4 @@
-//! The `drover` binary: server and command line in one. Nothing but the choice of the subcommand lives here.
+//! The `drover` binary: server and command-line client. This file only sets the allocator and dispatches subcommands.
 
 mod cli;
 mod dev;
@@ -8,12 +8,12 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
-/// Of RocksDB, too. The C library's own leaves a node that is moving a gigabyte with half as much memory again.
+/// RocksDB uses this allocator too. With the C library's, a node that moves a gigabyte uses 50% more memory.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// jemalloc's options, which `MALLOC_CONF` overrides. What was freed goes back to the system after a second, not after ten: write buffers
-/// and cached blocks take each other's place all the time, and a node would hold the memory of both.
+/// jemalloc's options, which `MALLOC_CONF` overrides. Freed memory returns to the system after one second instead of
+/// ten. Write buffers and cached blocks constantly replace each other, so a node would otherwise hold memory for both.
 // SAFETY: jemalloc declares this symbol weakly, as a pointer to a C string, for a program to define.
 #[cfg(target_os = "linux")]
 #[unsafe(export_name = "malloc_conf")]
@@ -33,7 +33,7 @@ struct Drover {
 enum Command {
     /// Run one node.
     Server(server_cmd::ServerArgs),
-    /// Run a whole cluster on this machine, for trying things out.
+    /// Run a local cluster for development.
     Dev(dev::DevArgs),
     #[command(flatten)]
     Client(cli::Command),
@@ -42,7 +42,7 @@ enum Command {
 fn main() -> ExitCode {
     let drover = match Drover::try_parse() {
         Ok(drover) => drover,
-        Err(error) => return cli::without_command(&error),
+        Err(error) => return cli::report_parse_error(&error),
     };
     match drover.command {
         Command::Server(args) => server_cmd::run(args),

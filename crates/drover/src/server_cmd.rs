@@ -13,15 +13,15 @@ use drover_server::lifecycle::{Shutdown, abort_on_panic, init_logging, raise_ope
 use drover_server::node::{self, Stopped};
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
 
-use crate::cli::{UsageError, told};
+use crate::cli::{UsageError, format_error};
 
-/// Exit status if the node or the cluster cannot start, or cannot go on: a local failure, as in `cli::EXIT_CODES`.
+/// Exit status if the node or cluster cannot start or continue: a local failure, as in `cli::EXIT_CODES`.
 pub const FAILED: u8 = 5;
-/// Exit status if the configuration is wrong, as for every other wrong use of the command line.
+/// Exit status for an invalid configuration, as for any other usage error.
 pub const USAGE: u8 = 2;
-/// Exit status if the time to drain was over before everything was finished.
-const CUT_OFF: u8 = 124;
-/// Below this many open files, the stores of a few groups are likely to run out of them.
+/// Exit status if the drain timed out.
+const DRAIN_TIMED_OUT: u8 = 124;
+/// Below this open file limit, the stores of even a few groups are likely to run out of descriptors.
 const FEW_OPEN_FILES: u64 = 4096;
 
 const CONFIG: &str = "config";
@@ -29,15 +29,15 @@ const FOUND: &str = "found";
 const EXIT_WITH_PARENT: &str = "exit-with-parent";
 const SHIFT_CLOCK: &str = "shift-clock-ms";
 
-/// What the command line says. There is a flag for every setting of the table in `drover_server::config`.
+/// Arguments of `drover server`. Every setting in `drover_server::config` has a flag.
 #[derive(Debug)]
 pub struct ServerArgs {
     file: Option<PathBuf>,
-    /// Whether the node founds a new cluster, with others.
+    /// Whether the node is a founding member of a new cluster.
     found: bool,
-    /// Process whose end is the end of this one.
+    /// The node exits when this process does.
     parent: Option<u32>,
-    /// By how much the clock of the node is wrong, for rehearsals.
+    /// Clock offset in milliseconds, for testing.
     shift_clock: Option<i64>,
     flags: Vec<(&'static str, String)>,
 }
@@ -53,7 +53,7 @@ impl Args for ServerArgs {
         let found = Arg::new(FOUND)
             .long(FOUND)
             .action(ArgAction::SetTrue)
-            .help("The cluster is new, and this node one of its first: for the first start only");
+            .help("Create a new cluster with this node as a founding member; use on the first start only");
         let parent = Arg::new(EXIT_WITH_PARENT)
             .long(EXIT_WITH_PARENT)
             .value_name("PID")
@@ -67,7 +67,7 @@ impl Args for ServerArgs {
             .hide(true);
         command
             .after_help(
-                "Each setting can also be given by the file or by an environment variable: docs/configuration.md.",
+                "Settings can also come from the configuration file or the environment; see docs/configuration.md.",
             )
             .args([file, found, parent, shift])
             .args(config::all().map(setting_arg))
@@ -108,12 +108,12 @@ fn setting_arg(setting: &'static Setting) -> Arg {
         .help_heading(format!("[{section}]"))
 }
 
-/// Runs a node until it is told to stop.
+/// Runs a node until a signal stops it.
 pub fn run(args: ServerArgs) -> ExitCode {
     match serve(args) {
         Ok(code) => code,
         Err(error) => {
-            eprintln!("drover server: {}", told(&error));
+            eprintln!("drover server: {}", format_error(&error));
             ExitCode::from(FAILED)
         }
     }
@@ -141,16 +141,18 @@ fn serve(args: ServerArgs) -> anyhow::Result<ExitCode> {
     init_logging(&config.log)?;
     abort_on_panic();
     match raise_open_files() {
-        Ok(Some(files)) if files < FEW_OPEN_FILES => tracing::warn!(files, "few files may be open at once"),
+        Ok(Some(files)) if files < FEW_OPEN_FILES => {
+            tracing::warn!(files, "few files may be open at a time; raise the open file limit")
+        }
         Ok(_) => {}
-        Err(error) => tracing::warn!(%error, "cannot raise the limit of open files"),
+        Err(error) => tracing::warn!(%error, "cannot raise the open file limit"),
     }
     let out = drover_guards::out();
     if !out.is_empty() {
-        tracing::error!(guards = ?out, "this server runs without safety guards, and may lose data: a test");
+        tracing::error!(guards = ?out, "this server runs without safety guards and may lose data; for testing only");
     }
     if let Some(ms) = args.shift_clock {
-        tracing::warn!(ms, "the clock of this node is shifted: a rehearsal");
+        tracing::warn!(ms, "the clock of this node is shifted; for testing only");
         node::shift_clock(ms);
     }
     let may_be_new = args.found || !node::founds(&config);
@@ -168,15 +170,15 @@ fn serve(args: ServerArgs) -> anyhow::Result<ExitCode> {
         let shutdown = Shutdown::on_signals(config.server.drain_timeout).context("cannot listen for signals")?;
         anyhow::Ok(node::run(config, data, shutdown).await?)
     });
-    // Whatever still runs was cut off, or has nothing to lose.
+    // Any remaining task either missed the drain deadline or is safe to drop.
     runtime.shutdown_timeout(Duration::from_secs(1));
     match ended? {
         Stopped::Drained => Ok(ExitCode::SUCCESS),
-        Stopped::CutOff => Ok(ExitCode::from(CUT_OFF)),
+        Stopped::CutOff => Ok(ExitCode::from(DRAIN_TIMED_OUT)),
     }
 }
 
-/// The variables that may be settings.
+/// Collects the `DROVER_*` environment variables.
 pub fn variables(all: impl Iterator<Item = (OsString, OsString)>) -> Result<Vec<(String, String)>, UsageError> {
     let mut ours = Vec::new();
     for (name, value) in all {
@@ -191,13 +193,13 @@ pub fn variables(all: impl Iterator<Item = (OsString, OsString)>) -> Result<Vec<
     Ok(ours)
 }
 
-/// Lets the kernel kill this process when the process that started it ends, however that ends.
+/// Has the kernel kill this process when its parent exits for any reason.
 pub fn exit_with_parent(parent: u32) -> anyhow::Result<()> {
     set_parent_process_death_signal(Some(Signal::KILL)).context("cannot tie this process to its parent")?;
-    // The parent may have ended before the line above.
+    // The parent may have exited before the call above.
     let now = getppid().map(Pid::as_raw_nonzero).map(|pid| pid.get().unsigned_abs());
     if now != Some(parent) {
-        bail!("process {parent}, which started this one, has ended");
+        bail!("parent process {parent} has exited");
     }
     Ok(())
 }
@@ -212,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn every_setting_has_a_flag_and_no_other_flag_is_taken() {
+    fn every_setting_has_a_flag_and_unknown_flags_are_rejected() {
         for setting in config::all() {
             let args = parse(&[&format!("--{}", setting.flag()), "value"]).unwrap();
             assert_eq!(args.flags, [(setting.path, "value".to_owned())]);
@@ -222,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn help_tells_the_variable_and_the_default_of_a_setting() {
+    fn help_shows_the_variable_and_default_of_a_setting() {
         let mut command = ServerArgs::augment_args(clap::Command::new("server"));
         command.build();
         let help = command.render_long_help().to_string();
@@ -231,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn only_our_variables_are_read_and_they_must_be_text() {
+    fn only_drover_variables_are_read_and_must_be_utf8() {
         use std::os::unix::ffi::OsStringExt;
         let bad = OsString::from_vec(vec![0xff]);
         let pair = |name: &str, value: &OsString| (OsString::from(name), value.clone());

@@ -1,35 +1,35 @@
-//! `drover compat`: which version of the software the cluster understands.
+//! `drover compat`: shows and pins the cluster version.
 
 use clap::Subcommand;
 use drover_client::{CompatAction, CompatOutcome, CompatResponse, SoftwareVersion};
 use serde_json::json;
 
 use super::Global;
-use super::exit::End;
+use super::exit::Exit;
 use super::interrupt::change;
 use super::output::Output;
 use super::settle::Settle;
 
 #[derive(Debug, Clone, Copy, Subcommand)]
 pub enum Command {
-    /// Shows the cluster's version, the high-water mark, the freeze if there is one, and the nodes
+    /// Show the cluster version, the high-water mark, any freeze, and the node versions
     Show,
-    /// Pins the cluster's version, so that nodes can be rolled back to it
+    /// Pin the cluster version, so that nodes can be rolled back to it
     Freeze,
-    /// Lets the cluster's version rise again
+    /// Allow the cluster version to advance again
     Unfreeze,
 }
 
-pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Result<End> {
+pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Result<Exit> {
     let action = match command {
         Command::Show => CompatAction::Show,
         Command::Freeze => CompatAction::Freeze,
         Command::Unfreeze => CompatAction::Unfreeze,
     };
     let (client, actor) = (global.connect().await?, global.actor());
-    let state = change(Settle::Look("compat show".to_owned()), client.compat(action, &actor)).await?;
+    let state = change(Settle::Check("compat show".to_owned()), client.compat(action, &actor)).await?;
     show(global.json, output, &state)?;
-    Ok(End::Done)
+    Ok(Exit::Done)
 }
 
 fn outcome(state: &CompatResponse) -> &'static str {
@@ -44,7 +44,7 @@ fn outcome(state: &CompatResponse) -> &'static str {
 }
 
 fn show(as_json: bool, output: &mut Output, state: &CompatResponse) -> std::io::Result<()> {
-    let known = |version: Option<&SoftwareVersion>| version.map(|version| shown_version(Some(version)));
+    let known = |version: Option<&SoftwareVersion>| version.map(|version| format_version(Some(version)));
     if as_json {
         let nodes: Vec<_> = state
             .nodes
@@ -74,34 +74,34 @@ fn show(as_json: bool, output: &mut Output, state: &CompatResponse) -> std::io::
         output.line(outcome(state))?;
     }
     let version = match &state.cluster_version {
-        Some(version) => shown_version(Some(version)),
+        Some(version) => format_version(Some(version)),
         None => "not known until every live node has served for a while".to_owned(),
     };
     output.line(&format!("cluster version: {version}"))?;
-    output.line(&format!("nodes below {} are refused", shown_version(state.high_water.as_ref())))?;
+    output.line(&format!("nodes below {} are refused", format_version(state.high_water.as_ref())))?;
     if let Some(freeze) = &state.freeze {
-        let (version, at) = (shown_version(freeze.version.as_ref()), shown_time(freeze.at_unix_ms));
+        let (version, at) = (format_version(freeze.version.as_ref()), format_time(freeze.at_unix_ms));
         output.line(&format!("frozen at {version} by {} at {at}", freeze.by))?;
     }
     let rows = state.nodes.iter().map(|node| {
         vec![
             node.node_id.to_string(),
-            shown_version(node.version.as_ref()),
+            format_version(node.version.as_ref()),
             if node.live { "live" } else { "silent" }.to_owned(),
-            if node.serving_since_unix_ms == 0 { "-".to_owned() } else { shown_time(node.serving_since_unix_ms) },
+            if node.serving_since_unix_ms == 0 { "-".to_owned() } else { format_time(node.serving_since_unix_ms) },
             node.capabilities.join(" "),
         ]
     });
     output.table(&["node", "version", "state", "serving since", "capabilities"], rows.collect())
 }
 
-/// `major.minor`.
-pub fn shown_version(version: Option<&SoftwareVersion>) -> String {
+/// Formats a version as `major.minor`.
+pub fn format_version(version: Option<&SoftwareVersion>) -> String {
     version.map_or_else(|| "-".to_owned(), |version| format!("{}.{}", version.major, version.minor))
 }
 
-/// A moment, in UTC.
-pub fn shown_time(unix_ms: u64) -> String {
+/// Formats a time as RFC 3339, in UTC.
+pub fn format_time(unix_ms: u64) -> String {
     let at = std::time::UNIX_EPOCH + std::time::Duration::from_millis(unix_ms);
     humantime::format_rfc3339_millis(at).to_string()
 }
@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_frozen_version_says_by_whom_and_since_when() {
+    fn a_freeze_shows_its_actor_and_time() {
         let version = |major, minor| Some(SoftwareVersion { major, minor });
         let freeze = drover_client::CompatFreeze { version: version(1, 2), by: "ada".to_owned(), at_unix_ms: 1_000 };
         let state = CompatResponse {

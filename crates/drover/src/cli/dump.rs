@@ -1,4 +1,4 @@
-//! `drover dump`: all rows of a range as of one moment.
+//! `drover dump`: exports a range from one snapshot.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -7,7 +7,7 @@ use anyhow::Context;
 use drover_client::{Error, Reason, ScanQuery, Timestamp};
 use indicatif::ProgressBar;
 
-use super::exit::{End, UsageError};
+use super::exit::{Exit, UsageError};
 use super::notation::RangeArgs;
 use super::output::Output;
 use super::records::{Format, Writer};
@@ -17,10 +17,10 @@ use super::{Global, notice};
 pub struct Args {
     #[command(flatten)]
     range: RangeArgs,
-    /// Form of the rows [default: what the name of the file tells, else tsv]
+    /// Output format [default: inferred from the file extension; tsv on standard output]
     #[arg(long)]
     format: Option<Format>,
-    /// As of this timestamp
+    /// Read as of this timestamp
     #[arg(long, value_name = "TIMESTAMP")]
     at: Option<Timestamp>,
     /// Write to a file
@@ -39,10 +39,10 @@ impl Args {
     }
 }
 
-/// Where a dump goes. What was in a file before stays there until the dump is whole.
+/// The destination of a dump. An existing file is replaced only when the dump is complete.
 struct Target<'a> {
     path: &'a Path,
-    /// The rows so far; `None` for something that is no file, such as a pipe.
+    /// The temporary file; `None` if the destination is not a regular file, such as a pipe.
     part: Option<PathBuf>,
 }
 
@@ -76,7 +76,7 @@ impl<'a> Target<'a> {
     }
 }
 
-pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Result<End> {
+pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Result<Exit> {
     let format = args.format(global.json)?;
     let query = ScanQuery { at: args.at, ..ScanQuery::new(args.range.interval(global.notation())?) };
     let mut scan = global.connect().await?.scan(query);
@@ -101,15 +101,15 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
     spinner.finish_and_clear();
     let as_of = read_ts.map_or_else(String::new, |ts| format!(" as of {ts}"));
     notice(&format!("{rows} rows{as_of}"));
-    Ok(End::Done)
+    Ok(Exit::Done)
 }
 
-/// Adds what to do if the snapshot is gone before all of it was read: to begin again would end in the same way.
+/// Adds advice if the snapshot expired during the dump, because a plain retry would fail the same way.
 fn explain(error: Error, rows: u64) -> anyhow::Error {
     match error.reason == Reason::SnapshotTooOld && rows > 0 {
         true => anyhow::Error::from(error).context(format!(
-            "the dump took longer than old versions are kept, and {rows} rows were read by then: raise storage.gc_retention_ms on all \
-             nodes, or dump part by part"
+            "the dump's snapshot expired after {rows} rows: raise storage.gc_retention_ms on all \
+             nodes, or dump smaller ranges"
         )),
         false => error.into(),
     }
@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_in_the_file_stays_until_the_dump_is_whole() {
+    fn an_existing_file_survives_until_the_dump_completes() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("keep.tsv");
         fs::write(&path, "the last dump").unwrap();
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn the_format_is_the_one_asked_for_else_the_files_else_tab_separated() {
+    fn format_comes_from_the_flag_then_the_extension_then_tsv() {
         let args = |format, output: Option<&str>| Args {
             range: RangeArgs::default(),
             format,

@@ -1,94 +1,92 @@
-//! How a command ends, as scripts see it.
+//! Exit codes, and how errors map to them.
 
 use std::io;
 use std::process::ExitCode;
 
 use drover_kv::Error;
 
-/// Shown at the end of `drover --help`; docs/cli.md says the same.
+/// Shown at the end of `drover --help`. A test checks that docs/cli.md matches.
 pub const EXIT_CODES: &str = "\
 Exit codes:
-  0  done
-  1  the answer is no: key not found, comparison failed, copies differ, verification failed; a move would be refused,
-     a job was called off; a transaction of which nothing is known, an operation that never happened
-  2  wrong usage: arguments that cannot be read, an empty key, an endpoint that is no address; nothing was sent
-  3  the outcome is unknown: the operation may have happened or may still happen; Ctrl-C or SIGTERM came while it was
-     under way, or no answer did
+  0  success
+  1  negative result: key not found, comparison or verification failed, replicas differ, move would be refused,
+     job abandoned, transaction not found, settled write not applied
+  2  usage error, such as an invalid argument, empty key or invalid endpoint; nothing was sent
+  3  the outcome is unknown: no response arrived, or Ctrl-C or SIGTERM interrupted the operation; it may have happened
+     or may still happen
   4  the cluster refused or cannot be reached; the operation did not happen
-  5  a local failure: a file that cannot be read or written, malformed input
-  6  a job that was followed has failed: it stands still until it is retried or called off
-  130, 143  ended by Ctrl-C or SIGTERM (128 and the signal's number, as shells count) while nothing was under way that
-     changes the cluster";
+  5  local failure: a file cannot be read or written, or the input is malformed
+  6  the watched job failed and stays stopped until it is retried or abandoned
+  130, 143  Ctrl-C or SIGTERM (128 plus the signal number) with no change in flight";
 
-/// How a command ended.
+/// The outcome of a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum End {
-    /// Done.
+pub enum Exit {
+    /// The command succeeded.
     Done,
-    /// Done, and the answer is no.
+    /// The command completed with a negative result.
     No,
-    /// Wrong usage that the parser of arguments cannot see.
+    /// A usage error that the argument parser cannot detect.
     Usage,
     /// The outcome is unknown.
     Unknown,
-    /// The cluster refused, definitely.
+    /// The request definitely failed.
     Refused,
-    /// Something on this machine failed.
+    /// An operation on this machine failed.
     Local,
-    /// A job that was followed has failed, and waits for somebody.
+    /// The watched job failed and needs an operator.
     JobFailed,
 }
 
-impl End {
+impl Exit {
     /// The exit code.
     pub fn code(self) -> u8 {
         match self {
-            End::Done => 0,
-            End::No => 1,
-            End::Usage => 2,
-            End::Unknown => 3,
-            End::Refused => 4,
-            End::Local => 5,
-            End::JobFailed => 6,
+            Exit::Done => 0,
+            Exit::No => 1,
+            Exit::Usage => 2,
+            Exit::Unknown => 3,
+            Exit::Refused => 4,
+            Exit::Local => 5,
+            Exit::JobFailed => 6,
         }
     }
 }
 
-impl From<End> for ExitCode {
-    fn from(end: End) -> ExitCode {
+impl From<Exit> for ExitCode {
+    fn from(end: Exit) -> ExitCode {
         ExitCode::from(end.code())
     }
 }
 
-/// Arguments that contradict each other or cannot be read.
+/// Invalid or conflicting arguments.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct UsageError(pub String);
 
-/// What clap complains of, without the word that complaints begin with anyway.
-pub fn misread(error: &clap::Error) -> UsageError {
+/// Converts a clap error. Strips its `error: ` prefix, which the caller adds again.
+pub fn usage_error(error: &clap::Error) -> UsageError {
     let text = error.render().to_string();
     let text = text.strip_prefix("error: ").unwrap_or(&text);
-    // The advice to say --help fits no object and no line of the shell.
+    // The hint to try --help does not belong in JSON output or in the shell.
     let text = text.split("\n\nFor more information").next().unwrap_or(text);
     UsageError(text.trim_end().to_owned())
 }
 
-/// How a command that failed with `error` ended. A reader that closed our standard output has seen enough: that is no
-/// failure.
-pub fn end_of(error: &anyhow::Error) -> End {
+/// Classifies an error. A broken pipe counts as success: the reader of standard output needs no more data.
+pub fn exit_for(error: &anyhow::Error) -> Exit {
     for cause in error.chain() {
         if let Some(error) = cause.downcast_ref::<Error>() {
-            return if error.is_unknown() { End::Unknown } else { End::Refused };
+            return if error.is_unknown() { Exit::Unknown } else { Exit::Refused };
         }
         if cause.is::<UsageError>() {
-            return End::Usage;
+            return Exit::Usage;
         }
         if cause.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe) {
-            return End::Done;
+            return Exit::Done;
         }
     }
-    End::Local
+    Exit::Local
 }
 
 #[cfg(test)]
@@ -99,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_kind_of_failure_has_its_code_also_with_context() {
+    fn errors_keep_their_exit_code_under_context() {
         let context = |error: anyhow::Error| Err::<(), _>(error).context("line 7").unwrap_err();
         let table: Vec<(anyhow::Error, u8)> = vec![
             (Error::unknown(Reason::TimeoutIndefinite, "x").into(), 3),
@@ -113,16 +111,16 @@ mod tests {
         ];
         for (error, code) in table {
             let text = format!("{error:?}");
-            assert_eq!(end_of(&error).code(), code, "{text}");
-            assert_eq!(end_of(&context(error)).code(), code, "{text} with context");
+            assert_eq!(exit_for(&error).code(), code, "{text}");
+            assert_eq!(exit_for(&context(error)).code(), code, "{text} with context");
         }
     }
 
     #[test]
-    fn the_help_text_and_the_page_say_the_same_of_every_code() {
+    fn help_and_docs_agree_on_exit_codes() {
         let page = include_str!("../../../../docs/cli.md");
         let help = EXIT_CODES.split_whitespace().collect::<Vec<_>>().join(" ");
-        let ends = [End::Done, End::No, End::Usage, End::Unknown, End::Refused, End::Local, End::JobFailed];
+        let ends = [Exit::Done, Exit::No, Exit::Usage, Exit::Unknown, Exit::Refused, Exit::Local, Exit::JobFailed];
         for code in ends.map(|end| end.code().to_string()).into_iter().chain(["130, 143".to_owned()]) {
             let listed = page.lines().find_map(|line| line.strip_prefix(&format!("| {code} | "))).unwrap();
             let meaning = listed.split(" | ").next().unwrap();

@@ -1,66 +1,66 @@
-//! What a command leaves that failed: a line for people, an object for scripts.
+//! Error reporting: text on standard error, and a JSON object for scripts.
 
 use drover_client::{Certainty, Error, Reason};
 use serde_json::{Map, Value, json};
 
-use super::exit::{End, UsageError};
+use super::exit::{Exit, UsageError};
 use super::notation::Notation;
 use super::output::Output;
 use super::settle::{Settle, Unsettled};
 use super::{Global, notice};
 
-/// How the command is typed that settles an unknown outcome.
+/// The syntax in which to suggest the command that settles an unknown outcome.
 #[derive(Debug, Clone, Copy)]
-pub enum Asked<'a> {
-    /// As a command of `drover`.
-    OfNodes(&'a [String]),
-    /// As a line of the shell.
-    InShell(Notation),
+pub enum Syntax<'a> {
+    /// A `drover` command with these endpoints.
+    Cli(&'a [String]),
+    /// A `drover shell` command in this notation.
+    Shell(Notation),
 }
 
-impl Asked<'_> {
+impl Syntax<'_> {
     fn command(self, settle: &Settle) -> Option<String> {
         match self {
-            Asked::OfNodes(endpoints) => settle.command(endpoints),
-            Asked::InShell(notation) => settle.shell_command(notation),
+            Syntax::Cli(endpoints) => settle.command(endpoints),
+            Syntax::Shell(notation) => settle.shell_command(notation),
         }
     }
 }
 
-/// Complains on standard error. With `--json` the failure is one object on standard output as well.
+/// Reports an error on standard error and, with `--json`, also as one object on standard output.
 ///
 /// # Errors
-/// If the reader of standard output is gone.
-pub fn complain(
+/// If standard output is closed.
+pub fn report_error(
     global: &Global,
-    asked: Asked<'_>,
+    syntax: Syntax<'_>,
     output: &mut Output,
     error: &anyhow::Error,
-    end: End,
+    end: Exit,
 ) -> std::io::Result<()> {
     if global.json {
-        print_failure(asked, output, error, end)?;
+        print_failure(syntax, output, error, end)?;
     }
-    // What was printed before stands before it.
+    // Earlier output must appear before the error.
     output.flush()?;
-    notice(&format!("error: {}", told(error)));
+    notice(&format!("error: {}", format_error(error)));
     if let Some(settle) = settle_of(error) {
-        notice(&settle.advice(asked.command(settle).as_deref()));
+        notice(&settle.advice(syntax.command(settle).as_deref()));
     }
     Ok(())
 }
 
-/// Prints the object of a failure.
+/// Prints a failure as JSON.
 ///
 /// # Errors
-/// If the reader of standard output is gone.
-pub fn print_failure(asked: Asked<'_>, output: &mut Output, error: &anyhow::Error, end: End) -> std::io::Result<()> {
-    output.json(&failure_json(asked, error, end))?;
+/// If standard output is closed.
+pub fn print_failure(syntax: Syntax<'_>, output: &mut Output, error: &anyhow::Error, end: Exit) -> std::io::Result<()> {
+    output.json(&failure_json(syntax, error, end))?;
     output.flush()
 }
 
-/// An error with its causes, each once: many name their cause themselves.
-pub fn told(error: &anyhow::Error) -> String {
+/// Formats an error with its causes. Skips any cause that an outer message already includes.
+pub fn format_error(error: &anyhow::Error) -> String {
     error.chain().fold(String::new(), |text, cause| match cause.to_string() {
         cause if text.is_empty() => cause,
         cause if text.contains(&cause) => text,
@@ -72,26 +72,26 @@ fn settle_of(error: &anyhow::Error) -> Option<&Settle> {
     error.chain().find_map(|cause| cause.downcast_ref::<Unsettled>()).map(|unsettled| &unsettled.settle)
 }
 
-/// The object of docs/cli.md.
-fn failure_json(asked: Asked<'_>, error: &anyhow::Error, end: End) -> Value {
+/// Builds the failure object that docs/cli.md describes.
+fn failure_json(syntax: Syntax<'_>, error: &anyhow::Error, end: Exit) -> Value {
     let mut object = Map::new();
-    let mut tell = |name: &str, value: Value| drop(object.insert(name.to_owned(), value));
+    let mut insert = |name: &str, value: Value| drop(object.insert(name.to_owned(), value));
     let settle = settle_of(error);
     if let Some(error) = error.chain().find_map(|cause| cause.downcast_ref::<Error>()) {
-        tell("reason", error.reason.as_str().into());
-        tell("certainty", certainty(error).into());
-        tell("retry", retry(error, settle).into());
+        insert("reason", error.reason.as_str().into());
+        insert("certainty", certainty(error).into());
+        insert("retry", retry(error, settle).into());
         if let Some(ms) = error.retry_after_ms {
-            tell("retry_after_ms", ms.into());
+            insert("retry_after_ms", ms.into());
         }
-        if let Some(settle) = settle.and_then(|settle| settle.json(asked.command(settle))) {
-            tell("settle", settle);
+        if let Some(settle) = settle.and_then(|settle| settle.json(syntax.command(settle))) {
+            insert("settle", settle);
         }
     } else if error.chain().any(|cause| cause.is::<UsageError>()) {
-        tell("certainty", "definite".into());
-        tell("retry", "no".into());
+        insert("certainty", "definite".into());
+        insert("retry", "no".into());
     }
-    tell("message", told(error).into());
+    insert("message", format_error(error).into());
     json!({ "error": object, "exit_code": end.code() })
 }
 
@@ -102,19 +102,19 @@ fn certainty(error: &Error) -> &'static str {
     }
 }
 
-/// Whether it helps to run the same command again.
+/// The `retry` field: whether and when to run the command again.
 fn retry(error: &Error, settle: Option<&Settle>) -> &'static str {
     if error.is_unknown() {
         return match settle {
             Some(Settle::Write { .. } | Settle::Txn { .. }) => "settle",
-            Some(Settle::Look(_)) | None => "look",
+            Some(Settle::Check(_)) | None => "look",
             Some(Settle::Again | Settle::AgainUntil(_)) => "now",
         };
     }
     match error.reason {
         _ if error.is_transient() => "later",
         Reason::Timeout | Reason::DiskFull => "later",
-        // Each run reads anew, and has names of its own.
+        // Each run reads again and uses a fresh transaction id or idempotency key.
         Reason::TxnConflict
         | Reason::TxnAborted
         | Reason::TxnTooOld
@@ -130,11 +130,11 @@ mod tests {
     use anyhow::Context as _;
     use drover_client::{Idempotency, Timestamp, TxnId};
 
-    use super::super::exit::end_of;
+    use super::super::exit::exit_for;
     use super::*;
 
     #[test]
-    fn every_cause_of_an_error_is_told_once() {
+    fn each_error_cause_appears_once() {
         #[derive(Debug, thiserror::Error)]
         #[error("cannot lock x: {source}")]
         struct NamesItsCause {
@@ -152,16 +152,16 @@ mod tests {
             (Settle::Again.add_to(lost()), "UNAVAILABLE: gone"),
         ];
         for (error, expect) in table {
-            assert_eq!(told(&error), expect);
+            assert_eq!(format_error(&error), expect);
         }
     }
 
     fn shown(error: &anyhow::Error) -> Value {
-        failure_json(Asked::OfNodes(&["n:1".to_owned(), "n:2".to_owned()]), error, end_of(error))
+        failure_json(Syntax::Cli(&["n:1".to_owned(), "n:2".to_owned()]), error, exit_for(error))
     }
 
     #[test]
-    fn a_failure_is_one_object_with_what_is_certain_and_the_exit_code() {
+    fn failure_json_includes_certainty_and_exit_code() {
         let refused = Error::definite(Reason::Overloaded, "too many").retry_after_ms(30);
         let expect = json!({
             "error": {
@@ -181,14 +181,14 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_outcome_has_what_settles_it_in_the_object_and_in_words() {
+    fn an_unknown_outcome_has_advice_in_json_and_text() {
         let lost = || Error::unknown(Reason::Unavailable, "gone");
-        let name = Idempotency { key: "\x01\x02".into(), not_after: Timestamp::from_raw(65_537) };
+        let idempotency = Idempotency { key: "\x01\x02".into(), not_after: Timestamp::from_raw(65_537) };
         let txn = Settle::Txn { id: TxnId([7; 16]), primary: "a b".into() };
         let id = "07".repeat(16);
         let table = [
             (
-                Settle::Write { key: "k v".into(), name },
+                Settle::Write { key: "k v".into(), idempotency },
                 "settle",
                 json!({
                     "key_hex": "6b2076",
@@ -209,7 +209,7 @@ mod tests {
                 Some(format!("txn status {id} \"a b\"")),
             ),
             (
-                Settle::Look("group list".to_owned()),
+                Settle::Check("group list".to_owned()),
                 "look",
                 json!({ "command": "drover group list --endpoints n:1,n:2" }),
                 None,
@@ -220,19 +220,19 @@ mod tests {
         for (settle, retry, object, line) in table {
             assert_eq!(settle.shell_command(Notation::Escaped), line);
             let command = object["command"].as_str();
-            assert!(settle.advice(command).contains(command.unwrap_or("do the same again")), "{settle:?}");
+            assert!(settle.advice(command).contains(command.unwrap_or("run the command again")), "{settle:?}");
             let error = settle.add_to(lost()).context("line 3");
             let failure = shown(&error);
             assert_eq!(failure["error"]["settle"], object, "{failure}");
             assert_eq!((&failure["error"]["retry"], &failure["exit_code"]), (&retry.into(), &3.into()), "{failure}");
         }
-        // Of what is certain there is nothing to settle.
+        // A definite failure needs no settling.
         let refused = Settle::Again.add_to(Error::definite(Reason::KeyEmpty, "no key"));
         assert_eq!(shown(&refused)["error"]["retry"], "no");
     }
 
     #[test]
-    fn each_definite_reason_says_whether_to_run_it_again() {
+    fn definite_reasons_map_to_retry_advice() {
         let by = |retry: &str| {
             let reasons =
                 Reason::ALL.iter().filter(|reason| super::retry(&Error::definite(**reason, ""), None) == retry);

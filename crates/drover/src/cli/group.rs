@@ -1,4 +1,4 @@
-//! `drover group`: leadership and digests of one group.
+//! `drover group`: leadership, membership and digests of a group.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use drover_client::{Client, ClusterStatus, DigestComparison, GroupId, GroupInfo,
 use indicatif::ProgressBar;
 use serde_json::json;
 
-use super::exit::End;
+use super::exit::Exit;
 use super::interrupt::change;
 use super::notation::format_hex;
 use super::output::Output;
@@ -16,37 +16,37 @@ use super::{Global, notice};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Hands the leadership of a group to one of its voters, and waits until it leads
+    /// Transfer a group's leadership to one of its voters, and wait until that node leads
     TransferLeader {
         group: GroupId,
-        /// Node that shall lead
+        /// The new leader
         #[arg(long, value_name = "NODE")]
         to: NodeId,
     },
-    /// Lists the groups and their replicas as the catalog wants them
+    /// List the groups and the replicas that the catalog assigns to them
     List,
-    /// Lets a node get a replica of a group, and waits until it votes
+    /// Add a replica on a node, and wait until it becomes a voter
     AddReplica {
         group: GroupId,
         node: NodeId,
-        /// Return as soon as that is decided
+        /// Return as soon as the catalog records the change
         #[arg(long)]
         no_wait: bool,
     },
-    /// Lets nodes give up their replicas of a group, and waits until they are gone; calls off one that is joining
+    /// Remove replicas from nodes, and wait until they are gone; also cancels a joining replica
     RemoveReplica {
         group: GroupId,
         #[arg(required = true)]
         nodes: Vec<NodeId>,
-        /// Return as soon as that is decided
+        /// Return as soon as the catalog records the change
         #[arg(long)]
         no_wait: bool,
     },
-    /// Compares digests of all replicas of a group at one log index; exit code 1 if they are not all there and equal
+    /// Compare the digests of a group's replicas at one log index; exit code 1 if any is missing or differs
     Digests { group: GroupId },
 }
 
-pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Result<End> {
+pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Result<Exit> {
     let client = global.connect().await?;
     match command {
         Command::TransferLeader { group, to } => {
@@ -55,29 +55,29 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
                 true => output.json(&json!({ "group_id": group.0, "leader": now.leader.0, "term": now.term }))?,
                 false => output.line(&format!("node {} leads group {group} in term {}", now.leader, now.term))?,
             }
-            Ok(End::Done)
+            Ok(Exit::Done)
         }
         Command::List => {
             print_groups(global.json, output, &client.groups().await?)?;
-            Ok(End::Done)
+            Ok(Exit::Done)
         }
         Command::AddReplica { group, node, no_wait } => {
             let actor = global.actor();
-            let mut info = change(look(), client.add_replica(group, node, &actor)).await?;
+            let mut info = change(check_advice(), client.add_replica(group, node, &actor)).await?;
             let added =
                 info.replicas.iter().find(|replica| replica.node_id == node.0).map(|replica| replica.replica_id);
-            let mut end = End::Done;
+            let mut end = Exit::Done;
             if !no_wait {
                 let what = format!("group {group}: the replica on node {node} is joining");
                 let state = |info: &GroupInfo| replica(info, added?).map(GroupReplica::state);
-                info = changed(&client, group, &what, |info| match state(info) {
+                info = wait_for_change(&client, group, &what, |info| match state(info) {
                     Some(ReplicaState::Joining | ReplicaState::Unspecified) => false,
                     Some(ReplicaState::Active | ReplicaState::Leaving) | None => true,
                 })
                 .await?;
                 if state(&info) != Some(ReplicaState::Active) {
-                    notice(&format!("the replica on node {node} did not join: somebody called it off"));
-                    end = End::No;
+                    notice(&format!("the replica on node {node} did not join: another request removed it"));
+                    end = Exit::No;
                 }
             }
             print_groups(global.json, output, &[info])?;
@@ -85,40 +85,40 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
         }
         Command::RemoveReplica { group, nodes, no_wait } => {
             let actor = global.actor();
-            let mut info = change(look(), client.remove_replicas(group, &nodes, &actor)).await?;
+            let mut info = change(check_advice(), client.remove_replicas(group, &nodes, &actor)).await?;
             if !no_wait {
                 let what = format!("group {group}: replicas are leaving");
                 let is_named = |found: &&GroupReplica| nodes.contains(&NodeId(found.node_id));
                 let leaving: Vec<u64> = info.replicas.iter().filter(is_named).map(|found| found.replica_id).collect();
                 let gone = |info: &GroupInfo| leaving.iter().all(|id| replica(info, *id).is_none());
-                info = changed(&client, group, &what, gone).await?;
+                info = wait_for_change(&client, group, &what, gone).await?;
             }
             print_groups(global.json, output, &[info])?;
-            Ok(End::Done)
+            Ok(Exit::Done)
         }
         Command::Digests { group } => {
             let comparison = client.compare_digests(group).await?;
             print_digests(global.json, output, &comparison)?;
-            Ok(if comparison.equal { End::Done } else { End::No })
+            Ok(if comparison.equal { Exit::Done } else { Exit::No })
         }
     }
 }
 
-/// Where it shows whether the replicas of a group were changed.
-fn look() -> Settle {
-    Settle::Look("group list".to_owned())
+/// Advises how to check whether a membership change took effect.
+fn check_advice() -> Settle {
+    Settle::Check("group list".to_owned())
 }
 
-/// The replica of a group with this number. Its node may hold another one later.
+/// Finds a replica by its id, because its node may later hold a different replica of the group.
 fn replica(group: &GroupInfo, id: u64) -> Option<&GroupReplica> {
     group.replicas.iter().find(|replica| replica.replica_id == id)
 }
 
-/// How often a change of replicas is looked at.
-const LOOK: Duration = Duration::from_millis(200);
+/// How often to poll a membership change.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Waits until a change of a group's replicas has ended, and shows how far it is.
-async fn changed(
+/// Waits for a membership change to finish, and shows its progress.
+async fn wait_for_change(
     client: &Client,
     group: GroupId,
     what: &str,
@@ -128,7 +128,7 @@ async fn changed(
     loop {
         let found = match client.groups().await {
             Ok(groups) => groups.into_iter().find(|info| info.group_id == group.0),
-            // It goes on without being watched.
+            // The change continues even if a poll fails.
             Err(error) if error.is_transient() => None,
             Err(error) => return Err(error.into()),
         };
@@ -136,15 +136,15 @@ async fn changed(
             spinner.finish_and_clear();
             return Ok(info);
         }
-        let behind = client.status().await.ok().and_then(|status| furthest_behind(&status, group));
+        let behind = client.status().await.ok().and_then(|status| max_lag(&status, group));
         spinner.set_message(behind.map_or(what.to_owned(), |lag| format!("{what}, {lag} entries behind")));
         spinner.tick();
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// How many entries the replica of a group is behind that is furthest behind.
-fn furthest_behind(status: &ClusterStatus, group: GroupId) -> Option<u64> {
+/// The largest follower lag in a group, in log entries.
+fn max_lag(status: &ClusterStatus, group: GroupId) -> Option<u64> {
     let replicas = status.nodes.iter().flat_map(|node| &node.replicas).filter(|replica| replica.group_id == group.0);
     replicas.flat_map(|replica| replica.follower_lag.values()).copied().max()
 }
@@ -217,7 +217,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_replica_without_digest_says_why() {
+    fn a_replica_without_a_digest_shows_its_error() {
         let silent = ReplicaDigest { node_id: 2, error: "no answer".into(), ..ReplicaDigest::default() };
         let digest = ReplicaDigest { node_id: 1, digest: vec![0xab; 2].into(), rows: 7, error: String::new() };
         let comparison = DigestComparison { index: 9, digests: vec![digest, silent], equal: false };

@@ -1,7 +1,7 @@
-//! Ctrl-C and SIGTERM while something is under way that changes the cluster.
+//! Handles Ctrl-C and SIGTERM while a change to the cluster is in flight.
 //!
-//! A process that changes nothing just now ends at these signals as any other does. One that has sent something, or is about to,
-//! goes on for as long as it takes to say that the outcome is unknown and how to find it out.
+//! With no change in flight, the signals terminate the process as usual. Once a command has sent a change, or is about
+//! to, it catches them, reports the unknown outcome and explains how to settle it.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -13,31 +13,31 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::settle::Settle;
 
-/// Something was interrupted that may have been sent.
-pub fn unanswered() -> Error {
+/// The error for an interrupted request that may have been sent.
+pub fn interrupted_error() -> Error {
     Error::unknown(
         Reason::TimeoutIndefinite,
-        "interrupted before the answer came; it may have happened or may still happen",
+        "interrupted before the response arrived; it may have happened or may still happen",
     )
 }
 
-/// Whether something is under way that may change the cluster.
+/// Tracks whether a request that may change the cluster is in flight.
 #[derive(Debug, Clone, Copy)]
-pub struct Flight(&'static AtomicBool);
+pub struct InFlight(&'static AtomicBool);
 
-impl Flight {
-    /// From here on the signals end the process only through [`Signals`].
-    pub fn take_off(self) {
+impl InFlight {
+    /// Marks a change as in flight: signals go to [`Signals`] instead of terminating the process.
+    pub fn set(self) {
         self.0.store(false, Ordering::SeqCst);
     }
 
-    /// Nothing is under way any more: the signals end the process as they do by default.
-    pub fn land(self) {
+    /// Marks the change as finished: signals have their default effect again.
+    pub fn clear(self) {
         self.0.store(true, Ordering::SeqCst);
     }
 }
 
-/// The signals that come while a [`Flight`] is in the air.
+/// Receives the signals that arrive while [`InFlight`] is set.
 #[derive(Debug)]
 pub struct Signals {
     interrupt: Signal,
@@ -45,27 +45,27 @@ pub struct Signals {
 }
 
 impl Signals {
-    /// Begins to listen. The flight, of which the process has one, is on the ground.
+    /// Installs the signal handlers. The process has one [`InFlight`] flag, initially clear.
     ///
     /// # Errors
-    /// If the system does not let it.
-    pub fn listen() -> std::io::Result<(Flight, Self)> {
-        static LANDED: OnceLock<Arc<AtomicBool>> = OnceLock::new();
-        let landed = match LANDED.get() {
-            Some(landed) => landed,
+    /// If a handler cannot be installed.
+    pub fn listen() -> std::io::Result<(InFlight, Self)> {
+        static IDLE: OnceLock<Arc<AtomicBool>> = OnceLock::new();
+        let idle = match IDLE.get() {
+            Some(idle) => idle,
             None => {
-                let landed = LANDED.get_or_init(|| Arc::new(AtomicBool::new(true)));
-                register_conditional_default(SIGINT, Arc::clone(landed))?;
-                register_conditional_default(SIGTERM, Arc::clone(landed))?;
-                landed
+                let idle = IDLE.get_or_init(|| Arc::new(AtomicBool::new(true)));
+                register_conditional_default(SIGINT, Arc::clone(idle))?;
+                register_conditional_default(SIGTERM, Arc::clone(idle))?;
+                idle
             }
         };
         let this = Self { interrupt: signal(SignalKind::interrupt())?, terminate: signal(SignalKind::terminate())? };
-        Ok((Flight(landed), this))
+        Ok((InFlight(idle), this))
     }
 
-    /// Drives `work` to its end, or gives it up at a signal.
-    pub async fn unless<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
+    /// Runs `work` to completion, or cancels it and returns `None` on a signal.
+    pub async fn run_cancellable<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
             done = work => Some(done),
@@ -75,24 +75,24 @@ impl Signals {
     }
 }
 
-/// Drives a request that may change something to its end. A signal ends it as well, with an unknown outcome.
+/// Runs a request that may change the cluster. A signal cancels the wait and leaves the outcome unknown.
 ///
 /// # Errors
-/// Those of the request, and its interruption. With an unknown outcome they say how to find out.
+/// If the request fails or is interrupted. An error with an unknown outcome carries `settle` as advice.
 pub async fn change<T>(settle: Settle, request: impl Future<Output = Result<T, Error>>) -> anyhow::Result<T> {
     unless_interrupted(request).await?.map_err(|error| settle.add_to(error))
 }
 
-/// As [`change`], for callers that look at the error first.
+/// Like [`change`], for callers that inspect the error first.
 ///
 /// # Errors
-/// If the system does not let it listen for signals; nothing was sent then.
+/// If a signal handler cannot be installed. The request was not sent.
 pub async fn unless_interrupted<T>(
     request: impl Future<Output = Result<T, Error>>,
 ) -> std::io::Result<Result<T, Error>> {
-    let (flight, mut signals) = Signals::listen()?;
-    flight.take_off();
-    let done = signals.unless(request).await.unwrap_or_else(|| Err(unanswered()));
-    flight.land();
+    let (in_flight, mut signals) = Signals::listen()?;
+    in_flight.set();
+    let done = signals.run_cancellable(request).await.unwrap_or_else(|| Err(interrupted_error()));
+    in_flight.clear();
     Ok(done)
 }

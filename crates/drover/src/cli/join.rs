@@ -1,4 +1,4 @@
-//! `drover node join`: gives a new node a number, a data directory and a configuration file.
+//! `drover node join`: registers a new node and creates its data directory and configuration file.
 
 use std::io::Write;
 use std::net::SocketAddr;
@@ -12,49 +12,50 @@ use drover_server::node::{CAPABILITIES, build_version};
 use serde_json::json;
 
 use super::Global;
-use super::exit::{End, UsageError};
+use super::exit::{Exit, UsageError};
 use super::interrupt::change;
-use super::node::look;
+use super::node::check_advice;
 use super::output::Output;
 
 /// `drover node join`.
 #[derive(Debug, Args)]
 pub struct JoinArgs {
-    /// Empty directory for everything that the node stores
+    /// Empty directory for the node's data
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
     /// Configuration file to write; it must not exist
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
-    /// Address on which clients and other nodes are served
+    /// Listen address for clients and other nodes
     #[arg(long, value_name = "IP:PORT")]
     grpc_listen: SocketAddr,
-    /// Address on which health and metrics are served
+    /// Listen address for health checks and metrics
     #[arg(long, value_name = "IP:PORT")]
     admin_listen: SocketAddr,
-    /// Address by which others reach --grpc-listen, if it is another one
+    /// Advertised gRPC address, if it differs from --grpc-listen
     #[arg(long, value_name = "HOST:PORT")]
     grpc_advertise: Option<String>,
-    /// Address by which others reach --admin-listen, if it is another one
+    /// Advertised admin address, if it differs from --admin-listen
     #[arg(long, value_name = "HOST:PORT")]
     admin_advertise: Option<String>,
 }
 
-pub async fn run(global: &Global, args: JoinArgs, output: &mut Output) -> anyhow::Result<End> {
+pub async fn run(global: &Global, args: JoinArgs, output: &mut Output) -> anyhow::Result<Exit> {
     let client = global.connect().await?;
     for (listen, advertise, flag) in [
         (args.grpc_listen, &args.grpc_advertise, "--grpc-advertise"),
         (args.admin_listen, &args.admin_advertise, "--admin-advertise"),
     ] {
         if listen.ip().is_unspecified() && advertise.is_none() {
-            let message = format!("nobody can reach {listen}: give {flag} the address by which others reach this node");
+            let message =
+                format!("{listen} is a wildcard address: set {flag} to an address that other hosts can reach");
             return Err(UsageError(message).into());
         }
     }
     let seeds: Vec<String> = client.nodes().await?.into_iter().map(|node| node.grpc_address).collect();
     let version = build_version().map_err(anyhow::Error::msg)?;
-    // Everything that can fail here is tried before the cluster gives out a number, and the file last: if it was left behind, the
-    // next attempt would be refused.
+    // Do the local steps that can fail before the cluster allocates a node id. Create the configuration file last,
+    // because a leftover file would block the next attempt.
     let data_dir = std::path::absolute(&args.data_dir).context("the data directory has no absolute path")?;
     let prepared = NewDataDir::prepare(&data_dir)?;
     let mut file = create(&args.config)?;
@@ -66,9 +67,9 @@ pub async fn run(global: &Global, args: JoinArgs, output: &mut Output) -> anyhow
         version: (version.major, version.minor),
         capabilities: CAPABILITIES.iter().map(|&name| name.to_owned()).collect(),
     };
-    let registered = change(look(), client.register_node(&node, &global.actor())).await;
+    let registered = change(check_advice(), client.register_node(&node, &global.actor())).await;
     if registered.is_err() {
-        // Only the file that was just made here, and is empty.
+        // This command just created the file, and it is still empty.
         let _ = std::fs::remove_file(&args.config);
     }
     let (id, cluster) = registered?;
@@ -84,15 +85,15 @@ pub async fn run(global: &Global, args: JoinArgs, output: &mut Output) -> anyhow
             output.line(&format!("    drover server --config {config}"))?;
         }
     }
-    Ok(End::Done)
+    Ok(Exit::Done)
 }
 
 fn create(path: &Path) -> anyhow::Result<std::fs::File> {
     match std::fs::File::create_new(path) {
         Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {
-            bail!("{} exists already; nothing was changed", path.display())
+            bail!("{} already exists; nothing was changed", path.display())
         }
-        made => made.with_context(|| format!("cannot make {}; nothing was changed", path.display())),
+        created => created.with_context(|| format!("cannot create {}; nothing was changed", path.display())),
     }
 }
 
@@ -124,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_file_that_is_written_is_a_configuration() {
+    fn the_generated_configuration_loads() {
         let temp = tempfile::tempdir().unwrap();
         let args = JoinArgs {
             data_dir: "data".into(),
@@ -141,6 +142,6 @@ mod tests {
         assert_eq!((config.node.id, config.cluster.id), (NodeId(4), ClusterId([7; 16])));
         assert_eq!(config.cluster.join.0.iter().map(|seed| seed.as_str()).collect::<Vec<_>>(), ["a:1", "b:2"]);
         assert_eq!(config.advertised_grpc().as_str(), "far.example:7430");
-        assert!(create(&args.config).unwrap_err().to_string().contains("exists already"));
+        assert!(create(&args.config).unwrap_err().to_string().contains("already exists"));
     }
 }

@@ -14,7 +14,7 @@ use drover_client::{
 use indicatif::ProgressBar;
 use serde_json::{Map, Value, json};
 
-use super::exit::{End, UsageError};
+use super::exit::{Exit, UsageError};
 use super::interrupt::{change, unless_interrupted};
 use super::notation::{Notation, RangeArgs, format_hex, parse_duration, parse_hex};
 use super::output::Output;
@@ -23,62 +23,62 @@ use super::{Global, notice};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Prints the value of a key; exit code 1 if it has none
+    /// Print the value of a key; exit code 1 if it has none
     Get {
         key: String,
-        /// As of this timestamp
+        /// Read as of this timestamp
         #[arg(long, value_name = "TIMESTAMP")]
         at: Option<Timestamp>,
     },
-    /// Writes a key
+    /// Write a key
     Put {
         key: String,
         #[command(flatten)]
         value: ValueArgs,
-        /// Let the value expire: 500ms, 10s, 2m, 1h
+        /// Expire the value after this long: 500ms, 10s, 2m, 1h
         #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
         ttl: Option<Duration>,
     },
-    /// Deletes a key; deleting an absent one succeeds
+    /// Delete a key; succeeds even if the key is absent
     Delete { key: String },
-    /// Writes or deletes a key if its value is as expected; exit code 1 if it is not
+    /// Write or delete a key if its value is as expected; exit code 1 otherwise
     Cas(CasArgs),
-    /// Prints the keys and values of a range, one row on a line
+    /// Print the keys and values in a range, one row per line
     Scan(ScanArgs),
-    /// Counts the keys of a range
+    /// Count the keys in a range
     Count {
         #[command(flatten)]
         range: RangeArgs,
-        /// As of this timestamp
+        /// Read as of this timestamp
         #[arg(long, value_name = "TIMESTAMP")]
         at: Option<Timestamp>,
     },
-    /// Deletes the keys of a range, in batches; each batch is atomic, the whole is not
+    /// Delete the keys in a range, in batches; only each batch is atomic
     DeleteRange {
         #[command(flatten)]
         range: RangeArgs,
-        /// Needed to delete everything
+        /// Delete all keys
         #[arg(long)]
         all: bool,
     },
-    /// Tells what became of a write with an unknown outcome, or makes sure that it never happens
+    /// Settle a write with an unknown outcome: report its result, or ensure that it never applies
     Settle(SettleArgs),
 }
 
 #[derive(Debug, Args)]
 pub struct SettleArgs {
     pub key: String,
-    /// As printed with the unknown outcome
+    /// The idempotency key printed with the unknown outcome
     #[arg(long, value_name = "HEX", value_parser = parse_hex)]
     idempotency_key: Bytes,
-    /// As printed with the unknown outcome
+    /// The expiry timestamp printed with the unknown outcome
     #[arg(long, value_name = "TIMESTAMP")]
     not_after: Timestamp,
 }
 
 impl SettleArgs {
-    /// The name of the write.
-    pub fn name(&self) -> Idempotency {
+    /// The idempotency key and expiry that identify the write.
+    pub fn idempotency(&self) -> Idempotency {
         Idempotency { key: self.idempotency_key.clone(), not_after: self.not_after }
     }
 }
@@ -86,9 +86,9 @@ impl SettleArgs {
 /// A value: an argument, a file, or else standard input.
 #[derive(Debug, Args)]
 pub struct ValueArgs {
-    /// The value; without it, it is read from standard input as it is
+    /// The value [default: raw bytes from standard input]
     value: Option<String>,
-    /// Read the value from a file, as it is
+    /// Read the value from a file, as raw bytes
     #[arg(long, conflicts_with = "value", value_name = "PATH")]
     file: Option<PathBuf>,
 }
@@ -118,7 +118,7 @@ pub struct CasArgs {
     /// Delete the key instead of writing it
     #[arg(long, conflicts_with_all = ["value", "file", "ttl"])]
     delete: bool,
-    /// Let the value expire: 500ms, 10s, 2m, 1h
+    /// Expire the value after this long: 500ms, 10s, 2m, 1h
     #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
     ttl: Option<Duration>,
     #[command(flatten)]
@@ -131,7 +131,7 @@ struct ExpectArgs {
     /// The key must have no value
     #[arg(long)]
     expect_absent: bool,
-    /// The key must have a value, whatever it is
+    /// The key must exist, with any value
     #[arg(long)]
     expect_present: bool,
     /// The key must have exactly this value
@@ -157,26 +157,26 @@ impl ExpectArgs {
 pub struct ScanArgs {
     #[command(flatten)]
     range: RangeArgs,
-    /// From the highest key down
+    /// Scan in descending key order
     #[arg(long)]
     reverse: bool,
-    /// At most so many rows; 0: no limit
+    /// Maximum number of rows; 0 for no limit
     #[arg(long, default_value_t = 0, value_name = "ROWS")]
     limit: u64,
-    /// Leave the values out
+    /// Omit the values
     #[arg(long)]
     keys_only: bool,
-    /// As of this timestamp
+    /// Read as of this timestamp
     #[arg(long, value_name = "TIMESTAMP")]
     at: Option<Timestamp>,
 }
 
-/// As it is sent.
+/// Converts a TTL to the milliseconds that requests carry.
 pub fn ttl_ms(ttl: Option<Duration>) -> Option<u64> {
     ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX))
 }
 
-pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Result<End> {
+pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Result<Exit> {
     let notation = global.notation();
     match command {
         Command::Get { key, at } => {
@@ -215,8 +215,8 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
         Command::DeleteRange { range, all } => delete_range(global, &range, all, output).await,
         Command::Settle(args) => {
             let key = notation.parse_key(&args.key)?;
-            let (client, name) = (global.connect().await?, args.name());
-            let settled = change(Settle::Again, client.settle(key, &name)).await?;
+            let (client, idempotency) = (global.connect().await?, args.idempotency());
+            let settled = change(Settle::Again, client.settle(key, &idempotency)).await?;
             print_settled(global, output, settled)
         }
     }
@@ -241,7 +241,7 @@ pub fn row_json(notation: Notation, key: &[u8], version: &Versioned, keys_only: 
     Value::Object(object)
 }
 
-/// That a key has no value, as JSON.
+/// An absent key as JSON.
 pub fn no_value_json(notation: Notation, key: &[u8]) -> Value {
     let mut object = Map::new();
     notation.add_json(&mut object, "key", key);
@@ -249,58 +249,59 @@ pub fn no_value_json(notation: Notation, key: &[u8]) -> Value {
     Value::Object(object)
 }
 
-fn print_found(global: &Global, output: &mut Output, key: &[u8], found: Option<Versioned>) -> anyhow::Result<End> {
+fn print_found(global: &Global, output: &mut Output, key: &[u8], found: Option<Versioned>) -> anyhow::Result<Exit> {
     let notation = global.notation();
     let Some(version) = found else {
         if global.json {
             output.json(&no_value_json(notation, key))?;
         }
         notice(&format!("{} has no value", notation.format(key)));
-        return Ok(End::No);
+        return Ok(Exit::No);
     };
     match (global.json, global.hex) {
         (true, _) => output.json(&row_json(notation, key, &version, false))?,
         (false, true) => output.line(&format_hex(&version.value))?,
         (false, false) => output.value(&version.value)?,
     }
-    Ok(End::Done)
+    Ok(Exit::Done)
 }
 
-/// Lets names be made by the clock of the cluster. If it says nothing at once, the one of this machine has to do.
+/// Fetches the cluster's time, which sets the expiry of idempotency keys. Falls back to the local clock if the cluster
+/// does not respond within a second.
 pub async fn learn_time(client: &Client) {
     let _ = client.with_deadline(client.deadline().min(Duration::from_secs(1))).learn_time().await;
 }
 
-/// Sends one write under a name of its own, so that an unknown outcome can be settled by a later command.
-async fn write(global: &Global, kind: WriteKind, output: &mut Output) -> anyhow::Result<End> {
+/// Sends one write with a fresh idempotency key, so that a later command can settle an unknown outcome.
+async fn write(global: &Global, kind: WriteKind, output: &mut Output) -> anyhow::Result<Exit> {
     let client = global.connect().await?;
     learn_time(&client).await;
-    let name = client.new_idempotency();
+    let idempotency = client.new_idempotency();
     let key = kind.record_key().clone();
-    let options = WriteOptions { idempotency: Some(name.clone()), ..WriteOptions::default() };
-    let answer = change(Settle::Write { key: key.clone(), name }, client.write(kind, options)).await?;
-    print_written(global, output, &key, answer)
+    let options = WriteOptions { idempotency: Some(idempotency.clone()), ..WriteOptions::default() };
+    let response = change(Settle::Write { key: key.clone(), idempotency }, client.write(kind, options)).await?;
+    print_written(global, output, &key, response)
 }
 
-/// What a count came to.
-pub fn print_count(global: &Global, output: &mut Output, rows: u64) -> anyhow::Result<End> {
+/// Prints the result of a count.
+pub fn print_count(global: &Global, output: &mut Output, rows: u64) -> anyhow::Result<Exit> {
     match global.json {
         true => output.json(&json!({ "count": rows }))?,
         false => output.line(&rows.to_string())?,
     }
-    Ok(End::Done)
+    Ok(Exit::Done)
 }
 
-/// What a write to one key came to.
-pub fn print_written(global: &Global, output: &mut Output, key: &[u8], answer: WriteAnswer) -> anyhow::Result<End> {
+/// Prints the result of a single-key write.
+pub fn print_written(global: &Global, output: &mut Output, key: &[u8], response: WriteAnswer) -> anyhow::Result<Exit> {
     let written = |output: &mut Output, commit_ts: Timestamp| {
         match global.json {
             true => output.json(&json!({ "commit_ts": commit_ts.to_string() })),
             false => output.line(&format!("done at {commit_ts}")),
         }?;
-        anyhow::Ok(End::Done)
+        anyhow::Ok(Exit::Done)
     };
-    match answer {
+    match response {
         WriteAnswer::Written { commit_ts } | WriteAnswer::Compared(CompareAndSet::Written { commit_ts }) => {
             written(output, commit_ts)
         }
@@ -318,15 +319,15 @@ pub fn print_written(global: &Global, output: &mut Output, key: &[u8], answer: W
                 )),
                 (false, None) => notice("not as expected: the key has no value"),
             }
-            Ok(End::No)
+            Ok(Exit::No)
         }
         WriteAnswer::RangeDeleted { .. } | WriteAnswer::Settled(_) => {
-            anyhow::bail!("the client answered a write to one key with {answer:?}")
+            anyhow::bail!("unexpected response to a single-key write: {response:?}")
         }
     }
 }
 
-async fn scan(global: &Global, args: &ScanArgs, output: &mut Output) -> anyhow::Result<End> {
+async fn scan(global: &Global, args: &ScanArgs, output: &mut Output) -> anyhow::Result<Exit> {
     let notation = global.notation();
     let query = ScanQuery {
         at: args.at,
@@ -336,7 +337,7 @@ async fn scan(global: &Global, args: &ScanArgs, output: &mut Output) -> anyhow::
         ..ScanQuery::new(args.range.interval(notation)?)
     };
     let mut scan = global.connect().await?.scan(query);
-    // Where rows scroll by, they are the progress.
+    // On a terminal, the rows themselves show progress.
     let (spinner, mut rows) =
         (if std::io::stdout().is_terminal() { ProgressBar::hidden() } else { ProgressBar::new_spinner() }, 0);
     while let Some(page) = scan.next_page().await? {
@@ -353,24 +354,22 @@ async fn scan(global: &Global, args: &ScanArgs, output: &mut Output) -> anyhow::
         output.flush()?;
     }
     spinner.finish_and_clear();
-    Ok(End::Done)
+    Ok(Exit::Done)
 }
 
-async fn delete_range(global: &Global, range: &RangeArgs, all: bool, output: &mut Output) -> anyhow::Result<End> {
+async fn delete_range(global: &Global, range: &RangeArgs, all: bool, output: &mut Output) -> anyhow::Result<Exit> {
     if all && !range.is_unbounded() {
-        return Err(
-            UsageError("--all deletes everything and goes with no range; nothing was deleted".to_owned()).into()
-        );
+        return Err(UsageError("--all cannot be combined with a range; nothing was deleted".to_owned()).into());
     }
     let interval = range.interval(global.notation())?;
-    // An empty bound is none: in a script it may be a variable that nobody has set.
+    // An empty bound does not limit the range, and may come from an unset variable in a script.
     let why = match () {
         () if all => None,
         () if interval == Interval::all() => {
-            Some("that would delete everything: give --start, --end or --prefix a key, or say --all if it is meant")
+            Some("that would delete everything: pass a key to --start, --end or --prefix, or confirm with --all")
         }
         () if range.start.as_deref() == Some("") => {
-            Some("--start is empty: give it a key, or leave it out; --all deletes everything")
+            Some("--start is empty: pass a key or omit the flag; --all deletes everything")
         }
         () => None,
     };
@@ -381,17 +380,17 @@ async fn delete_range(global: &Global, range: &RangeArgs, all: bool, output: &mu
     let spinner = ProgressBar::new_spinner();
     let deleted =
         client.delete_range(interval, |progress| spinner.set_message(format!("{} keys deleted", progress.deleted)));
-    let done = unless_interrupted(deleted).await?.map_err(|error| Settle::many(&client).add_to(error))?;
+    let done = unless_interrupted(deleted).await?.map_err(|error| Settle::for_bulk(&client).add_to(error))?;
     spinner.finish_and_clear();
     match global.json {
         true => output.json(&json!({ "deleted": done.deleted, "batches": done.batches }))?,
         false => output.line(&format!("{} keys deleted in {} batches", done.deleted, done.batches))?,
     }
-    Ok(End::Done)
+    Ok(Exit::Done)
 }
 
-/// What became of a write.
-pub fn print_settled(global: &Global, output: &mut Output, settled: Settled) -> anyhow::Result<End> {
+/// Prints the outcome of a settled write.
+pub fn print_settled(global: &Global, output: &mut Output, settled: Settled) -> anyhow::Result<Exit> {
     let (verdict, commit_ts) = match settled {
         Settled::Applied { commit_ts } => ("applied", Some(commit_ts.to_string())),
         Settled::CompareFailed => ("comparison failed", None),
@@ -405,7 +404,7 @@ pub fn print_settled(global: &Global, output: &mut Output, settled: Settled) -> 
         }
         (false, None) => output.line("it did not happen and never will")?,
     }
-    Ok(if commit_ts.is_some() { End::Done } else { End::No })
+    Ok(if commit_ts.is_some() { Exit::Done } else { Exit::No })
 }
 
 #[cfg(test)]
@@ -433,11 +432,11 @@ mod tests {
     }
 
     #[test]
-    fn a_name_ends_at_any_timestamp_that_there_is_and_at_no_other() {
+    fn not_after_accepts_exactly_the_valid_timestamps() {
         use clap::Parser;
-        let name = |not_after: &str| {
+        let idempotency = |not_after: &str| {
             let line = ["settle", "k", "--idempotency-key", "0102", "--not-after", not_after];
-            Line::try_parse_from(line).map(|line| line.settle.name())
+            Line::try_parse_from(line).map(|line| line.settle.idempotency())
         };
         let table = [
             ("0", 0),
@@ -448,9 +447,9 @@ mod tests {
             ("281474976710655.65535", u64::MAX),
         ];
         for (text, raw) in table {
-            let name = name(text).unwrap();
-            assert_eq!((name.not_after.raw(), &name.key[..]), (raw, &[1, 2][..]), "{text}");
-            assert_eq!(name.not_after.to_string().parse(), Ok(name.not_after), "{text}");
+            let idempotency = idempotency(text).unwrap();
+            assert_eq!((idempotency.not_after.raw(), &idempotency.key[..]), (raw, &[1, 2][..]), "{text}");
+            assert_eq!(idempotency.not_after.to_string().parse(), Ok(idempotency.not_after), "{text}");
         }
         for (text, why) in [
             ("18446744073709551616", "write MILLISECONDS.LOGICAL or one 64-bit number"),
@@ -458,21 +457,21 @@ mod tests {
             ("1.65536", "write MILLISECONDS.LOGICAL"),
             ("-1", "--not-after"),
         ] {
-            let refused = name(text).unwrap_err();
+            let refused = idempotency(text).unwrap_err();
             assert_eq!(refused.exit_code(), 2, "{text}");
             assert!(refused.to_string().contains(why), "{text}: {refused}");
         }
     }
 
     #[test]
-    fn no_is_the_answer_of_a_settle_unless_the_operation_happened() {
+    fn settle_succeeds_only_if_the_write_applied() {
         use super::super::output::tests::Captured;
         let global =
             Global { endpoints: Vec::new(), json: false, hex: false, timeout: Duration::from_secs(1), actor: None };
         let table = [
-            (Settled::Applied { commit_ts: Timestamp::from_raw(65_537) }, End::Done, "it happened, at 1.1\n"),
-            (Settled::CompareFailed, End::No, "its comparison failed; nothing was written\n"),
-            (Settled::Never, End::No, "it did not happen and never will\n"),
+            (Settled::Applied { commit_ts: Timestamp::from_raw(65_537) }, Exit::Done, "it happened, at 1.1\n"),
+            (Settled::CompareFailed, Exit::No, "its comparison failed; nothing was written\n"),
+            (Settled::Never, Exit::No, "it did not happen and never will\n"),
         ];
         for (settled, end, text) in table {
             let captured = Captured::default();

@@ -1,7 +1,7 @@
-//! `drover load`: writes the rows of a file, or checks that they are there.
+//! `drover load`: imports rows from a file, or verifies them against the cluster.
 //!
-//! Rows are dealt out to lanes by a hash of their key; each lane writes one row after the other. So rows of different
-//! keys go in parallel, and of several rows with one key the last one in the file wins.
+//! The reader assigns rows to lanes by key hash, and each lane writes its rows in order. Different keys are therefore
+//! written in parallel, and the last row for a key wins.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -19,28 +19,29 @@ use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use super::exit::{End, UsageError};
-use super::interrupt::{Signals, unanswered};
+use super::exit::{Exit, UsageError};
+use super::interrupt::{Signals, interrupted_error};
 use super::notation::Notation;
 use super::output::Output;
 use super::records::{Column, Format, Layout, Malformed, Row, rows};
 use super::settle::Settle;
 use super::{Global, notice};
 
-/// Malformed or differing rows that are shown one by one; the rest is only counted.
-const SHOWN: u64 = 20;
-/// Rows that wait in one lane.
+/// Maximum number of malformed or differing rows to report individually. The rest are only counted.
+const MAX_REPORTED: u64 = 20;
+/// Queue capacity of each lane, in rows.
 const LANE_ROWS: usize = 16;
-/// Keys that are read at once when verifying.
+/// Maximum keys per verification batch.
 const VERIFY_KEYS: usize = 128;
-/// Keys and values of the file that are compared at once, the last row not counted: what is read is about as much.
+/// A verification batch closes once it holds this many key and value bytes from the file. The response is about as
+/// large.
 const VERIFY_BYTES: usize = 1 << 20;
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// The file; `-` for standard input
     file: PathBuf,
-    /// Form of the file, if its name does not tell
+    /// Input format [default: inferred from the file extension]
     #[arg(long)]
     format: Option<Format>,
     /// Column of the key, counted from 1, or its name with --header [default: 1]
@@ -58,13 +59,13 @@ pub struct Args {
     /// The first line names the columns
     #[arg(long)]
     header: bool,
-    /// Backslashes in TSV stand for themselves
+    /// Treat backslashes in TSV literally
     #[arg(long)]
     raw: bool,
-    /// Rows under way at once
+    /// Maximum number of concurrent writes
     #[arg(long, default_value_t = 256, value_parser = clap::value_parser!(u16).range(1..))]
     parallel: u16,
-    /// Write nothing: read all rows back and compare. Keeps the keys of the file in memory
+    /// Compare the file with the cluster instead of writing. Keeps the file's keys in memory
     #[arg(long)]
     verify: bool,
 }
@@ -87,7 +88,7 @@ impl Args {
         }
         let hex = notation == Notation::Hex;
         if hex && self.raw {
-            return Err(UsageError("--raw and --hex contradict each other; nothing was written".to_owned()));
+            return Err(UsageError("--raw cannot be combined with --hex; nothing was written".to_owned()));
         }
         let choose = |column: &Option<Column>, field: &Option<String>, default| match (column, field) {
             (Some(column), _) => column.clone(),
@@ -118,7 +119,7 @@ impl Args {
     }
 }
 
-pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Result<End> {
+pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Result<Exit> {
     let layout = args.layout(global.notation())?;
     if args.verify {
         return verify(global, &args, &layout, output).await;
@@ -137,7 +138,7 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
         true => output.json(&json!({ "rows": read, "written": written, "malformed": malformed }))?,
         false => output.line(&format!("{written} of {read} rows written, {malformed} malformed"))?,
     }
-    Ok(if malformed == 0 { End::Done } else { End::Local })
+    Ok(if malformed == 0 { Exit::Done } else { Exit::Local })
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -153,7 +154,7 @@ async fn write_all(
     parallel: u16,
     bar: &ProgressBar,
 ) -> anyhow::Result<Written> {
-    let (flight, mut signals) = Signals::listen()?;
+    let (in_flight, mut signals) = Signals::listen()?;
     let written = Arc::new(AtomicU64::new(0));
     let mut writers = JoinSet::new();
     let mut lanes = Vec::with_capacity(parallel.into());
@@ -162,21 +163,22 @@ async fn write_all(
         lanes.push(lane);
         writers.spawn(write_lane(client.clone(), waiting, Arc::clone(&written)));
     }
-    // Reading blocks: a file, or a person at a terminal.
+    // Reads from a file or a terminal block.
     let bar = bar.clone();
-    let reader = tokio::task::spawn_blocking(move || deal(rows, &lanes, &bar));
+    let reader = tokio::task::spawn_blocking(move || distribute(rows, &lanes, &bar));
     let all = async {
         let mut failure = None;
         while let Some(lane) = writers.join_next().await {
             failure = failure.or(lane?);
         }
-        // A lane that failed has closed: the reader has stopped there, if it was not through.
+        // A failed lane closes its channel, which stops the reader if it has not finished.
         let (read, malformed) = reader.await??;
         failure.map_or(Ok((read, malformed)), Err)
     };
-    flight.take_off();
-    let done = signals.unless(all).await.unwrap_or_else(|| Err(Settle::many(client).add_to(unanswered())));
-    flight.land();
+    in_flight.set();
+    let done =
+        signals.run_cancellable(all).await.unwrap_or_else(|| Err(Settle::for_bulk(client).add_to(interrupted_error())));
+    in_flight.clear();
     let written = written.load(Ordering::Relaxed);
     match done {
         Ok((read, malformed)) => Ok(Written { read, written, malformed }),
@@ -184,8 +186,8 @@ async fn write_all(
     }
 }
 
-/// Deals the rows out to the lanes; returns rows read and how many of them were malformed.
-fn deal(
+/// Distributes rows to the lanes. Returns the number of rows read and how many of them were malformed.
+fn distribute(
     rows: impl Iterator<Item = super::records::Item>,
     lanes: &[mpsc::Sender<Row>],
     bar: &ProgressBar,
@@ -203,7 +205,7 @@ fn deal(
             }
             Err(bad) => {
                 malformed += 1;
-                bar.suspend(|| complain(malformed, &bad));
+                bar.suspend(|| report_malformed(malformed, &bad));
             }
         }
         if read % 1_000 == 0 {
@@ -213,28 +215,28 @@ fn deal(
     Ok((read, malformed))
 }
 
-fn complain(so_far: u64, bad: &Malformed) {
+fn report_malformed(so_far: u64, bad: &Malformed) {
     match so_far {
-        0..=SHOWN => notice(&format!("line {}: {}", bad.line, bad.why)),
-        _ if so_far == SHOWN + 1 => notice("further malformed lines are only counted"),
+        0..=MAX_REPORTED => notice(&format!("line {}: {}", bad.line, bad.why)),
+        _ if so_far == MAX_REPORTED + 1 => notice("further malformed lines are only counted"),
         _ => {}
     }
 }
 
-/// Writes one row after the other and counts them; what it has failed with.
+/// Writes and counts a lane's rows in order. Stops at the first error and returns it.
 async fn write_lane(client: Client, mut rows: mpsc::Receiver<Row>, written: Arc<AtomicU64>) -> Option<anyhow::Error> {
     while let Some(Row { line, key, value }) = rows.recv().await {
         match client.put(key, value).await {
             Ok(_) => drop(written.fetch_add(1, Ordering::Relaxed)),
-            Err(error) => return Some(Settle::many(&client).add_to(error).context(format!("line {line}"))),
+            Err(error) => return Some(Settle::for_bulk(&client).add_to(error).context(format!("line {line}"))),
         }
     }
     None
 }
 
-async fn verify(global: &Global, args: &Args, layout: &Layout, output: &mut Output) -> anyhow::Result<End> {
+async fn verify(global: &Global, args: &Args, layout: &Layout, output: &mut Output) -> anyhow::Result<Exit> {
     if args.file.as_os_str() == "-" {
-        return Err(UsageError("--verify reads the file twice: standard input will not do".to_owned()).into());
+        return Err(UsageError("--verify reads the file twice, so it cannot use standard input".to_owned()).into());
     }
     let client = global.connect().await?;
     let (source, bar) = args.open()?;
@@ -254,9 +256,9 @@ async fn verify(global: &Global, args: &Args, layout: &Layout, output: &mut Outp
         ))?,
     }
     Ok(match (missing + different, malformed) {
-        (0, 0) => End::Done,
-        (0, _) => End::Local,
-        _ => End::No,
+        (0, 0) => Exit::Done,
+        (0, _) => Exit::Local,
+        _ => Exit::No,
     })
 }
 
@@ -271,7 +273,7 @@ fn last_lines(rows: impl Iterator<Item = super::records::Item>) -> std::io::Resu
             }
             Err(bad) => {
                 malformed += 1;
-                complain(malformed, &bad);
+                report_malformed(malformed, &bad);
             }
         }
     }
@@ -292,14 +294,14 @@ impl Compared {
             Some(value) if *value == row.value => return,
             Some(_) => {
                 self.different += 1;
-                "has another value"
+                "has a different value"
             }
             None => {
                 self.missing += 1;
                 "has no value"
             }
         };
-        if self.missing + self.different <= SHOWN {
+        if self.missing + self.different <= MAX_REPORTED {
             notice(&format!("line {}: {} {what}", row.line, notation.format(&row.key)));
         }
     }
@@ -338,16 +340,16 @@ async fn compare_all(
     Ok(compared)
 }
 
-/// The values of several keys, in as many requests as it takes: what stands in the cluster may be larger than what stands in the
-/// file, and its limit on an answer lower than the batch.
+/// Reads several keys, halving the batch whenever it is too large. Stored values may be larger than those in the file,
+/// and the cluster's response limit may be below the batch size.
 async fn values_of(client: &Client, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, Error> {
-    let (mut values, mut at_once) = (Vec::with_capacity(keys.len()), keys.len());
+    let (mut values, mut batch_size) = (Vec::with_capacity(keys.len()), keys.len());
     while values.len() < keys.len() {
         let rest = &keys[values.len()..];
-        let asked = &rest[..rest.len().min(at_once)];
-        match client.batch_get(asked.to_vec(), None).await {
+        let batch = &rest[..rest.len().min(batch_size)];
+        match client.batch_get(batch.to_vec(), None).await {
             Ok(got) => values.extend(got.versions.into_iter().map(|version| version.map(|version| version.value))),
-            Err(error) if error.reason == Reason::BatchTooLarge && asked.len() > 1 => at_once = asked.len() / 2,
+            Err(error) if error.reason == Reason::BatchTooLarge && batch.len() > 1 => batch_size = batch.len() / 2,
             Err(error) => return Err(error),
         }
     }
@@ -388,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_line_of_a_key_counts_and_malformed_lines_are_counted() {
+    fn the_last_row_of_a_key_wins_and_malformed_lines_are_counted() {
         let layout = layout_of(&["a.tsv"]).unwrap();
         let rows = rows(Cursor::new(b"a\t1\nb\t1\nbroken\na\t2\n".to_vec()), &layout).unwrap();
         let (last, malformed) = last_lines(rows).unwrap();
@@ -401,7 +403,7 @@ mod tests {
         let text: String = (0..200).map(|i| format!("key{}\t{i}\n", i % 10)).collect();
         let (lanes, mut waiting): (Vec<_>, Vec<_>) = (0..4).map(|_| mpsc::channel(200)).unzip();
         let rows = rows(Cursor::new(text.into_bytes()), &layout).unwrap();
-        assert_eq!(deal(rows, &lanes, &ProgressBar::hidden()).unwrap(), (200, 0));
+        assert_eq!(distribute(rows, &lanes, &ProgressBar::hidden()).unwrap(), (200, 0));
         drop(lanes);
         let mut seen: HashMap<Bytes, (usize, u64)> = HashMap::new();
         let mut count = 0;

@@ -1,19 +1,19 @@
-//! The command line for people and scripts.
+//! The client commands of the `drover` binary.
 //!
 //! # Model
 //!
-//! A command connects a [`drover_client::Client`], does its work and ends as one of [`exit::End`], each with an exit
-//! code. Answers go to standard output: text or tables for people, JSON with `--json`. Everything else (progress, complaints)
-//! goes to standard error, progress only if that is a terminal.
+//! A command connects a [`drover_client::Client`], does its work and returns an [`exit::Exit`], which maps to an exit
+//! code. Results go to standard output as text or tables, or as JSON with `--json`. Errors and progress go to standard
+//! error. Progress appears only on a terminal.
 //!
 //! # Invariants
 //!
-//! - Nothing panics when the reader of standard output or error goes away.
+//! - A closed standard output or standard error never causes a panic.
 //! - A definite failure and an unknown outcome never share an exit code.
-//! - Whatever ends a command while something is under way that changes the cluster, an error or a signal: it says that the outcome is
-//!   unknown, and how to find it out ([`interrupt`], [`settle`]).
-//! - With `--json` a failure is an object like every answer ([`failure`]).
-//! - Whatever one command prints of keys and values, another can read back ([`notation`]).
+//! - If an error or a signal stops a command while a change is in flight, the command reports the unknown outcome and
+//!   how to settle it ([`interrupt`], [`settle`]).
+//! - With `--json`, failures are JSON objects too ([`failure`]).
+//! - Any command can parse the keys and values that another prints ([`notation`]).
 
 mod bench;
 mod compat;
@@ -43,16 +43,16 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use drover_client::{Client, ClientBuilder, Reason};
 pub use exit::{EXIT_CODES, UsageError};
-use exit::{End, end_of, misread};
-pub use failure::told;
-use failure::{Asked, complain, print_failure};
+use exit::{Exit, exit_for, usage_error};
+pub use failure::format_error;
+use failure::{Syntax, print_failure, report_error};
 use notation::Notation;
 use output::Output;
 
-/// What every command understands.
+/// Options common to all commands.
 #[derive(Debug, Args)]
 pub struct Global {
-    /// Nodes to start from, separated by commas; one that answers is enough
+    /// Comma-separated seed nodes; one reachable node is enough
     #[arg(
         long,
         global = true,
@@ -62,16 +62,16 @@ pub struct Global {
         value_name = "HOST:PORT,..."
     )]
     pub endpoints: Vec<String>,
-    /// Print JSON, also of failures
+    /// Print results and failures as JSON
     #[arg(long, global = true)]
     pub json: bool,
-    /// Keys and values are hexadecimal digits, in arguments, in what is printed, and in files of rows
+    /// Use hexadecimal for keys and values in arguments, output and data files
     #[arg(long, global = true)]
     pub hex: bool,
-    /// Name that stands in the audit log beside what is changed; the user's name if left out
+    /// Name to record in the audit log [default: $USER]
     #[arg(long, global = true, env = "DROVER_ACTOR", value_name = "NAME")]
     pub actor: Option<String>,
-    /// How long one request may take, retries included: 500ms, 10s, 2m
+    /// Timeout per request, including retries: 500ms, 10s, 2m
     #[arg(long, global = true, default_value = "10s", value_parser = notation::parse_duration, value_name = "DURATION")]
     pub timeout: Duration,
 }
@@ -81,7 +81,7 @@ impl Global {
         if self.hex { Notation::Hex } else { Notation::Escaped }
     }
 
-    /// Who asks, for the audit log: what the caller says, otherwise the user of this machine.
+    /// The name for the audit log: `--actor`, or else the local user.
     fn actor(&self) -> String {
         let user = || std::env::var("USER").ok().filter(|user| !user.is_empty());
         self.actor.clone().or_else(user).unwrap_or_else(|| "unnamed".to_owned())
@@ -93,7 +93,7 @@ impl Global {
     }
 }
 
-/// Connects. An endpoint that is no address is wrong usage: nothing was sent to anybody.
+/// Connects to the cluster. An invalid endpoint is a usage error, because nothing was sent.
 async fn connect(builder: ClientBuilder) -> anyhow::Result<Client> {
     builder.connect().await.map_err(|error| match error.reason {
         Reason::InvalidArgument => UsageError(error.message).into(),
@@ -104,54 +104,54 @@ async fn connect(builder: ClientBuilder) -> anyhow::Result<Client> {
 /// The commands that talk to a cluster.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Reads and writes keys
+    /// Read and write keys
     #[command(subcommand)]
     Kv(kv::Command),
-    /// Writes the rows of a file (TSV, CSV or JSON lines), or checks that they are there
+    /// Import rows from a TSV, CSV or JSON lines file, or verify them
     Load(load::Args),
-    /// Writes all rows of a range to a file or to standard output, as of one moment
+    /// Export a snapshot of a range to a file or standard output
     Dump(dump::Args),
-    /// Shows nodes, groups and leaders
+    /// Show nodes, groups and leaders
     Status,
-    /// Looks after one group
+    /// Manage the replicas and leadership of groups
     #[command(subcommand)]
     Group(group::Command),
-    /// Looks after the nodes of the cluster
+    /// Manage the nodes of the cluster
     #[command(subcommand)]
     Node(node::Command),
-    /// Shows or holds back the version of the software that the cluster as a whole understands
+    /// Show or pin the cluster version
     #[command(subcommand)]
     Compat(compat::Command),
-    /// Lists who changed what, when
+    /// Show the audit log
     Audit(node::AuditArgs),
-    /// Shows and changes which group serves which keys
+    /// Show and change which group serves which keys
     #[command(subcommand)]
     Route(route::Command),
-    /// Follows and steers jobs that move ranges to another group
+    /// Inspect and control the jobs that move ranges between groups
     #[command(subcommand)]
     Job(job::Command),
-    /// Runs several operations as one transaction, and settles what transactions left behind
+    /// Run, inspect and resolve transactions
     #[command(subcommand)]
     Txn(txn::Command),
-    /// Reads commands from a prompt, or from standard input: keys, transactions, the status of the cluster
+    /// Run key, transaction and status commands from a prompt or standard input
     Shell(shell::Args),
-    /// Measures throughput and latency with a closed loop of clients
+    /// Measure throughput and latency with closed-loop clients
     Bench(bench::Args),
 }
 
-/// Runs a command to its end.
+/// Runs a command and returns its exit code.
 pub fn run(global: &Global, command: Command) -> ExitCode {
     let runtime = match tokio::runtime::Runtime::new() {
         Ok(runtime) => runtime,
         Err(error) => return failed(global, &error.into()).into(),
     };
     let done = runtime.block_on(dispatch(global, command));
-    // A thread that reads standard input may never come back.
+    // A thread that reads standard input may block forever.
     runtime.shutdown_background();
     done.unwrap_or_else(|error| failed(global, &error)).into()
 }
 
-async fn dispatch(global: &Global, command: Command) -> anyhow::Result<End> {
+async fn dispatch(global: &Global, command: Command) -> anyhow::Result<Exit> {
     let mut output = Output::stdout();
     let end = match command {
         Command::Kv(command) => kv::run(global, command, &mut output).await,
@@ -172,26 +172,26 @@ async fn dispatch(global: &Global, command: Command) -> anyhow::Result<End> {
     Ok(end)
 }
 
-/// Ends without a command: the arguments cannot be read, or ask for help.
-pub fn without_command(error: &clap::Error) -> ExitCode {
-    // Whoever closed an output does not want to hear it.
+/// Prints a parse error, or the help or version text, and returns the exit code.
+pub fn report_parse_error(error: &clap::Error) -> ExitCode {
+    // Ignore write errors: the reader may have closed the stream.
     if error.use_stderr() && std::env::args_os().any(|argument| argument == "--json") {
-        let _ = print_failure(Asked::OfNodes(&[]), &mut Output::stdout(), &misread(error).into(), End::Usage);
+        let _ = print_failure(Syntax::Cli(&[]), &mut Output::stdout(), &usage_error(error).into(), Exit::Usage);
     }
     let _ = error.print();
     u8::try_from(error.exit_code()).map_or(ExitCode::FAILURE, ExitCode::from)
 }
 
-fn failed(global: &Global, error: &anyhow::Error) -> End {
-    let end = end_of(error);
-    if end != End::Done {
-        // Whoever closed standard output does not want to hear it.
-        let _ = complain(global, Asked::OfNodes(&global.endpoints), &mut Output::stdout(), error, end);
+fn failed(global: &Global, error: &anyhow::Error) -> Exit {
+    let end = exit_for(error);
+    if end != Exit::Done {
+        // Ignore write errors: the reader may have closed standard output.
+        let _ = report_error(global, Syntax::Cli(&global.endpoints), &mut Output::stdout(), error, end);
     }
     end
 }
 
-/// A line for people. Whoever closed standard error does not want to hear it.
+/// Prints a line to standard error, and ignores a closed stream.
 fn notice(line: &str) {
     let _ = writeln!(std::io::stderr(), "{line}");
 }

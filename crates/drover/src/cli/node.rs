@@ -1,44 +1,44 @@
-//! `drover node`, `drover audit`: the catalog's nodes, and who changed what.
+//! `drover node` and `drover audit`: the catalog's nodes and its audit log.
 
 use clap::{Args, Subcommand};
 use drover_client::{AuditEvent, NodeId, RegisteredNode};
 use serde_json::json;
 
 use super::Global;
-use super::compat::{shown_time, shown_version};
-use super::exit::End;
+use super::compat::{format_time, format_version};
+use super::exit::Exit;
 use super::interrupt::change;
 use super::output::Output;
 use super::settle::Settle;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Lists the nodes that are registered
+    /// List the registered nodes
     List,
-    /// Gives a new node its number, a data directory and a configuration file; `drover server` then starts it
+    /// Register a new node and create its data directory and configuration file; start it with `drover server`
     Join(super::join::JoinArgs),
-    /// Lets a node get no new replicas
+    /// Stop placing new replicas on a node
     Drain {
         node: NodeId,
-        /// Let it get replicas again
+        /// Allow new replicas again
         #[arg(long)]
         undo: bool,
     },
-    /// Forgets a node that holds no replica; its id is never used again
+    /// Remove a node that holds no replicas; its id is never reused
     Remove { node: NodeId },
 }
 
-pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Result<End> {
+pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Result<Exit> {
     let command = match command {
         Command::Join(args) => return super::join::run(global, args, output).await,
         command => command,
     };
     let client = global.connect().await?;
     match command {
-        Command::Join(_) => unreachable!("it was taken out above"),
+        Command::Join(_) => unreachable!("handled above"),
         Command::List => list(global.json, output, &client.nodes().await?)?,
         Command::Drain { node, undo } => {
-            let changed = change(look(), client.drain_node(node, !undo, &global.actor())).await?;
+            let changed = change(check_advice(), client.drain_node(node, !undo, &global.actor())).await?;
             match global.json {
                 true => output.json(&json!({ "node": node.0, "draining": !undo, "changed": changed }))?,
                 false => {
@@ -49,19 +49,19 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
             }
         }
         Command::Remove { node } => {
-            change(look(), client.remove_node(node, &global.actor())).await?;
+            change(check_advice(), client.remove_node(node, &global.actor())).await?;
             match global.json {
                 true => output.json(&json!({ "node": node.0, "removed": true }))?,
                 false => output.line(&format!("node {node} was removed"))?,
             }
         }
     }
-    Ok(End::Done)
+    Ok(Exit::Done)
 }
 
-/// Where it shows whether a node was changed.
-pub fn look() -> Settle {
-    Settle::Look("node list".to_owned())
+/// Advises how to check whether a change to a node took effect.
+pub fn check_advice() -> Settle {
+    Settle::Check("node list".to_owned())
 }
 
 fn list(as_json: bool, output: &mut Output, nodes: &[RegisteredNode]) -> std::io::Result<()> {
@@ -73,7 +73,7 @@ fn list(as_json: bool, output: &mut Output, nodes: &[RegisteredNode]) -> std::io
                 "admin": node.admin_address,
                 "live": node.live,
                 "draining": node.draining,
-                "version": node.version.as_ref().map(|version| shown_version(Some(version))),
+                "version": node.version.as_ref().map(|version| format_version(Some(version))),
                 "capabilities": node.capabilities,
                 "renewed_unix_ms": node.renewed_unix_ms,
                 "groups": node.groups,
@@ -94,7 +94,7 @@ fn list(as_json: bool, output: &mut Output, nodes: &[RegisteredNode]) -> std::io
             node.node_id.to_string(),
             node.grpc_address.clone(),
             state.to_owned(),
-            shown_version(node.version.as_ref()),
+            format_version(node.version.as_ref()),
             groups.join(" "),
             node.capabilities.join(" "),
         ]
@@ -105,12 +105,12 @@ fn list(as_json: bool, output: &mut Output, nodes: &[RegisteredNode]) -> std::io
 /// `drover audit`.
 #[derive(Debug, Args)]
 pub struct AuditArgs {
-    /// How many events, the newest ones
+    /// Number of most recent events to show
     #[arg(long, default_value_t = 100)]
     limit: u32,
 }
 
-pub async fn audit(global: &Global, args: AuditArgs, output: &mut Output) -> anyhow::Result<End> {
+pub async fn audit(global: &Global, args: AuditArgs, output: &mut Output) -> anyhow::Result<Exit> {
     let events = global.connect().await?.audit_events(args.limit).await?;
     if global.json {
         for event in &events {
@@ -123,13 +123,13 @@ pub async fn audit(global: &Global, args: AuditArgs, output: &mut Output) -> any
                 "details": event.details,
             }))?;
         }
-        return Ok(End::Done);
+        return Ok(Exit::Done);
     }
     let row = |event: &AuditEvent| {
-        let at = shown_time(event.at_unix_ms);
+        let at = format_time(event.at_unix_ms);
         let AuditEvent { seq, actor, action, subject, details, .. } = event.clone();
         vec![seq.to_string(), at, actor, action, subject, details]
     };
     output.table(&["seq", "time", "who", "what", "subject", "details"], events.iter().map(row).collect())?;
-    Ok(End::Done)
+    Ok(Exit::Done)
 }

@@ -9,14 +9,14 @@ use super::exit::UsageError;
 /// How bytes are written as text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Notation {
-    /// Printable ASCII as it is, `\xNN` and friends for the rest.
+    /// Printable ASCII is literal. Other bytes use escapes such as `\xNN`.
     Escaped,
     /// Pairs of hexadecimal digits.
     Hex,
 }
 
 impl Notation {
-    /// Reads an argument.
+    /// Parses an argument.
     pub fn parse(self, text: &str) -> Result<Bytes, UsageError> {
         match self {
             Notation::Escaped => unescape(text).map(Bytes::from).map_err(|why| UsageError(format!("{text:?}: {why}"))),
@@ -24,7 +24,7 @@ impl Notation {
         }
     }
 
-    /// Reads an argument that is the key of a row.
+    /// Parses a key, which must not be empty.
     pub fn parse_key(self, text: &str) -> Result<Bytes, UsageError> {
         let key = self.parse(text)?;
         match key.is_empty() {
@@ -33,7 +33,7 @@ impl Notation {
         }
     }
 
-    /// Writes bytes so that [`parse`](Self::parse) gives them back.
+    /// Formats bytes; the inverse of [`parse`](Self::parse).
     pub fn format(self, raw: &[u8]) -> String {
         match self {
             Notation::Escaped => escape(raw),
@@ -71,7 +71,7 @@ pub fn parse_hex(text: &str) -> Result<Bytes, String> {
     }
 }
 
-/// The least key above every key that starts with `prefix`; none if there is no such key.
+/// The smallest key above every key that starts with `prefix`; unbounded if there is no such key.
 fn after_prefix(prefix: &[u8]) -> End {
     let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {
@@ -83,16 +83,16 @@ fn after_prefix(prefix: &[u8]) -> End {
     End::Unbounded
 }
 
-/// Which keys a command is about.
+/// The key range of a command.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct RangeArgs {
-    /// Lowest key
+    /// Start of the range, inclusive
     #[arg(long, value_name = "KEY")]
     pub start: Option<String>,
-    /// Key below which the range ends; without it the range has no end
+    /// End of the range, exclusive [default: unbounded]
     #[arg(long, value_name = "KEY")]
     pub end: Option<String>,
-    /// All keys that start so
+    /// All keys with this prefix
     #[arg(long, value_name = "KEY", conflicts_with_all = ["start", "end"])]
     pub prefix: Option<String>,
 }
@@ -103,7 +103,7 @@ impl RangeArgs {
         self.start.is_none() && self.end.is_none() && self.prefix.is_none()
     }
 
-    /// The range.
+    /// Parses the bounds into an interval.
     pub fn interval(&self, notation: Notation) -> Result<Interval, UsageError> {
         if let Some(prefix) = &self.prefix {
             let prefix = notation.parse(prefix)?;
@@ -116,21 +116,21 @@ impl RangeArgs {
     }
 }
 
-/// A span of time on the command line: a number with `ms`, `s`, `m` or `h`; without unit seconds.
+/// Parses a positive integer with the unit `ms`, `s`, `m` or `h`. The default unit is seconds.
 pub fn parse_duration(text: &str) -> Result<std::time::Duration, String> {
     let split = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let (number, unit) = text.split_at(split);
-    let number: u64 = number.parse().map_err(|_| format!("{text:?} is no duration: write 500ms, 10s, 2m or 1h"))?;
+    let number: u64 = number.parse().map_err(|_| format!("{text:?} is not a duration: use 500ms, 10s, 2m or 1h"))?;
     let unit_ms: u64 = match unit {
         "ms" => 1,
         "" | "s" => 1_000,
         "m" => 60_000,
         "h" => 3_600_000,
-        _ => return Err(format!("{unit:?} is no unit of time: use ms, s, m or h")),
+        _ => return Err(format!("{unit:?} is not a unit of time: use ms, s, m or h")),
     };
     match number.checked_mul(unit_ms) {
         Some(ms @ 1..) => Ok(std::time::Duration::from_millis(ms)),
-        Some(0) => Err("a duration must be longer than nothing".to_owned()),
+        Some(0) => Err("a duration must be greater than zero".to_owned()),
         None => Err(format!("{text:?} is too long")),
     }
 }
@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_prefix_covers_exactly_what_starts_with_it() {
+    fn a_prefix_range_covers_exactly_the_matching_keys() {
         let range = |prefix: &str| {
             let args = RangeArgs { prefix: Some(prefix.to_owned()), ..RangeArgs::default() };
             args.interval(Notation::Escaped).unwrap()
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn an_end_that_is_empty_is_not_an_end_that_is_absent() {
+    fn an_empty_end_is_rejected_and_an_absent_end_is_unbounded() {
         let args = RangeArgs { end: Some(String::new()), ..RangeArgs::default() };
         assert!(args.interval(Notation::Escaped).is_err());
         assert_eq!(RangeArgs::default().interval(Notation::Escaped).unwrap(), Interval::all());
@@ -181,7 +181,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn bytes_come_back_in_either_notation(raw: Vec<u8>) {
+        fn bytes_round_trip_in_both_notations(raw: Vec<u8>) {
             for notation in [Notation::Escaped, Notation::Hex] {
                 prop_assert_eq!(notation.parse(&notation.format(&raw)).unwrap(), &raw);
             }

@@ -1,4 +1,4 @@
-//! Standard output, or a file in its place.
+//! Buffered output to standard output or a file.
 
 use std::io::{self, BufWriter, IsTerminal, Write};
 
@@ -7,31 +7,31 @@ use comfy_table::{ContentArrangement, Table};
 use drover_keys::escape;
 use serde::Serialize;
 
-/// Where answers go. Errors are those of the reader: a closed pipe among them.
+/// The destination of a command's results. Methods return the sink's errors, including a broken pipe.
 pub struct Output {
     sink: BufWriter<Box<dyn Write + Send>>,
     terminal: bool,
 }
 
 impl Output {
-    /// Standard output.
+    /// Writes to standard output.
     pub fn stdout() -> Self {
         let stdout = io::stdout();
         let terminal = stdout.is_terminal();
         Self { sink: BufWriter::new(Box::new(stdout)), terminal }
     }
 
-    /// Any other place; not a terminal.
+    /// Writes to `sink`, which is never treated as a terminal.
     pub fn to(sink: impl Write + Send + 'static) -> Self {
         Self { sink: BufWriter::with_capacity(1 << 16, Box::new(sink)), terminal: false }
     }
 
-    /// One line of text.
+    /// Writes one line of text.
     pub fn line(&mut self, text: &str) -> io::Result<()> {
         writeln!(self.sink, "{text}")
     }
 
-    /// A value: to a terminal as a line of text that cannot upset it, else exactly the bytes.
+    /// Writes a value as raw bytes. On a terminal, escapes unprintable values and appends a newline.
     pub fn value(&mut self, raw: &[u8]) -> io::Result<()> {
         if !self.terminal {
             return self.sink.write_all(raw);
@@ -42,13 +42,13 @@ impl Output {
         }
     }
 
-    /// One line of JSON.
+    /// Writes one line of JSON.
     pub fn json(&mut self, value: &impl Serialize) -> io::Result<()> {
         serde_json::to_writer(&mut self.sink, value)?;
         self.sink.write_all(b"\n")
     }
 
-    /// A table with a head line.
+    /// Writes a table with a header row.
     pub fn table(&mut self, head: &[&str], rows: Vec<Vec<String>>) -> io::Result<()> {
         let mut table = Table::new();
         table.load_preset(NOTHING).set_content_arrangement(ContentArrangement::Disabled);
@@ -57,13 +57,13 @@ impl Output {
         table.to_string().lines().try_for_each(|line| self.line(line.trim_end()))
     }
 
-    /// Hands over what is buffered.
+    /// Flushes the buffer.
     pub fn flush(&mut self) -> io::Result<()> {
         self.sink.flush()
     }
 }
 
-/// Bytes as they are.
+/// Writes raw bytes.
 impl Write for Output {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.sink.write(bytes)
@@ -80,7 +80,7 @@ pub mod tests {
 
     use super::*;
 
-    /// What was written, for tests.
+    /// Captures output for tests.
     #[derive(Clone, Default)]
     pub struct Captured(Arc<Mutex<Vec<u8>>>);
 

@@ -10,7 +10,7 @@ use drover_client::{
 };
 use serde_json::{Map, Value, json};
 
-use super::exit::{End, UsageError};
+use super::exit::{Exit, UsageError};
 use super::interrupt::unless_interrupted;
 use super::notation::{Notation, parse_duration};
 use super::output::Output;
@@ -19,68 +19,68 @@ use super::{Global, job};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Lists all routes, with their sizes, and the catalog version since which their groups have owned them
+    /// List all routes, with their sizes and the catalog version at which their groups acquired them
     List,
-    /// Shows the route of a key, and what the log of its group says
+    /// Show a key's route and the ownership recorded in its group's log
     Show {
-        /// A key
+        /// The key to look up
         key: String,
     },
-    /// Divides a route inside its group: no data moves, and traffic goes on. With --to-group, the right half moves there
+    /// Split a route within its group, without moving data or pausing traffic. With --to-group, move the right half
     Split {
-        /// Which route; see `route list`
+        /// Route id; see `route list`
         route: RouteId,
-        /// Becomes the first key of the right half
+        /// First key of the right half
         key: String,
-        /// Fail unless the catalog is at this version; left out: whatever it is
+        /// Fail unless the catalog is at this version [default: any version]
         #[arg(long, value_name = "VERSION")]
         expect_version: Option<CatalogVersion>,
         /// Move the right half to this group
         #[arg(long, value_name = "GROUP")]
         to_group: Option<GroupId>,
         #[command(flatten)]
-        how: MoveArgs,
+        options: MoveArgs,
     },
-    /// Begins to move a route, or some of it, to another group, while it is served; see `drover job`
+    /// Start moving all or part of a route to another group while it serves traffic; see `drover job`
     Move {
-        /// Which route; see `route list`
+        /// Route id; see `route list`
         route: RouteId,
-        /// First key; left out: that of the route
+        /// Start of the range, inclusive [default: start of the route]
         #[arg(long, value_name = "KEY")]
         from: Option<String>,
-        /// The key behind the last one; left out: the end of the route
+        /// End of the range, exclusive [default: end of the route]
         #[arg(long, value_name = "KEY")]
         to_key: Option<String>,
-        /// The group that is to serve it
+        /// Target group
         #[arg(long, value_name = "GROUP")]
         to_group: GroupId,
-        /// Fail unless the catalog is at this version; left out: whatever it is
+        /// Fail unless the catalog is at this version [default: any version]
         #[arg(long, value_name = "VERSION")]
         expect_version: Option<CatalogVersion>,
         #[command(flatten)]
-        how: MoveArgs,
+        options: MoveArgs,
     },
-    /// Prints the routes, and then every change, until interrupted
+    /// Print the routes, then every change, until interrupted
     Watch {
-        /// Go on from a version that is known; left out: from the present routes
+        /// Resume after this catalog version [default: start with the current routes]
         #[arg(long, value_name = "VERSION")]
         from: Option<CatalogVersion>,
     },
 }
 
-/// How a range is to be moved.
+/// Options of a move.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct MoveArgs {
-    /// How long writes may be held back; left out: 100ms
+    /// Maximum write pause [default: 100ms]
     #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
     max_pause: Option<Duration>,
-    /// How fast the range may be copied, each second; 0: as fast as it goes; left out: what the node says, 50MiB
+    /// Maximum bytes copied per second; 0 for no limit [default: the node's setting, normally 50MiB]
     #[arg(long, value_name = "BYTES")]
     max_rate: Option<ByteSize>,
-    /// Create nothing, and tell what it would come to; exit code 1 if it would be refused
+    /// Print the plan without creating a job; exit code 1 if the move would be refused
     #[arg(long)]
     dry_run: bool,
-    /// Follow the job until it has ended or failed, as `drover job watch` does, and end with its exit code
+    /// Watch the job until it finishes or fails, with the exit codes of `drover job watch`
     #[arg(long, conflicts_with = "dry_run")]
     wait: bool,
 }
@@ -91,22 +91,22 @@ impl MoveArgs {
     }
 }
 
-/// Attempts of a split or a move against other changes of the catalog, if the version does not matter.
+/// Maximum attempts of a split or move that races with other catalog changes, without `--expect-version`.
 const SPLIT_ATTEMPTS: usize = 20;
 
-pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Result<End> {
-    let shown = Shown { notation: global.notation(), json: global.json };
+pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Result<Exit> {
+    let printer = Printer { notation: global.notation(), json: global.json };
     match command {
         Command::List => {
             let routes = global.connect().await?.list_routes(true).await?;
-            shown.list(output, routes.version, &routes.routes)?;
+            printer.list(output, routes.version, &routes.routes)?;
         }
         Command::Show { key } => {
-            let key = shown.notation.parse(&key)?;
+            let key = printer.notation.parse(&key)?;
             let client = global.connect().await?;
             match client.route_ownership(key.clone()).await {
-                Ok(found) => shown.ownership(output, &found)?,
-                // The group does not answer. Who is to serve a key is wanted most when nobody does.
+                Ok(found) => printer.ownership(output, &found)?,
+                // The group did not respond. Print the catalog's route anyway: the operator needs it most in an outage.
                 Err(error) => {
                     if !global.json
                         && let Ok(Routes { version, routes }) = client.routes().await
@@ -114,37 +114,38 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
                         let holds =
                             |route: &Route| route.start <= key && route.end.as_ref().is_none_or(|end| key < *end);
                         let route: Vec<Route> = routes.into_iter().filter(holds).collect();
-                        shown.list(output, version, &route)?;
+                        printer.list(output, version, &route)?;
                     }
                     return Err(error.into());
                 }
             }
         }
-        Command::Split { route, key, expect_version, to_group: Some(group), how } => {
-            let key = shown.notation.parse(&key)?;
+        Command::Split { route, key, expect_version, to_group: Some(group), options } => {
+            let key = printer.notation.parse(&key)?;
             let what = |_: &[Route]| Ok(MoveWhat::From(key.clone()));
-            return moved(global, Asked { route, expect_version, group, how }, what, output).await;
+            return run_move(global, MoveParams { route, expect_version, group, options }, what, output).await;
         }
-        Command::Move { route, from, to_key, to_group: group, expect_version, how } => {
-            let key = |text: Option<String>| text.map(|text| shown.notation.parse(&text)).transpose();
+        Command::Move { route, from, to_key, to_group: group, expect_version, options } => {
+            let key = |text: Option<String>| text.map(|text| printer.notation.parse(&text)).transpose();
             let (from, to) = (key(from)?, key(to_key)?);
-            let what =
-                |routes: &[Route]| within(routes, route, from.clone(), to.clone(), shown.notation).map(MoveWhat::Range);
-            return moved(global, Asked { route, expect_version, group, how }, what, output).await;
+            let what = |routes: &[Route]| {
+                within(routes, route, from.clone(), to.clone(), printer.notation).map(MoveWhat::Range)
+            };
+            return run_move(global, MoveParams { route, expect_version, group, options }, what, output).await;
         }
-        Command::Split { how, .. } if !how.is_empty() => {
-            let why = "--max-pause, --max-rate, --dry-run and --wait are about a move: say --to-group as well";
+        Command::Split { options, .. } if !options.is_empty() => {
+            let why = "--max-pause, --max-rate, --dry-run and --wait apply only to a move: add --to-group";
             return Err(UsageError(why.to_owned()).into());
         }
         Command::Split { route, key, expect_version, .. } => {
-            let key = shown.notation.parse(&key)?;
+            let key = printer.notation.parse(&key)?;
             let split = split(&global.connect().await?, route, key, expect_version, &global.actor()).await?;
             let halves: Vec<Route> = split.left.into_iter().chain(split.right).collect();
-            shown.list(output, CatalogVersion(split.version), &halves)?;
+            printer.list(output, CatalogVersion(split.version), &halves)?;
         }
-        Command::Watch { from } => watch(&global.connect().await?, &shown, from, output).await?,
+        Command::Watch { from } => watch(&global.connect().await?, &printer, from, output).await?,
     }
-    Ok(End::Done)
+    Ok(Exit::Done)
 }
 
 async fn split(
@@ -161,27 +162,28 @@ async fn split(
             None => client.route_ownership(key.clone()).await.map(|found| CatalogVersion(found.version))?,
         };
         match unless_interrupted(client.split_route(version, route, key.clone(), actor)).await? {
-            Err(error) if expect.is_none() && is_overtaken(&error) => last = Some(error),
-            done => return done.map_err(|error| Settle::Look("route list".to_owned()).add_to(error)),
+            Err(error) if expect.is_none() && is_version_conflict(&error) => last = Some(error),
+            done => return done.map_err(|error| Settle::Check("route list".to_owned()).add_to(error)),
         }
     }
     Err(last.expect("there was an attempt").into())
 }
 
-/// Whether the catalog has changed meanwhile, and certainly not by this request.
-fn is_overtaken(error: &Error) -> bool {
+/// Whether the catalog version changed and this request definitely did not apply.
+fn is_version_conflict(error: &Error) -> bool {
     error.reason == Reason::VersionMismatch && !error.is_unknown()
 }
 
-/// A move, but for the range.
-struct Asked {
+/// The parameters of a move, except its range.
+struct MoveParams {
     route: RouteId,
     expect_version: Option<CatalogVersion>,
     group: GroupId,
-    how: MoveArgs,
+    options: MoveArgs,
 }
 
-/// Part of a route: what is not given is that of the route. An unknown route is for the cluster to refuse.
+/// Returns part of a route. Omitted bounds default to the route's own. Rejecting an unknown route is left to the
+/// cluster.
 fn within(
     routes: &[Route],
     route: RouteId,
@@ -191,14 +193,14 @@ fn within(
 ) -> Result<Interval, UsageError> {
     let route = routes.iter().find(|found| found.route_id == route.0);
     if let Some(route) = route {
-        let above = |key: &[u8]| *key < *route.start;
-        let below = |key: &[u8]| route.end.as_ref().is_some_and(|end| *key > **end);
+        let before_start = |key: &[u8]| *key < *route.start;
+        let after_end = |key: &[u8]| route.end.as_ref().is_some_and(|end| *key > **end);
         let (starts, ends) = (from.as_deref().unwrap_or(&route.start), to.as_deref().unwrap_or(&route.start));
         let at_end = route.end.as_deref() == Some(starts);
-        if above(starts) || below(starts) || at_end {
+        if before_start(starts) || after_end(starts) || at_end {
             return Err(outside(routes, route, starts, notation));
         }
-        if above(ends) || below(ends) {
+        if before_start(ends) || after_end(ends) {
             return Err(outside(routes, route, ends, notation));
         }
     }
@@ -207,7 +209,7 @@ fn within(
     Interval::new(start, end.map_or(KeyEnd::Unbounded, KeyEnd::Key)).map_err(|error| UsageError(error.to_string()))
 }
 
-/// A bound that does not lie in the route that is to move.
+/// The error for a bound outside the route to move.
 fn outside(routes: &[Route], route: &Route, key: &[u8], notation: Notation) -> UsageError {
     let bounds = |route: &Route| {
         let end = route.end.as_ref().map_or("the end".to_owned(), |end| format!("before {:?}", notation.format(end)));
@@ -226,45 +228,44 @@ fn outside(routes: &[Route], route: &Route, key: &[u8], notation: Notation) -> U
     UsageError(format!("{key_text:?} is outside route {id}, which holds {holds}{holder}; nothing was changed"))
 }
 
-/// Begins a move and follows it if that is asked for, or tells what it would come to. `what` names the range by the routes as they
-/// are.
-async fn moved(
+/// Starts a move and optionally watches it, or prints its plan. `what` computes the range from the current routes.
+async fn run_move(
     global: &Global,
-    asked: Asked,
+    params: MoveParams,
     what: impl Fn(&[Route]) -> Result<MoveWhat, UsageError>,
     output: &mut Output,
-) -> anyhow::Result<End> {
+) -> anyhow::Result<Exit> {
     let client = global.connect().await?;
-    let shown = job::Shown { notation: global.notation(), json: global.json };
+    let printer = job::Printer { notation: global.notation(), json: global.json };
     let mut last = None;
     for _ in 0..SPLIT_ATTEMPTS {
         let routes = client.routes().await?;
         let request = MoveRequest {
-            expected: asked.expect_version.unwrap_or(routes.version),
-            route: asked.route,
+            expected: params.expect_version.unwrap_or(routes.version),
+            route: params.route,
             what: what(&routes.routes)?,
-            target: asked.group,
-            max_pause: asked.how.max_pause,
-            max_bytes_per_second: asked.how.max_rate.map(|rate| rate.as_u64()),
+            target: params.group,
+            max_pause: params.options.max_pause,
+            max_bytes_per_second: params.options.max_rate.map(|rate| rate.as_u64()),
         };
-        if asked.how.dry_run {
+        if params.options.dry_run {
             let plan = client.plan_move(&request, &global.actor()).await?;
-            shown.plan(output, &plan)?;
-            return Ok(if plan.refusal.is_none() { End::Done } else { End::No });
+            printer.plan(output, &plan)?;
+            return Ok(if plan.refusal.is_none() { Exit::Done } else { Exit::No });
         }
         match unless_interrupted(client.start_move(&request, &global.actor())).await? {
-            Err(error) if asked.expect_version.is_none() && is_overtaken(&error) => last = Some(error),
-            Err(error) => return Err(Settle::Look("job list".to_owned()).add_to(error)),
-            Ok(begun) => {
-                let id = JobId(begun.job_id);
-                if asked.how.wait {
-                    return job::watch(&client, &shown, id, Some(begun), output).await;
+            Err(error) if params.expect_version.is_none() && is_version_conflict(&error) => last = Some(error),
+            Err(error) => return Err(Settle::Check("job list".to_owned()).add_to(error)),
+            Ok(started) => {
+                let id = JobId(started.job_id);
+                if params.options.wait {
+                    return job::watch(&client, &printer, id, Some(started), output).await;
                 }
-                shown.job(output, begun)?;
+                printer.job(output, started)?;
                 if !global.json {
                     output.line(&format!("to follow it: drover job watch {id}"))?;
                 }
-                return Ok(End::Done);
+                return Ok(Exit::Done);
             }
         }
     }
@@ -273,28 +274,28 @@ async fn moved(
 
 async fn watch(
     client: &Client,
-    shown: &Shown,
+    printer: &Printer,
     from: Option<CatalogVersion>,
     output: &mut Output,
 ) -> anyhow::Result<()> {
     let mut known = from;
     loop {
         let mut events = client.watch_routes(known).await?;
-        // A node that stops ends the stream; another one goes on from the version known.
+        // The stream closes when its node stops. Resume on another node from the last known version.
         while let Ok(Some(event)) = events.next().await {
-            known = shown.event(output, &event)?.or(known);
+            known = printer.event(output, &event)?.or(known);
             output.flush()?;
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
 }
 
-struct Shown {
+struct Printer {
     notation: Notation,
     json: bool,
 }
 
-impl Shown {
+impl Printer {
     fn key(&self, key: &[u8]) -> String {
         self.notation.format(key)
     }
@@ -382,7 +383,7 @@ impl Shown {
         Value::Object(object)
     }
 
-    /// Prints an event, and returns the version that is known with it.
+    /// Prints an event. Returns the version to resume from, if the event completes one.
     fn event(&self, output: &mut Output, event: &RouteEvent) -> std::io::Result<Option<CatalogVersion>> {
         match &event.event {
             None => Ok(None),
@@ -420,7 +421,7 @@ mod tests {
     use super::super::output::tests::Captured;
     use super::*;
 
-    fn shown(json: bool) -> String {
+    fn render(json: bool) -> String {
         let route = Route {
             route_id: 4,
             start: "a".into(),
@@ -444,13 +445,13 @@ mod tests {
         };
         let captured = Captured::default();
         let mut output = Output::to(captured.clone());
-        Shown { notation: Notation::Escaped, json }.list(&mut output, CatalogVersion(7), &[route, last]).unwrap();
+        Printer { notation: Notation::Escaped, json }.list(&mut output, CatalogVersion(7), &[route, last]).unwrap();
         output.flush().unwrap();
         captured.text()
     }
 
     #[test]
-    fn bounds_of_a_move_that_are_left_out_are_those_of_the_route() {
+    fn omitted_move_bounds_default_to_the_route() {
         let route = |route_id, start: &'static str, end: Option<&'static str>| Route {
             route_id,
             start: start.into(),
@@ -468,13 +469,13 @@ mod tests {
         assert_eq!(range(1, Some("c"), None), Some(("c".into(), Some("m".into()))));
         assert_eq!(range(2, None, Some("p")), Some(("m".into(), Some("p".into()))));
         assert_eq!(range(2, None, None), Some(("m".into(), None)));
-        assert_eq!(range(9, Some("c"), None), Some(("c".into(), None)), "the cluster will not know it");
+        assert_eq!(range(9, Some("c"), None), Some(("c".into(), None)), "the cluster rejects unknown routes");
         assert_eq!(range(2, Some("p"), Some("n")), None);
         assert_eq!(range(1, None, Some("m")), Some(("".into(), Some("m".into()))));
         let refused = |id, from: Option<&'static str>, to: Option<&'static str>| {
             within(&routes, RouteId(id), from.map(Into::into), to.map(Into::into), Notation::Escaped).unwrap_err().0
         };
-        // Whichever bound lies outside is told, with the route that holds it.
+        // The error names the offending bound and the route that contains it.
         for (id, from, to, holder) in [
             (1, Some("m"), None, "\"m\" is in route 2, \"m\" to the end, which group 7 serves"),
             (1, Some("p"), Some("q"), "\"p\" is in route 2, \"m\" to the end, which group 7 serves"),
@@ -487,19 +488,19 @@ mod tests {
         }
     }
 
-    /// Another attempt has another name: beside one that may have been carried out it would divide or move once more.
+    /// A retry has a new idempotency key, so after an unknown outcome it could split or move a second time.
     #[test]
-    fn only_what_was_certainly_not_carried_out_is_tried_again_with_a_newer_version() {
-        assert!(is_overtaken(&Error::definite(Reason::VersionMismatch, "")));
-        assert!(!is_overtaken(&Error::unknown(Reason::VersionMismatch, "")));
-        assert!(!is_overtaken(&Error::definite(Reason::FailedPrecondition, "")));
+    fn only_a_definite_version_mismatch_is_retried() {
+        assert!(is_version_conflict(&Error::definite(Reason::VersionMismatch, "")));
+        assert!(!is_version_conflict(&Error::unknown(Reason::VersionMismatch, "")));
+        assert!(!is_version_conflict(&Error::definite(Reason::FailedPrecondition, "")));
     }
 
     #[test]
-    fn routes_are_listed_for_people_and_for_machines() {
-        let text = shown(false);
+    fn routes_are_listed_as_text_and_json() {
+        let text = render(false);
         assert!(text.starts_with("catalog version 7\n") && text.contains("2.0 KiB") && text.contains('?'), "{text}");
-        let json: Value = serde_json::from_str(&shown(true)).unwrap();
+        let json: Value = serde_json::from_str(&render(true)).unwrap();
         assert_eq!(json["version"], 7);
         assert_eq!((&json["routes"][0]["leader"], &json["routes"][0]["acquired_version"]), (&1.into(), &3.into()));
         assert_eq!(json["routes"][1].get("end"), None);

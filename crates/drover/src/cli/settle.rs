@@ -1,25 +1,25 @@
-//! How to find out what became of something with an unknown outcome.
+//! Advice on settling an operation with an unknown outcome.
 
 use bytes::Bytes;
 use drover_client::{Client, Error, Idempotency, Timestamp, TxnId};
 use serde_json::{Map, Value, json};
 
-use super::compat::shown_time;
+use super::compat::format_time;
 use super::notation::{Notation, format_hex};
 use super::shell::words::word;
 
 /// What to do about an unknown outcome.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Settle {
-    /// Ask for a write to `key` by its name, which also makes sure that it never happens later.
-    Write { key: Bytes, name: Idempotency },
-    /// Ask for a transaction by its id and the key of its first write.
+    /// Settle the write to `key` by its idempotency key, which also prevents it from applying later.
+    Write { key: Bytes, idempotency: Idempotency },
+    /// Look up the transaction by its id and primary key (the key of its first write).
     Txn { id: TxnId, primary: Bytes },
-    /// Look with this command of `drover` whether it is there.
-    Look(String),
-    /// Nothing: to do it again does no harm.
+    /// Run this `drover` command to check whether the change took effect.
+    Check(String),
+    /// Run the command again, which is safe.
     Again,
-    /// Nothing: it is done again. Until then what was asked for may still happen, also to what others write meanwhile.
+    /// Run the command again. Until this time, the earlier requests may still apply and overwrite newer writes.
     AgainUntil(Timestamp),
 }
 
@@ -33,43 +33,47 @@ pub struct Unsettled {
 }
 
 impl Settle {
-    /// For many writes that are made from now on, each with a name of its own that nobody keeps.
-    pub fn many(client: &Client) -> Self {
+    /// Advice for a bulk operation, whose many idempotency keys are not retained.
+    pub fn for_bulk(client: &Client) -> Self {
         Settle::AgainUntil(client.new_idempotency().not_after)
     }
 
-    /// The error with this as advice, if its outcome is unknown.
+    /// Attaches this advice to an error if its outcome is unknown.
     pub fn add_to(self, error: Error) -> anyhow::Error {
         if error.is_unknown() { Unsettled { error, settle: self }.into() } else { error.into() }
     }
 
-    /// The command that tells, as `drover` takes it from a script. Bytes are hexadecimal, so that nothing needs quotes.
+    /// The `drover` command that reveals the outcome. Keys are hexadecimal, so they need no quoting.
     pub fn command(&self, endpoints: &[String]) -> Option<String> {
         let words = match self {
-            Settle::Write { key, name } => format!("kv settle --hex {} {}", format_hex(key), name_flags(name)),
+            Settle::Write { key, idempotency } => {
+                format!("kv settle --hex {} {}", format_hex(key), idempotency_flags(idempotency))
+            }
             Settle::Txn { id, primary } => format!("txn status --hex {id} {}", format_hex(primary)),
-            Settle::Look(words) => words.clone(),
+            Settle::Check(words) => words.clone(),
             Settle::Again | Settle::AgainUntil(_) => return None,
         };
         Some(format!("drover {words} --endpoints {}", endpoints.join(",")))
     }
 
-    /// The command that tells, as the shell takes it.
+    /// The `drover shell` command that reveals the outcome.
     pub fn shell_command(&self, notation: Notation) -> Option<String> {
         match self {
-            Settle::Write { key, name } => Some(format!("settle {} {}", word(notation, key), name_flags(name))),
+            Settle::Write { key, idempotency } => {
+                Some(format!("settle {} {}", word(notation, key), idempotency_flags(idempotency)))
+            }
             Settle::Txn { id, primary } => Some(format!("txn status {id} {}", word(notation, primary))),
-            Settle::Look(_) | Settle::Again | Settle::AgainUntil(_) => None,
+            Settle::Check(_) | Settle::Again | Settle::AgainUntil(_) => None,
         }
     }
 
-    /// The arguments one by one, with the command that takes them.
+    /// The command and its individual arguments as JSON.
     pub fn json(&self, command: Option<String>) -> Option<Value> {
         let mut object: Map<String, Value> = match self {
-            Settle::Write { key, name } => [
+            Settle::Write { key, idempotency } => [
                 ("key_hex", format_hex(key)),
-                ("idempotency_key", format_hex(&name.key)),
-                ("not_after", name.not_after.to_string()),
+                ("idempotency_key", format_hex(&idempotency.key)),
+                ("not_after", idempotency.not_after.to_string()),
             ]
             .map(|(name, text)| (name.to_owned(), text.into()))
             .into_iter()
@@ -78,35 +82,35 @@ impl Settle {
                 .map(|(name, text)| (name.to_owned(), text.into()))
                 .into_iter()
                 .collect(),
-            Settle::Look(_) => Map::new(),
+            Settle::Check(_) => Map::new(),
             Settle::Again | Settle::AgainUntil(_) => return None,
         };
         object.insert("command".to_owned(), json!(command?));
         Some(object.into())
     }
 
-    /// What to do, for people; `command` is how it is asked here.
+    /// The advice as text. `command` is in the caller's syntax.
     pub fn advice(&self, command: Option<&str>) -> String {
         match (self, command) {
             (Settle::Write { .. } | Settle::Txn { .. }, Some(command)) => {
-                format!("to find out what became of it: {command}")
+                format!("to check the outcome: {command}")
             }
-            (Settle::Look(_), Some(command)) => {
-                format!("to find out what became of it: {command}; repeat it if it is not there")
+            (Settle::Check(_), Some(command)) => {
+                format!("to check the outcome: {command}; retry if the change is missing")
             }
             (Settle::AgainUntil(until), _) => {
-                let until = shown_time(until.physical().unix_ms());
+                let until = format_time(until.physical().unix_ms());
                 format!(
-                    "to make sure of it: do the same again; what was asked for before may still happen until {until}, \
-                     also to what is written meanwhile"
+                    "run the command again; the earlier requests may still apply until {until}, \
+                     even over newer writes"
                 )
             }
-            (Settle::Again, _) | (_, None) => "to make sure of it: do the same again, which does no harm".to_owned(),
+            (Settle::Again, _) | (_, None) => "run the command again; it is safe to repeat".to_owned(),
         }
     }
 }
 
-/// The flags of `settle` that tell the name of a write.
-fn name_flags(name: &Idempotency) -> String {
-    format!("--idempotency-key {} --not-after {}", format_hex(&name.key), name.not_after)
+/// The `settle` flags that identify a write.
+fn idempotency_flags(idempotency: &Idempotency) -> String {
+    format!("--idempotency-key {} --not-after {}", format_hex(&idempotency.key), idempotency.not_after)
 }

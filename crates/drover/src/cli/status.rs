@@ -7,15 +7,15 @@ use indicatif::HumanBytes;
 use serde_json::{Value, json};
 
 use super::Global;
-use super::exit::End;
+use super::exit::Exit;
 use super::output::Output;
 
-pub async fn run(global: &Global, output: &mut Output) -> anyhow::Result<End> {
+pub async fn run(global: &Global, output: &mut Output) -> anyhow::Result<Exit> {
     show(global.json, output, &global.connect().await?.status().await?)?;
-    Ok(End::Done)
+    Ok(Exit::Done)
 }
 
-/// Nodes, groups and leaders.
+/// Prints nodes, groups and leaders.
 pub fn show(as_json: bool, output: &mut Output, status: &ClusterStatus) -> std::io::Result<()> {
     if as_json {
         return output.json(&status_json(status));
@@ -104,7 +104,7 @@ fn replica_rows(nodes: &[NodeStatus]) -> Vec<Vec<String>> {
         .collect()
 }
 
-/// By how many entries each other node is behind this leader; `None`: it was not heard from.
+/// Each other replica's lag behind this leader, in entries; `None` if the replica has not responded.
 fn lags(leader: u64, replica: &ReplicaStatus) -> BTreeMap<u64, Option<u64>> {
     if replica.role() != Role::Leader {
         return BTreeMap::new();
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn replicas_stand_together_by_group_with_the_leader_first() {
+    fn replicas_sort_by_group_with_the_leader_first() {
         let nodes = [
             NodeStatus {
                 node_id: 1,
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_tells_how_far_the_others_are_behind_and_of_whom_it_does_not_know() {
+    fn a_leader_shows_known_and_unknown_follower_lag() {
         let leader = ReplicaStatus {
             voters: vec![1, 2, 3],
             learners: vec![4],
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_did_not_answer_says_why_in_place_of_figures() {
+    fn an_unreachable_node_shows_its_error() {
         let node = NodeStatus { node_id: 3, error: "connection refused".into(), ..NodeStatus::default() };
         assert_eq!(node_row(&node).last().unwrap(), "no answer: connection refused");
         assert_eq!(node_json(&node)["error"], "connection refused");

@@ -1,4 +1,4 @@
-//! `drover txn`: several operations at once, and transactions that were left behind.
+//! `drover txn`: runs a script as one transaction, and inspects and resolves transactions.
 
 use std::cell::RefCell;
 use std::io::Read;
@@ -13,8 +13,8 @@ use drover_client::{
 };
 use serde_json::{Map, Value, json};
 
-use super::exit::{End, UsageError};
-use super::interrupt::{Signals, change, unanswered};
+use super::exit::{Exit, UsageError};
+use super::interrupt::{Signals, change, interrupted_error};
 use super::notation::Notation;
 use super::output::Output;
 use super::settle::Settle;
@@ -23,35 +23,35 @@ use super::{Global, notice};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Runs the operations of a file or of standard input as one transaction
+    /// Run the operations in a file or on standard input as one transaction
     ///
-    /// One operation on each line, its words separated by blanks; quotes hold together what has some.
-    /// Lines that begin with # are skipped:
+    /// Write one operation per line. Spaces separate words; quote a word that contains spaces.
+    /// Lines that begin with # are skipped.
     ///   get KEY                    prints key, tab, value
     ///   scan START [END] [LIMIT]   prints rows from START up to END (- for no bound)
     ///   put KEY VALUE              writes
     ///   delete KEY                 deletes
-    ///   expect KEY VALUE           ends everything with exit code 1 unless this is the value
-    ///   expect-absent KEY          ends everything with exit code 1 unless there is no value
+    ///   expect KEY VALUE           aborts with exit code 1 unless the key has this value
+    ///   expect-absent KEY          aborts with exit code 1 unless the key is absent
     #[command(verbatim_doc_comment)]
     Run {
-        /// The file; - or nothing for standard input
+        /// The script; omit or use - for standard input
         file: Option<PathBuf>,
     },
-    /// Lists transactions that hold locks, and what they wait for
+    /// List the transactions that hold locks, and what they are waiting for
     List,
-    /// Tells what became of a transaction
+    /// Show the status of a transaction
     Status {
-        /// 32 hexadecimal digits
+        /// Transaction id: 32 hexadecimal digits
         id: TxnId,
-        /// The key of its first write: the outcome is recorded there
+        /// Key of the transaction's first write, where its outcome is recorded
         primary: String,
     },
-    /// Settles a transaction that holds locks: resolves them if it is decided, rolls it back if its time is over
+    /// Resolve the locks of a decided transaction, or roll back an expired one
     Resolve {
-        /// 32 hexadecimal digits
+        /// Transaction id: 32 hexadecimal digits
         id: TxnId,
-        /// Rolls it back although it may still be at work
+        /// Roll back the transaction even if it may still be running
         #[arg(long)]
         force: bool,
     },
@@ -67,14 +67,14 @@ enum Operation {
     Expect(Bytes, Expectation),
 }
 
-/// What a script came to.
-enum Ran {
+/// The result of a script.
+enum ScriptResult {
     Rows(Vec<(Bytes, Option<Bytes>)>),
-    /// Something was not as expected.
+    /// An expectation on this key failed.
     No(Bytes),
 }
 
-pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Result<End> {
+pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Result<Exit> {
     match command {
         Command::Run { file } => script(global, file, output).await,
         Command::List => list(global, output).await,
@@ -82,13 +82,13 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
             let primary = global.notation().parse_key(&primary)?;
             let status = global.connect().await?.transaction_status(id, primary).await?;
             show_status(global.json, output, id, status)?;
-            Ok(if status == TransactionStatus::Nothing { End::No } else { End::Done })
+            Ok(if status == TransactionStatus::Nothing { Exit::No } else { Exit::Done })
         }
         Command::Resolve { id, force } => {
             let client = global.connect().await?;
             let status = change(Settle::Again, client.resolve_transaction(id, force)).await?;
             show_status(global.json, output, id, status)?;
-            Ok(End::Done)
+            Ok(Exit::Done)
         }
     }
 }
@@ -96,7 +96,7 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
 fn parse(text: &str, notation: Notation) -> Result<Vec<Operation>, UsageError> {
     let mut operations = Vec::new();
     for (number, line) in (1..).zip(text.lines()) {
-        // Before it is divided: a quote in a comment need not be closed.
+        // Skip comments before splitting, because they may contain unclosed quotes.
         if line.trim_start().starts_with('#') {
             continue;
         }
@@ -136,12 +136,15 @@ fn parse_line(words: &[&str], notation: Notation) -> Result<Operation, UsageErro
         [name, ..] => {
             let known =
                 "get KEY, scan START [END] [LIMIT], put KEY VALUE, delete KEY, expect KEY VALUE, expect-absent KEY";
-            return Err(UsageError(format!("{name:?} with {} words after it; known are: {known}", words.len() - 1)));
+            return Err(UsageError(format!(
+                "{name:?} with {} words after it; expected one of: {known}",
+                words.len() - 1
+            )));
         }
     })
 }
 
-async fn script(global: &Global, file: Option<PathBuf>, output: &mut Output) -> anyhow::Result<End> {
+async fn script(global: &Global, file: Option<PathBuf>, output: &mut Output) -> anyhow::Result<Exit> {
     let text = match file.filter(|path| path.as_os_str() != "-") {
         Some(path) => std::fs::read_to_string(&path).with_context(|| format!("reading {}", path.display()))?,
         None => {
@@ -153,39 +156,39 @@ async fn script(global: &Global, file: Option<PathBuf>, output: &mut Output) -> 
     let operations = parse(&text, global.notation())?;
     let client = global.connect().await?;
     match commit(&client, &operations).await? {
-        Ran::Rows(rows) => {
+        ScriptResult::Rows(rows) => {
             for (key, value) in rows {
                 print(global, output, &key, value.as_ref())?;
             }
-            Ok(End::Done)
+            Ok(Exit::Done)
         }
-        Ran::No(key) => {
+        ScriptResult::No(key) => {
             if global.json {
                 let mut object = Map::from_iter([("succeeded".to_owned(), false.into())]);
                 global.notation().add_json(&mut object, "key", &key);
                 output.json(&object)?;
             }
             notice(&format!("{} is not as expected; nothing was changed", global.notation().format(&key)));
-            Ok(End::No)
+            Ok(Exit::No)
         }
     }
 }
 
-/// Runs the operations until they are committed, or a signal comes while a commit is under way.
-async fn commit(client: &Client, operations: &[Operation]) -> anyhow::Result<Ran> {
-    let (flight, mut signals) = Signals::listen()?;
+/// Runs the operations, with retries, until they commit, fail or a signal interrupts the commit.
+async fn commit(client: &Client, operations: &[Operation]) -> anyhow::Result<ScriptResult> {
+    let (in_flight, mut signals) = Signals::listen()?;
     let last: RefCell<Option<Transaction>> = RefCell::default();
     let run = |txn: Transaction| async {
-        // The run before was refused for certain.
-        flight.land();
-        let ran = perform(&txn, operations).await?;
+        // Any previous attempt definitely failed.
+        in_flight.clear();
+        let result = perform(&txn, operations).await?;
         last.replace(Some(txn));
-        flight.take_off();
-        Ok(ran)
+        in_flight.set();
+        Ok(result)
     };
     let runs = client.transaction(run);
-    let done = signals.unless(runs).await.unwrap_or_else(|| Err(unanswered()));
-    flight.land();
+    let done = signals.run_cancellable(runs).await.unwrap_or_else(|| Err(interrupted_error()));
+    in_flight.clear();
     done.map_err(|error| {
         let written = last.take().and_then(|txn| Some((txn.id(), txn.contents().writes.first()?.0.clone())));
         match written {
@@ -195,7 +198,7 @@ async fn commit(client: &Client, operations: &[Operation]) -> anyhow::Result<Ran
     })
 }
 
-async fn perform(txn: &Transaction, operations: &[Operation]) -> Result<Ran, Error> {
+async fn perform(txn: &Transaction, operations: &[Operation]) -> Result<ScriptResult, Error> {
     let mut rows = Vec::new();
     for operation in operations {
         match operation.clone() {
@@ -213,14 +216,14 @@ async fn perform(txn: &Transaction, operations: &[Operation]) -> Result<Ran, Err
                     Expectation::Absent | Expectation::Present | Expectation::Version(_) => now.is_none(),
                 };
                 if !holds {
-                    // What was written so far is dropped: a transaction without writes commits nothing.
+                    // Discard the buffered writes, so that the commit changes nothing.
                     txn.discard();
-                    return Ok(Ran::No(key));
+                    return Ok(ScriptResult::No(key));
                 }
             }
         }
     }
-    Ok(Ran::Rows(rows))
+    Ok(ScriptResult::Rows(rows))
 }
 
 fn print(global: &Global, output: &mut Output, key: &[u8], value: Option<&Bytes>) -> std::io::Result<()> {
@@ -240,7 +243,7 @@ fn print(global: &Global, output: &mut Output, key: &[u8], value: Option<&Bytes>
     }
 }
 
-async fn list(global: &Global, output: &mut Output) -> anyhow::Result<End> {
+async fn list(global: &Global, output: &mut Output) -> anyhow::Result<Exit> {
     let (found, notation) = (prepared(&global.connect().await?).await?, global.notation());
     if global.json {
         found.transactions.iter().try_for_each(|txn| output.json(&prepared_json(notation, txn)))?;
@@ -248,10 +251,10 @@ async fn list(global: &Global, output: &mut Output) -> anyhow::Result<End> {
         prepared_table(notation, output, &found.transactions)?;
     }
     found.whole()?;
-    Ok(End::Done)
+    Ok(Exit::Done)
 }
 
-/// All transactions that hold locks, as one page.
+/// Fetches all transactions that hold locks, merged into one page.
 pub async fn prepared(client: &Client) -> Result<PreparedPage, Error> {
     let mut found = PreparedPage::default();
     loop {
@@ -267,7 +270,7 @@ pub async fn prepared(client: &Client) -> Result<PreparedPage, Error> {
     }
 }
 
-/// Locks come page by page, in key order: a transaction may have some on several of them.
+/// Merges a page into `found`. Locks are paged in key order, so a transaction may span several pages.
 fn join_pages(found: &mut Vec<PreparedTransaction>, page: Vec<PreparedTransaction>) {
     for txn in page {
         match found.iter_mut().find(|known| known.id == txn.id) {
@@ -293,7 +296,7 @@ pub fn prepared_json(notation: Notation, txn: &PreparedTransaction) -> Value {
     row.into()
 }
 
-/// Transactions that hold locks, for people.
+/// Prints a table of transactions that hold locks.
 pub fn prepared_table(notation: Notation, output: &mut Output, found: &[PreparedTransaction]) -> std::io::Result<()> {
     let row = |txn: &PreparedTransaction| {
         vec![
@@ -307,7 +310,7 @@ pub fn prepared_table(notation: Notation, output: &mut Output, found: &[Prepared
     output.table(&["transaction", "primary", "locks", "snapshot", "waits for"], found.iter().map(row).collect())
 }
 
-/// What the locks of a transaction in this state wait for.
+/// Describes what a transaction's locks are waiting for.
 fn waits_for(status: Option<TransactionStatus>) -> String {
     let Some(status) = status else { return "not known: the group of its primary does not answer".to_owned() };
     match status {
@@ -333,14 +336,14 @@ fn status_json(status: TransactionStatus) -> Value {
     }
 }
 
-/// What became of a transaction.
+/// Prints the status of a transaction.
 pub fn show_status(as_json: bool, output: &mut Output, id: TxnId, status: TransactionStatus) -> std::io::Result<()> {
     if as_json {
         return output.json(&json!({ "id": id.to_string(), "status": status_json(status) }));
     }
     output.line(&match status {
         TransactionStatus::Nothing => {
-            "nothing is known of it: it has not committed so far, or it is forgotten".to_owned()
+            "nothing is known of it: it has not committed yet, or its record has expired".to_owned()
         }
         TransactionStatus::Prepared { expire_at } => format!("prepared; its locks live until {expire_at} at least"),
         TransactionStatus::Committed { commit_ts } => format!("committed at {commit_ts}"),
@@ -411,7 +414,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_is_none_is_refused_with_its_number() {
+    fn an_invalid_line_reports_its_number() {
         for (text, part) in [
             ("get a\nfrobnicate b", "line 2: \"frobnicate\""),
             ("put", "line 1: \"put\" with 0 words"),

@@ -1,19 +1,19 @@
-//! `drover dev`: a whole cluster on this machine, for trying things out.
+//! `drover dev`: runs a local cluster for development.
 //!
 //! ```text
 //! DIR/LOCK            held by the `drover dev` that uses the directory
-//! DIR/plan.json       what the cluster consists of, written on the first start
-//! DIR/cluster.json    how to reach the nodes; there while the cluster runs
+//! DIR/plan.json       the cluster's topology, written on the first start
+//! DIR/cluster.json    the nodes' addresses; exists while the cluster runs
 //! DIR/node-N/node.toml, data/, log
 //! ```
 //!
-//! A start that is refused before a node runs leaves nothing behind that it has made ([`made`]).
+//! If startup fails before any node runs, it removes everything it created ([`created`]).
 //!
-//! The nodes are processes of this executable, each in a process group of its own (a Ctrl-C of the terminal reaches only
-//! `drover dev`, which then stops them in order) and killed by the kernel if `drover dev` itself dies. The kernel ties them to
-//! the *thread* that started them: everything here runs on the main thread.
+//! Each node is a child process of this executable in its own process group, so Ctrl-C reaches only `drover dev`, which
+//! then stops the nodes gracefully. The kernel kills the nodes if `drover dev` dies. It ties them to the *thread* that
+//! spawned them, so everything here runs on the main thread.
 
-mod made;
+mod created;
 mod plan;
 mod process;
 mod ready;
@@ -29,7 +29,7 @@ use clap::Args;
 use drover_server::config::{Config, ConfigError, Sources};
 use drover_server::durable;
 
-use made::Made;
+use created::CreatedPaths;
 use plan::{Plan, PlanArgs};
 use process::NodeSpec;
 use supervisor::{Announce, Options, supervise};
@@ -37,28 +37,28 @@ use supervisor::{Announce, Options, supervise};
 use crate::cli::{self, UsageError};
 use crate::server_cmd;
 
-/// What the command line says.
+/// Arguments of `drover dev`.
 #[derive(Debug, Args)]
 pub struct DevArgs {
-    /// Directory of the cluster. The same directory brings the same cluster back.
+    /// Cluster directory. Reuse it to restart the same cluster.
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
     #[command(flatten)]
     plan: PlanArgs,
-    /// Start nodes again that end by themselves or are killed.
+    /// Restart nodes that exit or are killed.
     #[arg(long)]
     restart: bool,
-    /// How long the nodes may take until they are ready.
+    /// How long to wait for the nodes to become ready.
     #[arg(long, value_name = "SECONDS", default_value_t = 60)]
     ready_timeout: u64,
 }
 
-/// Runs a cluster until told to stop.
+/// Runs a cluster until a signal stops it.
 pub fn run(args: DevArgs) -> ExitCode {
     match start(&args) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("drover dev: {}", cli::told(&error));
+            eprintln!("drover dev: {}", cli::format_error(&error));
             let is_usage =
                 |cause: &(dyn std::error::Error + 'static)| cause.is::<UsageError>() || cause.is::<ConfigError>();
             ExitCode::from(if error.chain().any(is_usage) { server_cmd::USAGE } else { server_cmd::FAILED })
@@ -67,15 +67,15 @@ pub fn run(args: DevArgs) -> ExitCode {
 }
 
 fn start(args: &DevArgs) -> anyhow::Result<()> {
-    let mut made = Made::default();
-    made.dir(&args.data)?;
+    let mut created = CreatedPaths::default();
+    created.dir(&args.data)?;
     let dir = args.data.canonicalize().with_context(|| format!("cannot find {}", args.data.display()))?;
-    made.lock(&dir)?;
-    let plan = Plan::open(&dir, &args.plan, &mut made)?;
-    let nodes = prepare_nodes(&dir, &plan, &mut made)?;
-    // Whoever answers at these addresses before the nodes run is somebody else, and would be taken for them.
+    created.lock(&dir)?;
+    let plan = Plan::open(&dir, &args.plan, &mut created)?;
+    let nodes = prepare_nodes(&dir, &plan, &mut created)?;
+    // Another process listening on these addresses would be mistaken for a node.
     for node in &nodes {
-        ready::expect_nobody(node.id, [&node.grpc, &node.admin])?;
+        ready::ensure_ports_free(node.id, [&node.grpc, &node.admin])?;
     }
     let options = Options {
         restart: args.restart,
@@ -86,27 +86,27 @@ fn start(args: &DevArgs) -> anyhow::Result<()> {
     remove_record(&record)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("cannot start")?;
     let announce = ClusterRecord { path: record.clone(), plan: &plan };
-    made.keep();
+    created.keep();
     let ended = runtime.block_on(supervise(nodes, &options, &announce));
     remove_record(&record)?;
     ended
 }
 
-/// Writes the configurations that are not there yet, and reads all of them as the nodes will.
-fn prepare_nodes(dir: &Path, plan: &Plan, made: &mut Made) -> anyhow::Result<Vec<NodeSpec>> {
+/// Writes any missing configuration files, then loads each one the way its node will.
+fn prepare_nodes(dir: &Path, plan: &Plan, created: &mut CreatedPaths) -> anyhow::Result<Vec<NodeSpec>> {
     let mut nodes = Vec::new();
     for id in plan.node_ids() {
         let home = dir.join(format!("node-{id}"));
         let file = home.join("node.toml");
         if !file.exists() {
-            made.dir(&home)?;
-            made.file(&file, &plan.node_config(id, &home.join("data"))?)?;
+            created.dir(&home)?;
+            created.file(&file, &plan.node_config(id, &home.join("data"))?)?;
         }
         let env = server_cmd::variables(std::env::vars_os())?;
         let config = Config::load(&Sources { file: Some(file.clone()), env, flags: Vec::new() })?;
         if config.node.id != id || config.cluster.id != plan.cluster_id {
             let why = format!(
-                "{} or a variable makes this node {} of cluster {}, but it is node {id} of cluster {}; nothing was started",
+                "{} or the environment configures node {} of cluster {}, but the plan expects node {id} of cluster {}; nothing was started",
                 file.display(),
                 config.node.id,
                 config.cluster.id,

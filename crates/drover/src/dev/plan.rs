@@ -1,4 +1,4 @@
-//! What a development cluster consists of.
+//! The topology of a development cluster.
 
 use std::ops::RangeInclusive;
 use std::path::Path;
@@ -8,31 +8,31 @@ use clap::Args;
 use drover_keys::{ClusterId, NodeId, escape, unescape};
 use serde::{Deserialize, Serialize};
 
-use super::made::Made;
+use super::created::CreatedPaths;
 use crate::cli::UsageError;
 
-/// The group that holds catalog and oracle and owns no keys of users.
+/// The group that hosts the catalog and the oracle. It owns no user keys.
 const DEFAULT_GROUP: u64 = 1;
-/// Replicas of a group, if there are as many nodes.
+/// Replicas per group, capped at the number of nodes.
 const REPLICAS: u64 = 3;
 
 const NODES: RangeInclusive<u64> = 1..=99;
 const DATA_GROUPS: RangeInclusive<u64> = 1..=999;
 
-/// What the command line says. Options that are not given leave a cluster as it is, or take their defaults.
+/// Topology options. An omitted option keeps its saved value, or takes its default in a new cluster.
 #[derive(Debug, Clone, Default, Args)]
 pub struct PlanArgs {
     /// Number of nodes [default: 3].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(NODES))]
     nodes: Option<u64>,
-    /// Number of groups that own keys, beside group 1 [default: 3].
+    /// Number of groups that own keys, in addition to group 1 [default: 3].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(DATA_GROUPS))]
     data_groups: Option<u64>,
     /// Node N listens on this port plus 2N - 2 (gRPC) and 2N - 1 (health and metrics) [default: 7400].
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     base_port: Option<u16>,
-    /// Keys at which the key space is divided among the groups, in ascending order, one less than groups, with \xNN for other
-    /// bytes. Without it: letters that cut a to z into equal parts (for three groups i and r).
+    /// Split keys between the data groups: ascending, one fewer than the groups, with \xNN for unprintable bytes. The
+    /// default divides a to z evenly (i and r for three groups).
     #[arg(long, value_name = "KEY", value_delimiter = ',')]
     split_at: Option<Vec<String>>,
 }
@@ -49,7 +49,7 @@ pub struct Plan {
     pub split_at: Vec<String>,
 }
 
-/// A route as it stands in a configuration file.
+/// A route in the format of the configuration file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct PlannedRoute {
     start: String,
@@ -99,33 +99,33 @@ struct PlannedGroup {
 }
 
 impl Plan {
-    /// The plan of the cluster in `dir`, or, if there is none, a new one after `args`, which is then kept.
-    pub fn open(dir: &Path, args: &PlanArgs, made: &mut Made) -> anyhow::Result<Self> {
+    /// Loads the plan in `dir`, or creates one from `args` and saves it.
+    pub fn open(dir: &Path, args: &PlanArgs, created: &mut CreatedPaths) -> anyhow::Result<Self> {
         let path = dir.join("plan.json");
         match std::fs::read(&path) {
             Ok(text) => {
                 let plan = Self::parse(&text)
                     .with_context(|| format!("{} is damaged; use another directory", path.display()))?;
-                plan.check_args(args).with_context(|| format!("the cluster in {} stays as it is", dir.display()))?;
+                plan.check_args(args).with_context(|| format!("the cluster in {} was not changed", dir.display()))?;
                 Ok(plan)
             }
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
                 let plan = Self::new(ClusterId(rand::random()), args)?;
                 let text = serde_json::to_string_pretty(&plan)?;
-                made.file(&path, &text)?;
+                created.file(&path, &text)?;
                 Ok(plan)
             }
             Err(error) => Err(error).with_context(|| format!("cannot read {}", path.display())),
         }
     }
 
-    /// A plan that was kept. It must be one that the command line could have asked for: counts from elsewhere could be zero, or
-    /// more than there is room for.
+    /// Parses a saved plan and validates it like command-line options, because an edited file could hold counts that
+    /// are zero or too large.
     fn parse(text: &[u8]) -> anyhow::Result<Self> {
         let Self { cluster_id, nodes, data_groups, base_port, split_at } = serde_json::from_slice(text)?;
         let (nodes, data_groups, base_port) = (Some(nodes), Some(data_groups), Some(base_port));
         let plan = Self::new(cluster_id, &PlanArgs { nodes, data_groups, base_port, split_at: Some(split_at) });
-        // The command line is not to blame.
+        // A bad file is not a usage error.
         plan.map_err(|wrong| anyhow::Error::msg(wrong.0))
     }
 
@@ -133,8 +133,7 @@ impl Plan {
         let (nodes, data_groups) = (args.nodes.unwrap_or(3), args.data_groups.unwrap_or(3));
         let base_port = args.base_port.unwrap_or(7400);
         if !NODES.contains(&nodes) || !DATA_GROUPS.contains(&data_groups) || base_port == 0 {
-            let why =
-                format!("there is no cluster of {nodes} nodes and {data_groups} data groups from port {base_port} on");
+            let why = format!("invalid cluster: {nodes} nodes, {data_groups} data groups, base port {base_port}");
             return Err(UsageError(why));
         }
         if u64::from(base_port) + 2 * nodes > 1 << 16 {
@@ -149,7 +148,7 @@ impl Plan {
         Ok(Self { cluster_id, nodes, data_groups, base_port, split_at })
     }
 
-    /// Refuses options that say something else than the plan.
+    /// Rejects options that contradict the plan.
     fn check_args(&self, args: &PlanArgs) -> Result<(), UsageError> {
         let split_at = args.split_at.as_ref().map(|keys| checked_splits(keys, self.data_groups)).transpose()?;
         let shown = |keys: &[String]| keys.join(",");
@@ -161,21 +160,20 @@ impl Plan {
         ];
         for (option, wanted, found) in table {
             if let Some(wanted) = wanted.filter(|wanted| *wanted != found) {
-                let why = format!(
-                    "--{option} {wanted} contradicts it ({found}); leave the option out, or use another --data"
-                );
+                let why =
+                    format!("--{option} {wanted} contradicts it ({found}); omit the option, or use another --data");
                 return Err(UsageError(why));
             }
         }
         Ok(())
     }
 
-    /// The nodes.
+    /// The ids of all nodes.
     pub fn node_ids(&self) -> impl Iterator<Item = NodeId> + use<> {
         (1..=self.nodes).map(NodeId)
     }
 
-    /// The routes: equal shares for the groups above [`DEFAULT_GROUP`].
+    /// One route for each group above [`DEFAULT_GROUP`].
     pub fn routes(&self) -> Vec<PlannedRoute> {
         let starts = std::iter::once(String::new()).chain(self.split_at.iter().cloned());
         let ends = self.split_at.iter().cloned().map(Some).chain(std::iter::once(None));
@@ -185,7 +183,7 @@ impl Plan {
             .collect()
     }
 
-    /// The text of the configuration file of a node.
+    /// Renders a node's configuration file.
     pub fn node_config(&self, id: NodeId, data_dir: &Path) -> anyhow::Result<String> {
         let data_dir = data_dir.to_str().with_context(|| format!("{} is not UTF-8", data_dir.display()))?;
         let nodes = self.node_ids().map(|id| PlannedNode { id, grpc: self.address(id, 0), admin: self.address(id, 1) });
@@ -213,7 +211,7 @@ impl Plan {
         format!("127.0.0.1:{}", u64::from(self.base_port) + 2 * (id.0 - 1) + offset)
     }
 
-    /// Successive groups begin at successive nodes, so that every node holds about as many replicas.
+    /// Places replicas round-robin, so that all nodes hold about the same number.
     fn replicas(&self, group: u64) -> Vec<u64> {
         let mut replicas: Vec<u64> =
             (0..REPLICAS.min(self.nodes)).map(|n| 1 + (group - DEFAULT_GROUP + n) % self.nodes).collect();
@@ -232,7 +230,7 @@ fn letters(groups: u64) -> Result<Vec<String>, UsageError> {
     Ok((1..groups).filter_map(|n| u8::try_from(n * 26 / groups).ok()).map(|n| escape(&[b'a' + n])).collect())
 }
 
-/// Keys to split at in their one escaped form.
+/// Validates split keys and returns them in canonical escaped form.
 fn checked_splits(keys: &[String], groups: u64) -> Result<Vec<String>, UsageError> {
     let keys: Vec<Vec<u8>> = keys
         .iter()
@@ -272,9 +270,9 @@ mod tests {
     use super::*;
 
     fn open(dir: &Path, args: &PlanArgs) -> anyhow::Result<Plan> {
-        let mut made = Made::default();
-        let plan = Plan::open(dir, args, &mut made);
-        made.keep();
+        let mut created = CreatedPaths::default();
+        let plan = Plan::open(dir, args, &mut created);
+        created.keep();
         plan
     }
 
@@ -326,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn splits_that_cannot_be_are_refused() {
+    fn invalid_split_keys_are_rejected() {
         for (split, expect) in [
             (&["a"][..], "need 2"),
             (&["b", "a"], "ascending"),
@@ -367,7 +365,7 @@ mod tests {
         assert!(error.contains("plan.json is damaged"), "{error}");
     }
 
-    fn kept(nodes: &str, data_groups: &str, base_port: &str, split_at: &str) -> String {
+    fn saved(nodes: &str, data_groups: &str, base_port: &str, split_at: &str) -> String {
         let cluster_id = ClusterId([5; 16]);
         format!(
             r#"{{"cluster_id":"{cluster_id}","nodes":{nodes},"data_groups":{data_groups},"base_port":{base_port},"split_at":{split_at}}}"#
@@ -375,19 +373,19 @@ mod tests {
     }
 
     #[test]
-    fn a_kept_plan_that_nobody_could_have_asked_for_is_refused() {
-        let good = Plan::parse(kept("4", "2", "9000", r#"["m"]"#).as_bytes()).unwrap();
+    fn an_invalid_saved_plan_is_rejected() {
+        let good = Plan::parse(saved("4", "2", "9000", r#"["m"]"#).as_bytes()).unwrap();
         assert_eq!(good, Plan::new(ClusterId([5; 16]), &args(4, 2, Some(&["m"]))).unwrap());
         for bad in [
-            kept("0", "1", "9000", "[]"),
-            kept("18446744073709551615", "1", "9000", "[]"),
-            kept("3", "0", "9000", "[]"),
-            kept("3", "18446744073709551615", "9000", "[]"),
-            kept("3", "1", "0", "[]"),
-            kept("3", "1", "65535", "[]"),
-            kept("3", "2", "9000", "[]"),
-            kept("3", "2", "9000", r#"["\\q"]"#),
-            kept("3", "3", "9000", r#"["b", "a"]"#),
+            saved("0", "1", "9000", "[]"),
+            saved("18446744073709551615", "1", "9000", "[]"),
+            saved("3", "0", "9000", "[]"),
+            saved("3", "18446744073709551615", "9000", "[]"),
+            saved("3", "1", "0", "[]"),
+            saved("3", "1", "65535", "[]"),
+            saved("3", "2", "9000", "[]"),
+            saved("3", "2", "9000", r#"["\\q"]"#),
+            saved("3", "3", "9000", r#"["b", "a"]"#),
         ] {
             assert!(Plan::parse(bad.as_bytes()).is_err(), "{bad}");
         }
@@ -404,13 +402,13 @@ mod tests {
         }
 
         #[test]
-        fn whatever_a_kept_plan_says_it_is_refused_or_every_node_gets_a_configuration(
+        fn a_saved_plan_is_rejected_or_configures_every_node(
             nodes in number(),
             groups in number(),
             port in number(),
             split in prop_oneof![Just("[]".to_owned()), r#"\["[a-z\\x0-9]{0,4}"(,"[a-z]{0,2}")?\]"#],
         ) {
-            if let Ok(plan) = Plan::parse(kept(&nodes, &groups, &port, &split).as_bytes()) {
+            if let Ok(plan) = Plan::parse(saved(&nodes, &groups, &port, &split).as_bytes()) {
                 prop_assert_eq!(plan.routes().len() as u64, plan.data_groups);
                 for id in plan.node_ids() {
                     prop_assert!(plan.node_config(id, Path::new("/data")).is_ok());

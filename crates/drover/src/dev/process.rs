@@ -26,27 +26,27 @@ pub struct NodeSpec {
     pub drain_timeout: Duration,
 }
 
-/// How a node is started.
+/// Builds the command that starts a node.
 pub type Launch = fn(&NodeSpec) -> anyhow::Result<Command>;
 
-/// A node that runs, or has run.
+/// A node's process, running or exited.
 #[derive(Debug)]
 pub struct NodeProcess {
     pub spec: NodeSpec,
-    /// Length of its log when it was last started: what it writes stands behind.
+    /// Log offset at which the latest run's output begins.
     log_from: u64,
     child: Option<Child>,
 }
 
 impl NodeProcess {
-    /// Starts a node. Must be called on the main thread: the process ends with the thread that started it.
+    /// Starts a node. Must be called on the main thread: the process dies with the thread that spawned it.
     pub fn start(spec: NodeSpec, launch: Launch) -> anyhow::Result<Self> {
         let mut node = Self { spec, log_from: 0, child: None };
         node.restart(launch)?;
         Ok(node)
     }
 
-    /// Starts it again.
+    /// Starts the node again.
     pub fn restart(&mut self, launch: Launch) -> anyhow::Result<()> {
         let log = &self.spec.log;
         let out = OpenOptions::new()
@@ -62,31 +62,31 @@ impl NodeProcess {
         Ok(())
     }
 
-    /// Its process, if it runs.
+    /// The process id, if the node is running.
     pub fn pid(&self) -> Option<u32> {
         self.child.as_ref().map(Child::id)
     }
 
-    /// How it ended, if it has ended since it was last asked.
+    /// Returns the exit status if the node has exited since the last call.
     pub fn reap(&mut self) -> anyhow::Result<Option<ExitStatus>> {
         let Some(child) = &mut self.child else { return Ok(None) };
-        let status = child.try_wait().with_context(|| format!("cannot look after node {}", self.spec.id))?;
+        let status = child.try_wait().with_context(|| format!("cannot check the status of node {}", self.spec.id))?;
         if status.is_some() {
             self.child = None;
         }
         Ok(status)
     }
 
-    /// Asks it to stop.
+    /// Sends SIGTERM.
     pub fn terminate(&self) {
         if let Some(child) = &self.child
             && let Err(error) = kill_process(Pid::from_child(child), Signal::TERM)
         {
-            eprintln!("drover dev: cannot ask node {} to stop: {error}", self.spec.id);
+            eprintln!("drover dev: cannot send SIGTERM to node {}: {error}", self.spec.id);
         }
     }
 
-    /// Ends it.
+    /// Kills the process and waits for it.
     pub fn kill(&mut self) {
         if let Some(mut child) = self.child.take()
             && let Err(error) = child.kill().and_then(|()| child.wait())
@@ -95,7 +95,7 @@ impl NodeProcess {
         }
     }
 
-    /// The end of what it has written to its log since it was last started, for people.
+    /// The tail of the latest run's log, for error messages.
     pub fn log_tail(&self) -> String {
         let log = self.spec.log.display();
         match tail(&self.spec.log, self.log_from) {
@@ -106,11 +106,11 @@ impl NodeProcess {
     }
 }
 
-/// The last lines that begin at `from` or behind it: whole ones, as many as fit.
+/// The last whole lines at or after `from` that fit into [`TAIL_BYTES`].
 fn tail(log: &Path, from: u64) -> std::io::Result<String> {
     let mut file = std::fs::File::open(log)?;
     let cut = file.metadata()?.len().saturating_sub(TAIL_BYTES).max(from);
-    // The byte in front tells whether a line begins at the cut.
+    // The preceding byte shows whether a line begins at the cut.
     let begin = if cut > from { cut - 1 } else { cut };
     file.seek(SeekFrom::Start(begin))?;
     let mut bytes = Vec::new();
@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_end_of_a_log_begins_with_a_line_and_not_before_the_last_start() {
+    fn the_log_tail_has_whole_lines_from_the_latest_run() {
         let old = "old line\n".repeat(1_000);
         let line = format!("{}\n", "x".repeat(99));
         let many = line.repeat(30);
@@ -141,15 +141,15 @@ mod tests {
             (format!("{}\n{many}", "z".repeat(48 + 2)), line.repeat(fits).trim_end().to_owned()),
             (endless.clone(), endless[..=TAIL_BYTES as usize].to_owned()),
         ];
-        let folder = tempfile::tempdir().unwrap();
-        let log = folder.path().join("log");
+        let temp = tempfile::tempdir().unwrap();
+        let log = temp.path().join("log");
         for (written, expect) in table {
             std::fs::write(&log, format!("{old}{written}")).unwrap();
             assert_eq!(tail(&log, old.len() as u64).unwrap(), expect, "{written}");
             std::fs::write(&log, &written).unwrap();
             assert_eq!(tail(&log, 0).unwrap(), expect, "{written}");
         }
-        // Lines that end exactly where the cut lies.
+        // A line ends exactly at the cut.
         let even = format!("{}\n", "e".repeat(TAIL_BYTES as usize / 4 - 1));
         std::fs::write(&log, even.repeat(8)).unwrap();
         assert_eq!(tail(&log, 0).unwrap(), even.repeat(4).trim_end());

@@ -1,4 +1,4 @@
-//! The binary as scripts see it: arguments in, bytes and exit codes out, against a server that keeps a map.
+//! Tests the binary's output and exit codes against an in-memory server.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::SocketAddr;
@@ -10,8 +10,8 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::memory::{Memory, SILENT};
 
-/// How long a server may take to be asked.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// How long to wait for a request to reach the server.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn drover(server: SocketAddr, args: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_drover"));
@@ -23,7 +23,7 @@ fn run(server: SocketAddr, args: &[&str]) -> Output {
     drover(server, args).output().unwrap()
 }
 
-fn fed(server: SocketAddr, args: &[&str], input: &[u8]) -> Output {
+fn run_with_input(server: SocketAddr, args: &[&str], input: &[u8]) -> Output {
     let mut child =
         drover(server, args).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     child.stdin.take().unwrap().write_all(input).unwrap();
@@ -43,11 +43,11 @@ fn err(output: &Output) -> &str {
 }
 
 #[test]
-fn a_value_comes_back_byte_for_byte_and_its_absence_is_a_no() {
+fn values_round_trip_and_an_absent_key_exits_with_1() {
     let server = Memory::start();
     assert_eq!(code(&run(server, &["kv", "get", "k"])), 1);
     let binary = b"\0\xff\r\nend";
-    assert_eq!(code(&fed(server, &["kv", "put", "k"], binary)), 0);
+    assert_eq!(code(&run_with_input(server, &["kv", "put", "k"], binary)), 0);
     let got = run(server, &["kv", "get", "k"]);
     assert_eq!((code(&got), got.stdout.as_slice()), (0, &binary[..]));
     assert_eq!(out(&run(server, &["--hex", "kv", "get", "6b"])), "00ff0d0a656e64\n");
@@ -57,7 +57,7 @@ fn a_value_comes_back_byte_for_byte_and_its_absence_is_a_no() {
 }
 
 #[test]
-fn what_the_command_line_refuses_itself_is_wrong_usage_and_what_the_server_refuses_is_not() {
+fn usage_errors_and_server_refusals_have_different_codes() {
     let server = Memory::start();
     let usage: [&[&str]; 11] = [
         &["kv", "get", ""],
@@ -76,7 +76,7 @@ fn what_the_command_line_refuses_itself_is_wrong_usage_and_what_the_server_refus
         let refused = run(server, args);
         assert_eq!((code(&refused), out(&refused)), (2, ""), "{args:?}: {}", err(&refused));
     }
-    assert_eq!(code(&fed(server, &["shell"], b"get \"\"\n")), 2);
+    assert_eq!(code(&run_with_input(server, &["shell"], b"get \"\"\n")), 2);
     assert_eq!(out(&run(server, &["kv", "count"])), "0\n");
     let key = "k".repeat(5_000);
     let refused = run(server, &["kv", "get", &key]);
@@ -85,7 +85,7 @@ fn what_the_command_line_refuses_itself_is_wrong_usage_and_what_the_server_refus
 }
 
 #[test]
-fn a_compare_and_set_says_no_with_the_present_value() {
+fn a_failed_compare_and_set_shows_the_current_value() {
     let server = Memory::start();
     assert_eq!(code(&run(server, &["kv", "cas", "k", "1", "--expect-absent"])), 0);
     let no = run(server, &["kv", "cas", "k", "2", "--expect-absent"]);
@@ -99,13 +99,13 @@ fn a_compare_and_set_says_no_with_the_present_value() {
 #[test]
 fn a_dump_loads_into_another_cluster_and_verifies_there() {
     let (from, to) = (Memory::start(), Memory::start());
-    let folder = tempfile::tempdir().unwrap();
+    let temp = tempfile::tempdir().unwrap();
     let all: [(&str, &[&str]); 5] =
         [("tsv", &[]), ("csv", &[]), ("jsonl", &[]), ("tab", &["--hex"]), ("csv", &["--hex"])];
     for (round, (extension, flags)) in all.into_iter().enumerate() {
         let prefix = format!("{round}");
         let prefix_hex = format!("3{round}");
-        let path = folder.path().join(format!("rows{round}.{extension}"));
+        let path = temp.path().join(format!("rows{round}.{extension}"));
         let path = path.to_str().unwrap();
         for i in 0..30 {
             let (key, value) = (format!("{prefix}\\x00{i:02}"), format!("tab\\t{i}\\xff"));
@@ -130,16 +130,16 @@ fn a_dump_loads_into_another_cluster_and_verifies_there() {
 }
 
 #[test]
-fn rows_of_any_size_are_verified_whatever_stands_in_their_place() {
+fn verify_handles_large_values_in_the_file_or_the_cluster() {
     let server = Memory::start();
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("rows.tsv");
+    let temp = tempfile::tempdir().unwrap();
+    let path = temp.path().join("rows.tsv");
     let write = |value: &str| {
         let rows: String = (0..20).map(|i| format!("k{i:02}\t{value}\n")).collect();
         std::fs::write(&path, rows).unwrap();
     };
     let path = path.to_str().unwrap();
-    // All of them together are more than one answer holds.
+    // Together the values exceed the response size limit.
     write(&"v".repeat(1 << 20));
     assert_eq!(code(&run(server, &["load", path])), 0);
     let verified = run(server, &["load", path, "--verify"]);
@@ -154,9 +154,9 @@ fn rows_of_any_size_are_verified_whatever_stands_in_their_place() {
 }
 
 #[test]
-fn malformed_lines_are_named_and_the_others_written() {
+fn load_reports_malformed_lines_and_writes_the_rest() {
     let server = Memory::start();
-    let loaded = fed(server, &["load", "-", "--format", "csv"], b"a,1\nbroken\nb,2\n");
+    let loaded = run_with_input(server, &["load", "-", "--format", "csv"], b"a,1\nbroken\nb,2\n");
     assert_eq!(code(&loaded), 5);
     assert!(err(&loaded).contains("line 2:"), "{}", err(&loaded));
     assert_eq!(out(&loaded), "2 of 3 rows written, 1 malformed\n");
@@ -166,13 +166,13 @@ fn malformed_lines_are_named_and_the_others_written() {
 fn scans_go_both_ways_over_all_pages_and_stop_at_the_limit() {
     let server = Memory::start();
     let rows: String = (0..20).map(|i| format!("k{i:02}\tv{i}\n")).collect();
-    assert_eq!(code(&fed(server, &["load", "-", "--format", "tsv"], rows.as_bytes())), 0);
+    assert_eq!(code(&run_with_input(server, &["load", "-", "--format", "tsv"], rows.as_bytes())), 0);
     assert_eq!(out(&run(server, &["kv", "scan"])), rows);
     let last = run(server, &["kv", "scan", "--reverse", "--limit", "9", "--keys-only"]);
     let expect: String = (11..20).rev().map(|i| format!("k{i}\n")).collect();
     assert_eq!(out(&last), expect);
     assert_eq!(out(&run(server, &["kv", "count", "--start", "k05", "--end", "k10"])), "5\n");
-    // A variable that is not set leaves an empty argument.
+    // An unset shell variable expands to an empty argument.
     let refused: [&[&str]; 7] = [
         &["--all", "--prefix", "k"],
         &["--all", "--start", "k"],
@@ -194,7 +194,7 @@ fn scans_go_both_ways_over_all_pages_and_stop_at_the_limit() {
 }
 
 #[test]
-fn an_unknown_outcome_has_its_own_code_and_says_how_to_settle_it() {
+fn an_unknown_outcome_exits_with_3_and_prints_a_settle_command() {
     let server = Memory::start_losing("cursed");
     let lost = run(server, &["kv", "put", "cursed", "v", "--timeout", "300ms"]);
     assert_eq!(code(&lost), 3, "{}", err(&lost));
@@ -204,30 +204,30 @@ fn an_unknown_outcome_has_its_own_code_and_says_how_to_settle_it() {
     assert_eq!((code(&settled), out(&settled)), (1, "it did not happen and never will\n"), "{}", err(&settled));
 }
 
-/// Runs a command until the server has what it asks for, then sends it a signal.
+/// Starts a command, waits until the server receives its request, then signals the command.
 fn signalled(args: &[&str], input: &[u8], signal: Signal) -> (SocketAddr, Output) {
-    let (server, asked) = Memory::start_silent();
+    let (server, received) = Memory::start_silent();
     let mut child =
         drover(server, args).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    // A load that is to be interrupted has not seen the end of its input.
+    // Keep a load's input open, so that the signal arrives before the end of the input.
     let mut stdin = child.stdin.take().unwrap();
     stdin.write_all(input).unwrap();
     let open = args.contains(&"load").then_some(stdin);
-    asked.recv_timeout(PATIENCE).unwrap();
+    received.recv_timeout(REQUEST_TIMEOUT).unwrap();
     kill_process(Pid::from_child(&child), signal).unwrap();
     let ended = child.wait_with_output().unwrap();
     drop(open);
     (server, ended)
 }
 
-/// The command that a complaint says to run, without the name of the program.
+/// The command that an error message suggests, without the program name.
 fn advised(output: &Output) -> Vec<String> {
-    let command = err(output).lines().find_map(|line| line.strip_prefix("to find out what became of it: drover "));
+    let command = err(output).lines().find_map(|line| line.strip_prefix("to check the outcome: drover "));
     command.unwrap_or_else(|| panic!("no advice: {}", err(output))).split(' ').map(str::to_owned).collect()
 }
 
 #[test]
-fn a_write_that_a_signal_ends_is_unknown_and_says_how_to_settle_it() {
+fn an_interrupted_write_is_unknown_and_prints_a_settle_command() {
     let lines: [&[&str]; 4] = [
         &["kv", "put", SILENT, "v"],
         &["kv", "delete", SILENT],
@@ -238,11 +238,11 @@ fn a_write_that_a_signal_ends_is_unknown_and_says_how_to_settle_it() {
         for line in lines {
             let (server, lost) = signalled(line, b"put silent v\n", signal);
             assert_eq!((code(&lost), out(&lost)), (3, ""), "{line:?}: {}", err(&lost));
-            assert!(err(&lost).contains("interrupted before the answer came"), "{}", err(&lost));
+            assert!(err(&lost).contains("interrupted before the response arrived"), "{}", err(&lost));
             let settled = match line {
                 ["shell"] => {
-                    let settle = err(&lost).lines().last().unwrap().strip_prefix("to find out what became of it: ");
-                    fed(server, &["shell"], settle.unwrap().as_bytes())
+                    let settle = err(&lost).lines().last().unwrap().strip_prefix("to check the outcome: ");
+                    run_with_input(server, &["shell"], settle.unwrap().as_bytes())
                 }
                 _ => run(server, &advised(&lost).iter().map(String::as_str).collect::<Vec<_>>()),
             };
@@ -252,20 +252,20 @@ fn a_write_that_a_signal_ends_is_unknown_and_says_how_to_settle_it() {
 }
 
 #[test]
-fn whatever_else_changes_something_says_what_to_do_when_a_signal_ends_it() {
+fn other_interrupted_changes_print_advice() {
     let script = b"expect-absent other\nput silent v\n";
     let rows = b"a\t1\nsilent\t2\n";
-    let again = "to make sure of it: do the same again; what was asked for before may still happen until ";
+    let again = "run the command again; the earlier requests may still apply until ";
     let table: [(&[&str], &[u8], &str); 4] = [
-        (&["txn", "run"], script, "to find out what became of it: drover txn status --hex "),
-        (&["node", "remove", "4"], b"", "to find out what became of it: drover node list --endpoints "),
+        (&["txn", "run"], script, "to check the outcome: drover txn status --hex "),
+        (&["node", "remove", "4"], b"", "to check the outcome: drover node list --endpoints "),
         (&["kv", "delete-range", "--start", SILENT], b"", again),
         (&["load", "-", "--format", "tsv", "--parallel", "1"], rows, again),
     ];
     for (line, input, advice) in table {
         let (_, lost) = signalled(line, input, Signal::INT);
         assert_eq!((code(&lost), out(&lost)), (3, ""), "{line:?}: {}", err(&lost));
-        assert!(err(&lost).contains("interrupted before the answer came"), "{line:?}: {}", err(&lost));
+        assert!(err(&lost).contains("interrupted before the response arrived"), "{line:?}: {}", err(&lost));
         assert!(err(&lost).lines().last().unwrap().starts_with(advice), "{line:?}: {}", err(&lost));
         if line[0] == "load" {
             assert!(err(&lost).contains("1 rows were written before the load stopped; run it again"), "{}", err(&lost));
@@ -274,7 +274,7 @@ fn whatever_else_changes_something_says_what_to_do_when_a_signal_ends_it() {
 }
 
 #[test]
-fn what_changes_nothing_ends_with_the_signal() {
+fn a_signal_terminates_a_command_with_no_change_in_flight() {
     for line in [&["kv", "get", SILENT][..], &["txn", "run"]] {
         let (_, ended) = signalled(line, b"get silent\nput silent v\n", Signal::TERM);
         assert_eq!(ended.status.signal(), Some(Signal::TERM.as_raw()), "{line:?}: {}", err(&ended));
@@ -283,7 +283,7 @@ fn what_changes_nothing_ends_with_the_signal() {
 }
 
 #[test]
-fn with_json_a_failure_is_one_object_whatever_the_command() {
+fn every_command_prints_a_failure_as_one_json_object() {
     let object = |ended: &Output| -> serde_json::Value {
         assert_eq!(out(ended).lines().count(), 1, "{} {}", out(ended), err(ended));
         let object: serde_json::Value = serde_json::from_slice(&ended.stdout).unwrap();
@@ -302,9 +302,9 @@ fn with_json_a_failure_is_one_object_whatever_the_command() {
     let error = &refused["error"];
     assert_eq!((&error["reason"], &error["certainty"]), (&"KEY_TOO_LARGE".into(), &"definite".into()), "{refused}");
     assert_eq!((&error["retry"], error.get("settle")), (&"no".into(), None), "{refused}");
-    let nobody = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let closed_port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     for line in [&["kv", "put", "k", "v"][..], &["kv", "scan"], &["dump"], &["txn", "list"], &["bench"]] {
-        let refused = object(&run(nobody, &[line, &["--timeout", "300ms", "--json"]].concat()));
+        let refused = object(&run(closed_port, &[line, &["--timeout", "300ms", "--json"]].concat()));
         let error = &refused["error"];
         assert_eq!((&error["reason"], &error["certainty"]), (&"UNAVAILABLE".into(), &"definite".into()), "{refused}");
         assert_eq!((&error["retry"], error.get("settle")), (&"later".into(), None), "{refused}");
@@ -322,27 +322,27 @@ fn with_json_a_failure_is_one_object_whatever_the_command() {
         object(&refused);
         assert_eq!(code(&refused), expect, "{line:?}: {}", err(&refused));
     }
-    // A no is an answer.
+    // A negative result is not a failure object.
     let absent = run(server, &["kv", "get", "k", "--json"]);
     assert_eq!((code(&absent), out(&absent)), (1, "{\"key\":\"k\",\"value\":null}\n"));
 }
 
 #[test]
-fn a_script_for_the_shell_stops_at_an_unknown_outcome_and_says_how_to_settle_it() {
+fn a_shell_script_stops_at_an_unknown_outcome_and_prints_a_settle_command() {
     let server = Memory::start_losing("cursed");
-    let shell = |input: &str| fed(server, &["shell", "--timeout", "300ms"], input.as_bytes());
+    let shell = |input: &str| run_with_input(server, &["shell", "--timeout", "300ms"], input.as_bytes());
     let lost = shell("put k 1\nput cursed v\nput k 2\n");
     assert_eq!(code(&lost), 3, "{}", err(&lost));
     assert!(err(&lost).starts_with("error: line 2: "), "{}", err(&lost));
     assert_eq!(out(&run(server, &["kv", "get", "k"])), "1");
-    let settle = err(&lost).lines().last().unwrap().strip_prefix("to find out what became of it: ").unwrap();
+    let settle = err(&lost).lines().last().unwrap().strip_prefix("to check the outcome: ").unwrap();
     let settled = shell(&format!("{settle}\nput k 3\n"));
     assert_eq!((code(&settled), out(&settled)), (1, "it did not happen and never will\n"), "{}", err(&settled));
     assert_eq!(out(&run(server, &["kv", "get", "k"])), "1");
 }
 
 #[test]
-fn a_shell_whose_answers_nobody_reads_any_more_is_no_failure() {
+fn the_shell_treats_a_broken_pipe_as_success() {
     let server = Memory::start();
     let mut child =
         drover(server, &["shell"]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
@@ -354,7 +354,7 @@ fn a_shell_whose_answers_nobody_reads_any_more_is_no_failure() {
 }
 
 #[test]
-fn a_cluster_that_is_not_there_is_a_definite_failure() {
+fn an_unreachable_cluster_is_a_definite_failure() {
     let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let refused = run(port, &["kv", "put", "k", "v", "--timeout", "500ms"]);
     assert_eq!(code(&refused), 4, "{}", err(&refused));
@@ -362,10 +362,10 @@ fn a_cluster_that_is_not_there_is_a_definite_failure() {
 }
 
 #[test]
-fn a_reader_that_has_seen_enough_is_no_failure() {
+fn dump_treats_a_broken_pipe_as_success() {
     let server = Memory::start();
     let rows: String = (0..3_000).map(|i| format!("k{i:05}\t{}\n", "x".repeat(100))).collect();
-    assert_eq!(code(&fed(server, &["load", "-", "--format", "tsv"], rows.as_bytes())), 0);
+    assert_eq!(code(&run_with_input(server, &["load", "-", "--format", "tsv"], rows.as_bytes())), 0);
     let mut child = drover(server, &["dump"]).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let mut first = String::new();
     BufReader::new(child.stdout.take().unwrap()).read_line(&mut first).unwrap();
@@ -375,7 +375,7 @@ fn a_reader_that_has_seen_enough_is_no_failure() {
 }
 
 #[test]
-fn a_bench_reports_what_it_measured() {
+fn bench_reports_its_measurements() {
     let server = Memory::start();
     let args = ["bench", "--clients", "4", "--keys", "50", "--seconds", "1", "--warm-up", "1ms", "--json"];
     for mix in ["put", "get", "50-50", "cas"] {

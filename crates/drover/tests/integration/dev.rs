@@ -1,4 +1,4 @@
-//! Starts of `drover dev` that are refused: with the code that says why, and without a trace.
+//! A failed start of `drover dev` exits with the right code and leaves no files behind.
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -14,14 +14,14 @@ fn err(output: &Output) -> &str {
     std::str::from_utf8(&output.stderr).unwrap()
 }
 
-/// The refusal of a start, which prints nothing to standard output.
+/// Runs a start that must fail with nothing on standard output. Returns its exit code and standard error.
 fn refused(mut command: Command) -> (i32, String) {
     let output = command.output().unwrap();
     assert!(output.stdout.is_empty(), "{output:?}");
     (output.status.code().unwrap(), err(&output).to_owned())
 }
 
-/// A port whose number of neighbours above is free as well, with the listener that holds it.
+/// Binds a port low enough for a cluster's other ports to fit above it.
 fn taken_port() -> (TcpListener, u16) {
     loop {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -33,7 +33,7 @@ fn taken_port() -> (TcpListener, u16) {
 }
 
 #[test]
-fn wrong_options_are_wrong_usage_and_leave_no_trace() {
+fn invalid_options_are_usage_errors_and_leave_no_files() {
     let temp = tempfile::tempdir().unwrap();
     let data = temp.path().join("some/where");
     let table: [(&[&str], &str); 6] = [
@@ -45,46 +45,46 @@ fn wrong_options_are_wrong_usage_and_leave_no_trace() {
         (&["--nodes", "0"], "0 is not in 1..=99"),
     ];
     for (args, why) in table {
-        let (code, told) = refused(dev(&data, args));
-        assert_eq!(code, 2, "{args:?}: {told}");
-        assert!(told.contains(why), "{args:?}: {told}");
+        let (code, stderr) = refused(dev(&data, args));
+        assert_eq!(code, 2, "{args:?}: {stderr}");
+        assert!(stderr.contains(why), "{args:?}: {stderr}");
         assert_eq!(std::fs::read_dir(temp.path()).unwrap().count(), 0, "{args:?}");
     }
     let mut command = dev(&data, &[]);
     command.env("DROVER_RAFT_HEARTBEAT_MS", "often");
-    let (code, told) = refused(command);
-    assert_eq!(code, 2, "{told}");
-    assert!(told.contains("DROVER_RAFT_HEARTBEAT_MS"), "{told}");
+    let (code, stderr) = refused(command);
+    assert_eq!(code, 2, "{stderr}");
+    assert!(stderr.contains("DROVER_RAFT_HEARTBEAT_MS"), "{stderr}");
     assert_eq!(std::fs::read_dir(temp.path()).unwrap().count(), 0);
 }
 
 #[test]
-fn ports_that_somebody_else_uses_are_named_before_anything_is_started() {
+fn a_port_in_use_is_reported_before_any_node_starts() {
     let temp = tempfile::tempdir().unwrap();
     let data = temp.path().join("data");
     let (listener, port) = taken_port();
     // The health port of node 2.
     let base = (port - 3).to_string();
-    let (code, told) = refused(dev(&data, &["--base-port", &base]));
-    assert_eq!(code, 5, "{told}");
+    let (code, stderr) = refused(dev(&data, &["--base-port", &base]));
+    assert_eq!(code, 5, "{stderr}");
     let named = format!("node 2 cannot listen on 127.0.0.1:{port}:");
-    assert!(told.contains(&named) && told.contains("nothing was started"), "{told}");
+    assert!(stderr.contains(&named) && stderr.contains("nothing was started"), "{stderr}");
     assert!(!data.exists());
-    // Nobody was taken for a node.
+    // `drover dev` did not mistake the listener for a node.
     listener.set_nonblocking(true).unwrap();
     assert_eq!(listener.accept().unwrap_err().kind(), std::io::ErrorKind::WouldBlock);
 
-    // What was there before stays as it was.
+    // Existing files are unchanged.
     std::fs::create_dir(&data).unwrap();
     let plan =
         format!(r#"{{"cluster_id":"{}","nodes":3,"data_groups":1,"base_port":{base},"split_at":[]}}"#, "05".repeat(16));
     std::fs::write(data.join("plan.json"), &plan).unwrap();
-    let (code, told) = refused(dev(&data, &[]));
-    assert_eq!(code, 5, "{told}");
-    assert!(told.contains(&named), "{told}");
-    let (code, told) = refused(dev(&data, &["--nodes", "4"]));
-    assert_eq!(code, 2, "{told}");
-    assert!(told.contains("--nodes 4 contradicts it (3)"), "{told}");
+    let (code, stderr) = refused(dev(&data, &[]));
+    assert_eq!(code, 5, "{stderr}");
+    assert!(stderr.contains(&named), "{stderr}");
+    let (code, stderr) = refused(dev(&data, &["--nodes", "4"]));
+    assert_eq!(code, 2, "{stderr}");
+    assert!(stderr.contains("--nodes 4 contradicts it (3)"), "{stderr}");
     let left: Vec<_> = std::fs::read_dir(&data).unwrap().map(|entry| entry.unwrap().file_name()).collect();
     assert_eq!(left, ["plan.json"]);
     assert_eq!(std::fs::read_to_string(data.join("plan.json")).unwrap(), plan);

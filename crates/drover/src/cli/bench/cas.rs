@@ -1,5 +1,5 @@
-//! Compare-and-set on versions that are known already, so that each request is one call, as it is for who keeps what the last
-//! answer told.
+//! Compare-and-set against cached versions. Each request is one call, as it is for an application that keeps the
+//! version from its last response.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,10 +12,10 @@ use super::target::{Kept, Target};
 use super::txn::Ran;
 use super::{PREFILL_PARALLEL, key};
 
-/// In place of a version that has to be read first.
+/// Marks a version that must be read before the next write.
 const UNKNOWN: u64 = u64::MAX;
 
-/// The version of each key, by its number. Clones share them.
+/// The cached version of each key, indexed by key number. Clones share the cache.
 #[derive(Clone)]
 pub struct Versions(Arc<[AtomicU64]>);
 
@@ -27,8 +27,8 @@ impl Versions {
         Ok(Versions(versions.into_iter().map(AtomicU64::new).collect()))
     }
 
-    /// Writes a key if its version is the known one; when that was sent. Not kept if somebody else wrote it meanwhile: its
-    /// version is read again before the next time, which is not measured.
+    /// Writes a key if it still has the cached version, and returns the send time with the result. If another client
+    /// wrote the key first, the result is `Kept::No` and the next attempt rereads the version, outside the measurement.
     pub async fn compare_and_set(
         &self,
         target: &Target,
@@ -44,11 +44,11 @@ impl Versions {
             }
         }
         let version = known.load(Ordering::Relaxed);
-        let begun = Instant::now();
+        let started = Instant::now();
         let result = target.compare_and_set(client, key(number), version, value).await;
         let kept = match result {
             Ok(Some(written)) => {
-                // Whoever has found out more meanwhile knows better.
+                // If another client updated the cache meanwhile, keep its newer entry.
                 let _ = known.compare_exchange(version, written, Ordering::Relaxed, Ordering::Relaxed);
                 Ok(Kept::Yes)
             }
@@ -61,6 +61,6 @@ impl Versions {
                 Err(error)
             }
         };
-        (begun, kept.map(|kept| Ran { kept, runs: 1 }))
+        (started, kept.map(|kept| Ran { kept, runs: 1 }))
     }
 }

@@ -1,5 +1,5 @@
-//! As much of etcd's gRPC API as a comparison needs: `etcdserverpb.KV` `Put`, `Range` and `Txn`, the messages written by hand
-//! after `rpc.proto` and `kv.proto` of etcd 3.5 (fields that are not used are left out).
+//! The subset of etcd's gRPC API that the benchmark needs: `Put`, `Range` and `Txn` of `etcdserverpb.KV`. The messages
+//! follow `rpc.proto` and `kv.proto` of etcd 3.5 and omit unused fields.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ struct PutRequest {
 #[derive(Clone, PartialEq, prost::Message)]
 struct PutResponse {}
 
-/// With `serializable` false, which is also its absence, the read is linearizable.
+/// The read is linearizable if `serializable` is false, which is the default.
 #[derive(Clone, PartialEq, prost::Message)]
 struct RangeRequest {
     #[prost(bytes = "bytes", tag = "1")]
@@ -48,7 +48,7 @@ struct KeyValue {
     value: Bytes,
 }
 
-/// A comparison of a key's revision: result and target have etcd's numbers for `EQUAL` and `MOD`.
+/// Compares a key's revision. `result` and `target` hold etcd's enum values for `EQUAL` and `MOD`.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Compare {
     #[prost(int32, tag = "1")]
@@ -57,7 +57,7 @@ struct Compare {
     target: i32,
     #[prost(bytes = "bytes", tag = "3")]
     key: Bytes,
-    /// Of a `oneof`, so it is there even if zero.
+    /// Part of a `oneof`, so it is encoded even if zero.
     #[prost(int64, optional, tag = "6")]
     mod_revision: Option<i64>,
 }
@@ -91,7 +91,7 @@ struct ResponseHeader {
 }
 
 impl TxnRequest {
-    /// Puts if the key's last change is of this revision; zero: if there is none.
+    /// Puts if the key was last modified at `mod_revision`. Zero requires the key to be absent.
     fn put_if(key: Bytes, mod_revision: i64, value: Bytes) -> TxnRequest {
         const EQUAL: i32 = 0;
         const MOD: i32 = 2;
@@ -133,7 +133,7 @@ impl Etcd {
         grpc.ready().await.map_err(|error| anyhow!("etcd cannot be reached: {error}"))?;
         let path = PathAndQuery::from_static(path);
         let call = grpc.unary(tonic::Request::new(request), path, ProstCodec::<Q, A>::default());
-        let response = tokio::time::timeout(self.timeout, call).await.context("etcd did not answer in time")??;
+        let response = tokio::time::timeout(self.timeout, call).await.context("the request to etcd timed out")??;
         Ok(response.into_inner())
     }
 
@@ -149,14 +149,14 @@ impl Etcd {
         Ok(!response.kvs.is_empty())
     }
 
-    /// The revision of a key's last change, linearizably; zero if it has no value.
+    /// Reads a key's modification revision linearizably. Returns zero if the key is absent.
     pub async fn revision(&self, client: usize, key: Bytes) -> anyhow::Result<i64> {
         let request = RangeRequest { key, serializable: false };
         let response: RangeResponse = self.call(client, "/etcdserverpb.KV/Range", request).await?;
         Ok(response.kvs.first().map_or(0, |pair| pair.mod_revision))
     }
 
-    /// Writes a key if its last change is of this revision; the revision of the new change if it was.
+    /// Writes a key if it was last modified at `revision`. Returns the new revision on success.
     pub async fn put_if_revision(
         &self,
         client: usize,
@@ -166,7 +166,7 @@ impl Etcd {
     ) -> anyhow::Result<Option<i64>> {
         let request = TxnRequest::put_if(key, revision, value);
         let response: TxnResponse = self.call(client, "/etcdserverpb.KV/Txn", request).await?;
-        let header = response.header.context("etcd's answer has no header")?;
+        let header = response.header.context("etcd's response has no header")?;
         Ok(response.succeeded.then_some(header.revision))
     }
 }
@@ -178,7 +178,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn golden_bytes_of_the_messages() {
+    fn messages_match_golden_bytes() {
         let put = PutRequest { key: "k".into(), value: "v".into() };
         assert_eq!(put.encode_to_vec(), b"\x0a\x01k\x12\x01v");
         let range = RangeRequest { key: "k".into(), serializable: false };
@@ -186,13 +186,13 @@ mod tests {
         let txn = TxnRequest::put_if("k".into(), 0, "v".into());
         assert_eq!(txn.encode_to_vec(), b"\x0a\x07\x10\x02\x1a\x01k\x30\x00\x12\x08\x12\x06\x0a\x01k\x12\x01v");
         // Header {cluster_id: 1}, one pair with all of etcd's fields, count 1.
-        let answer = b"\x0a\x02\x08\x01\x12\x0e\x0a\x01k\x10\x02\x18\x03\x20\x01\x2a\x01v\x30\x00\x20\x01";
-        let decoded = RangeResponse::decode(&answer[..]).unwrap();
+        let response = b"\x0a\x02\x08\x01\x12\x0e\x0a\x01k\x10\x02\x18\x03\x20\x01\x2a\x01v\x30\x00\x20\x01";
+        let decoded = RangeResponse::decode(&response[..]).unwrap();
         assert_eq!(decoded.count, 1);
         assert_eq!(decoded.kvs, [KeyValue { key: "k".into(), mod_revision: 3, value: "v".into() }]);
-        // Header {cluster_id: 1, revision: 300}, succeeded, one answer to a put.
-        let answer = b"\x0a\x05\x08\x01\x18\xac\x02\x10\x01\x1a\x02\x12\x00";
-        let decoded = TxnResponse::decode(&answer[..]).unwrap();
+        // Header {cluster_id: 1, revision: 300}, succeeded, one put response.
+        let response = b"\x0a\x05\x08\x01\x18\xac\x02\x10\x01\x1a\x02\x12\x00";
+        let decoded = TxnResponse::decode(&response[..]).unwrap();
         assert_eq!(decoded, TxnResponse { header: Some(ResponseHeader { revision: 300 }), succeeded: true });
     }
 }

@@ -1,9 +1,9 @@
-//! `drover bench`: a closed loop of clients against Drover or etcd, and, as `drover bench move`, clients of a range that moves.
+//! `drover bench`: a closed-loop benchmark for Drover or etcd. `drover bench move` measures clients of a moving range.
 //!
-//! Each client sends its next request when the last one is answered; keys are drawn evenly. Both systems are treated
-//! alike: one connection to each endpoint, the same keys written beforehand, the same loop, linearizable reads. Latency
-//! is measured around the call, from the closed loop's view: with a fixed number of clients it says how long requests
-//! take at the throughput that was reached, not at another.
+//! Each client picks keys uniformly and sends its next request when the previous one returns. Both systems get the same
+//! setup: one connection per endpoint, the same prefilled keys, the same loop and linearizable reads. Latency is
+//! measured around each call. Because the loop is closed, the latencies apply only to the throughput that the run
+//! reached.
 
 mod cas;
 mod etcd;
@@ -24,7 +24,7 @@ use rand::{Rng, RngCore, SeedableRng};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::exit::{End, UsageError};
+use super::exit::{Exit, UsageError};
 use super::notation::parse_duration;
 use super::output::Output;
 use super::{Global, notice};
@@ -33,7 +33,7 @@ use report::{Kind, Report, Sample};
 use target::Target;
 use txn::{Ran, Transactions};
 
-/// Keys under way at once while they are written beforehand.
+/// Concurrent requests during the prefill.
 const PREFILL_PARALLEL: u64 = 256;
 
 /// Which system is measured.
@@ -43,7 +43,7 @@ pub enum System {
     Etcd,
 }
 
-/// What the clients do.
+/// The workload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Mix {
     Put,
@@ -51,7 +51,7 @@ pub enum Mix {
     /// Half puts, half gets.
     #[value(name = "50-50")]
     Half,
-    /// Compare-and-set on a version that is known already; on etcd a Txn that compares the revision and puts.
+    /// Compare-and-set against a cached version; on etcd, a Txn that compares the revision and puts.
     Cas,
     /// Transactions that read and write one key; on etcd a get and a Txn that compares and puts.
     Rmw,
@@ -59,7 +59,7 @@ pub enum Mix {
     TxnOneGroup,
     /// Transactions that read and write two keys of two groups.
     TxnTwoGroups,
-    /// Transfers between two of --accounts accounts; at the end all are added up in one snapshot.
+    /// Transfers between two of --accounts accounts; the total is checked in one snapshot at the end.
     Bank,
 }
 
@@ -76,10 +76,10 @@ pub enum Keyed {
     Off,
 }
 
-/// What else than the loop of clients.
+/// Benchmarks other than the default client loop.
 #[derive(Debug, Clone, clap::Subcommand)]
-enum What {
-    /// Moves a range back and forth between two groups while clients use it, and reports what they saw
+enum Benchmark {
+    /// Move a range back and forth between two groups under load, and report client latencies
     Move(moves::Args),
 }
 
@@ -87,54 +87,54 @@ enum What {
 #[command(args_conflicts_with_subcommands = true)]
 pub struct Args {
     #[command(subcommand)]
-    what: Option<What>,
-    /// Clients, each with one request under way
+    what: Option<Benchmark>,
+    /// Number of clients, each with one request in flight
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..))]
     clients: u32,
-    /// Keys, drawn evenly
+    /// Number of keys, picked uniformly
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1..))]
     keys: u64,
-    /// Accounts of the bank, spread evenly over the keys
+    /// Number of accounts for --mix bank, spread evenly over the keys
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(2..))]
     accounts: u64,
     /// Size of each value
     #[arg(long, default_value_t = 256)]
     value_bytes: usize,
-    /// What the clients do
+    /// Workload to run
     #[arg(long, value_enum, default_value_t = Mix::Half)]
     mix: Mix,
-    /// How long is measured
+    /// Length of the measurement
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..))]
     seconds: u64,
-    /// How long the loop runs before that
+    /// How long the clients run before the measurement starts
     #[arg(long, default_value = "2s", value_parser = parse_duration, value_name = "DURATION")]
     warm_up: Duration,
     /// The system behind --endpoints
     #[arg(long, value_enum, default_value_t = System::Drover)]
     target: System,
-    /// Whether writes to Drover carry idempotency keys; without, one with an unknown outcome is not retried
+    /// Whether writes to Drover carry idempotency keys; if off, a write with an unknown outcome is not retried
     #[arg(long, value_enum, default_value_t = Keyed::On)]
     idempotency_keys: Keyed,
-    /// The keys are there already
+    /// Skip the prefill because the keys already exist
     #[arg(long)]
     no_prefill: bool,
-    /// Seed of the drawing of keys
+    /// Random seed for picking keys
     #[arg(long, default_value_t = 1)]
     seed: u64,
 }
 
-pub async fn run(global: &Global, mut args: Args, output: &mut Output) -> anyhow::Result<End> {
-    if let Some(What::Move(args)) = args.what.take() {
+pub async fn run(global: &Global, mut args: Args, output: &mut Output) -> anyhow::Result<Exit> {
+    if let Some(Benchmark::Move(args)) = args.what.take() {
         return moves::run(global, args, output).await;
     }
     if args.target == System::Etcd && !matches!(args.mix, Mix::Put | Mix::Get | Mix::Half | Mix::Cas | Mix::Rmw) {
-        return Err(UsageError("of etcd, only put, get, 50-50, cas and rmw are measured".to_owned()).into());
+        return Err(UsageError("--target etcd supports only --mix put, get, 50-50, cas and rmw".to_owned()).into());
     }
     let target = Target::connect(global, args.target, args.idempotency_keys == Keyed::On).await?;
     if !args.no_prefill {
         prefill(&target, &args).await?;
     }
-    let work = Work::prepare(target, &args).await?;
+    let work = Workload::prepare(target, &args).await?;
     let report = measure(&work, &args).await?;
     if args.mix == Mix::Bank {
         work.transactions()?.audit().await?;
@@ -142,9 +142,9 @@ pub async fn run(global: &Global, mut args: Args, output: &mut Output) -> anyhow
     report.print(global.json, &args, output)?;
     if let Some(first) = &report.first_failure {
         notice(&format!("{} requests failed; the first: {first}", report.failed));
-        return Ok(End::No);
+        return Ok(Exit::No);
     }
-    Ok(End::Done)
+    Ok(Exit::Done)
 }
 
 fn key(number: u64) -> Bytes {
@@ -179,12 +179,12 @@ async fn prefill(target: &Target, args: &Args) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn measure(work: &Work, args: &Args) -> anyhow::Result<Report> {
+async fn measure(work: &Workload, args: &Args) -> anyhow::Result<Report> {
     let from = Instant::now() + args.warm_up;
     let to = from + Duration::from_secs(args.seconds);
     let mut clients = JoinSet::new();
     for number in 0..args.clients {
-        clients.spawn(one_client(work.clone(), args.clone(), number, from, to));
+        clients.spawn(run_client(work.clone(), args.clone(), number, from, to));
     }
     let mut report = Report::new(Duration::from_secs(args.seconds))?;
     let whole = args.warm_up + Duration::from_secs(args.seconds);
@@ -203,24 +203,24 @@ async fn measure(work: &Work, args: &Args) -> anyhow::Result<Report> {
     Ok(report)
 }
 
-/// One client's loop. What is answered between `from` and `to` counts.
-async fn one_client(work: Work, args: Args, number: u32, from: Instant, to: Instant) -> anyhow::Result<Sample> {
+/// Runs one client and records the requests that complete between `from` and `to`.
+async fn run_client(work: Workload, args: Args, number: u32, from: Instant, to: Instant) -> anyhow::Result<Sample> {
     let mut random =
         StdRng::seed_from_u64(args.seed.wrapping_add(u64::from(number)).wrapping_mul(0x9e37_79b9_7f4a_7c15));
     let mut sample = Sample::new()?;
-    // Filling values is not what is measured: a few are enough, as neither system compresses across values.
+    // Generate values outside the measurement. A few are enough, as neither system compresses across values.
     let values: Vec<Bytes> = (0..4).map(|_| random_value(&mut random, args.value_bytes)).collect();
     while Instant::now() < to {
         let kind = kind_of(args.mix, &mut random);
         let value = values[random.random_range(0..values.len())].clone();
-        let (begun, result) = if kind.is_transaction() {
+        let (started, result) = if kind.is_transaction() {
             work.transaction(number as usize, kind, value, &mut random).await?
         } else {
             work.request(number as usize, kind, random.random_range(0..args.keys), value).await
         };
         let ended = Instant::now();
         if (from..to).contains(&ended) {
-            sample.record(kind, ended - begun, result);
+            sample.record(kind, ended - started, result);
         }
     }
     Ok(sample)
@@ -240,19 +240,19 @@ fn kind_of(mix: Mix, random: &mut StdRng) -> Kind {
     }
 }
 
-/// What the clients work on.
+/// The state that all clients share.
 #[derive(Clone)]
-struct Work {
+struct Workload {
     target: Target,
-    /// If that is what is measured, and on Drover.
+    /// Set for transactional workloads on Drover.
     transactions: Option<Transactions>,
-    /// If comparisons are what is measured.
+    /// Set for the `cas` workload.
     versions: Option<Versions>,
     keys: u64,
 }
 
-impl Work {
-    async fn prepare(target: Target, args: &Args) -> anyhow::Result<Work> {
+impl Workload {
+    async fn prepare(target: Target, args: &Args) -> anyhow::Result<Workload> {
         let transactions = match &target {
             Target::Drover(client) if args.mix.is_transactional() => {
                 Some(Transactions::on(client.clone(), args.keys, args.accounts).await?)
@@ -263,7 +263,7 @@ impl Work {
             Mix::Cas => Some(Versions::read(&target, args.keys).await?),
             _ => None,
         };
-        let work = Work { target, transactions, versions, keys: args.keys };
+        let work = Workload { target, transactions, versions, keys: args.keys };
         if args.mix == Mix::Bank {
             work.transactions()?.open_accounts().await?;
         }
@@ -271,13 +271,13 @@ impl Work {
     }
 
     fn transactions(&self) -> anyhow::Result<&Transactions> {
-        self.transactions.as_ref().context("these transactions are measured on Drover only")
+        self.transactions.as_ref().context("this workload requires --target drover")
     }
 
-    /// Draws and runs a transaction until it is committed; when it began.
+    /// Picks keys and retries a transaction until it commits. Returns the start time and the result.
     ///
     /// # Errors
-    /// If its keys cannot be drawn. That it failed is part of what is returned.
+    /// If no suitable keys exist. The inner result reports a failure of the transaction itself.
     async fn transaction(
         &self,
         client: usize,
@@ -287,30 +287,30 @@ impl Work {
     ) -> anyhow::Result<(Instant, anyhow::Result<Ran>)> {
         if let Target::Etcd(etcd) = &self.target {
             let key = key(random.random_range(0..self.keys));
-            let begun = Instant::now();
-            return Ok((begun, txn::read_modify_write_etcd(etcd, client, key, value).await));
+            let started = Instant::now();
+            return Ok((started, txn::read_modify_write_etcd(etcd, client, key, value).await));
         }
         let transactions = self.transactions()?;
         let numbers = transactions.draw(kind, random)?;
         let amount = txn::draw_amount(random);
-        let begun = Instant::now();
+        let started = Instant::now();
         let ran = match (kind, &numbers[..]) {
             (Kind::Bank, [from, to]) => transactions.transfer(*from, *to, amount).await,
             _ => transactions.read_modify_write(&numbers, &value).await,
         };
-        Ok((begun, ran))
+        Ok((started, ran))
     }
 
-    /// Sends a single request; when it was sent.
+    /// Sends a single request. Returns the send time and the result.
     async fn request(&self, client: usize, kind: Kind, number: u64, value: Bytes) -> (Instant, anyhow::Result<Ran>) {
         if let Some(versions) = &self.versions {
             return versions.compare_and_set(&self.target, client, number, value).await;
         }
-        let begun = Instant::now();
+        let started = Instant::now();
         let result = match kind {
             Kind::Get => self.target.get(client, key(number)).await,
             _ => self.target.put(client, key(number), value).await,
         };
-        (begun, result.map(|kept| Ran { kept, runs: 1 }))
+        (started, result.map(|kept| Ran { kept, runs: 1 }))
     }
 }

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::moves::MEGABYTE;
 use crate::cli::output::Output;
 
-/// What loading the range came to.
+/// Size and duration of the initial load.
 #[derive(Debug, Clone, Copy)]
 pub struct Loaded {
     /// Bytes of values.
@@ -15,19 +15,19 @@ pub struct Loaded {
     pub took: Duration,
 }
 
-/// What `drover bench move` found.
+/// The results of `drover bench move`.
 #[derive(Debug)]
 pub struct MoveReport {
     pub loaded: Loaded,
-    /// When the nodes were last left alone, with the range loaded.
+    /// When the idle period after the load ended.
     pub idle_until: SystemTime,
-    /// How long was measured without a move, in seconds.
+    /// Length of the baseline measurement, in seconds.
     pub baseline_s: u64,
     pub moves: Vec<Moved>,
-    /// For each of them the longest write and the longest read that overlap the time in which the range was closed, in microseconds.
-    pub handovers: Vec<[Option<u64>; 2]>,
+    /// Per move, the longest write and the longest read that overlap the time the range was fenced, in microseconds.
+    pub cutovers: Vec<[Option<u64>; 2]>,
     pub seen: Seen,
-    /// What reading everything back found.
+    /// Missing or wrong rows in the final read-back.
     pub flaws: Flaws,
     /// How many rows were read back.
     pub rows: u64,
@@ -41,35 +41,35 @@ fn ms(us: u64) -> String {
     format!("{:.2}", us as f64 / 1_000.0)
 }
 
-/// Shown for what there is none of.
+/// Placeholder for a missing measurement.
 const NONE: &str = "-";
 
 impl MoveReport {
-    /// Whether no client saw an error and every acknowledged write is there.
+    /// Whether no client saw an error and no acknowledged write is missing.
     pub fn is_good(&self) -> bool {
         self.seen.errors == 0 && self.seen.flaws.is_empty() && self.flaws.is_empty()
     }
 
-    /// What is wrong, for people.
-    pub fn complaints(&self) -> impl Iterator<Item = String> {
+    /// Describes each problem for the user.
+    pub fn problems(&self) -> impl Iterator<Item = String> {
         let errors = self.seen.errors;
         let first = self.seen.first_error.as_ref().map(|first| format!("{errors} requests failed; the first: {first}"));
         let met = self.seen.flaws.described.iter().map(|flaw| format!("a reader found that {flaw}"));
         first.into_iter().chain(met).chain(self.flaws.described.iter().cloned())
     }
 
-    /// Bytes that a move copied: each row at least once, and as many as were heard of.
+    /// Bytes that a move copied. Progress reports may lag, but every row was copied at least once.
     fn copied(&self, moved: &Moved) -> u64 {
         moved.bytes.max(self.loaded.bytes)
     }
 
-    /// Counts what loading counts: the values, each once.
+    /// Counts each value once, as the load rate does.
     fn copy_rate(&self, moved: &Moved) -> f64 {
         megabytes_per_second(self.loaded.bytes, moved.backfill)
     }
 
-    /// The rate of the copy in the middle one of the moves.
-    fn middle_copy_rate(&self) -> Option<f64> {
+    /// The median copy rate over all moves.
+    fn median_copy_rate(&self) -> Option<f64> {
         let mut rates: Vec<f64> = self.moves.iter().map(|moved| self.copy_rate(moved)).collect();
         rates.sort_unstable_by(f64::total_cmp);
         rates.get(rates.len().saturating_sub(1) / 2).copied()
@@ -89,22 +89,22 @@ impl MoveReport {
         [("write", &self.seen.writes), ("read", &self.seen.reads)]
     }
 
-    /// The longest writes (0) or reads (1) while the range was closed, the shortest first.
-    fn handovers_us(&self, kind: usize) -> Vec<u64> {
-        let mut longest: Vec<u64> = self.handovers.iter().filter_map(|handover| handover[kind]).collect();
+    /// Each move's longest write (`kind` 0) or read (1) while the range was fenced, in ascending order.
+    fn cutovers_us(&self, kind: usize) -> Vec<u64> {
+        let mut longest: Vec<u64> = self.cutovers.iter().filter_map(|cutover| cutover[kind]).collect();
         longest.sort_unstable();
         longest
     }
 
-    /// How often each of the two was done in a second before the moves, and while one was under way.
+    /// Requests per second before the moves and during them.
     fn per_second(&self, latencies: &Latencies) -> [f64; 2] {
         let moving: f64 = self.moves.iter().map(|moved| moved.took.as_secs_f64()).sum();
         let rate = |count: u64, seconds: f64| if seconds > 0.0 { count as f64 / seconds } else { 0.0 };
         [rate(latencies.baseline.len(), self.baseline_s as f64), rate(latencies.moving.len(), moving)]
     }
 
-    pub fn print(&self, as_json: bool, asked: &Value, output: &mut Output) -> std::io::Result<()> {
-        if as_json { output.json(&self.json(asked)) } else { self.table(output) }
+    pub fn print(&self, as_json: bool, params: &Value, output: &mut Output) -> std::io::Result<()> {
+        if as_json { output.json(&self.json(params)) } else { self.table(output) }
     }
 
     fn table(&self, output: &mut Output) -> std::io::Result<()> {
@@ -125,9 +125,9 @@ impl MoveReport {
                 mb(self.copied(moved)),
                 format!("{:.1}", self.copy_rate(moved)),
                 shown(self.seen.writes.pause_us(n)),
-                shown(self.handovers[n][0]),
+                shown(self.cutovers[n][0]),
                 shown(self.seen.reads.pause_us(n)),
-                shown(self.handovers[n][1]),
+                shown(self.cutovers[n][1]),
             ]
         });
         let head = [
@@ -148,9 +148,9 @@ impl MoveReport {
         output.line("")?;
         self.table_of_latencies(output)?;
         output.line("")?;
-        if let Some(rate) = self.middle_copy_rate() {
+        if let Some(rate) = self.median_copy_rate() {
             let ratio = rate / self.load_rate();
-            output.line(&format!("copied {rate:.1} MB a second, {ratio:.2} times what loading reached"))?;
+            output.line(&format!("copied {rate:.1} MB a second, {ratio:.2} times the load rate"))?;
         }
         output.line(&format!(
             "{} acknowledged writes, {} rows read back: {} missing, {} wrong; {} errors",
@@ -168,7 +168,7 @@ impl MoveReport {
             vec![kind.to_owned(), when.to_owned(), longest.len().to_string(), at(0.5), at(0.99), at(1.0)]
         };
         let rows = self.kinds().into_iter().enumerate().flat_map(|(n, (kind, latencies))| {
-            [row(kind, "whole move", &latencies.pauses_us()), row(kind, "while closed", &self.handovers_us(n))]
+            [row(kind, "whole move", &latencies.pauses_us()), row(kind, "while closed", &self.cutovers_us(n))]
         });
         output.table(&["longest", "of the", "moves", "p50 ms", "p99 ms", "max ms"], rows.collect())
     }
@@ -187,9 +187,9 @@ impl MoveReport {
         output.table(&head, rows.collect())
     }
 
-    /// One object without nesting but for the single moves: every figure has a name of its own.
-    fn json(&self, asked: &Value) -> Value {
-        let mut object = asked.as_object().cloned().unwrap_or_default();
+    /// The report as a flat object. Only the per-move results are nested.
+    fn json(&self, params: &Value) -> Value {
+        let mut object = params.as_object().cloned().unwrap_or_default();
         let mut add = |name: &str, value: Value| object.insert(name.to_owned(), value);
         let each: Vec<Value> = self.moves.iter().enumerate().map(|(n, moved)| self.json_move(n, moved)).collect();
         add("each", each.into());
@@ -198,14 +198,14 @@ impl MoveReport {
         add("load_ms", millis(self.loaded.took).into());
         add("load_mb_per_second", self.load_rate().into());
         add("idle_until_unix_ms", millis(self.idle_until.duration_since(UNIX_EPOCH).unwrap_or_default()).into());
-        add("copy_mb_per_second", self.middle_copy_rate().into());
-        add("copy_to_load", self.middle_copy_rate().map(|rate| rate / self.load_rate()).into());
+        add("copy_mb_per_second", self.median_copy_rate().into());
+        add("copy_to_load", self.median_copy_rate().map(|rate| rate / self.load_rate()).into());
         let took = self.took_ms();
         add("moves", took.len().into());
         add("total_p50_ms", at_rank(&took, 0.5).into());
         add("total_max_ms", at_rank(&took, 1.0).into());
         for (n, (kind, latencies)) in self.kinds().into_iter().enumerate() {
-            for (what, longest) in [("pause", latencies.pauses_us()), ("handover", self.handovers_us(n))] {
+            for (what, longest) in [("pause", latencies.pauses_us()), ("handover", self.cutovers_us(n))] {
                 for (name, share) in [("p50", 0.5), ("p99", 0.99), ("max", 1.0)] {
                     add(&format!("{kind}_{what}_{name}_us"), at_rank(&longest, share).into());
                 }
@@ -243,9 +243,9 @@ impl MoveReport {
             "bytes_copied": self.copied(moved),
             "fences": moved.fences,
             "write_longest_us": self.seen.writes.pause_us(n),
-            "write_handover_us": self.handovers[n][0],
+            "write_handover_us": self.cutovers[n][0],
             "read_longest_us": self.seen.reads.pause_us(n),
-            "read_handover_us": self.handovers[n][1],
+            "read_handover_us": self.cutovers[n][1],
         })
     }
 }
@@ -277,9 +277,9 @@ mod tests {
             loaded: Loaded { bytes: 10 * MEGABYTE, took: Duration::from_millis(200) },
             idle_until: UNIX_EPOCH,
             baseline_s: 10,
-            // Of the first move nothing was heard of its last bytes.
+            // The first move's last bytes were never reported.
             moves: vec![moved(1, 9 * MEGABYTE, 400), moved(2, 12 * MEGABYTE, 100), moved(3, 12 * MEGABYTE, 200)],
-            handovers: vec![[Some(9_000), None], [Some(3_000), None], [None, None]],
+            cutovers: vec![[Some(9_000), None], [Some(3_000), None], [None, None]],
             seen: Seen { acknowledged: 7, ..Seen::default() },
             flaws: Flaws::default(),
             rows: 100,
@@ -287,9 +287,9 @@ mod tests {
     }
 
     #[test]
-    fn the_rate_of_the_copy_is_that_of_the_middle_move_and_each_row_counts_once() {
+    fn copy_rate_is_the_median_and_counts_each_row_once() {
         let report = report();
-        assert_eq!(report.middle_copy_rate(), Some(50.0));
+        assert_eq!(report.median_copy_rate(), Some(50.0));
         assert_eq!(report.copy_rate(&report.moves[0]), 25.0);
         let json = report.json(&json!({ "megabytes": 10 }));
         assert_eq!((&json["megabytes"], &json["copy_to_load"]), (&10.into(), &json!(1.0)));
@@ -303,24 +303,24 @@ mod tests {
     }
 
     #[test]
-    fn an_error_or_a_missing_write_is_no_good_result() {
+    fn an_error_or_missing_write_fails_the_benchmark() {
         let good = report();
-        assert!(good.is_good() && good.complaints().next().is_none());
+        assert!(good.is_good() && good.problems().next().is_none());
         let mut failed = report();
         (failed.seen.errors, failed.seen.first_error) = (2, Some("a write: too late".to_owned()));
         assert!(!failed.is_good());
-        assert_eq!(failed.complaints().collect::<Vec<_>>(), ["2 requests failed; the first: a write: too late"]);
+        assert_eq!(failed.problems().collect::<Vec<_>>(), ["2 requests failed; the first: a write: too late"]);
         let mut lost = report();
         lost.flaws = Flaws { missing: 1, wrong: 0, described: vec!["k has no value".to_owned()] };
         assert!(!lost.is_good());
         let mut stale = report();
         stale.seen.flaws = lost.flaws.clone();
         assert!(!stale.is_good());
-        assert_eq!(stale.complaints().collect::<Vec<_>>(), ["a reader found that k has no value"]);
+        assert_eq!(stale.problems().collect::<Vec<_>>(), ["a reader found that k has no value"]);
     }
 
     #[test]
-    fn people_get_tables_and_dashes_for_what_nobody_saw() {
+    fn tables_show_dashes_for_missing_measurements() {
         let captured = Captured::default();
         let mut output = Output::to(captured.clone());
         report().print(false, &Value::Null, &mut output).unwrap();
@@ -333,7 +333,7 @@ mod tests {
             ),
             "{text}"
         );
-        assert!(text.contains("copied 50.0 MB a second, 1.00 times what loading reached"), "{text}");
+        assert!(text.contains("copied 50.0 MB a second, 1.00 times the load rate"), "{text}");
         assert!(text.ends_with("7 acknowledged writes, 100 rows read back: 0 missing, 0 wrong; 0 errors\n"), "{text}");
     }
 }

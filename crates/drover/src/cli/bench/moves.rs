@@ -11,67 +11,67 @@ use drover_client::{Client, End as Bound, GroupId, Interval};
 use indicatif::{ProgressBar, ProgressStyle};
 
 use super::move_report::{Loaded, MoveReport};
-use crate::cli::exit::{End, UsageError};
+use crate::cli::exit::{Exit, UsageError};
 use crate::cli::notation::parse_duration;
 use crate::cli::output::Output;
 use crate::cli::{Global, notice};
 
-/// A megabyte of the figures here.
+/// The report uses decimal megabytes.
 pub const MEGABYTE: u64 = 1_000_000;
 
 #[derive(Debug, Clone, clap::Args)]
 pub struct Args {
-    /// Size of the range: its values, in megabytes (1,000,000 bytes)
+    /// Total size of the range's values, in megabytes (1,000,000 bytes)
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..))]
     megabytes: u64,
     /// Size of each value
     #[arg(long, default_value_t = 1024, value_parser = clap::value_parser!(u32).range(12..))]
     value_bytes: u32,
-    /// Writers, and as many readers, of the moving range, each with one request under way; 0: nobody uses it
+    /// Number of writers and also of readers, each with one request in flight; 0 for no traffic
     #[arg(long, default_value_t = 1)]
     clients: u64,
-    /// How many keys of the range, drawn at random, each request writes or reads at one moment
+    /// Number of random keys that each request writes or reads atomically
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
     keys: u16,
-    /// How often the range moves, there and back in turn
+    /// Number of moves, in alternating directions
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
     moves: u32,
-    /// How long is measured before the first move
+    /// Length of the baseline measurement before the first move
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..))]
     seconds: u64,
-    /// How long the clients run before that
+    /// How long the clients run before the baseline starts
     #[arg(long, default_value = "2s", value_parser = parse_duration, value_name = "DURATION")]
     warm_up: Duration,
-    /// How long the nodes are left alone when the range is loaded
+    /// How long to leave the nodes idle after loading the range
     #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
     idle: Option<Duration>,
-    /// How long a request of a client may take before it counts as failed
+    /// Count a client request as failed after this long
     #[arg(long, default_value = "5s", value_parser = parse_duration, value_name = "DURATION")]
     deadline: Duration,
-    /// The other group; if left out, any that is not the default group
+    /// The other group [default: any group except the default group]
     #[arg(long, value_name = "GROUP")]
     to_group: Option<GroupId>,
-    /// How long writes may be held back [default: as `drover route move`]
+    /// Maximum write pause [default: as for `drover route move`]
     #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
     max_pause: Option<Duration>,
-    /// How fast the range may be copied, 0 for no limit [default: as `drover route move`]
+    /// Maximum bytes copied per second; 0 for no limit [default: as for `drover route move`]
     #[arg(long, value_name = "SIZE")]
     max_rate: Option<ByteSize>,
-    /// Leave the range where it is in the end, with its rows
+    /// Keep the rows after the benchmark
     #[arg(long)]
     keep: bool,
 }
 
 /// The range and the two groups between which it moves.
-struct Place {
+struct MovingRange {
     interval: Interval,
     groups: [GroupId; 2],
 }
 
-pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Result<End> {
+pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Result<Exit> {
     let client = global.connect().await?;
     let (rows, interval) = new_rows(&args)?;
-    let place = Place { groups: groups(&client, &interval, args.to_group).await?, interval };
+    let place = MovingRange { groups: groups(&client, &interval, args.to_group).await?, interval };
     let loaded = fill(&client, &rows).await?;
     tokio::time::sleep(args.idle.unwrap_or_default()).await;
     let idle_until = SystemTime::now();
@@ -87,24 +87,24 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
     let moves = move_all(global, &args, &client, &place, &stage).await;
     let seen = traffic.end().await?;
     let flaws = read_back(&client, &rows).await?;
-    // What clients saw is told even if a move has failed.
+    // Print the report even if a move failed.
     let closed = |moved: &Moved| [&seen.writes, &seen.reads].map(|kind| kind.longest_within_us(&stage, &moved.closed));
-    let handovers = moves.0.iter().map(closed).collect();
+    let cutovers = moves.0.iter().map(closed).collect();
     let (baseline_s, rows) = (args.seconds, rows.count());
-    let report = MoveReport { loaded, idle_until, baseline_s, moves: moves.0, handovers, seen, flaws, rows };
-    report.print(global.json, &args.shown(), output)?;
+    let report = MoveReport { loaded, idle_until, baseline_s, moves: moves.0, cutovers, seen, flaws, rows };
+    report.print(global.json, &args.to_json(), output)?;
     output.flush()?;
     if !args.keep {
         remove(&client, &place.interval).await?;
     }
     moves.1?;
-    report.complaints().for_each(|complaint| notice(&complaint));
-    Ok(if report.is_good() { End::Done } else { End::No })
+    report.problems().for_each(|problem| notice(&problem));
+    Ok(if report.is_good() { Exit::Done } else { Exit::No })
 }
 
 impl Args {
-    /// What was asked for, as it stands in the report.
-    fn shown(&self) -> serde_json::Value {
+    /// The parameters to include in the report.
+    fn to_json(&self) -> serde_json::Value {
         serde_json::json!({
             "megabytes": self.megabytes,
             "value_bytes": self.value_bytes,
@@ -115,7 +115,7 @@ impl Args {
     }
 }
 
-/// Rows of their own for each run: what one before left behind does not count, and neither do its old versions.
+/// Gives each run its own key prefix, so rows and old versions from earlier runs do not affect the result.
 fn new_rows(args: &Args) -> anyhow::Result<(Arc<Rows>, Interval)> {
     let name: u32 = rand::random();
     let count = (args.megabytes * MEGABYTE / u64::from(args.value_bytes)).max(1);
@@ -128,7 +128,7 @@ fn new_rows(args: &Args) -> anyhow::Result<(Arc<Rows>, Interval)> {
     Ok((Rows::new(count, args.value_bytes as usize, move |n| Bytes::from(format!("{start}{n:012}"))), interval))
 }
 
-/// The group that has the range and the one it is to be moved to.
+/// Returns the group that owns the range and the target of the first move.
 async fn groups(client: &Client, interval: &Interval, to: Option<GroupId>) -> anyhow::Result<[GroupId; 2]> {
     let (_, source) = route_over(&client.routes().await?, interval)?;
     let known = client.groups().await?;
@@ -138,7 +138,7 @@ async fn groups(client: &Client, interval: &Interval, to: Option<GroupId>) -> an
         None => others.filter(|group| *group != GroupId::DEFAULT).min(),
     };
     let other = found.ok_or_else(|| {
-        UsageError(format!("the range is in group {source}: there has to be another group that it can move to"))
+        UsageError(format!("the range is in group {source}, and the benchmark needs a different group to move it to"))
     })?;
     Ok([source, other])
 }
@@ -146,8 +146,8 @@ async fn groups(client: &Client, interval: &Interval, to: Option<GroupId>) -> an
 async fn fill(client: &Client, rows: &Arc<Rows>) -> anyhow::Result<Loaded> {
     let bar = bytes_bar("loading", rows.bytes());
     let began = Instant::now();
-    let shown = bar.clone();
-    load(client, rows, move |bytes| shown.inc(bytes)).await.map_err(|error| anyhow!("loading: {error}"))?;
+    let progress = bar.clone();
+    load(client, rows, move |bytes| progress.inc(bytes)).await.map_err(|error| anyhow!("loading: {error}"))?;
     bar.finish_and_clear();
     Ok(Loaded { bytes: rows.bytes(), took: began.elapsed() })
 }
@@ -166,12 +166,12 @@ async fn baseline(args: &Args, stage: &Stage) {
     bar.finish_and_clear();
 }
 
-/// Moves the range there and back; the moves that were made, and what ended them.
+/// Moves the range back and forth. Returns the completed moves and the error that stopped them, if any.
 async fn move_all(
     global: &Global,
     args: &Args,
     client: &Client,
-    place: &Place,
+    place: &MovingRange,
     stage: &Stage,
 ) -> (Vec<Moved>, anyhow::Result<()>) {
     let bar = ProgressBar::new(u64::from(args.moves));
@@ -200,8 +200,9 @@ async fn move_all(
 
 async fn read_back(client: &Client, rows: &Arc<Rows>) -> anyhow::Result<drover_bench::Flaws> {
     let bar = ProgressBar::new(rows.count()).with_message("reading back");
-    let shown = bar.clone();
-    let flaws = verify(client, rows, move || shown.inc(1)).await.map_err(|error| anyhow!("reading back: {error}"))?;
+    let progress = bar.clone();
+    let flaws =
+        verify(client, rows, move || progress.inc(1)).await.map_err(|error| anyhow!("reading back: {error}"))?;
     bar.finish_and_clear();
     Ok(flaws)
 }

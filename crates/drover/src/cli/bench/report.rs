@@ -7,12 +7,12 @@ use super::target::Kept;
 use super::txn::Ran;
 use super::{Args, Output, System};
 
-/// Longest latency that is told apart, in microseconds.
+/// Upper bound of the latency histograms, in microseconds.
 const LONGEST_US: u64 = 120_000_000;
-/// Decimal digits to which latencies are kept.
+/// Significant decimal digits of the latency histograms.
 const DIGITS: u8 = 3;
 
-/// What a request was.
+/// The type of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     Put,
@@ -33,7 +33,7 @@ impl Kind {
     const ALL: [Kind; Kind::COUNT] =
         [Kind::Put, Kind::Get, Kind::Cas, Kind::Rmw, Kind::TxnOne, Kind::TxnTwo, Kind::Bank];
 
-    /// Whether it is a transaction, which may be run several times.
+    /// Whether the request is a transaction, which may take several attempts.
     pub fn is_transaction(self) -> bool {
         matches!(self, Kind::Rmw | Kind::TxnOne | Kind::TxnTwo | Kind::Bank)
     }
@@ -51,13 +51,13 @@ impl Kind {
     }
 }
 
-/// What one client measured.
+/// One client's measurements.
 #[derive(Debug)]
 pub struct Sample {
     latencies_us: [Histogram<u64>; Kind::COUNT],
-    /// Requests that were answered, but not as hoped.
+    /// Requests with a negative result, such as an absent key or a failed comparison.
     missed: u64,
-    /// Runs of transactions until they were committed.
+    /// Total attempts of the transactions that committed.
     runs: u64,
     failed: u64,
     first_failure: Option<String>,
@@ -70,7 +70,7 @@ impl Sample {
         Ok(Self { latencies_us, missed: 0, runs: 0, failed: 0, first_failure: None })
     }
 
-    /// Counts one request. Failed ones have no latency.
+    /// Records one request. Failed requests are left out of the latencies.
     pub fn record(&mut self, kind: Kind, latency: Duration, result: anyhow::Result<Ran>) {
         match result {
             Ok(Ran { kept, runs }) => {
@@ -87,7 +87,7 @@ impl Sample {
     }
 }
 
-/// What all clients measured together.
+/// The combined measurements of all clients.
 #[derive(Debug)]
 pub struct Report {
     total: Sample,
@@ -118,10 +118,10 @@ impl Report {
         Kind::ALL.into_iter().zip(&self.total.latencies_us).filter(|(_, latencies)| !latencies.is_empty())
     }
 
-    /// The share of a transaction's runs that ended in a conflict, and were run again; `None` without transactions.
+    /// The fraction of transaction attempts that conflicted and were retried; `None` without transactions.
     fn abort_share(&self) -> Option<f64> {
-        let answered: u64 = self.kinds().filter(|(kind, _)| kind.is_transaction()).map(|(_, kept)| kept.len()).sum();
-        (self.total.runs > 0).then(|| 1.0 - answered as f64 / self.total.runs as f64)
+        let completed: u64 = self.kinds().filter(|(kind, _)| kind.is_transaction()).map(|(_, kept)| kept.len()).sum();
+        (self.total.runs > 0).then(|| 1.0 - completed as f64 / self.total.runs as f64)
     }
 
     fn per_second(&self, requests: u64) -> f64 {
@@ -145,15 +145,15 @@ impl Report {
             ]
         });
         output.table(&["request", "count", "per second", "p50 ms", "p99 ms", "p99.9 ms", "max ms"], rows.collect())?;
-        output.line(&format!("{} failed, {} answered otherwise than hoped", self.failed, self.total.missed))?;
+        output.line(&format!("{} failed, {} with a negative result", self.failed, self.total.missed))?;
         match self.abort_share() {
-            Some(share) => output.line(&format!("{:.2} % of the runs of transactions met a conflict", share * 100.0)),
+            Some(share) => output.line(&format!("{:.2} % of transaction attempts conflicted", share * 100.0)),
             None => Ok(()),
         }
     }
 
     fn json(&self, args: &Args) -> Value {
-        let answered: u64 = self.total.latencies_us.iter().map(Histogram::len).sum();
+        let completed: u64 = self.total.latencies_us.iter().map(Histogram::len).sum();
         let kinds: Map<String, Value> = self
             .kinds()
             .map(|(kind, latencies)| {
@@ -176,8 +176,8 @@ impl Report {
             "keys": args.keys,
             "value_bytes": args.value_bytes,
             "seconds": args.seconds,
-            "requests": answered,
-            "per_second": self.per_second(answered),
+            "requests": completed,
+            "per_second": self.per_second(completed),
             "failed": self.failed,
             "missed": self.total.missed,
             "abort_share": self.abort_share(),
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn runs_that_met_a_conflict_are_a_share_of_all_runs() {
+    fn abort_share_is_conflicts_over_attempts() {
         let mut report = Report::new(Duration::from_secs(1)).unwrap();
         let mut sample = Sample::new().unwrap();
         for runs in [1, 1, 3] {
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_latency_beyond_the_longest_is_kept_as_the_longest() {
+    fn latency_saturates_at_the_histogram_bound() {
         let mut sample = Sample::new().unwrap();
         sample.record(Kind::Put, Duration::MAX, Ok(Ran { kept: Kept::Yes, runs: 1 }));
         assert_eq!(sample.latencies_us[Kind::Put as usize].len(), 1);

@@ -5,12 +5,12 @@ use super::System;
 use super::etcd::Etcd;
 use crate::cli::{Global, connect};
 
-/// Whether a request did what it was sent for.
+/// Whether a request had its intended effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kept {
-    /// Yes.
+    /// The request found its key or applied its write.
     Yes,
-    /// An answer, but not the hoped-for one: a lost comparison, an absent key.
+    /// The result was negative: a failed comparison or an absent key.
     No,
 }
 
@@ -52,7 +52,7 @@ impl Target {
         Ok(if found { Kept::Yes } else { Kept::No })
     }
 
-    /// The version of a key, linearizably: of etcd the revision of its last change, zero if it has no value.
+    /// Reads a key's version linearizably: on etcd, its modification revision. Returns zero if the key is absent.
     pub async fn version(&self, client: usize, key: Bytes) -> anyhow::Result<u64> {
         match self {
             Target::Drover(drover) => Ok(drover.get(key).await?.map_or(0, |version| version.commit_ts.raw())),
@@ -60,7 +60,7 @@ impl Target {
         }
     }
 
-    /// Writes a key if this is still its version; its new version if so.
+    /// Writes a key if it still has `version`. Returns the new version on success.
     pub async fn compare_and_set(
         &self,
         client: usize,

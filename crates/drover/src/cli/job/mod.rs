@@ -1,4 +1,4 @@
-//! `drover job`: ranges that move to another group.
+//! `drover job`: inspects and controls the jobs that move ranges between groups.
 
 mod watch;
 
@@ -14,8 +14,8 @@ use serde_json::{Map, Value, json};
 pub use watch::watch;
 
 use super::Global;
-use super::compat::shown_time;
-use super::exit::End;
+use super::compat::format_time;
+use super::exit::Exit;
 use super::interrupt::change;
 use super::notation::{Notation, parse_duration};
 use super::output::Output;
@@ -23,21 +23,21 @@ use super::settle::Settle;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Lists jobs, the newest first: those under way, and those that have ended and are kept
+    /// List running jobs and retained finished jobs, newest first
     List(ListArgs),
-    /// Shows a job, and how far it is
+    /// Show a job and its progress
     Show { job: JobId },
-    /// Follows a job until it has ended or failed; exit code 1 if it was called off, 6 if it has failed
+    /// Watch a job until it finishes or fails; exit code 1 if it is abandoned, 6 if it fails
     Watch { job: JobId },
-    /// Calls a job off; possible until the range was handed over
+    /// Abandon a job; possible only before cutover
     Abandon { job: JobId },
-    /// Lets a job go on that has failed
+    /// Retry a failed job
     Retry { job: JobId },
-    /// Lets a job take no further step for now
+    /// Pause a job before its next step
     Pause { job: JobId },
-    /// Lets a job go on that was paused
+    /// Resume a paused job
     Resume { job: JobId },
-    /// Allows a job under way another pause or another rate, from its next step on
+    /// Change a running job's maximum write pause or copy rate, starting with its next step
     Adjust {
         job: JobId,
         #[command(flatten)]
@@ -48,37 +48,37 @@ pub enum Command {
 #[derive(Debug, clap::Args)]
 #[group(required = true, multiple = true)]
 pub struct AdjustArgs {
-    /// How long writes may be held back
+    /// Maximum write pause
     #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
     max_pause: Option<Duration>,
-    /// How fast the range may be copied, each second; 0: as fast as it goes
+    /// Maximum bytes copied per second; 0 for no limit
     #[arg(long, value_name = "BYTES")]
     max_rate: Option<ByteSize>,
 }
 
 #[derive(Debug, clap::Args)]
 pub struct ListArgs {
-    /// Only those that have not ended
+    /// Only unfinished jobs
     #[arg(long, conflicts_with = "ended")]
     live: bool,
-    /// Only those that are done or abandoned
+    /// Only jobs that are done or abandoned
     #[arg(long)]
     ended: bool,
-    /// Only those in one of these phases
+    /// Only jobs in one of these phases
     #[arg(long, value_delimiter = ',', value_name = "PHASE,...")]
     phase: Vec<Phase>,
-    /// Only those that move a range away from this group
+    /// Only jobs that move a range from this group
     #[arg(long, value_name = "GROUP")]
     source: Option<GroupId>,
-    /// Only those that move a range to this group
+    /// Only jobs that move a range to this group
     #[arg(long, value_name = "GROUP")]
     target: Option<GroupId>,
-    /// At most this many
+    /// Maximum number of jobs to list
     #[arg(long, value_name = "N")]
     limit: Option<usize>,
 }
 
-/// A phase as people write it.
+/// A job phase as a command-line value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Phase {
     Planned,
@@ -126,9 +126,9 @@ fn phase_name(phase: JobPhase) -> &'static str {
     }
 }
 
-pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Result<End> {
+pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Result<Exit> {
     let client = global.connect().await?;
-    let shown = Shown { notation: global.notation(), json: global.json };
+    let printer = Printer { notation: global.notation(), json: global.json };
     let (job, action) = match command {
         Command::List(args) => {
             let filter = JobFilter {
@@ -138,14 +138,14 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
                 target: args.target,
                 limit: args.limit,
             };
-            shown.list(output, &client.jobs(&filter).await?)?;
-            return Ok(End::Done);
+            printer.list(output, &client.jobs(&filter).await?)?;
+            return Ok(Exit::Done);
         }
         Command::Show { job } => {
-            shown.status(output, &client.job(job).await?)?;
-            return Ok(End::Done);
+            printer.status(output, &client.job(job).await?)?;
+            return Ok(Exit::Done);
         }
-        Command::Watch { job } => return watch(&client, &shown, job, None, output).await,
+        Command::Watch { job } => return watch(&client, &printer, job, None, output).await,
         Command::Abandon { job } => (job, JobAction::Abandon),
         Command::Retry { job } => (job, JobAction::Retry),
         Command::Pause { job } => (job, JobAction::Pause),
@@ -154,17 +154,17 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
             (job, JobAction::Adjust { max_pause, max_bytes_per_second: max_rate.map(|rate| rate.as_u64()) })
         }
     };
-    let look = Settle::Look(format!("job show {job}"));
-    shown.job(output, change(look, client.change_job(job, action, &global.actor())).await?)?;
-    Ok(End::Done)
+    let check_advice = Settle::Check(format!("job show {job}"));
+    printer.job(output, change(check_advice, client.change_job(job, action, &global.actor())).await?)?;
+    Ok(Exit::Done)
 }
 
-/// Whether it goes on when somebody resumes it. What has ended does not, whatever was asked of it before.
+/// Whether a job is waiting to be resumed. A finished job never is, even if its `paused` flag is set.
 fn is_paused(job: &SplitJob) -> bool {
     job.paused && !has_ended(job.phase())
 }
 
-/// Which job, and where it stands.
+/// Summarizes a job's id, groups and phase.
 fn headline(job: &SplitJob) -> String {
     let paused = if is_paused(job) { ", paused" } else { "" };
     let failure = match &job.failure {
@@ -176,14 +176,14 @@ fn headline(job: &SplitJob) -> String {
     format!("job {} from group {source} to group {target}: {phase}{paused}{failure}", job.job_id)
 }
 
-/// How far it is.
+/// Describes a job's progress.
 fn details(progress: &SplitJobProgress) -> Vec<String> {
     let mut parts = Vec::new();
-    // Before a copy begins nothing of this is known; of an empty range, the pause is.
+    // All three are zero before the copy starts. An empty range has only a projected pause.
     if progress.bytes_total != 0 || progress.bytes_copied != 0 || progress.projected_pause_ms != 0 {
         let left = progress.bytes_total.saturating_sub(progress.bytes_copied);
         parts.push(format!("{} left", ByteSize(left)));
-        // Too little was copied yet to tell.
+        // The rate is zero until enough has been copied to estimate it.
         let rate = Some(progress.bytes_per_second).filter(|rate| *rate > 0);
         parts.extend(rate.map(|rate| format!("{}/s", ByteSize(rate))));
         parts.push(format!("{} rows behind", progress.tracked_left));
@@ -198,10 +198,10 @@ fn details(progress: &SplitJobProgress) -> Vec<String> {
     parts
 }
 
-/// Characters of a remark that a table has room for.
-const REMARK: usize = 60;
+/// Characters of a remark to show before truncating it.
+const MAX_REMARK_CHARS: usize = 60;
 
-/// What a job waits for, or why it has failed, as a table has room for it.
+/// The remark column: why a job failed or what it is waiting for, truncated to fit.
 fn remark(status: &SplitJobStatus) -> String {
     let job = status.job.as_ref();
     let failed = job.filter(|job| matches!(job.phase(), JobPhase::Failed | JobPhase::Abandoned));
@@ -209,13 +209,13 @@ fn remark(status: &SplitJobStatus) -> String {
     let waits_for = status.progress.as_ref().map(|progress| &progress.waits_for).filter(|text| !text.is_empty());
     let waits = waits_for.map(|waits_for| format!("waits for {waits_for}"));
     let text = why.or(waits).unwrap_or_else(|| "-".to_owned());
-    match text.char_indices().nth(REMARK) {
+    match text.char_indices().nth(MAX_REMARK_CHARS) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text,
     }
 }
 
-/// All of it on one line.
+/// Formats a job and its progress on one line.
 fn line(status: &SplitJobStatus) -> String {
     let head = status.job.as_ref().map(headline).unwrap_or_default();
     let Some(progress) = &status.progress else { return head };
@@ -224,7 +224,7 @@ fn line(status: &SplitJobStatus) -> String {
     [head].into_iter().chain(copied).chain(details(progress)).collect::<Vec<_>>().join(", ")
 }
 
-/// What one fence has cost.
+/// Describes how long one fence paused writes and reads.
 fn pause_line(job: &SplitJob, pause: &SplitJobPause) -> String {
     let ms = |us: u64| format!("{}.{} ms", us / 1_000, us % 1_000 / 100);
     let lifted = if is_lifted(job, pause) { ", then it was lifted" } else { "" };
@@ -232,7 +232,7 @@ fn pause_line(job: &SplitJob, pause: &SplitJobPause) -> String {
     format!("fence {} held writes for {about}{writes}, reads for {about}{reads}{lifted}", pause.fence)
 }
 
-/// Whether a fence was given up. The last one of a job that was handed over was not.
+/// Whether a fence was lifted without a cutover. Only a job's last fence can lead to one.
 fn is_lifted(job: &SplitJob, pause: &SplitJobPause) -> bool {
     job.handed_over_version == 0 || pause.fence < job.fences
 }
@@ -245,13 +245,13 @@ fn rate(bytes_per_second: u64) -> String {
     if bytes_per_second == 0 { "no limit".to_owned() } else { format!("{}/s", ByteSize(bytes_per_second)) }
 }
 
-/// How jobs and plans are printed.
-pub struct Shown {
+/// Prints jobs and move plans.
+pub struct Printer {
     pub notation: Notation,
     pub json: bool,
 }
 
-impl Shown {
+impl Printer {
     fn end(&self, end: Option<&bytes::Bytes>) -> String {
         end.map_or_else(|| "-".to_owned(), |end| self.notation.format(end))
     }
@@ -320,7 +320,7 @@ impl Shown {
         Value::Object(object)
     }
 
-    /// A job without its progress.
+    /// Prints a job without its progress.
     pub fn job(&self, output: &mut Output, job: SplitJob) -> std::io::Result<()> {
         self.status(output, &SplitJobStatus { job: Some(job), progress: None })
     }
@@ -344,7 +344,7 @@ impl Shown {
                 job.source_group.to_string(),
                 job.target_group.to_string(),
                 progress.map_or_else(|| "-".to_owned(), copied),
-                shown_time(job.created_unix_ms),
+                format_time(job.created_unix_ms),
                 job.actor.clone(),
                 remark(status),
             ])
@@ -362,8 +362,8 @@ impl Shown {
         let (start, end) = (self.notation.format(&job.start), self.end(job.end.as_ref()));
         output.line(&format!("range [{start}, {end}) of route {}", job.from_route))?;
         let (pause, limit) = (job.max_pause_ms, rate(job.max_bytes_per_second));
-        output.line(&format!("writes may be held for {pause} ms, copied at {limit}"))?;
-        let (began, changed) = (shown_time(job.created_unix_ms), shown_time(job.changed_unix_ms));
+        output.line(&format!("maximum write pause {pause} ms, copied at {limit}"))?;
+        let (began, changed) = (format_time(job.created_unix_ms), format_time(job.changed_unix_ms));
         let took = Duration::from_millis(job.changed_unix_ms.saturating_sub(job.created_unix_ms));
         output.line(&match has_ended(job.phase()) {
             true => {
@@ -372,10 +372,10 @@ impl Shown {
             false => format!("began {began} by {}, last changed {changed}", job.actor),
         })?;
         let (epoch, starts, fences) = (job.epoch, job.starts, job.fences);
-        output.line(&format!("epoch {epoch}, begun {starts} times, writes held back {fences} times"))?;
+        output.line(&format!("epoch {epoch}, started {starts} times, fenced {fences} times"))?;
         if let Some(failure) = &job.failure {
-            let (at, phase) = (shown_time(failure.at_unix_ms), phase_name(failure.retry_phase()));
-            output.line(&format!("failed {at}: {}; a retry goes on with {phase}", failure.why))?;
+            let (at, phase) = (format_time(failure.at_unix_ms), phase_name(failure.retry_phase()));
+            output.line(&format!("failed {at}: {}; a retry resumes at {phase}", failure.why))?;
         }
         for pause in &job.pauses {
             output.line(&pause_line(job, pause))?;
@@ -393,7 +393,7 @@ impl Shown {
         }
     }
 
-    /// What a move would come to.
+    /// Prints the result of a dry run.
     pub fn plan(&self, output: &mut Output, plan: &MovePlan) -> std::io::Result<()> {
         if self.json {
             return output.json(&self.json_plan(plan));
@@ -404,30 +404,30 @@ impl Shown {
         if let Some(bytes) = plan.approximate_bytes {
             let keys = plan.keys.map_or_else(|| "too many keys to count".to_owned(), |keys| format!("{keys} keys"));
             let time = match (plan.likely_copy_ms, plan.copy_ms) {
-                // If both are the same, the rate that is allowed keeps it slower than the last move.
+                // Equal estimates mean that the rate limit, rather than the last move's speed, bounds the copy.
                 (Some(likely), least) if least != Some(likely) => {
                     format!(", about {} to copy, as fast as the last move", seconds(likely))
                 }
                 (_, Some(least)) => format!(", at least {} to copy", seconds(least)),
-                (_, None) => ", no time to tell: there is no limit to the rate, and no move to go by".to_owned(),
+                (_, None) => ", copy time unknown: no rate limit and no earlier move to estimate from".to_owned(),
             };
             output.line(&format!("about {} on disk, {keys}{time}", ByteSize(bytes)))?;
         }
-        for room in &plan.rooms {
-            let (node, free, reserve) = (room.node_id, ByteSize(room.free_bytes), ByteSize(room.reserve_bytes));
-            match room.error.as_str() {
-                "" if room.pending_bytes > 0 => {
-                    let pending = ByteSize(room.pending_bytes);
-                    let moves = format!("moves that are under way will take {pending}");
-                    output.line(&format!("node {node}: {free} free, {reserve} of it have to stay free, {moves}"))?;
+        for space in &plan.rooms {
+            let (node, free, reserve) = (space.node_id, ByteSize(space.free_bytes), ByteSize(space.reserve_bytes));
+            match space.error.as_str() {
+                "" if space.pending_bytes > 0 => {
+                    let pending = ByteSize(space.pending_bytes);
+                    let moves = format!("running moves will use {pending}");
+                    output.line(&format!("node {node}: {free} free, {reserve} of it reserved, {moves}"))?;
                 }
-                "" => output.line(&format!("node {node}: {free} free, {reserve} of it have to stay free"))?,
+                "" => output.line(&format!("node {node}: {free} free, {reserve} of it reserved"))?,
                 error => output.line(&format!("node {node}: not known, {error}"))?,
             }
         }
         match &plan.refusal {
             Some(refusal) => output.line(&format!("would be refused: {}: {}", refusal.reason, refusal.message)),
-            None => output.line("nothing stands against it"),
+            None => output.line("would be accepted"),
         }
     }
 
@@ -437,11 +437,11 @@ impl Shown {
         if let Some(end) = &plan.end {
             self.notation.add_json(&mut object, "end", end);
         }
-        let room = |room: &NodeRoom| {
-            let error = (!room.error.is_empty()).then_some(&room.error);
-            json!({ "node": room.node_id, "free_bytes": room.free_bytes, "reserve_bytes": room.reserve_bytes, "pending_bytes": room.pending_bytes, "error": error })
+        let space = |space: &NodeRoom| {
+            let error = (!space.error.is_empty()).then_some(&space.error);
+            json!({ "node": space.node_id, "free_bytes": space.free_bytes, "reserve_bytes": space.reserve_bytes, "pending_bytes": space.pending_bytes, "error": error })
         };
-        let rooms: Vec<Value> = plan.rooms.iter().map(room).collect();
+        let rooms: Vec<Value> = plan.rooms.iter().map(space).collect();
         let refusal = plan.refusal.as_ref();
         let refusal = refusal.map(|refusal| json!({ "reason": refusal.reason, "message": refusal.message }));
         let values = [
@@ -506,11 +506,11 @@ mod tests {
         captured.text()
     }
 
-    const PEOPLE: Shown = Shown { notation: Notation::Escaped, json: false };
-    const SCRIPTS: Shown = Shown { notation: Notation::Escaped, json: true };
+    const TEXT: Printer = Printer { notation: Notation::Escaped, json: false };
+    const JSON: Printer = Printer { notation: Notation::Escaped, json: true };
 
     #[test]
-    fn a_change_is_one_line_that_tells_all_that_is_known() {
+    fn the_status_line_includes_all_known_progress() {
         let status = SplitJobStatus { job: Some(job()), progress: Some(progress()) };
         assert_eq!(
             line(&status),
@@ -529,7 +529,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_fences_of_a_job_have_cost_is_shown_and_those_that_were_lifted_are_told_apart() {
+    fn fence_pauses_are_shown_and_lifted_fences_are_marked() {
         let pause = |fence, write_us, read_us| SplitJobPause { fence, write_us, read_us, by_catalog: fence == 1 };
         let done = SplitJob {
             phase: JobPhase::Done.into(),
@@ -538,49 +538,49 @@ mod tests {
             pauses: vec![pause(1, 1_000_499, 0), pause(2, 41_550, 9_049)],
             ..job()
         };
-        let text = printed(|output| PEOPLE.job(output, done.clone()));
+        let text = printed(|output| TEXT.job(output, done.clone()));
         let lines = "fence 1 held writes for about 1000.4 ms, reads for about 0.0 ms, then it was lifted\n\
                      fence 2 held writes for 41.5 ms, reads for 9.0 ms\n";
         assert!(text.ends_with(lines), "{text}");
-        let json: Value = serde_json::from_str(&printed(|output| SCRIPTS.job(output, done))).unwrap();
+        let json: Value = serde_json::from_str(&printed(|output| JSON.job(output, done))).unwrap();
         let second = json!({ "fence": 2, "write_us": 41_550, "read_us": 9_049, "by_catalog": false, "lifted": false });
         assert_eq!((&json["pauses"][1], &json["pauses"][0]["lifted"]), (&second, &true.into()));
-        assert!(!printed(|output| PEOPLE.job(output, job())).contains("held writes"), "of others it is not known");
+        assert!(!printed(|output| TEXT.job(output, job())).contains("held writes"), "no pause was recorded");
     }
 
     #[test]
-    fn what_a_copy_took_is_shown_once_nobody_says_how_far_it_is() {
+    fn copy_time_is_shown_when_there_is_no_live_progress() {
         let copied = Some(SplitJobCopyTime { bytes: 1 << 30, ms: 40_200 });
         let done = SplitJob { phase: JobPhase::Done.into(), copied, ..job() };
-        let text = printed(|output| PEOPLE.job(output, done.clone()));
+        let text = printed(|output| TEXT.job(output, done.clone()));
         assert!(text.ends_with("\ncopied 1.0 GiB in 41s\n"), "{text}");
         let live = SplitJobStatus { job: Some(done.clone()), progress: Some(progress()) };
-        let text = printed(|output| PEOPLE.status(output, &live));
-        assert_eq!(text.matches("copied ").count(), 2, "at which rate, and how much: {text}");
-        let json: Value = serde_json::from_str(&printed(|output| SCRIPTS.job(output, done))).unwrap();
+        let text = printed(|output| TEXT.status(output, &live));
+        assert_eq!(text.matches("copied ").count(), 2, "the rate limit and the progress: {text}");
+        let json: Value = serde_json::from_str(&printed(|output| JSON.job(output, done))).unwrap();
         assert_eq!(json["copied"], json!({ "bytes": 1 << 30, "ms": 40_200 }));
     }
 
     #[test]
-    fn jobs_are_listed_for_people_and_for_scripts() {
+    fn jobs_are_listed_as_text_and_json() {
         let jobs = [SplitJobStatus { job: Some(job()), progress: Some(progress()) }];
-        let text = printed(|output| PEOPLE.list(output, &jobs));
+        let text = printed(|output| TEXT.list(output, &jobs));
         assert!(text.contains("backfill") && text.contains("10.0 MiB of 40.0 MiB") && text.contains("ada"), "{text}");
-        let json: Value = serde_json::from_str(&printed(|output| SCRIPTS.list(output, &jobs))).unwrap();
-        let shown = &json["jobs"][0];
-        assert_eq!((&shown["job"], &shown["phase"], shown.get("end")), (&7.into(), &"backfill".into(), None));
+        let json: Value = serde_json::from_str(&printed(|output| JSON.list(output, &jobs))).unwrap();
+        let listed = &json["jobs"][0];
+        assert_eq!((&listed["job"], &listed["phase"], listed.get("end")), (&7.into(), &"backfill".into(), None));
         assert_eq!(
-            (&shown["progress"]["tracked_left"], &shown["progress"]["read_pause_ms"]),
+            (&listed["progress"]["tracked_left"], &listed["progress"]["read_pause_ms"]),
             (&120.into(), &Value::Null)
         );
     }
 
     #[test]
-    fn a_list_tells_shortly_why_jobs_have_failed_and_what_others_wait_for() {
+    fn the_list_shows_truncated_failure_and_wait_reasons() {
         let failure = SplitJobFailure { why: "ü".repeat(61), ..SplitJobFailure::default() };
         let shortened = format!("{}…", "ü".repeat(60));
         let waits = Some(progress());
-        // Of a job that was tried again it does not matter any more why it had failed.
+        // A retried job no longer shows its earlier failure.
         let table = [
             (JobPhase::Failed, waits.clone(), &*shortened),
             (JobPhase::Abandoned, None, &*shortened),
@@ -591,13 +591,13 @@ mod tests {
         for (phase, progress, expect) in table {
             let job = SplitJob { phase: phase.into(), failure: Some(failure.clone()), ..job() };
             let status = SplitJobStatus { job: Some(job), progress };
-            let text = printed(|output| PEOPLE.list(output, std::slice::from_ref(&status)));
+            let text = printed(|output| TEXT.list(output, std::slice::from_ref(&status)));
             assert!(text.ends_with(&format!("  {expect}\n")), "{phase:?}: {text}");
         }
     }
 
     #[test]
-    fn a_plan_tells_why_it_would_be_refused() {
+    fn a_plan_shows_the_refusal_reason() {
         let plan = MovePlan {
             refusal: Some(MoveRefusal {
                 reason: "UNKNOWN_GROUP".to_owned(),
@@ -611,38 +611,38 @@ mod tests {
             rooms: vec![NodeRoom { node_id: 1, error: "no answer".to_owned(), ..NodeRoom::default() }],
             ..MovePlan::default()
         };
-        let text = printed(|output| PEOPLE.plan(output, &plan));
+        let text = printed(|output| TEXT.plan(output, &plan));
         assert_eq!(
             text,
             "would move [a, -) from group 2 to group 9\nabout 1.0 MiB on disk, too many keys to count, at least 1s to copy\n\
              node 1: not known, no answer\nwould be refused: UNKNOWN_GROUP: there is no group 9\n"
         );
-        let json: Value = serde_json::from_str(&printed(|output| SCRIPTS.plan(output, &plan))).unwrap();
+        let json: Value = serde_json::from_str(&printed(|output| JSON.plan(output, &plan))).unwrap();
         assert_eq!((&json["refusal"]["reason"], &json["keys"]), (&"UNKNOWN_GROUP".into(), &Value::Null));
     }
 
     #[test]
-    fn a_plan_tells_the_likely_time_of_the_copy_or_the_least_one() {
-        // The likely time, the least one, and what is said.
+    fn a_plan_shows_the_likely_or_minimum_copy_time() {
+        // Likely time, minimum time, expected text.
         let table = [
             (Some(40_200), Some(20_000), ", about 41s to copy, as fast as the last move"),
             (Some(40_200), None, ", about 41s to copy, as fast as the last move"),
             (Some(20_000), Some(20_000), ", at least 20s to copy"),
             (None, Some(20_000), ", at least 20s to copy"),
-            (None, None, ", no time to tell: there is no limit to the rate, and no move to go by"),
+            (None, None, ", copy time unknown: no rate limit and no earlier move to estimate from"),
         ];
         for (likely_copy_ms, copy_ms, expect) in table {
             let sized = MovePlan { approximate_bytes: Some(1 << 30), keys: Some(5), ..MovePlan::default() };
             let plan = MovePlan { likely_copy_ms, copy_ms, ..sized };
-            let text = printed(|output| PEOPLE.plan(output, &plan));
+            let text = printed(|output| TEXT.plan(output, &plan));
             assert_eq!(text.lines().nth(1), Some(&*format!("about 1.0 GiB on disk, 5 keys{expect}")));
-            let json: Value = serde_json::from_str(&printed(|output| SCRIPTS.plan(output, &plan))).unwrap();
+            let json: Value = serde_json::from_str(&printed(|output| JSON.plan(output, &plan))).unwrap();
             assert_eq!((&json["likely_copy_ms"], &json["copy_ms"]), (&likely_copy_ms.into(), &copy_ms.into()));
         }
     }
 
     #[test]
-    fn every_phase_is_written_as_it_is_shown() {
+    fn phase_names_match_in_flags_and_output() {
         for phase in Phase::value_variants() {
             let written = phase.to_possible_value().unwrap();
             assert_eq!(written.get_name(), phase_name(JobPhase::from(*phase)));

@@ -1,4 +1,4 @@
-//! `drover job watch`: follows a job until it has ended, or has failed.
+//! `drover job watch`: follows a job until it finishes or fails.
 
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
@@ -6,124 +6,123 @@ use std::time::{Duration, Instant};
 use drover_client::{Client, JobId, JobPhase, Reason, SplitJob, SplitJobProgress, SplitJobStatus};
 use indicatif::{ProgressBar, ProgressStyle};
 
-use super::{Shown, details, headline, line};
-use crate::cli::exit::End;
+use super::{Printer, details, headline, line};
+use crate::cli::exit::Exit;
 use crate::cli::notice;
 use crate::cli::output::Output;
 
-/// How long a watch waits before it asks another node.
-const PAUSE: Duration = Duration::from_millis(200);
-/// How often a line tells how far a job is that stands where it stood.
-const EVERY: Duration = Duration::from_secs(5);
+/// Delay before reconnecting, possibly to another node.
+const RECONNECT_DELAY: Duration = Duration::from_millis(200);
+/// Interval between progress lines while a job stays in one phase.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Shows a job until it goes on no more: on a terminal as it changes in place, otherwise in lines. `known`: the job, if it was just
-/// begun; then no node has to answer before it is shown.
+/// Shows a job until it finishes or fails: in place on a terminal, otherwise line by line. A caller that just started
+/// the job passes it as `known`, so it is shown before any node responds.
 pub async fn watch(
     client: &Client,
-    shown: &Shown,
+    printer: &Printer,
     job: JobId,
     known: Option<SplitJob>,
     output: &mut Output,
-) -> anyhow::Result<End> {
-    let live = !shown.json && std::io::stdout().is_terminal() && std::io::stderr().is_terminal();
-    let mut view = View { shown, bar: live.then(live_view), told: None };
+) -> anyhow::Result<Exit> {
+    let live = !printer.json && std::io::stdout().is_terminal() && std::io::stderr().is_terminal();
+    let mut view = View { printer, bar: live.then(live_view), printed: None };
     let mut last = known.map(|job| SplitJobStatus { job: Some(job), progress: None });
     if let Some(status) = &last {
         view.show(status, output)?;
     }
     loop {
-        // A node that stops ends the stream; another one goes on.
+        // The stream closes when its node stops. Reconnect to another node.
         let mut events = match client.watch_job(job).await {
             Ok(events) => events,
             Err(error) if last.is_some() && (error.is_transient() || error.reason == Reason::Timeout) => {
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(RECONNECT_DELAY).await;
                 continue;
             }
             Err(error) => return Err(error.into()),
         };
         loop {
-            match tokio::time::timeout(EVERY, events.next()).await {
+            match tokio::time::timeout(PROGRESS_INTERVAL, events.next()).await {
                 Ok(Ok(Some(status))) => last = Some(status),
                 Ok(Ok(None) | Err(_)) => break,
-                // Nothing is new, but the last change may not have been told.
+                // No new event, but the last change may not have been printed yet.
                 Err(_) => {}
             }
             let Some(status) = &last else { continue };
             view.show(status, output)?;
             let job = status.job.as_ref();
-            if let Some(end) = job.and_then(end_of) {
+            if let Some(end) = job.and_then(exit_for) {
                 if let Some(advice) = job.and_then(advice) {
                     notice(&advice);
                 }
                 return Ok(end);
             }
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RECONNECT_DELAY).await;
     }
 }
 
-/// How the watch of such a job ends; `None`: not yet.
-fn end_of(job: &SplitJob) -> Option<End> {
+/// The exit status for a job in this phase; `None` to keep watching.
+fn exit_for(job: &SplitJob) -> Option<Exit> {
     match job.phase() {
-        JobPhase::Done => Some(End::Done),
-        JobPhase::Abandoned => Some(End::No),
-        JobPhase::Failed => Some(End::JobFailed),
+        JobPhase::Done => Some(Exit::Done),
+        JobPhase::Abandoned => Some(Exit::No),
+        JobPhase::Failed => Some(Exit::JobFailed),
         _ => None,
     }
 }
 
-/// What people are told whose range was not moved.
+/// Advice for the user if the job failed or was abandoned.
 fn advice(job: &SplitJob) -> Option<String> {
     let id = job.job_id;
     match (job.phase(), &job.failure) {
         (JobPhase::Failed, _) => Some(format!(
-            "see to it, then `drover job retry {id}` lets it go on where it is, and it can be followed again; `drover job abandon {id}` \
-             calls it off"
+            "fix the cause, then resume the job with `drover job retry {id}` and watch it again, or cancel it with \
+             `drover job abandon {id}`"
         )),
-        (JobPhase::Abandoned, Some(failure)) => {
-            Some(format!("it was called off; before that it had failed: {}", failure.why))
-        }
-        (JobPhase::Abandoned, None) => Some("it was called off; `drover audit` tells by whom".to_owned()),
+        (JobPhase::Abandoned, Some(failure)) => Some(format!("the job was abandoned after it failed: {}", failure.why)),
+        (JobPhase::Abandoned, None) => Some("the job was abandoned; `drover audit` shows by whom".to_owned()),
         _ => None,
     }
 }
 
-/// What people or a script see of a job.
+/// Displays a watched job.
 struct View<'a> {
-    shown: &'a Shown,
-    /// What changes in place, on a terminal.
+    printer: &'a Printer,
+    /// The progress bar, on a terminal.
     bar: Option<ProgressBar>,
-    /// What the last line told, and when.
-    told: Option<(SplitJobStatus, Instant)>,
+    /// The last status printed, and when.
+    printed: Option<(SplitJobStatus, Instant)>,
 }
 
 impl View<'_> {
     fn show(&mut self, status: &SplitJobStatus, output: &mut Output) -> std::io::Result<()> {
         if let Some(bar) = &self.bar {
-            if status.job.as_ref().and_then(end_of).is_none() {
+            if status.job.as_ref().and_then(exit_for).is_none() {
                 draw(bar, status);
                 return Ok(());
             }
             bar.finish_and_clear();
         }
         let now = Instant::now();
-        if !is_due(self.told.as_ref(), status, now) {
+        if !is_due(self.printed.as_ref(), status, now) {
             return Ok(());
         }
-        match self.shown.json {
-            true => output.json(&self.shown.json_status(status))?,
+        match self.printer.json {
+            true => output.json(&self.printer.json_status(status))?,
             false => output.line(&line(status))?,
         }
-        self.told = Some((status.clone(), now));
+        self.printed = Some((status.clone(), now));
         output.flush()
     }
 }
 
-/// Whether there is a line about a job: at once if it stands elsewhere than the last line has `told`, otherwise now and then.
-fn is_due(told: Option<&(SplitJobStatus, Instant)>, status: &SplitJobStatus, now: Instant) -> bool {
-    let stand = |status: &SplitJobStatus| status.job.as_ref().map(headline);
-    told.is_none_or(|(before, at)| {
-        before != status && (stand(before) != stand(status) || now.saturating_duration_since(*at) >= EVERY)
+/// Whether to print a status: immediately if its headline changed, and at intervals if only its progress did.
+fn is_due(printed: Option<&(SplitJobStatus, Instant)>, status: &SplitJobStatus, now: Instant) -> bool {
+    let headline_of = |status: &SplitJobStatus| status.job.as_ref().map(headline);
+    printed.is_none_or(|(before, at)| {
+        before != status
+            && (headline_of(before) != headline_of(status) || now.saturating_duration_since(*at) >= PROGRESS_INTERVAL)
     })
 }
 
@@ -153,12 +152,12 @@ mod tests {
     }
 
     #[test]
-    fn a_watch_ends_when_the_job_has_ended_or_failed_and_says_what_can_be_done() {
+    fn a_watch_exits_with_advice_when_the_job_finishes_or_fails() {
         let failure = Some(SplitJobFailure { why: "no disk".to_owned(), ..SplitJobFailure::default() });
-        // The exit code, and what people are told.
+        // Job, exit code, expected advice.
         let table = [
             (job(JobPhase::Backfill), None, None),
-            // It was tried again.
+            // A retried job.
             (SplitJob { failure: failure.clone(), ..job(JobPhase::Backfill) }, None, None),
             (SplitJob { paused: true, ..job(JobPhase::Backfill) }, None, None),
             (job(JobPhase::Cleanup), None, None),
@@ -168,34 +167,34 @@ mod tests {
             (SplitJob { failure, ..job(JobPhase::Abandoned) }, Some(1), Some("no disk")),
             (job(JobPhase::Failed), Some(6), Some("drover job retry 7")),
         ];
-        for (job, code, says) in table {
-            assert_eq!(end_of(&job).map(End::code), code, "{job:?}");
-            match (advice(&job), says) {
+        for (job, code, expected) in table {
+            assert_eq!(exit_for(&job).map(Exit::code), code, "{job:?}");
+            match (advice(&job), expected) {
                 (None, None) => {}
-                (Some(advice), Some(says)) => assert!(advice.contains(says), "{advice}"),
+                (Some(advice), Some(expected)) => assert!(advice.contains(expected), "{advice}"),
                 (advice, _) => panic!("{advice:?} of {job:?}"),
             }
         }
     }
 
     #[test]
-    fn where_a_job_stands_is_told_at_once_and_how_far_it_is_every_few_seconds() {
+    fn phase_changes_print_immediately_and_progress_periodically() {
         let status = |phase, bytes_copied| SplitJobStatus {
             job: Some(job(phase)),
             progress: Some(SplitJobProgress { bytes_copied, ..SplitJobProgress::default() }),
         };
         let (at, soon) = (Instant::now(), Duration::from_millis(1));
-        let told = (status(JobPhase::Backfill, 5), at);
-        assert!(is_due(None, &told.0, at));
+        let printed = (status(JobPhase::Backfill, 5), at);
+        assert!(is_due(None, &printed.0, at));
         let table = [
             (status(JobPhase::Fence, 5), soon, true),
             (status(JobPhase::Backfill, 6), soon, false),
-            (status(JobPhase::Backfill, 6), EVERY - soon, false),
-            (status(JobPhase::Backfill, 6), EVERY, true),
-            (status(JobPhase::Backfill, 5), EVERY * 2, false),
+            (status(JobPhase::Backfill, 6), PROGRESS_INTERVAL - soon, false),
+            (status(JobPhase::Backfill, 6), PROGRESS_INTERVAL, true),
+            (status(JobPhase::Backfill, 5), PROGRESS_INTERVAL * 2, false),
         ];
         for (status, later, due) in table {
-            assert_eq!(is_due(Some(&told), &status, at + later), due, "{status:?} after {later:?}");
+            assert_eq!(is_due(Some(&printed), &status, at + later), due, "{status:?} after {later:?}");
         }
     }
 }

@@ -1,14 +1,14 @@
-//! Files of rows: tab-separated, comma-separated, or one JSON object on each line.
+//! Data files for `load` and `dump`: TSV, CSV and JSON lines.
 //!
 //! | format | key and value | binary |
 //! |---|---|---|
 //! | TSV | two columns; `\xNN`, `\\`, `\t`, `\n`, `\r`, `\0` are escapes (not with `--raw`) | escapes |
-//! | CSV | two columns, quoted as in RFC 4180 | as it is |
+//! | CSV | two columns, quoted as in RFC 4180 | raw bytes |
 //! | JSON lines | two fields; a value that is not a string is taken as its JSON text | `key_hex`, `value_hex` |
 //!
 //! With `--hex` the columns of TSV and CSV hold hexadecimal digits.
 //!
-//! Readers report the line on which a malformed row starts and go on with the next.
+//! Readers report the line on which a malformed row starts, then continue with the next row.
 
 mod writer;
 
@@ -25,7 +25,7 @@ pub use writer::Writer;
 use super::exit::UsageError;
 use super::notation::parse_hex;
 
-/// Form of a file of rows.
+/// The format of a data file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Format {
     Tsv,
@@ -34,18 +34,18 @@ pub enum Format {
 }
 
 impl Format {
-    /// The format that the file's extension tells.
+    /// Infers the format from the file extension.
     pub fn of(path: &Path) -> Result<Self, UsageError> {
         match path.extension().and_then(|extension| extension.to_str()) {
             Some("tsv" | "tab" | "txt") => Ok(Format::Tsv),
             Some("csv") => Ok(Format::Csv),
             Some("jsonl" | "ndjson" | "json") => Ok(Format::Jsonl),
-            _ => Err(UsageError(format!("the name {} does not tell the format; give --format", path.display()))),
+            _ => Err(UsageError(format!("cannot infer the format of {}; pass --format", path.display()))),
         }
     }
 }
 
-/// A column by its place, counted from 1, or by its name in the head line.
+/// A column, identified by its 1-based position or its name in the header.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Column {
     At(usize),
@@ -59,13 +59,13 @@ impl std::str::FromStr for Column {
         match text.parse::<usize>() {
             Ok(0) => Err("columns are counted from 1".to_owned()),
             Ok(at) => Ok(Column::At(at)),
-            Err(_) if text.is_empty() => Err("a column has a number or a name".to_owned()),
+            Err(_) if text.is_empty() => Err("expected a column number or name".to_owned()),
             Err(_) => Ok(Column::Named(text.to_owned())),
         }
     }
 }
 
-/// Where keys and values stand.
+/// How a file stores keys and values.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Layout {
     pub format: Format,
@@ -75,7 +75,7 @@ pub struct Layout {
     pub value: Column,
     /// Whether the first line names the columns.
     pub header: bool,
-    /// Whether backslashes in TSV stand for themselves.
+    /// Whether backslashes in TSV are literal.
     pub raw: bool,
     /// Whether the columns of TSV and CSV hold hexadecimal digits.
     pub hex: bool,
@@ -89,20 +89,20 @@ pub struct Row {
     pub value: Bytes,
 }
 
-/// A row that cannot be read.
+/// A row that cannot be parsed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Malformed {
     pub line: u64,
     pub why: String,
 }
 
-/// What a line holds; an I/O error ends the file.
+/// The result of reading one row. Callers stop at an I/O error.
 pub type Item = std::io::Result<Result<Row, Malformed>>;
 
 /// The rows of a file, in order. Empty lines are skipped.
 ///
 /// # Errors
-/// If the head line cannot be read or does not have the columns.
+/// If the header cannot be read or lacks a named column.
 pub fn rows(
     source: impl BufRead + Send + 'static,
     layout: &Layout,
@@ -114,33 +114,34 @@ pub fn rows(
     }
 }
 
-/// The two columns as places from 0.
-fn places(layout: &Layout, head: Option<&[String]>) -> Result<(usize, usize), UsageError> {
-    let place = |column: &Column| match (column, head) {
+/// The 0-based indexes of the key and value columns.
+fn column_indexes(layout: &Layout, header_names: Option<&[String]>) -> Result<(usize, usize), UsageError> {
+    let index = |column: &Column| match (column, header_names) {
         (Column::At(at), _) => Ok(at - 1),
-        (Column::Named(name), Some(head)) => head
-            .iter()
-            .position(|column| column == name)
-            .ok_or_else(|| UsageError(format!("no column is called {name:?}; there are {}", head.join(", ")))),
+        (Column::Named(name), Some(header_names)) => {
+            header_names.iter().position(|column| column == name).ok_or_else(|| {
+                UsageError(format!("no column is named {name:?}; the columns are {}", header_names.join(", ")))
+            })
+        }
         (Column::Named(name), None) => {
-            Err(UsageError(format!("column {name:?} is given by name, but without --header no column has one")))
+            Err(UsageError(format!("column {name:?} is given by name, which requires --header")))
         }
     };
-    Ok((place(&layout.key)?, place(&layout.value)?))
+    Ok((index(&layout.key)?, index(&layout.value)?))
 }
 
-fn pick<'a>(columns: &[&'a [u8]], place: usize, what: &str) -> Result<&'a [u8], String> {
+fn pick<'a>(columns: &[&'a [u8]], index: usize, what: &str) -> Result<&'a [u8], String> {
     columns
-        .get(place)
+        .get(index)
         .copied()
-        .ok_or_else(|| format!("has {} column(s), the {what} is in column {}", columns.len(), place + 1))
+        .ok_or_else(|| format!("has {} column(s), the {what} is in column {}", columns.len(), index + 1))
 }
 
-fn finished(key: Bytes, value: Bytes, line: u64) -> Result<Row, String> {
+fn checked_row(key: Bytes, value: Bytes, line: u64) -> Result<Row, String> {
     if key.is_empty() { Err("the key is empty".to_owned()) } else { Ok(Row { line, key, value }) }
 }
 
-/// Lines without their end, numbered from 1. A carriage return before the end belongs to the end.
+/// Yields lines numbered from 1, without their LF or CRLF terminator.
 fn lines(source: impl BufRead + Send + 'static) -> impl Iterator<Item = std::io::Result<(u64, Vec<u8>)>> + Send {
     source.split(b'\n').zip(1..).map(|(line, number)| {
         let mut line = line?;
@@ -156,18 +157,18 @@ fn tsv(
     layout: &Layout,
 ) -> anyhow::Result<Box<dyn Iterator<Item = Item> + Send>> {
     let mut lines = lines(source);
-    let head: Option<Vec<String>> = match layout.header {
+    let header_names: Option<Vec<String>> = match layout.header {
         true => {
             let (_, line) = lines.next().transpose()?.unwrap_or_default();
             Some(String::from_utf8_lossy(&line).split('\t').map(str::to_owned).collect())
         }
         false => None,
     };
-    let (key_at, value_at) = places(layout, head.as_deref())?;
+    let (key_at, value_at) = column_indexes(layout, header_names.as_deref())?;
     let (raw, hex) = (layout.raw, layout.hex);
     let field = move |bytes: &[u8]| -> Result<Bytes, String> {
         if hex {
-            return digits(bytes);
+            return hex_column(bytes);
         }
         if raw {
             return Ok(Bytes::copy_from_slice(bytes));
@@ -179,7 +180,7 @@ fn tsv(
         let columns: Vec<&[u8]> = line.split(|byte| *byte == b'\t').collect();
         let key = field(pick(&columns, key_at, "key")?)?;
         let value = field(pick(&columns, value_at, "value")?)?;
-        finished(key, value, number)
+        checked_row(key, value, number)
     };
     Ok(Box::new(lines.filter(is_not_empty).map(move |line| {
         let (number, line) = line?;
@@ -187,8 +188,8 @@ fn tsv(
     })))
 }
 
-/// A column of hexadecimal digits.
-fn digits(column: &[u8]) -> Result<Bytes, String> {
+/// Parses a hexadecimal column.
+fn hex_column(column: &[u8]) -> Result<Bytes, String> {
     parse_hex(&String::from_utf8_lossy(column))
 }
 
@@ -198,13 +199,13 @@ fn is_not_empty(line: &std::io::Result<(u64, Vec<u8>)>) -> bool {
 
 fn csv(source: impl Read + Send + 'static, layout: &Layout) -> anyhow::Result<Box<dyn Iterator<Item = Item> + Send>> {
     let mut reader = ::csv::ReaderBuilder::new().has_headers(layout.header).flexible(true).from_reader(source);
-    let head: Option<Vec<String>> = match layout.header {
+    let header_names: Option<Vec<String>> = match layout.header {
         true => Some(reader.byte_headers()?.iter().map(|name| String::from_utf8_lossy(name).into_owned()).collect()),
         false => None,
     };
-    let (key_at, value_at) = places(layout, head.as_deref())?;
+    let (key_at, value_at) = column_indexes(layout, header_names.as_deref())?;
     let hex = layout.hex;
-    let field = move |column: &[u8]| if hex { digits(column) } else { Ok(Bytes::copy_from_slice(column)) };
+    let field = move |column: &[u8]| if hex { hex_column(column) } else { Ok(Bytes::copy_from_slice(column)) };
     Ok(Box::new(reader.into_byte_records().map(move |record| {
         let record = match record {
             Ok(record) => record,
@@ -220,7 +221,7 @@ fn csv(source: impl Read + Send + 'static, layout: &Layout) -> anyhow::Result<Bo
         let columns: Vec<&[u8]> = record.iter().collect();
         let row = pick(&columns, key_at, "key").and_then(|key| {
             let value = pick(&columns, value_at, "value")?;
-            finished(field(key)?, field(value)?, line)
+            checked_row(field(key)?, field(value)?, line)
         });
         Ok(row.map_err(|why| Malformed { line, why }))
     })))
@@ -236,7 +237,7 @@ fn jsonl(source: impl BufRead + Send + 'static, layout: &Layout) -> Box<dyn Iter
         let object: Map<String, Value> = serde_json::from_slice(line).map_err(|error| error.to_string())?;
         let key = field(&object, &key_name)?;
         let value = field(&object, &value_name)?;
-        finished(key, value, number)
+        checked_row(key, value, number)
     };
     Box::new(lines(source).filter(is_not_empty).map(move |line| {
         let (number, line) = line?;
@@ -278,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn tab_separated_rows_are_unescaped_and_bad_ones_named_by_line() {
+    fn tsv_is_unescaped_and_bad_rows_report_their_line() {
         let got = read(b"a\t1\r\n\nb\\x00\t2\\t3\nonly\nc\\q\tx\n\tv\nd\t", &layout(Format::Tsv));
         assert_eq!(got[0], row(1, "a", "1"));
         assert_eq!(got[1], row(3, "b\0", "2\t3"));
@@ -287,14 +288,14 @@ mod tests {
     }
 
     #[test]
-    fn raw_tab_separated_rows_are_taken_as_they_are() {
+    fn raw_tsv_is_not_unescaped() {
         let got = read(b"a\\x\t\xff\n", &Layout { raw: true, ..layout(Format::Tsv) });
         assert_eq!(got, [Ok(Row { line: 1, key: "a\\x".into(), value: Bytes::from_static(b"\xff") })]);
         assert_eq!(bad_lines(&read(b"a\t\xff\n", &layout(Format::Tsv))), [1]);
     }
 
     #[test]
-    fn columns_of_hexadecimal_digits_are_read_and_others_named_by_line() {
+    fn hex_columns_are_decoded_and_bad_rows_report_their_line() {
         for (format, text) in [(Format::Tsv, "6100\tff\n6\tff\n61\t0g\n"), (Format::Csv, "6100,\"ff\"\n6,ff\n61,0g\n")]
         {
             let got = read(text.as_bytes(), &Layout { hex: true, ..layout(format) });
@@ -339,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn the_extension_tells_the_format() {
+    fn the_extension_selects_the_format() {
         for (name, format) in [("a.tsv", Format::Tsv), ("a.b.csv", Format::Csv), ("x/y.jsonl", Format::Jsonl)] {
             assert_eq!(Format::of(Path::new(name)).unwrap(), format);
         }
@@ -365,7 +366,7 @@ mod tests {
         }
 
         #[test]
-        fn files_that_are_almost_rows_never_panic(
+        fn nearly_valid_files_never_panic(
             text in r#"([a-c]{0,2}|[\\"{}:,\t\n\r]|\\x[0-9a-f]{0,2}|"key"|"value_hex"|\{"key":"a","value":){0,24}"#,
             raw: bool,
             hex: bool,

@@ -1,4 +1,4 @@
-//! Writes rows so that the readers beside it give them back.
+//! Writes rows in the formats that the parent module reads.
 
 use csv::{QuoteStyle, WriterBuilder};
 use drover_client::Entry;
@@ -21,11 +21,11 @@ enum Sink<'a> {
 }
 
 impl<'a> Writer<'a> {
-    /// A writer of rows to `sink`. In CSV bytes stand as they are, or as hexadecimal digits; the other formats have escapes.
+    /// Creates a writer. CSV holds raw bytes or hexadecimal digits; the other formats use escapes.
     pub fn new(format: Format, notation: Notation, sink: &'a mut Output) -> Self {
         let sink = match format {
             Format::Tsv => Sink::Tsv(sink),
-            // A first key that begins as a byte order mark does would be cut by readers if it had no quotes.
+            // Always quote: readers would strip a leading byte order mark from an unquoted first key.
             Format::Csv => Sink::Csv(Box::new(WriterBuilder::new().quote_style(QuoteStyle::Always).from_writer(sink))),
             Format::Jsonl => Sink::Jsonl(sink),
         };
@@ -35,23 +35,23 @@ impl<'a> Writer<'a> {
     /// Writes a row.
     ///
     /// # Errors
-    /// Those of the sink.
+    /// If writing to the sink fails.
     pub fn row(&mut self, Entry { key, version }: &Entry) -> std::io::Result<()> {
         let value = &version.value;
         match (&mut self.sink, self.notation) {
             (Sink::Tsv(sink), notation) => sink.line(&row_line(notation, key, value)),
-            (Sink::Csv(sink), Notation::Escaped) => sink.write_record([key, value]).map_err(of_the_sink),
+            (Sink::Csv(sink), Notation::Escaped) => sink.write_record([key, value]).map_err(into_io_error),
             (Sink::Csv(sink), Notation::Hex) => {
-                sink.write_record([Notation::Hex.format(key), Notation::Hex.format(value)]).map_err(of_the_sink)
+                sink.write_record([Notation::Hex.format(key), Notation::Hex.format(value)]).map_err(into_io_error)
             }
             (Sink::Jsonl(sink), notation) => sink.json(&row_json(notation, key, version, false)),
         }
     }
 
-    /// Hands over what is buffered.
+    /// Flushes the buffer.
     ///
     /// # Errors
-    /// Those of the sink.
+    /// If writing to the sink fails.
     pub fn finish(self) -> std::io::Result<()> {
         match self.sink {
             Sink::Tsv(sink) | Sink::Jsonl(sink) => sink.flush(),
@@ -60,8 +60,8 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// Errors of the sink keep their kind: a closed pipe is no failure.
-fn of_the_sink(error: csv::Error) -> std::io::Error {
+/// Preserves the kind of an I/O error, so that a broken pipe still counts as success.
+fn into_io_error(error: csv::Error) -> std::io::Error {
     match error.into_kind() {
         csv::ErrorKind::Io(error) => error,
         kind => std::io::Error::other(format!("{kind:?}")),
@@ -104,7 +104,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn rows_of_any_bytes_come_back_in_every_format(
+        fn arbitrary_rows_round_trip_in_every_format(
             rows in proptest::collection::vec(
                 (
                     proptest::collection::vec(prop_oneof![any::<u8>(), Just(b'"'), Just(b','), Just(b'\n'), Just(b'\r')], 1..8),
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_begins_as_a_byte_order_mark_does_comes_back_whole() {
+    fn a_key_with_a_leading_byte_order_mark_round_trips() {
         let rows = [(b"\xef\xbb\xbfk".to_vec(), b"\xef\xbb\xbf".to_vec())];
         for format in FORMATS {
             assert_eq!(
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn hexadecimal_digits_are_what_is_asked_for_in_every_format() {
+    fn hex_notation_applies_to_every_format() {
         let rows = [(b"k\n".to_vec(), b"\xff".to_vec())];
         let shown = |format, notation| String::from_utf8(written(format, notation, &rows)).unwrap();
         assert_eq!(shown(Format::Tsv, Notation::Escaped), "k\\x0a\t\\xff\n");

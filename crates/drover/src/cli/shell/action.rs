@@ -1,4 +1,4 @@
-//! What a line asks for, free of notation.
+//! Parses a line into an action with decoded keys and values.
 
 use std::time::Duration;
 
@@ -7,25 +7,25 @@ use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser};
 use drover_client::{Expectation, Idempotency, Interval, Timestamp, TxnId, Update};
 
-use super::super::exit::{UsageError, misread};
+use super::super::exit::{UsageError, usage_error};
 use super::super::kv::ttl_ms;
 use super::super::notation::{self, Notation};
 use super::grammar::{CasArgs, Command, Line, RangeArgs, ScanArgs, Txn, Watch};
 use super::state::Verb;
 use super::words;
 
-/// What a scan is about.
+/// The parameters of a scan.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Scan {
     pub interval: Interval,
     pub reverse: bool,
-    /// Zero: none.
+    /// Maximum number of rows; zero for no limit.
     pub limit: u64,
     pub keys_only: bool,
     pub at: Option<Timestamp>,
 }
 
-/// What a line asks for.
+/// A parsed shell command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
     Get {
@@ -49,7 +49,7 @@ pub enum Action {
     },
     Settle {
         key: Bytes,
-        name: Idempotency,
+        idempotency: Idempotency,
     },
     Begin {
         read_only: bool,
@@ -72,16 +72,16 @@ pub enum Action {
         id: TxnId,
         force: bool,
     },
-    /// A text to print.
-    Explain(String),
+    /// Help text to print.
+    Help(String),
     Quit,
 }
 
 impl Action {
-    /// What a line asks for; nothing if it is empty or a comment.
+    /// Parses a line. Returns `None` for an empty line or a comment.
     ///
     /// # Errors
-    /// If it is no command.
+    /// If the line is not a valid command.
     pub fn parse(line: &str, notation: Notation) -> Result<Option<Action>, UsageError> {
         if line.trim_start().starts_with('#') {
             return Ok(None);
@@ -89,14 +89,14 @@ impl Action {
         let words = words::split(line)?;
         match words.first() {
             None => return Ok(None),
-            // clap takes the first word for the path of a program, and would find the command in `any/get.thing`.
+            // clap treats the first word as a program path, and would accept `any/get.thing` as `get`.
             Some(name) if name.contains(['/', '.']) => return Err(UsageError(format!("there is no command {name:?}"))),
             Some(_) => {}
         }
         match Line::try_parse_from(&words) {
             Ok(line) => Action::of(line.command, notation).map(Some),
-            Err(help) if help.kind() == ErrorKind::DisplayHelp => Ok(Some(Action::Explain(help.to_string()))),
-            Err(error) => Err(misread(&error)),
+            Err(help) if help.kind() == ErrorKind::DisplayHelp => Ok(Some(Action::Help(help.to_string()))),
+            Err(error) => Err(usage_error(&error)),
         }
     }
 
@@ -114,7 +114,9 @@ impl Action {
                 Action::Scan(Scan { interval: interval(range, notation)?, reverse, limit, keys_only, at })
             }
             Command::Count { range, at } => Action::Count { interval: interval(range, notation)?, at },
-            Command::Settle(args) => Action::Settle { key: notation.parse_key(&args.key)?, name: args.name() },
+            Command::Settle(args) => {
+                Action::Settle { key: notation.parse_key(&args.key)?, idempotency: args.idempotency() }
+            }
             Command::Begin { read_only, at } => Action::Begin { read_only, at },
             Command::Show => Action::Show,
             Command::Commit => Action::Commit,
@@ -126,7 +128,7 @@ impl Action {
                 Action::TxnStatus { id, primary: primary.as_deref().map(|key| notation.parse_key(key)).transpose()? }
             }
             Command::Txn(Txn::Resolve { id, force }) => Action::TxnResolve { id, force },
-            Command::Help { command } => Action::Explain(explain(&command)?),
+            Command::Help { command } => Action::Help(explain(&command)?),
             Command::Quit => Action::Quit,
         })
     }
@@ -148,12 +150,12 @@ impl Action {
             Action::Status => Verb::Status,
             Action::WatchStatus { .. } => Verb::Watch,
             Action::TxnList | Action::TxnStatus { .. } | Action::TxnResolve { .. } => Verb::Txn,
-            Action::Explain(_) => Verb::Help,
+            Action::Help(_) => Verb::Help,
             Action::Quit => Verb::Quit,
         }
     }
 
-    /// The timestamp that a read asks for.
+    /// The `--at` timestamp of a read.
     pub fn reads_at(&self) -> Option<Timestamp> {
         match self {
             Action::Get { at, .. } | Action::Count { at, .. } | Action::Scan(Scan { at, .. }) => *at,
@@ -197,8 +199,8 @@ fn explain(names: &[String]) -> Result<String, UsageError> {
     if names.is_empty() {
         return Ok(Line::command().render_help().to_string());
     }
-    let asked = names.iter().map(String::as_str).chain(["--help"]);
-    match Line::try_parse_from(asked) {
+    let args = names.iter().map(String::as_str).chain(["--help"]);
+    match Line::try_parse_from(args) {
         Err(help) if help.kind() == ErrorKind::DisplayHelp => Ok(help.to_string()),
         Ok(_) | Err(_) => Err(UsageError(format!("there is no command {:?}", names.join(" ")))),
     }
@@ -224,13 +226,13 @@ mod tests {
     }
 
     #[test]
-    fn a_line_is_an_action() {
+    fn lines_parse_into_actions() {
         let ts = Timestamp::from_raw(65_537);
         let id = TxnId([0x1a; 16]);
         let hex = "1a".repeat(16);
         let cas = |expect, update| Action::Cas { key: "k".into(), expect, update };
         let key = |key: &'static str| End::Key(key.into());
-        let name = Idempotency { key: Bytes::from_static(&[1, 2]), not_after: ts };
+        let idempotency = Idempotency { key: Bytes::from_static(&[1, 2]), not_after: ts };
         let table: Vec<(String, Action)> = vec![
             ("get a".into(), Action::Get { key: "a".into(), at: None }),
             (r#"get "a b\x00" --at 1.1"#.into(), Action::Get { key: "a b\0".into(), at: Some(ts) }),
@@ -257,7 +259,7 @@ mod tests {
             ),
             ("scan --prefix a --keys-only".into(), Action::Scan(Scan { keys_only: true, ..scan("a", key("b")) })),
             ("count a b".into(), Action::Count { interval: Interval::new("a", key("b")).unwrap(), at: None }),
-            ("settle k --idempotency-key 0102 --not-after 1.1".into(), Action::Settle { key: "k".into(), name }),
+            ("settle k --idempotency-key 0102 --not-after 1.1".into(), Action::Settle { key: "k".into(), idempotency }),
             ("begin".into(), Action::Begin { read_only: false, at: None }),
             ("begin --read-only --at 1.1".into(), Action::Begin { read_only: true, at: Some(ts) }),
             ("show".into(), Action::Show),
@@ -287,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_command_is_refused_with_the_reason_and_the_right_form() {
+    fn invalid_commands_report_the_reason_and_usage() {
         let table = [
             ("frobnicate", "unrecognized subcommand 'frobnicate'"),
             ("gett a", "'get'"),
@@ -320,9 +322,9 @@ mod tests {
     }
 
     #[test]
-    fn every_command_explains_itself() {
+    fn every_command_has_help() {
         let text = |line: &str| match parsed(line) {
-            Ok(Some(Action::Explain(text))) => text,
+            Ok(Some(Action::Help(text))) => text,
             other => panic!("{line}: {other:?}"),
         };
         let all = text("help");
@@ -333,6 +335,6 @@ mod tests {
             assert_eq!(text(&format!("{name} --help")), text(&format!("help {name}")));
         }
         assert!(text("help txn status").contains("Usage: txn status <ID> [PRIMARY]"));
-        assert!(all.contains("hold together what has blanks"), "{all}");
+        assert!(all.contains("quote words that contain spaces"), "{all}");
     }
 }

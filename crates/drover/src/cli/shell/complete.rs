@@ -1,23 +1,23 @@
-//! What may follow what is typed.
+//! Tab completion.
 
 use super::super::notation::Notation;
 use super::known::Known;
 use super::state::{State, Verb};
 use super::words::{Typed, typed, word};
 
-/// What completion knows.
+/// The session state that completion uses.
 #[derive(Debug, Clone)]
 pub struct Completion {
-    /// Only commands that are allowed are offered.
+    /// Completion offers only the commands allowed in this state.
     pub state: State,
-    /// What was come across.
+    /// Keys and transactions that the session has seen.
     pub known: Known,
     /// How keys are written.
     pub notation: Notation,
 }
 
 impl Completion {
-    /// The byte from which on the line is replaced, and the words that may stand there.
+    /// Returns the byte offset at which to replace the line, and the candidates.
     pub fn of(&self, line: &str) -> (usize, Vec<String>) {
         let Typed { done, start, last } = typed(line);
         let mut offered = self.offer(&done, &last);
@@ -25,7 +25,7 @@ impl Completion {
         (start, offered)
     }
 
-    /// Everything that may stand behind these words; `last` tells whether a flag is wanted.
+    /// All candidates that may follow `done`. Offers flags if `last` starts with `-`.
     fn offer(&self, done: &[String], last: &str) -> Vec<String> {
         let tree = super::grammar::tree();
         let Some((first, rest)) = done.split_first() else { return self.commands() };
@@ -48,7 +48,7 @@ impl Completion {
         if last.starts_with('-') {
             return flags(command, rest);
         }
-        // The value of a flag, or a word behind some: only the first words of a command have a meaning that is known here.
+        // Offer nothing after a flag: the next word may be its value, so argument positions are no longer known.
         if rest.iter().any(|word| word.starts_with('-')) {
             return Vec::new();
         }
@@ -62,9 +62,9 @@ impl Completion {
         names
     }
 
-    /// What is known for the positional argument at this place.
-    fn arguments(&self, command: &clap::Command, place: usize) -> Vec<String> {
-        let Some(argument) = command.get_positionals().nth(place) else { return Vec::new() };
+    /// Candidates for the positional argument at this index.
+    fn arguments(&self, command: &clap::Command, index: usize) -> Vec<String> {
+        let Some(argument) = command.get_positionals().nth(index) else { return Vec::new() };
         match argument.get_id().as_str() {
             "key" | "from" | "to" | "primary" => self.known.keys().map(|key| word(self.notation, key)).collect(),
             "id" => self.known.txns().map(|id| id.to_string()).collect(),
@@ -81,13 +81,13 @@ fn names(command: &clap::Command) -> Vec<String> {
     command.get_subcommands().map(|sub| sub.get_name().to_owned()).collect()
 }
 
-/// The flags that are not there yet.
-fn flags(command: &clap::Command, there: &[String]) -> Vec<String> {
+/// The flags not yet on the line.
+fn flags(command: &clap::Command, present: &[String]) -> Vec<String> {
     let all = command.get_arguments().filter_map(|argument| argument.get_long());
-    all.map(|name| format!("--{name}")).filter(|flag| !there.contains(flag)).collect()
+    all.map(|name| format!("--{name}")).filter(|flag| !present.contains(flag)).collect()
 }
 
-/// The beginning of a candidate as somebody types it who has begun no quote.
+/// Strips a candidate's opening quote, so that it matches unquoted input.
 fn unquoted(candidate: &str) -> &str {
     candidate.strip_prefix('"').unwrap_or(candidate)
 }
@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_may_follow_is_offered_and_nothing_else() {
+    fn completion_offers_exactly_the_valid_candidates() {
         let mut known = Known::default();
         for key in ["alice", "all of it", "bob", "-x"] {
             known.key(&key.into());
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn at_the_beginning_everything_that_is_allowed_is_offered() {
+    fn an_empty_line_offers_all_allowed_commands() {
         for (state, missing) in [
             (State::Outside, &["show", "commit", "abort"][..]),
             (State::Writing, &["begin"]),

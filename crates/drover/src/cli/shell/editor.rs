@@ -15,31 +15,31 @@ use super::super::notice;
 use super::complete::Completion;
 use super::history;
 
-/// Lines that are remembered.
+/// Maximum number of history entries.
 const HISTORY_LINES: usize = 1_000;
 
-/// What somebody did at the prompt.
+/// The user's input at the prompt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Typed {
-    /// Entered this: one line, or several that were pasted.
+    /// One line, or several pasted lines.
     Lines(String),
-    /// Pressed Ctrl-C: the line is dropped.
+    /// Ctrl-C, which discards the line.
     Cleared,
-    /// Pressed Ctrl-D on an empty line.
+    /// Ctrl-D on an empty line.
     End,
 }
 
 /// The line editor and its history.
 pub struct Editor {
-    editor: LineEditor<Offers, FileHistory>,
+    editor: LineEditor<CompletionHelper, FileHistory>,
     history: Option<PathBuf>,
 }
 
 impl Editor {
-    /// An editor that keeps its history in a file, or only while it lives.
+    /// Opens an editor that keeps its history in a file, or in memory if `history` is `None`.
     ///
     /// # Errors
-    /// If the file cannot be used, or the terminal is none.
+    /// If the history file or the terminal cannot be used.
     pub fn open(history: Option<&Path>) -> anyhow::Result<Self> {
         let config = Config::builder()
             .max_history_size(HISTORY_LINES)?
@@ -49,7 +49,7 @@ impl Editor {
             .build();
         let mut editor = LineEditor::with_config(config)?;
         if let Some(path) = history {
-            let what = || format!("cannot keep the history in {}; --no-history does without", path.display());
+            let what = || format!("cannot use history file {}; --no-history disables it", path.display());
             history::prepare(path).with_context(what)?;
             match editor.load_history(path) {
                 Err(ReadlineError::Io(error)) if error.kind() == std::io::ErrorKind::NotFound => {}
@@ -59,12 +59,12 @@ impl Editor {
         Ok(Self { editor, history: history.map(Path::to_owned) })
     }
 
-    /// Asks for the next line. Blocks.
+    /// Prompts for the next line. Blocks.
     ///
     /// # Errors
-    /// If the terminal goes away.
+    /// If reading the terminal fails.
     pub fn next(&mut self, prompt: &str, completion: Completion) -> anyhow::Result<Typed> {
-        self.editor.set_helper(Some(Offers(completion)));
+        self.editor.set_helper(Some(CompletionHelper(completion)));
         match self.editor.readline(prompt) {
             Ok(lines) => {
                 self.remember(&lines);
@@ -76,7 +76,8 @@ impl Editor {
         }
     }
 
-    /// Every line is written at once: a shell that is killed has lost none. If the file cannot be written, it is let go.
+    /// Appends a line to the history file immediately, so a killed shell loses nothing. Stops using the file after a
+    /// write error.
     fn remember(&mut self, line: &str) {
         let Some(path) = &self.history else {
             let _ = self.editor.add_history_entry(line);
@@ -84,16 +85,16 @@ impl Editor {
         };
         let kept = self.editor.add_history_entry(line).and_then(|_| self.editor.append_history(path));
         if let Err(error) = kept {
-            notice(&format!("from here on the history is not kept in {}: {error}", path.display()));
+            notice(&format!("no longer saving history to {}: {error}", path.display()));
             self.history = None;
         }
     }
 }
 
-/// Completion as the editor asks for it.
-struct Offers(Completion);
+/// Adapts [`Completion`] to rustyline.
+struct CompletionHelper(Completion);
 
-impl Completer for Offers {
+impl Completer for CompletionHelper {
     type Candidate = Pair;
 
     fn complete(&self, line: &str, pos: usize, _: &Context<'_>) -> rustyline::Result<(usize, Vec<Pair>)> {
@@ -103,12 +104,12 @@ impl Completer for Offers {
     }
 }
 
-impl Hinter for Offers {
+impl Hinter for CompletionHelper {
     type Hint = String;
 }
 
-impl Highlighter for Offers {}
+impl Highlighter for CompletionHelper {}
 
-impl Validator for Offers {}
+impl Validator for CompletionHelper {}
 
-impl Helper for Offers {}
+impl Helper for CompletionHelper {}

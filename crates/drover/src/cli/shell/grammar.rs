@@ -1,4 +1,4 @@
-//! The words that commands are made of, as clap reads, explains and completes them.
+//! The shell's commands as clap definitions, used for parsing, help and completion.
 
 use std::time::Duration;
 
@@ -10,9 +10,9 @@ use super::super::notation::parse_duration;
 
 /// Shown at the end of `help`.
 const NOTES: &str = "\
-Keys and values are written as on the command line: \\xNN, \\\\, \\n, \\r, \\t and \\0 are escapes. Quotes, \" or ',
-hold together what has blanks; \\\" and \\' are quotes that are meant as they are. A line that begins with # is skipped.
-Within a transaction get, scan, count, put, delete and cas belong to it. `help COMMAND` tells more.";
+Keys and values are written as on the command line: \\xNN, \\\\, \\n, \\r, \\t and \\0 are escapes. Use \" or ' to
+quote words that contain spaces; \\\" and \\' are literal quotes. Lines that begin with # are skipped.
+get, scan, count, put, delete and cas run in the open transaction, if any. See `help COMMAND` for details.";
 
 /// One line.
 #[derive(Debug, Parser)]
@@ -22,66 +22,66 @@ pub struct Line {
     pub command: Command,
 }
 
-/// The commands. Their names are those of `drover kv` where they do the same.
+/// The commands. Those with a `drover kv` equivalent share its name.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Prints the value of a key
+    /// Print the value of a key
     Get {
         key: String,
-        /// As of this timestamp; not within a transaction
+        /// Read as of this timestamp; not allowed in a transaction
         #[arg(long, value_name = "TIMESTAMP")]
         at: Option<Timestamp>,
     },
-    /// Writes a key
+    /// Write a key
     Put {
         key: String,
         value: String,
-        /// Let the value expire: 500ms, 10s, 2m, 1h
+        /// Expire the value after this long: 500ms, 10s, 2m, 1h
         #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
         ttl: Option<Duration>,
     },
-    /// Deletes a key; deleting an absent one succeeds
+    /// Delete a key; succeeds even if the key is absent
     Delete { key: String },
-    /// Writes or deletes a key if its value is as expected
+    /// Write or delete a key if its value is as expected
     Cas(CasArgs),
-    /// Prints the keys and values of a range, one row on a line
+    /// Print the keys and values in a range, one row per line
     Scan(ScanArgs),
-    /// Counts the keys of a range
+    /// Count the keys in a range
     Count {
         #[command(flatten)]
         range: RangeArgs,
-        /// As of this timestamp; not within a transaction
+        /// Read as of this timestamp; not allowed in a transaction
         #[arg(long, value_name = "TIMESTAMP")]
         at: Option<Timestamp>,
     },
-    /// Tells what became of a write with an unknown outcome, or makes sure that it never happens
+    /// Settle a write with an unknown outcome: report its result, or ensure that it never applies
     Settle(SettleArgs),
-    /// Begins a transaction
+    /// Begin a transaction
     Begin {
-        /// It cannot write
+        /// Disallow writes
         #[arg(long)]
         read_only: bool,
-        /// Reads at this snapshot; without it, at that of its first read
+        /// Read at this snapshot [default: the time of the first read]
         #[arg(long, value_name = "TIMESTAMP")]
         at: Option<Timestamp>,
     },
-    /// Shows what the open transaction has written and read, and for how long it is open
+    /// Show the open transaction's writes, reads and age
     Show,
-    /// Commits the open transaction
+    /// Commit the open transaction
     Commit,
-    /// Drops the open transaction: nothing of it is written
+    /// Abort the open transaction and discard its writes
     Abort,
-    /// Shows nodes, groups and leaders
+    /// Show nodes, groups and leaders
     Status,
-    /// Shows something again and again
+    /// Repeat a command at intervals
     #[command(subcommand)]
     Watch(Watch),
-    /// Lists and settles transactions that were left behind
+    /// Inspect and resolve transactions
     #[command(subcommand)]
     Txn(Txn),
-    /// Explains a command, or lists all
+    /// Explain a command, or list all commands
     Help { command: Vec<String> },
-    /// Leaves; an open transaction is dropped
+    /// Exit the shell and abort any open transaction
     #[command(visible_alias = "exit")]
     Quit,
 }
@@ -89,16 +89,16 @@ pub enum Command {
 #[derive(Debug, Args)]
 pub struct CasArgs {
     pub key: String,
-    /// The value that the key must have; left out with one of --expect-...
+    /// The expected value; omit with an --expect-... flag
     #[arg(value_name = "EXPECTED")]
     pub first: Option<String>,
-    /// The value to write; left out with --delete
+    /// The value to write; omit with --delete
     #[arg(value_name = "NEW")]
     pub second: Option<String>,
     /// The key must have no value
     #[arg(long, group = "expect")]
     pub expect_absent: bool,
-    /// The key must have a value, whatever it is
+    /// The key must exist, with any value
     #[arg(long, group = "expect")]
     pub expect_present: bool,
     /// The key's value must have been committed at this timestamp
@@ -107,19 +107,19 @@ pub struct CasArgs {
     /// Delete the key instead of writing it
     #[arg(long, conflicts_with = "ttl")]
     pub delete: bool,
-    /// Let the value expire: 500ms, 10s, 2m, 1h
+    /// Expire the value after this long: 500ms, 10s, 2m, 1h
     #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
     pub ttl: Option<Duration>,
 }
 
-/// Which keys a command is about.
+/// The key range of a command.
 #[derive(Debug, Args)]
 pub struct RangeArgs {
-    /// Lowest key; - for no bound
+    /// Start of the range, inclusive; - for no bound
     pub from: Option<String>,
-    /// Key below which the range ends; - for no bound
+    /// End of the range, exclusive; - for no bound
     pub to: Option<String>,
-    /// All keys that start so
+    /// All keys with this prefix
     #[arg(long, value_name = "KEY", conflicts_with_all = ["from", "to"])]
     pub prefix: Option<String>,
 }
@@ -128,57 +128,57 @@ pub struct RangeArgs {
 pub struct ScanArgs {
     #[command(flatten)]
     pub range: RangeArgs,
-    /// From the highest key down
+    /// Scan in descending key order
     #[arg(long)]
     pub reverse: bool,
-    /// At most so many rows; 0: no limit
+    /// Maximum number of rows; 0 for no limit
     #[arg(long, default_value_t = 0, value_name = "ROWS")]
     pub limit: u64,
-    /// Leave the values out
+    /// Omit the values
     #[arg(long)]
     pub keys_only: bool,
-    /// As of this timestamp; not within a transaction
+    /// Read as of this timestamp; not allowed in a transaction
     #[arg(long, value_name = "TIMESTAMP")]
     pub at: Option<Timestamp>,
 }
 
-/// What can be watched.
+/// Subcommands of `watch`.
 #[derive(Debug, Subcommand)]
 pub enum Watch {
-    /// The nodes, groups and leaders, until Enter or Ctrl-C
+    /// Show nodes, groups and leaders until Enter or Ctrl-C
     Status {
-        /// Time from one look to the next
+        /// Interval between polls
         #[arg(long, default_value = "2s", value_parser = parse_duration, value_name = "DURATION")]
         every: Duration,
-        /// Ends after so many looks
-        #[arg(long, value_parser = clap::value_parser!(u64).range(1..), value_name = "LOOKS")]
+        /// Stop after this many polls
+        #[arg(long, value_parser = clap::value_parser!(u64).range(1..), value_name = "N")]
         times: Option<u64>,
     },
 }
 
-/// What there is to do with transactions of others.
+/// Subcommands of `txn`.
 #[derive(Debug, Subcommand)]
 pub enum Txn {
-    /// Lists transactions that hold locks, and what they wait for
+    /// List the transactions that hold locks, and what they are waiting for
     List,
-    /// Tells what became of a transaction
+    /// Show the status of a transaction
     Status {
-        /// 32 hexadecimal digits
+        /// Transaction id: 32 hexadecimal digits
         id: TxnId,
-        /// The key of its first write; not needed for transactions that this shell has committed or listed
+        /// Key of the transaction's first write; optional if this session committed or listed the transaction
         primary: Option<String>,
     },
-    /// Settles a transaction that holds locks: resolves them if it is decided, rolls it back if its time is over
+    /// Resolve the locks of a decided transaction, or roll back an expired one
     Resolve {
-        /// 32 hexadecimal digits
+        /// Transaction id: 32 hexadecimal digits
         id: TxnId,
-        /// Rolls it back although it may still be at work
+        /// Roll back the transaction even if it may still be running
         #[arg(long)]
         force: bool,
     },
 }
 
-/// The commands as a tree that can be asked for names and flags.
+/// The command tree, for looking up names and flags.
 pub fn tree() -> clap::Command {
     let mut tree = Line::command();
     tree.build();
@@ -190,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_commands_do_not_contradict_each_other() {
+    fn the_clap_definitions_are_consistent() {
         Line::command().debug_assert();
     }
 }

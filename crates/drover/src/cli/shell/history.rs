@@ -1,4 +1,4 @@
-//! The file of the lines that were typed: where it is, and that only its owner can read it.
+//! The location and permissions of the history file.
 
 use std::ffi::OsString;
 use std::fs::{self, DirBuilder, Permissions};
@@ -6,28 +6,28 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-/// Values stand in it.
+/// The history contains values, so only its owner may read it.
 const OWNER_ONLY: u32 = 0o600;
 
-/// Where the file is if nobody says: `drover/history` in the folder for state of the XDG rules. Nothing if there is no home.
+/// The default path: `drover/history` in the XDG state directory. `None` if neither variable is an absolute path.
 pub fn default_path(state_home: Option<OsString>, home: Option<OsString>) -> Option<PathBuf> {
-    // A path that is not absolute is to be ignored, say the rules.
+    // The XDG specification says to ignore relative paths.
     let absolute = |path: OsString| Some(PathBuf::from(path)).filter(|path| path.is_absolute());
-    let folder = state_home.and_then(absolute).or_else(|| Some(home.and_then(absolute)?.join(".local/state")))?;
-    Some(folder.join("drover/history"))
+    let directory = state_home.and_then(absolute).or_else(|| Some(home.and_then(absolute)?.join(".local/state")))?;
+    Some(directory.join("drover/history"))
 }
 
-/// Makes the folder of the file, and the file its owner's alone if it is there.
+/// Creates the parent directory, and restricts an existing history file to its owner.
 ///
 /// # Errors
-/// If the folder cannot be made, or the file is there and is none, or belongs to somebody else.
+/// If the directory cannot be created, or the path exists but is not a regular file or belongs to another user.
 pub fn prepare(path: &Path) -> io::Result<()> {
-    if let Some(folder) = path.parent().filter(|folder| !folder.as_os_str().is_empty()) {
-        DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+    if let Some(directory) = path.parent().filter(|directory| !directory.as_os_str().is_empty()) {
+        DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
     }
     match fs::metadata(path) {
-        // Its mode is about to be set: not that of a device.
-        Ok(found) if !found.is_file() => Err(io::Error::new(io::ErrorKind::InvalidInput, "it is no regular file")),
+        // Never change the mode of a device.
+        Ok(found) if !found.is_file() => Err(io::Error::new(io::ErrorKind::InvalidInput, "not a regular file")),
         Ok(_) => fs::set_permissions(path, Permissions::from_mode(OWNER_ONLY)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(error),
@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_lies_where_the_xdg_rules_say() {
+    fn the_default_path_follows_xdg() {
         let table = [
             (Some("/state"), Some("/home/a"), Some("/state/drover/history")),
             (None, Some("/home/a"), Some("/home/a/.local/state/drover/history")),
@@ -55,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_others_could_read_becomes_its_owners_alone() {
+    fn the_history_file_is_restricted_to_its_owner() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("made/on/the/way/history");
         prepare(&path).unwrap();

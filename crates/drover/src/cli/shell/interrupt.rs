@@ -1,4 +1,4 @@
-//! Ctrl-C while something is under way, and in a script SIGTERM.
+//! Cancels the running shell command on Ctrl-C, and in a script also on SIGTERM.
 
 use std::task::{Context, Waker};
 
@@ -6,29 +6,29 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// A read was interrupted.
 #[derive(Debug, thiserror::Error)]
-#[error("interrupted; what was interrupted changes nothing")]
+#[error("interrupted; the interrupted command changed nothing")]
 pub struct Interrupted;
 
-/// Listens for Ctrl-C, and where nobody sits at the terminal for SIGTERM. From its making on they no longer end the process.
+/// Catches Ctrl-C, and in a script also SIGTERM. Once it is created, those signals no longer terminate the process.
 pub struct Interrupts {
     interrupt: Signal,
     terminate: Option<Signal>,
 }
 
 impl Interrupts {
-    /// Begins to listen.
+    /// Installs the signal handlers.
     ///
     /// # Errors
-    /// If the system does not let it.
-    pub fn listen(attended: bool) -> std::io::Result<Self> {
-        let terminate = if attended { None } else { Some(signal(SignalKind::terminate())?) };
+    /// If a handler cannot be installed.
+    pub fn listen(interactive: bool) -> std::io::Result<Self> {
+        let terminate = if interactive { None } else { Some(signal(SignalKind::terminate())?) };
         Ok(Self { interrupt: signal(SignalKind::interrupt())?, terminate })
     }
 
-    /// Forgets what came while nothing was under way.
-    pub fn forget(&mut self) {
-        let mut nobody = Context::from_waker(Waker::noop());
-        while self.interrupt.poll_recv(&mut nobody).is_ready() {}
+    /// Discards any Ctrl-C that arrived while no command was running.
+    pub fn clear_pending(&mut self) {
+        let mut context = Context::from_waker(Waker::noop());
+        while self.interrupt.poll_recv(&mut context).is_ready() {}
     }
 
     /// Waits for the next signal.
@@ -42,8 +42,8 @@ impl Interrupts {
         }
     }
 
-    /// Drives `work` to its end, or gives it up at a signal.
-    pub async fn unless<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
+    /// Runs `work` to completion, or cancels it and returns `None` on a signal.
+    pub async fn run_cancellable<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
             done = work => Some(done),
@@ -59,16 +59,16 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn work_is_given_up_at_the_signal_unless_it_came_before_it_began() {
+    async fn a_signal_cancels_work_unless_cleared_first() {
         let mut interrupts = Interrupts::listen(true).unwrap();
-        assert_eq!(interrupts.unless(async { 1 }).await, Some(1));
+        assert_eq!(interrupts.run_cancellable(async { 1 }).await, Some(1));
         kill_process(getpid(), Signal::INT).unwrap();
-        assert_eq!(interrupts.unless(std::future::pending::<()>()).await, None);
+        assert_eq!(interrupts.run_cancellable(std::future::pending::<()>()).await, None);
         let mut other = Interrupts::listen(true).unwrap();
         kill_process(getpid(), Signal::INT).unwrap();
-        // Both have it now.
+        // Once `other` receives the signal, both listeners have it.
         other.next().await;
-        interrupts.forget();
-        assert_eq!(interrupts.unless(tokio::task::yield_now()).await, Some(()));
+        interrupts.clear_pending();
+        assert_eq!(interrupts.run_cancellable(tokio::task::yield_now()).await, Some(()));
     }
 }

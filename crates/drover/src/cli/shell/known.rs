@@ -1,17 +1,16 @@
-//! What the session has come across, for completion: nothing is asked of the cluster for it.
+//! Keys and transactions that the session has seen. Completion uses these and never queries the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use drover_client::TxnId;
 
-/// Keys that are kept.
+/// Maximum number of keys to remember.
 const KEYS: usize = 1_000;
-/// Transactions that are kept.
+/// Maximum number of transactions to remember.
 const TXNS: usize = 100;
 
-/// Keys that were named or printed, and transactions with their primaries. The first ones stay; when it is full, further ones
-/// are not noted.
+/// Keys that were typed or printed, and transactions with their primaries. When full, ignores new entries.
 #[derive(Debug, Clone, Default)]
 pub struct Known {
     keys: BTreeSet<Bytes>,
@@ -19,14 +18,14 @@ pub struct Known {
 }
 
 impl Known {
-    /// Takes note of a key.
+    /// Records a key.
     pub fn key(&mut self, key: &Bytes) {
         if self.keys.len() < KEYS {
             self.keys.insert(key.clone());
         }
     }
 
-    /// Takes note of a transaction and the key of its first write.
+    /// Records a transaction and its primary key.
     pub fn txn(&mut self, id: TxnId, primary: Bytes) {
         if self.txns.len() < TXNS {
             self.txns.insert(id, primary);
@@ -54,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_remembers_primaries_and_never_grows_beyond_its_bounds() {
+    fn known_records_primaries_and_stays_bounded() {
         let mut known = Known::default();
         for n in 0..5_000u32 {
             known.key(&Bytes::copy_from_slice(&n.to_be_bytes()));

@@ -8,16 +8,16 @@
 //!  └ Editor (a terminal) or Script (anything else)              └ at most one open transaction
 //! ```
 //!
-//! A line becomes words ([`words`]), the words a command of [`grammar`], the command an [`action::Action`] free of notation.
-//! [`state`] says which actions are allowed while a transaction is open, and [`session`] does them.
+//! [`words`] splits a line, [`grammar`] parses the words into a command, and [`action::Action`] decodes its keys and
+//! values. [`state`] decides which actions are allowed while a transaction is open, and [`session`] executes them.
 //!
 //! # Invariants
 //!
-//! - A transaction that is open exists in this process alone; leaving drops it, and says so.
-//! - Ctrl-C ends the line or what is under way, never the shell with somebody at it. A write that it ends has an unknown outcome,
-//!   and the message says how to find out. In a script SIGTERM does the same.
-//! - Without a terminal the first line that does not end with 0 ends the shell, with the code of that line.
-//! - With `--json` every command but `quit` prints one object, whether it fails or not; `watch` one for each look.
+//! - An open transaction exists only in this process. On exit, the shell aborts it and reports that.
+//! - Ctrl-C cancels the current line or command, but never exits an interactive shell. An interrupted write has an
+//!   unknown outcome, and the message explains how to settle it. In a script, SIGTERM acts like Ctrl-C.
+//! - A script stops at the first line with a non-zero exit code, and exits with that code.
+//! - With `--json`, every command except `quit` prints one object, even on failure. `watch` prints one per poll.
 
 mod action;
 mod complete;
@@ -46,49 +46,49 @@ use interrupt::{Interrupted, Interrupts};
 use script::Script;
 use session::Session;
 
-use super::exit::{End, UsageError, end_of};
-use super::failure::{Asked, complain, told};
+use super::exit::{Exit, UsageError, exit_for};
+use super::failure::{Syntax, format_error, report_error};
 use super::output::Output;
 use super::{Global, kv, notice};
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Where to keep the lines that were typed [default: drover/history in $XDG_STATE_HOME or ~/.local/state]
+    /// History file [default: drover/history in $XDG_STATE_HOME or ~/.local/state]
     #[arg(long, value_name = "FILE")]
     history: Option<PathBuf>,
-    /// Do not keep the lines that were typed
+    /// Do not use a history file
     #[arg(long, conflicts_with = "history")]
     no_history: bool,
 }
 
-/// What a line leads to.
-enum Led {
-    /// The next line.
-    On(End),
-    /// Out of the shell.
-    Out,
+/// The shell's next step after a line.
+enum Flow {
+    /// The line completed with this status.
+    Continue(Exit),
+    /// Exit the shell.
+    Quit,
 }
 
-pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Result<End> {
-    let attended = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
-    if attended {
-        // Before anything is sent: a history that cannot be kept is a mistake of whoever named the file.
+pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Result<Exit> {
+    let interactive = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
+    if interactive {
+        // Open the editor first, so that an unusable --history file fails before anything is sent.
         let editor = open_editor(&args)?;
-        let session = Session::new(connect(global).await?, global, Interrupts::listen(attended)?, attended);
-        return converse(global, editor, session, output).await;
+        let session = Session::new(connect(global).await?, global, Interrupts::listen(interactive)?, interactive);
+        return run_interactive(global, editor, session, output).await;
     }
-    let session = Session::new(connect(global).await?, global, Interrupts::listen(attended)?, attended);
-    follow(global, Script::read(BufReader::new(std::io::stdin())), session, output).await
+    let session = Session::new(connect(global).await?, global, Interrupts::listen(interactive)?, interactive);
+    run_script(global, Script::read(BufReader::new(std::io::stdin())), session, output).await
 }
 
-/// What is written in a shell has a name, so it has to know what time it is in the cluster.
+/// Connects and fetches the cluster's time, which the idempotency keys of writes need.
 async fn connect(global: &Global) -> anyhow::Result<Client> {
     let client = global.connect().await?;
     kv::learn_time(&client).await;
     Ok(client)
 }
 
-/// Without a history file if the default one cannot be used.
+/// Opens the editor. Falls back to in-memory history if the default file is unusable.
 fn open_editor(args: &Args) -> anyhow::Result<Editor> {
     if args.no_history {
         return Editor::open(None);
@@ -98,18 +98,18 @@ fn open_editor(args: &Args) -> anyhow::Result<Editor> {
     }
     let path = history::default_path(std::env::var_os("XDG_STATE_HOME"), std::env::var_os("HOME"));
     Editor::open(path.as_deref()).or_else(|error| {
-        notice(&told(&error));
+        notice(&format_error(&error));
         Editor::open(None)
     })
 }
 
-/// With somebody at the terminal.
-async fn converse(
+/// Runs the interactive prompt.
+async fn run_interactive(
     global: &Global,
     mut editor: Editor,
     mut session: Session<'_>,
     output: &mut Output,
-) -> anyhow::Result<End> {
+) -> anyhow::Result<Exit> {
     if !global.json {
         notice("Type help for the commands, Ctrl-D to leave.");
     }
@@ -117,8 +117,8 @@ async fn converse(
         let completion =
             Completion { state: session.state(), known: session.known.clone(), notation: global.notation() };
         let prompt = session.prompt();
-        // One that came too late for the last command is not meant for the next.
-        session.interrupts.forget();
+        // A Ctrl-C that missed the previous command must not cancel the next one.
+        session.interrupts.clear_pending();
         let typed = tokio::task::block_in_place(|| editor.next(&prompt, completion))?;
         let lines = match typed {
             Typed::Lines(lines) => lines,
@@ -127,11 +127,11 @@ async fn converse(
         };
         for line in lines.lines() {
             match perform(global, &mut session, line, output).await {
-                Ok(Led::On(_)) => output.flush()?,
-                Ok(Led::Out) => break 'lines,
+                Ok(Flow::Continue(_)) => output.flush()?,
+                Ok(Flow::Quit) => break 'lines,
                 Err(error) => {
-                    complain(global, Asked::InShell(global.notation()), output, &error, end_of(&error))?;
-                    // What was pasted behind it may depend on it.
+                    report_error(global, Syntax::Shell(global.notation()), output, &error, exit_for(&error))?;
+                    // Skip the remaining pasted lines, which may depend on the failed one.
                     break;
                 }
             }
@@ -141,40 +141,40 @@ async fn converse(
         output.flush()?;
         notice(&text);
     }
-    Ok(End::Done)
+    Ok(Exit::Done)
 }
 
-/// Line by line from a script.
-async fn follow(
+/// Runs a script line by line.
+async fn run_script(
     global: &Global,
     mut script: Script,
     mut session: Session<'_>,
     output: &mut Output,
-) -> anyhow::Result<End> {
+) -> anyhow::Result<Exit> {
     let end = loop {
         let done = match next_line(&mut script, &mut session).await {
             Ok(Some(line)) => perform(global, &mut session, &line, output).await,
-            Ok(None) => Ok(Led::Out),
+            Ok(None) => Ok(Flow::Quit),
             Err(error) => Err(error),
         };
         match done {
-            Ok(Led::On(End::Done)) => output.flush()?,
-            Ok(Led::On(end)) => break end,
-            Ok(Led::Out) => match session.abandon() {
-                None => break End::Done,
+            Ok(Flow::Continue(Exit::Done)) => output.flush()?,
+            Ok(Flow::Continue(end)) => break end,
+            Ok(Flow::Quit) => match session.abandon() {
+                None => break Exit::Done,
                 Some(text) => {
                     let error = UsageError(format!("the script ends within a transaction: {text}")).into();
-                    complain(global, Asked::InShell(global.notation()), output, &error, End::Usage)?;
-                    break End::Usage;
+                    report_error(global, Syntax::Shell(global.notation()), output, &error, Exit::Usage)?;
+                    break Exit::Usage;
                 }
             },
             Err(error) => {
-                let end = end_of(&error);
-                // Whoever reads the answers has seen enough.
-                if end != End::Done {
-                    complain(
+                let end = exit_for(&error);
+                // `Done` here means a broken pipe, which is not reported.
+                if end != Exit::Done {
+                    report_error(
                         global,
-                        Asked::InShell(global.notation()),
+                        Syntax::Shell(global.notation()),
                         output,
                         &error.context(format!("line {}", script.number())),
                         end,
@@ -192,13 +192,13 @@ async fn follow(
 }
 
 async fn next_line(script: &mut Script, session: &mut Session<'_>) -> anyhow::Result<Option<String>> {
-    session.interrupts.unless(script.next()).await.unwrap_or_else(|| Err(Interrupted.into()))
+    session.interrupts.run_cancellable(script.next()).await.unwrap_or_else(|| Err(Interrupted.into()))
 }
 
-async fn perform(global: &Global, session: &mut Session<'_>, line: &str, output: &mut Output) -> anyhow::Result<Led> {
+async fn perform(global: &Global, session: &mut Session<'_>, line: &str, output: &mut Output) -> anyhow::Result<Flow> {
     match Action::parse(line, global.notation())? {
-        None => Ok(Led::On(End::Done)),
-        Some(Action::Quit) => Ok(Led::Out),
-        Some(action) => Ok(Led::On(session.perform(action, output).await?)),
+        None => Ok(Flow::Continue(Exit::Done)),
+        Some(Action::Quit) => Ok(Flow::Quit),
+        Some(action) => Ok(Flow::Continue(session.perform(action, output).await?)),
     }
 }

@@ -1,17 +1,17 @@
-//! What reads: at the latest moment, at a timestamp, or in the open transaction.
+//! Read commands: on the latest data, at a timestamp, or in the open transaction.
 
 use bytes::Bytes;
 use drover_client::{Entry, Interval, ScanQuery, Timestamp};
 use serde_json::{Value, json};
 
-use super::super::exit::End;
+use super::super::exit::Exit;
 use super::super::kv;
 use super::super::output::Output;
 use super::action::Scan;
 use super::interrupt::Interrupted;
 use super::session::Session;
 
-/// Rows of a scan that is to be one object.
+/// Collects the rows of a scan for its single JSON object.
 struct Rows {
     keys_only: bool,
     json: Vec<Value>,
@@ -19,13 +19,13 @@ struct Rows {
 
 impl Session<'_> {
     /// Prints the value of a key.
-    pub(super) async fn get(&mut self, key: Bytes, at: Option<Timestamp>, output: &mut Output) -> anyhow::Result<End> {
+    pub(super) async fn get(&mut self, key: Bytes, at: Option<Timestamp>, output: &mut Output) -> anyhow::Result<Exit> {
         self.known.key(&key);
         let notation = self.global.notation();
         let (value, object) = match &self.open {
             Some(open) => {
-                let value = self.interrupts.unless(open.txn.get(key.clone())).await.ok_or(Interrupted)??;
-                let mut object = self.named(&key);
+                let value = self.interrupts.run_cancellable(open.txn.get(key.clone())).await.ok_or(Interrupted)??;
+                let mut object = self.key_object(&key);
                 value.iter().for_each(|value| notation.add_json(&mut object, "value", value));
                 (value, Value::from(object))
             }
@@ -36,29 +36,30 @@ impl Session<'_> {
                         None => self.client.get(key.clone()).await,
                     }
                 };
-                let found = self.interrupts.unless(got).await.ok_or(Interrupted)??;
+                let found = self.interrupts.run_cancellable(got).await.ok_or(Interrupted)??;
                 let object = found.as_ref().map(|version| kv::row_json(notation, &key, version, false));
                 (found.map(|version| version.value), object.unwrap_or_default())
             }
         };
         let Some(value) = value else {
             let object = kv::no_value_json(notation, &key);
-            self.refuse(output, &format!("{} has no value", notation.format(&key)), object)?;
-            return Ok(End::No);
+            self.print_negative(output, &format!("{} has no value", notation.format(&key)), object)?;
+            return Ok(Exit::No);
         };
-        self.say(output, &notation.format(&value), object)?;
-        Ok(End::Done)
+        self.print_result(output, &notation.format(&value), object)?;
+        Ok(Exit::Done)
     }
 
     /// Prints the rows of a range, page by page.
-    pub(super) async fn scan(&mut self, scan: Scan, output: &mut Output) -> anyhow::Result<End> {
+    pub(super) async fn scan(&mut self, scan: Scan, output: &mut Output) -> anyhow::Result<Exit> {
         let Scan { interval, reverse, limit, keys_only, at } = scan;
         let mut rows = Rows { keys_only, json: Vec::new() };
         if let Some(open) = &self.open {
             let limit = usize::try_from(limit).unwrap_or(usize::MAX);
-            let found = self.interrupts.unless(open.txn.scan(interval, reverse, limit)).await.ok_or(Interrupted)??;
+            let found =
+                self.interrupts.run_cancellable(open.txn.scan(interval, reverse, limit)).await.ok_or(Interrupted)??;
             for (key, value) in found {
-                let mut object = self.named(&key);
+                let mut object = self.key_object(&key);
                 if !keys_only {
                     self.global.notation().add_json(&mut object, "value", &value);
                 }
@@ -67,7 +68,7 @@ impl Session<'_> {
         } else {
             let query = ScanQuery { at, reverse, keys_only, limit, ..ScanQuery::new(interval) };
             let mut scan = self.client.scan(query);
-            while let Some(page) = self.interrupts.unless(scan.next_page()).await.ok_or(Interrupted)?? {
+            while let Some(page) = self.interrupts.run_cancellable(scan.next_page()).await.ok_or(Interrupted)?? {
                 for Entry { key, version } in page.entries {
                     let object = kv::row_json(self.global.notation(), &key, &version, keys_only);
                     self.row(&mut rows, &key, &version.value, object, output)?;
@@ -78,10 +79,10 @@ impl Session<'_> {
         if self.global.json {
             output.json(&json!({ "rows": rows.json }))?;
         }
-        Ok(End::Done)
+        Ok(Exit::Done)
     }
 
-    /// One row of a scan: printed at once for people, kept for the one object.
+    /// Prints one row of a scan, or collects it with `--json`.
     fn row(
         &mut self,
         rows: &mut Rows,
@@ -105,14 +106,14 @@ impl Session<'_> {
         interval: Interval,
         at: Option<Timestamp>,
         output: &mut Output,
-    ) -> anyhow::Result<End> {
+    ) -> anyhow::Result<Exit> {
         let counted = async {
             match &self.open {
                 Some(open) => open.txn.scan(interval, false, 0).await.map(|rows| rows.len() as u64),
                 None => self.client.count(interval, at).await,
             }
         };
-        let rows = self.interrupts.unless(counted).await.ok_or(Interrupted)??;
+        let rows = self.interrupts.run_cancellable(counted).await.ok_or(Interrupted)??;
         kv::print_count(self.global, output, rows)
     }
 }

@@ -1,18 +1,18 @@
-//! Lines from standard input when nobody sits at it.
+//! Reads script lines from standard input.
 
 use std::io::BufRead;
 
 use anyhow::Context as _;
 use tokio::sync::mpsc;
 
-/// The lines of a source, read by a thread of its own so that nothing else has to wait for them.
+/// A line reader with its own thread, so that reads never block the runtime.
 pub struct Script {
     lines: mpsc::Receiver<std::io::Result<Vec<u8>>>,
     number: u64,
 }
 
 impl Script {
-    /// Begins to read. The thread ends with its source, or with the process.
+    /// Starts the reader thread, which exits at the end of the input or with the process.
     pub fn read(source: impl BufRead + Send + 'static) -> Self {
         let (sender, lines) = mpsc::channel(1);
         std::thread::spawn(move || {
@@ -25,15 +25,15 @@ impl Script {
         Self { lines, number: 0 }
     }
 
-    /// The number of the line that was returned last, counted from 1.
+    /// The 1-based number of the last line returned.
     pub fn number(&self) -> u64 {
         self.number
     }
 
-    /// The next line; nothing at the end.
+    /// Returns the next line, or `None` at the end of the input.
     ///
     /// # Errors
-    /// If it cannot be read or is no text.
+    /// If the line cannot be read or is not UTF-8.
     pub async fn next(&mut self) -> anyhow::Result<Option<String>> {
         let Some(line) = self.lines.recv().await else { return Ok(None) };
         self.number += 1;

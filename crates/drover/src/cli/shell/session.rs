@@ -1,11 +1,11 @@
-//! What the commands do; those that read and write keys stand in `reads.rs` and `writes.rs`.
+//! Executes shell commands. Key reads and writes are in `reads.rs` and `writes.rs`.
 
 use bytes::Bytes;
 use drover_client::{Client, Error, Timestamp, TransactionStatus, TxnId};
 use serde_json::{Map, Value, json};
 
-use super::super::exit::{End, UsageError};
-use super::super::interrupt::unanswered;
+use super::super::exit::{Exit, UsageError};
+use super::super::interrupt::interrupted_error;
 use super::super::output::Output;
 use super::super::settle::Settle;
 use super::super::{Global, kv, notice, status, txn};
@@ -13,34 +13,34 @@ use super::action::Action;
 use super::interrupt::{Interrupted, Interrupts};
 use super::known::Known;
 use super::state::State;
-use super::transaction::{Open, count};
+use super::transaction::{OpenTransaction, count};
 use super::watch::Watch;
 
-/// One connection to a cluster, and perhaps an open transaction.
+/// A cluster connection and at most one open transaction.
 pub struct Session<'a> {
     pub(super) client: Client,
     pub(super) global: &'a Global,
-    pub(super) open: Option<Open>,
-    /// What was come across.
+    pub(super) open: Option<OpenTransaction>,
+    /// Keys and transactions that the session has seen.
     pub known: Known,
-    /// Ctrl-C.
+    /// Signals that cancel the running command.
     pub interrupts: Interrupts,
-    /// Whether somebody sits at the terminal.
-    attended: bool,
+    /// Whether the session runs on a terminal.
+    interactive: bool,
 }
 
 impl<'a> Session<'a> {
-    /// A session without transaction.
-    pub fn new(client: Client, global: &'a Global, interrupts: Interrupts, attended: bool) -> Self {
-        Self { client, global, open: None, known: Known::default(), interrupts, attended }
+    /// Creates a session with no open transaction.
+    pub fn new(client: Client, global: &'a Global, interrupts: Interrupts, interactive: bool) -> Self {
+        Self { client, global, open: None, known: Known::default(), interrupts, interactive }
     }
 
     /// Whether a transaction is open.
     pub fn state(&self) -> State {
-        self.open.as_ref().map_or(State::Outside, Open::state)
+        self.open.as_ref().map_or(State::Outside, OpenTransaction::state)
     }
 
-    /// What to ask for the next line with.
+    /// The prompt for the next line.
     pub fn prompt(&self) -> String {
         match &self.open {
             None => "drover> ".to_owned(),
@@ -48,18 +48,18 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Drops the open transaction; what to say about that.
+    /// Aborts the open transaction, if any, and returns a message for the user.
     pub fn abandon(&mut self) -> Option<String> {
         let open = self.open.take()?;
         let writes = open.txn.contents().writes.len();
-        Some(format!("transaction {} was aborted; {} of it dropped", open.txn.id(), count(writes, "write", "writes")))
+        Some(format!("transaction {} was aborted; {} discarded", open.txn.id(), count(writes, "write", "writes")))
     }
 
-    /// Does what a line asks for. [`Action::Quit`] is the caller's.
+    /// Executes an action. The caller handles [`Action::Quit`].
     ///
     /// # Errors
-    /// What it ended in, if that is no answer.
-    pub async fn perform(&mut self, action: Action, output: &mut Output) -> anyhow::Result<End> {
+    /// If the action is not allowed, fails or is interrupted. A negative result is not an error.
+    pub async fn perform(&mut self, action: Action, output: &mut Output) -> anyhow::Result<Exit> {
         let after = self.state().after(&action).map_err(|refusal| UsageError(refusal.to_string()))?;
         let end = match action {
             Action::Get { key, at } => self.get(key, at, output).await,
@@ -67,9 +67,9 @@ impl<'a> Session<'a> {
             Action::Cas { key, expect, update } => self.cas(key, expect, update, output).await,
             Action::Scan(scan) => self.scan(scan, output).await,
             Action::Count { interval, at } => self.count(interval, at, output).await,
-            Action::Settle { key, name } => {
-                let settled = self.interrupts.unless(self.client.settle(key, &name)).await;
-                let settled = settled.unwrap_or_else(|| Err(unanswered())).map_err(again)?;
+            Action::Settle { key, idempotency } => {
+                let settled = self.interrupts.run_cancellable(self.client.settle(key, &idempotency)).await;
+                let settled = settled.unwrap_or_else(|| Err(interrupted_error())).map_err(repeatable)?;
                 kv::print_settled(self.global, output, settled)
             }
             Action::Begin { read_only, at } => self.begin(read_only, at, output),
@@ -77,54 +77,54 @@ impl<'a> Session<'a> {
             Action::Commit => self.commit(output).await,
             Action::Abort => self.abort(output),
             Action::Status => {
-                let seen = self.interrupts.unless(self.client.status()).await.ok_or(Interrupted)??;
+                let seen = self.interrupts.run_cancellable(self.client.status()).await.ok_or(Interrupted)??;
                 status::show(self.global.json, output, &seen)?;
-                Ok(End::Done)
+                Ok(Exit::Done)
             }
             Action::WatchStatus { every, times } => {
-                let watch = Watch { every, times, attended: self.attended };
+                let watch = Watch { every, times, interactive: self.interactive };
                 watch.run(&self.client, self.global, output, &mut self.interrupts).await
             }
             Action::TxnList => self.txn_list(output).await,
             Action::TxnStatus { id, primary } => self.txn_status(id, primary, output).await,
             Action::TxnResolve { id, force } => {
-                let resolved = self.interrupts.unless(self.client.resolve_transaction(id, force)).await;
-                let resolved = resolved.unwrap_or_else(|| Err(unanswered())).map_err(again)?;
+                let resolved = self.interrupts.run_cancellable(self.client.resolve_transaction(id, force)).await;
+                let resolved = resolved.unwrap_or_else(|| Err(interrupted_error())).map_err(repeatable)?;
                 txn::show_status(self.global.json, output, id, resolved)?;
-                Ok(End::Done)
+                Ok(Exit::Done)
             }
-            Action::Explain(text) => {
-                self.say(output, text.trim_end(), json!({ "help": text }))?;
-                Ok(End::Done)
+            Action::Help(text) => {
+                self.print_result(output, text.trim_end(), json!({ "help": text }))?;
+                Ok(Exit::Done)
             }
-            Action::Quit => return Ok(End::Done),
+            Action::Quit => return Ok(Exit::Done),
         };
-        debug_assert_eq!(self.state(), after, "the state machine knows better");
+        debug_assert_eq!(self.state(), after, "the session diverged from the state machine");
         end
     }
 
-    /// The answer of a command: a text for people, or an object.
-    pub(super) fn say(&self, output: &mut Output, text: &str, object: Value) -> std::io::Result<()> {
+    /// Prints a command's result as text or JSON.
+    pub(super) fn print_result(&self, output: &mut Output, text: &str, object: Value) -> std::io::Result<()> {
         match self.global.json {
             true => output.json(&object),
             false => output.line(text),
         }
     }
 
-    /// Bytes as people read them.
+    /// Formats bytes in the session's notation.
     pub(super) fn format(&self, raw: &[u8]) -> String {
         self.global.notation().format(raw)
     }
 
-    /// An object with a key.
-    pub(super) fn named(&self, key: &[u8]) -> Map<String, Value> {
+    /// A JSON object that contains `key`.
+    pub(super) fn key_object(&self, key: &[u8]) -> Map<String, Value> {
         let mut object = Map::new();
         self.global.notation().add_json(&mut object, "key", key);
         object
     }
 
-    /// A no: for people on standard error, as the other commands do.
-    pub(super) fn refuse(&self, output: &mut Output, text: &str, object: Value) -> std::io::Result<()> {
+    /// Prints a negative result. The text goes to standard error, as it does outside the shell.
+    pub(super) fn print_negative(&self, output: &mut Output, text: &str, object: Value) -> std::io::Result<()> {
         if self.global.json {
             return output.json(&object);
         }
@@ -133,45 +133,49 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    fn begin(&mut self, read_only: bool, at: Option<Timestamp>, output: &mut Output) -> anyhow::Result<End> {
+    fn begin(&mut self, read_only: bool, at: Option<Timestamp>, output: &mut Output) -> anyhow::Result<Exit> {
         let txn = at.map_or_else(|| self.client.begin(), |at| self.client.begin_at(at));
         let id = txn.id();
-        self.open = Some(Open::now(txn, read_only));
+        self.open = Some(OpenTransaction::now(txn, read_only));
         let at = at.map(|at| at.to_string());
         let text = format!("transaction {id}{}", if read_only { ", read only" } else { "" });
-        self.say(output, &text, json!({ "transaction": id.to_string(), "read_only": read_only, "snapshot": at }))?;
-        Ok(End::Done)
+        self.print_result(
+            output,
+            &text,
+            json!({ "transaction": id.to_string(), "read_only": read_only, "snapshot": at }),
+        )?;
+        Ok(Exit::Done)
     }
 
-    fn show(&self, output: &mut Output) -> anyhow::Result<End> {
+    fn show(&self, output: &mut Output) -> anyhow::Result<Exit> {
         if let Some(open) = &self.open {
             open.show(self.global.json, self.global.notation(), output)?;
         }
-        Ok(End::Done)
+        Ok(Exit::Done)
     }
 
-    fn abort(&mut self, output: &mut Output) -> anyhow::Result<End> {
+    fn abort(&mut self, output: &mut Output) -> anyhow::Result<Exit> {
         let dropped = self.open.as_ref().map(|open| (open.txn.id(), open.txn.contents().writes.len()));
         if let (Some((id, writes)), Some(text)) = (dropped, self.abandon()) {
-            self.say(output, &text, json!({ "aborted": id.to_string(), "writes_dropped": writes }))?;
+            self.print_result(output, &text, json!({ "aborted": id.to_string(), "writes_dropped": writes }))?;
         }
-        Ok(End::Done)
+        Ok(Exit::Done)
     }
 
-    /// The transaction is over afterwards, whatever becomes of it: a commit that was refused cannot be sent again.
-    async fn commit(&mut self, output: &mut Output) -> anyhow::Result<End> {
-        let Some(open) = self.open.take() else { return Ok(End::Done) };
+    /// Commits and closes the transaction whatever the outcome, because a refused commit cannot be sent again.
+    async fn commit(&mut self, output: &mut Output) -> anyhow::Result<Exit> {
+        let Some(open) = self.open.take() else { return Ok(Exit::Done) };
         let (id, contents) = (open.txn.id(), open.txn.contents());
         let primary = contents.writes.first().map(|(key, _)| key.clone());
         if let Some(primary) = &primary {
             self.known.txn(id, primary.clone());
         }
-        let committed = self.interrupts.unless(open.txn.commit()).await;
+        let committed = self.interrupts.run_cancellable(open.txn.commit()).await;
         let committed = match (committed, &primary) {
             (Some(committed), _) => committed,
-            // Nothing is sent that changes anything.
+            // A transaction without writes cannot have changed anything.
             (None, None) => return Err(Interrupted.into()),
-            (None, Some(_)) => Err(unanswered()),
+            (None, Some(_)) => Err(interrupted_error()),
         };
         let commit_ts = committed.map_err(|error| Self::after_commit(id, primary, error))?;
         let at = Some(commit_ts).filter(|at| *at != Timestamp::default()).map(|at| at.to_string());
@@ -179,23 +183,23 @@ impl<'a> Session<'a> {
             Some(at) => format!("committed at {at}"),
             None => "nothing was read or written".to_owned(),
         };
-        self.say(output, &text, json!({ "transaction": id.to_string(), "commit_ts": at }))?;
-        Ok(End::Done)
+        self.print_result(output, &text, json!({ "transaction": id.to_string(), "commit_ts": at }))?;
+        Ok(Exit::Done)
     }
 
-    /// Adds to the failure of a commit what there is to do.
+    /// Adds advice to a commit error.
     fn after_commit(id: TxnId, primary: Option<Bytes>, error: Error) -> anyhow::Error {
         match (error.is_unknown(), primary) {
             (true, Some(primary)) => Settle::Txn { id, primary }.add_to(error),
             _ => {
-                let advice = "the transaction is over and nothing of it was written; begin another one";
+                let advice = "the transaction is closed and wrote nothing; begin a new one";
                 Error { message: format!("{}\n{advice}", error.message), ..error }.into()
             }
         }
     }
 
-    async fn txn_list(&mut self, output: &mut Output) -> anyhow::Result<End> {
-        let found = self.interrupts.unless(txn::prepared(&self.client)).await.ok_or(Interrupted)??;
+    async fn txn_list(&mut self, output: &mut Output) -> anyhow::Result<Exit> {
+        let found = self.interrupts.run_cancellable(txn::prepared(&self.client)).await.ok_or(Interrupted)??;
         for txn in &found.transactions {
             self.known.txn(txn.id, txn.primary.clone());
         }
@@ -209,22 +213,22 @@ impl<'a> Session<'a> {
             txn::prepared_table(notation, output, &found.transactions)?;
         }
         found.whole()?;
-        Ok(End::Done)
+        Ok(Exit::Done)
     }
 
-    async fn txn_status(&mut self, id: TxnId, primary: Option<Bytes>, output: &mut Output) -> anyhow::Result<End> {
+    async fn txn_status(&mut self, id: TxnId, primary: Option<Bytes>, output: &mut Output) -> anyhow::Result<Exit> {
         let Some(primary) = primary.or_else(|| self.known.primary(id)) else {
-            let message = "give the key of its first write as well: this shell has neither committed nor listed it";
+            let message = "this session has not committed or listed the transaction: add the key of its first write";
             return Err(UsageError(message.to_owned()).into());
         };
-        let asked = self.interrupts.unless(self.client.transaction_status(id, primary)).await;
+        let asked = self.interrupts.run_cancellable(self.client.transaction_status(id, primary)).await;
         let status = asked.ok_or(Interrupted)??;
         txn::show_status(self.global.json, output, id, status)?;
-        Ok(if status == TransactionStatus::Nothing { End::No } else { End::Done })
+        Ok(if status == TransactionStatus::Nothing { Exit::No } else { Exit::Done })
     }
 }
 
-/// The failure of something that may be asked again.
-fn again(error: Error) -> anyhow::Error {
+/// Marks a failed request as safe to repeat.
+fn repeatable(error: Error) -> anyhow::Error {
     Settle::Again.add_to(error)
 }

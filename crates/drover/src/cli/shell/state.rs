@@ -1,19 +1,19 @@
-//! Which commands are allowed when: the session as a state machine.
+//! The session's state machine, which decides when each command is allowed.
 
 use super::action::Action;
 
 /// Whether a transaction is open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum State {
-    /// None is.
+    /// No transaction is open.
     Outside,
-    /// One that may write.
+    /// A read-write transaction is open.
     Writing,
-    /// One that only reads.
+    /// A read-only transaction is open.
     Reading,
 }
 
-/// A command, whatever it is about.
+/// A command without its arguments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verb {
     Get,
@@ -41,14 +41,14 @@ pub enum Refusal {
     NoTransaction,
     #[error("a transaction is open: commit it or abort it first")]
     TransactionOpen,
-    #[error("the open transaction only reads; abort it, and begin one without --read-only")]
+    #[error("the open transaction is read-only; abort it, and begin one without --read-only")]
     ReadOnly,
-    #[error("a transaction reads at its own snapshot: leave --at out, or begin one with --at")]
+    #[error("a transaction reads at its own snapshot: omit --at, or begin one with --at")]
     OwnSnapshot,
 }
 
 impl State {
-    /// The state after a command, whatever the command comes to.
+    /// The state after a command, whether it succeeds or fails.
     ///
     /// # Errors
     /// If the command is not allowed in this state.
@@ -63,10 +63,10 @@ impl State {
         }
     }
 
-    /// Whether a command is allowed.
+    /// Checks that a command is allowed in this state.
     ///
     /// # Errors
-    /// Why it is not.
+    /// The reason why the command is not allowed.
     pub fn permits(self, verb: Verb) -> Result<(), Refusal> {
         match (verb, self) {
             (Verb::Begin, State::Writing | State::Reading) => Err(Refusal::TransactionOpen),
@@ -98,7 +98,7 @@ impl Verb {
         Verb::Quit,
     ];
 
-    /// The word that it begins with.
+    /// The command's name as typed.
     pub fn name(self) -> &'static str {
         match self {
             Verb::Get => "get",
@@ -126,9 +126,9 @@ mod tests {
     use super::super::super::notation::Notation;
     use super::*;
 
-    /// The whole machine: what each command leads to from outside, within a transaction, and within one that only reads.
+    /// Covers every transition: outside a transaction, in a read-write one, and in a read-only one.
     #[test]
-    fn every_command_is_allowed_exactly_where_the_table_says() {
+    fn transitions_match_the_table() {
         use Refusal::{NoTransaction, OwnSnapshot, ReadOnly, TransactionOpen};
         use State::{Outside, Reading, Writing};
         let id = "0".repeat(32);
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn every_command_that_can_be_typed_has_its_verb() {
+    fn every_command_has_a_verb() {
         let names: Vec<String> =
             super::super::grammar::tree().get_subcommands().map(|command| command.get_name().to_owned()).collect();
         let verbs: Vec<&str> = Verb::ALL.iter().map(|verb| verb.name()).collect();

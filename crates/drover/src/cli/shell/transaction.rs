@@ -1,4 +1,4 @@
-//! The transaction that is open in a session.
+//! A session's open transaction.
 
 use std::time::{Duration, Instant};
 
@@ -10,29 +10,29 @@ use super::super::output::Output;
 use super::state::State;
 use super::words::word;
 
-/// An open transaction. Until its commit it exists in this process alone: no server knows of it, so nothing has to be kept
-/// alive, and dropping it is all that an abort takes.
+/// An open transaction. It exists only in this process until it commits, so it needs no heartbeat, and dropping it
+/// aborts it.
 #[derive(Debug)]
-pub struct Open {
-    /// What reads and writes.
+pub struct OpenTransaction {
+    /// The client's transaction handle.
     pub txn: Transaction,
-    /// Whether it cannot write.
+    /// Whether writes are disallowed.
     pub read_only: bool,
     since: Instant,
 }
 
-impl Open {
+impl OpenTransaction {
     /// A transaction that begins now.
     pub fn now(txn: Transaction, read_only: bool) -> Self {
         Self { txn, read_only, since: Instant::now() }
     }
 
-    /// The state of a session in which it is open.
+    /// The session's state while this transaction is open.
     pub fn state(&self) -> State {
         if self.read_only { State::Reading } else { State::Writing }
     }
 
-    /// Writes down what it has done so far.
+    /// Prints the transaction's writes and reads so far.
     pub fn show(&self, as_json: bool, notation: Notation, output: &mut Output) -> std::io::Result<()> {
         let (id, contents, age) = (self.txn.id(), self.txn.contents(), self.since.elapsed());
         if as_json {
@@ -42,12 +42,12 @@ impl Open {
     }
 }
 
-/// `n` things.
+/// Formats `n` with a singular or plural noun.
 pub fn count(n: usize, one: &str, many: &str) -> String {
     format!("{n} {}", if n == 1 { one } else { many })
 }
 
-/// Writes and reads stand as the commands that make them.
+/// Formats writes and reads as the commands that perform them.
 fn contents_lines(
     notation: Notation,
     id: TxnId,
@@ -64,7 +64,7 @@ fn contents_lines(
         vec![format!("transaction {id}{}, open for {age}, {snapshot}", if read_only { ", read only" } else { "" })];
     let writes = contents.writes.len();
     if !read_only {
-        lines.push(format!("{}, seen by nobody else before the commit", count(writes, "write", "writes")));
+        lines.push(format!("{}, invisible to other clients until commit", count(writes, "write", "writes")));
     }
     for (key, update) in &contents.writes {
         let key = word(notation, key);
@@ -149,12 +149,12 @@ mod tests {
     }
 
     #[test]
-    fn what_a_transaction_has_done_is_shown_as_commands() {
+    fn transaction_contents_are_shown_as_commands() {
         let lines =
             contents_lines(Notation::Escaped, TxnId([1; 16]), false, &contents(), Duration::from_millis(61_900));
         let expect = [
             "transaction 01010101010101010101010101010101, open for 1m 1s, reads the snapshot at 1.1",
-            "3 writes, seen by nobody else before the commit",
+            "3 writes, invisible to other clients until commit",
             "  put \"a b\" 1",
             "  put c \\x00 --ttl 500ms",
             "  delete d",
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_transaction_has_done_is_lossless_in_json() {
+    fn transaction_contents_are_lossless_in_json() {
         let shown = contents_json(Notation::Escaped, TxnId([1; 16]), false, &contents(), Duration::from_millis(7));
         let expect = json!({
             "transaction": "01".repeat(16),

@@ -1,4 +1,4 @@
-//! `watch status`: the cluster again and again.
+//! `watch status`: polls the cluster status.
 
 use std::io::IsTerminal;
 use std::time::Duration;
@@ -6,27 +6,27 @@ use std::time::Duration;
 use drover_client::{Client, ClusterStatus, Error};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-use super::super::exit::{End, end_of};
-use super::super::failure::{Asked, complain};
+use super::super::exit::{Exit, exit_for};
+use super::super::failure::{Syntax, report_error};
 use super::super::output::Output;
 use super::super::{Global, status};
 use super::interrupt::{Interrupted, Interrupts};
 
-/// Cursor to the upper left, everything below erased.
+/// Moves the cursor to the top left and clears the screen.
 const CLEAR: &str = "\x1b[H\x1b[2J";
 
-/// How a status is watched.
+/// Options of `watch status`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Watch {
-    /// From one look to the next.
+    /// Interval between polls.
     pub every: Duration,
-    /// Ends after so many looks.
+    /// Number of polls after which to stop.
     pub times: Option<u64>,
-    /// Whether somebody sits at the terminal, who ends it with Enter or Ctrl-C and wants to see it go on after a failure.
-    pub attended: bool,
+    /// An interactive watch stops on Enter or Ctrl-C, and continues after a failed poll.
+    pub interactive: bool,
 }
 
-/// Why a pause has ended.
+/// Why a wait ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Woken {
     Time,
@@ -35,41 +35,41 @@ enum Woken {
 }
 
 impl Watch {
-    /// Shows the status until somebody ends it or it was shown as often as is wanted.
+    /// Shows the status until the user stops the watch or the poll count is reached.
     ///
     /// # Errors
-    /// If nobody sits at the terminal: what a look ended in, or an interrupt.
+    /// In a script, if a poll fails or a signal arrives.
     pub async fn run(
         self,
         client: &Client,
         global: &Global,
         output: &mut Output,
         interrupts: &mut Interrupts,
-    ) -> anyhow::Result<End> {
-        let mut look = 0;
+    ) -> anyhow::Result<Exit> {
+        let mut polls = 0;
         loop {
-            look += 1;
+            polls += 1;
             let woken = tokio::select! {
                 biased;
-                seen = client.status() => { self.show(global, output, look, seen)?; Woken::Time }
+                seen = client.status() => { self.show(global, output, polls, seen)?; Woken::Time }
                 () = interrupts.next() => Woken::Interrupt,
-                () = enter(self.attended) => Woken::Enter,
+                () = enter(self.interactive) => Woken::Enter,
             };
-            if woken == Woken::Time && self.times.is_some_and(|times| look >= times) {
-                return Ok(End::Done);
+            if woken == Woken::Time && self.times.is_some_and(|times| polls >= times) {
+                return Ok(Exit::Done);
             }
             let woken = match woken {
                 Woken::Time => tokio::select! {
                     () = tokio::time::sleep(self.every) => Woken::Time,
                     () = interrupts.next() => Woken::Interrupt,
-                    () = enter(self.attended) => Woken::Enter,
+                    () = enter(self.interactive) => Woken::Enter,
                 },
                 ended => ended,
             };
             match woken {
                 Woken::Time => {}
-                Woken::Interrupt if !self.attended => return Err(Interrupted.into()),
-                Woken::Enter | Woken::Interrupt => return Ok(End::Done),
+                Woken::Interrupt if !self.interactive => return Err(Interrupted.into()),
+                Woken::Enter | Woken::Interrupt => return Ok(Exit::Done),
             }
         }
     }
@@ -78,20 +78,20 @@ impl Watch {
         self,
         global: &Global,
         output: &mut Output,
-        look: u64,
+        polls: u64,
         seen: Result<ClusterStatus, Error>,
     ) -> anyhow::Result<()> {
-        let clears = self.attended && !global.json && std::io::stdout().is_terminal();
+        let clears = self.interactive && !global.json && std::io::stdout().is_terminal();
         if clears {
-            output.line(&format!("{CLEAR}look {look}{}; Enter or Ctrl-C ends it", self.pace()))?;
-        } else if look > 1 && !global.json {
+            output.line(&format!("{CLEAR}poll {polls}{}; press Enter or Ctrl-C to stop", self.pace()))?;
+        } else if polls > 1 && !global.json {
             output.line("")?;
         }
         match seen {
             Ok(seen) => status::show(global.json, output, &seen)?,
-            Err(error) if self.attended => {
+            Err(error) if self.interactive => {
                 let error = error.into();
-                complain(global, Asked::InShell(global.notation()), output, &error, end_of(&error))?;
+                report_error(global, Syntax::Shell(global.notation()), output, &error, exit_for(&error))?;
             }
             Err(error) => return Err(error.into()),
         }
@@ -104,20 +104,20 @@ impl Watch {
     }
 }
 
-/// Between two looks whether Enter was pressed.
+/// How often to check for Enter.
 const POLL: Duration = Duration::from_millis(50);
 
-/// Waits for Enter at the terminal and takes the line; for good if nobody sits there. Looks every now and then: a read that
-/// waits could not be called off, and would take what is typed at the next prompt.
-async fn enter(attended: bool) {
-    if !attended {
+/// Waits for Enter and consumes the line. Never completes in a script. Polls standard input, because a blocking read
+/// cannot be cancelled and would consume input meant for the next prompt.
+async fn enter(interactive: bool) {
+    if !interactive {
         return std::future::pending().await;
     }
     let stdin = std::io::stdin();
     loop {
         let mut typed = [PollFd::new(&stdin, PollFlags::IN)];
         if poll(&mut typed, Some(&Timespec::default())).is_ok_and(|ready| ready > 0) {
-            // There is something to read, so this does not block. What it is does not matter.
+            // Input is ready, so this read does not block. Discard the data.
             let _ = rustix::io::read(&stdin, &mut [0; 4096]);
             return;
         }
@@ -130,8 +130,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_pace_tells_how_often_and_how_many_times() {
-        let watch = Watch { every: Duration::from_millis(1_500), times: None, attended: true };
+    fn the_header_shows_the_interval_and_poll_count() {
+        let watch = Watch { every: Duration::from_millis(1_500), times: None, interactive: true };
         assert_eq!(watch.pace(), ", every 1s 500ms");
         assert_eq!(Watch { times: Some(3), ..watch }.pace(), " of 3, every 1s 500ms");
     }

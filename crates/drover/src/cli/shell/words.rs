@@ -1,12 +1,12 @@
-//! A line in words, and back.
+//! Splits a line into words, and quotes bytes as a word.
 //!
-//! Blanks divide words. `"` and `'` hold together what stands between them; `\"`, `\'` and `\ ` stand for the second character.
-//! Every other backslash belongs to the notation of keys and values and is left for it, also between quotes.
+//! Whitespace separates words, except inside `"` or `'` quotes. `\"`, `\'` and `\ ` yield their second character. Every
+//! other backslash is left for [`Notation`] to decode, even inside quotes.
 
 use super::super::exit::UsageError;
 use super::super::notation::Notation;
 
-/// A word and the byte of the line where it starts, its quote included.
+/// A word and its byte offset in the line, including any opening quote.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Word {
     start: usize,
@@ -16,15 +16,15 @@ struct Word {
 /// A line up to the cursor, for completion.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Typed {
-    /// Words that are followed by a blank.
+    /// The completed words, each followed by whitespace.
     pub done: Vec<String>,
-    /// Where the last word starts: the end of the line if a blank comes before it.
+    /// Byte offset of the last word, or the line's length if it ends in a separator.
     pub start: usize,
     /// The last word so far.
     pub last: String,
 }
 
-/// The words of a whole line.
+/// Splits a complete line.
 ///
 /// # Errors
 /// If a quote is not closed.
@@ -32,13 +32,11 @@ pub fn split(line: &str) -> Result<Vec<String>, UsageError> {
     let Lexed { words, quote, .. } = lex(line);
     match quote {
         None => Ok(words.into_iter().map(|word| word.text).collect()),
-        Some(quote) => {
-            Err(UsageError(format!("a {quote} is not closed; write \\{quote} for one that is meant as it is")))
-        }
+        Some(quote) => Err(UsageError(format!("a {quote} is not closed; write \\{quote} for a literal quote"))),
     }
 }
 
-/// The words of the beginning of a line.
+/// Splits a partial line.
 pub fn typed(line: &str) -> Typed {
     let Lexed { mut words, open, .. } = lex(line);
     let last = if open { words.pop() } else { None };
@@ -46,10 +44,10 @@ pub fn typed(line: &str) -> Typed {
     Typed { done: words.into_iter().map(|word| word.text).collect(), start: last.start, last: last.text }
 }
 
-/// Bytes as one word of a line: [`split`], then [`Notation::parse`] give them back.
+/// Formats bytes as one word. [`split`] followed by [`Notation::parse`] restores them.
 pub fn word(notation: Notation, raw: &[u8]) -> String {
     let text = notation.format(raw);
-    // A word that looks like a flag, or like the mark for "no bound".
+    // Escape a leading `-`, which would parse as a flag or as "no bound".
     let text = match text.strip_prefix('-') {
         Some(rest) => format!("\\x2d{rest}"),
         None => text,
@@ -62,9 +60,9 @@ pub fn word(notation: Notation, raw: &[u8]) -> String {
 
 struct Lexed {
     words: Vec<Word>,
-    /// Whether the last word may go on.
+    /// Whether the line ends inside a word.
     open: bool,
-    /// The quote that is not closed.
+    /// The unclosed quote, if any.
     quote: Option<char>,
 }
 
@@ -104,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn blanks_divide_words_and_quotes_hold_them_together() {
+    fn whitespace_splits_words_except_inside_quotes() {
         let table: &[(&str, &[&str])] = &[
             ("", &[]),
             ("  \t ", &[]),
@@ -128,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_word_is_what_the_cursor_stands_in() {
+    fn the_last_word_is_the_one_at_the_cursor() {
         let table: &[(&str, &[&str], usize, &str)] = &[
             ("", &[], 0, ""),
             ("ge", &[], 0, "ge"),
@@ -151,7 +149,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn bytes_written_as_words_come_back_from_a_line(raws: Vec<Vec<u8>>) {
+        fn quoted_words_round_trip(raws: Vec<Vec<u8>>) {
             let line: Vec<String> = raws.iter().map(|raw| word(Notation::Escaped, raw)).collect();
             let words = split(&line.join(" ")).unwrap();
             prop_assert!(words.iter().all(|word| !word.starts_with('-')));

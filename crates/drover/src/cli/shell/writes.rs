@@ -1,11 +1,11 @@
-//! What writes a key: at once, or when the open transaction is committed.
+//! Write commands: sent immediately, or buffered in the open transaction.
 
 use bytes::Bytes;
 use drover_client::{Error, Expectation, Update, WriteKind, WriteOptions};
 use serde_json::json;
 
-use super::super::exit::End;
-use super::super::interrupt::unanswered;
+use super::super::exit::Exit;
+use super::super::interrupt::interrupted_error;
 use super::super::kv;
 use super::super::output::Output;
 use super::super::settle::Settle;
@@ -15,7 +15,7 @@ use super::transaction::count;
 
 impl Session<'_> {
     /// Puts or deletes.
-    pub(super) async fn update(&mut self, key: Bytes, update: Update, output: &mut Output) -> anyhow::Result<End> {
+    pub(super) async fn update(&mut self, key: Bytes, update: Update, output: &mut Output) -> anyhow::Result<Exit> {
         self.known.key(&key);
         let Some(open) = &self.open else {
             let kind = match update {
@@ -28,21 +28,21 @@ impl Session<'_> {
         self.buffered(output)
     }
 
-    fn buffered(&self, output: &mut Output) -> anyhow::Result<End> {
+    fn buffered(&self, output: &mut Output) -> anyhow::Result<Exit> {
         let writes = self.open.as_ref().map_or(0, |open| open.txn.contents().writes.len());
-        let text = format!("kept until the commit, {} so far", count(writes, "write", "writes"));
-        self.say(output, &text, json!({ "kept": true, "writes": writes }))?;
-        Ok(End::Done)
+        let text = format!("buffered until commit, {} so far", count(writes, "write", "writes"));
+        self.print_result(output, &text, json!({ "kept": true, "writes": writes }))?;
+        Ok(Exit::Done)
     }
 
-    /// Writes if the present value is as expected.
+    /// Writes if the current value is as expected.
     pub(super) async fn cas(
         &mut self,
         key: Bytes,
         expect: Expectation,
         update: Update,
         output: &mut Output,
-    ) -> anyhow::Result<End> {
+    ) -> anyhow::Result<Exit> {
         self.known.key(&key);
         let Some(open) = &self.open else {
             return self.write(WriteKind::CompareAndSet { key, expect, update }, output).await;
@@ -53,30 +53,30 @@ impl Session<'_> {
             }
             open.txn.get(key.clone()).await.map(Some)
         };
-        let compared: Result<_, Error> = self.interrupts.unless(compared).await.ok_or(Interrupted)?;
+        let compared: Result<_, Error> = self.interrupts.run_cancellable(compared).await.ok_or(Interrupted)?;
         let Some(current) = compared? else { return self.buffered(output) };
         let text = match &current {
             Some(value) => format!("not as expected: the value is {}", self.format(value)),
             None => "not as expected: the key has no value".to_owned(),
         };
         let row = current.map(|value| {
-            let mut row = self.named(&key);
+            let mut row = self.key_object(&key);
             self.global.notation().add_json(&mut row, "value", &value);
             row
         });
-        self.refuse(output, &text, json!({ "succeeded": false, "current": row }))?;
-        Ok(End::No)
+        self.print_negative(output, &text, json!({ "succeeded": false, "current": row }))?;
+        Ok(Exit::No)
     }
 
-    /// Sends one write under a name of its own, so that an unknown outcome can be settled.
-    async fn write(&mut self, kind: WriteKind, output: &mut Output) -> anyhow::Result<End> {
-        let (key, name) = (kind.record_key().clone(), self.client.new_idempotency());
-        let options = WriteOptions { idempotency: Some(name.clone()), ..WriteOptions::default() };
-        let written = self.interrupts.unless(self.client.write(kind, options)).await;
-        let answer = written
-            .unwrap_or_else(|| Err(unanswered()))
-            .map_err(|error| Settle::Write { key: key.clone(), name }.add_to(error))?;
+    /// Sends one write with a fresh idempotency key, so that an unknown outcome can be settled.
+    async fn write(&mut self, kind: WriteKind, output: &mut Output) -> anyhow::Result<Exit> {
+        let (key, idempotency) = (kind.record_key().clone(), self.client.new_idempotency());
+        let options = WriteOptions { idempotency: Some(idempotency.clone()), ..WriteOptions::default() };
+        let written = self.interrupts.run_cancellable(self.client.write(kind, options)).await;
+        let response = written
+            .unwrap_or_else(|| Err(interrupted_error()))
+            .map_err(|error| Settle::Write { key: key.clone(), idempotency }.add_to(error))?;
         output.flush()?;
-        kv::print_written(self.global, output, &key, answer)
+        kv::print_written(self.global, output, &key, response)
     }
 }

@@ -1,4 +1,4 @@
-//! Starts the nodes, watches them, stops them.
+//! Starts, monitors and stops the nodes.
 
 use std::time::Duration;
 
@@ -9,24 +9,24 @@ use tokio::time::Instant;
 use super::process::{Launch, NodeProcess, NodeSpec};
 use super::ready;
 
-/// Time between the end of a node and its next start.
+/// Delay between a node's exit and its restart.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
-/// Time beyond its own drain that a node gets before it is killed.
+/// Time that a node gets beyond its drain timeout before it is killed.
 const STOP_GRACE: Duration = Duration::from_secs(5);
 
-/// How the nodes are looked after.
+/// Supervisor options.
 pub struct Options {
-    /// Whether a node that ended is started again.
+    /// Whether to restart a node that exits.
     pub restart: bool,
-    /// Bound on the time until all nodes are ready.
+    /// How long to wait for all nodes to become ready.
     pub ready_timeout: Duration,
-    /// How a node is started.
+    /// Builds the command that starts a node.
     pub launch: Launch,
 }
 
-/// Tells others about the nodes.
+/// Publishes the nodes' addresses and process ids.
 pub trait Announce {
-    /// All nodes are ready (`first`), or a process has changed.
+    /// Called when all nodes are ready (`first`), and whenever one exits or restarts afterwards.
     fn announce(&self, nodes: &[(&NodeSpec, Option<u32>)], first: bool) -> anyhow::Result<()>;
 }
 
@@ -47,10 +47,10 @@ enum Event {
     Ready(anyhow::Result<()>),
 }
 
-/// Runs the nodes until a signal says to stop. Nothing runs when it returns.
+/// Runs the nodes until SIGINT or SIGTERM. Stops all of them before returning.
 ///
 /// # Errors
-/// If a node does not become ready, or all nodes have ended.
+/// If a node does not become ready, or all nodes exit.
 pub async fn supervise(specs: Vec<NodeSpec>, options: &Options, announce: &dyn Announce) -> anyhow::Result<()> {
     let mut signals = Signals::listen().context("cannot listen for signals")?;
     let mut nodes = Vec::new();
@@ -104,7 +104,7 @@ async fn watch(
                 restart_at = None;
                 for node in nodes.iter_mut().filter(|node| node.pid().is_none()) {
                     node.restart(options.launch)?;
-                    eprintln!("drover dev: node {} is started again", node.spec.id);
+                    eprintln!("drover dev: restarted node {}", node.spec.id);
                 }
                 if all_ready {
                     announce.announce(&running(nodes), false)?;
@@ -114,7 +114,7 @@ async fn watch(
     }
 }
 
-/// Reports the nodes that have ended; whether there were any.
+/// Reports the nodes that exited, and returns whether there were any.
 fn reap(nodes: &mut [NodeProcess], all_ready: bool, restart: bool) -> anyhow::Result<bool> {
     let mut any = false;
     for node in nodes.iter_mut() {
@@ -122,17 +122,17 @@ fn reap(nodes: &mut [NodeProcess], all_ready: bool, restart: bool) -> anyhow::Re
         any = true;
         let id = node.spec.id;
         if !all_ready && !restart {
-            bail!("node {id} ended before it was ready ({status}); {}", node.log_tail());
+            bail!("node {id} exited before it was ready ({status}); {}", node.log_tail());
         }
-        eprintln!("drover dev: node {id} ended ({status}); {}", node.log_tail());
+        eprintln!("drover dev: node {id} exited ({status}); {}", node.log_tail());
     }
     if any && !restart && nodes.iter().all(|node| node.pid().is_none()) {
-        bail!("all nodes have ended");
+        bail!("all nodes have exited");
     }
     Ok(any)
 }
 
-/// Asks all nodes to stop, and kills those that do not, or all of them at the second signal.
+/// Sends SIGTERM to all nodes. Kills any that remain at the deadline or on a second signal.
 async fn stop(nodes: &mut [NodeProcess], signals: &mut Signals) {
     for node in nodes.iter() {
         node.terminate();
@@ -155,7 +155,7 @@ async fn stop(nodes: &mut [NodeProcess], signals: &mut Signals) {
         }
     }
     for node in nodes.iter_mut().filter(|node| node.pid().is_some()) {
-        eprintln!("drover dev: node {} is killed; its log is {}", node.spec.id, node.spec.log.display());
+        eprintln!("drover dev: killing node {}; its log is {}", node.spec.id, node.spec.log.display());
         node.kill();
     }
 }

@@ -1,5 +1,5 @@
-//! The supervisor as a real process over real nodes' admin ports: each test starts this test binary as the supervisor, which
-//! starts it again as nodes. What a node does is told by its configuration file, a single word.
+//! Tests the supervisor with real processes and admin ports. Each test runs this test binary as the supervisor, which
+//! runs it again for each node. A node's configuration file names the role it plays.
 
 use std::io::{BufRead, BufReader, Read};
 use std::net::TcpListener;
@@ -64,7 +64,7 @@ fn run_as_supervisor(dir: &Path) -> ! {
         ready_timeout: Duration::from_millis(std::env::var(READY_MS).unwrap().parse().unwrap()),
         launch,
     };
-    // The harness gives each test a thread of its own, to which the kernel ties the nodes: a runtime on this thread.
+    // The kernel ties the nodes to the test's thread, so use a current-thread runtime.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     match runtime.block_on(supervise(specs(dir), &options, &Print)) {
         Ok(()) => std::process::exit(0),
@@ -102,7 +102,7 @@ fn run_as_node(home: PathBuf) -> ! {
                 () = signals.recv() => {}
             }
             if role != "ignores signals" {
-                eprintln!("stopped in order");
+                eprintln!("stopped gracefully");
                 std::process::exit(0);
             }
         }
@@ -134,7 +134,7 @@ fn start(roles: &[&str], restart: bool, ready: Duration) -> Supervisor {
         run_as_supervisor(dir.as_ref());
     }
     let dir = tempfile::tempdir().unwrap();
-    // All held until all are chosen, so that no two are the same.
+    // Hold all listeners until every port is chosen, so that the ports are distinct.
     let ports: Vec<TcpListener> = roles.iter().map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
     for (n, (role, port)) in roles.iter().zip(&ports).enumerate() {
         let home = dir.path().join((n + 1).to_string());
@@ -159,7 +159,7 @@ impl Supervisor {
         let prefix = format!("announced {first} ");
         loop {
             let mut line = String::new();
-            assert_ne!(self.stdout.read_line(&mut line).unwrap(), 0, "ended without announcement");
+            assert_ne!(self.stdout.read_line(&mut line).unwrap(), 0, "exited without an announcement");
             if let Some(pids) = line.strip_prefix(&prefix) {
                 return serde_json::from_str(pids).unwrap();
             }
@@ -177,7 +177,7 @@ impl Supervisor {
         (self.process.wait().unwrap(), stderr)
     }
 
-    /// Waits until no node runs: each holds a lock for as long as it does.
+    /// Waits until all nodes have exited. Each holds a lock while it runs.
     fn wait_for_nodes_to_be_gone(&self) {
         for n in 1..=self.nodes {
             if let Ok(file) = std::fs::File::open(self.dir.path().join(n.to_string()).join("LOCK")) {
@@ -199,7 +199,7 @@ fn kill(pid: Option<u32>) {
 }
 
 #[test]
-fn nodes_are_announced_when_all_are_ready_and_stopped_in_order() {
+fn nodes_are_announced_when_ready_and_stopped_gracefully() {
     for signal in [UnixSignal::TERM, UnixSignal::INT] {
         let mut supervisor = start(&["serves", "serves"], false, LONG);
         let pids = supervisor.announced(true);
@@ -208,22 +208,22 @@ fn nodes_are_announced_when_all_are_ready_and_stopped_in_order() {
         let (status, stderr) = supervisor.end();
         assert_eq!(status.code(), Some(0), "{stderr}");
         for n in [1, 2] {
-            assert!(supervisor.node_log(n).contains("stopped in order"), "{}", supervisor.node_log(n));
+            assert!(supervisor.node_log(n).contains("stopped gracefully"), "{}", supervisor.node_log(n));
         }
     }
 }
 
 #[test]
-fn a_node_that_fails_at_the_start_is_reported_with_its_log_and_the_others_are_stopped() {
+fn a_startup_failure_prints_the_log_and_stops_the_other_nodes() {
     let mut supervisor = start(&["serves", "fails"], false, LONG);
     let (status, stderr) = supervisor.end();
     assert_eq!(status.code(), Some(1), "{stderr}");
-    assert!(stderr.contains("node 2 ended before it was ready") && stderr.contains("no storage today"), "{stderr}");
+    assert!(stderr.contains("node 2 exited before it was ready") && stderr.contains("no storage today"), "{stderr}");
     supervisor.wait_for_nodes_to_be_gone();
 }
 
 #[test]
-fn nodes_that_do_not_become_ready_are_given_up_after_the_bound() {
+fn startup_times_out_if_a_node_is_never_ready() {
     let mut supervisor = start(&["serves", "starts forever"], false, Duration::from_millis(300));
     let (status, stderr) = supervisor.end();
     assert_eq!(status.code(), Some(1), "{stderr}");
@@ -232,7 +232,7 @@ fn nodes_that_do_not_become_ready_are_given_up_after_the_bound() {
 }
 
 #[test]
-fn a_node_that_is_killed_is_reported_and_left_alone() {
+fn a_killed_node_is_reported_and_not_restarted() {
     let mut supervisor = start(&["serves", "serves"], false, LONG);
     let before = supervisor.announced(true);
     kill(before[0]);
@@ -240,20 +240,20 @@ fn a_node_that_is_killed_is_reported_and_left_alone() {
     supervisor.signal(UnixSignal::TERM);
     let (status, stderr) = supervisor.end();
     assert_eq!(status.code(), Some(0), "{stderr}");
-    assert!(stderr.contains("node 1 ended (signal: 9"), "{stderr}");
+    assert!(stderr.contains("node 1 exited (signal: 9"), "{stderr}");
 }
 
 #[test]
-fn the_cluster_ends_when_no_node_is_left() {
+fn the_supervisor_exits_when_no_node_is_left() {
     let mut supervisor = start(&["serves"], false, LONG);
     kill(supervisor.announced(true)[0]);
     let (status, stderr) = supervisor.end();
     assert_eq!(status.code(), Some(1), "{stderr}");
-    assert!(stderr.contains("all nodes have ended"), "{stderr}");
+    assert!(stderr.contains("all nodes have exited"), "{stderr}");
 }
 
 #[test]
-fn a_node_that_is_killed_is_started_again_if_asked_for() {
+fn the_restart_option_restarts_a_killed_node() {
     let mut supervisor = start(&["serves", "serves"], true, LONG);
     let before = supervisor.announced(true);
     kill(before[0]);
@@ -278,10 +278,10 @@ fn a_second_signal_kills_nodes_that_do_not_stop() {
     let mut supervisor = start(&["ignores signals", "serves"], false, LONG);
     supervisor.announced(true);
     supervisor.signal(UnixSignal::TERM);
-    // Different signals, so that neither is lost in the other.
+    // Use a different signal, so that the two are not coalesced.
     supervisor.signal(UnixSignal::INT);
     let (status, stderr) = supervisor.end();
     assert_eq!(status.code(), Some(0), "{stderr}");
-    assert!(stderr.contains("node 1 is killed"), "{stderr}");
+    assert!(stderr.contains("killing node 1"), "{stderr}");
     supervisor.wait_for_nodes_to_be_gone();
 }

@@ -1,4 +1,4 @@
-//! A server that keeps everything in one map: enough of `Kv` for the command line to have somebody to talk to.
+//! An in-memory server that implements enough of `Kv` to test the command line.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -13,14 +13,14 @@ use drover_kv::{Error, Expectation, Limits, Reason, ScanLimits, Update, WriteKin
 use drover_wire::proto::v1::kv_server::{Kv, KvServer};
 use drover_wire::proto::v1::session_answer::Answer;
 use drover_wire::proto::v1::*;
-use drover_wire::{Request as Asked, ScanPageRequest};
+use drover_wire::{Request as WireRequest, ScanPageRequest};
 use futures::{Stream, StreamExt};
 use tonic::body::Body;
 use tonic::codegen::{Service, http};
 use tonic::server::NamedService;
 use tonic::{Request, Response, Status, Streaming};
 
-/// Rows on one page at most: small, so that scans have many.
+/// Maximum rows per page. Small, so that scans span many pages.
 const PAGE_ROWS: u64 = 7;
 
 #[derive(Default)]
@@ -32,34 +32,34 @@ struct Rows {
 #[derive(Clone, Default)]
 pub struct Memory {
     rows: Arc<Mutex<Rows>>,
-    /// Keys whose writes get no answer but a lost stream.
+    /// A write to this key aborts the stream without a response.
     losing: Option<&'static str>,
-    /// Told of what is asked of [`SILENT`], which gets no answer at all.
-    asked: Option<Sender<()>>,
+    /// Notified of each request for [`SILENT`].
+    received: Option<Sender<()>>,
 }
 
-/// A key whose requests are never answered.
+/// Requests for this key never get a response.
 pub const SILENT: &str = "silent";
 
 impl Memory {
-    /// Starts a server on a port of its own, in a thread of its own.
+    /// Starts a server on its own port and thread.
     pub fn start() -> SocketAddr {
         Self::serve(Memory::default())
     }
 
-    /// As [`start`](Self::start); writes to `key` are lost.
+    /// Like [`start`](Self::start), but loses writes to `key`.
     pub fn start_losing(key: &'static str) -> SocketAddr {
         Self::serve(Memory { losing: Some(key), ..Memory::default() })
     }
 
-    /// As [`start`](Self::start); what is asked of the key [`SILENT`], and every removal of a node, is never answered, but told to
-    /// the receiver.
+    /// Like [`start`](Self::start), but never responds to requests for [`SILENT`] or to node removals. Notifies the
+    /// receiver of each one.
     pub fn start_silent() -> (SocketAddr, Receiver<()>) {
-        let (sender, asked) = channel();
-        // A transaction has a snapshot.
+        let (sender, received) = channel();
+        // Start the clock above zero, so that transactions get a snapshot.
         let rows = Rows { clock: 1 << 16, ..Rows::default() };
-        let memory = Memory { rows: Arc::new(Mutex::new(rows)), losing: None, asked: Some(sender) };
-        (Self::serve(memory), asked)
+        let memory = Memory { rows: Arc::new(Mutex::new(rows)), losing: None, received: Some(sender) };
+        (Self::serve(memory), received)
     }
 
     fn serve(memory: Memory) -> SocketAddr {
@@ -73,7 +73,7 @@ impl Memory {
                     tonic::transport::server::TcpIncoming::from(tokio::net::TcpListener::from_std(listener).unwrap())
                         .with_nodelay(Some(true));
                 tonic::transport::Server::builder()
-                    .add_service(SilentCluster(memory.asked.clone()))
+                    .add_service(SilentCluster(memory.received.clone()))
                     .add_service(KvServer::new(memory).max_decoding_message_size(64 << 20))
                     .serve_with_incoming(incoming)
                     .await
@@ -83,35 +83,35 @@ impl Memory {
         address
     }
 
-    /// Whether nobody is to get an answer to this.
+    /// Whether to drop this request without a response.
     fn is_silent(&self, request: &SessionRequest) -> bool {
-        let asks_of_silent = |call: &SessionCall| match Asked::try_from(call.clone()) {
-            Ok(Asked::Get { key, .. }) => key == SILENT,
-            Ok(Asked::BatchGet { keys, .. }) => keys.iter().any(|key| key == SILENT),
-            Ok(Asked::Write { kind, .. }) => kind.record_key() == SILENT,
-            Ok(Asked::DeleteRange { interval, .. }) => interval.start() == SILENT,
-            Ok(Asked::Commit(commit)) => commit.mutations.iter().any(|mutation| mutation.key == SILENT),
+        let targets_silent = |call: &SessionCall| match WireRequest::try_from(call.clone()) {
+            Ok(WireRequest::Get { key, .. }) => key == SILENT,
+            Ok(WireRequest::BatchGet { keys, .. }) => keys.iter().any(|key| key == SILENT),
+            Ok(WireRequest::Write { kind, .. }) => kind.record_key() == SILENT,
+            Ok(WireRequest::DeleteRange { interval, .. }) => interval.start() == SILENT,
+            Ok(WireRequest::Commit(commit)) => commit.mutations.iter().any(|mutation| mutation.key == SILENT),
             _ => false,
         };
-        let silent = self.asked.is_some() && request.calls.iter().any(asks_of_silent);
-        if let (true, Some(asked)) = (silent, &self.asked) {
-            asked.send(()).unwrap();
+        let silent = self.received.is_some() && request.calls.iter().any(targets_silent);
+        if let (true, Some(received)) = (silent, &self.received) {
+            received.send(()).unwrap();
         }
         silent
     }
 
-    fn answer_all(&self, request: SessionRequest) -> Result<SessionResponse, Status> {
+    fn handle_all(&self, request: SessionRequest) -> Result<SessionResponse, Status> {
         let mut rows = self.rows.lock().unwrap();
         let answers = request.calls.into_iter().map(|call| {
             let id = call.id;
-            let asked = Asked::try_from(call).map_err(|error| Status::invalid_argument(error.to_string()))?;
-            if let (Asked::Write { kind, .. }, Some(losing)) = (&asked, self.losing)
+            let received = WireRequest::try_from(call).map_err(|error| Status::invalid_argument(error.to_string()))?;
+            if let (WireRequest::Write { kind, .. }, Some(losing)) = (&received, self.losing)
                 && kind.record_key() == losing
             {
                 return Err(Status::aborted("lost"));
             }
             let answer =
-                rows.answer(asked).unwrap_or_else(|error| Answer::Error(drover_wire::error_to_status_bytes(&error)));
+                rows.handle(received).unwrap_or_else(|error| Answer::Error(drover_wire::error_to_status_bytes(&error)));
             Ok(SessionAnswer { id, leader_hint: 0, answer: Some(answer) })
         });
         Ok(SessionResponse { answers: answers.collect::<Result<_, Status>>()? })
@@ -119,13 +119,13 @@ impl Memory {
 }
 
 impl Rows {
-    fn answer(&mut self, asked: Asked) -> Result<Answer, Error> {
-        Ok(match asked {
-            Asked::Get { key, .. } => {
+    fn handle(&mut self, received: WireRequest) -> Result<Answer, Error> {
+        Ok(match received {
+            WireRequest::Get { key, .. } => {
                 Limits::default().check_key(&key)?;
                 Answer::Get(GetResponse { version: self.versions.get(&key).cloned(), read_ts: 0 })
             }
-            Asked::BatchGet { keys, .. } => {
+            WireRequest::BatchGet { keys, .. } => {
                 let versions = keys
                     .iter()
                     .map(|key| MaybeVersion { version: self.versions.get(key).cloned() })
@@ -134,20 +134,20 @@ impl Rows {
                 Limits::default().check_answer(found.map(|version| version.value.len()).sum())?;
                 Answer::BatchGet(BatchGetResponse { versions, read_ts: self.clock })
             }
-            Asked::Write { kind, .. } => self.write(kind),
-            Asked::Scan(scan) => Answer::Scan(self.scan(&scan)),
-            Asked::DeleteRange { interval, .. } => {
+            WireRequest::Write { kind, .. } => self.write(kind),
+            WireRequest::Scan(scan) => Answer::Scan(self.scan(&scan)),
+            WireRequest::DeleteRange { interval, .. } => {
                 let keys: Vec<Bytes> =
                     self.versions.keys().filter(|key| interval.contains(key)).take(5).cloned().collect();
                 keys.iter().for_each(|key| drop(self.versions.remove(key)));
                 let cursor = if keys.len() == 5 { Bytes::from("more") } else { Bytes::new() };
                 Answer::DeleteRange(DeleteRangeResponse { deleted: keys.len() as u64, cursor, commit_ts: self.clock })
             }
-            Asked::Settle { .. } => {
+            WireRequest::Settle { .. } => {
                 let verdict = settle_response::Verdict::Never.into();
                 Answer::Settle(SettleResponse { verdict, succeeded: false, commit_ts: 0 })
             }
-            Asked::LatestCommitTs { .. } | Asked::Commit(_) => {
+            WireRequest::LatestCommitTs { .. } | WireRequest::Commit(_) => {
                 return Err(Error::definite(Reason::FailedPrecondition, "not served"));
             }
         })
@@ -192,7 +192,7 @@ impl Rows {
         }
     }
 
-    /// One page; the cursor is the last key of the page before.
+    /// Returns one page. The cursor is the last key of the previous page.
     fn scan(&self, scan: &ScanPageRequest) -> ScanResponse {
         let ScanLimits { rows, .. } = scan.limits;
         let limit = if rows == 0 { PAGE_ROWS } else { rows.min(PAGE_ROWS) };
@@ -219,7 +219,7 @@ impl Rows {
     }
 }
 
-/// `Cluster`, which serves nothing, and does not even say so to those that want a node removed.
+/// A `Cluster` service that implements nothing. On a silent server, `RemoveNode` hangs.
 #[derive(Clone)]
 struct SilentCluster(Option<Sender<()>>);
 
@@ -237,10 +237,10 @@ impl Service<http::Request<Body>> for SilentCluster {
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        let asked = self.0.clone().filter(|_| request.uri().path().ends_with("/RemoveNode"));
+        let received = self.0.clone().filter(|_| request.uri().path().ends_with("/RemoveNode"));
         Box::pin(async move {
-            if let Some(asked) = asked {
-                asked.send(()).unwrap();
+            if let Some(received) = received {
+                received.send(()).unwrap();
                 std::future::pending::<()>().await;
             }
             Ok(Status::unimplemented("there is no cluster").into_http())
@@ -248,7 +248,7 @@ impl Service<http::Request<Body>> for SilentCluster {
     }
 }
 
-/// The whole of `Kv`, of which only sessions are served.
+/// Implements `Kv` with only the session RPC.
 macro_rules! serve_sessions_only {
     ($($name:ident: $request:ty => $response:ty),* $(,)?) => {
         #[tonic::async_trait]
@@ -263,7 +263,7 @@ macro_rules! serve_sessions_only {
                 let answers = request.into_inner().filter_map(move |request| {
                     let answer = match request {
                         Ok(request) if this.is_silent(&request) => None,
-                        request => Some(request.and_then(|request| this.answer_all(request))),
+                        request => Some(request.and_then(|request| this.handle_all(request))),
                     };
                     std::future::ready(answer)
                 });

@@ -1,4 +1,4 @@
-//! What a start has made so far, which is taken back if it is refused.
+//! Tracks the paths that startup creates, and removes them if startup fails.
 
 use std::path::{Path, PathBuf};
 
@@ -6,30 +6,30 @@ use anyhow::Context;
 use drover_server::datadir::DirLock;
 use drover_server::durable;
 
-/// Files and directories that were not there before. Dropping it removes them again, unless they are to be kept.
+/// Newly created files and directories. Removes them on drop, unless [`keep`](Self::keep) was called.
 #[derive(Debug, Default)]
-pub struct Made {
-    /// In the order in which they were made.
+pub struct CreatedPaths {
+    /// The paths in creation order.
     paths: Vec<PathBuf>,
-    /// Given up after everything is removed: nobody else comes in between.
+    /// Released after the cleanup, so that no other process starts during it.
     lock: Option<DirLock>,
 }
 
-impl Made {
-    /// Makes a directory and those above it that are missing.
+impl CreatedPaths {
+    /// Creates a directory and any missing parents.
     ///
     /// # Errors
-    /// If that does not succeed.
+    /// If a directory cannot be created.
     pub fn dir(&mut self, dir: &Path) -> anyhow::Result<()> {
         let missing: Vec<&Path> = dir.ancestors().take_while(|path| is_missing(path)).collect();
         self.paths.extend(missing.iter().rev().map(|path| path.to_path_buf()));
         durable::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))
     }
 
-    /// Writes a file that was not there.
+    /// Writes a new file.
     ///
     /// # Errors
-    /// If that does not succeed.
+    /// If the file cannot be written.
     pub fn file(&mut self, path: &Path, text: &str) -> anyhow::Result<()> {
         self.paths.push(path.to_owned());
         durable::write(path, text.as_bytes()).with_context(|| format!("cannot write {}", path.display()))
@@ -38,7 +38,7 @@ impl Made {
     /// Locks a directory until this is dropped.
     ///
     /// # Errors
-    /// If another process holds it.
+    /// If another process holds the lock.
     pub fn lock(&mut self, dir: &Path) -> anyhow::Result<()> {
         let file = dir.join(DirLock::FILE);
         let missing = is_missing(&file);
@@ -47,16 +47,16 @@ impl Made {
         Ok(())
     }
 
-    /// Everything stays from here on.
+    /// Keeps everything created so far.
     pub fn keep(&mut self) {
         self.paths.clear();
     }
 }
 
-impl Drop for Made {
+impl Drop for CreatedPaths {
     fn drop(&mut self) {
         for path in self.paths.drain(..).rev() {
-            // Something that somebody else has put into a directory keeps it.
+            // `remove_dir` leaves a directory in place if another process added files to it.
             let _ = if path.is_dir() { std::fs::remove_dir(&path) } else { std::fs::remove_file(&path) };
         }
     }
@@ -84,38 +84,38 @@ mod tests {
         found
     }
 
-    /// A start in `dir/a/b`, where `dir/a` is there already with a file of somebody else.
-    fn make(dir: &Path, made: &mut Made) {
+    /// Simulates a startup in `dir/a/b/c`, where `dir/a` already holds an unrelated file.
+    fn make(dir: &Path, created: &mut CreatedPaths) {
         let home = dir.join("a/b/c");
-        made.dir(&home).unwrap();
-        made.dir(&home).unwrap();
-        made.lock(&home).unwrap();
-        made.file(&home.join("plan"), "text").unwrap();
+        created.dir(&home).unwrap();
+        created.dir(&home).unwrap();
+        created.lock(&home).unwrap();
+        created.file(&home.join("plan"), "text").unwrap();
     }
 
     #[test]
-    fn what_was_made_is_gone_unless_it_is_kept_and_nothing_else_is() {
+    fn drop_removes_only_created_paths_unless_kept() {
         let temp = tempfile::tempdir().unwrap();
         std::fs::create_dir(temp.path().join("a")).unwrap();
         std::fs::write(temp.path().join("a/mine"), "").unwrap();
         let before = tree(temp.path());
-        let mut made = Made::default();
-        make(temp.path(), &mut made);
+        let mut created = CreatedPaths::default();
+        make(temp.path(), &mut created);
         assert_eq!(tree(temp.path()), ["a", "a/b", "a/b/c", "a/b/c/LOCK", "a/b/c/plan", "a/mine"]);
-        drop(made);
+        drop(created);
         assert_eq!(tree(temp.path()), before);
 
-        // What somebody else has put there meanwhile stays.
-        let mut made = Made::default();
-        make(temp.path(), &mut made);
+        // A file that another process added survives.
+        let mut created = CreatedPaths::default();
+        make(temp.path(), &mut created);
         std::fs::write(temp.path().join("a/b/theirs"), "").unwrap();
-        drop(made);
+        drop(created);
         assert_eq!(tree(temp.path()), ["a", "a/b", "a/b/theirs", "a/mine"]);
 
-        let mut made = Made::default();
-        make(temp.path(), &mut made);
-        made.keep();
-        drop(made);
+        let mut created = CreatedPaths::default();
+        make(temp.path(), &mut created);
+        created.keep();
+        drop(created);
         assert_eq!(tree(temp.path()), ["a", "a/b", "a/b/c", "a/b/c/LOCK", "a/b/c/plan", "a/b/theirs", "a/mine"]);
     }
 
@@ -123,9 +123,9 @@ mod tests {
     fn a_lock_that_another_process_holds_is_left_alone() {
         let temp = tempfile::tempdir().unwrap();
         let held = DirLock::acquire(temp.path()).unwrap();
-        let mut made = Made::default();
-        assert!(made.lock(temp.path()).is_err());
-        drop(made);
+        let mut created = CreatedPaths::default();
+        assert!(created.lock(temp.path()).is_err());
+        drop(created);
         assert_eq!(tree(temp.path()), ["LOCK"]);
         drop(held);
     }
