@@ -1,8 +1,9 @@
-# Three nodes of Drover for a measurement, and the figures of its reports; to be sourced after lib.sh.
-# Needs WORK, a folder for everything that is stored, and PIDS, an array of what has to be stopped.
+# Helpers that start a three-node benchmark cluster and parse its reports. Source this file after lib.sh.
+# The caller sets WORK, the directory for all data, and PIDS, the array of processes to stop.
 # shellcheck shell=bash
 
 # The endpoints of the nodes that `start_drover` starts.
+# shellcheck disable=SC2034  # Used by the scripts that source this file.
 DROVER_NODES=127.0.0.1:12491,127.0.0.1:12492,127.0.0.1:12493
 
 stop_nodes() {
@@ -14,7 +15,7 @@ stop_nodes() {
     PIDS=()
 }
 
-# Routes that cut the keys of `drover bench` (bench/000000000000 and on) into equal parts.
+# Prints routes that split the keys of `drover bench` (from bench/000000000000) evenly.
 #   routes GROUPS KEYS
 routes() {
     local groups="$1" keys="$2" n start="" end
@@ -29,11 +30,11 @@ routes() {
     done
 }
 
-# Founds a cluster of three nodes in $WORK/NAME-*.
+# Starts a new three-node cluster in $WORK/NAME-*.
 #   start_drover BINARY NAME GROUPS KEYS
 start_drover() {
     local binary="$1" name="$2" groups="$3" keys="$4" n g config found=()
-    # Builds from before the flag found a cluster without it.
+    # Older builds have no --found flag and do not need it.
     ! "$binary" server --help | grep -q -- --found || found=(--found)
     for n in 1 2 3; do
         config="$WORK/$name-$n.toml"
@@ -55,7 +56,7 @@ start_drover() {
     done
 }
 
-# One figure of a JSON report: the last number called so, or the largest.
+# These print the last and the largest value of a numeric field in a JSON report.
 last_of() {
     grep -o "\"$1\":[ ]*[0-9.eE+-]*" "$2" | tail -n 1 | sed 's/.*:[ ]*//'
 }

@@ -1,5 +1,5 @@
-# Shared by all scripts; to be sourced. Sets the same build environment everywhere: a change of compiler or flags would
-# compile RocksDB again, which takes minutes.
+# Helpers that all scripts source. They share one build environment, because a different compiler or flags would
+# recompile RocksDB, which takes minutes.
 # shellcheck shell=bash
 
 set -euo pipefail
@@ -10,7 +10,7 @@ CACHE="${XDG_CACHE_HOME:-$HOME/.cache}/drover"
 
 source "$ROOT/scripts/rocksdb.sh"
 
-# Says what happens, on standard error so that standard output stays usable.
+# Prints progress to standard error, leaving standard output for results.
 say() {
     printf '\033[1m== %s\033[0m\n' "$*" >&2
 }
@@ -30,12 +30,12 @@ have() {
     command -v "$1" >/dev/null 2>&1
 }
 
-# Where cargo puts what it builds, as cargo itself sees it (environment, configuration files).
+# Prints cargo's target directory, respecting its environment and configuration files.
 target_dir() {
     cargo metadata --no-deps --format-version 1 | grep -o '"target_directory":"[^"]*"' | cut -d'"' -f4
 }
 
-# Runs a step and says how long it took.
+# Runs a step and records its duration.
 STEP_TIMES=()
 step() {
     local name="$1" began took
@@ -47,7 +47,7 @@ step() {
     STEP_TIMES+=("$(printf '%6ds  %s' "$took" "$name")")
 }
 
-# Where the time went.
+# Prints the duration of each step.
 step_report() {
     say "time"
     printf '%s\n' "${STEP_TIMES[@]}" >&2
@@ -61,7 +61,7 @@ fi
 # Tools that scripts/setup installs without root.
 export PATH="$PATH:$CACHE/tools/bin"
 
-# Installs what is missing and exports the build environment.
+# Installs missing dependencies and exports the build environment.
 #   set_up [options of scripts/setup]
 # shellcheck disable=SC2120  # The options are optional.
 set_up() {
@@ -69,8 +69,8 @@ set_up() {
     choose_rocksdb
 }
 
-# Builds the binaries in the release profile and starts `drover dev` for a measurement. Everything it stores goes into $WORK, which
-# is removed at the end together with every process in BENCH_PIDS. Sets BIN, WORK and DROVER_ENDPOINTS.
+# Makes a release build and starts `drover dev` for a benchmark, with its data in $WORK. On exit, stops every process in
+# BENCH_PIDS and removes $WORK. Sets BIN, WORK and DROVER_ENDPOINTS.
 #   bench_cluster NAME PORT [options of drover dev]
 BENCH_PIDS=()
 bench_cluster() {
@@ -99,13 +99,13 @@ end_bench() {
     rm -rf "$WORK"
 }
 
-# Takes a Debian package apart in a folder, without installing it: nothing starts, and no root is needed. A machine that has
-# never updated its package lists does so first, if it may.
+# Unpacks a Debian package into a directory, which starts no service and needs no root. If the download fails, tries to
+# update the package lists and retries.
 unpack_package() {
-    local package="$1" folder="$2"
-    mkdir -p "$folder"
+    local package="$1" directory="$2"
+    mkdir -p "$directory"
     (
-        cd "$folder"
+        cd "$directory"
         apt-get download -qq "$package" >&2 || { apt-get update -qq >&2 && apt-get download -qq "$package" >&2; }
         dpkg-deb -x "$package"_*.deb . && rm -f "$package"_*.deb
     )
