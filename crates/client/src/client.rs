@@ -269,6 +269,10 @@ impl Client {
     /// Unknown if the write may have applied. If [`WriteOptions::idempotency`] was set, the caller can then
     /// [settle](Self::settle) the write or repeat the call.
     pub async fn write(&self, kind: WriteKind, options: WriteOptions) -> Result<WriteAnswer, Error> {
+        if let WriteKind::Txn(_) = kind {
+            let message = "only nodes send transaction steps; nothing was sent; use Client::transaction";
+            return Err(Error::definite(Reason::InvalidArgument, message));
+        }
         self.check(|limits| limits.check_write(&kind))?;
         let foreign_key = options.idempotency.is_some();
         let mut idempotency =

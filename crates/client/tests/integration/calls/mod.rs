@@ -494,6 +494,17 @@ async fn client_side_limits_reject_a_request_before_sending() {
 }
 
 #[tokio::test]
+async fn a_raw_transaction_step_is_rejected_before_sending() {
+    use drover_kv::{Attempt, TxnFinish, TxnId, TxnRef, TxnWrite, WriteKind};
+    let server = single_server(script(|_| panic!("nothing may be sent"))).await;
+    let client = Client::connect([server.endpoint()]).await.unwrap();
+    let txn = TxnRef { id: TxnId([1; 16]), attempt: Attempt { number: 1, coordinator: 1 } };
+    let step = WriteKind::Txn(Box::new(TxnWrite::Finish(TxnFinish { txn, primary: "k".into() })));
+    let error = client.write(step, Default::default()).await.unwrap_err();
+    assert_eq!(certainty(&error), (Reason::InvalidArgument, Certainty::Definite));
+}
+
+#[tokio::test]
 async fn calls_beyond_max_in_flight_queue_and_time_out_definitely() {
     let server = single_server(script(|_| Action::Silence)).await;
     let client = short_deadline(&server).max_in_flight(1).connect().await.unwrap();
