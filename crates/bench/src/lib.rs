@@ -1,34 +1,53 @@
-//! What measurements of moves have in common: rows that tell who wrote them when, clients that write and read them as fast as
-//! they can, and what those clients saw. `drover bench move`, the demonstration, and the same measurement on another
-//! system share it.
+//! Workload and statistics for range move benchmarks: self-verifying rows, closed-loop clients and client-side
+//! latencies. Shared by `drover bench move`, the demo and the equivalent Redis benchmark.
 //!
 //! # Model
 //!
-//! - [`Rows`]: numbered keys and the values that belong to them. Of each key there is one writer; a value carries the number of its
-//!   write, so whoever reads it can tell whether an acknowledged write is missing.
-//! - [`Traffic`]: closed loops of writers and readers over a [`Store`].
-//! - [`Stage`]: what is going on: warm-up, baseline, a move, the time between two moves. Each request takes down at which stage it began
-//!   and at which it ended, so it is known which moves it overlaps.
-//! - [`Seen`]: latencies by stage, and the *pause* of each move: the longest latency of a request that overlaps it.
-//! - [`move_range`]: asks for a move and follows it to its end.
+//! - [`Rows`]: numbered keys and their values. Each key has one writer, and each value carries its write's sequence
+//!   number, so a reader can detect a lost acknowledged write.
+//! - [`Traffic`]: closed-loop writers and readers running against a [`Store`].
+//! - [`Stage`]: the current benchmark stage: warm-up, baseline, a move, or the gap between moves. Each request records
+//!   the stage at its start and end, which identifies the moves that it overlaps.
+//! - [`ClientStats`]: latencies by stage, and each move's *pause*: the highest latency of any request that overlaps it.
+//! - [`move_range`]: starts a move and polls it until it finishes.
 //!
 //! # Invariants
 //!
-//! - Only what clients saw counts: nothing is taken from what nodes say of their pauses.
-//! - A request that failed counts with its latency, and as an error.
+//! - Pauses are measured at the clients, never taken from the nodes' own reports.
+//! - A failed request counts both as a latency sample and as an error.
 
 mod load;
 mod mover;
 mod rows;
-mod seen;
 mod stage;
+mod stats;
 mod store;
 mod traffic;
 
 pub use load::{fill, load};
-pub use mover::{MoveError, MoveTerms, Moved, has_left_backfill, move_range, route_over};
-pub use rows::{Flaw, Flaws, Rows, verify};
-pub use seen::{Latencies, Seen, at_rank};
+pub use mover::{MoveError, MoveOptions, Moved, has_left_backfill, move_range, route_over};
+pub use rows::{Anomalies, Anomaly, Rows, verify};
 pub use stage::Stage;
+pub use stats::{ClientStats, Latencies, quantile};
 pub use store::Store;
 pub use traffic::{Clients, Traffic};
+
+// Name in release 0.2.
+#[doc(hidden)]
+pub use Anomaly as Flaw;
+
+// Name in release 0.2.
+#[doc(hidden)]
+pub use Anomalies as Flaws;
+
+// Name in release 0.2.
+#[doc(hidden)]
+pub use ClientStats as Seen;
+
+// Name in release 0.2.
+#[doc(hidden)]
+pub use MoveOptions as MoveTerms;
+
+// Name in release 0.2.
+#[doc(hidden)]
+pub use quantile as at_rank;

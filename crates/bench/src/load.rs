@@ -5,27 +5,28 @@ use tokio::task::JoinSet;
 
 use crate::{Rows, Store};
 
-/// Bytes of values in one batch.
+/// Value bytes per batch.
 const BATCH_BYTES: usize = 256 << 10;
-/// Batches, or single writes, under way at once.
-const BATCH_LANES: u64 = 8;
-const LANES: u64 = 256;
+/// Concurrent batches in [`load`].
+const BATCH_CONCURRENCY: u64 = 8;
+/// Concurrent puts in [`fill`].
+const PUT_CONCURRENCY: u64 = 256;
 
-/// Writes the first value of every row in batches: transactions that read nothing and write 256 KiB, eight at a time. `on_bytes`
-/// is told of each batch that is written.
+/// Writes every row's initial value in write-only transactions of 256 KiB, eight at a time. Calls `on_bytes` after each
+/// batch.
 ///
 /// # Errors
-/// The first one that failed.
+/// Returns the first failed batch's error.
 pub async fn load(
     client: &Client,
     rows: &Arc<Rows>,
     on_bytes: impl Fn(u64) + Clone + Send + 'static,
 ) -> Result<(), String> {
     let batch = (BATCH_BYTES / rows.value_bytes()).max(1) as u64;
-    in_lanes(BATCH_LANES, |lane| {
+    run_concurrently(BATCH_CONCURRENCY, |lane| {
         let (client, rows, on_bytes) = (client.clone(), Arc::clone(rows), on_bytes.clone());
         async move {
-            for first in (lane * batch..rows.count()).step_by((BATCH_LANES * batch) as usize) {
+            for first in (lane * batch..rows.count()).step_by((BATCH_CONCURRENCY * batch) as usize) {
                 let numbers = first..(first + batch).min(rows.count());
                 let bytes = (numbers.end - numbers.start) * rows.value_bytes() as u64;
                 let txn = client.begin();
@@ -39,19 +40,19 @@ pub async fn load(
     .await
 }
 
-/// Writes the first value of every row, each by itself, 256 at a time. `on_bytes` is told of each.
+/// Writes every row's initial value with single puts, 256 at a time. Calls `on_bytes` after each put.
 ///
 /// # Errors
-/// The first one that failed.
+/// Returns the first failed put's error.
 pub async fn fill<S: Store>(
     store: &S,
     rows: &Arc<Rows>,
     on_bytes: impl Fn(u64) + Clone + Send + 'static,
 ) -> Result<(), String> {
-    in_lanes(LANES, |lane| {
+    run_concurrently(PUT_CONCURRENCY, |lane| {
         let (store, rows, on_bytes) = (store.clone(), Arc::clone(rows), on_bytes.clone());
         async move {
-            for n in (lane..rows.count()).step_by(LANES as usize) {
+            for n in (lane..rows.count()).step_by(PUT_CONCURRENCY as usize) {
                 store.put(vec![(rows.key(n), rows.value(n, 0))]).await.map_err(|error| error.to_string())?;
                 on_bytes(rows.value_bytes() as u64);
             }
@@ -61,7 +62,7 @@ pub async fn fill<S: Store>(
     .await
 }
 
-async fn in_lanes<F: Future<Output = Result<(), String>> + Send + 'static>(
+async fn run_concurrently<F: Future<Output = Result<(), String>> + Send + 'static>(
     lanes: u64,
     work: impl Fn(u64) -> F,
 ) -> Result<(), String> {

@@ -5,95 +5,96 @@ use drover_client::{
     SplitJob, SplitJobStatus, has_ended,
 };
 
-/// Between two looks at a job: phases are known this precisely.
-const LOOK: Duration = Duration::from_millis(10);
-/// The same while its end is further off than [`FAR`]: each look is a request, and what it costs the clients would count as the move's.
-const FAR_LOOK: Duration = Duration::from_millis(200);
-const FAR: Duration = Duration::from_secs(5);
-/// Between two attempts at something that does not work for now.
-const PAUSE: Duration = Duration::from_millis(100);
-/// How long it is tried to begin a move, and to hear of one again.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Interval between job polls, which is also the precision of phase timings.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// Poll interval while the job's ETA exceeds [`SLOW_POLL_ETA`]. Each poll is a request, and its impact on clients would
+/// be attributed to the move.
+const SLOW_POLL_INTERVAL: Duration = Duration::from_millis(200);
+const SLOW_POLL_ETA: Duration = Duration::from_secs(5);
+/// Delay before retrying after a transient error.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// How long to retry starting a move or fetching its status.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Why a range was not moved.
+/// The reason a range move failed.
 #[derive(Debug, thiserror::Error)]
 pub enum MoveError {
-    /// Parts of it belong to different groups.
-    #[error("the range does not lie within one route")]
+    /// No single route covers the range.
+    #[error("no single route covers the range")]
     NoRoute,
-    /// It cannot be begun, or nobody says any more how far it is.
+    /// A request to start the move or fetch its status failed.
     #[error(transparent)]
     Client(#[from] Error),
-    /// It was called off.
-    #[error("job {0} was called off")]
+    /// The job was abandoned.
+    #[error("job {0} was abandoned")]
     CalledOff(JobId),
-    /// It has failed and waits for people.
+    /// The job failed and needs an operator.
     #[error("job {0} failed: {1}")]
     Failed(JobId, String),
 }
 
-/// How a range is to be moved.
+/// Options for a range move.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct MoveTerms {
-    /// How long writes may be held back; `None`: as the cluster says.
+pub struct MoveOptions {
+    /// Maximum write pause. `None` uses the cluster's setting.
     pub max_pause: Option<Duration>,
-    /// How fast it may be copied, zero for no limit; `None`: as the cluster says.
+    /// Maximum copy rate, or zero for no limit. `None` uses the cluster's setting.
     pub max_bytes_per_second: Option<u64>,
 }
 
-/// A range that was moved.
+/// A completed range move.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Moved {
-    /// By this job.
+    /// The job that moved the range.
     pub job: JobId,
-    /// From this group.
+    /// The source group.
     pub source: GroupId,
-    /// To this group.
+    /// The target group.
     pub target: GroupId,
-    /// When it was asked for.
+    /// When the move was requested.
     pub began: SystemTime,
-    /// From then until the job had ended.
+    /// Time from the request until the job finished.
     pub took: Duration,
-    /// From then until the backfill was over, catching up with writers included.
+    /// Time from the request until the backfill finished, including catching up with writers.
     pub backfill: Duration,
-    /// Bytes of rows that were copied, as far as that was heard of; rows that changed meanwhile count each time.
+    /// Row bytes copied, as reported by polls. A row that changed during the move counts each time it is copied.
     pub bytes: u64,
-    /// How often writes were held back.
+    /// Number of times writes were fenced.
     pub fences: u64,
-    /// When they were, and the range changed hands: from the last look before until the first one after.
+    /// Time windows covering the fences and the cutover, each from the last poll before to the first poll after.
     pub closed: Vec<(Instant, Instant)>,
 }
 
-/// When a range was closed, by looks at its job.
+/// The time windows during which a range was fenced, inferred by polling its job.
 #[derive(Debug)]
-struct Closed {
-    /// Of these times only the last one may still go on.
+struct FenceWindows {
+    /// Start and end of each window. Only the last window can still grow.
     times: Vec<(Instant, Instant)>,
-    is_closed: bool,
+    is_fenced: bool,
     fences: u32,
-    /// When the last look began.
-    looked: Instant,
+    /// When the last poll was sent.
+    last_poll: Instant,
 }
 
-impl Closed {
+impl FenceWindows {
     fn new(began: Instant) -> Self {
-        Self { times: Vec::new(), is_closed: false, fences: 0, looked: began }
+        Self { times: Vec::new(), is_fenced: false, fences: 0, last_poll: began }
     }
 
-    /// A look that was asked for and answered at these times has shown this.
-    fn look(&mut self, (asked, answered): (Instant, Instant), phase: JobPhase, fences: u32) {
+    /// Records a poll's request and response times, and the phase and fence count that it returned.
+    fn observe(&mut self, (sent, received): (Instant, Instant), phase: JobPhase, fences: u32) {
         match self.times.last_mut() {
-            // It was closed at the look before, or is again.
-            Some(last) if self.is_closed => last.1 = answered,
-            _ if fences > self.fences => self.times.push((self.looked, answered)),
+            // The range was fenced at the previous poll, so extend that window, even if this is a new fence.
+            Some(last) if self.is_fenced => last.1 = received,
+            _ if fences > self.fences => self.times.push((self.last_poll, received)),
             _ => {}
         }
-        self.is_closed = matches!(phase, JobPhase::Fence | JobPhase::DeltaCopy | JobPhase::Cutover);
-        (self.fences, self.looked) = (fences, asked);
+        self.is_fenced = matches!(phase, JobPhase::Fence | JobPhase::DeltaCopy | JobPhase::Cutover);
+        (self.fences, self.last_poll) = (fences, sent);
     }
 }
 
-/// Whether all of the range was copied at least once, and what it was in the way of has begun.
+/// Returns whether the job has finished its backfill or has ended.
 pub fn has_left_backfill(phase: JobPhase) -> bool {
     match phase {
         JobPhase::Unspecified | JobPhase::Planned | JobPhase::Backfill | JobPhase::Failed | JobPhase::Abandoning => {
@@ -104,10 +105,10 @@ pub fn has_left_backfill(phase: JobPhase) -> bool {
     }
 }
 
-/// The route that holds all of the interval, and its group.
+/// Returns the route that covers the whole interval, and its group.
 ///
 /// # Errors
-/// If there is none.
+/// If no single route covers the interval.
 pub fn route_over(routes: &Routes, interval: &Interval) -> Result<(RouteId, GroupId), MoveError> {
     let after = routes.routes.partition_point(|route| route.start <= interval.start());
     let route = after.checked_sub(1).and_then(|at| routes.routes.get(at)).ok_or(MoveError::NoRoute)?;
@@ -119,51 +120,52 @@ pub fn route_over(routes: &Routes, interval: &Interval) -> Result<(RouteId, Grou
     Ok((RouteId(route.route_id), GroupId(route.group_id)))
 }
 
-/// Moves an interval to another group and returns when its job has ended. `on_status` is told how far it is. What cannot be begun
-/// for now, or is not answered for now, is tried again for a minute.
+/// Moves an interval to another group and waits for the job to finish. Calls `on_status` after each poll. Retries
+/// transient failures to start or poll the job for up to a minute.
 ///
 /// # Errors
-/// If it was not moved.
+/// If the job cannot be started or polled, fails, or is abandoned.
 pub async fn move_range(
     client: &Client,
     interval: &Interval,
     target: GroupId,
-    terms: MoveTerms,
+    options: MoveOptions,
     actor: &str,
     mut on_status: impl FnMut(&SplitJobStatus),
 ) -> Result<Moved, MoveError> {
     let (began, start) = (SystemTime::now(), Instant::now());
-    let known = begin(client, interval, target, terms, actor).await?;
-    let (job, source) = (JobId(known.job_id), GroupId(known.source_group));
-    let (mut backfill, mut bytes, mut closed) = (None, 0, Closed::new(start));
+    let record = begin(client, interval, target, options, actor).await?;
+    let (job, source) = (JobId(record.job_id), GroupId(record.source_group));
+    let (mut backfill, mut bytes, mut closed) = (None, 0, FenceWindows::new(start));
     loop {
-        let asked = Instant::now();
-        let status = patiently(|| client.job(job)).await?;
+        let sent = Instant::now();
+        let status = with_retries(|| client.job(job)).await?;
         let now = start.elapsed();
         on_status(&status);
         bytes = status.progress.as_ref().map_or(0, |progress| progress.bytes_copied).max(bytes);
         let eta = status.progress.as_ref().and_then(|progress| progress.eta_ms).map(Duration::from_millis);
-        let known = status.job.unwrap_or(known_nothing(job));
-        let phase = known.phase();
-        closed.look((asked, start + now), phase, known.fences);
+        let record = status.job.unwrap_or(empty_job(job));
+        let phase = record.phase();
+        closed.observe((sent, start + now), phase, record.fences);
         if has_left_backfill(phase) {
             backfill.get_or_insert(now);
         }
         if phase == JobPhase::Failed {
-            return Err(MoveError::Failed(job, known.failure.map(|failure| failure.why).unwrap_or_default()));
+            return Err(MoveError::Failed(job, record.failure.map(|failure| failure.why).unwrap_or_default()));
         }
         if has_ended(phase) {
             if phase != JobPhase::Done {
                 return Err(MoveError::CalledOff(job));
             }
-            let (backfill, fences) = (backfill.unwrap_or(now), known.fences.into());
+            let (backfill, fences) = (backfill.unwrap_or(now), record.fences.into());
             return Ok(Moved { job, source, target, began, took: now, backfill, bytes, fences, closed: closed.times });
         }
-        tokio::time::sleep(if eta.is_some_and(|eta| eta > FAR) { FAR_LOOK } else { LOOK }).await;
+        tokio::time::sleep(if eta.is_some_and(|eta| eta > SLOW_POLL_ETA) { SLOW_POLL_INTERVAL } else { POLL_INTERVAL })
+            .await;
     }
 }
 
-fn known_nothing(job: JobId) -> SplitJob {
+fn empty_job(job: JobId) -> SplitJob {
     SplitJob { job_id: job.0, ..SplitJob::default() }
 }
 
@@ -171,59 +173,59 @@ async fn begin(
     client: &Client,
     interval: &Interval,
     target: GroupId,
-    terms: MoveTerms,
+    options: MoveOptions,
     actor: &str,
 ) -> Result<SplitJob, MoveError> {
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + RETRY_TIMEOUT;
     loop {
-        let routes = patiently(|| client.routes()).await?;
+        let routes = with_retries(|| client.routes()).await?;
         let (route, _) = route_over(&routes, interval)?;
-        let asked = MoveRequest {
+        let request = MoveRequest {
             expected: routes.version,
             route,
             what: MoveWhat::Range(interval.clone()),
             target,
-            max_pause: terms.max_pause,
-            max_bytes_per_second: terms.max_bytes_per_second,
+            max_pause: options.max_pause,
+            max_bytes_per_second: options.max_bytes_per_second,
         };
-        let error = match client.start_move(&asked, actor).await {
+        let error = match client.start_move(&request, actor).await {
             Ok(job) => return Ok(job),
             Err(error) => error,
         };
-        // An unclear answer may have begun it.
+        // A request with an unknown outcome may have started the job.
         if error.is_unknown()
-            && let Some(job) = begun(client, interval, target).await?
+            && let Some(job) = find_started_job(client, interval, target).await?
         {
             return Ok(job);
         }
-        let passes = error.is_unknown() || error.is_transient() || passes_by_itself(error.reason);
-        if !passes || Instant::now() > until {
+        let retryable = error.is_unknown() || error.is_transient() || is_temporary(error.reason);
+        if !retryable || Instant::now() > until {
             return Err(error.into());
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
-/// The map has changed meanwhile, or a job before this one is not over yet.
-fn passes_by_itself(reason: Reason) -> bool {
+/// Returns whether a rejection is temporary: the route map has changed, or an earlier job is still running.
+fn is_temporary(reason: Reason) -> bool {
     matches!(reason, Reason::VersionMismatch | Reason::UnknownRoute | Reason::FailedPrecondition)
 }
 
-async fn begun(client: &Client, interval: &Interval, target: GroupId) -> Result<Option<SplitJob>, Error> {
+async fn find_started_job(client: &Client, interval: &Interval, target: GroupId) -> Result<Option<SplitJob>, Error> {
     let filter = JobFilter { ended: Some(false), target: Some(target), ..JobFilter::default() };
-    let jobs = patiently(|| client.jobs(&filter)).await?;
+    let jobs = with_retries(|| client.jobs(&filter)).await?;
     Ok(jobs.into_iter().filter_map(|status| status.job).find(|job| job.start == interval.start()))
 }
 
-/// Asks again for a minute.
-async fn patiently<T>(ask: impl AsyncFn() -> Result<T, Error>) -> Result<T, Error> {
-    let until = Instant::now() + PATIENCE;
+/// Retries a request on transient errors and unknown outcomes, for up to a minute.
+async fn with_retries<T>(send: impl AsyncFn() -> Result<T, Error>) -> Result<T, Error> {
+    let until = Instant::now() + RETRY_TIMEOUT;
     loop {
-        match ask().await {
+        match send().await {
             Err(error) if (error.is_transient() || error.is_unknown()) && Instant::now() < until => {
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
-            answer => return answer,
+            result => return result,
         }
     }
 }
@@ -235,11 +237,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_range_was_closed_between_the_look_before_its_fence_and_the_one_behind_it() {
+    fn a_fence_window_spans_the_polls_around_the_fence() {
         use JobPhase::{Backfill, Cleanup, Cutover, Fence};
         let began = Instant::now();
         let at = |ms| began + Duration::from_millis(ms);
-        // Phase and fences at looks that are ten milliseconds apart and answered after two; between which times it was closed.
+        // Each case lists the phase and fence count per poll, then the expected windows. Polls are 10 ms apart and take
+        // 2 ms.
         let table = [
             (vec![(Backfill, 0), (Backfill, 0)], vec![]),
             (vec![(Backfill, 0), (Fence, 1), (Cutover, 1), (Cleanup, 1), (Cleanup, 1)], vec![(10, 42)]),
@@ -248,22 +251,22 @@ mod tests {
             (vec![(Backfill, 0), (Backfill, 1), (Backfill, 1)], vec![(10, 22)]),
             (vec![(Fence, 1), (Fence, 2), (Cleanup, 2)], vec![(0, 32)]),
         ];
-        for (looks, times) in table {
-            let mut closed = Closed::new(began);
-            for (n, (phase, fences)) in looks.iter().enumerate() {
-                let asked = 10 * (n as u64 + 1);
-                closed.look((at(asked), at(asked + 2)), *phase, *fences);
+        for (polls, times) in table {
+            let mut closed = FenceWindows::new(began);
+            for (n, (phase, fences)) in polls.iter().enumerate() {
+                let sent = 10 * (n as u64 + 1);
+                closed.observe((at(sent), at(sent + 2)), *phase, *fences);
             }
             assert_eq!(
                 closed.times,
                 times.iter().map(|(from, to)| (at(*from), at(*to))).collect::<Vec<_>>(),
-                "{looks:?}"
+                "{polls:?}"
             );
         }
     }
 
     #[test]
-    fn a_range_is_moved_out_of_the_route_that_holds_all_of_it() {
+    fn one_route_must_cover_the_whole_range() {
         let route = |start: &'static str, end: Option<&'static str>, id: u64| Route {
             start: start.into(),
             end: end.map(Into::into),

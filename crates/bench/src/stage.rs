@@ -2,26 +2,26 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// What is going on while clients run, as a number that only grows: 0 is the warm-up, 1 the baseline, 3 the first move, 5 the
-/// second, and so on; an even number is the time between, in which nothing counts. Clones share it.
+/// The current benchmark stage, as a counter shared by all clones: 0 is the warm-up, 1 the baseline, 3 the first move,
+/// 5 the second, and so on. Even numbers are the unmeasured gaps in between.
 #[derive(Debug, Clone)]
 pub struct Stage {
     number: Arc<AtomicU64>,
-    /// When the first of the clones was made.
-    made: Instant,
+    /// When the counter was created.
+    created: Instant,
 }
 
 /// When a request began or ended.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Moment {
     pub(crate) stage: u64,
-    /// Since the stage was made.
+    /// Time since the [`Stage`] was created.
     pub(crate) at: Duration,
 }
 
 impl Default for Stage {
     fn default() -> Self {
-        Self { number: Arc::default(), made: Instant::now() }
+        Self { number: Arc::default(), created: Instant::now() }
     }
 }
 
@@ -29,28 +29,28 @@ impl Default for Stage {
 pub(crate) const BASELINE: u64 = 1;
 
 impl Stage {
-    /// Begins what counts next (the baseline, then one move after the other), or ends it.
+    /// Starts the next measured stage (the baseline, then each move in turn), or ends the current one.
     pub fn advance(&self) {
         self.number.fetch_add(1, Ordering::SeqCst);
     }
 
     pub(crate) fn now(&self) -> Moment {
-        Moment { stage: self.number.load(Ordering::SeqCst), at: self.made.elapsed() }
+        Moment { stage: self.number.load(Ordering::SeqCst), at: self.created.elapsed() }
     }
 
-    /// The instant so long after the stage was made.
+    /// Converts an offset from the creation time to an instant.
     #[cfg(test)]
-    pub(crate) fn now_at(&self, since_made: Duration) -> Instant {
-        self.made + since_made
+    pub(crate) fn now_at(&self, since_created: Duration) -> Instant {
+        self.created + since_created
     }
 
-    /// Such a time since the stage was made; zero if it was before.
-    pub(crate) fn since_made(&self, instant: Instant) -> Duration {
-        instant.saturating_duration_since(self.made)
+    /// Converts an instant to an offset from the creation time, saturating at zero.
+    pub(crate) fn since_created(&self, instant: Instant) -> Duration {
+        instant.saturating_duration_since(self.created)
     }
 }
 
-/// The moves, counted from 0, that overlap a request which began at one stage and ended at another.
+/// Returns the zero-based moves that overlap a request running from stage `began` to stage `ended`.
 pub(crate) fn moves_between(began: u64, ended: u64) -> impl Iterator<Item = usize> {
     (began.max(BASELINE + 1)..=ended).filter(|stage| stage % 2 == 1).map(|stage| ((stage - 3) / 2) as usize)
 }
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_overlaps_the_moves_that_were_under_way_at_any_time_of_it() {
+    fn a_request_overlaps_every_move_that_ran_during_it() {
         let table: [(u64, u64, &[usize]); 8] = [
             (0, 0, &[]),
             (0, 1, &[]),

@@ -3,15 +3,15 @@ use std::fmt::Display;
 use bytes::Bytes;
 use drover_client::Client;
 
-/// Something that keeps values under keys. Clones share connections.
+/// A key-value store under test. Clones share connections.
 pub trait Store: Clone + Send + Sync + 'static {
-    /// Why a request failed.
+    /// The error for a failed request.
     type Error: Display + Send;
 
-    /// Writes keys, all at one moment or none; returns when that is acknowledged. One key is written as a single one.
+    /// Writes the rows atomically and waits for the acknowledgement. A single row uses a plain put.
     fn put(&self, rows: Vec<(Bytes, Bytes)>) -> impl Future<Output = Result<(), Self::Error>> + Send;
 
-    /// Reads keys, all as of one moment: now. In their order.
+    /// Reads the latest values from one snapshot and returns them in the order of `keys`.
     fn get(&self, keys: Vec<Bytes>) -> impl Future<Output = Result<Vec<Option<Bytes>>, Self::Error>> + Send;
 }
 

@@ -6,37 +6,37 @@ use rand::{Rng, SeedableRng};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::{Rows, Seen, Stage, Store};
+use crate::{ClientStats, Rows, Stage, Store};
 
-/// Keys that a writer tries before it takes a rest: it leaves alone those of whose last write it does not know what became.
-const TRIES: u32 = 16;
-const REST: Duration = Duration::from_millis(5);
+/// Draws per key before a writer gives up and backs off. Writers skip keys whose last write is unacknowledged.
+const DRAWS_PER_KEY: u32 = 16;
+const BACKOFF: Duration = Duration::from_millis(5);
 
-/// How many clients there are. Each has one request under way, and sends the next one as soon as it is answered.
+/// The client mix. Each client keeps one request in flight and sends the next as soon as it gets the response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Clients {
-    /// Those that write; each has keys of its own.
+    /// Number of writers. Each has its own set of keys.
     pub writers: u64,
-    /// Those that read all keys.
+    /// Number of readers. Each reads from all keys.
     pub readers: u64,
-    /// How many keys, drawn at random, each request writes or reads at one moment.
+    /// Number of random keys that each request writes or reads atomically.
     pub keys: usize,
 }
 
-/// Clients at work.
+/// A running set of clients.
 pub struct Traffic {
     stop: CancellationToken,
-    clients: JoinSet<Seen>,
+    clients: JoinSet<ClientStats>,
 }
 
 impl Traffic {
     /// Starts the clients.
     ///
     /// # Panics
-    /// If there are not `keys` rows for every writer.
+    /// If there are fewer than `clients.keys` rows per writer.
     pub fn start<S: Store>(store: &S, rows: &Arc<Rows>, clients: Clients, stage: &Stage) -> Traffic {
         let needed = clients.writers.max(1).checked_mul(clients.keys as u64);
-        assert!(needed.is_some_and(|needed| needed <= rows.count()), "every writer needs keys of its own");
+        assert!(needed.is_some_and(|needed| needed <= rows.count()), "too few rows to give each writer its own keys");
         let stop = CancellationToken::new();
         let mut tasks = JoinSet::new();
         let one = |number: u64| Client {
@@ -46,7 +46,7 @@ impl Traffic {
             stop: stop.clone(),
             keys: clients.keys,
             random: StdRng::seed_from_u64(number.wrapping_mul(0x9e37_79b9_7f4a_7c15)),
-            seen: Seen::default(),
+            stats: ClientStats::default(),
         };
         for number in 0..clients.writers {
             tasks.spawn(one(number).write(number, clients.writers));
@@ -57,15 +57,15 @@ impl Traffic {
         Traffic { stop, clients: tasks }
     }
 
-    /// Ends the clients behind their present requests; what they all saw.
+    /// Stops the clients after their in-flight requests and returns their merged statistics.
     ///
     /// # Errors
     /// If a client panicked.
-    pub async fn end(mut self) -> Result<Seen, tokio::task::JoinError> {
+    pub async fn end(mut self) -> Result<ClientStats, tokio::task::JoinError> {
         self.stop.cancel();
-        let mut all = Seen::default();
-        while let Some(seen) = self.clients.join_next().await {
-            all.add(&seen?);
+        let mut all = ClientStats::default();
+        while let Some(stats) = self.clients.join_next().await {
+            all.add(&stats?);
         }
         Ok(all)
     }
@@ -78,17 +78,17 @@ struct Client<S> {
     stop: CancellationToken,
     keys: usize,
     random: StdRng,
-    seen: Seen,
+    stats: ClientStats,
 }
 
 impl<S: Store> Client<S> {
-    /// Writes keys whose number leaves the remainder `lane` when divided by `lanes`.
-    async fn write(mut self, lane: u64, lanes: u64) -> Seen {
+    /// Writes the rows for which `n % lanes == lane`.
+    async fn write(mut self, lane: u64, lanes: u64) -> ClientStats {
         let own = (self.rows.count() - lane).div_ceil(lanes);
         while !self.stop.is_cancelled() {
-            // A key that was drawn has a write under way and is not drawn twice.
+            // `send` marks a drawn key as in flight, so no key is drawn twice.
             let mut drawn = Vec::with_capacity(self.keys);
-            for _ in 0..TRIES * self.keys as u32 {
+            for _ in 0..DRAWS_PER_KEY * self.keys as u32 {
                 let n = lane + lanes * self.random.random_range(0..own);
                 drawn.extend(self.rows.send(n).map(|write| (n, write)));
                 if drawn.len() == self.keys {
@@ -96,25 +96,25 @@ impl<S: Store> Client<S> {
                 }
             }
             if drawn.is_empty() {
-                tokio::time::sleep(REST).await;
+                tokio::time::sleep(BACKOFF).await;
                 continue;
             }
             let rows = drawn.iter().map(|(n, write)| (self.rows.key(*n), self.rows.value(*n, *write))).collect();
             let began = self.stage.now();
             let done = self.store.put(rows).await;
-            self.seen.writes.record(began, self.stage.now());
+            self.stats.writes.record(began, self.stage.now());
             match done {
                 Ok(()) => {
                     drawn.into_iter().for_each(|(n, write)| self.rows.acknowledge(n, write));
-                    self.seen.acknowledged += 1;
+                    self.stats.acknowledged += 1;
                 }
-                Err(error) => self.seen.failed(&format!("a write: {error}")),
+                Err(error) => self.stats.record_error(&format!("write failed: {error}")),
             }
         }
-        self.seen
+        self.stats
     }
 
-    async fn read(mut self) -> Seen {
+    async fn read(mut self) -> ClientStats {
         while !self.stop.is_cancelled() {
             let drawn: Vec<(u64, u32)> = (0..self.keys)
                 .map(|_| self.random.random_range(0..self.rows.count()))
@@ -123,17 +123,17 @@ impl<S: Store> Client<S> {
             let keys = drawn.iter().map(|(n, _)| self.rows.key(*n)).collect();
             let began = self.stage.now();
             let found = self.store.get(keys).await;
-            self.seen.reads.record(began, self.stage.now());
+            self.stats.reads.record(began, self.stage.now());
             match found {
                 Ok(found) => {
                     for ((n, least), value) in drawn.into_iter().zip(&found) {
-                        self.rows.check(n, least, value.as_ref(), &mut self.seen.flaws);
+                        self.rows.check(n, least, value.as_ref(), &mut self.stats.flaws);
                     }
                 }
-                Err(error) => self.seen.failed(&format!("a read: {error}")),
+                Err(error) => self.stats.record_error(&format!("read failed: {error}")),
             }
         }
-        self.seen
+        self.stats
     }
 }
 
@@ -148,18 +148,18 @@ mod tests {
     use super::*;
     use crate::{fill, verify};
 
-    /// A store that forgets a key of each `forgets`th write that it acknowledges, and refuses each `refuses`th.
+    /// A store that loses one key of every `lose_every`th write and rejects every `reject_every`th write.
     #[derive(Clone)]
     struct Fake {
         rows: Arc<Mutex<HashMap<Bytes, Bytes>>>,
         writes: Arc<AtomicU64>,
-        forgets: u64,
-        refuses: u64,
+        lose_every: u64,
+        reject_every: u64,
     }
 
     impl Fake {
-        fn new(forgets: u64, refuses: u64) -> Fake {
-            Fake { rows: Arc::default(), writes: Arc::default(), forgets, refuses }
+        fn new(lose_every: u64, reject_every: u64) -> Fake {
+            Fake { rows: Arc::default(), writes: Arc::default(), lose_every, reject_every }
         }
     }
 
@@ -169,11 +169,11 @@ mod tests {
         async fn put(&self, rows: Vec<(Bytes, Bytes)>) -> Result<(), Self::Error> {
             tokio::task::yield_now().await;
             let n = self.writes.fetch_add(1, Ordering::SeqCst) + 1;
-            if n.is_multiple_of(self.refuses) {
+            if n.is_multiple_of(self.reject_every) {
                 return Err("refused");
             }
-            // The last one of them.
-            let kept = rows.len() - usize::from(n.is_multiple_of(self.forgets));
+            // A lossy write drops its last row.
+            let kept = rows.len() - usize::from(n.is_multiple_of(self.lose_every));
             self.rows.lock().unwrap().extend(rows.into_iter().take(kept));
             Ok(())
         }
@@ -187,7 +187,7 @@ mod tests {
 
     const ROWS: u64 = 50;
 
-    async fn ran(store: &Fake, keys: usize, writes: u64) -> (Seen, Arc<Rows>) {
+    async fn run_traffic(store: &Fake, keys: usize, writes: u64) -> (ClientStats, Arc<Rows>) {
         let rows = Rows::new(ROWS, 32, |n| Bytes::from(format!("k{n:03}")));
         fill(store, &rows, |_| {}).await.unwrap();
         let stage = Stage::default();
@@ -203,36 +203,36 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_store_that_keeps_its_word_is_found_without_flaw() {
+    async fn a_correct_store_has_no_anomalies() {
         for keys in [1, 2, 5] {
             let store = Fake::new(u64::MAX, u64::MAX);
-            let (seen, rows) = ran(&store, keys, 100).await;
-            assert_eq!((seen.errors, seen.flaws.is_empty()), (0, true), "{:?}", seen.flaws);
-            assert_eq!(seen.acknowledged, store.writes.load(Ordering::SeqCst) - ROWS);
-            for latencies in [&seen.writes, &seen.reads] {
+            let (stats, rows) = run_traffic(&store, keys, 100).await;
+            assert_eq!((stats.errors, stats.flaws.is_empty()), (0, true), "{:?}", stats.flaws);
+            assert_eq!(stats.acknowledged, store.writes.load(Ordering::SeqCst) - ROWS);
+            for latencies in [&stats.writes, &stats.reads] {
                 assert!(!latencies.baseline.is_empty() && !latencies.moving.is_empty());
                 assert!(latencies.pause_us(0).is_some() && latencies.pause_us(1).is_none());
             }
-            assert_eq!(verify(&store, &rows, || {}).await.unwrap(), crate::Flaws::default());
+            assert_eq!(verify(&store, &rows, || {}).await.unwrap(), crate::Anomalies::default());
         }
     }
 
     #[tokio::test]
-    async fn a_store_that_forgets_a_write_is_found_out() {
+    async fn a_lost_write_is_detected() {
         for keys in [1, 2] {
             let store = Fake::new(7, u64::MAX);
-            let (seen, rows) = ran(&store, keys, 100).await;
+            let (stats, rows) = run_traffic(&store, keys, 100).await;
             let mut flaws = verify(&store, &rows, || {}).await.unwrap();
-            flaws.add(&seen.flaws);
-            assert!(flaws.missing > 0 && seen.errors == 0, "{flaws:?}");
+            flaws.add(&stats.flaws);
+            assert!(flaws.missing > 0 && stats.errors == 0, "{flaws:?}");
         }
     }
 
     #[tokio::test]
-    async fn a_refused_write_is_an_error_and_no_flaw() {
+    async fn a_rejected_write_is_an_error_but_not_an_anomaly() {
         let store = Fake::new(u64::MAX, 77);
-        let (seen, rows) = ran(&store, 1, 100).await;
-        assert!(seen.errors > 0 && seen.first_error.as_deref() == Some("a write: refused"), "{seen:?}");
-        assert!(seen.flaws.is_empty() && verify(&store, &rows, || {}).await.unwrap().is_empty());
+        let (stats, rows) = run_traffic(&store, 1, 100).await;
+        assert!(stats.errors > 0 && stats.first_error.as_deref() == Some("write failed: refused"), "{stats:?}");
+        assert!(stats.flaws.is_empty() && verify(&store, &rows, || {}).await.unwrap().is_empty());
     }
 }

@@ -2,61 +2,61 @@ use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
 
-use crate::rows::Flaws;
+use crate::rows::Anomalies;
 use crate::stage::{BASELINE, Moment, Stage, moves_between};
 
-/// Longest latency that is told apart, in microseconds.
-const LONGEST_US: u64 = 600_000_000;
-/// What took long is known as precisely as this, as to when it was.
+/// Latencies are clamped to this value, in microseconds.
+const MAX_LATENCY_US: u64 = 600_000_000;
+/// Time resolution for recording when slow requests happened.
 const SLICE: Duration = Duration::from_millis(10);
 
-/// How long requests of one kind took, in microseconds.
+/// Latencies of one kind of request, in microseconds.
 #[derive(Debug, Clone)]
 pub struct Latencies {
-    /// Those that began and ended without a move.
+    /// Requests that began and ended in the baseline stage.
     pub baseline: Histogram<u64>,
-    /// Those that overlap a move.
+    /// Requests that overlap a move.
     pub moving: Histogram<u64>,
-    /// For each move the longest of those that overlap it; none if there is none.
+    /// Per move, the highest latency of any overlapping request, if there was one.
     longest_us: Vec<Option<u64>>,
-    /// For each slice of time since the stage was made the longest of those that overlap it; zero if there is none.
+    /// Per time slice since the [`Stage`] was created, the highest latency of any overlapping request, or zero.
     slices_us: Vec<u32>,
 }
 
 impl Default for Latencies {
     fn default() -> Self {
-        let empty = Histogram::new_with_bounds(1, LONGEST_US, 3).expect("these bounds are valid");
+        let empty = Histogram::new_with_bounds(1, MAX_LATENCY_US, 3).expect("these bounds are valid");
         Self { baseline: empty.clone(), moving: empty, longest_us: Vec::new(), slices_us: Vec::new() }
     }
 }
 
 impl Latencies {
-    /// Takes down a request.
+    /// Records a request.
     pub(crate) fn record(&mut self, began: Moment, ended: Moment) {
         let latency = ended.at.saturating_sub(began.at).as_micros();
-        let latency_us = u64::try_from(latency).unwrap_or(LONGEST_US).clamp(1, LONGEST_US);
+        let latency_us = u64::try_from(latency).unwrap_or(MAX_LATENCY_US).clamp(1, MAX_LATENCY_US);
         if (began.stage, ended.stage) == (BASELINE, BASELINE) {
             self.baseline.saturating_record(latency_us);
         }
-        self.longer_in(began.at, ended.at, latency_us as u32);
+        self.update_slice_max(began.at, ended.at, latency_us as u32);
         let mut overlaps = false;
         for n in moves_between(began.stage, ended.stage) {
             overlaps = true;
-            self.longer(n, Some(latency_us));
+            self.update_move_max(n, Some(latency_us));
         }
         if overlaps {
             self.moving.saturating_record(latency_us);
         }
     }
 
-    fn longer(&mut self, n: usize, latency_us: Option<u64>) {
+    fn update_move_max(&mut self, n: usize, latency_us: Option<u64>) {
         if self.longest_us.len() <= n {
             self.longest_us.resize(n + 1, None);
         }
         self.longest_us[n] = self.longest_us[n].max(latency_us);
     }
 
-    fn longer_in(&mut self, from: Duration, to: Duration, latency_us: u32) {
+    fn update_slice_max(&mut self, from: Duration, to: Duration, latency_us: u32) {
         let (first, last) = (slice_of(from), slice_of(to));
         if self.slices_us.len() <= last {
             self.slices_us.resize(last + 1, 0);
@@ -64,21 +64,21 @@ impl Latencies {
         self.slices_us[first..=last].iter_mut().for_each(|longest| *longest = latency_us.max(*longest));
     }
 
-    /// The longest latency of a request that overlaps one of these times, give or take 10 ms, in microseconds.
+    /// Returns the highest latency, in microseconds, of any request that overlaps one of the windows (to within 10 ms).
     pub fn longest_within_us(&self, stage: &Stage, times: &[(Instant, Instant)]) -> Option<u64> {
         let slices = times.iter().flat_map(|(from, to)| {
-            let end = self.slices_us.len().min(slice_of(stage.since_made(*to)) + 1);
-            &self.slices_us[slice_of(stage.since_made(*from)).min(end)..end]
+            let end = self.slices_us.len().min(slice_of(stage.since_created(*to)) + 1);
+            &self.slices_us[slice_of(stage.since_created(*from)).min(end)..end]
         });
         slices.copied().max().filter(|longest| *longest > 0).map(u64::from)
     }
 
-    /// The pause of a move, counted from 0: the longest latency of a request that overlaps it, in microseconds.
+    /// Returns the pause of move `n` (zero-based): the highest latency of any overlapping request, in microseconds.
     pub fn pause_us(&self, n: usize) -> Option<u64> {
         self.longest_us.get(n).copied().flatten()
     }
 
-    /// The pauses of all moves that a request overlaps, the shortest first.
+    /// Returns the pauses in ascending order, skipping moves that no request overlapped.
     pub fn pauses_us(&self) -> Vec<u64> {
         let mut pauses: Vec<u64> = self.longest_us.iter().flatten().copied().collect();
         pauses.sort_unstable();
@@ -89,7 +89,7 @@ impl Latencies {
         self.baseline.add(&other.baseline).expect("both have the same bounds");
         self.moving.add(&other.moving).expect("both have the same bounds");
         for (n, longest) in other.longest_us.iter().enumerate() {
-            self.longer(n, *longest);
+            self.update_move_max(n, *longest);
         }
         self.slices_us.resize(self.slices_us.len().max(other.slices_us.len()), 0);
         for (longest, other) in self.slices_us.iter_mut().zip(&other.slices_us) {
@@ -98,40 +98,40 @@ impl Latencies {
     }
 }
 
-fn slice_of(since_made: Duration) -> usize {
-    (since_made.as_millis() / SLICE.as_millis()) as usize
+fn slice_of(since_created: Duration) -> usize {
+    (since_created.as_millis() / SLICE.as_millis()) as usize
 }
 
-/// The value of sorted ones below or at which this share of them lies; none of none.
-pub fn at_rank(sorted: &[u64], share: f64) -> Option<u64> {
+/// Returns the nearest-rank quantile of `sorted` for a `share` between 0 and 1, or `None` if the slice is empty.
+pub fn quantile(sorted: &[u64], share: f64) -> Option<u64> {
     let rank = (share * sorted.len() as f64).ceil() as usize;
     sorted.get(rank.max(1) - 1).copied()
 }
 
-/// What clients saw.
+/// Statistics collected by the clients.
 #[derive(Debug, Clone, Default)]
-pub struct Seen {
-    /// How long writes took.
+pub struct ClientStats {
+    /// Write latencies.
     pub writes: Latencies,
-    /// How long reads took.
+    /// Read latencies.
     pub reads: Latencies,
-    /// Writes that were acknowledged.
+    /// Number of acknowledged writes.
     pub acknowledged: u64,
-    /// Requests that ended with an error.
+    /// Number of failed requests.
     pub errors: u64,
-    /// The first of those errors that was met.
+    /// The first error recorded.
     pub first_error: Option<String>,
-    /// What readers found that cannot be.
-    pub flaws: Flaws,
+    /// Anomalies that readers found.
+    pub flaws: Anomalies,
 }
 
-impl Seen {
-    pub(crate) fn failed(&mut self, what: &str) {
+impl ClientStats {
+    pub(crate) fn record_error(&mut self, what: &str) {
         self.errors += 1;
         self.first_error.get_or_insert_with(|| what.to_owned());
     }
 
-    pub(crate) fn add(&mut self, other: &Seen) {
+    pub(crate) fn add(&mut self, other: &ClientStats) {
         self.writes.add(&other.writes);
         self.reads.add(&other.reads);
         self.acknowledged += other.acknowledged;
@@ -147,7 +147,7 @@ impl Seen {
 mod tests {
     use super::*;
 
-    /// A request that began at one stage and ended at another, and took so many milliseconds.
+    /// Records a request that took `ms` milliseconds, from stage `began` to stage `ended`.
     fn record(latencies: &mut Latencies, began: u64, ended: u64, ms: u64) {
         let at = |stage, ms| Moment { stage, at: Duration::from_millis(ms) };
         latencies.record(at(began, 0), at(ended, ms));
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn what_took_longest_is_known_for_any_time() {
+    fn max_latency_is_available_for_any_time_window() {
         let stage = Stage::default();
         let (mut one, mut other) = (Latencies::default(), Latencies::default());
         let at = |ms| Moment { stage: 3, at: Duration::from_millis(ms) };
@@ -203,9 +203,9 @@ mod tests {
     }
 
     #[test]
-    fn ranks_are_of_what_there_is() {
+    fn quantiles_use_the_nearest_rank() {
         let sorted: Vec<u64> = (1..=50).collect();
-        assert_eq!([0.0, 0.5, 0.98, 0.99, 1.0].map(|share| at_rank(&sorted, share)), [1, 25, 49, 50, 50].map(Some));
-        assert_eq!((at_rank(&[7], 0.5), at_rank(&[], 0.5)), (Some(7), None));
+        assert_eq!([0.0, 0.5, 0.98, 0.99, 1.0].map(|share| quantile(&sorted, share)), [1, 25, 49, 50, 50].map(Some));
+        assert_eq!((quantile(&[7], 0.5), quantile(&[], 0.5)), (Some(7), None));
     }
 }
