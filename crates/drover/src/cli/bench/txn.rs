@@ -1,4 +1,4 @@
-//! Transactions to measure: read-modify-write of one key, of two keys in one group or in two, and transfers of a bank.
+//! Transaction workloads: read-modify-write of one key or two keys (in one group or across two), and bank transfers.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -15,19 +15,19 @@ use super::key;
 use super::report::Kind;
 use super::target::Kept;
 
-/// What each account has at first.
+/// Initial balance of each account.
 const OPENING_BALANCE: u64 = 1_000;
-/// The most that one transfer moves.
-const LARGEST_TRANSFER: u64 = 10;
-/// Accounts opened or read at once.
-const ACCOUNTS_AT_ONCE: u64 = 100;
+/// Maximum amount of one transfer.
+const MAX_TRANSFER: u64 = 10;
+/// Accounts opened or read per batch.
+const ACCOUNTS_PER_BATCH: u64 = 100;
 
-/// Where the numbers of keys lie: runs of them for each group.
+/// The ranges of key numbers that each group owns.
 #[derive(Debug, Clone)]
 pub struct Placement(Vec<(GroupId, Vec<Range<u64>>)>);
 
 impl Placement {
-    /// Asks for the routes and cuts `0..keys` by them.
+    /// Fetches the routes and partitions `0..keys` by group.
     pub async fn of(client: &Client, keys: u64) -> anyhow::Result<Placement> {
         let routes = client.routes().await?;
         let spans = routes.routes.iter().map(|route| {
@@ -49,19 +49,19 @@ impl Placement {
         Placement(groups)
     }
 
-    /// Two different numbers whose keys lie in one group.
+    /// Draws two distinct key numbers from one group.
     fn within_a_group(&self, random: &mut StdRng) -> anyhow::Result<[u64; 2]> {
-        let roomy: Vec<&Vec<Range<u64>>> = self.0.iter().map(|(_, spans)| spans).filter(|s| count(s) > 1).collect();
-        ensure!(!roomy.is_empty(), "no group has two of the keys; use more --keys");
-        let spans = roomy[random.random_range(0..roomy.len())];
+        let eligible: Vec<&Vec<Range<u64>>> = self.0.iter().map(|(_, spans)| spans).filter(|s| count(s) > 1).collect();
+        ensure!(!eligible.is_empty(), "no group owns at least two of the keys; increase --keys");
+        let spans = eligible[random.random_range(0..eligible.len())];
         let first = random.random_range(0..count(spans));
         let second = (first + random.random_range(1..count(spans))) % count(spans);
         Ok([nth(spans, first), nth(spans, second)])
     }
 
-    /// Two numbers whose keys lie in different groups.
+    /// Draws two key numbers from different groups.
     fn across_groups(&self, random: &mut StdRng) -> anyhow::Result<[u64; 2]> {
-        ensure!(self.0.len() > 1, "all keys lie in one group; two are needed, each with part of the keys");
+        ensure!(self.0.len() > 1, "all keys lie in one group; move some of them to a second group first");
         let first = random.random_range(0..self.0.len());
         let second = (first + random.random_range(1..self.0.len())) % self.0.len();
         Ok([first, second].map(|group| {
@@ -71,7 +71,7 @@ impl Placement {
     }
 }
 
-/// How many of the keys with numbers in `0..keys` lie below a bound.
+/// Counts the keys numbered `0..keys` that sort below `bound`.
 fn numbers_below(keys: u64, bound: &[u8]) -> u64 {
     let (mut low, mut high) = (0, keys);
     while low < high {
@@ -85,19 +85,19 @@ fn count(spans: &[Range<u64>]) -> u64 {
     spans.iter().map(|span| span.end - span.start).sum()
 }
 
-/// The number at a place counted over all spans; `place` is below their [`count`].
-fn nth(spans: &[Range<u64>], mut place: u64) -> u64 {
+/// Returns the number at `index` in the concatenated spans. `index` must be less than their [`count`].
+fn nth(spans: &[Range<u64>], mut index: u64) -> u64 {
     for span in spans {
         let length = span.end - span.start;
-        if place < length {
-            return span.start + place;
+        if index < length {
+            return span.start + index;
         }
-        place -= length;
+        index -= length;
     }
-    unreachable!("a place beyond all spans")
+    unreachable!("index is past the last span")
 }
 
-/// What a transaction came to, and how often it was run until then.
+/// A transaction's result and the number of attempts it took.
 #[derive(Debug)]
 pub struct Ran {
     pub kept: Kept,
@@ -119,7 +119,7 @@ impl Transactions {
         Ok(Transactions { client, placement, keys, accounts })
     }
 
-    /// Draws the keys of a transaction: their numbers, for a bank those of accounts.
+    /// Draws a transaction's key numbers, or its account numbers for the bank workload.
     pub fn draw(&self, kind: Kind, random: &mut StdRng) -> anyhow::Result<Vec<u64>> {
         match kind {
             Kind::TxnOne => Ok(self.placement.within_a_group(random)?.to_vec()),
@@ -132,7 +132,7 @@ impl Transactions {
         }
     }
 
-    /// Reads keys and writes them again, atomically.
+    /// Atomically reads and overwrites the keys.
     pub async fn read_modify_write(&self, numbers: &[u64], value: &Bytes) -> anyhow::Result<Ran> {
         let keys: Vec<Bytes> = numbers.iter().copied().map(key).collect();
         let runs = AtomicU64::new(0);
@@ -148,39 +148,39 @@ impl Transactions {
         Ok(Ran { kept: if all_found { Kept::Yes } else { Kept::No }, runs: runs.into_inner() })
     }
 
-    /// Moves money from one account to another; not kept if there is too little.
+    /// Transfers money between two accounts. Reports [`Kept::No`] if the funds are insufficient.
     pub async fn transfer(&self, from: u64, to: u64, amount: u64) -> anyhow::Result<Ran> {
         let accounts = [self.account(from), self.account(to)];
         let runs = AtomicU64::new(0);
         let work = async |txn: Transaction| {
             runs.fetch_add(1, Ordering::Relaxed);
             let found = txn.batch_get(accounts.iter().cloned()).await?;
-            let [Some(have), Some(theirs)] = [balance(&found[0]), balance(&found[1])] else {
+            let [Some(from_balance), Some(to_balance)] = [balance(&found[0]), balance(&found[1])] else {
                 bail!("an account has no balance");
             };
-            if have < amount {
+            if from_balance < amount {
                 return Ok(Kept::No);
             }
-            txn.put(accounts[0].clone(), (have - amount).to_be_bytes().to_vec());
-            txn.put(accounts[1].clone(), (theirs + amount).to_be_bytes().to_vec());
+            txn.put(accounts[0].clone(), (from_balance - amount).to_be_bytes().to_vec());
+            txn.put(accounts[1].clone(), (to_balance + amount).to_be_bytes().to_vec());
             Ok(Kept::Yes)
         };
         let kept = self.client.transaction(work).await?;
         Ok(Ran { kept, runs: runs.into_inner() })
     }
 
-    /// Accounts lie evenly among the keys, so that the groups share them.
+    /// Returns an account's key. Accounts are spread evenly over the benchmark keys, and thus over the groups.
     fn account(&self, number: u64) -> Bytes {
-        let beside =
+        let prefix =
             key(u64::try_from(u128::from(number) * u128::from(self.keys) / u128::from(self.accounts)).unwrap_or(0));
-        [&beside[..], b"/account/", number.to_string().as_bytes()].concat().into()
+        [&prefix[..], b"/account/", number.to_string().as_bytes()].concat().into()
     }
 
     /// Gives every account its opening balance.
     pub async fn open_accounts(&self) -> anyhow::Result<()> {
-        for first in (0..self.accounts).step_by(ACCOUNTS_AT_ONCE as usize) {
+        for first in (0..self.accounts).step_by(ACCOUNTS_PER_BATCH as usize) {
             let open = async |txn: Transaction| {
-                for number in first..(first + ACCOUNTS_AT_ONCE).min(self.accounts) {
+                for number in first..(first + ACCOUNTS_PER_BATCH).min(self.accounts) {
                     txn.put(self.account(number), OPENING_BALANCE.to_be_bytes().to_vec());
                 }
                 Ok::<_, Error>(())
@@ -190,15 +190,15 @@ impl Transactions {
         Ok(())
     }
 
-    /// Adds up all accounts in one snapshot.
+    /// Checks the total of all accounts at one snapshot.
     ///
     /// # Errors
-    /// If money was made or lost.
+    /// If a read fails, a balance is missing, or the total has changed.
     pub async fn audit(&self) -> anyhow::Result<()> {
         let snapshot = self.client.snapshot(None);
         let mut total = 0;
-        for first in (0..self.accounts).step_by(ACCOUNTS_AT_ONCE as usize) {
-            let numbers = first..(first + ACCOUNTS_AT_ONCE).min(self.accounts);
+        for first in (0..self.accounts).step_by(ACCOUNTS_PER_BATCH as usize) {
+            let numbers = first..(first + ACCOUNTS_PER_BATCH).min(self.accounts);
             let accounts: Vec<Bytes> = numbers.map(|number| self.account(number)).collect();
             for (account, value) in accounts.iter().zip(snapshot.batch_get(accounts.clone()).await?) {
                 total += balance(&value).with_context(|| format!("{account:?} has no balance"))?;
@@ -206,24 +206,24 @@ impl Transactions {
         }
         ensure!(
             total == self.accounts * OPENING_BALANCE,
-            "the accounts hold {total}, not {}: money was made or lost",
+            "the accounts total {total}, expected {}: money was created or lost",
             self.accounts * OPENING_BALANCE
         );
         Ok(())
     }
 }
 
-/// How much a transfer moves.
+/// Draws a transfer amount.
 pub fn draw_amount(random: &mut StdRng) -> u64 {
-    random.random_range(1..=LARGEST_TRANSFER)
+    random.random_range(1..=MAX_TRANSFER)
 }
 
 fn balance(value: &Option<Bytes>) -> Option<u64> {
     value.as_deref()?.try_into().ok().map(u64::from_be_bytes)
 }
 
-/// Read-modify-write as etcd's users do it: a linearizable read, then a transaction that compares the revision that was
-/// read and puts; from the start if the comparison fails.
+/// Runs the usual etcd read-modify-write: a linearizable read, then a transaction that puts the value if the revision
+/// is unchanged. Starts over if the comparison fails.
 pub async fn read_modify_write_etcd(etcd: &Etcd, client: usize, key: Bytes, value: Bytes) -> anyhow::Result<Ran> {
     for runs in 1.. {
         let revision = etcd.revision(client, key.clone()).await?;
@@ -231,7 +231,7 @@ pub async fn read_modify_write_etcd(etcd: &Etcd, client: usize, key: Bytes, valu
             return Ok(Ran { kept: if revision > 0 { Kept::Yes } else { Kept::No }, runs });
         }
     }
-    unreachable!("the runs have no end")
+    unreachable!("the retry loop is unbounded")
 }
 
 #[cfg(test)]
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn bounds_cut_the_numbers_of_keys() {
+    fn route_bounds_map_to_key_numbers() {
         let cases: [(&[u8], u64); 6] = [
             (b"", 0),
             (b"bench/000000000000", 0),
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn pairs_lie_where_they_were_asked_for() {
+    fn key_pairs_have_the_requested_placement() {
         let (placement, mut random) = (placement(), StdRng::seed_from_u64(7));
         let mut seen = [false; 40];
         for _ in 0..1_000 {
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_drawn_is_said() {
+    fn an_impossible_placement_is_an_error() {
         let mut random = StdRng::seed_from_u64(7);
         let alone = Placement::from_spans([(GroupId(2), 0..1)]);
         assert!(alone.within_a_group(&mut random).unwrap_err().to_string().contains("--keys"));
