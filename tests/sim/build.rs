@@ -1,4 +1,4 @@
-//! Lets crates that look `getrandom` up at run time find the one in `src/machine.rs`.
+//! Exports the `getrandom` in `src/machine.rs` for crates that resolve the symbol at run time.
 
 fn main() {
     println!("cargo:rustc-link-arg-bins=-Wl,--export-dynamic-symbol=getrandom");

@@ -1,4 +1,4 @@
-//! What the clients of a run did and were told.
+//! The history of client operations and their results.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,112 +10,112 @@ use parking_lot::Mutex;
 
 use crate::trace::Trace;
 
-/// What became of something that was to change the cluster.
+/// The outcome of a write or transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// It is done, at this commit timestamp.
+    /// Committed at this timestamp.
     Done(Timestamp),
-    /// It did not happen and never will.
+    /// Definitely not applied, now or later.
     Never(String),
-    /// Nobody knows.
+    /// May or may not be applied.
     Unknown(String),
 }
 
-/// Something that happened to a client.
+/// The kind of a client event.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum What {
-    /// Begins to write a number, higher than any before, to a key that nobody else writes.
-    Writes {
+pub enum EventKind {
+    /// A key's only writer started writing a number higher than all previous ones.
+    WriteStarted {
         /// The key.
         key: String,
         /// The number.
         number: u64,
     },
-    /// That came to an end.
-    Wrote {
+    /// A write finished.
+    WriteFinished {
         /// The key.
         key: String,
         /// The number.
         number: u64,
-        /// The end.
+        /// The write's outcome.
         outcome: Outcome,
     },
-    /// Read the number of a key; zero if it had none.
+    /// A client read a key's number. An absent key reads as zero.
     Read {
         /// The key.
         key: String,
         /// The number.
         number: u64,
     },
-    /// Read several keys once more as of a timestamp.
+    /// A client repeated a multi-key read at the same timestamp.
     ReadAgain {
         /// The timestamp.
         at: Timestamp,
         /// The keys.
         keys: Vec<String>,
-        /// Their numbers at first.
+        /// The numbers from the original read.
         first: Vec<u64>,
-        /// Their numbers now.
+        /// The numbers from the repeated read.
         again: Vec<u64>,
     },
-    /// Begins to append something that nobody else appends to all lists.
-    Appends {
-        /// What.
+    /// A client started appending a unique element to all lists.
+    AppendStarted {
+        /// The element to append.
         element: String,
     },
-    /// That came to an end.
-    Appended {
-        /// What.
+    /// An append finished.
+    AppendFinished {
+        /// The element to append.
         element: String,
-        /// The lists with it, if it is done.
+        /// The lists including the element, if the append committed.
         lists: Vec<Vec<String>>,
-        /// The end.
+        /// The transaction's outcome.
         outcome: Outcome,
     },
-    /// Read all lists at once.
+    /// A client read all lists at one snapshot.
     Listed {
-        /// What was in each.
+        /// The contents of each list.
         lists: Vec<Vec<String>>,
     },
-    /// Moved money from one account to another.
+    /// A transfer between two accounts finished.
     Transferred(Outcome),
-    /// Read all accounts at once: what they hold together.
+    /// A client read all accounts at one snapshot and got this total.
     Counted(i64),
-    /// Compared the replicas of a group, with what each has.
+    /// A client compared the digests of a group's replicas.
     Compared {
         /// The group.
         group: GroupId,
-        /// Whether they are equal.
+        /// Whether the digests match.
         equal: bool,
-        /// What they have.
+        /// The digests, formatted for display.
         digests: String,
     },
-    /// Started a move, or called one off.
-    Moves(String),
-    /// Gave a node a replica, or let one give its own up.
-    Members(String),
+    /// A client requested or abandoned a move.
+    MoveChange(String),
+    /// A client requested adding or removing a replica.
+    MembershipChange(String),
 }
 
-/// Something that happened, and when.
+/// A client event with its simulated start and end times.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
-    /// To whom.
+    /// The client's name.
     pub client: String,
-    /// When it was begun.
+    /// When the operation started.
     pub began: Duration,
-    /// When it came to its end.
+    /// When the operation finished.
     pub ended: Duration,
-    /// What.
-    pub what: What,
+    /// The operation and its result.
+    pub kind: EventKind,
 }
 
 impl fmt::Display for Event {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} since {:.6}: {:?}", self.client, self.began.as_secs_f64(), self.what)
+        write!(f, "{} since {:.6}: {:?}", self.client, self.began.as_secs_f64(), self.kind)
     }
 }
 
-/// The history of a run. Clones are the same one.
+/// The history of a run, shared by all clones.
 #[derive(Clone)]
 pub struct History {
     trace: Trace,
@@ -123,19 +123,19 @@ pub struct History {
 }
 
 impl History {
-    /// An empty history, which also goes into `trace`.
+    /// Creates an empty history that also writes its events to `trace`.
     pub fn new(trace: Trace) -> Self {
         Self { trace, events: Arc::default() }
     }
 
-    /// Notes what has just come to its end.
-    pub fn note(&self, client: &str, began: Duration, what: What) {
-        let event = Event { client: client.to_owned(), began, ended: crate::machine::now(), what };
-        self.trace.note(&event);
+    /// Records an event that ends now.
+    pub fn record(&self, client: &str, began: Duration, kind: EventKind) {
+        let event = Event { client: client.to_owned(), began, ended: crate::machine::now(), kind };
+        self.trace.record(&event);
         self.events.lock().push(event);
     }
 
-    /// What has been noted since this was asked last.
+    /// Returns the events recorded since the last call.
     pub fn take(&self) -> Vec<Event> {
         std::mem::take(&mut self.events.lock())
     }

@@ -1,4 +1,4 @@
-//! The network of the simulation: turmoil's, with every write in the trace.
+//! Wraps turmoil's network and records every write in the trace.
 
 use std::io;
 use std::net::SocketAddr;
@@ -15,7 +15,7 @@ use crate::trace::Trace;
 
 /// Turmoil's network.
 pub struct SimulatedNetwork {
-    /// Where messages are noted.
+    /// The trace that records messages.
     pub trace: Trace,
 }
 
@@ -49,14 +49,14 @@ impl Network for SimulatedNetwork {
 struct Traced {
     stream: TcpStream,
     trace: Trace,
-    here: SocketAddr,
-    there: SocketAddr,
+    local: SocketAddr,
+    peer: SocketAddr,
 }
 
 impl Traced {
     fn over(stream: TcpStream, trace: Trace) -> io::Result<Stream> {
-        let (here, there) = (stream.local_addr()?, stream.peer_addr()?);
-        Ok(Stream::new(Self { stream, trace, here, there }))
+        let (local, peer) = (stream.local_addr()?, stream.peer_addr()?);
+        Ok(Stream::new(Self { stream, trace, local, peer }))
     }
 }
 
@@ -70,7 +70,7 @@ impl AsyncWrite for Traced {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(cx, buf);
         if let Poll::Ready(Ok(bytes)) = &written {
-            self.trace.message(self.here, self.there, *bytes);
+            self.trace.message(self.local, self.peer, *bytes);
         }
         written
     }

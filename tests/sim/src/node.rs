@@ -1,4 +1,4 @@
-//! A node of the simulation: the whole product on a simulated machine, which outlives the process.
+//! A simulated machine that runs a full Drover node and outlives its process.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -13,38 +13,38 @@ use drover_raftlog::{Delay, MemoryDisk, NodeLog};
 use drover_server::config::{Config, Sources};
 use drover_server::datadir::DataDir;
 use drover_server::lifecycle::{Shutdown, ShutdownTrigger};
-use drover_server::node::{Stopped, Surroundings, run_in};
+use drover_server::node::{Environment, Stopped, run_in};
 use parking_lot::Mutex;
 use rand::Rng;
 
-/// The port of every node.
+/// The gRPC port of every node.
 pub const PORT: u16 = 7400;
-/// Nodes of a simulation.
+/// Number of nodes.
 pub const NODES: u64 = 4;
-/// Nodes that have a replica of a group, unless one is being replaced.
+/// Replicas per group, except while one is being replaced.
 pub const REPLICAS: usize = 3;
-/// Groups besides the default one.
+/// Number of groups besides the default group.
 pub const DATA_GROUPS: u64 = 2;
-/// Where the first route ends.
-const BORDER: &str = "m";
-/// How long a node that is asked to stop may take to finish what it has begun.
-const DRAIN: Duration = Duration::from_secs(3);
+/// The boundary between the two initial routes.
+const SPLIT_KEY: &str = "m";
+/// How long a stopping node may take to drain in-flight work.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What the network calls a node.
+/// Returns a node's host name.
 pub fn name(node: NodeId) -> String {
     format!("n{}", node.0)
 }
 
-/// The wall clock of a machine, which may be wrong.
+/// A machine's wall clock, which may be skewed.
 #[derive(Debug, Default)]
 pub struct Clock {
-    ahead_ms: AtomicI64,
+    offset_ms: AtomicI64,
 }
 
 impl Clock {
-    /// Sets by how much it is ahead of the right time.
-    pub fn set_ahead(&self, ms: i64) {
-        self.ahead_ms.store(ms, Ordering::Relaxed);
+    /// Sets the clock's offset from the true time.
+    pub fn set_offset(&self, ms: i64) {
+        self.offset_ms.store(ms, Ordering::Relaxed);
     }
 }
 
@@ -52,18 +52,18 @@ impl WallClock for Clock {
     fn now(&self) -> PhysicalMs {
         let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let unix_ms = u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX);
-        let shown = unix_ms.saturating_add_signed(self.ahead_ms.load(Ordering::Relaxed));
+        let shown = unix_ms.saturating_add_signed(self.offset_ms.load(Ordering::Relaxed));
         PhysicalMs::new(shown).unwrap_or(PhysicalMs::MAX)
     }
 }
 
-/// What is left of a node when its process is gone, and what can be seen of the process while there is one.
+/// The state that survives a node's crash, plus handles to the running process.
 pub struct Machine {
-    /// The node that lives here.
+    /// The node that runs on this machine.
     pub node: NodeId,
-    /// Its wall clock.
+    /// The machine's wall clock.
     pub clock: Arc<Clock>,
-    /// The disk of its Raft log. The other files lie in `dir`; what RocksDB has not flushed is lost with the process.
+    /// The Raft log's disk. Other files are in `dir`. A crash loses whatever RocksDB has not flushed.
     disk: MemoryDisk,
     dir: PathBuf,
     replicas: Mutex<Weak<GroupDirectory>>,
@@ -72,7 +72,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// A machine whose files lie below `root`.
+    /// Creates a machine that keeps its files under `root`.
     pub fn new(node: NodeId, root: &std::path::Path) -> Arc<Self> {
         let dir = root.join(name(node));
         Arc::new(Self {
@@ -86,48 +86,48 @@ impl Machine {
         })
     }
 
-    /// Asks the process to stop, as SIGTERM does.
-    pub fn ask_to_stop(&self) {
+    /// Requests a graceful shutdown, like SIGTERM.
+    pub fn request_stop(&self) {
         if let Some(stop) = &*self.stop.lock() {
             stop.request();
         }
     }
 
-    /// How the process has ended that was asked to stop, once: what is left of it has to be taken off the machine.
-    pub fn take_ended(&self) -> Option<Stopped> {
+    /// Takes the result of a completed graceful shutdown. The caller must then kill the host's remaining tasks.
+    pub fn take_stopped(&self) -> Option<Stopped> {
         self.ended.lock().take()
     }
 
-    /// The replicas of the process, if there is one.
+    /// Returns the node's replicas if its process is running.
     pub fn replicas(&self) -> Option<Arc<GroupDirectory>> {
         self.replicas.lock().upgrade()
     }
 
-    /// The leader of a group, as this node knows it.
+    /// Returns a group's leader as known to this node.
     pub fn leader(&self, group: GroupId) -> Option<NodeId> {
         self.replicas()?.running(group)?.known_leader()
     }
 
-    /// Is the process. Ends only if the node fails; one that was asked to stop waits to be taken off the machine.
+    /// Runs the node's process. Returns only if the node fails; after a graceful shutdown it waits to be killed.
     ///
     /// # Errors
-    /// Whatever the node ends with.
+    /// Returns the node's fatal error.
     pub async fn run(self: Arc<Self>) -> Result<()> {
         let config = self.config()?;
         let data = DataDir::open(&config.node.data_dir, config.cluster.id, config.node.id, true)?;
         let machine = Arc::clone(&self);
         let shown = Arc::clone(&self);
-        let surroundings = Surroundings {
+        let environment = Environment {
             wall: Arc::clone(&self.clock) as Arc<dyn WallClock>,
             clock_lead: Arc::new(|| Duration::ZERO),
-            open_log: Box::new(move |_, options| NodeLog::in_memory(&machine.disk, options, Box::new(pace))),
+            open_log: Box::new(move |_, options| NodeLog::in_memory(&machine.disk, options, Box::new(disk_delay))),
             stores_in_step: true,
             observe: Box::new(move |view| *shown.replicas.lock() = Arc::downgrade(&view.directory)),
         };
-        let shutdown = Shutdown::new(DRAIN);
+        let shutdown = Shutdown::new(DRAIN_TIMEOUT);
         *self.stop.lock() = Some(shutdown.trigger());
-        let stopped = run_in(config, data, shutdown, surroundings).await;
-        let stopped = stopped.with_context(|| format!("node {} ended", self.node))?;
+        let stopped = run_in(config, data, shutdown, environment).await;
+        let stopped = stopped.with_context(|| format!("node {} failed", self.node))?;
         *self.ended.lock() = Some(stopped);
         std::future::pending().await
     }
@@ -136,7 +136,7 @@ impl Machine {
         let nodes: String = (1..=NODES)
             .map(|id| format!("[[bootstrap.nodes]]\nid = {id}\ngrpc = \"n{id}:{PORT}\"\nadmin = \"n{id}:7401\"\n"))
             .collect();
-        // Each group leaves out another node, so that some coordinate without a replica of the catalog.
+        // Each group omits a different node, so one node coordinates requests without a local catalog replica.
         let group = |id: u64| {
             let replicas: Vec<u64> = (1..=NODES).filter(|node| node % NODES != id - 1).collect();
             format!("[[bootstrap.groups]]\nid = {id}\nreplicas = {replicas:?}\n")
@@ -146,8 +146,8 @@ impl Machine {
             "[node]\nid = {}\ndata_dir = {:?}\ngrpc_listen = \"0.0.0.0:{PORT}\"\nadmin_listen = \"0.0.0.0:7401\"\n\
              [cluster]\nid = \"6e1f0a5c3b7d4d0f9a2c8e4b71d35f60\"\n\
              {nodes}{groups}\
-             [[bootstrap.routes]]\nstart = ''\nend = '{BORDER}'\ngroup = 2\n\
-             [[bootstrap.routes]]\nstart = '{BORDER}'\ngroup = 3\n\
+             [[bootstrap.routes]]\nstart = ''\nend = '{SPLIT_KEY}'\ngroup = 2\n\
+             [[bootstrap.routes]]\nstart = '{SPLIT_KEY}'\ngroup = 3\n\
              [raft]\nlog_retention_entries = 200\n\
              [limits]\ndefault_deadline_ms = \"4s\"\n\
              [txn]\nmax_age_ms = \"4s\"\nlock_ttl_ms = \"2s\"\n\
@@ -164,8 +164,8 @@ impl Machine {
     }
 }
 
-/// Most batches are durable soon, some take long.
-fn pace() -> Delay {
+/// Draws the disk latency of a log batch: usually short, occasionally long.
+fn disk_delay() -> Delay {
     let mut random = rand::rng();
     let durable_ms = if random.random_bool(0.02) { random.random_range(5..60) } else { random.random_range(0..3) };
     Delay { durable: Duration::from_millis(durable_ms), reported: Duration::from_millis(random.random_range(0..2)) }

@@ -1,4 +1,4 @@
-//! The faults of a run, drawn from its seed before it begins.
+//! The fault schedule, generated from the seed before the run starts.
 
 use std::fmt;
 use std::time::Duration;
@@ -10,33 +10,33 @@ use rand::{Rng, SeedableRng};
 use crate::node::NODES;
 use crate::steps::Step;
 
-/// When the first fault may happen: the cluster exists by then.
-const QUIET: Duration = Duration::from_secs(6);
-/// How long faults happen.
-const FAULTS: Duration = Duration::from_secs(24);
+/// Earliest time of a fault. The cluster has bootstrapped by then.
+const FAULTS_START: Duration = Duration::from_secs(6);
+/// Length of the period in which faults start.
+const FAULT_PERIOD: Duration = Duration::from_secs(24);
 
-/// Something that happens to nodes, and ends by itself.
+/// A temporary fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    /// The process is gone, with all that was not durable.
+    /// The process crashes and loses all non-durable state.
     Crash(NodeId),
-    /// The process is asked to stop, and killed if it has not by then.
+    /// The process shuts down gracefully, and is killed if it is still running when the fault ends.
     Stop(NodeId),
     /// Messages between the node and all others are lost.
-    CutOff(NodeId),
+    Isolate(NodeId),
     /// Messages between two nodes are lost.
-    Cut(NodeId, NodeId),
-    /// Messages from the first to the second are lost.
-    CutOneWay(NodeId, NodeId),
+    Partition(NodeId, NodeId),
+    /// Messages from the first node to the second are lost.
+    PartitionOneWay(NodeId, NodeId),
     /// Messages between two nodes are delivered late.
     Hold(NodeId, NodeId),
-    /// The wall clock of the node is ahead, or behind, by so many milliseconds.
+    /// The node's wall clock is offset by this many milliseconds.
     Clock(NodeId, i64),
 }
 
 impl Fault {
-    /// Whether the end of one would end the other as well, or both cannot be at once.
-    pub fn shares(&self, other: &Fault) -> bool {
+    /// Returns whether two faults affect the same process, clock or link, so that ending one would also end the other.
+    pub fn conflicts_with(&self, other: &Fault) -> bool {
         match (self, other) {
             (Fault::Crash(a) | Fault::Stop(a), Fault::Crash(b) | Fault::Stop(b))
             | (Fault::Clock(a, _), Fault::Clock(b, _)) => a == b,
@@ -46,12 +46,12 @@ impl Fault {
         }
     }
 
-    /// The links that it is about.
+    /// Returns the links that the fault affects.
     fn links(&self) -> Vec<(NodeId, NodeId)> {
         match self {
             Fault::Crash(_) | Fault::Stop(_) | Fault::Clock(..) => Vec::new(),
-            Fault::Cut(a, b) | Fault::CutOneWay(a, b) | Fault::Hold(a, b) => vec![(*a.min(b), *a.max(b))],
-            Fault::CutOff(node) => {
+            Fault::Partition(a, b) | Fault::PartitionOneWay(a, b) | Fault::Hold(a, b) => vec![(*a.min(b), *a.max(b))],
+            Fault::Isolate(node) => {
                 let others = (1..=NODES).map(NodeId).filter(|other| other != node);
                 others.map(|other| (*node.min(&other), *node.max(&other))).collect()
             }
@@ -64,86 +64,86 @@ impl fmt::Display for Fault {
         match self {
             Fault::Crash(node) => write!(f, "crash of node {node}"),
             Fault::Stop(node) => write!(f, "stop of node {node}"),
-            Fault::CutOff(node) => write!(f, "node {node} is cut off"),
-            Fault::Cut(a, b) => write!(f, "nodes {a} and {b} are cut off from each other"),
-            Fault::CutOneWay(a, b) => write!(f, "nothing comes from node {a} to node {b}"),
-            Fault::Hold(a, b) => write!(f, "messages between nodes {a} and {b} are held back"),
-            Fault::Clock(node, ms) => write!(f, "the clock of node {node} is wrong by {ms} ms"),
+            Fault::Isolate(node) => write!(f, "node {node} is isolated"),
+            Fault::Partition(a, b) => write!(f, "nodes {a} and {b} are partitioned"),
+            Fault::PartitionOneWay(a, b) => write!(f, "messages from node {a} to node {b} are dropped"),
+            Fault::Hold(a, b) => write!(f, "messages between nodes {a} and {b} are delayed"),
+            Fault::Clock(node, ms) => write!(f, "the clock of node {node} is skewed by {ms} ms"),
         }
     }
 }
 
-/// A fault with its time.
+/// A scheduled fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Planned {
-    /// When it begins.
+    /// Start time.
     pub from: Duration,
-    /// When it ends.
+    /// End time.
     pub until: Duration,
-    /// What it is.
+    /// The fault to inject.
     pub fault: Fault,
 }
 
-/// Whom an ambush strikes: the node that leads a group.
+/// The group whose leader a triggered fault targets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Victim {
-    /// The default group, and with it the move.
+    /// The default group, whose leader drives the move.
     Driver,
-    /// The group that the range leaves.
+    /// The move's source group.
     Source,
-    /// The group that the range comes to.
+    /// The move's target group.
     Target,
 }
 
-/// What an ambush does.
+/// The kind of fault that a trigger injects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Blow {
+pub enum FaultKind {
     /// See [`Fault::Crash`].
     Crash,
-    /// See [`Fault::CutOff`].
-    CutOff,
-    /// See [`Fault::Hold`]: with the node that comes so many places behind.
+    /// See [`Fault::Isolate`].
+    Isolate,
+    /// See [`Fault::Hold`]. The peer is the node this many ids after the victim, wrapping around.
     Hold(u64),
 }
 
-impl Blow {
-    /// The fault, against a node.
+impl FaultKind {
+    /// Returns the fault with `node` as its victim.
     pub fn on(self, node: NodeId) -> Fault {
         match self {
-            Blow::Crash => Fault::Crash(node),
-            Blow::CutOff => Fault::CutOff(node),
-            Blow::Hold(places) => Fault::Hold(node, NodeId((node.0 + places - 1) % NODES + 1)),
+            FaultKind::Crash => Fault::Crash(node),
+            FaultKind::Isolate => Fault::Isolate(node),
+            FaultKind::Hold(offset) => Fault::Hold(node, NodeId((node.0 + offset - 1) % NODES + 1)),
         }
     }
 }
 
-/// A fault that waits until a move comes to a step.
+/// Injects a fault when a move reaches a given step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Ambush {
-    /// Since when it waits.
+pub struct Trigger {
+    /// When the trigger is armed.
     pub from: Duration,
-    /// Which step it waits for.
+    /// The step that fires the trigger.
     pub step: Step,
-    /// Whom it strikes.
+    /// The leader to target.
     pub victim: Victim,
-    /// What it does.
-    pub blow: Blow,
-    /// How long that lasts.
-    pub lasts: Duration,
+    /// The fault to inject.
+    pub kind: FaultKind,
+    /// The fault's duration.
+    pub duration: Duration,
 }
 
-/// When nothing new may happen any more.
-pub const FAULTS_END: Duration = Duration::from_secs(QUIET.as_secs() + FAULTS.as_secs());
+/// No fault starts at or after this time.
+pub const FAULTS_END: Duration = Duration::from_secs(FAULTS_START.as_secs() + FAULT_PERIOD.as_secs());
 
-/// The ambushes of a run, by the time from which they wait.
-pub fn draw_ambushes(seed: u64) -> Vec<Ambush> {
+/// Generates a run's triggers, sorted by the time they are armed.
+pub fn draw_triggers(seed: u64) -> Vec<Trigger> {
     let mut random = StdRng::seed_from_u64(seed ^ 0x00a3_b057);
-    let mut at = QUIET;
-    let mut ambushes = Vec::new();
+    let mut at = FAULTS_START;
+    let mut triggers = Vec::new();
     loop {
         at += Duration::from_millis(random.random_range(500..6_000));
         if at >= FAULTS_END {
-            return ambushes;
+            return triggers;
         }
         let step = Step::ALL[random.random_range(0..Step::ALL.len())];
         let victim = match random.random_range(0..4) {
@@ -151,26 +151,26 @@ pub fn draw_ambushes(seed: u64) -> Vec<Ambush> {
             2 => Victim::Source,
             _ => Victim::Target,
         };
-        let blow = match random.random_range(0..4) {
-            0 => Blow::Crash,
-            1 => Blow::CutOff,
-            _ => Blow::Hold(random.random_range(1..NODES)),
+        let kind = match random.random_range(0..4) {
+            0 => FaultKind::Crash,
+            1 => FaultKind::Isolate,
+            _ => FaultKind::Hold(random.random_range(1..NODES)),
         };
-        ambushes.push(Ambush {
+        triggers.push(Trigger {
             from: at,
             step,
             victim,
-            blow,
-            lasts: Duration::from_millis(random.random_range(100..3_000)),
+            kind,
+            duration: Duration::from_millis(random.random_range(100..3_000)),
         });
     }
 }
 
-/// The faults of a run, by the time at which they begin.
+/// Generates a run's scheduled faults, sorted by start time.
 pub fn draw(seed: u64) -> Vec<Planned> {
     let mut random = StdRng::seed_from_u64(seed);
     let mut plan = Vec::new();
-    let mut at = QUIET;
+    let mut at = FAULTS_START;
     // Some runs have few faults and some have many.
     let pause_ms = random.random_range(400..4_000);
     loop {
@@ -183,9 +183,9 @@ pub fn draw(seed: u64) -> Vec<Planned> {
         let (fault, longest_ms) = match random.random_range(0..14) {
             0..4 => (Fault::Crash(one), 3_000),
             10..12 => (Fault::Stop(one), 5_000),
-            4..6 => (Fault::CutOff(one), 4_000),
-            6 => (Fault::Cut(one, other), 4_000),
-            7 => (Fault::CutOneWay(one, other), 3_000),
+            4..6 => (Fault::Isolate(one), 4_000),
+            6 => (Fault::Partition(one, other), 4_000),
+            7 => (Fault::PartitionOneWay(one, other), 3_000),
             8..10 => (Fault::Hold(one, other), 1_500),
             _ => (Fault::Clock(one, random.random_range(-20_000..20_000)), 6_000),
         };
@@ -194,25 +194,25 @@ pub fn draw(seed: u64) -> Vec<Planned> {
     }
 }
 
-/// When the last fault has ended, whatever was drawn.
-pub const QUIET_AGAIN: Duration = Duration::from_secs(36);
+/// All faults have ended by this time, for any seed.
+pub const ALL_HEALED: Duration = Duration::from_secs(36);
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn plans_follow_from_seeds_and_end_in_time() {
+    fn plans_are_deterministic_and_end_in_time() {
         let mut crashes = 0;
         for seed in 0..200 {
             let plan = draw(seed);
             assert_eq!(plan, draw(seed));
             assert!(plan.is_sorted_by_key(|planned| planned.from));
             for Planned { from, until, fault } in &plan {
-                assert!(QUIET <= *from && from < until && *until <= QUIET_AGAIN, "{seed}: {fault}");
+                assert!(FAULTS_START <= *from && from < until && *until <= ALL_HEALED, "{seed}: {fault}");
                 let nodes = match fault {
-                    Fault::Crash(node) | Fault::Stop(node) | Fault::CutOff(node) | Fault::Clock(node, _) => vec![node],
-                    Fault::Cut(a, b) | Fault::CutOneWay(a, b) | Fault::Hold(a, b) => vec![a, b],
+                    Fault::Crash(node) | Fault::Stop(node) | Fault::Isolate(node) | Fault::Clock(node, _) => vec![node],
+                    Fault::Partition(a, b) | Fault::PartitionOneWay(a, b) | Fault::Hold(a, b) => vec![a, b],
                 };
                 assert!(nodes.iter().all(|node| (1..=NODES).contains(&node.0)), "{fault}");
                 assert!(nodes.len() < 2 || nodes[0] != nodes[1], "{fault}");
@@ -223,16 +223,16 @@ mod tests {
     }
 
     #[test]
-    fn ambushes_follow_from_seeds_and_strike_two_nodes_or_one() {
+    fn triggers_are_deterministic_and_target_valid_nodes() {
         for seed in 0..200 {
-            let ambushes = draw_ambushes(seed);
-            assert_eq!(ambushes, draw_ambushes(seed));
-            assert!(!ambushes.is_empty() && ambushes.is_sorted_by_key(|ambush| ambush.from));
-            for ambush in ambushes {
-                assert!(FAULTS_END + ambush.lasts <= QUIET_AGAIN);
+            let triggers = draw_triggers(seed);
+            assert_eq!(triggers, draw_triggers(seed));
+            assert!(!triggers.is_empty() && triggers.is_sorted_by_key(|trigger| trigger.from));
+            for trigger in triggers {
+                assert!(FAULTS_END + trigger.duration <= ALL_HEALED);
                 for node in (1..=NODES).map(NodeId) {
-                    if let Fault::Hold(one, other) = ambush.blow.on(node) {
-                        assert!(one == node && one != other && (1..=NODES).contains(&other.0), "{ambush:?}");
+                    if let Fault::Hold(one, other) = trigger.kind.on(node) {
+                        assert!(one == node && one != other && (1..=NODES).contains(&other.0), "{trigger:?}");
                     }
                 }
             }

@@ -1,4 +1,4 @@
-//! Steps of moves, as the states of replicas show them.
+//! Detects the steps of a move from changes in replica state.
 
 use std::fmt;
 
@@ -9,20 +9,20 @@ use drover_keys::GroupId;
 /// A step of a move.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
-    /// The source takes no new writes.
+    /// The source rejects new writes.
     WritesFenced,
-    /// At the source nothing changes any more.
+    /// The range no longer changes on the source.
     Sealed,
-    /// The source serves no reads.
+    /// The source rejects reads.
     ReadsFenced,
-    /// The target serves.
+    /// The target serves the range.
     Activated,
-    /// The source has given the range up.
+    /// The source has released the range.
     Released,
 }
 
 impl Step {
-    /// All of them.
+    /// All steps, in order.
     pub const ALL: [Step; 5] = [Step::WritesFenced, Step::Sealed, Step::ReadsFenced, Step::Activated, Step::Released];
 }
 
@@ -32,43 +32,43 @@ impl fmt::Display for Step {
             Step::WritesFenced => "writes are fenced",
             Step::Sealed => "the range is sealed",
             Step::ReadsFenced => "reads are fenced",
-            Step::Activated => "the target serves",
-            Step::Released => "the source has given the range up",
+            Step::Activated => "the target is activated",
+            Step::Released => "the source has released the range",
         })
     }
 }
 
-/// A step that was taken.
+/// A step that a replica has applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Taken {
-    /// Which.
+pub struct AppliedStep {
+    /// The step.
     pub step: Step,
-    /// From where the range moves.
+    /// The move's source group.
     pub source: GroupId,
-    /// Where it moves to.
+    /// The move's target group.
     pub target: GroupId,
 }
 
-/// The steps that a replica of `group` has applied between two looks.
-pub fn taken(group: GroupId, before: &GroupState, after: &GroupState) -> Vec<Taken> {
+/// Returns the steps that a replica of `group` applied between two observed states.
+pub fn taken(group: GroupId, before: &GroupState, after: &GroupState) -> Vec<AppliedStep> {
     let mut taken = Vec::new();
     for job in &after.moves.sources {
         let fence = before.moves.source(job.job).map_or(Fence::Open, |before| before.fence);
         let steps =
             [(Fence::Written, Step::WritesFenced), (Fence::Sealed, Step::Sealed), (Fence::Read, Step::ReadsFenced)];
         let reached = steps.into_iter().filter(|(at, _)| fence < *at && *at <= job.fence);
-        taken.extend(reached.map(|(_, step)| Taken { step, source: group, target: job.target }));
+        taken.extend(reached.map(|(_, step)| AppliedStep { step, source: group, target: job.target }));
     }
     for job in &before.moves.sources {
         let over = after.moves.source(job.job).is_none();
-        if over && after.moves.gone(&job.interval).is_some_and(|gone| gone.group == job.target) {
-            taken.push(Taken { step: Step::Released, source: group, target: job.target });
+        if over && after.moves.last_release(&job.interval).is_some_and(|gone| gone.group == job.target) {
+            taken.push(AppliedStep { step: Step::Released, source: group, target: job.target });
         }
     }
     for job in &before.moves.imports {
         let over = after.moves.import(job.job).is_none();
         if over && after.owned.iter().any(|owned| owned.shard == job.shard) {
-            taken.push(Taken { step: Step::Activated, source: job.source, target: group });
+            taken.push(AppliedStep { step: Step::Activated, source: job.source, target: group });
         }
     }
     taken

@@ -1,7 +1,7 @@
-//! What happened, in the order in which it happened: every message, fault and answer, with its simulated time.
+//! An ordered log of every message, fault and response, with its simulated time.
 //!
-//! Two runs of a seed are the same run if their traces are equal. Of a message the trace holds the length, not the bytes: RocksDB
-//! writes names into its table files that no seed decides, and what it says of its size depends on its threads.
+//! Two runs of a seed are considered identical if their traces match. The trace records a message's length but not its
+//! bytes: RocksDB writes unseeded ids into its table files, and the sizes it reports depend on its background threads.
 
 use std::fmt::Display;
 use std::fs::File;
@@ -21,12 +21,13 @@ struct Inner {
     echo: bool,
 }
 
-/// The trace of a run. Clones are the same one.
+/// The trace of a run, shared by all clones.
 #[derive(Clone)]
 pub struct Trace(Arc<Mutex<Inner>>);
 
 impl Trace {
-    /// An empty trace, which is also written to `file`; `echo` shows all but messages on standard error.
+    /// Creates an empty trace, optionally written to `file`. `echo` prints everything except network messages to
+    /// stderr.
     ///
     /// # Errors
     /// If the file cannot be created.
@@ -35,18 +36,18 @@ impl Trace {
         Ok(Self(Arc::new(Mutex::new(Inner { hash: Xxh3::new(), lines: 0, file, echo }))))
     }
 
-    /// Notes what happened now.
-    pub fn note(&self, what: impl Display) {
-        self.line(&what, true);
+    /// Records an event at the current time.
+    pub fn record(&self, event: impl Display) {
+        self.line(&event, true);
     }
 
-    /// Notes a message.
+    /// Records a network message.
     pub fn message(&self, from: impl Display, to: impl Display, bytes: usize) {
         self.line(&format_args!("{from} > {to}: {bytes} bytes"), false);
     }
 
-    fn line(&self, what: &dyn Display, shown: bool) {
-        let line = format!("{:>12.6} {what}\n", machine::now().as_secs_f64());
+    fn line(&self, event: &dyn Display, shown: bool) {
+        let line = format!("{:>12.6} {event}\n", machine::now().as_secs_f64());
         let mut inner = self.0.lock();
         inner.hash.update(line.as_bytes());
         inner.lines += 1;
@@ -54,12 +55,12 @@ impl Trace {
             eprint!("{line}");
         }
         if let Some(file) = &mut inner.file {
-            // What cannot be written is missed by whoever reads it; the hash is not changed by it.
+            // A failed write only makes the file incomplete. It does not affect the hash.
             let _ = file.write_all(line.as_bytes());
         }
     }
 
-    /// How many lines it has, and their hash.
+    /// Returns the trace's line count and hash.
     pub fn digest(&self) -> (u64, u64) {
         let mut inner = self.0.lock();
         if let Some(file) = &mut inner.file {

@@ -1,4 +1,4 @@
-//! One run: nodes, clients, faults, and a look at everything after each tick.
+//! The main loop of a run: steps the nodes and clients, injects faults, and checks the properties after each tick.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,35 +14,35 @@ use crate::history::History;
 use crate::machine;
 use crate::net::SimulatedNetwork;
 use crate::node::{Machine, NODES, name};
-use crate::plan::{self, Ambush, FAULTS_END, Fault, Planned, Victim};
+use crate::plan::{self, FAULTS_END, Fault, Planned, Trigger, Victim};
 use crate::properties::{self, Property, Replica, Tick};
-use crate::steps::{self, Taken};
+use crate::steps::{self, AppliedStep};
 use crate::trace::Trace;
 
-/// How long a run may take, in simulated time.
-const LIMIT: Duration = Duration::from_secs(300);
-/// Longest time that a message takes while no fault holds it back.
-const LATENCY: Duration = Duration::from_millis(8);
+/// Maximum length of a run, in simulated time.
+const MAX_DURATION: Duration = Duration::from_secs(300);
+/// Maximum message latency in the absence of faults.
+const MAX_LATENCY: Duration = Duration::from_millis(8);
 
-/// How a run ended.
-pub struct Ended {
-    /// What was wrong, if something was.
+/// The result of a run.
+pub struct RunResult {
+    /// The violation or error that ended the run, if any.
     pub verdict: Result<()>,
-    /// How much time was simulated.
+    /// Elapsed simulated time.
     pub simulated: Duration,
 }
 
-/// Runs a seed on this thread, with the nodes' files below `root`. A process does this once.
-pub fn run(seed: u64, root: &std::path::Path, trace: &Trace) -> Ended {
+/// Runs a seed on this thread, with the nodes' files under `root`. Call at most once per process.
+pub fn run(seed: u64, root: &std::path::Path, trace: &Trace) -> RunResult {
     machine::begin(seed);
     drover_seams::simulate(Arc::new(SimulatedNetwork { trace: trace.clone() }));
     let mut sim = Builder::new()
         .rng_seed(seed)
         .epoch(SystemTime::now())
-        .simulation_duration(LIMIT)
+        .simulation_duration(MAX_DURATION)
         .tick_duration(Duration::from_millis(1))
         .min_message_latency(Duration::ZERO)
-        .max_message_latency(LATENCY)
+        .max_message_latency(MAX_LATENCY)
         .tcp_capacity(4_096)
         .enable_random_order()
         .build();
@@ -55,7 +55,7 @@ pub fn run(seed: u64, root: &std::path::Path, trace: &Trace) -> Ended {
         });
     }
     let history = History::new(trace.clone());
-    let shared = Shared { seed, history: history.clone(), at_work: Arc::default() };
+    let shared = Shared { seed, history: history.clone(), active_clients: Arc::default() };
     for (name, work) in clients::all(&shared) {
         sim.client(name, async move { work.await.map_err(|error| format!("{error:#}").into()) });
     }
@@ -65,13 +65,13 @@ pub fn run(seed: u64, root: &std::path::Path, trace: &Trace) -> Ended {
         trace: trace.clone(),
         history,
         plan: plan::draw(seed),
-        ambushes: plan::draw_ambushes(seed),
-        under_way: Vec::new(),
+        triggers: plan::draw_triggers(seed),
+        active_faults: Vec::new(),
         properties: properties::all(),
         seen: BTreeMap::new(),
     };
-    let verdict = world.live();
-    Ended { verdict, simulated: world.sim.elapsed() }
+    let verdict = world.run_to_end();
+    RunResult { verdict, simulated: world.sim.elapsed() }
 }
 
 struct World<'a> {
@@ -79,34 +79,34 @@ struct World<'a> {
     machines: Vec<Arc<Machine>>,
     trace: Trace,
     history: History,
-    /// Faults to come, the next one first.
+    /// Pending faults, sorted by start time.
     plan: Vec<Planned>,
-    /// Faults that wait for a step of a move, the one that waits first.
-    ambushes: Vec<Ambush>,
-    under_way: Vec<Planned>,
+    /// Triggers that have not fired, sorted by the time they are armed.
+    triggers: Vec<Trigger>,
+    active_faults: Vec<Planned>,
     properties: Vec<Box<dyn Property>>,
-    /// What each replica had applied when it was looked at last.
+    /// The last observed state of each replica.
     seen: BTreeMap<(NodeId, GroupId), Replica>,
 }
 
 impl World<'_> {
-    fn live(&mut self) -> Result<()> {
+    fn run_to_end(&mut self) -> Result<()> {
         loop {
             machine::set_elapsed(self.sim.elapsed());
-            self.take_ended_off();
+            self.reap_stopped_nodes();
             self.begin_and_end_faults();
             let finished = self.sim.step().map_err(|error| anyhow!("{error}"))?;
             machine::set_elapsed(self.sim.elapsed());
-            let (changed, taken) = self.look();
+            let (changed, taken) = self.observe();
             let tick = Tick { changed: &changed, events: &self.history.take() };
             for property in &mut self.properties {
-                property.after(&tick).map_err(|why| anyhow!("{}: {why}", property.name()))?;
+                property.check_tick(&tick).map_err(|violation| anyhow!("{}: {violation}", property.name()))?;
             }
-            self.strike(&taken);
+            self.fire_triggers(&taken);
             if finished {
                 let mut properties = self.properties.iter();
                 return properties.try_for_each(|property| {
-                    property.at_the_end().map_err(|why| anyhow!("{}: {why}", property.name()))
+                    property.check_final().map_err(|violation| anyhow!("{}: {violation}", property.name()))
                 });
             }
         }
@@ -114,10 +114,10 @@ impl World<'_> {
 
     fn begin_and_end_faults(&mut self) {
         let now = self.sim.elapsed();
-        let (over, on): (Vec<_>, Vec<_>) = self.under_way.drain(..).partition(|planned| planned.until <= now);
-        self.under_way = on;
+        let (over, on): (Vec<_>, Vec<_>) = self.active_faults.drain(..).partition(|planned| planned.until <= now);
+        self.active_faults = on;
         for planned in over {
-            self.trace.note(format_args!("over: {}", planned.fault));
+            self.trace.record(format_args!("healed: {}", planned.fault));
             self.end(planned.fault);
         }
         while let Some(planned) = self.plan.first().copied().filter(|planned| planned.from <= now) {
@@ -127,64 +127,66 @@ impl World<'_> {
     }
 
     fn begin_planned(&mut self, planned: Planned) {
-        // Faults of the same links would end each other.
-        if self.under_way.iter().any(|other| other.fault.shares(&planned.fault)) {
+        // Skip a conflicting fault, because ending one would also end the other.
+        if self.active_faults.iter().any(|other| other.fault.conflicts_with(&planned.fault)) {
             return;
         }
-        self.trace.note(planned.fault);
+        self.trace.record(planned.fault);
         self.begin(planned.fault);
-        self.under_way.push(planned);
+        self.active_faults.push(planned);
     }
 
-    /// Takes processes off their machines that have ended as they were asked to.
-    fn take_ended_off(&mut self) {
+    /// Kills the remaining tasks of nodes that have completed a graceful shutdown.
+    fn reap_stopped_nodes(&mut self) {
         for machine in &self.machines {
-            if let Some(stopped) = machine.take_ended() {
-                self.trace.note(format_args!("node {} has stopped: {stopped:?}", machine.node));
+            if let Some(stopped) = machine.take_stopped() {
+                self.trace.record(format_args!("node {} has stopped: {stopped:?}", machine.node));
                 self.sim.crash(name(machine.node));
             }
         }
     }
 
-    /// Lets faults begin that have waited for what has just been done.
-    fn strike(&mut self, taken: &[Taken]) {
+    /// Fires the triggers that wait for the given steps.
+    fn fire_triggers(&mut self, taken: &[AppliedStep]) {
         let now = self.sim.elapsed();
         for taken in taken {
-            let waits = |ambush: &Ambush| ambush.from <= now && now < FAULTS_END && ambush.step == taken.step;
-            let Some(at) = self.ambushes.iter().position(waits) else { continue };
-            let Ambush { victim, blow, lasts, .. } = self.ambushes.remove(at);
+            let waits = |trigger: &Trigger| trigger.from <= now && now < FAULTS_END && trigger.step == taken.step;
+            let Some(at) = self.triggers.iter().position(waits) else { continue };
+            let Trigger { victim, kind, duration, .. } = self.triggers.remove(at);
             let group = match victim {
                 Victim::Driver => GroupId::DEFAULT,
                 Victim::Source => taken.source,
                 Victim::Target => taken.target,
             };
             let Some(leader) = self.machines.iter().find_map(|machine| machine.leader(group)) else { continue };
-            self.trace
-                .note(format_args!("{} as a range moves from group {} to {}", taken.step, taken.source, taken.target));
-            self.begin_planned(Planned { from: now, until: now + lasts, fault: blow.on(leader) });
+            self.trace.record(format_args!(
+                "{} as a range moves from group {} to {}",
+                taken.step, taken.source, taken.target
+            ));
+            self.begin_planned(Planned { from: now, until: now + duration, fault: kind.on(leader) });
         }
     }
 
     fn begin(&mut self, fault: Fault) {
         match fault {
             Fault::Crash(node) => self.sim.crash(name(node)),
-            Fault::Stop(node) => self.machine(node).ask_to_stop(),
-            Fault::CutOff(node) => self.others(node).for_each(|other| self.sim.partition(name(node), name(other))),
-            Fault::Cut(a, b) => self.sim.partition(name(a), name(b)),
-            Fault::CutOneWay(from, to) => self.sim.partition_oneway(name(from), name(to)),
+            Fault::Stop(node) => self.machine(node).request_stop(),
+            Fault::Isolate(node) => self.others(node).for_each(|other| self.sim.partition(name(node), name(other))),
+            Fault::Partition(a, b) => self.sim.partition(name(a), name(b)),
+            Fault::PartitionOneWay(from, to) => self.sim.partition_oneway(name(from), name(to)),
             Fault::Hold(a, b) => self.sim.hold(name(a), name(b)),
-            Fault::Clock(node, ms) => self.machine(node).clock.set_ahead(ms),
+            Fault::Clock(node, ms) => self.machine(node).clock.set_offset(ms),
         }
     }
 
     fn end(&mut self, fault: Fault) {
         match fault {
             Fault::Crash(node) | Fault::Stop(node) => self.sim.bounce(name(node)),
-            Fault::CutOff(node) => self.others(node).for_each(|other| self.sim.repair(name(node), name(other))),
-            Fault::Cut(a, b) => self.sim.repair(name(a), name(b)),
-            Fault::CutOneWay(from, to) => self.sim.repair_oneway(name(from), name(to)),
+            Fault::Isolate(node) => self.others(node).for_each(|other| self.sim.repair(name(node), name(other))),
+            Fault::Partition(a, b) => self.sim.repair(name(a), name(b)),
+            Fault::PartitionOneWay(from, to) => self.sim.repair_oneway(name(from), name(to)),
             Fault::Hold(a, b) => self.sim.release(name(a), name(b)),
-            Fault::Clock(node, _) => self.machine(node).clock.set_ahead(0),
+            Fault::Clock(node, _) => self.machine(node).clock.set_offset(0),
         }
     }
 
@@ -194,11 +196,11 @@ impl World<'_> {
 
     fn machine(&self, node: NodeId) -> &Machine {
         let found = self.machines.iter().find(|machine| machine.node == node);
-        found.expect("faults are drawn for the nodes that there are")
+        found.expect("faults only target existing nodes")
     }
 
-    /// The replicas that have applied something since the last look, and the steps of moves that were among it.
-    fn look(&mut self) -> (Vec<Replica>, Vec<Taken>) {
+    /// Returns the replicas that applied entries since the last call, and the move steps among those entries.
+    fn observe(&mut self) -> (Vec<Replica>, Vec<AppliedStep>) {
         let (mut changed, mut taken) = (Vec::new(), Vec::new());
         for machine in &self.machines {
             let Some(directory) = machine.replicas() else { continue };

@@ -1,6 +1,6 @@
-//! A few seeds: every property holds, and the same seed gives the same run. And that a guard is missed which is taken out.
+//! Runs a few seeds to check that all properties hold, runs are deterministic, and disabled guards are detected.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests are tests")]
+#![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
 use std::process::{Command, Output};
 
@@ -13,39 +13,39 @@ fn run(seed: u64, without: Option<&str>) -> Output {
     command.output().unwrap()
 }
 
-/// The line that a seed ends with, which holds the hash of its trace.
+/// Returns a run's result line, which includes its trace hash.
 fn line(output: &Output) -> String {
     let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(out.ends_with('\n'), "{out}{err}");
     out.into_owned()
 }
 
-/// Every property holds, and a second run is the same one: message by message, with all times and lengths.
-fn holds(seed: u64) {
+/// Asserts that all properties hold and that a second run has the same trace, down to message times and lengths.
+fn assert_passes_deterministically(seed: u64) {
     let first = line(&run(seed, None));
     assert!(first.contains(", ok"), "{first}");
     assert_eq!(line(&run(seed, None)), first);
 }
 
 #[test]
-fn seed_1_holds_every_property_and_gives_the_same_trace_again() {
-    holds(1);
+fn seed_1_passes_deterministically() {
+    assert_passes_deterministically(1);
 }
 
 #[test]
-fn seed_2_holds_every_property_and_gives_the_same_trace_again() {
-    holds(2);
+fn seed_2_passes_deterministically() {
+    assert_passes_deterministically(2);
 }
 
-/// What clients see of a write that is lost or torn. Which of them sees it first, and in the run of which seed, is another matter: every
-/// change of the product is another trace.
+/// Properties that a lost or torn write can violate. Any product change alters the traces, so the tests do not depend
+/// on which property fails first, or for which seed.
 const LOST_OR_TORN: &[&str] =
     &["the bank's total stays", "transactions have one order", "acknowledged writes are read"];
-/// So many seeds are enough to miss a guard.
+/// Number of seeds within which a disabled guard must be detected.
 const SEEDS: u64 = 6;
 
-/// Without `guard` one of `properties` is broken in the run of one of the first seeds.
-fn misses(guard: &str, properties: &[&str]) {
+/// Asserts that disabling `guard` violates one of `properties` within the first [`SEEDS`] seeds.
+fn assert_detected(guard: &str, properties: &[&str]) {
     let seen = |found: &String| properties.iter().any(|property| found.contains(&format!("RED {property}: ")));
     let found: Vec<String> =
         (1..=SEEDS).map(|seed| line(&run(seed, Some(guard)))).take_while(|found| !seen(found)).collect();
@@ -53,26 +53,26 @@ fn misses(guard: &str, properties: &[&str]) {
 }
 
 #[test]
-fn writes_behind_a_fence_are_missed() {
-    misses("WriteFenceGate", LOST_OR_TORN);
+fn writes_past_a_fence_are_detected() {
+    assert_detected("WriteFenceGate", LOST_OR_TORN);
 }
 
 #[test]
-fn writes_that_a_copy_does_not_follow_are_missed() {
-    misses("TrackWrites", LOST_OR_TORN);
+fn untracked_writes_during_a_copy_are_detected() {
+    assert_detected("TrackWrites", LOST_OR_TORN);
 }
 
 #[test]
-fn reads_that_a_transaction_does_not_validate_are_missed() {
-    misses("TxnReadsValidated", LOST_OR_TORN);
+fn unvalidated_transaction_reads_are_detected() {
+    assert_detected("TxnReadsValidated", LOST_OR_TORN);
 }
 
 #[test]
-fn writes_over_foreign_locks_are_missed() {
-    misses("LockGate", LOST_OR_TORN);
+fn writes_that_ignore_locks_are_detected() {
+    assert_detected("LockGate", LOST_OR_TORN);
 }
 
 #[test]
-fn reads_that_do_not_wait_for_pending_writes_are_missed() {
-    misses("ReadsWait", &["snapshots stay as they are"]);
+fn reads_that_overtake_pending_writes_are_detected() {
+    assert_detected("ReadsWait", &["snapshots stay as they are"]);
 }

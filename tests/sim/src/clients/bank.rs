@@ -1,21 +1,21 @@
-//! Money that moves between accounts in all parts of the keys.
+//! The bank workload: transfers between accounts spread across the keyspace.
 
 use anyhow::Result;
 use drover_client::Error;
 use rand::Rng;
 
 use super::{Worker, outcome};
-use crate::history::What;
+use crate::history::EventKind;
 use crate::machine::now;
 use crate::properties::TOTAL;
 
 const ACCOUNTS: [&str; 6] = ["account-a", "bank", "cash", "money", "savings", "vault"];
 
 impl Worker {
-    /// Moves money between two accounts.
+    /// Repeatedly transfers money between two random accounts.
     pub(super) async fn transfer(&mut self) -> Result<()> {
         let share = TOTAL / ACCOUNTS.len() as i64;
-        while self.goes_on() {
+        while self.should_continue() {
             self.pause(80).await;
             let from = self.random.random_range(0..ACCOUNTS.len());
             let to = (from + self.random.random_range(1..ACCOUNTS.len())) % ACCOUNTS.len();
@@ -23,7 +23,7 @@ impl Worker {
             let began = now();
             let txn = self.client.begin();
             let moved: Result<_, Error> = async {
-                // Whoever comes first opens all accounts.
+                // The first transfer to commit creates all accounts.
                 let mut held = Vec::new();
                 for value in txn.batch_get(ACCOUNTS).await? {
                     held.push(value.map(|value| String::from_utf8_lossy(&value).parse::<i64>()));
@@ -32,7 +32,7 @@ impl Worker {
                     let before = match &held[at] {
                         None => share,
                         Some(Ok(before)) => *before,
-                        Some(Err(error)) => panic!("an account holds no number: {error}"),
+                        Some(Err(error)) => panic!("invalid account balance: {error}"),
                     };
                     let change = if at == from { -amount } else { amount * i64::from(at == to) };
                     if change != 0 || held[at].is_none() {
@@ -42,24 +42,24 @@ impl Worker {
                 txn.commit().await
             }
             .await;
-            self.note(began, What::Transferred(outcome(moved, |ts| ts)));
+            self.record(began, EventKind::Transferred(outcome(moved, |ts| ts)));
         }
         Ok(())
     }
 
-    /// Reads all accounts at once.
+    /// Repeatedly reads the total of all accounts at one snapshot.
     pub(super) async fn count(&mut self) -> Result<()> {
-        while self.goes_on() {
+        while self.should_continue() {
             self.pause(150).await;
             let began = now();
             if let Ok(total) = self.total().await? {
-                self.note(began, What::Counted(total));
+                self.record(began, EventKind::Counted(total));
             }
         }
         Ok(())
     }
 
-    /// What all accounts hold; the total as well if there are none yet.
+    /// Returns the sum of all balances, or [`TOTAL`] if the accounts do not exist yet.
     pub(super) async fn total(&self) -> Result<Result<i64, Error>> {
         let found = match self.client.batch_get(ACCOUNTS.map(bytes::Bytes::from).into(), None).await {
             Ok(found) => found,

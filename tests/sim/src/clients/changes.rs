@@ -1,4 +1,4 @@
-//! Changes to the cluster while clients are at work.
+//! Range moves and membership changes that run concurrently with the workloads.
 
 use anyhow::Result;
 use drover_client::{GroupId, Interval, JobAction, JobId, MoveRequest, MoveWhat, NodeId, ReplicaState, RouteId};
@@ -6,14 +6,14 @@ use drover_keys::End;
 use rand::Rng;
 
 use super::Worker;
-use crate::history::What;
+use crate::history::EventKind;
 use crate::machine::now;
 use crate::node::{DATA_GROUPS, NODES, REPLICAS};
 
 impl Worker {
-    /// Moves parts of the keys back and forth, and calls some of the moves off.
+    /// Moves ranges back and forth, and abandons some of the moves.
     pub(super) async fn move_ranges(&mut self) -> Result<()> {
-        while self.goes_on() {
+        while self.should_continue() {
             self.pause(1_800).await;
             let began = now();
             let Ok(routes) = self.client.routes().await else { continue };
@@ -27,7 +27,7 @@ impl Worker {
                 true if routes.routes.len() < 8 => MoveWhat::From(letter.into()),
                 _ => MoveWhat::Range(whole),
             };
-            let asked = MoveRequest {
+            let request = MoveRequest {
                 expected: routes.version,
                 route: RouteId(route.route_id),
                 what,
@@ -35,48 +35,47 @@ impl Worker {
                 max_pause: None,
                 max_bytes_per_second: None,
             };
-            let told = match self.client.start_move(&asked, "sim").await {
+            let summary = match self.client.start_move(&request, "sim").await {
                 Ok(job) => {
-                    self.note(began, What::Moves(format!("job {}: {:?} to group {target}", job.job_id, asked.what)));
+                    self.record(
+                        began,
+                        EventKind::MoveChange(format!("job {}: {:?} to group {target}", job.job_id, request.what)),
+                    );
                     if !self.random.random_bool(0.2) {
                         continue;
                     }
                     self.pause(400).await;
-                    let called_off = self.client.change_job(JobId(job.job_id), JobAction::Abandon, "sim").await;
-                    format!(
-                        "job {} called off: {:?}",
-                        job.job_id,
-                        called_off.map(|job| job.phase).map_err(|e| e.reason)
-                    )
+                    let abandoned = self.client.change_job(JobId(job.job_id), JobAction::Abandon, "sim").await;
+                    format!("abandon job {}: {:?}", job.job_id, abandoned.map(|job| job.phase).map_err(|e| e.reason))
                 }
-                Err(error) => format!("no move: {:?}", error.reason),
+                Err(error) => format!("move request failed: {:?}", error.reason),
             };
-            self.note(began, What::Moves(told));
+            self.record(began, EventKind::MoveChange(summary));
         }
         Ok(())
     }
 
-    /// Replaces replicas: a node that has none of a group gets one, and then another node gives its own up.
+    /// Replaces replicas: adds one on a node that has none for the group, then removes a random one.
     pub(super) async fn replace_replicas(&mut self) -> Result<()> {
-        while self.goes_on() {
+        while self.should_continue() {
             self.pause(5_000).await;
             let began = now();
             let Ok(groups) = self.client.groups().await else { continue };
             let group = &groups[self.random.random_range(0..groups.len())];
             let (id, nodes) = (GroupId(group.group_id), group.replicas.iter().map(|replica| NodeId(replica.node_id)));
-            let here: Vec<NodeId> = nodes.collect();
+            let members: Vec<NodeId> = nodes.collect();
             let settled = group.replicas.iter().all(|replica| replica.state() == ReplicaState::Active && replica.votes);
-            let told = if here.len() > REPLICAS && settled {
-                let node = here[self.random.random_range(0..here.len())];
-                let gives_up = self.client.remove_replicas(id, &[node], "sim").await;
-                format!("group {id} without node {node}: {:?}", gives_up.map(drop).map_err(|error| error.reason))
-            } else if let Some(node) = (1..=NODES).map(NodeId).find(|node| !here.contains(node)) {
-                let gets = self.client.add_replica(id, node, "sim").await;
-                format!("group {id} on node {node}: {:?}", gets.map(drop).map_err(|error| error.reason))
+            let summary = if members.len() > REPLICAS && settled {
+                let node = members[self.random.random_range(0..members.len())];
+                let removed = self.client.remove_replicas(id, &[node], "sim").await;
+                format!("remove node {node} from group {id}: {:?}", removed.map(drop).map_err(|error| error.reason))
+            } else if let Some(node) = (1..=NODES).map(NodeId).find(|node| !members.contains(node)) {
+                let added = self.client.add_replica(id, node, "sim").await;
+                format!("add node {node} to group {id}: {:?}", added.map(drop).map_err(|error| error.reason))
             } else {
                 continue;
             };
-            self.note(began, What::Members(told));
+            self.record(began, EventKind::MembershipChange(summary));
         }
         Ok(())
     }

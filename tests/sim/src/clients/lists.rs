@@ -1,14 +1,14 @@
-//! Two lists, one in each half of the keys, to which transactions append the same.
+//! The list workload: each transaction appends one element to two lists, one in each half of the keyspace.
 
 use anyhow::Result;
 use drover_client::Error;
 use rand::Rng;
 
 use super::{Worker, outcome};
-use crate::history::{Outcome, What};
+use crate::history::{EventKind, Outcome};
 use crate::machine::now;
 
-/// Where the lists are.
+/// The keys of the lists.
 const LISTS: [&str; 2] = ["early-list", "some-list"];
 
 fn elements(value: Option<&[u8]>) -> Result<Vec<String>> {
@@ -17,11 +17,11 @@ fn elements(value: Option<&[u8]>) -> Result<Vec<String>> {
 }
 
 impl Worker {
-    /// Appends to both lists in one transaction, or reads them at one moment.
+    /// Repeatedly appends to both lists in one transaction, or reads both at one snapshot.
     pub(super) async fn append(&mut self) -> Result<()> {
         for number in 0_u64.. {
             self.pause(160).await;
-            if !self.goes_on() {
+            if !self.should_continue() {
                 break;
             }
             if self.random.random_bool(0.3) {
@@ -29,7 +29,7 @@ impl Worker {
                 continue;
             }
             let element = format!("{}{number}", &self.name[self.name.len() - 1..]);
-            self.note(now(), What::Appends { element: element.clone() });
+            self.record(now(), EventKind::AppendStarted { element: element.clone() });
             let began = now();
             let txn = self.client.begin();
             let mut before = Vec::new();
@@ -54,19 +54,19 @@ impl Worker {
                     lists.push(list);
                 }
             }
-            self.note(began, What::Appended { element, lists, outcome });
+            self.record(began, EventKind::AppendFinished { element, lists, outcome });
         }
         Ok(())
     }
 
-    /// Reads both lists at one moment.
+    /// Reads both lists at one snapshot.
     pub(super) async fn read_lists(&mut self) -> Result<()> {
         let began = now();
         let Ok(found) = self.client.batch_get(LISTS.map(bytes::Bytes::from).into(), None).await else { return Ok(()) };
         let read =
             |version: &Option<drover_client::Versioned>| elements(version.as_ref().map(|version| &version.value[..]));
         let lists = found.versions.iter().map(read).collect::<Result<_>>()?;
-        self.note(began, What::Listed { lists });
+        self.record(began, EventKind::Listed { lists });
         Ok(())
     }
 }

@@ -1,10 +1,10 @@
-//! The clients of a run: each is a host of its own with the Rust client of the product.
+//! Simulated clients. Each runs the real Rust client on its own host.
 
 mod bank;
 mod changes;
-mod judge;
 mod lists;
 mod numbers;
+mod verify;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -15,32 +15,32 @@ use drover_client::{Client, Error};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use crate::history::{History, Outcome, What};
+use crate::history::{EventKind, History, Outcome};
 use crate::machine::now;
 use crate::node::{NODES, PORT};
-use crate::plan::QUIET_AGAIN;
+use crate::plan::ALL_HEALED;
 
-/// How long clients go on when the last fault is over.
-const AFTERWARDS: Duration = Duration::from_secs(3);
-/// How long a call may take. Short, so that some outcomes are unknown.
+/// How long clients keep running after the last fault ends.
+const RUN_AFTER_FAULTS: Duration = Duration::from_secs(3);
+/// Request deadline. Kept short so that some outcomes are unknown.
 const DEADLINE: Duration = Duration::from_millis(2_500);
-/// How long everything may take to come to rest.
-const PATIENCE: Duration = Duration::from_secs(120);
-/// For how long after its deadline an open outcome can be asked for.
+/// How long to wait for the initial connection, and for the cluster to quiesce at the end.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long after its deadline a write with an unknown outcome can be settled.
 const SETTLE_WINDOW: Duration = Duration::from_secs(5);
 
-/// What the clients of a run share.
+/// State shared by all clients of a run.
 #[derive(Clone)]
 pub struct Shared {
-    /// Seeds what the clients draw.
+    /// Seeds each client's random generator, together with the client's name.
     pub seed: u64,
-    /// Where they note what they do.
+    /// The history of client operations.
     pub history: History,
-    /// How many are at work.
-    pub at_work: Arc<AtomicUsize>,
+    /// Number of workload clients still running.
+    pub active_clients: Arc<AtomicUsize>,
 }
 
-/// A client with a name.
+/// A named client.
 struct Worker {
     name: String,
     random: StdRng,
@@ -48,7 +48,7 @@ struct Worker {
     shared: Shared,
 }
 
-/// The clients by name, and what each does.
+/// Returns each client's name and task.
 pub fn all(shared: &Shared) -> Vec<(String, futures::future::LocalBoxFuture<'static, Result<()>>)> {
     let mut clients: Vec<(String, futures::future::LocalBoxFuture<'static, Result<()>>)> = Vec::new();
     for writer in 0..numbers::WRITERS {
@@ -64,11 +64,11 @@ pub fn all(shared: &Shared) -> Vec<(String, futures::future::LocalBoxFuture<'sta
     clients.push(worker(shared, "appender1".to_owned(), Worker::append));
     clients.push(worker(shared, "operator".to_owned(), Worker::replace_replicas));
     clients.push(worker(shared, "mover".to_owned(), Worker::move_ranges));
-    shared.at_work.store(clients.len(), Ordering::SeqCst);
-    let judge = shared.clone();
+    shared.active_clients.store(clients.len(), Ordering::SeqCst);
+    let verifier = shared.clone();
     clients.push((
-        "judge".to_owned(),
-        Box::pin(async move { Worker::start(judge, "judge".to_owned()).await?.judge().await }),
+        "verifier".to_owned(),
+        Box::pin(async move { Worker::start(verifier, "verifier".to_owned()).await?.verify().await }),
     ));
     clients
 }
@@ -82,7 +82,7 @@ fn worker(
     let work = async move {
         let mut worker = Worker::start(shared.clone(), own).await?;
         work(&mut worker).await?;
-        shared.at_work.fetch_sub(1, Ordering::SeqCst);
+        shared.active_clients.fetch_sub(1, Ordering::SeqCst);
         Ok(())
     };
     (name, Box::pin(work))
@@ -104,19 +104,19 @@ impl Worker {
             let builder = Client::builder().endpoints(endpoints.clone()).deadline(DEADLINE);
             match builder.settle_window(SETTLE_WINDOW).connect().await {
                 Ok(client) => break client,
-                Err(error) if now() > PATIENCE => bail!("{name} cannot connect: {error}"),
+                Err(error) if now() > WAIT_TIMEOUT => bail!("{name} cannot connect: {error}"),
                 Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
             }
         };
         Ok(Self { name, random: StdRng::seed_from_u64(mixed), client, shared })
     }
 
-    fn note(&self, began: Duration, what: What) {
-        self.shared.history.note(&self.name, began, what);
+    fn record(&self, began: Duration, kind: EventKind) {
+        self.shared.history.record(&self.name, began, kind);
     }
 
-    fn goes_on(&self) -> bool {
-        now() < QUIET_AGAIN + AFTERWARDS
+    fn should_continue(&self) -> bool {
+        now() < ALL_HEALED + RUN_AFTER_FAULTS
     }
 
     async fn pause(&mut self, longest_ms: u64) {

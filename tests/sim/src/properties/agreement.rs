@@ -6,8 +6,8 @@ use drover_keys::{GroupId, NodeId};
 
 use super::{Property, Tick};
 
-/// How many indexes of a group are remembered.
-const REMEMBERED: usize = 4_096;
+/// Number of log indexes remembered per group.
+const MAX_INDEXES: usize = 4_096;
 
 /// Replicas that have applied the same entries have the same control state.
 #[derive(Default)]
@@ -21,7 +21,7 @@ impl Property for Agreement {
         "replicas agree at every entry"
     }
 
-    fn after(&mut self, tick: &Tick<'_>) -> Result<(), String> {
+    fn check_tick(&mut self, tick: &Tick<'_>) -> Result<(), String> {
         for replica in tick.changed {
             let known = self.known.entry(replica.group).or_default();
             let (first, state) =
@@ -31,18 +31,18 @@ impl Property for Agreement {
             }
             if **state != *replica.state {
                 return Err(format!(
-                    "group {}, entry {}: node {first} has {state:?}, node {} {:?}",
+                    "group {}, entry {}: node {first} has {state:?}, node {} has {:?}",
                     replica.group, replica.applied, replica.node, replica.state
                 ));
             }
-            if known.len() > REMEMBERED {
+            if known.len() > MAX_INDEXES {
                 known.pop_first();
             }
         }
         Ok(())
     }
 
-    fn at_the_end(&self) -> Result<(), String> {
-        if self.compared == 0 { Err("no two replicas were seen at one entry".to_owned()) } else { Ok(()) }
+    fn check_final(&self) -> Result<(), String> {
+        if self.compared == 0 { Err("no two replicas were observed at the same index".to_owned()) } else { Ok(()) }
     }
 }

@@ -1,10 +1,10 @@
 use super::{Property, Tick};
-use crate::history::{Outcome, What};
+use crate::history::{EventKind, Outcome};
 
-/// What the accounts hold together before and behind every transfer.
+/// The sum of all balances, before and after every transfer.
 pub const TOTAL: i64 = 600;
 
-/// Money moves between accounts of all groups in transactions: all accounts, read at once, always hold the same together.
+/// Every snapshot of the accounts has the same total, while transactions transfer money across groups.
 #[derive(Default)]
 pub struct Bank {
     transferred: u64,
@@ -16,20 +16,22 @@ impl Property for Bank {
         "the bank's total stays"
     }
 
-    fn after(&mut self, tick: &Tick<'_>) -> Result<(), String> {
+    fn check_tick(&mut self, tick: &Tick<'_>) -> Result<(), String> {
         for event in tick.events {
-            match &event.what {
-                What::Transferred(Outcome::Done(_)) => self.transferred += 1,
-                What::Counted(total) if *total == TOTAL => self.counted += 1,
-                What::Counted(total) => return Err(format!("the accounts hold {total}, not {TOTAL}: {event}")),
+            match &event.kind {
+                EventKind::Transferred(Outcome::Done(_)) => self.transferred += 1,
+                EventKind::Counted(total) if *total == TOTAL => self.counted += 1,
+                EventKind::Counted(total) => {
+                    return Err(format!("the accounts total {total}, expected {TOTAL}: {event}"));
+                }
                 _ => {}
             }
         }
         Ok(())
     }
 
-    fn at_the_end(&self) -> Result<(), String> {
+    fn check_final(&self) -> Result<(), String> {
         let idle = self.transferred == 0 || self.counted == 0;
-        if idle { Err("nothing was transferred, or nothing counted".to_owned()) } else { Ok(()) }
+        if idle { Err("no transfer or no audit succeeded".to_owned()) } else { Ok(()) }
     }
 }

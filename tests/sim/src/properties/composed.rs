@@ -6,8 +6,8 @@ use drover_keys::{CatalogVersion, GroupId};
 
 use super::{Newest, Property, Tick};
 
-/// Composed-1: a group owns a range since the version of the catalog at which the route names it, and not before. So the version
-/// by which a request was routed tells whether it may be served.
+/// Composed-1: a group's ownership of a range starts at exactly the catalog version that routes the range to it. A
+/// request's route version therefore determines whether the group may serve it.
 #[derive(Default)]
 pub struct Composed {
     newest: Newest,
@@ -15,8 +15,9 @@ pub struct Composed {
 }
 
 impl Composed {
-    /// Whether the routes of `interval` at `version` name `group`; `None` if that version was not seen, or some do and some do not.
-    fn names(&self, version: CatalogVersion, interval: &drover_keys::Interval, group: GroupId) -> Option<bool> {
+    /// Returns whether `version` routes `interval` to `group`. Returns `None` if that version was not observed, or
+    /// routes only part of the interval to the group.
+    fn routes_to(&self, version: CatalogVersion, interval: &drover_keys::Interval, group: GroupId) -> Option<bool> {
         let map = self.catalogs.get(&version)?.routes()?;
         let mut named = map.intersecting(interval).map(|route| route.group == group);
         let first = named.next()?;
@@ -29,7 +30,7 @@ impl Property for Composed {
         "ownership begins with the route"
     }
 
-    fn after(&mut self, tick: &Tick<'_>) -> Result<(), String> {
+    fn check_tick(&mut self, tick: &Tick<'_>) -> Result<(), String> {
         for replica in tick.changed {
             if let Some(catalog) = &replica.catalog
                 && let Some(map) = catalog.routes()
@@ -37,23 +38,23 @@ impl Property for Composed {
                 self.catalogs.entry(map.version()).or_insert_with(|| Arc::clone(catalog));
             }
         }
-        if !self.newest.note(tick.changed) {
+        if !self.newest.record(tick.changed) {
             return Ok(());
         }
         for (group, (_, state)) in &self.newest.0 {
             for owned in &state.owned {
                 let (interval, since) = (&owned.interval, owned.acquired_version);
-                if self.names(since, interval, *group) == Some(false) {
+                if self.routes_to(since, interval, *group) == Some(false) {
                     return Err(format!(
-                        "group {group} owns {interval} since version {since}, which names another one"
+                        "group {group} owns {interval} since version {since}, which routes it to another group"
                     ));
                 }
                 let before = since.0.checked_sub(1).map(CatalogVersion);
                 if since > CatalogVersion::FIRST
-                    && before.and_then(|before| self.names(before, interval, *group)) == Some(true)
+                    && before.and_then(|before| self.routes_to(before, interval, *group)) == Some(true)
                 {
                     return Err(format!(
-                        "group {group} owns {interval} since version {since}, and the one before names it"
+                        "group {group} owns {interval} since version {since}, but had the route one version earlier"
                     ));
                 }
             }

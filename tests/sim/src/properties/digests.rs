@@ -3,10 +3,10 @@ use std::collections::BTreeSet;
 use drover_keys::GroupId;
 
 use super::{Property, Tick};
-use crate::history::What;
+use crate::history::EventKind;
 use crate::node::DATA_GROUPS;
 
-/// When all is over, the replicas of each group are equal.
+/// At the end of a run, all replicas of a group have the same digest.
 #[derive(Default)]
 pub struct Digests {
     equal: BTreeSet<GroupId>,
@@ -17,18 +17,18 @@ impl Property for Digests {
         "replicas are equal in the end"
     }
 
-    fn after(&mut self, tick: &Tick<'_>) -> Result<(), String> {
+    fn check_tick(&mut self, tick: &Tick<'_>) -> Result<(), String> {
         for event in tick.events {
-            match &event.what {
-                What::Compared { group, equal: true, .. } => drop(self.equal.insert(*group)),
-                What::Compared { group, digests, .. } => return Err(format!("group {group}: {digests}")),
+            match &event.kind {
+                EventKind::Compared { group, equal: true, .. } => drop(self.equal.insert(*group)),
+                EventKind::Compared { group, digests, .. } => return Err(format!("group {group}: {digests}")),
                 _ => {}
             }
         }
         Ok(())
     }
 
-    fn at_the_end(&self) -> Result<(), String> {
+    fn check_final(&self) -> Result<(), String> {
         let groups = 1 + DATA_GROUPS as usize;
         if self.equal.len() == groups {
             Ok(())

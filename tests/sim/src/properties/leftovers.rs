@@ -5,7 +5,7 @@ use drover_keys::JobId;
 
 use super::{Newest, Property, Tick};
 
-/// When all is over, no group knows of a range that leaves or arrives, or of a lock; and ranges did move.
+/// At the end of a run, no group has an unfinished move or a lock, and at least one move has completed.
 #[derive(Default)]
 pub struct Leftovers {
     newest: Newest,
@@ -17,15 +17,15 @@ impl Property for Leftovers {
         "moves leave nothing behind"
     }
 
-    fn after(&mut self, tick: &Tick<'_>) -> Result<(), String> {
-        self.newest.note(tick.changed);
+    fn check_tick(&mut self, tick: &Tick<'_>) -> Result<(), String> {
+        self.newest.record(tick.changed);
         let catalogs = tick.changed.iter().filter_map(|replica| replica.catalog.as_ref());
         let done = catalogs.flat_map(|catalog| catalog.jobs()).filter(|job| job.phase == JobPhase::Done);
         self.moved.extend(done.map(|job| job.id));
         Ok(())
     }
 
-    fn at_the_end(&self) -> Result<(), String> {
+    fn check_final(&self) -> Result<(), String> {
         for (group, (_, state)) in &self.newest.0 {
             if !state.moves.sources.is_empty() || !state.moves.imports.is_empty() {
                 return Err(format!("group {group}: {:?}", state.moves));

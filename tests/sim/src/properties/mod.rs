@@ -1,4 +1,4 @@
-//! What must hold of a run, each in a file of its own.
+//! Properties that every run must satisfy, one per file.
 
 mod acknowledged;
 mod agreement;
@@ -23,50 +23,50 @@ use crate::history::Event;
 
 pub use bank::TOTAL;
 
-/// What a replica has applied.
+/// A replica's applied state.
 #[derive(Clone)]
 pub struct Replica {
-    /// On which node it is.
+    /// The node that hosts the replica.
     pub node: NodeId,
-    /// Its group.
+    /// The replica's group.
     pub group: GroupId,
-    /// Index of the last entry that it has applied.
+    /// Index of the last applied entry.
     pub applied: u64,
-    /// The control state behind that.
+    /// The control state at that index.
     pub state: Arc<GroupState>,
-    /// The catalog, in the default group.
+    /// The catalog, if this is the default group.
     pub catalog: Option<Arc<Catalog>>,
 }
 
-/// What happened in a tick.
+/// The observations from one tick.
 pub struct Tick<'a> {
-    /// Replicas that have applied something.
+    /// Replicas that applied entries.
     pub changed: &'a [Replica],
-    /// What clients were told.
+    /// Client events.
     pub events: &'a [Event],
 }
 
-/// A property of all runs. It is asked after each tick, and remembers what it needs.
+/// A property that is checked after each tick. It keeps whatever state it needs between ticks.
 pub trait Property {
-    /// What holds.
+    /// Returns a short statement of the property.
     fn name(&self) -> &'static str;
 
-    /// Judges a tick.
+    /// Checks one tick.
     ///
     /// # Errors
-    /// What was seen that must not be.
-    fn after(&mut self, tick: &Tick<'_>) -> Result<(), String>;
+    /// Describes the violation.
+    fn check_tick(&mut self, tick: &Tick<'_>) -> Result<(), String>;
 
-    /// Judges the run as a whole when it is over.
+    /// Checks the whole run after it ends.
     ///
     /// # Errors
-    /// What was not seen that must be.
-    fn at_the_end(&self) -> Result<(), String> {
+    /// Describes the violation, or the activity that the run failed to exercise.
+    fn check_final(&self) -> Result<(), String> {
         Ok(())
     }
 }
 
-/// All of them.
+/// Returns all properties.
 pub fn all() -> Vec<Box<dyn Property>> {
     vec![
         Box::<acknowledged::Acknowledged>::default(),
@@ -83,13 +83,13 @@ pub fn all() -> Vec<Box<dyn Property>> {
     ]
 }
 
-/// The newest state of each group that any replica has shown. Applied entries are committed, so the group has reached it.
+/// The newest state of each group observed on any replica. Applied entries are committed, so the group has reached it.
 #[derive(Default)]
 struct Newest(BTreeMap<GroupId, (u64, Arc<GroupState>)>);
 
 impl Newest {
-    /// Takes note of a tick. Whether anything is newer than before.
-    fn note(&mut self, changed: &[Replica]) -> bool {
+    /// Records a tick's replica states. Returns whether any group's state advanced.
+    fn record(&mut self, changed: &[Replica]) -> bool {
         let mut newer = false;
         for replica in changed {
             let known = self.0.entry(replica.group).or_default();

@@ -6,16 +6,16 @@ use drover_keys::GroupId;
 
 use super::{Newest, Property, Tick};
 
-/// No key is served by two groups, and no interval is acquired by two at one version of the catalog.
+/// No two groups serve the same key, or acquire overlapping intervals at the same catalog version.
 #[derive(Default)]
 pub struct OneOwner {
     newest: Newest,
-    /// Who acquired what at which version.
+    /// The intervals that groups acquired, by catalog version.
     acquired: BTreeMap<u64, Vec<(GroupId, OwnedInterval)>>,
 }
 
 impl OneOwner {
-    /// What each group serves reads of.
+    /// Returns the intervals for which each group serves reads.
     fn served(&self) -> Vec<(GroupId, &OwnedInterval)> {
         let mut served = Vec::new();
         for (group, (_, state)) in &self.newest.0 {
@@ -33,18 +33,18 @@ impl Property for OneOwner {
         "one owner per key and version"
     }
 
-    fn after(&mut self, tick: &Tick<'_>) -> Result<(), String> {
+    fn check_tick(&mut self, tick: &Tick<'_>) -> Result<(), String> {
         for replica in tick.changed {
             replica.state.validate().map_err(|error| format!("node {}, {}: {error}", replica.node, replica.group))?;
         }
-        if !self.newest.note(tick.changed) {
+        if !self.newest.record(tick.changed) {
             return Ok(());
         }
         let served = self.served();
         for (at, (group, owned)) in served.iter().enumerate() {
             let rivals = served[at + 1..].iter().filter(|(other, _)| other != group);
             if let Some((other, also)) = rivals.into_iter().find(|(_, also)| also.interval.overlaps(&owned.interval)) {
-                return Err(format!("group {group} serves {}, group {other} {}", owned.interval, also.interval));
+                return Err(format!("group {group} serves {}, group {other} serves {}", owned.interval, also.interval));
             }
         }
         let served: Vec<_> = served.into_iter().map(|(group, owned)| (group, owned.clone())).collect();
@@ -66,7 +66,7 @@ impl Property for OneOwner {
         Ok(())
     }
 
-    fn at_the_end(&self) -> Result<(), String> {
+    fn check_final(&self) -> Result<(), String> {
         if self.acquired.is_empty() { Err("no group owned anything".to_owned()) } else { Ok(()) }
     }
 }

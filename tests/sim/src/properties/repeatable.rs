@@ -1,7 +1,7 @@
 use super::{Property, Tick};
-use crate::history::What;
+use crate::history::EventKind;
 
-/// A read as of a timestamp finds what one at that timestamp has found before.
+/// Repeating a read at the same timestamp returns the same result.
 #[derive(Default)]
 pub struct Repeatable {
     repeated: u64,
@@ -12,9 +12,9 @@ impl Property for Repeatable {
         "snapshots stay as they are"
     }
 
-    fn after(&mut self, tick: &Tick<'_>) -> Result<(), String> {
+    fn check_tick(&mut self, tick: &Tick<'_>) -> Result<(), String> {
         for event in tick.events {
-            let What::ReadAgain { first, again, .. } = &event.what else { continue };
+            let EventKind::ReadAgain { first, again, .. } = &event.kind else { continue };
             self.repeated += 1;
             if first != again {
                 return Err(event.to_string());
@@ -23,7 +23,7 @@ impl Property for Repeatable {
         Ok(())
     }
 
-    fn at_the_end(&self) -> Result<(), String> {
+    fn check_final(&self) -> Result<(), String> {
         if self.repeated == 0 { Err("no snapshot was read twice".to_owned()) } else { Ok(()) }
     }
 }

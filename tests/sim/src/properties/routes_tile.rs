@@ -5,7 +5,7 @@ use drover_keys::{CatalogVersion, End};
 
 use super::{Property, Tick};
 
-/// At every version of the catalog the routes cover every key once, and all replicas have the same routes at a version.
+/// At each catalog version, the routes cover every key exactly once and are the same on all replicas.
 #[derive(Default)]
 pub struct RoutesTile {
     known: BTreeMap<CatalogVersion, Vec<Route>>,
@@ -15,11 +15,11 @@ fn tile(routes: &[Route]) -> Result<(), String> {
     let mut covered_to = End::Key(bytes::Bytes::new());
     for route in routes {
         if covered_to.as_key() != Some(route.interval.start()) {
-            return Err(format!("{} does not follow upon {covered_to:?}", route.interval));
+            return Err(format!("{} does not start at {covered_to:?}", route.interval));
         }
         covered_to = route.interval.end().clone();
     }
-    if covered_to.as_key().is_some() { Err(format!("nobody has what follows {covered_to:?}")) } else { Ok(()) }
+    if covered_to.as_key().is_some() { Err(format!("no route covers the keys from {covered_to:?}")) } else { Ok(()) }
 }
 
 impl Property for RoutesTile {
@@ -27,17 +27,17 @@ impl Property for RoutesTile {
         "routes tile"
     }
 
-    fn after(&mut self, tick: &Tick<'_>) -> Result<(), String> {
+    fn check_tick(&mut self, tick: &Tick<'_>) -> Result<(), String> {
         for replica in tick.changed {
             let Some(map) = replica.catalog.as_ref().and_then(|catalog| catalog.routes()) else { continue };
             match self.known.get(&map.version()) {
                 Some(known) if !map.routes().eq(known) => {
-                    return Err(format!("node {} has other routes at version {}", replica.node, map.version()));
+                    return Err(format!("node {} has different routes at version {}", replica.node, map.version()));
                 }
                 Some(_) => {}
                 None => {
                     let routes: Vec<Route> = map.routes().cloned().collect();
-                    tile(&routes).map_err(|why| format!("version {}: {why}", map.version()))?;
+                    tile(&routes).map_err(|violation| format!("version {}: {violation}", map.version()))?;
                     self.known.insert(map.version(), routes);
                 }
             }
@@ -45,7 +45,7 @@ impl Property for RoutesTile {
         Ok(())
     }
 
-    fn at_the_end(&self) -> Result<(), String> {
+    fn check_final(&self) -> Result<(), String> {
         if self.known.is_empty() { Err("no catalog was seen".to_owned()) } else { Ok(()) }
     }
 }

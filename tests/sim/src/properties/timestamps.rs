@@ -3,12 +3,12 @@ use std::time::Duration;
 use drover_client::Timestamp;
 
 use super::{Property, Tick};
-use crate::history::{Outcome, What};
+use crate::history::{EventKind, Outcome};
 
-/// The oracle's timestamps never go back: what was begun behind an acknowledgement, by whomever, commits above it.
+/// Timestamps follow real time: a write that starts after any client's commit was acknowledged gets a higher timestamp.
 #[derive(Default)]
 pub struct Timestamps {
-    /// When which timestamp was known to have been issued: both ascend.
+    /// The time at which each timestamp was known to be issued. Both ascend.
     known: Vec<(Duration, Timestamp)>,
 }
 
@@ -17,9 +17,10 @@ impl Property for Timestamps {
         "timestamps never go back"
     }
 
-    fn after(&mut self, tick: &Tick<'_>) -> Result<(), String> {
+    fn check_tick(&mut self, tick: &Tick<'_>) -> Result<(), String> {
         for event in tick.events {
-            let (What::Wrote { outcome: Outcome::Done(at), .. } | What::Transferred(Outcome::Done(at))) = &event.what
+            let (EventKind::WriteFinished { outcome: Outcome::Done(at), .. }
+            | EventKind::Transferred(Outcome::Done(at))) = &event.kind
             else {
                 continue;
             };
@@ -27,7 +28,7 @@ impl Property for Timestamps {
             if let Some((since, known)) = before.checked_sub(1).map(|last| self.known[last])
                 && *at <= known
             {
-                return Err(format!("{known} was known since {since:?}, and not above it is: {event}"));
+                return Err(format!("commit timestamp is not above {known}, acknowledged at {since:?}: {event}"));
             }
             if self.known.last().is_none_or(|(_, highest)| highest < at) {
                 self.known.push((event.ended, *at));
