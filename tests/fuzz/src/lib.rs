@@ -1,20 +1,20 @@
-//! Fuzz targets for everything that reads foreign bytes: one for each entry of [`decoders::ALL`](drover_e2e::decoders::ALL).
+//! Fuzz targets for decoders of untrusted bytes, one per entry of [`decoders::ALL`](drover_e2e::decoders::ALL).
 //!
-//! `scripts/fuzz` builds and runs them; `docs/fuzzing.md` says how, and what to do with a finding. `scripts/test` runs the same
-//! functions on the seeds and on mutations of them, and checks that the targets compile.
+//! `scripts/fuzz` builds and runs the targets; see `docs/fuzzing.md`. `scripts/test` runs the same decoders on their
+//! seeds and on mutated seeds, and checks that the targets compile.
 //!
-//! A target names its decoder in a constant, so that the linker keeps that decoder alone: the counters of everything in a program
-//! are looked through after each input.
+//! Each target selects its decoder in a constant so that the linker drops the others. This matters for speed, because
+//! libFuzzer scans all of the binary's coverage counters after each input.
 
 use std::path::Path;
 
 pub use drover_e2e::decoders::{Decoder, named};
 
-/// The variable that names the folder to which a target writes its decoder's seeds before it starts. A target does this itself
-/// because the seeds are made by the encoders, and another program that links them would be another build of everything.
+/// Environment variable naming the directory where a target writes its seeds at startup. The encoders generate the
+/// seeds, so a separate seed generator would require a second full build.
 pub const SEEDS: &str = "DROVER_FUZZ_SEEDS";
 
-/// The body of a fuzz target: runs the decoder of that name.
+/// Defines a fuzz target that runs the named decoder.
 #[macro_export]
 macro_rules! target {
     ($name:literal) => {
@@ -26,14 +26,14 @@ macro_rules! target {
     };
 }
 
-/// Writes the seeds of a decoder, if [`SEEDS`] says where.
+/// Writes a decoder's seeds if [`SEEDS`] is set.
 ///
 /// # Panics
-/// If they cannot be written.
+/// If a seed file cannot be written.
 pub fn write_seeds(decoder: &Decoder) {
-    let Some(folder) = std::env::var_os(SEEDS) else { return };
+    let Some(dir) = std::env::var_os(SEEDS) else { return };
     for (number, seed) in (decoder.seeds)().iter().enumerate() {
-        let file = Path::new(&folder).join(format!("seed-{number}"));
+        let file = Path::new(&dir).join(format!("seed-{number}"));
         std::fs::write(&file, seed).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
     }
 }
