@@ -1,4 +1,4 @@
-//! Tasks of this repository that are more than a shell script.
+//! Repository tasks that are too complex for a shell script.
 
 mod guards;
 #[cfg(test)]
@@ -10,10 +10,10 @@ use std::process::ExitCode;
 
 const USAGE: &str = "usage: cargo run -p xtask -- guards [GUARD...] [-- CARGO_ARGUMENT...]
 
-guards  switches each safety guard off in turn (or those named) and demands that the tests it names fail";
+guards  disable each named safety guard in turn (default: all) and check that its witness tests fail";
 
-/// The workspace whose tests these are. Cargo says so when it runs them; what the compiler was told may be a checkout that is gone, as
-/// build output outlives it.
+/// Returns the workspace root. Reads the path at run time, because cached build output can outlive the checkout that it
+/// was compiled in.
 #[cfg(test)]
 fn root() -> std::path::PathBuf {
     std::path::PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo runs the tests")).join("../..")

@@ -1,11 +1,11 @@
-//! What the crates may depend on whose answers must be the same on every replica.
+//! Restricts the dependencies of crates that must compute the same results on every replica.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 
 use crate::root;
 
-/// No I/O, no clock, no randomness, no runtime: what these compute depends on their arguments alone.
+/// Pure crates and their allowed dependencies. They use no I/O, clock, randomness or async runtime.
 const PURE: &[(&str, &[&str])] = &[
     ("drover-hlc", &["drover-guards", "thiserror"]),
     ("drover-keys", &["bytes", "drover-guards", "serde", "thiserror"]),
@@ -13,8 +13,8 @@ const PURE: &[(&str, &[&str])] = &[
     ("drover-catalog", &["bytes", "drover-guards", "drover-hlc", "drover-keys", "thiserror", "xxhash-rust"]),
 ];
 
-/// Apply, and what drives it: the store, Raft's types, the traits and channels by which Raft calls it, and where work that blocks
-/// is done.
+/// The state machine's allowed dependencies. It also needs the store, the Raft types, the traits and channels through
+/// which Raft calls it, and a way to run blocking work.
 const FSM: (&str, &[&str]) = (
     "drover-fsm",
     &[
@@ -39,7 +39,7 @@ const FSM: (&str, &[&str]) = (
     ],
 );
 
-/// What each package of the workspace is built with; what only its tests use does not count.
+/// Returns each workspace package's direct dependencies, excluding dev-dependencies.
 fn dependencies() -> BTreeMap<String, BTreeSet<String>> {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let args = ["metadata", "--no-deps", "--offline", "--format-version", "1"];
@@ -57,7 +57,7 @@ fn dependencies() -> BTreeMap<String, BTreeSet<String>> {
 }
 
 #[test]
-fn pure_crates_and_the_state_machine_depend_on_what_is_listed_and_nothing_else() {
+fn deterministic_crates_have_only_allowed_dependencies() {
     let dependencies = dependencies();
     for (package, allowed) in PURE.iter().chain([&FSM]) {
         let allowed: BTreeSet<String> = allowed.iter().map(|&name| name.to_owned()).collect();
@@ -66,7 +66,7 @@ fn pure_crates_and_the_state_machine_depend_on_what_is_listed_and_nothing_else()
 }
 
 #[test]
-fn pure_crates_are_banned_from_the_same() {
+fn deterministic_crates_ban_the_same_calls() {
     let bans = |package: &str| {
         let name = package.trim_start_matches("drover-");
         std::fs::read_to_string(root().join(format!("crates/{name}/clippy.toml"))).unwrap()
@@ -74,7 +74,7 @@ fn pure_crates_are_banned_from_the_same() {
     for (package, _) in PURE {
         assert_eq!(bans(package), bans(PURE[0].0), "{package}");
     }
-    // The same calls, for reasons of its own.
+    // The state machine bans the same calls but gives different reasons.
     let calls = |text: &str| -> Vec<String> {
         text.lines().filter_map(|line| Some(line.split_once("path = ")?.1.split_once(',')?.0.to_owned())).collect()
     };
