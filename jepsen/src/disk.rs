@@ -1,5 +1,4 @@
-//! Disks of their own: each node stores in an ext4 of its own in a file, which can lose its power or be full without the machine
-//! noticing.
+//! Per-node disks. Each is a loop-mounted ext4 image that can lose power or fill up without affecting the host.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -10,13 +9,13 @@ use rustix::ioctl::{Opcode, Setter, ioctl};
 
 use crate::net::sh;
 
-/// How large each is, in bytes. Only what is written takes space.
+/// Size of each sparse image in bytes.
 const DISK_BYTES: u64 = 1 << 30;
 /// `EXT4_IOC_SHUTDOWN`: `_IOR('X', 125, __u32)`.
 const EXT4_IOC_SHUTDOWN: Opcode = 0x8004_587D;
 /// `EXT4_GOING_FLAGS_NOLOGFLUSH`: nothing more is written, not even the journal.
 const NO_LOG_FLUSH: u32 = 2;
-/// What fills a disk.
+/// Name of the file that fills a disk.
 const FILLER: &str = "filler";
 
 /// The disks of all nodes. Dropping them unmounts them.
@@ -30,7 +29,7 @@ impl Disks {
     /// Makes and mounts a disk for each node, at `dir/nN`.
     ///
     /// # Errors
-    /// If that is not permitted.
+    /// If an image cannot be created or mounted.
     pub fn new(dir: &Path, nodes: u64) -> Result<Self> {
         let disks = Disks { dir: dir.to_owned(), nodes };
         for node in 1..=nodes {
@@ -58,7 +57,7 @@ impl Disks {
         sh("mount", &["-o", "loop", &image, &point])
     }
 
-    /// From now on nothing reaches the disk; what was not synced is lost. To be mended by [`Disks::replug`].
+    /// Shuts down the file system, which loses unsynced data. [`Disks::replug`] restores it.
     ///
     /// # Errors
     /// If the file system refuses.
@@ -66,10 +65,10 @@ impl Disks {
         let root = File::open(self.mount_point(node))?;
         // SAFETY: the opcode is that of ext4's shutdown, which reads one u32.
         let done = unsafe { ioctl(&root, Setter::<EXT4_IOC_SHUTDOWN, u32>::new(NO_LOG_FLUSH)) };
-        done.map_err(|error| anyhow!("the file system of node {node} does not shut down: {error}"))
+        done.map_err(|error| anyhow!("cannot shut down the file system of node {node}: {error}"))
     }
 
-    /// Mounts the disk again, as a machine does that gets its power back. The node must be down.
+    /// Remounts the disk, as after a power failure. The node must be down.
     ///
     /// # Errors
     /// If it cannot be mounted.
@@ -78,7 +77,7 @@ impl Disks {
         self.mount(node)
     }
 
-    /// Leaves no space.
+    /// Fills a node's disk.
     ///
     /// # Errors
     /// If it cannot be filled.
@@ -92,22 +91,22 @@ impl Disks {
                 Ok(()) => size += step,
                 Err(Errno::NOSPC) => step /= 2,
                 Err(Errno::INTR) => {}
-                Err(error) => return Err(error).with_context(|| format!("{} does not grow", path.display())),
+                Err(error) => return Err(error).with_context(|| format!("growing {}", path.display())),
             }
         }
         Ok(())
     }
 
-    /// Gives the space back.
+    /// Frees the space taken by [`Disks::fill`].
     ///
     /// # Errors
-    /// If it cannot be given back.
+    /// If the filler file cannot be removed.
     pub fn free(&self, node: u64) -> Result<()> {
-        let folder = self.mount_point(node);
-        let path = folder.join(FILLER);
+        let directory = self.mount_point(node);
+        let path = directory.join(FILLER);
         let removed = match std::fs::remove_file(&path) {
-            // Or a loss of power would bring it back.
-            Ok(()) => File::open(folder).and_then(|folder| folder.sync_all()),
+            // Without the sync, a power failure would restore the file.
+            Ok(()) => File::open(directory).and_then(|directory| directory.sync_all()),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
             Err(error) => Err(error),
         };
@@ -123,7 +122,7 @@ impl Drop for Disks {
     }
 }
 
-/// Unmounts everything below a folder.
+/// Unmounts everything below a directory.
 pub fn unmount_below(dir: &Path) {
     let mounts = std::fs::read_to_string("/proc/mounts").unwrap_or_default();
     for point in points_below(&mounts, dir) {
@@ -141,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_mounted_below_a_folder_is_found() {
+    fn only_mounts_under_the_directory_are_found() {
         let mounts = "/dev/loop0 /tmp/drover-jepsen-7/n1 ext4 rw 0 0\n/dev/vda / ext4 rw 0 0\n\
                       /dev/loop1 /tmp/drover-jepsen-77/n1 ext4 rw 0 0\n";
         assert_eq!(points_below(mounts, Path::new("/tmp/drover-jepsen-7")), ["/tmp/drover-jepsen-7/n1"]);

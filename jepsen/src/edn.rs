@@ -1,4 +1,4 @@
-//! Writes histories as Jepsen does: one EDN map a line.
+//! Writes histories in Jepsen's format, one EDN map per line.
 
 use std::fmt::Write as _;
 use std::io::Write as _;
@@ -22,7 +22,7 @@ pub fn save(path: &Path, events: &[Event]) -> Result<()> {
     Ok(file.flush()?)
 }
 
-/// One event as a map.
+/// Formats an event as an EDN map.
 pub fn line(event: &Event) -> String {
     let mut out = String::new();
     let Event { index, time, kind, f, value, .. } = event;
@@ -56,7 +56,7 @@ pub fn line(event: &Event) -> String {
     out
 }
 
-/// The operations of a transaction begin with keywords.
+/// Writes a transaction. Each micro-operation starts with a keyword.
 fn transaction(out: &mut String, value: &Value) {
     let Some(operations) = value.as_array() else { return term(out, value) };
     out.push('[');
@@ -97,7 +97,7 @@ fn term(out: &mut String, value: &Value) {
             for (n, (key, field)) in fields.iter().enumerate() {
                 out.push_str(if n == 0 { "" } else { ", " });
                 match key.parse::<u64>() {
-                    // With zeros in front it would be read as another number's key.
+                    // With leading zeros, the key could collide with another number.
                     Ok(number) if number.to_string() == *key => out.push_str(key),
                     _ => name(out, key),
                 }
@@ -123,7 +123,7 @@ fn text(out: &mut String, string: &str) {
     out.push('"');
 }
 
-/// Writes a name as a keyword if it can be one, otherwise as a string. One keyword that is none makes a file unreadable for Clojure.
+/// Writes a name as a keyword if possible, else as a string. Clojure rejects a whole file for one invalid keyword.
 fn name(out: &mut String, name: &str) {
     if is_keyword(name) {
         out.push(':');
@@ -133,7 +133,7 @@ fn name(out: &mut String, name: &str) {
     }
 }
 
-/// Whether all readers take a name for a keyword. With a slash only some names are: keys of the store are always strings.
+/// Whether every EDN reader accepts `name` as a keyword. Slashes are only sometimes valid, so store keys stay strings.
 fn is_keyword(name: &str) -> bool {
     let is_sign = |c: char| c.is_ascii_alphanumeric() || "-_.+*!?".contains(c);
     name.starts_with(|c: char| c.is_ascii_alphabetic()) && name.chars().all(is_sign)
@@ -146,15 +146,16 @@ mod tests {
     use serde_json::{Map, json};
 
     use super::*;
-    use crate::event::{Ended, Recorder, Type, Who};
+    use crate::event::{ClientInfo, Completion, Recorder, Type};
 
     #[test]
     fn events_are_written_as_jepsen_writes_them() {
         let recorder = Recorder::new();
-        let who = Who { process: 3, workload: "append", node: Some(2) };
+        let who = ClientInfo { process: 3, workload: "append", node: Some(2) };
         recorder.invoke(&who, "txn", json!([["r", "x", null], ["append", "y", 4]]));
         recorder.nemesis("start-kill", json!({"nodes": [1, 2], "why": "a \"leader\""}));
-        let lost = Ended { kind: Type::Info, value: json!([["r", "x", null]]), ts: None, error: Some("late\n".into()) };
+        let lost =
+            Completion { kind: Type::Info, value: json!([["r", "x", null]]), ts: None, error: Some("late\n".into()) };
         recorder.end(&who, "txn", lost);
         let mut history = recorder.history();
         history.iter_mut().for_each(|event| event.time = 5);
@@ -168,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_are_no_keywords_are_written_as_strings() {
+    fn invalid_keywords_are_written_as_strings() {
         let table = [
             ("read_ts", ":read_ts"),
             ("long-fork", ":long-fork"),
@@ -202,7 +203,7 @@ mod tests {
         words.filter_map(|word| word.strip_prefix(':')).map(str::to_owned).collect()
     }
 
-    /// Whether Clojure reads a keyword: a name, or two with a slash between, none of which begins with a digit.
+    /// Whether Clojure accepts a keyword: one name, or two joined by a slash, neither starting with a digit.
     fn is_read(keyword: &str) -> bool {
         let names: Vec<&str> = keyword.split('/').collect();
         let begins_well = |name: &&str| name.starts_with(|c: char| !c.is_ascii_digit());
@@ -210,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_things_are_called_a_history_can_be_read() {
+    fn arbitrary_names_produce_valid_edn() {
         const SIGNS: [char; 20] =
             ['a', 'n', 'Z', '0', '7', '/', '-', '.', '_', ':', ';', '"', '\\', ' ', '\n', 'é', '{', ']', '#', '@'];
         let mut rng = StdRng::seed_from_u64(1);
@@ -232,14 +233,14 @@ mod tests {
     }
 
     #[test]
-    fn a_checker_of_jepsens_histories_reads_them() {
+    fn adya_reads_the_edn_output() {
         let recorder = Recorder::new();
-        let who = Who { process: 0, workload: "append", node: None };
+        let who = ClientInfo { process: 0, workload: "append", node: None };
         for n in 1..=2u64 {
             recorder.invoke(&who, "txn", json!([["append", "x", n], ["r", "x", null]]));
             recorder.nemesis("start-kill", json!(null));
             let seen: Vec<u64> = (1..=n).collect();
-            recorder.end(&who, "txn", Ended::ok(json!([["append", "x", n], ["r", "x", seen]])));
+            recorder.end(&who, "txn", Completion::ok(json!([["append", "x", n], ["r", "x", seen]])));
         }
         let text: String = recorder.history().iter().map(|event| line(event) + "\n").collect();
         let history = adya::History::from_edn(&text).unwrap();

@@ -1,4 +1,4 @@
-//! What clients and nemeses did, in Jepsen's format: one event for each beginning and each end.
+//! The history of clients and nemeses in Jepsen's format, with one event per invocation and one per completion.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -12,22 +12,22 @@ use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// What an event says of an operation.
+/// The type of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Type {
-    /// It begins.
+    /// The operation was invoked.
     Invoke,
-    /// It happened.
+    /// The operation took effect.
     Ok,
-    /// It did not happen and never will.
+    /// The operation did not take effect and never will.
     Fail,
-    /// Nobody knows. For a nemesis: whatever it does.
+    /// The outcome is unknown. All nemesis events have this type.
     Info,
 }
 
 impl Type {
-    /// As a keyword of Jepsen's.
+    /// Returns the Jepsen keyword.
     pub fn as_str(self) -> &'static str {
         match self {
             Type::Invoke => "invoke",
@@ -38,21 +38,21 @@ impl Type {
     }
 }
 
-/// Who did it.
+/// The process that caused an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum Process {
-    /// A client. One that lost an answer goes on under another number.
+    /// A client. After an unknown outcome it continues with a new number.
     Client(u64),
     /// A nemesis.
     Nemesis(Nemesis),
 }
 
-/// The name of the process that breaks things.
+/// The name of the process that injects faults.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Nemesis {
-    /// The only one.
+    /// All nemeses share this name.
     Nemesis,
 }
 
@@ -68,53 +68,53 @@ impl fmt::Display for Process {
 /// One line of a history.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Event {
-    /// Its place among all events.
+    /// The position in the history.
     pub index: u64,
     /// Nanoseconds since the run began.
     pub time: u64,
-    /// What it says.
+    /// The event type.
     #[serde(rename = "type")]
     pub kind: Type,
-    /// Who.
+    /// The client or nemesis.
     pub process: Process,
-    /// Which operation.
+    /// The operation name.
     pub f: String,
-    /// What was asked, or what came of it.
+    /// The request or response.
     pub value: Value,
     /// The workload; none for a nemesis.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub workload: Option<String>,
-    /// The node that the client sends everything to; none if it chooses.
+    /// The node that the client is pinned to, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<u64>,
-    /// The commit timestamp of what was written.
+    /// The commit timestamp of a write.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ts: Option<u64>,
-    /// Why it did not end well.
+    /// The error, if the operation did not succeed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }
 
-/// How an operation ended.
+/// The result of an operation.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Ended {
+pub struct Completion {
     /// `Ok`, `Fail` or `Info`.
     pub kind: Type,
-    /// What came of it.
+    /// The response.
     pub value: Value,
     /// Commit timestamp.
     pub ts: Option<u64>,
-    /// Why not.
+    /// The error, if any.
     pub error: Option<String>,
 }
 
-impl Ended {
-    /// It happened.
+impl Completion {
+    /// Creates a successful completion.
     pub fn ok(value: Value) -> Self {
         Self { kind: Type::Ok, value, ts: None, error: None }
     }
 
-    /// With a commit timestamp.
+    /// Sets the commit timestamp, unless it is zero.
     #[must_use]
     pub fn at(mut self, ts: u64) -> Self {
         self.ts = (ts > 0).then_some(ts);
@@ -122,13 +122,13 @@ impl Ended {
     }
 }
 
-/// Takes down what happens. An event gets its place and its time under one lock, so both agree.
+/// Records a history. It assigns indices and times under one lock, so their orders agree.
 #[derive(Debug)]
 pub struct Recorder {
     began: Instant,
     events: Mutex<Vec<Event>>,
     acknowledged: AtomicU64,
-    /// The clients that have a transaction under way through a certain node, and the node.
+    /// Maps each pinned client with a transaction in flight to its node.
     coordinators: Mutex<BTreeMap<u64, u64>>,
 }
 
@@ -139,19 +139,19 @@ impl Default for Recorder {
     }
 }
 
-/// Names a client in its events.
+/// Identifies a client in its events.
 #[derive(Debug, Clone)]
-pub struct Who {
-    /// Its number.
+pub struct ClientInfo {
+    /// The process number.
     pub process: u64,
-    /// What it does.
+    /// The workload name.
     pub workload: &'static str,
-    /// Where it sends everything to.
+    /// The node that the client is pinned to, if any.
     pub node: Option<u64>,
 }
 
 impl Recorder {
-    /// Empty; time begins now.
+    /// Creates an empty recorder whose clock starts now.
     pub fn new() -> Self {
         Self::default()
     }
@@ -163,20 +163,20 @@ impl Recorder {
         events.push(event);
     }
 
-    /// A client begins.
-    pub fn invoke(&self, who: &Who, f: &str, value: Value) {
-        self.client(who, f, Ended { kind: Type::Invoke, value, ts: None, error: None });
+    /// Records an invocation.
+    pub fn invoke(&self, who: &ClientInfo, f: &str, value: Value) {
+        self.client(who, f, Completion { kind: Type::Invoke, value, ts: None, error: None });
     }
 
-    /// It has ended.
-    pub fn end(&self, who: &Who, f: &str, ended: Ended) {
+    /// Records a completion.
+    pub fn end(&self, who: &ClientInfo, f: &str, ended: Completion) {
         if ended.kind == Type::Ok {
             self.acknowledged.fetch_add(1, Ordering::Relaxed);
         }
         self.client(who, f, ended);
     }
 
-    fn client(&self, who: &Who, f: &str, ended: Ended) {
+    fn client(&self, who: &ClientInfo, f: &str, ended: Completion) {
         {
             let mut coordinators = self.coordinators.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
             match who.node.filter(|_| ended.kind == Type::Invoke && is_transaction(f)) {
@@ -198,7 +198,7 @@ impl Recorder {
         });
     }
 
-    /// A nemesis did something.
+    /// Records a nemesis event.
     pub fn nemesis(&self, f: &str, value: Value) {
         self.push(Event {
             index: 0,
@@ -214,49 +214,49 @@ impl Recorder {
         });
     }
 
-    /// The nodes through which transactions are under way.
+    /// Returns the nodes known to be coordinating a transaction.
     pub fn coordinators(&self) -> BTreeSet<u64> {
         self.coordinators.lock().unwrap_or_else(std::sync::PoisonError::into_inner).values().copied().collect()
     }
 
-    /// How many operations have happened so far.
+    /// Returns the number of successful operations.
     pub fn acknowledged(&self) -> u64 {
         self.acknowledged.load(Ordering::Relaxed)
     }
 
-    /// Everything so far.
+    /// Returns a copy of the history.
     pub fn history(&self) -> Vec<Event> {
         self.events.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone()
     }
 }
 
-/// Whether a client asks for a transaction by it that may write.
+/// Whether `f` names a transaction that may write.
 pub fn is_transaction(f: &str) -> bool {
     matches!(f, "txn" | "transfer" | "insert" | "copy")
 }
 
-/// An operation: its beginning and its end, which is missing if it was still under way.
+/// An invocation paired with its completion.
 #[derive(Debug, Clone, Copy)]
 pub struct Op<'a> {
-    /// The beginning.
+    /// The invocation.
     pub invoke: &'a Event,
-    /// The end.
+    /// The completion, or `None` if the operation was still in flight.
     pub end: Option<&'a Event>,
 }
 
 impl<'a> Op<'a> {
-    /// How it ended.
+    /// Returns the outcome.
     pub fn kind(&self) -> Type {
         self.end.map_or(Type::Info, |end| end.kind)
     }
 
-    /// The end of an operation that happened.
+    /// Returns the completion if the operation succeeded.
     pub fn ok(&self) -> Option<&'a Event> {
         self.end.filter(|end| end.kind == Type::Ok)
     }
 }
 
-/// Pairs beginnings with ends, in the order of the beginnings.
+/// Pairs invocations with completions, in invocation order.
 pub fn operations(events: &[Event]) -> Vec<Op<'_>> {
     let mut open: BTreeMap<u64, usize> = BTreeMap::new();
     let mut operations: Vec<Op<'_>> = Vec::new();
@@ -277,7 +277,7 @@ pub fn operations(events: &[Event]) -> Vec<Op<'_>> {
     operations
 }
 
-/// Writes a history, one JSON object a line.
+/// Writes a history, one JSON object per line.
 ///
 /// # Errors
 /// If the file cannot be written.
@@ -294,7 +294,7 @@ pub fn save(path: &Path, events: &[Event]) -> Result<()> {
 /// Reads what [`save`] wrote.
 ///
 /// # Errors
-/// If it cannot be read, or a line is none of a history.
+/// If the file cannot be read or a line is not an event.
 pub fn load(path: &Path) -> Result<Vec<Event>> {
     let file = std::fs::File::open(path).with_context(|| path.display().to_string())?;
     let lines = std::io::BufReader::new(file).lines().enumerate();
@@ -312,12 +312,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_back_and_has_jepsens_fields() {
+    fn histories_round_trip_with_jepsen_fields() {
         let recorder = Recorder::new();
-        let who = Who { process: 3, workload: "append", node: Some(2) };
+        let who = ClientInfo { process: 3, workload: "append", node: Some(2) };
         recorder.invoke(&who, "txn", json!([["r", "x", null]]));
         recorder.nemesis("start-kill", json!({"nodes": [1]}));
-        recorder.end(&who, "txn", Ended::ok(json!([["r", "x", [1]]])).at(7));
+        recorder.end(&who, "txn", Completion::ok(json!([["r", "x", [1]]])).at(7));
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("history.jsonl");
         save(&path, &recorder.history()).unwrap();
@@ -334,24 +334,24 @@ mod tests {
     }
 
     #[test]
-    fn nodes_coordinate_transactions_as_long_as_these_are_under_way() {
+    fn coordinators_are_tracked_while_transactions_are_in_flight() {
         let recorder = Recorder::new();
-        let who = |process, node| Who { process, workload: "bank", node };
+        let who = |process, node| ClientInfo { process, workload: "bank", node };
         recorder.invoke(&who(0, Some(3)), "transfer", json!(1));
         recorder.invoke(&who(1, None), "transfer", json!(1));
         recorder.invoke(&who(2, Some(4)), "read", json!(1));
         assert_eq!(recorder.coordinators(), BTreeSet::from([3]));
-        recorder.end(&who(0, Some(3)), "transfer", Ended::ok(json!(1)));
+        recorder.end(&who(0, Some(3)), "transfer", Completion::ok(json!(1)));
         assert_eq!(recorder.coordinators(), BTreeSet::new());
     }
 
     #[test]
     fn operations_are_paired_by_their_process() {
         let recorder = Recorder::new();
-        let who = |process| Who { process, workload: "set", node: None };
+        let who = |process| ClientInfo { process, workload: "set", node: None };
         recorder.invoke(&who(0), "add", json!(1));
         recorder.invoke(&who(1), "add", json!(2));
-        recorder.end(&who(1), "add", Ended::ok(json!(2)));
+        recorder.end(&who(1), "add", Completion::ok(json!(2)));
         recorder.invoke(&who(1), "add", json!(3));
         let history = recorder.history();
         let found: Vec<_> = operations(&history).iter().map(|op| (op.invoke.value.clone(), op.kind())).collect();

@@ -1,33 +1,33 @@
-//! Starts a real cluster, drives it, breaks it, heals it, reads everything once more, and decides whether what clients saw could
-//! have happened.
+//! A Jepsen-style test harness. It runs workloads against a real cluster while injecting faults, heals the cluster,
+//! reads all data, and checks the history for consistency.
 //!
 //! # Model
 //!
-//! - [`net`]: a network namespace for each node, or loopback with proxies; what is wrong with the network is a value.
-//! - [`cluster`]: the nodes' processes.
-//! - [`workload`]: what clients ask, drawn from a seed, and what comes of it.
-//! - [`nemesis`]: what breaks meanwhile; each action is installed, skipped or unclear.
-//! - [`routes`], [`ownership`]: who owned what, by the maps that nodes showed and by what they wrote into their logs.
+//! - [`net`]: a network namespace per node, or loopback with proxies. The active network faults are a plain value.
+//! - [`cluster`]: the node processes.
+//! - [`workload`]: generates client operations from a seed and runs them.
+//! - [`nemesis`]: injects faults. Each action is installed, skipped or unclear.
+//! - [`routes`], [`ownership`]: check range ownership against route maps and node logs.
 //! - [`event`], [`edn`]: the history in Jepsen's format.
-//! - [`check`], [`judge`]: verdicts. Pure; `drover-jepsen check` repeats them.
-//! - [`matrix`], [`selftest`]: tables of runs; and runs that must be found wrong.
+//! - [`check`], [`analysis`]: compute verdicts. They are pure, so `drover-jepsen check` can repeat them.
+//! - [`matrix`], [`selftest`]: tiers of runs, and runs with disabled guards that must fail.
 //!
 //! # Invariants
 //!
-//! - The cluster is touched from outside alone: through the public client, the readiness and figures that nodes show, their processes,
-//!   and the operating system. Only some questions of the nemesis `probe` speak the public gRPC interface themselves, to send what that
-//!   client never would.
-//! - A check that gave up, or had nothing to judge, is no pass. Neither is a run whose fault never happened.
-//! - Everything a run made is removed at its end; what a killed one left, seconds later, or at the start of the next.
+//! - The harness works from outside the cluster: through the public client, readiness and metrics endpoints, processes
+//!   and the operating system. Some probes call the public gRPC API directly to send requests that the client never
+//!   would.
+//! - A run fails if a checker gave up or had nothing to check, or if a requested fault never happened.
+//! - A run cleans up when it ends. If it is killed, a janitor process or the next run cleans up.
 
-#![allow(clippy::print_stdout, reason = "a program for people at a terminal")]
+#![allow(clippy::print_stdout, reason = "a command-line tool")]
 
+pub mod analysis;
 pub mod check;
 pub mod cluster;
 pub mod disk;
 pub mod edn;
 pub mod event;
-pub mod judge;
 pub mod matrix;
 pub mod nemesis;
 pub mod net;
@@ -41,7 +41,7 @@ pub mod serve;
 pub mod timeline;
 pub mod workload;
 
-/// Tells people what goes on, beside the answer.
-pub fn say(text: &str) {
+/// Prints a diagnostic to stderr, leaving stdout for results.
+pub fn diagnostic(text: &str) {
     eprintln!("{text}");
 }

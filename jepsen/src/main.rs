@@ -1,6 +1,6 @@
 //! The command line of the harness.
 
-#![allow(clippy::print_stdout, reason = "a program for people at a terminal")]
+#![allow(clippy::print_stdout, reason = "a command-line tool")]
 
 use std::os::unix::process::{CommandExt, parent_id};
 use std::path::{Path, PathBuf};
@@ -10,21 +10,21 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::{Args, Parser, Subcommand};
 use drover_guards::CrashPoint;
+use drover_jepsen::analysis::{self, Results};
 use drover_jepsen::check::Valid;
-use drover_jepsen::judge::{self, Results};
 use drover_jepsen::matrix::{self, Tier};
 use drover_jepsen::nemesis::{Fault, Probe, Target};
 use drover_jepsen::net::Net;
-use drover_jepsen::run::{self, Places, Test};
+use drover_jepsen::run::{self, Paths, Test};
 use drover_jepsen::{disk, selftest, serve};
 use tokio_util::sync::CancellationToken;
 
-/// Between two looks of a janitor at whether its harness is there.
-const LOOK: Duration = Duration::from_millis(500);
-/// How long it waits then until whoever started the harness has heard of its end: before that it counts as alive.
-const HEARD: Duration = Duration::from_secs(2);
+/// How often the janitor checks whether its harness is alive.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long the janitor waits for the harness to be reaped. Until then it still appears alive.
+const REAP_DELAY: Duration = Duration::from_secs(2);
 
-/// Hammers a real cluster and checks that it keeps its promises.
+/// Test a real Drover cluster for consistency under faults.
 #[derive(Debug, Parser)]
 #[command(name = "drover-jepsen", version)]
 struct Cli {
@@ -34,70 +34,70 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// One run. Ends with 0 only if it is valid.
+    /// Run one test. Exits with 0 only if the run is valid.
     Run(Box<RunArgs>),
-    /// Judges the folder of a run again.
+    /// Analyze a saved run again.
     Check {
-        /// The folder, `store/TEST/TIME`.
+        /// The run's directory, `store/TEST/TIME`.
         dir: PathBuf,
     },
-    /// A table of runs, one line each.
+    /// Run a tier of tests and print one line for each.
     Matrix {
         #[command(flatten)]
-        places: PlacesArgs,
-        /// Which.
+        paths: PathArgs,
+        /// The tier to run.
         #[arg(long, value_enum, default_value = "ci")]
         tier: Tier,
-        /// Only cells whose name contains this.
+        /// Run only cells whose name contains this text.
         #[arg(long)]
         only: Option<String>,
-        /// Seconds for each run, instead of the tier's.
+        /// Override the duration of each run, in seconds.
         #[arg(long)]
         time: Option<u64>,
-        /// Of everything that is drawn.
+        /// Random seed of the first cell.
         #[arg(long, default_value_t = 1)]
         seed: u64,
     },
-    /// Runs servers without some of their guards; each must be found wrong. Needs a server built with
+    /// Check that the harness detects disabled guards. Needs a debug server built with
     /// `--features drover-guards/fault-injection`.
     SelfTest {
         #[command(flatten)]
-        places: PlacesArgs,
-        /// Only mutants whose guards contain this.
+        paths: PathArgs,
+        /// Run only mutants whose guard list contains this text.
         #[arg(long)]
         only: Option<String>,
-        /// Of everything that is drawn.
+        /// Random seed.
         #[arg(long, default_value_t = 1)]
         seed: u64,
     },
-    /// Lets a browser look at the store.
+    /// Serve saved results over HTTP.
     Serve {
-        /// The store.
+        /// The results directory.
         #[arg(long, default_value = "jepsen/store")]
         store: PathBuf,
-        /// Where.
+        /// The address to listen on.
         #[arg(long, default_value = "127.0.0.1:8080")]
         listen: String,
     },
-    /// Waits for the end of the harness that has started it, and removes what that one has left if it was killed.
+    /// Wait for the parent harness to exit, and clean up if it was killed.
     #[command(hide = true)]
     Janitor {
-        /// Its process.
+        /// The harness's process ID.
         harness: u32,
-        /// Where its nodes store.
+        /// The harness's work directory.
         work: PathBuf,
     },
 }
 
 #[derive(Debug, Args)]
-struct PlacesArgs {
-    /// The server; without it, the one beside this program.
+struct PathArgs {
+    /// The server binary. Defaults to `drover` next to this program.
     #[arg(long, env = "DROVER_BIN")]
     drover: Option<PathBuf>,
-    /// Where results go.
+    /// The results directory.
     #[arg(long, default_value = "jepsen/store")]
     store: PathBuf,
-    /// Where the nodes store while they run.
+    /// The directory for temporary node data.
     #[arg(long, default_value_os_t = std::env::temp_dir())]
     work: PathBuf,
 }
@@ -105,53 +105,54 @@ struct PlacesArgs {
 #[derive(Debug, Args)]
 struct RunArgs {
     #[command(flatten)]
-    places: PlacesArgs,
-    /// What clients do, with commas between: append, wr, register, bank, set, counter, monotonic, delete, long-fork, predicate,
+    paths: PathArgs,
+    /// Comma-separated workloads: append, wr, register, bank, set, counter, monotonic, delete, long-fork, predicate,
     /// stale, expiry, settle, clear, once.
     #[arg(long, value_delimiter = ',', required = true)]
     workload: Vec<String>,
-    /// What breaks, with commas between, or none. Without it, none; but stale-routes with the workload stale, as also beside moves.
+    /// Comma-separated faults, or none (the default). The stale workload adds stale-routes if this flag is omitted or
+    /// includes move.
     #[arg(long)]
     nemesis: Option<String>,
-    /// How many of them break at the same time, in turn; without it, all.
+    /// Run only this many faults at a time, in rotation. Defaults to all.
     #[arg(long)]
     at_once: Option<usize>,
-    /// Is not valid unless a node was lost in each phase of moves, and a transaction was under way across each cutover.
+    /// Require a node crash in every move phase and a transaction in flight at every cutover.
     #[arg(long)]
     covers_moves: bool,
-    /// Whom faults may meet that do not choose by themselves, with commas between: one, minority, majority, all, leader,
-    /// default-leader, coordinator, source, target. Without it, any of them.
+    /// Comma-separated targets for faults that accept one: one, minority, majority, all, leader, default-leader,
+    /// coordinator, source, target. Defaults to any.
     #[arg(long, value_delimiter = ',')]
     target: Vec<String>,
-    /// Steps at which nodes crash or stand still (crash-txn, crash-move, late-request, late-txn, late-move), with commas between, as
-    /// `results.json` names them. Without it, any of them.
+    /// Comma-separated crash points for crash-txn, crash-move, late-request, late-txn and late-move, as named in
+    /// `results.json`. Defaults to any.
     #[arg(long, value_delimiter = ',')]
     step: Vec<String>,
-    /// What the nemesis `probe` asks, with commas between, as `results.json` names it. Without it, all that is quick.
+    /// Comma-separated probes for the `probe` nemesis (see docs/jepsen-faults.md). Defaults to the quick probes.
     #[arg(long, value_delimiter = ',')]
     probe: Vec<String>,
-    /// For how long, in seconds.
+    /// Duration in seconds.
     #[arg(long, default_value_t = 60)]
     time: u64,
-    /// Operations a second in all.
+    /// Total operations per second.
     #[arg(long, default_value_t = 100)]
     rate: u64,
-    /// Nodes.
+    /// Number of nodes.
     #[arg(long, default_value_t = 5)]
     nodes: u64,
-    /// Clients of each workload.
+    /// Clients per workload.
     #[arg(long, default_value_t = 10)]
     clients: u64,
-    /// Of everything that is drawn; what processes and the network make of it differs from run to run.
+    /// Random seed. Process and network timing still vary between runs.
     #[arg(long)]
     seed: Option<u64>,
-    /// `netns` or `loopback`; without it, namespaces if they are permitted.
+    /// `netns` or `loopback`. Defaults to namespaces where permitted.
     #[arg(long)]
     net: Option<String>,
-    /// A setting of the nodes, as section.name=value; may be given several times.
+    /// A node setting, as section.name=value. Repeatable.
     #[arg(long)]
     set: Vec<String>,
-    /// A variable of the nodes' processes, as NAME=value; may be given several times.
+    /// An environment variable for the nodes, as NAME=value. Repeatable.
     #[arg(long)]
     env: Vec<String>,
 }
@@ -159,12 +160,12 @@ struct RunArgs {
 fn main() -> ExitCode {
     let cli = Cli::parse();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    let done = runtime.context("a runtime").and_then(|runtime| runtime.block_on(execute(cli.command)));
+    let done = runtime.context("starting the runtime").and_then(|runtime| runtime.block_on(execute(cli.command)));
     match done {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
-            drover_jepsen::say(&format!("error: {error:#}"));
+            drover_jepsen::diagnostic(&format!("error: {error:#}"));
             ExitCode::from(2)
         }
     }
@@ -174,67 +175,67 @@ async fn execute(command: Command) -> Result<bool> {
     match command {
         Command::Run(args) => {
             let test = args.test()?;
-            let places = args.places.places()?;
-            let stop = begin(&places)?;
+            let paths = args.paths.paths()?;
+            let stop = begin(&paths)?;
             let began = std::time::Instant::now();
-            let (dir, results) = run::run(&test, &places, &stop).await?;
-            tell(&results);
+            let (dir, results) = run::run(&test, &paths, &stop).await?;
+            print_findings(&results);
             println!("{}", matrix::line(&test, &results, began.elapsed().as_secs(), &dir));
             println!("{}", dir.display());
             Ok(results.valid == Valid::True)
         }
         Command::Check { dir } => {
-            let results = judge::again(&dir)?;
-            tell(&results);
+            let results = analysis::analyze_saved(&dir)?;
+            print_findings(&results);
             println!("{}", serde_json::to_value(results.valid)?.as_str().unwrap_or_default());
             Ok(results.valid == Valid::True)
         }
-        Command::Matrix { places, tier, only, time, seed } => {
+        Command::Matrix { paths, tier, only, time, seed } => {
             let cells = matrix::choose(matrix::cells(tier, seed, time), only.as_deref())?;
-            let places = places.places()?;
-            let stop = begin(&places)?;
-            Ok(matrix::run_all(&cells, &places, &stop).await? == 0)
+            let paths = paths.paths()?;
+            let stop = begin(&paths)?;
+            Ok(matrix::run_all(&cells, &paths, &stop).await? == 0)
         }
-        Command::SelfTest { places, only, seed } => {
-            let is_there = |only: &String| selftest::MUTANTS.iter().any(|mutant| mutant.guards.contains(only));
-            ensure!(only.as_ref().is_none_or(is_there), "there is no mutant without such a guard");
-            let places = places.places()?;
-            selftest::check_binary(&places.drover)?;
-            let stop = begin(&places)?;
-            Ok(selftest::run_all(&places, only.as_deref(), seed, &stop).await? == 0)
+        Command::SelfTest { paths, only, seed } => {
+            let exists = |only: &String| selftest::MUTANTS.iter().any(|mutant| mutant.guards.contains(only));
+            ensure!(only.as_ref().is_none_or(exists), "no mutant matches --only");
+            let paths = paths.paths()?;
+            selftest::check_binary(&paths.drover)?;
+            let stop = begin(&paths)?;
+            Ok(selftest::run_all(&paths, only.as_deref(), seed, &stop).await? == 0)
         }
         Command::Serve { store, listen } => serve::serve(&store, &listen).await.map(|()| true),
-        Command::Janitor { harness, work } => clean_up_behind(harness, &work).await.map(|()| true),
+        Command::Janitor { harness, work } => clean_up_after(harness, &work).await.map(|()| true),
     }
 }
 
-/// What ends the runs that follow. Whatever they leave if this process is killed, another one removes; without that, the next run does.
-fn begin(places: &Places) -> Result<CancellationToken> {
+/// Starts the janitor and returns a token that signals cancel. If the janitor fails to start, the next run cleans up.
+fn begin(paths: &Paths) -> Result<CancellationToken> {
     let mut janitor = std::process::Command::new(std::env::current_exe()?);
-    janitor.arg("janitor").arg(std::process::id().to_string()).arg(&places.work);
-    // Whoever reads what this program says does not wait for that one, and no signal to all who belong to a terminal meets it.
+    janitor.arg("janitor").arg(std::process::id().to_string()).arg(&paths.work);
+    // Detach the janitor, so that it neither holds our output pipes open nor receives terminal signals.
     janitor.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).process_group(0);
     let _ = janitor.spawn();
     run::stop_by_signal()
 }
 
-async fn clean_up_behind(harness: u32, work: &Path) -> Result<()> {
+async fn clean_up_after(harness: u32, work: &Path) -> Result<()> {
     while parent_id() == harness {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
-    tokio::time::sleep(HEARD).await;
-    // Whoever makes a network removes first what those have left of theirs who are gone.
+    tokio::time::sleep(REAP_DELAY).await;
+    // Creating a network first removes those of dead harnesses.
     Net::new(0, Some("loopback"))?;
     if !Path::new(&format!("/proc/{harness}")).exists() {
         let left = work.join(format!("drover-jepsen-{harness}"));
         disk::unmount_below(&left);
-        // Mostly there is none.
+        // The directory is usually gone already.
         let _ = std::fs::remove_dir_all(left);
     }
     Ok(())
 }
 
-fn tell(results: &Results) {
+fn print_findings(results: &Results) {
     for problem in &results.problems {
         println!("problem: {problem}");
     }
@@ -251,36 +252,36 @@ fn tell(results: &Results) {
     }
 }
 
-impl PlacesArgs {
-    fn places(self) -> Result<Places> {
+impl PathArgs {
+    fn paths(self) -> Result<Paths> {
         let beside = || {
-            let own = std::env::current_exe().context("this program has a path")?;
+            let own = std::env::current_exe().context("locating this executable")?;
             Ok::<_, anyhow::Error>(own.with_file_name("drover"))
         };
         let drover = self.drover.map_or_else(beside, Ok)?;
-        ensure!(drover.is_file(), "there is no server at {}; name one with --drover", drover.display());
+        ensure!(drover.is_file(), "no server binary at {}; specify one with --drover", drover.display());
         let absolute = |path: PathBuf| std::path::absolute(&path).with_context(|| path.display().to_string());
-        Ok(Places { drover: absolute(drover)?, store: absolute(self.store)?, work: absolute(self.work)? })
+        Ok(Paths { drover: absolute(drover)?, store: absolute(self.store)?, work: absolute(self.work)? })
     }
 }
 
 impl RunArgs {
     fn test(&self) -> Result<Test> {
         for name in &self.target {
-            Target::by_name(name).ok_or_else(|| anyhow!("there is no target {name}"))?;
+            Target::by_name(name).ok_or_else(|| anyhow!("unknown target {name}"))?;
         }
-        let nemeses = Fault::parse_beside(&self.workload, self.nemesis.as_deref())?;
+        let nemeses = Fault::parse_for_workloads(&self.workload, self.nemesis.as_deref())?;
         let is_met = self.target.is_empty() || nemeses.iter().any(|fault| fault.takes_targets());
         let all = Fault::ALL.iter().filter(|fault| fault.takes_targets()).map(|fault| fault.name());
-        ensure!(is_met, "--target says whom these meet: {}", all.collect::<Vec<_>>().join(", "));
+        ensure!(is_met, "--target needs one of these faults: {}", all.collect::<Vec<_>>().join(", "));
         for name in &self.step {
             name.parse::<CrashPoint>().map_err(|why| anyhow!("{why}"))?;
         }
         for name in &self.probe {
             let known: Vec<&str> = Probe::ALL.iter().map(|probe| probe.name()).collect();
-            Probe::by_name(name).ok_or_else(|| anyhow!("there is no probe {name}; there are {}", known.join(", ")))?;
+            Probe::by_name(name).ok_or_else(|| anyhow!("unknown probe {name}; valid probes: {}", known.join(", ")))?;
         }
-        ensure!((1..=100).contains(&self.nodes), "--nodes is a number from 1 to 100");
+        ensure!((1..=100).contains(&self.nodes), "--nodes must be between 1 and 100");
         Ok(Test {
             workloads: self.workload.clone(),
             nemeses,

@@ -1,4 +1,4 @@
-//! Latency and rate over time as SVG, with a band for everything that was broken.
+//! SVG plots of latency and throughput over time, with a band for each fault.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -9,22 +9,22 @@ const WIDTH: f64 = 1000.0;
 const HEIGHT: f64 = 360.0;
 const LEFT: f64 = 60.0;
 const TOP: f64 = 30.0;
-/// Most points that are drawn.
+/// Maximum number of points drawn.
 const POINTS: usize = 20_000;
 const COLOURS: [&str; 8] = ["#e6194b", "#f58231", "#3cb44b", "#4363d8", "#911eb4", "#008080", "#9a6324", "#808000"];
 
-/// Something that was broken: its name, from and to in nanoseconds.
+/// The period in which a fault was active.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Band {
-    /// What.
+    /// The fault name.
     pub name: String,
-    /// From.
+    /// The start time in nanoseconds.
     pub from: u64,
-    /// To.
+    /// The end time in nanoseconds.
     pub to: u64,
 }
 
-/// What was broken when. What was not mended lasts to the end.
+/// Returns the fault periods. An unhealed fault lasts until the history ends.
 pub fn bands(history: &[Event]) -> Vec<Band> {
     let end = history.last().map_or(0, |event| event.time);
     let mut open: BTreeMap<(String, u64), u64> = BTreeMap::new();
@@ -134,7 +134,7 @@ fn colour(kind: Type) -> &'static str {
     KINDS.iter().find(|(other, _)| *other == kind).map_or("#000", |(_, colour)| colour)
 }
 
-/// A point for each operation: when it began, how long it took, how it ended.
+/// Plots each operation's latency against its start time, coloured by outcome.
 pub fn latency(history: &[Event]) -> String {
     let mut canvas = Canvas::new("latency, milliseconds", history);
     // From 0.1 ms to 100 s.
@@ -162,9 +162,9 @@ pub fn latency(history: &[Event]) -> String {
     canvas.finish()
 }
 
-/// Operations that ended in each second, by how they ended.
+/// Plots completions per second by outcome.
 pub fn rate(history: &[Event]) -> String {
-    let mut canvas = Canvas::new("operations a second", history);
+    let mut canvas = Canvas::new("operations per second", history);
     let mut per_second: BTreeMap<(Type, u64), u64> = BTreeMap::new();
     for op in operations(history) {
         if let Some(end) = op.end {
@@ -203,16 +203,16 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::event::{Ended, Recorder, Who};
+    use crate::event::{ClientInfo, Completion, Recorder};
 
     fn history() -> Vec<Event> {
         let recorder = Recorder::new();
         recorder.nemesis("start-kill", json!({"asked": true, "number": 0}));
         recorder.nemesis("start-kill", json!({"outcome": "installed", "number": 0}));
         recorder.nemesis("start-move", json!({"asked": true, "number": 1}));
-        let who = Who { process: 0, workload: "set", node: None };
+        let who = ClientInfo { process: 0, workload: "set", node: None };
         recorder.invoke(&who, "add", json!(1));
-        recorder.end(&who, "add", Ended::ok(json!(1)));
+        recorder.end(&who, "add", Completion::ok(json!(1)));
         recorder.nemesis("start-move", json!({"outcome": "skipped", "number": 1}));
         recorder.nemesis("stop-move", json!({"number": 1}));
         recorder.nemesis("start-kill", json!({"asked": true, "number": 7}));
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_broken_is_a_band_until_it_is_mended() {
+    fn a_fault_band_lasts_until_healing() {
         let second = 1_000_000_000;
         let band = |from: u64, to: u64| Band { name: "kill".to_owned(), from: from * second, to: to * second };
         assert_eq!(bands(&history()), [band(1, 9), band(8, 9)]);

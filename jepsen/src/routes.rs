@@ -1,6 +1,6 @@
-//! Follows the map of routes through every node: at every version the routes tile the key space, and all nodes know the same map
-//! by the same version. And asks the groups what they own: no two own a key since the same version, and nobody owns it since an
-//! older one once a newer one was seen.
+//! Watches the route map on every node. Each version must tile the key space and be identical on all nodes.
+//!
+//! Also polls key ownership. No two groups may acquire a key at the same version, and that version must never decrease.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -14,24 +14,24 @@ use tokio_util::sync::CancellationToken;
 
 use crate::ownership::{contains, key_text};
 
-/// Between two questions to a node, and before a watch that broke off is begun again.
-const LOOK: Duration = Duration::from_millis(200);
-/// How long a node may take to answer.
-const ANSWERS: Duration = Duration::from_millis(500);
-/// So many problems are told: what is wrong with one map is often wrong with those behind it.
-const MOST: usize = 20;
+/// Interval between polls, and before restarting a broken watch.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Timeout for one request.
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
+/// Maximum number of problems reported. A defect in one map often repeats in later ones.
+const MAX_PROBLEMS: usize = 20;
 
-/// A route, as far as the catalog says: id, bounds, group, shard.
+/// A route's ID, bounds, group and shard.
 type Known = (u64, Bytes, Option<Bytes>, u64, u64);
 
-/// Which group a map names for a range.
+/// A range and its owner in a route map.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Row {
     /// The first key.
     pub start: String,
-    /// The first one behind it; empty: there is none.
+    /// The exclusive end key; empty means unbounded.
     pub end: String,
-    /// The group.
+    /// The owning group.
     pub group: u64,
 }
 
@@ -42,10 +42,10 @@ impl Row {
     }
 }
 
-/// Keys whose owners are asked for.
+/// The keys whose ownership is polled.
 const KEYS: [&str; 8] = ["bank/1", "bank/5", "c/x", "k/x", "p/x", "set/b", "set/m", "set/u"];
 
-/// The maps that were seen.
+/// The observed route maps and owners.
 #[derive(Debug, Default)]
 pub struct Maps {
     inner: Mutex<Inner>,
@@ -54,24 +54,24 @@ pub struct Maps {
 #[derive(Debug, Default)]
 struct Inner {
     versions: BTreeMap<u64, Vec<Known>>,
-    /// The group and the shard that own a key since a version.
+    /// The owning group and shard, by key and acquired version.
     owners: BTreeMap<(String, u64), (u64, u64)>,
-    /// Since which version each key is owned, at least.
+    /// The highest acquired version observed for each key.
     newest: BTreeMap<String, u64>,
-    /// Which map each node has shown last; none: it has shown none yet.
+    /// The last map version that each node reported, if any.
     shown: BTreeMap<usize, Option<u64>>,
-    /// Versions that a node has left out, as its watch went on with a whole map.
+    /// Versions skipped because a watch resumed with a full map.
     skipped: u64,
     problems: Vec<String>,
 }
 
 impl Maps {
-    /// A node is asked for its maps from now on.
-    fn asks(&self, node: usize) {
+    /// Registers a node that must report a map.
+    fn register(&self, node: usize) {
         self.inner.lock().unwrap_or_else(std::sync::PoisonError::into_inner).shown.entry(node).or_default();
     }
 
-    /// Takes a map that a node showed.
+    /// Records a map reported by node `by`.
     pub fn add(&self, version: u64, routes: &[Route], by: usize) {
         let row =
             |route: &Route| (route.route_id, route.start.clone(), route.end.clone(), route.group_id, route.shard_id);
@@ -83,7 +83,7 @@ impl Maps {
         match inner.versions.get(&version) {
             Some(known) if *known == rows => {}
             Some(known) => {
-                let what = format!("node {by} knows another map {version} than others: {rows:?}, they: {known:?}");
+                let what = format!("node {by} disagrees on map {version}: {rows:?}, others have {known:?}");
                 inner.problems.push(what);
             }
             None => {
@@ -95,18 +95,18 @@ impl Maps {
         }
     }
 
-    /// Since which version a key is owned, at least, as far as was seen.
+    /// Returns the highest acquired version observed for a key.
     pub fn owned_since(&self, key: &str) -> u64 {
         let inner = self.inner.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         inner.newest.get(key).copied().unwrap_or(0)
     }
 
-    /// Takes what the log of a group says of a key: `since` is the version, `owner` the group and the shard. `before` is what
-    /// [`Maps::owned_since`] was when it was asked for.
+    /// Records that `owner`, a group and shard, acquired `key` at version `since`. `before` is the value of
+    /// [`Maps::owned_since`] when the request was sent.
     pub fn own(&self, key: &str, since: u64, owner: (u64, u64), before: u64) {
         let mut inner = self.inner.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         if since < before {
-            let what = format!("group {} owns {key} since {since}, after it was owned since {before}", owner.0);
+            let what = format!("group {} acquired {key} at version {since}, but {before} was seen earlier", owner.0);
             inner.problems.push(what);
         }
         let known = *inner.owners.entry((key.to_owned(), since)).or_insert(owner);
@@ -118,22 +118,22 @@ impl Maps {
         *newest = since.max(*newest);
     }
 
-    /// How often the owner of a key was another one than before.
+    /// Returns the number of distinct (key, acquired version) pairs observed.
     pub fn owners_seen(&self) -> u64 {
         self.inner.lock().unwrap_or_else(std::sync::PoisonError::into_inner).owners.len() as u64
     }
 
-    /// How many versions.
+    /// Returns the number of map versions observed.
     pub fn seen(&self) -> u64 {
         self.inner.lock().unwrap_or_else(std::sync::PoisonError::into_inner).versions.len() as u64
     }
 
-    /// How many versions nodes have left out, each counted for itself: of these nobody knows whether it knew them as the others did.
+    /// Returns the number of skipped versions, summed over nodes. These could not be compared.
     pub fn skipped(&self) -> u64 {
         self.inner.lock().unwrap_or_else(std::sync::PoisonError::into_inner).skipped
     }
 
-    /// Which group each of them names for which range.
+    /// Returns the observed maps by version.
     pub fn rows(&self) -> BTreeMap<u64, Vec<Row>> {
         let text = |key: &Bytes| key_text(key);
         let row = |(_, start, end, group, _): &Known| Row {
@@ -145,20 +145,20 @@ impl Maps {
         inner.versions.iter().map(|(version, rows)| (*version, rows.iter().map(row).collect())).collect()
     }
 
-    fn tell(&self, problem: String) {
+    fn report(&self, problem: String) {
         self.inner.lock().unwrap_or_else(std::sync::PoisonError::into_inner).problems.push(problem);
     }
 
-    /// What was wrong with them.
+    /// Returns the violations found.
     pub fn problems(&self) -> Vec<String> {
         let inner = self.inner.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         let silent = inner.shown.iter().filter(|(_, last)| last.is_none());
-        let silent = silent.map(|(node, _)| format!("node {node} has shown no map of routes"));
-        silent.chain(inner.problems.iter().take(MOST).cloned()).collect()
+        let silent = silent.map(|(node, _)| format!("node {node} reported no route map"));
+        silent.chain(inner.problems.iter().take(MAX_PROBLEMS).cloned()).collect()
     }
 }
 
-/// The first key that routes, in their order, do not cover exactly once.
+/// Returns the first key that the sorted routes do not cover exactly once.
 pub(crate) fn hole(routes: &[Route]) -> Option<Bytes> {
     let mut next = Some(Bytes::new());
     for route in routes {
@@ -170,27 +170,27 @@ pub(crate) fn hole(routes: &[Route]) -> Option<Bytes> {
     next
 }
 
-/// The map of one node, as a watch tells it.
+/// A node's route map, rebuilt from watch events.
 #[derive(Debug, Default)]
-struct Told {
+struct WatchedMap {
     version: u64,
-    /// In key order.
+    /// The routes in key order.
     routes: Vec<Route>,
-    /// Parts of a whole map whose last one is still to come.
+    /// The parts of an incomplete snapshot.
     parts: Vec<Route>,
 }
 
-impl Told {
-    /// From where another watch goes on.
+impl WatchedMap {
+    /// Drops any incomplete snapshot and returns the version to resume from.
     fn resume(&mut self) -> Option<CatalogVersion> {
         self.parts.clear();
         (self.version > 0).then_some(CatalogVersion(self.version))
     }
 
-    /// Takes what a watch tells; whether there is another map then.
+    /// Applies a watch event. Returns whether it completed a new map.
     ///
     /// # Errors
-    /// If the map before that one was not told.
+    /// If a delta skips a version.
     fn take(&mut self, event: RouteEvent) -> Result<bool, String> {
         match event.event {
             Some(RouteEventKind::Snapshot(part)) => {
@@ -202,7 +202,7 @@ impl Told {
             }
             Some(RouteEventKind::Delta(delta)) => {
                 if delta.version != self.version + 1 {
-                    return Err(format!("behind map {} comes what changes in map {}", self.version, delta.version));
+                    return Err(format!("map {} was followed by the delta for map {}", self.version, delta.version));
                 }
                 let is_new = |id: u64| delta.upserted.iter().any(|route| route.route_id == id);
                 self.routes.retain(|route| !delta.removed.contains(&route.route_id) && !is_new(route.route_id));
@@ -216,51 +216,51 @@ impl Told {
     }
 }
 
-/// Looks through every node until `stop`.
-pub async fn watch(doors: Vec<Client>, maps: Arc<Maps>, stop: CancellationToken) {
+/// Watches routes and polls ownership through every node until `stop`.
+pub async fn watch(gateways: Vec<Client>, maps: Arc<Maps>, stop: CancellationToken) {
     let mut watchers = JoinSet::new();
-    for (node, door) in (1..).zip(doors) {
+    for (node, gateway) in (1..).zip(gateways) {
         let (maps, stop) = (Arc::clone(&maps), stop.clone());
-        maps.asks(node);
+        maps.register(node);
         watchers.spawn(async move {
-            let door = door.with_deadline(ANSWERS);
-            let looks = async { tokio::join!(follow(&door, node, &maps), ask_owners(&door, node, &maps)) };
-            stop.run_until_cancelled(looks).await;
+            let gateway = gateway.with_deadline(REQUEST_TIMEOUT);
+            let tasks = async { tokio::join!(follow(&gateway, node, &maps), poll_owners(&gateway, node, &maps)) };
+            stop.run_until_cancelled(tasks).await;
         });
     }
     watchers.join_all().await;
 }
 
-/// Takes every map that a node comes to know. When it was away, it is asked to go on behind the last one.
-async fn follow(door: &Client, node: usize, maps: &Maps) {
-    let mut told = Told::default();
+/// Records every map that a node reports. After a disconnect, resumes from the last version.
+async fn follow(gateway: &Client, node: usize, maps: &Maps) {
+    let mut watched = WatchedMap::default();
     loop {
-        if let Ok(mut events) = door.watch_routes(told.resume()).await {
+        if let Ok(mut events) = gateway.watch_routes(watched.resume()).await {
             while let Ok(Some(event)) = events.next().await {
-                match told.take(event) {
-                    Ok(true) => maps.add(told.version, &told.routes, node),
+                match watched.take(event) {
+                    Ok(true) => maps.add(watched.version, &watched.routes, node),
                     Ok(false) => {}
                     Err(gap) => {
-                        maps.tell(format!("node {node} leaves out maps: {gap}"));
-                        told = Told::default();
+                        maps.report(format!("node {node} skipped maps: {gap}"));
+                        watched = WatchedMap::default();
                         break;
                     }
                 }
             }
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Asks through a node who owns one key after the other. One that does not answer shows nothing.
-async fn ask_owners(door: &Client, node: usize, maps: &Maps) {
+/// Polls the owner of each key in turn through one node. Ignores failed requests.
+async fn poll_owners(gateway: &Client, node: usize, maps: &Maps) {
     for key in KEYS.into_iter().cycle().skip(node) {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let before = maps.owned_since(key);
-        if let Ok(answer) = door.route_ownership(key).await
+        if let Ok(answer) = gateway.route_ownership(key).await
             && let Some((ownership, route)) = answer.ownership.zip(answer.route)
         {
-            // A node that goes by an older map asks the owner of then, which names the range until it has let it go.
+            // A node with a stale map queries the old owner, which reports the range until it releases it.
             let before = before.min(answer.version);
             maps.own(key, ownership.acquired_version, (route.group_id, ownership.shard_id), before);
         }
@@ -274,7 +274,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_map_is_followed_from_change_to_change_and_a_gap_is_told() {
+    fn watches_apply_deltas_and_report_gaps() {
         let route = |route_id, start: &'static str, end: Option<&'static str>| Route {
             route_id,
             start: start.into(),
@@ -285,29 +285,29 @@ mod tests {
         let delta = |version, removed, upserted| RouteEventKind::Delta(RouteDelta { version, removed, upserted });
         let table = [
             (part(true, vec![route(9, "", Some("m"))]), Ok(false), 0),
-            // The watch broke off, and the next one begins again.
+            // The watch disconnects and starts over.
             (part(true, vec![route(1, "", Some("m"))]), Ok(false), 0),
             (part(false, vec![route(2, "m", None)]), Ok(true), 2),
             (delta(5, vec![], vec![route(3, "t", None), route(2, "m", Some("t"))]), Ok(true), 3),
             (delta(6, vec![1], vec![route(2, "", Some("t"))]), Ok(true), 2),
             (delta(8, vec![], vec![]), Err(()), 2),
         ];
-        let (mut told, maps) = (Told::default(), Maps::default());
+        let (mut watched, maps) = (WatchedMap::default(), Maps::default());
         for (step, (event, expect, routes)) in table.into_iter().enumerate() {
             if step == 1 {
-                assert_eq!(told.resume(), None);
+                assert_eq!(watched.resume(), None);
             }
-            let taken = told.take(RouteEvent { event: Some(event) });
+            let taken = watched.take(RouteEvent { event: Some(event) });
             if taken == Ok(true) {
-                maps.add(told.version, &told.routes, 1);
+                maps.add(watched.version, &watched.routes, 1);
             }
-            assert_eq!((taken.map_err(drop), told.routes.len()), (expect, routes), "step {step}");
+            assert_eq!((taken.map_err(drop), watched.routes.len()), (expect, routes), "step {step}");
         }
-        assert_eq!((maps.problems(), maps.seen(), told.resume()), (Vec::new(), 3, Some(CatalogVersion(6))));
+        assert_eq!((maps.problems(), maps.seen(), watched.resume()), (Vec::new(), 3, Some(CatalogVersion(6))));
     }
 
     #[test]
-    fn a_hole_is_found_in_front_of_routes_between_them_and_behind_them() {
+    fn holes_are_found_before_between_and_after_routes() {
         type Row = (&'static [(&'static str, Option<&'static str>)], Option<&'static str>);
         let table: [Row; 7] = [
             (&[("", Some("m")), ("m", None)], None),
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn gaps_overlaps_and_different_maps_of_one_version_are_told() {
+    fn gaps_overlaps_and_conflicting_maps_are_reported() {
         let route = |start: &'static str, end: Option<&'static str>, group_id| Route {
             start: start.into(),
             end: end.map(Bytes::from),
@@ -347,12 +347,12 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_shows_no_map_is_told_and_versions_that_are_left_out_are_counted() {
+    fn silent_nodes_are_reported_and_skipped_versions_counted() {
         let whole = [Route::default()];
         let maps = Maps::default();
-        [1, 2].into_iter().for_each(|node| maps.asks(node));
-        assert_eq!(maps.problems(), ["node 1 has shown no map of routes", "node 2 has shown no map of routes"]);
-        // The first one goes back to an older map when it is started again; the second one goes on with a whole map.
+        [1, 2].into_iter().for_each(|node| maps.register(node));
+        assert_eq!(maps.problems(), ["node 1 reported no route map", "node 2 reported no route map"]);
+        // Node 1 restarts with an older map. Node 2 resumes with a full map.
         for (version, by) in [(7, 1), (8, 1), (6, 1), (7, 1), (8, 1), (3, 2), (6, 2)] {
             maps.add(version, &whole, by);
         }
@@ -360,12 +360,12 @@ mod tests {
     }
 
     #[test]
-    fn two_owners_since_one_version_and_one_that_comes_back_are_told() {
+    fn duplicate_and_regressing_owners_are_reported() {
         let maps = Maps::default();
         maps.own("k", 3, (2, 1), maps.owned_since("k"));
         let early = maps.owned_since("k");
         maps.own("k", 5, (3, 4), early);
-        // Asked before the new one was seen, answered afterwards.
+        // This request was sent before the new owner was observed and returned afterwards.
         maps.own("k", 3, (2, 1), early);
         assert_eq!((maps.problems(), maps.owners_seen()), (Vec::new(), 2));
         maps.own("k", 5, (4, 4), maps.owned_since("k"));

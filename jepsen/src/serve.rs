@@ -1,4 +1,4 @@
-//! Lets a browser look at the store.
+//! A minimal HTTP server for browsing results.
 
 use std::path::{Component, Path, PathBuf};
 
@@ -8,27 +8,27 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::timeline::escape;
 
-/// Longest request that is read.
+/// Maximum request size.
 const REQUEST_BYTES: usize = 8 * 1024;
 
-/// Serves the store until the process ends.
+/// Serves the results directory until the process exits.
 ///
 /// # Errors
-/// If the address cannot be had.
+/// If the address cannot be bound.
 pub async fn serve(store: &Path, listen: &str) -> Result<()> {
     let listener = TcpListener::bind(listen).await.with_context(|| listen.to_owned())?;
-    crate::say(&format!("http://{}/", listener.local_addr()?));
+    crate::diagnostic(&format!("http://{}/", listener.local_addr()?));
     loop {
         let (stream, _) = listener.accept().await?;
         let store = store.to_owned();
         tokio::spawn(async move {
-            // Who goes away in the middle has seen enough.
-            let _ = answer(stream, &store).await;
+            // Ignore clients that disconnect early.
+            let _ = respond(stream, &store).await;
         });
     }
 }
 
-async fn answer(mut stream: TcpStream, store: &Path) -> Result<()> {
+async fn respond(mut stream: TcpStream, store: &Path) -> Result<()> {
     let mut request = Vec::new();
     while !request.windows(4).any(|end| end == b"\r\n\r\n") && request.len() < REQUEST_BYTES {
         if stream.read_buf(&mut request).await? == 0 {
@@ -40,7 +40,7 @@ async fn answer(mut stream: TcpStream, store: &Path) -> Result<()> {
     let (status, kind, body) = match inside(store, path) {
         Some(file) if file.is_dir() => ("200 OK", "text/html; charset=utf-8", listing(&file, path).into_bytes()),
         Some(file) if file.is_file() => ("200 OK", content_type(&file), tokio::fs::read(&file).await?),
-        _ => ("404 Not Found", "text/plain", b"there is no such file\n".to_vec()),
+        _ => ("404 Not Found", "text/plain", b"not found\n".to_vec()),
     };
     let head = format!(
         "HTTP/1.1 {status}\r\nContent-Type: {kind}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n",
@@ -51,7 +51,7 @@ async fn answer(mut stream: TcpStream, store: &Path) -> Result<()> {
     Ok(stream.shutdown().await?)
 }
 
-/// The file that a path means; `None` if it leads out of the store.
+/// Resolves a URL path to a file. Returns `None` if it escapes the store.
 fn inside(store: &Path, path: &str) -> Option<PathBuf> {
     let path = path.split('?').next()?.trim_start_matches('/').replace("%2B", "+");
     let path = Path::new(&path);

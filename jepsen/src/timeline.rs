@@ -1,31 +1,31 @@
-//! Pages for people: every operation as a bar in the column of its process, and a report of the run.
+//! HTML output: a timeline of operations and a report of the run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
+use crate::analysis::Results;
 use crate::check::{Finding, Valid};
 use crate::event::{Event, Op, Process, Type, operations};
-use crate::judge::Results;
 use crate::run::Test;
 
-/// So many operations are drawn from the first one on.
+/// The number of initial operations drawn.
 const DRAWN: usize = 4_000;
-/// And so many before and behind each one that a finding names.
+/// The number of operations drawn before and after each one in a finding.
 const AROUND: usize = 50;
-/// Pixels for each millisecond.
+/// Pixels per millisecond.
 const SCALE: f64 = 0.2;
 
-/// Makes text safe inside of HTML.
+/// Escapes text for HTML.
 pub fn escape(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
 
-/// Whether a finding names an operation, by these indices of events.
+/// Whether `named` contains the index of one of the operation's events.
 fn is_named(op: &Op<'_>, named: &BTreeSet<u64>) -> bool {
     named.contains(&op.invoke.index) || op.end.is_some_and(|end| named.contains(&end.index))
 }
 
-/// The places of those operations that are drawn.
+/// Returns the positions of the operations to draw.
 fn drawn(ops: &[Op<'_>], named: &BTreeSet<u64>) -> BTreeSet<usize> {
     let mut drawn: BTreeSet<usize> = (0..ops.len().min(DRAWN)).collect();
     for (place, _) in ops.iter().enumerate().filter(|(_, op)| is_named(op, named)) {
@@ -34,7 +34,7 @@ fn drawn(ops: &[Op<'_>], named: &BTreeSet<u64>) -> BTreeSet<usize> {
     drawn
 }
 
-/// An operation as a bar, which links find by each of its events. `until`: when it ended.
+/// Renders an operation as a bar that ends at `until`, with an anchor for each event.
 fn bar(op: &Op<'_>, until: u64, column: usize, is_found: bool) -> String {
     let (top, height) = (millis(op.invoke.time) * SCALE, (millis(until - op.invoke.time) * SCALE).max(9.0));
     let value = |event: &Event| event.value.to_string().chars().take(400).collect::<String>();
@@ -57,12 +57,12 @@ fn bar(op: &Op<'_>, until: u64, column: usize, is_found: bool) -> String {
     )
 }
 
-/// How many operations are not drawn, and where those are that findings name.
-fn notes(all: usize, left_out: usize, findings: &[&Finding]) -> String {
+/// Renders the count of omitted operations and links to the findings.
+fn notes(all: usize, omitted: usize, findings: &[&Finding]) -> String {
     let mut notes = String::new();
-    if left_out > 0 {
-        let which = format!("the first {DRAWN} are, and those around what was found");
-        notes = format!("<p>{left_out} of {all} operations are not drawn: only {which}.</p>");
+    if omitted > 0 {
+        let which = format!("the first {DRAWN} and those around findings are shown");
+        notes = format!("<p>{omitted} of {all} operations are not drawn: only {which}.</p>");
     }
     let places = findings.iter().filter_map(|finding| Some((&finding.name, finding.events.first()?)));
     let links: String = places.map(|(name, event)| format!(" <a href=\"#e{event}\">{}</a>", escape(name))).collect();
@@ -72,13 +72,13 @@ fn notes(all: usize, left_out: usize, findings: &[&Finding]) -> String {
     notes
 }
 
-/// The page of operations: the first ones, and those around what was found.
+/// Renders the timeline of the first operations and those around findings.
 pub fn page(title: &str, history: &[Event], findings: &[&Finding]) -> String {
     let mut body = String::new();
     let ops = operations(history);
     let named: BTreeSet<u64> = findings.iter().flat_map(|finding| finding.events.iter().copied()).collect();
     let drawn = drawn(&ops, &named);
-    // Clients take their turns over processes; a column is a client: what is still under way keeps it.
+    // Clients change process numbers, so put each operation in the first free column.
     let mut busy: Vec<u64> = Vec::new();
     for op in drawn.iter().map(|place| &ops[*place]) {
         let end = op.end.map_or(history.last().map_or(0, |event| event.time), |end| end.time);
@@ -115,7 +115,7 @@ fn millis(ns: u64) -> f64 {
     ns as f64 / 1e6
 }
 
-/// The page of the run.
+/// Renders the run's report.
 pub fn report(test: &Test, results: &Results) -> String {
     let word = match results.valid {
         Valid::True => "valid",
@@ -161,7 +161,7 @@ pub fn report(test: &Test, results: &Results) -> String {
     )
 }
 
-/// How operations ended, for a line of a table.
+/// Counts operations by outcome.
 pub fn tally(history: &[Event]) -> BTreeMap<Type, u64> {
     let mut tally = BTreeMap::new();
     for op in operations(history) {
@@ -175,16 +175,16 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::event::{Ended, Recorder, Who};
+    use crate::event::{ClientInfo, Completion, Recorder};
 
     #[test]
-    fn operations_that_overlap_stand_beside_each_other_and_text_is_escaped() {
+    fn concurrent_operations_get_separate_columns_and_text_is_escaped() {
         let recorder = Recorder::new();
-        let who = |process| Who { process, workload: "set", node: None };
+        let who = |process| ClientInfo { process, workload: "set", node: None };
         recorder.invoke(&who(0), "add", json!("<b>"));
         recorder.invoke(&who(1), "add", json!(2));
-        recorder.end(&who(0), "add", Ended::ok(json!(1)));
-        recorder.end(&who(1), "add", Ended::ok(json!(2)));
+        recorder.end(&who(0), "add", Completion::ok(json!(1)));
+        recorder.end(&who(1), "add", Completion::ok(json!(2)));
         recorder.invoke(&who(0), "add", json!(3));
         let page = page("t", &recorder.history(), &[]);
         assert_eq!(page.matches("left:70px").count(), 2, "{page}");
@@ -193,12 +193,12 @@ mod tests {
     }
 
     #[test]
-    fn late_operations_are_drawn_around_what_was_found() {
+    fn operations_around_findings_are_drawn() {
         let recorder = Recorder::new();
-        let who = Who { process: 0, workload: "set", node: None };
+        let who = ClientInfo { process: 0, workload: "set", node: None };
         for n in 0..DRAWN + 1_000 {
             recorder.invoke(&who, "add", json!(n));
-            recorder.end(&who, "add", Ended::ok(json!(n)));
+            recorder.end(&who, "add", Completion::ok(json!(n)));
         }
         let page = |findings: &[&Finding]| page("t", &recorder.history(), findings);
         let bars = |page: &str| page.matches("class=\"op ").count();

@@ -1,4 +1,4 @@
-//! The harness over a real cluster: a few seconds with faults, judged again from its folder, and nothing left behind.
+//! End-to-end tests of the harness: short runs with faults, repeated analysis, and cleanup.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -20,11 +20,11 @@ fn run(store: &Path, more: &[&str]) -> (Output, PathBuf) {
     let fixed = ["run", "--drover", &drover, "--store", &store, "--work", &store, "--seed", "3", "--rate", "80"];
     let output = harness(&[&fixed[..], more].concat());
     let dir = String::from_utf8_lossy(&output.stdout).lines().last().map(PathBuf::from);
-    (output, dir.expect("the folder stands in the last line"))
+    (output, dir.expect("the last line names the directory"))
 }
 
 #[test]
-fn a_run_with_faults_leaves_a_folder_that_can_be_judged_again() {
+fn a_saved_run_with_faults_can_be_checked_again() {
     let store = tempfile::tempdir().unwrap();
     let faults = "kill,partition-halves";
     let (output, dir) = run(
@@ -50,17 +50,17 @@ fn a_run_with_faults_leaves_a_folder_that_can_be_judged_again() {
         assert!(dir.join(file).is_file(), "{file} is missing in {}", dir.display());
     }
     let results = std::fs::read_to_string(dir.join("results.json")).unwrap();
-    let judged: serde_json::Value = serde_json::from_str(&results).unwrap();
-    assert!(judged["nemeses"]["kill"]["installed"].as_u64() > Some(0) && judged["acknowledged"].as_u64() > Some(0));
+    let parsed: serde_json::Value = serde_json::from_str(&results).unwrap();
+    assert!(parsed["nemeses"]["kill"]["installed"].as_u64() > Some(0) && parsed["acknowledged"].as_u64() > Some(0));
     let again = harness(&["check", &dir.display().to_string()]);
     assert!(again.status.success(), "{}", text(&again));
     assert_eq!(
         std::fs::read_to_string(dir.join("results.json")).unwrap(),
         results,
-        "another verdict on the same history"
+        "the verdict changed for the same history"
     );
 
-    // A history that cannot have happened is found, and the exit code says so.
+    // An impossible history must fail the check.
     let path = dir.join("history.jsonl");
     let history = std::fs::read_to_string(&path).unwrap();
     let strange = |line: &str| match line.contains("\"f\":\"read\"") && line.contains("\"ok\"") {
@@ -74,7 +74,7 @@ fn a_run_with_faults_leaves_a_folder_that_can_be_judged_again() {
     assert!(text(&again).contains("never-added"), "{}", text(&again));
 
     let left: Vec<_> = std::fs::read_dir(store.path()).unwrap().flatten().map(|entry| entry.file_name()).collect();
-    assert_eq!(left, ["append+set-kill+partition-halves"], "what the nodes stored is still there");
+    assert_eq!(left, ["append+set-kill+partition-halves"], "node data was not removed");
 }
 
 #[test]
@@ -95,9 +95,9 @@ fn over_loopback_the_proxies_cut_nodes_from_each_other() {
     let (output, dir) = run(store.path(), &more);
     assert!(output.status.success(), "{}", text(&output));
     let results = std::fs::read_to_string(dir.join("results.json")).unwrap();
-    let judged: serde_json::Value = serde_json::from_str(&results).unwrap();
-    assert_eq!(judged["network"], "loopback with proxies (it was asked for)");
-    // Somebody noticed: with its leader alone a group elects another one.
+    let parsed: serde_json::Value = serde_json::from_str(&results).unwrap();
+    assert_eq!(parsed["network"], "loopback with proxies (requested)");
+    // The partition took effect if an isolated leader was replaced.
     let elections = |node: u64| {
         let log = std::fs::read_to_string(dir.join(format!("n{node}.log"))).unwrap();
         log.matches("no longer leads").count()
@@ -105,7 +105,7 @@ fn over_loopback_the_proxies_cut_nodes_from_each_other() {
     assert!((1..=3).map(elections).sum::<usize>() > 0, "no leader was replaced; nothing was cut");
 }
 
-/// What of this process's making is there: interfaces and namespaces.
+/// Lists the interfaces and namespaces that a harness process created.
 fn made_by(pid: u32) -> String {
     let listed = |arguments: &[&str]| {
         let output = Command::new("ip").args(arguments).output();
@@ -117,7 +117,7 @@ fn made_by(pid: u32) -> String {
 }
 
 #[test]
-fn what_a_killed_run_left_is_removed_by_the_next() {
+fn the_next_run_cleans_up_after_a_killed_one() {
     let store = tempfile::tempdir().unwrap();
     let (drover, at) = (drover_binary().unwrap().display().to_string(), store.path().display().to_string());
     let mut killed = Command::new(env!("CARGO_BIN_EXE_drover-jepsen"))
@@ -129,9 +129,9 @@ fn what_a_killed_run_left_is_removed_by_the_next() {
         .unwrap();
     let pid = killed.id();
     let work = store.path().join(format!("drover-jepsen-{pid}"));
-    // Its last node has been started.
+    // Wait for the last node to start.
     while !work.join("n3.log").is_file() {
-        assert!(killed.try_wait().unwrap().is_none(), "the run ended by itself");
+        assert!(killed.try_wait().unwrap().is_none(), "the run exited early");
         std::thread::sleep(std::time::Duration::from_millis(20));
     }
     killed.kill().unwrap();
@@ -146,11 +146,11 @@ fn what_a_killed_run_left_is_removed_by_the_next() {
         let line = std::fs::read(process.path().join("cmdline")).unwrap_or_default();
         String::from_utf8_lossy(&line).contains(&work.display().to_string())
     });
-    assert_eq!(left.count(), 0, "nodes of the killed run are still there");
+    assert_eq!(left.count(), 0, "nodes of the killed run are still running");
 }
 
 #[test]
-fn a_name_that_nothing_has_is_refused() {
+fn an_unknown_name_is_rejected() {
     for command in ["matrix", "self-test"] {
         let output = harness(&[command, "--only", "typo"]);
         assert_eq!(output.status.code(), Some(2), "{}", text(&output));

@@ -1,7 +1,8 @@
-//! The total stays, nobody owes, and from one snapshot to the next the accounts change by the transfers that were committed in between.
+//! Checks the bank: the total is constant, no balance is negative, and consecutive snapshots differ by exactly the
+//! transfers committed between them.
 //!
-//! Of a transfer without an answer nobody knows whether it was one of these. It may have been as long as somebody can be at work on it,
-//! and what changed otherwise has to be the work of such ones, each of them once.
+//! A transfer with an unknown outcome may commit for as long as a node can still be working on it. Such transfers, each
+//! applied at most once, must explain any remaining difference.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included};
@@ -10,15 +11,16 @@ use serde_json::Value;
 
 use super::{Finding, Outcome, indices, may_have_happened};
 use crate::event::{Event, Op};
-use crate::workload::{ACCOUNTS, EACH};
+use crate::workload::{ACCOUNTS, INITIAL_BALANCE};
 
-/// What each account holds, or what it gets.
+/// The balance, or the change in balance, of each account.
 type Accounts = [i64; ACCOUNTS as usize];
 
-/// For how long somebody may commit a transfer that its client has given up, in nanoseconds: meanwhile nodes roll back what is on its way.
-const GIVEN_UP_NS: u64 = 60_000_000_000;
-/// Of more transfers without an answer it takes too long to find out what they may have come to together.
-const MOST: usize = 24;
+/// How long a transfer may still commit after its client gave up, in nanoseconds. Nodes roll back pending transactions
+/// within this time.
+const COMMIT_WINDOW_NS: u64 = 60_000_000_000;
+/// Maximum number of unknown transfers whose subsets are searched. More would take too long.
+const MAX_UNKNOWN: usize = 24;
 
 /// All accounts at one timestamp.
 struct Snapshot<'a> {
@@ -38,69 +40,73 @@ pub fn check(ops: &[Op<'_>]) -> Outcome {
         }
     }
     snapshots.sort_by_key(|snapshot| snapshot.at);
-    let (wrong, left_out) = changes(ops, &snapshots);
+    let (wrong, omitted) = changes(ops, &snapshots);
     findings.extend(wrong);
-    Outcome { findings, unknown: None, left_out }
+    Outcome { findings, unknown: None, omitted }
 }
 
-/// What a read has seen, unless that can never have been.
+/// Returns the snapshot that a read observed, or a finding if it is impossible.
 fn snapshot<'a>(op: &'a Op<'a>, end: &'a Event) -> Result<Snapshot<'a>, Finding> {
-    let total = EACH * i64::try_from(ACCOUNTS).unwrap_or(0);
+    let total = INITIAL_BALANCE * i64::try_from(ACCOUNTS).unwrap_or(0);
     let how = if op.invoke.f == "scan" { "a scan" } else { "a multi-get" };
     let (at, accounts) = (end.value["read_ts"].as_u64(), end.value["accounts"].as_object());
     let Some((at, accounts)) = at.zip(accounts) else {
-        // Such a history was written by another build; what cannot be judged is no pass.
-        return Err(Finding::new("no-snapshot", format!("{how} does not say what it has read when"), indices(op)));
+        // Another build wrote this history. A history that cannot be checked must not pass.
+        return Err(Finding::new(
+            "no-snapshot",
+            format!("{how} recorded no accounts or no read timestamp"),
+            indices(op),
+        ));
     };
     let held: Vec<i64> = accounts.values().filter_map(Value::as_i64).collect();
     let (count, sum) = (held.len(), held.iter().sum::<i64>());
     let Ok(held) = Accounts::try_from(held) else {
-        let what = format!("{how} found {count} accounts, there are {ACCOUNTS}: {accounts:?}");
+        let what = format!("{how} found {count} accounts, expected {ACCOUNTS}: {accounts:?}");
         return Err(Finding::new("missing-accounts", what, indices(op)));
     };
     if sum != total {
-        let what = format!("{how} found {sum} in all accounts together, it is always {total}: {accounts:?}");
+        let what = format!("{how} found a total of {sum}, expected {total}: {accounts:?}");
         return Err(Finding::new("wrong-total", what, indices(op)));
     }
     if held.iter().any(|held| *held < 0) {
-        return Err(Finding::new("negative", format!("{how} found a debt: {accounts:?}"), indices(op)));
+        return Err(Finding::new("negative", format!("{how} found a negative balance: {accounts:?}"), indices(op)));
     }
     Ok(Snapshot { op, end, at, held })
 }
 
-/// What has changed from one snapshot to the next, in the order of their timestamps, and by no transfer; and how many changes were not
-/// judged, as too many transfers without an answer may have made them.
+/// Finds changes between snapshots, in timestamp order, that no transfer explains. Also counts the changes left
+/// unchecked because too many unknown transfers could have caused them.
 fn changes(ops: &[Op<'_>], snapshots: &[Snapshot<'_>]) -> (Vec<Finding>, u64) {
     let mut committed: BTreeMap<u64, Accounts> = BTreeMap::new();
-    let mut unclear: Vec<(&Op<'_>, Accounts)> = Vec::new();
+    let mut unknown_transfers: Vec<(&Op<'_>, Accounts)> = Vec::new();
     for op in ops.iter().filter(|op| op.invoke.f == "transfer" && may_have_happened(op)) {
         let change = transfer(&op.invoke.value);
         match op.ok().and_then(|end| end.ts) {
             Some(ts) => committed.extend([(ts, change)]),
-            None => unclear.push((op, change)),
+            None => unknown_transfers.push((op, change)),
         }
     }
-    let (mut found, mut left_out) = (Vec::new(), 0);
+    let (mut found, mut omitted) = (Vec::new(), 0);
     let mut before: Option<&Snapshot<'_>> = None;
     for snapshot in snapshots {
-        let (since, held) = before.map_or((0, [EACH; ACCOUNTS as usize]), |before| (before.at, before.held));
+        let (since, held) = before.map_or((0, [INITIAL_BALANCE; ACCOUNTS as usize]), |before| (before.at, before.held));
         let between = committed.range((Excluded(since), Included(snapshot.at)));
         let expected = between.fold(held, |held, (_, change)| plus(held, *change));
-        // It gets its timestamp while it is under way, and so did the snapshot before.
+        // The transfer and the previous snapshot each got their timestamp while in flight.
         let may_lie_between = |(op, _): &&(&Op<'_>, Accounts)| {
             let began = before.map_or(0, |before| before.op.invoke.time);
-            op.invoke.index < snapshot.end.index && op.end.is_none_or(|end| end.time + GIVEN_UP_NS >= began)
+            op.invoke.index < snapshot.end.index && op.end.is_none_or(|end| end.time + COMMIT_WINDOW_NS >= began)
         };
         let (of, may): (Vec<u64>, Vec<Accounts>) =
-            unclear.iter().filter(may_lie_between).map(|(op, change)| (op.invoke.index, *change)).unzip();
+            unknown_transfers.iter().filter(may_lie_between).map(|(op, change)| (op.invoke.index, *change)).unzip();
         let changed = minus(snapshot.held, expected);
         let made = needed(changed, &may);
-        unclear.retain(|(op, _)| !made.iter().any(|n| of[*n] == op.invoke.index));
-        left_out += u64::from(changed != Accounts::default() && may.len() > MOST);
-        if !may_come_to(changed, &may) {
+        unknown_transfers.retain(|(op, _)| !made.iter().any(|n| of[*n] == op.invoke.index));
+        omitted += u64::from(changed != Accounts::default() && may.len() > MAX_UNKNOWN);
+        if !may_sum_to(changed, &may) {
             let what = format!(
-                "all accounts together held {:?} at {}; by the transfers since {since} it is {expected:?}, and {} without an answer \
-                 do not explain that",
+                "balances were {:?} at {}, but the transfers since {since} give {expected:?}, and {} unknown transfers \
+                 do not explain the difference",
                 snapshot.held,
                 snapshot.at,
                 may.len()
@@ -110,32 +116,32 @@ fn changes(ops: &[Op<'_>], snapshots: &[Snapshot<'_>]) -> (Vec<Finding>, u64) {
         }
         before = Some(snapshot);
     }
-    (found, left_out)
+    (found, omitted)
 }
 
-/// What a transfer changes.
-fn transfer(asked: &Value) -> Accounts {
+/// Returns a transfer's effect on each account.
+fn transfer(request: &Value) -> Accounts {
     let mut change = Accounts::default();
-    let amount = asked["amount"].as_i64().unwrap_or(0);
+    let amount = request["amount"].as_i64().unwrap_or(0);
     for (name, gets) in [("from", -amount), ("to", amount)] {
-        let account = asked[name].as_u64().and_then(|account| change.get_mut(usize::try_from(account).ok()?));
+        let account = request[name].as_u64().and_then(|account| change.get_mut(usize::try_from(account).ok()?));
         account.into_iter().for_each(|account| *account += gets);
     }
     change
 }
 
-/// Those of these changes without which the others do not come to that: they were made, and are not made again.
+/// Returns the changes without which `wanted` is unreachable. They must have been applied, so they cannot apply again.
 fn needed(wanted: Accounts, changes: &[Accounts]) -> Vec<usize> {
-    if wanted == Accounts::default() || changes.len() > MOST || !may_come_to(wanted, changes) {
+    if wanted == Accounts::default() || changes.len() > MAX_UNKNOWN || !may_sum_to(wanted, changes) {
         return Vec::new();
     }
     let without = |n: &usize| [&changes[..*n], &changes[n + 1..]].concat();
-    (0..changes.len()).filter(|n| !may_come_to(wanted, &without(n))).collect()
+    (0..changes.len()).filter(|n| !may_sum_to(wanted, &without(n))).collect()
 }
 
-/// Whether some of these changes, each at most once, come to that together.
-fn may_come_to(wanted: Accounts, changes: &[Accounts]) -> bool {
-    if wanted == Accounts::default() || changes.len() > MOST {
+/// Whether a subset of `changes` may add up to `wanted`.
+fn may_sum_to(wanted: Accounts, changes: &[Accounts]) -> bool {
+    if wanted == Accounts::default() || changes.len() > MAX_UNKNOWN {
         return true;
     }
     let (some, others) = changes.split_at(changes.len() / 2);
@@ -143,7 +149,7 @@ fn may_come_to(wanted: Accounts, changes: &[Accounts]) -> bool {
     sums(some).into_iter().any(|sum| others.contains(&minus(wanted, sum)))
 }
 
-/// What all selections of these changes come to.
+/// Returns all subset sums of `changes`.
 fn sums(changes: &[Accounts]) -> BTreeSet<Accounts> {
     let mut sums = BTreeSet::from([Accounts::default()]);
     for change in changes {
@@ -171,9 +177,9 @@ mod tests {
     use crate::event::Type::{self, Fail, Info, Invoke, Ok};
     use crate::workload::Kind;
 
-    /// What a read comes to, by what the first accounts hold; the others hold what they did at first.
+    /// Builds a read result from the first balances. The other accounts keep their initial balance.
     fn seen(at: u64, first: &[i64]) -> Value {
-        let held = |n: u64| first.get(n as usize).copied().unwrap_or(EACH);
+        let held = |n: u64| first.get(n as usize).copied().unwrap_or(INITIAL_BALANCE);
         let accounts = (0..ACCOUNTS).map(|n| (n.to_string(), json!(held(n))));
         json!({"read_ts": at, "accounts": accounts.collect::<serde_json::Map<_, _>>()})
     }
@@ -201,21 +207,21 @@ mod tests {
         }
     }
 
-    /// Five from the first account to the second one.
+    /// A transfer of 5 from account 0 to account 1.
     fn moved(kind: Type, ts: u64) -> (Type, &'static str, Value, Value, u64) {
-        let asked = json!({"from": 0, "to": 1, "amount": 5});
-        (kind, "transfer", asked.clone(), asked, ts)
+        let request = json!({"from": 0, "to": 1, "amount": 5});
+        (kind, "transfer", request.clone(), request, ts)
     }
 
     #[test]
-    fn every_transfer_that_was_acknowledged_is_in_every_later_snapshot_and_nothing_else() {
+    fn snapshots_contain_exactly_the_committed_transfers() {
         let read = |at, first: &[i64]| (Ok, "read", json!(null), seen(at, first), 0);
         let table = [
             (vec![moved(Ok, 3), read(9, &[95, 105])], 0),
-            // It has vanished as a whole.
+            // The whole transfer was lost.
             (vec![moved(Ok, 3), read(9, &[])], 1),
             (vec![moved(Ok, 3), read(5, &[95, 105]), moved(Ok, 6), read(9, &[95, 105])], 1),
-            // A snapshot of before; the next one is right, and differs from it.
+            // A stale snapshot. The next one is correct, so it differs too.
             (vec![moved(Ok, 3), read(5, &[95, 105]), read(6, &[]), read(9, &[95, 105])], 2),
             (vec![moved(Fail, 0), read(9, &[])], 0),
             (vec![moved(Fail, 0), read(9, &[95, 105])], 1),
@@ -223,10 +229,10 @@ mod tests {
             (vec![moved(Info, 0), moved(Info, 0), read(9, &[90, 110])], 0),
             (vec![moved(Info, 0), read(9, &[90, 110])], 1),
             (vec![moved(Info, 0), moved(Ok, 3), read(9, &[])], 1),
-            // It was made twice.
+            // The transfer was applied twice.
             (vec![moved(Info, 0), read(5, &[95, 105]), read(9, &[90, 110])], 1),
             (vec![moved(Info, 0), moved(Info, 0), read(5, &[95, 105]), read(9, &[90, 110])], 0),
-            // It was asked for when everything had been read.
+            // The transfer began after the read completed.
             (vec![read(9, &[95, 105]), moved(Info, 0)], 1),
         ];
         for (ops, expect) in table {
@@ -235,24 +241,27 @@ mod tests {
     }
 
     #[test]
-    fn timestamps_say_which_transfers_a_snapshot_holds_and_not_the_order_of_the_answers() {
-        let (_, f, asked, ..) = moved(Ok, 0);
-        let at_once = |ts, held: &[i64]| {
+    fn timestamps_decide_which_transfers_a_snapshot_contains() {
+        let (_, f, request, ..) = moved(Ok, 0);
+        let concurrent = |ts, held: &[i64]| {
             let lines = [
-                (0, Invoke, f, asked.clone(), 0),
+                (0, Invoke, f, request.clone(), 0),
                 (1, Invoke, "scan", json!(null), 0),
-                (0, Ok, f, asked.clone(), ts),
+                (0, Ok, f, request.clone(), ts),
                 (1, Ok, "scan", seen(5, held), 0),
             ];
             names(&history("bank", &lines)).len()
         };
-        assert_eq!([at_once(4, &[95, 105]), at_once(6, &[]), at_once(4, &[]), at_once(6, &[95, 105])], [0, 0, 1, 1]);
+        assert_eq!(
+            [concurrent(4, &[95, 105]), concurrent(6, &[]), concurrent(4, &[]), concurrent(6, &[95, 105])],
+            [0, 0, 1, 1]
+        );
     }
 
     #[test]
-    fn a_transfer_without_an_answer_explains_nothing_any_more_when_it_was_given_up_long_ago() {
+    fn an_old_unknown_transfer_explains_no_change() {
         let read = |at, first: &[i64]| (Ok, "read", json!(null), seen(at, first), 0);
-        for (later, expect) in [(GIVEN_UP_NS, 0), (GIVEN_UP_NS + 1, 1)] {
+        for (later, expect) in [(COMMIT_WINDOW_NS, 0), (COMMIT_WINDOW_NS + 1, 1)] {
             let mut events = sequence("bank", &[moved(Info, 0), read(5, &[]), read(9, &[95, 105])]);
             events.iter_mut().for_each(|event| event.time = if event.index < 2 { 0 } else { later });
             assert_eq!(names(&events).len(), expect);
@@ -260,13 +269,13 @@ mod tests {
     }
 
     #[test]
-    fn changes_come_to_something_together_each_at_most_once() {
+    fn subset_sums_use_each_change_at_most_once() {
         let change = |from: u64, to: u64| transfer(&json!({"from": from, "to": to, "amount": 2}));
         let both = plus(change(0, 1), change(1, 2));
-        assert!(may_come_to(both, &[change(3, 4), change(1, 2), change(0, 1)]) && may_come_to(both, &[change(0, 2)]));
-        assert!(!may_come_to(both, &[change(0, 1)]) && !may_come_to(change(1, 0), &[change(0, 1), change(2, 0)]));
-        assert!(may_come_to(change(1, 0), &[change(0, 1); MOST + 1]), "nobody can tell");
-        // One of two that are equal is not needed; and what comes to nothing may be nothing.
+        assert!(may_sum_to(both, &[change(3, 4), change(1, 2), change(0, 1)]) && may_sum_to(both, &[change(0, 2)]));
+        assert!(!may_sum_to(both, &[change(0, 1)]) && !may_sum_to(change(1, 0), &[change(0, 1), change(2, 0)]));
+        assert!(may_sum_to(change(1, 0), &[change(0, 1); MAX_UNKNOWN + 1]), "too many to search");
+        // Neither of two equal changes is required, and a zero difference requires none.
         let three = [change(0, 1), change(1, 2), change(0, 1)];
         assert_eq!(
             [needed(both, &three), needed(both, &three[1..]), needed(Accounts::default(), &three)],
@@ -275,10 +284,10 @@ mod tests {
     }
 
     #[test]
-    fn changes_that_too_many_transfers_may_have_made_are_counted() {
+    fn unchecked_changes_are_counted() {
         let read = |at, first: &[i64]| (Ok, "read", json!(null), seen(at, first), 0);
-        for (unclear, expect) in [(MOST, None), (MOST + 1, Some(&1))] {
-            let mut ops = vec![moved(Info, 0); unclear];
+        for (unknown_transfers, expect) in [(MAX_UNKNOWN, None), (MAX_UNKNOWN + 1, Some(&1))] {
+            let mut ops = vec![moved(Info, 0); unknown_transfers];
             ops.extend([read(5, &[95, 105]), read(9, &[95, 105])]);
             let verdict = workload(Kind::Bank, &sequence("bank", &ops), BUDGET);
             assert_eq!((verdict.findings.len(), verdict.counts.get("changes left out")), (0, expect));

@@ -1,4 +1,4 @@
-//! A range delete removes what was there before it began, and nothing that was put when it had ended. Every element is put once.
+//! Checks that a range delete removes every key put before it began and none put after it ended. Each key is put once.
 
 use std::collections::BTreeSet;
 
@@ -7,12 +7,12 @@ use serde_json::Value;
 use super::{Finding, may_have_happened};
 use crate::event::{Event, Op, Type};
 
-/// Between which events an element is there, and between which it may be.
+/// The event indices that bound when an element must or may exist.
 struct Element {
     name: String,
-    /// Its put began, and was acknowledged; never, if that is not known.
+    /// When its put began and when it was acknowledged (`NEVER` if the outcome is unknown).
     put: (u64, u64),
-    /// A range delete that may have removed it began; one that must have had ended.
+    /// When the first range delete that may remove it began, and when the first that must remove it ended.
     cleared: (u64, u64),
 }
 
@@ -26,7 +26,7 @@ pub fn check(ops: &[Op<'_>]) -> Vec<Finding> {
         .collect();
     let puts = ops.iter().filter(|op| op.invoke.f == "add" && may_have_happened(op));
     let elements: Vec<Element> = puts.filter_map(|put| element(put, &clears)).collect();
-    ops.iter().filter(|op| op.invoke.f == "read").filter_map(|op| judge(op, &elements)).collect()
+    ops.iter().filter(|op| op.invoke.f == "read").filter_map(|op| check_read(op, &elements)).collect()
 }
 
 fn element(put: &Op<'_>, clears: &[(&Op<'_>, &str, &str)]) -> Option<Element> {
@@ -35,7 +35,7 @@ fn element(put: &Op<'_>, clears: &[(&Op<'_>, &str, &str)]) -> Option<Element> {
     let mut cleared = (NEVER, NEVER);
     for (clear, from, to) in clears {
         let done = clear.ok().map_or(NEVER, |end| end.index);
-        // One that failed for certain has deleted what it has, and nothing of it comes later.
+        // A delete that definitely failed may have removed keys, but has no later effect.
         let is_over = |end: &&Event| end.kind == Type::Ok || end.value["over"] == true;
         let over = clear.end.filter(is_over).map_or(NEVER, |end| end.index);
         // Bounds are single letters.
@@ -49,24 +49,23 @@ fn element(put: &Op<'_>, clears: &[(&Op<'_>, &str, &str)]) -> Option<Element> {
     Some(Element { name, put, cleared })
 }
 
-fn judge(read: &Op<'_>, elements: &[Element]) -> Option<Finding> {
+fn check_read(read: &Op<'_>, elements: &[Element]) -> Option<Finding> {
     let end = read.ok()?;
     let (began, ended) = (read.invoke.index, end.index);
     let seen: BTreeSet<&str> = end.value.as_array()?.iter().filter_map(Value::as_str).collect();
-    let is_there = |element: &&Element| seen.contains(&element.name[..]);
-    let lost = elements.iter().filter(|e| e.put.1 < began && e.cleared.0 > ended).find(|e| !is_there(e));
+    let exists = |element: &&Element| seen.contains(&element.name[..]);
+    let lost = elements.iter().filter(|e| e.put.1 < began && e.cleared.0 > ended).find(|e| !exists(e));
     if let Some(Element { name, put, .. }) = lost {
-        let what =
-            format!("{name} was put before this read began, no range delete over it had begun, and it is not there");
+        let what = format!("{name} is missing, but was put before this read and no range delete over it had begun");
         return Some(Finding::new("lost", what, vec![put.1, began, ended]));
     }
-    let back = elements.iter().filter(|e| e.cleared.1 < began).find(is_there);
+    let back = elements.iter().filter(|e| e.cleared.1 < began).find(exists);
     if let Some(Element { name, put, cleared }) = back {
-        let what = format!("{name} was put before a range delete over it began, that had ended, and it is there");
+        let what = format!("{name} exists, but was put before a range delete over it that has completed");
         return Some(Finding::new("came-back", what, vec![put.1, cleared.1, began, ended]));
     }
     let strange = seen.iter().find(|name| !elements.iter().any(|e| e.name == **name && e.put.0 < ended));
-    strange.map(|name| Finding::new("never-added", format!("nobody had put {name}"), vec![began, ended]))
+    strange.map(|name| Finding::new("never-added", format!("no client had put {name}"), vec![began, ended]))
 }
 
 #[cfg(test)]
@@ -101,22 +100,22 @@ mod tests {
             (vec![add(Ok, "c1"), clear(Info, "b", "d"), read(&[])], Valid::True),
             (vec![add(Ok, "c1"), clear(Fail, "b", "d"), read(&[])], Valid::False),
             (vec![clear(Ok, "b", "d"), add(Ok, "c1"), read(&[])], Valid::False),
-            // It failed in the middle, and is over.
+            // The delete failed partway and was settled.
             (vec![over.clone(), add(Ok, "c1"), read(&[])], Valid::False),
             (vec![add(Ok, "c1"), over.clone(), read(&[])], Valid::True),
             (vec![add(Ok, "c1"), over, read(&["c1"])], Valid::True),
-            // It may still come.
+            // The delete may still apply.
             (vec![clear(Info, "b", "d"), add(Ok, "c1"), read(&[])], Valid::True),
-            // Of two that may have done it, one had ended before.
+            // One of the two deletes ended before the put.
             (vec![clear(Ok, "b", "d"), add(Ok, "c1"), clear(Ok, "a", "z"), read(&["c1"])], Valid::False),
-            // What was put by an answer that got lost may come behind the range delete.
+            // A put with an unknown outcome may apply after the delete.
             (vec![add(Info, "c1"), clear(Ok, "b", "d"), read(&["c1"])], Valid::True),
         ];
         for (ops, valid) in table {
             assert_eq!(workload(Kind::Clear, &sequence("clear", &ops), BUDGET).valid, valid, "{ops:?}");
         }
         let what = json!({"from": "a", "to": "z"});
-        let at_once = |seen: serde_json::Value| {
+        let concurrent = |seen: serde_json::Value| {
             [
                 (0, Invoke, "add", json!("c1"), 0),
                 (1, Invoke, "clear", what.clone(), 0),
@@ -127,7 +126,7 @@ mod tests {
             ]
         };
         for seen in [json!([]), json!(["c1"])] {
-            assert_eq!(workload(Kind::Clear, &history("clear", &at_once(seen)), BUDGET).valid, Valid::True);
+            assert_eq!(workload(Kind::Clear, &history("clear", &concurrent(seen)), BUDGET).valid, Valid::True);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What is sent several times under one name counts once.
+//! Checks that a write sent several times with one idempotency key applies once.
 
 use std::collections::BTreeMap;
 
@@ -39,7 +39,7 @@ pub fn check(ops: &[Op<'_>]) -> Vec<Finding> {
         for op in ops.iter().filter(|op| op.invoke.f == "again" && op.ok().is_some()) {
             let key = op.invoke.value["key"].as_str().unwrap_or_default();
             if held[key] != 2 {
-                let what = format!("2 was put into {key} at last, and it holds {}", held[key]);
+                let what = format!("the last put to {key} wrote 2, but it holds {}", held[key]);
                 found.push(Finding::new("lost", what, [indices(op), indices(read)].concat()));
             }
         }
@@ -49,8 +49,8 @@ pub fn check(ops: &[Op<'_>]) -> Vec<Finding> {
         let value = &end.value;
         if value["first"] != value["again"] || value["holds"] != 2 {
             let what = format!(
-                "a put was sent again under its name after another put: answered {} at first and {} then, and the key \
-                 holds {} where it must hold 2",
+                "a put was resent with its idempotency key after another put: it returned {} and then {}, and the key \
+                 holds {}, expected 2",
                 value["first"], value["again"], value["holds"]
             );
             found.push(Finding::new("applied-again", what, indices(op)));
@@ -70,12 +70,12 @@ mod tests {
 
     #[test]
     fn additions_count_once() {
-        let ask = json!({"key": "c"});
-        let add = |kind, n: u64| (kind, "add", ask.clone(), json!({"key": "c", "holds": n}), 0);
+        let request = json!({"key": "c"});
+        let add = |kind, n: u64| (kind, "add", request.clone(), json!({"key": "c", "holds": n}), 0);
         let holds = |n: u64| (Ok, "holds", json!(null), json!({"c": n}), 0);
         let sent = |held: serde_json::Value| (Ok, "sent", json!(null), held, 0);
         let again = |ts: u64, holds: u64| {
-            (Ok, "again", ask.clone(), json!({"key": "c", "first": 5, "again": ts, "holds": holds}), 0)
+            (Ok, "again", request.clone(), json!({"key": "c", "first": 5, "again": ts, "holds": holds}), 0)
         };
         let table = [
             (vec![add(Ok, 1), add(Ok, 2), holds(2)], Valid::True),

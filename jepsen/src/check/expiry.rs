@@ -1,6 +1,5 @@
-//! A snapshot shows of each key exactly the newest write at or below its timestamp, unless that had expired by then: the latest
-//! snapshot, one that is looked at again later, and what a transaction has read, as of its commit. The only clock that counts is that
-//! of the timestamps.
+//! Checks that a snapshot shows each key's newest write at or below its timestamp, unless that write had expired. This
+//! covers latest reads, historical reads, and a transaction's reads as of its commit. Only timestamps measure time.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +12,7 @@ use crate::event::Op;
 /// A write that happened, or may have.
 struct Write<'a> {
     op: &'a Op<'a>,
-    /// What it puts; none: it deletes.
+    /// The value put, or `None` for a delete.
     value: Option<u64>,
     /// Whether it may delete.
     deletes: bool,
@@ -28,7 +27,7 @@ struct View<'a> {
     seen: Option<u64>,
 }
 
-/// The writes of one key: by timestamp, and those whose timestamp nobody knows.
+/// The writes to one key: those with a known timestamp, and those without.
 #[derive(Default)]
 struct Writes<'a> {
     at: BTreeMap<u64, Write<'a>>,
@@ -36,30 +35,30 @@ struct Writes<'a> {
 }
 
 pub fn check(ops: &[Op<'_>]) -> Vec<Finding> {
-    // Timestamps of writes whose answer was lost, as readers saw them.
-    let mut told: BTreeMap<u64, u64> = BTreeMap::new();
+    // Readers reveal the timestamps of writes whose response was lost.
+    let mut observed_ts: BTreeMap<u64, u64> = BTreeMap::new();
     for version in
         ops.iter().filter_map(Op::ok).filter_map(|end| end.value["versions"].as_object()).flat_map(|v| v.values())
     {
-        told.extend(version[0].as_u64().zip(version[1].as_u64()));
+        observed_ts.extend(version[0].as_u64().zip(version[1].as_u64()));
     }
     let mut writes: BTreeMap<&str, Writes<'_>> = BTreeMap::new();
     for op in ops.iter().filter(|op| may_have_happened(op)) {
         let Some((key, write)) = write(op) else { continue };
         let of_key = writes.entry(key).or_default();
-        match op.ok().map_or_else(|| told.get(&write.value?).copied(), |end| end.ts) {
+        match op.ok().map_or_else(|| observed_ts.get(&write.value?).copied(), |end| end.ts) {
             Some(ts) => drop(of_key.at.insert(ts, write)),
             None => of_key.open.push(write),
         }
     }
     let none = Writes::default();
     let shown = shown(ops);
-    let judged = |view: View<'_>| judge(&view, writes.get(view.key).unwrap_or(&none), &shown);
-    ops.iter().flat_map(views).filter_map(judged).collect()
+    let checked = |view: View<'_>| check_view(&view, writes.get(view.key).unwrap_or(&none), &shown);
+    ops.iter().flat_map(views).filter_map(checked).collect()
 }
 
-/// The versions that were seen, by key and since when they are there: the value, and until when it was seen. Nothing else can have been
-/// there in between.
+/// Maps the key and commit timestamp of each observed version to its value and the newest snapshot that showed it. The
+/// key cannot have had another value in between.
 type Shown<'a> = BTreeMap<(&'a str, u64), (u64, u64)>;
 
 fn shown<'a>(ops: &'a [Op<'a>]) -> Shown<'a> {
@@ -75,20 +74,20 @@ fn shown<'a>(ops: &'a [Op<'a>]) -> Shown<'a> {
 }
 
 fn write<'a>(op: &'a Op<'a>) -> Option<(&'a str, Write<'a>)> {
-    let asked = &op.invoke.value;
+    let request = &op.invoke.value;
     let (value, deletes) = match op.invoke.f.as_str() {
-        "put" => (asked["value"].as_u64(), false),
+        "put" => (request["value"].as_u64(), false),
         "delete" => (None, true),
-        // It puts if it has read something.
+        // A copy puts if it read a value, and deletes otherwise.
         "copy" => match op.ok() {
             Some(end) => {
-                (asked["value"].as_u64().filter(|_| !end.value["read"].is_null()), end.value["read"].is_null())
+                (request["value"].as_u64().filter(|_| !end.value["read"].is_null()), end.value["read"].is_null())
             }
-            None => (asked["value"].as_u64(), true),
+            None => (request["value"].as_u64(), true),
         },
         _ => return None,
     };
-    Some((asked["key"].as_str()?, Write { op, value, deletes, ttl_ms: asked["ttl_ms"].as_u64() }))
+    Some((request["key"].as_str()?, Write { op, value, deletes, ttl_ms: request["ttl_ms"].as_u64() }))
 }
 
 fn views<'a>(op: &'a Op<'a>) -> Vec<View<'a>> {
@@ -109,10 +108,10 @@ fn views<'a>(op: &'a Op<'a>) -> Vec<View<'a>> {
     }
 }
 
-fn judge(view: &View<'_>, writes: &Writes<'_>, shown: &Shown<'_>) -> Option<Finding> {
+fn check_view(view: &View<'_>, writes: &Writes<'_>, shown: &Shown<'_>) -> Option<Finding> {
     let newest = writes.at.range(..=view.at).next_back();
-    let is_there = |(ts, write): &(&u64, &Write<'_>)| write.value.is_some() && !is_over(**ts, write.ttl_ms, view.at);
-    let expected = newest.filter(is_there).and_then(|(_, write)| write.value);
+    let exists = |(ts, write): &(&u64, &Write<'_>)| write.value.is_some() && !has_expired(**ts, write.ttl_ms, view.at);
+    let expected = newest.filter(exists).and_then(|(_, write)| write.value);
     if view.seen == expected {
         return None;
     }
@@ -121,8 +120,8 @@ fn judge(view: &View<'_>, writes: &Writes<'_>, shown: &Shown<'_>) -> Option<Find
     let explains = |write: &Write<'_>| {
         let does = match view.seen {
             Some(seen) => write.value == Some(seen),
-            // It deleted what was there, or took its place and has expired since.
-            None => write.deletes || is_over(since, write.ttl_ms, view.at),
+            // The write deleted the value, or overwrote it and then expired.
+            None => write.deletes || has_expired(since, write.ttl_ms, view.at),
         };
         does && write.op.invoke.index < ended
     };
@@ -138,18 +137,17 @@ fn judge(view: &View<'_>, writes: &Writes<'_>, shown: &Shown<'_>) -> Option<Find
     };
     let show = |value: Option<u64>| value.map_or("nothing".to_owned(), |value| value.to_string());
     let by = newest.map_or("no write".to_owned(), |(ts, write)| {
-        let ttl = write.ttl_ms.map_or(String::new(), |ms| format!(", to live for {ms} ms"));
+        let ttl = write.ttl_ms.map_or(String::new(), |ms| format!(", with a TTL of {ms} ms"));
         format!("{} of {} at {}{ttl}", write.op.invoke.f, show(write.value), Timestamp::from_raw(*ts))
     });
     let (key, at) = (view.key, Timestamp::from_raw(view.at));
-    let what =
-        format!("{key} was {} as of {at}, and should be {}: the newest is a {by}", show(view.seen), show(expected));
+    let what = format!("{key} was {} at {at}, expected {}; newest write: {by}", show(view.seen), show(expected));
     let of_write = newest.map(|(_, write)| indices(write.op)).unwrap_or_default();
     Some(Finding::new(name, what, [of_write, indices(view.op)].concat()))
 }
 
-/// Whether a value that was written at `since` has expired at `at`: it lives until the end of the millisecond in which its time is over.
-fn is_over(since: u64, ttl_ms: Option<u64>, at: u64) -> bool {
+/// Whether a value written at `since` has expired at `at`. It lives through the millisecond in which its TTL ends.
+fn has_expired(since: u64, ttl_ms: Option<u64>, at: u64) -> bool {
     let ms = |raw: u64| Timestamp::from_raw(raw).physical().unix_ms();
     ttl_ms.is_some_and(|ttl| ms(at) > ms(since).saturating_add(ttl))
 }
@@ -169,25 +167,25 @@ mod tests {
     }
 
     fn put(kind: Type, value: u64, ttl_ms: Option<u64>, ms: u64) -> (Type, &'static str, Value, Value, u64) {
-        let asked = json!({"key": "k", "value": value, "ttl_ms": ttl_ms});
-        (kind, "put", asked.clone(), asked, at(ms))
+        let request = json!({"key": "k", "value": value, "ttl_ms": ttl_ms});
+        (kind, "put", request.clone(), request, at(ms))
     }
 
     fn delete(kind: Type, ms: u64) -> (Type, &'static str, Value, Value, u64) {
         (kind, "delete", json!({"key": "k"}), json!({"key": "k"}), at(ms))
     }
 
-    /// A snapshot that is looked at some time later.
+    /// A historical read.
     fn read(ms: u64, seen: Option<(u64, u64)>) -> (Type, &'static str, Value, Value, u64) {
         let versions = seen.map_or(json!({}), |(value, ms)| json!({"k": [value, at(ms)]}));
         (Ok, "read", json!({"set": 0, "at": at(ms)}), json!({"keys": ["k"], "as_of": at(ms), "versions": versions}), 0)
     }
 
     fn copy(read: Option<u64>, ms: u64) -> (Type, &'static str, Value, Value, u64) {
-        let asked = json!({"from": "k", "key": "other", "value": 9});
-        let mut done = asked.clone();
+        let request = json!({"from": "k", "key": "other", "value": 9});
+        let mut done = request.clone();
         done["read"] = read.into();
-        (Ok, "copy", asked, done, at(ms))
+        (Ok, "copy", request, done, at(ms))
     }
 
     #[test]
@@ -209,14 +207,14 @@ mod tests {
             (read(50, None), Valid::True),
             (read(50, Some((3, 40))), Valid::False),
             (read(45, Some((7, 44))), Valid::False),
-            // A transaction has read what is there when it commits.
+            // A transaction's reads must hold at its commit timestamp.
             (copy(Some(2), 25), Valid::True),
             (copy(Some(2), 26), Valid::False),
             (copy(None, 26), Valid::True),
             (copy(Some(1), 41), Valid::False),
         ];
         for (view, valid) in table {
-            // A transaction stands where it was committed.
+            // Place a transaction in commit order.
             let place = all.iter().take_while(|write| view.4 == 0 || write.4 < view.4).count();
             let mut ops = all.to_vec();
             ops.insert(place, view.clone());
@@ -235,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_whose_answer_was_lost_counts_from_when_somebody_saw_it() {
+    fn an_unknown_write_counts_once_observed() {
         let table = [
             (vec![put(Ok, 1, None, 10), delete(Info, 0), read(20, None)], Valid::True),
             (vec![put(Ok, 1, None, 10), put(Info, 2, None, 0), read(20, None)], Valid::False),

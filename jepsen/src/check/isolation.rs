@@ -1,4 +1,4 @@
-//! Lists and registers in transactions: strict serializability, by the crate `adya`.
+//! Checks transactions on lists and registers for strict serializability, using the `adya` crate.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -16,8 +16,8 @@ pub fn check(kind: Kind, events: &[Event], budget: Duration) -> Outcome {
     outcome
 }
 
-/// Reads of what nobody had begun to write to that key (Kingsbury and Alvaro, "Elle", 2020, section 6.1). Such a value has no writer,
-/// so it is in no cycle.
+/// Finds reads of values that no client had begun to write to that key (Kingsbury and Alvaro, "Elle", 2020, section
+/// 6.1). Such a value has no writer, so it appears in no cycle.
 fn garbage_reads(events: &[Event]) -> Vec<Finding> {
     let (mut written, mut found) = (HashSet::new(), Vec::new());
     for event in events {
@@ -31,7 +31,7 @@ fn garbage_reads(events: &[Event]) -> Vec<Finding> {
                     let read: &[Value] = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
                     let garbage = read.iter().find(|value| !value.is_null() && !written.contains(&(key, *value)));
                     found.extend(garbage.map(|value| {
-                        let why = format!("{value} was read at {key}, and nobody had written it there");
+                        let why = format!("{value} was read from {key}, but no client wrote it there");
                         Finding::new("garbage-read", why, vec![event.index])
                     }));
                 }
@@ -68,9 +68,10 @@ fn serializable(kind: Kind, events: &[Event], budget: Duration) -> Outcome {
             vec![Finding::new("not-strictly-serializable", report.anomaly_types.join(", "), Vec::new())].into()
         }
         Valid::False => findings.into(),
-        Valid::Unknown => {
-            Outcome { unknown: Some(format!("not judged: {}", report.anomaly_types.join(", "))), ..Outcome::default() }
-        }
+        Valid::Unknown => Outcome {
+            unknown: Some(format!("inconclusive: {}", report.anomaly_types.join(", "))),
+            ..Outcome::default()
+        },
     }
 }
 
@@ -84,7 +85,7 @@ mod tests {
     use crate::workload::Kind;
 
     #[test]
-    fn what_is_read_was_written_to_that_key_and_what_was_written_is_read() {
+    fn garbage_reads_and_lost_writes_are_found() {
         let table = [
             (Kind::Wr, "w", json!(1), Valid::True),
             (Kind::Wr, "w", json!(2), Valid::False),
@@ -109,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn write_skew_is_found_and_explained_and_what_is_right_passes() {
+    fn write_skew_is_explained_and_valid_histories_pass() {
         let skew = history(
             "append",
             &[

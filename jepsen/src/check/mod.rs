@@ -1,4 +1,5 @@
-//! Decides whether what clients saw could have happened. Everything here is pure: events in, a [`Verdict`] out.
+//! History checkers, which decide whether the clients' observations are possible. All are pure functions from events to
+//! a [`Verdict`].
 
 mod bank;
 mod clear;
@@ -20,31 +21,31 @@ use serde::{Deserialize, Serialize};
 use crate::event::{Event, Op, Type, operations};
 use crate::workload::Kind;
 
-/// Longest time for one check.
+/// Time limit for one check.
 pub const BUDGET: Duration = Duration::from_secs(120);
-/// Most findings of one check that are explained.
-const EXPLAINED: usize = 20;
+/// Maximum number of findings that one check reports in full.
+const MAX_FINDINGS: usize = 20;
 
-/// What a check came to. Whoever asks whether all is well has to treat `Unknown` as no.
+/// The result of a check. Callers must treat `Unknown` as a failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Valid {
-    /// It could have happened.
+    /// The history is possible.
     True,
-    /// The check gave up, or had nothing to judge.
+    /// The checker gave up or had nothing to check.
     Unknown,
-    /// It could not have happened.
+    /// The history is impossible.
     False,
 }
 
-/// Something that could not have happened.
+/// An anomaly in a history.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
-    /// Its kind.
+    /// The kind of anomaly.
     pub name: String,
-    /// Why not, for people.
+    /// A human-readable explanation.
     pub explanation: String,
-    /// The events concerned, by their index.
+    /// The indices of the events involved.
     pub events: Vec<u64>,
 }
 
@@ -54,21 +55,21 @@ impl Finding {
     }
 }
 
-/// What was found in the history of one workload.
+/// The result of checking one workload's history.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verdict {
-    /// The whole of it.
+    /// The overall result.
     pub valid: Valid,
-    /// What speaks against it.
+    /// The anomalies found.
     pub findings: Vec<Finding>,
-    /// Operations by how they ended.
+    /// Operation counts by function and outcome.
     pub counts: BTreeMap<String, u64>,
-    /// Why nothing is known.
+    /// Why the check was inconclusive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unknown: Option<String>,
 }
 
-/// Checks all that one workload did.
+/// Checks the history of one workload.
 pub fn workload(kind: Kind, events: &[Event], budget: Duration) -> Verdict {
     let own: Vec<Event> =
         events.iter().filter(|event| event.workload.as_deref() == Some(kind.name())).cloned().collect();
@@ -93,11 +94,11 @@ pub fn workload(kind: Kind, events: &[Event], budget: Duration) -> Verdict {
     };
     outcome.findings.extend(timestamps::check(&ops));
     outcome.findings.extend(strange_values(&ops));
-    if outcome.left_out > 0 {
-        counts.insert("changes left out".to_owned(), outcome.left_out);
+    if outcome.omitted > 0 {
+        counts.insert("changes left out".to_owned(), outcome.omitted);
     }
     if !ops.iter().any(|op| op.ok().is_some()) {
-        outcome.unknown.get_or_insert("no operation happened".to_owned());
+        outcome.unknown.get_or_insert("no operation succeeded".to_owned());
     }
     let valid = match (outcome.findings.is_empty(), &outcome.unknown) {
         (false, _) => Valid::False,
@@ -108,16 +109,16 @@ pub fn workload(kind: Kind, events: &[Event], budget: Duration) -> Verdict {
     Verdict { valid, findings: outcome.findings, counts, unknown: outcome.unknown }
 }
 
-/// Timestamps of all workloads together.
+/// Checks timestamps across all workloads.
 pub fn all_timestamps(events: &[Event]) -> Vec<Finding> {
     let mut found = timestamps::check(&operations(events));
     shorten(&mut found);
     found
 }
 
-/// Leaves so many findings as are explained. The last of them says how many more there were, and of which kinds.
+/// Truncates `findings` and appends a count of the omitted ones, by kind, to the last.
 fn shorten(findings: &mut Vec<Finding>) {
-    let more = findings.split_off(findings.len().min(EXPLAINED));
+    let more = findings.split_off(findings.len().min(MAX_FINDINGS));
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     more.iter().for_each(|finding| *counts.entry(&finding.name).or_default() += 1);
     if let Some(last) = findings.last_mut().filter(|_| !more.is_empty()) {
@@ -130,8 +131,8 @@ fn shorten(findings: &mut Vec<Finding>) {
 struct Outcome {
     findings: Vec<Finding>,
     unknown: Option<String>,
-    /// What could not be judged, as too little was known.
-    left_out: u64,
+    /// The number of changes left unchecked because too many outcomes were unknown.
+    omitted: u64,
 }
 
 impl From<Vec<Finding>> for Outcome {
@@ -161,17 +162,17 @@ fn may_have_happened(op: &Op<'_>) -> bool {
 pub(crate) mod testing {
     use serde_json::Value;
 
-    use crate::event::{Ended, Event, Recorder, Type, Who};
+    use crate::event::{ClientInfo, Completion, Event, Recorder, Type};
 
-    /// A history as lines of (process, type, f, value, timestamp).
+    /// Builds a history from (process, type, f, value, timestamp) tuples.
     pub fn history(workload: &'static str, lines: &[(u64, Type, &str, Value, u64)]) -> Vec<Event> {
         let recorder = Recorder::new();
         for (process, kind, f, value, ts) in lines {
-            let who = Who { process: *process, workload, node: None };
+            let who = ClientInfo { process: *process, workload, node: None };
             match kind {
                 Type::Invoke => recorder.invoke(&who, f, value.clone()),
                 _ => {
-                    let ended = Ended { kind: *kind, value: value.clone(), ts: None, error: None };
+                    let ended = Completion { kind: *kind, value: value.clone(), ts: None, error: None };
                     recorder.end(&who, f, ended.at(*ts));
                 }
             }
@@ -179,13 +180,13 @@ pub(crate) mod testing {
         recorder.history()
     }
 
-    /// Operations one after the other: (type of the end, f, what was asked, what came of it, timestamp).
+    /// Builds a sequential history from (outcome, f, request, response, timestamp) tuples.
     pub fn sequence(workload: &'static str, ops: &[(Type, &str, Value, Value, u64)]) -> Vec<Event> {
         let lines: Vec<_> = ops
             .iter()
             .zip(0..)
-            .flat_map(|((kind, f, asked, got, ts), process)| {
-                [(process, Type::Invoke, *f, asked.clone(), 0), (process, *kind, *f, got.clone(), *ts)]
+            .flat_map(|((kind, f, request, got, ts), process)| {
+                [(process, Type::Invoke, *f, request.clone(), 0), (process, *kind, *f, got.clone(), *ts)]
             })
             .collect();
         history(workload, &lines)
@@ -199,7 +200,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_that_happened_is_unknown_and_no_pass() {
+    fn a_history_without_successes_is_unknown() {
         let verdict = workload(Kind::Set, &[], BUDGET);
         assert_eq!(verdict.valid, Valid::Unknown);
         let refused = testing::sequence("set", &[(Type::Fail, "add", json!([0, 1]), json!([0, 1]), 0)]);
@@ -207,18 +208,19 @@ mod tests {
     }
 
     #[test]
-    fn the_last_finding_says_how_many_more_there_are() {
-        for (count, expect) in [(0, None), (EXPLAINED, None), (EXPLAINED + 2, Some("not shown: 2 more (2 lost)"))] {
+    fn the_last_finding_counts_the_omitted_ones() {
+        for (count, expect) in [(0, None), (MAX_FINDINGS, None), (MAX_FINDINGS + 2, Some("not shown: 2 more (2 lost)"))]
+        {
             let mut findings = vec![Finding::new("lost", "1 is gone", Vec::new()); count];
             shorten(&mut findings);
-            assert_eq!(findings.len(), count.min(EXPLAINED));
-            let told = findings.iter().filter_map(|finding| Some(finding.explanation.split_once('\n')?.1));
-            assert_eq!(told.collect::<Vec<_>>(), Vec::from_iter(expect));
+            assert_eq!(findings.len(), count.min(MAX_FINDINGS));
+            let reported = findings.iter().filter_map(|finding| Some(finding.explanation.split_once('\n')?.1));
+            assert_eq!(reported.collect::<Vec<_>>(), Vec::from_iter(expect));
         }
     }
 
     #[test]
-    fn a_value_that_nobody_wrote_is_found() {
+    fn an_unwritten_value_is_reported() {
         let mut events = testing::sequence("bank", &[(Type::Fail, "read", json!(null), json!(null), 0)]);
         events[1].error = Some("INTERNAL: STRANGE VALUE b\"x\"".to_owned());
         assert_eq!(workload(Kind::Bank, &events, BUDGET).valid, Valid::False);

@@ -1,4 +1,5 @@
-//! Keys that one client alone writes, once: nobody meets a value there, and what came of it is what it was told.
+//! Checks keys that a single client writes once: the write never finds an existing value, and the final state matches
+//! the reported outcome.
 
 use std::collections::BTreeSet;
 
@@ -12,14 +13,14 @@ pub fn check(ops: &[Op<'_>]) -> Vec<Finding> {
     let mut found = Vec::new();
     for op in ops.iter().filter(|op| op.invoke.f == "once") {
         let (Some(key), Some(end)) = (op.invoke.value["key"].as_str(), op.end) else { continue };
-        let is_there = there.as_ref().map(|there| there.contains(key));
-        let told = match (end.kind, end.value["written"].as_bool(), is_there) {
-            (Type::Ok, Some(false), _) => ("applied-again", "met its own value"),
-            (Type::Ok, Some(true), Some(false)) => ("lost", "was written, and is not there"),
-            (Type::Fail, _, Some(true)) => ("refused-and-there", "was refused, and is there"),
+        let exists = there.as_ref().map(|there| there.contains(key));
+        let reported = match (end.kind, end.value["written"].as_bool(), exists) {
+            (Type::Ok, Some(false), _) => ("applied-again", "found its own value"),
+            (Type::Ok, Some(true), Some(false)) => ("lost", "was written but is missing"),
+            (Type::Fail, _, Some(true)) => ("refused-and-there", "was rejected but exists"),
             _ => continue,
         };
-        found.push(Finding::new(told.0, format!("{key} {}", told.1), vec![op.invoke.index, end.index]));
+        found.push(Finding::new(reported.0, format!("{key} {}", reported.1), vec![op.invoke.index, end.index]));
     }
     found
 }
@@ -34,23 +35,23 @@ mod tests {
     use crate::workload::Kind;
 
     #[test]
-    fn a_key_is_there_exactly_if_its_only_writer_was_told_so() {
-        let ask = json!({"key": "k"});
-        let told = |written: bool| json!({"key": "k", "written": written});
-        // How the put has ended, whether the key is there, what is found.
+    fn a_key_exists_exactly_if_its_put_succeeded() {
+        let request = json!({"key": "k"});
+        let reported = |written: bool| json!({"key": "k", "written": written});
+        // The put's outcome, whether the key exists, the expected finding.
         let table = [
-            ((Ok, told(true)), true, None),
-            ((Ok, told(true)), false, Some("lost")),
-            ((Ok, told(false)), true, Some("applied-again")),
-            ((Ok, told(false)), false, Some("applied-again")),
-            ((Fail, ask.clone()), false, None),
-            ((Fail, ask.clone()), true, Some("refused-and-there")),
-            ((Info, ask.clone()), true, None),
-            ((Info, ask.clone()), false, None),
+            ((Ok, reported(true)), true, None),
+            ((Ok, reported(true)), false, Some("lost")),
+            ((Ok, reported(false)), true, Some("applied-again")),
+            ((Ok, reported(false)), false, Some("applied-again")),
+            ((Fail, request.clone()), false, None),
+            ((Fail, request.clone()), true, Some("refused-and-there")),
+            ((Info, request.clone()), true, None),
+            ((Info, request.clone()), false, None),
         ];
-        for ((kind, end), is_there, expect) in table {
-            let there = if is_there { json!(["k"]) } else { json!([]) };
-            let ops = [(kind, "once", ask.clone(), end, 0), (Ok, "holds", json!(null), there, 0)];
+        for ((kind, end), exists, expect) in table {
+            let there = if exists { json!(["k"]) } else { json!([]) };
+            let ops = [(kind, "once", request.clone(), end, 0), (Ok, "holds", json!(null), there, 0)];
             let found = workload(Kind::Once, &sequence("once", &ops), BUDGET).findings;
             assert_eq!(found.first().map(|finding| &finding.name[..]), expect, "{ops:?}");
         }

@@ -1,4 +1,4 @@
-//! Pairs of keys: one order of two writes, and one row in two ranges that were found empty.
+//! Checks pairs of keys for long forks and pairs of ranges for phantoms.
 
 use std::collections::BTreeMap;
 
@@ -11,38 +11,39 @@ use crate::event::Op;
 pub fn long_fork(ops: &[Op<'_>]) -> Vec<Finding> {
     let mut pairs: BTreeMap<u64, Vec<(Look, &Op<'_>)>> = BTreeMap::new();
     for op in ops {
-        if let Some(look) = look(op) {
-            pairs.entry(look.pair).or_default().push((look, op));
+        if let Some(observation) = observation(op) {
+            pairs.entry(observation.pair).or_default().push((observation, op));
         }
     }
     let mut found = lost(ops);
-    found.extend(pairs.values().flat_map(|looks| forks(looks)));
+    found.extend(pairs.values().flat_map(|observations| forks(observations)));
     found
 }
 
-fn look(op: &Op<'_>) -> Option<Look> {
+fn observation(op: &Op<'_>) -> Option<Look> {
     let value = &op.ok().filter(|end| end.f == "look")?.value;
     let seen = value["seen"].as_array()?;
     Some(Look {
         pair: value["pair"].as_u64()?,
-        how: format!("the look that began at event {}", op.invoke.index),
+        how: format!("the read that began at event {}", op.invoke.index),
         seen: [seen.first()?.as_bool()?, seen.get(1)?.as_bool()?],
     })
 }
 
-/// Both orders in which the writes of a pair were seen, if there are two: by the first look that saw only the one, and by the first that
-/// saw only the other.
-fn forks(looks: &[(Look, &Op<'_>)]) -> Vec<Finding> {
-    let all: Vec<Look> = looks.iter().map(|(look, _)| look.clone()).collect();
+/// Reports a pair whose writes were observed in both orders, citing the first read that saw each write alone.
+fn forks(observations: &[(Look, &Op<'_>)]) -> Vec<Finding> {
+    let all: Vec<Look> = observations.iter().map(|(observation, _)| observation.clone()).collect();
     let Err(forks) = no_long_fork(&all) else { return Vec::new() };
-    let first = |only: [bool; 2]| looks.iter().find(|(look, _)| look.seen == only).map(|(_, op)| indices(op));
+    let first = |only: [bool; 2]| {
+        observations.iter().find(|(observation, _)| observation.seen == only).map(|(_, op)| indices(op))
+    };
     let events: Vec<u64> = [[true, false], [false, true]].into_iter().filter_map(first).flatten().collect();
     forks.0.into_iter().map(|what| Finding::new("long-fork", what, events.clone())).collect()
 }
 
-/// Looks that do not see what was there before they began: its write was acknowledged, or somebody had seen it.
+/// Finds reads that miss a key that was acknowledged or observed before they began.
 fn lost(ops: &[Op<'_>]) -> Vec<Finding> {
-    // The first operation whose end says that a key is there, with that event.
+    // For each key, the first completion event that proves it exists, and its operation.
     let mut there: BTreeMap<(u64, u64), (u64, &Op<'_>)> = BTreeMap::new();
     for op in ops {
         let Some(end) = op.ok() else { continue };
@@ -54,20 +55,20 @@ fn lost(ops: &[Op<'_>]) -> Vec<Finding> {
         }
     }
     let mut found = Vec::new();
-    for look in ops.iter().filter(|op| op.invoke.f == "look" && op.ok().is_some()) {
-        let (pair, seen) = (number(&look.invoke.value, "pair"), shown(look));
+    for observation in ops.iter().filter(|op| op.invoke.f == "look" && op.ok().is_some()) {
+        let (pair, seen) = (number(&observation.invoke.value, "pair"), shown(observation));
         for key in [(pair, 0), (pair, 1)].into_iter().filter(|key| !seen.contains(key)) {
-            let Some((since, first)) = there.get(&key).filter(|(since, _)| *since < look.invoke.index) else {
+            let Some((since, first)) = there.get(&key).filter(|(since, _)| *since < observation.invoke.index) else {
                 continue;
             };
-            let what = format!("key {} of pair {pair} was there at event {since}, and a later look misses it", key.1);
-            found.push(Finding::new("lost", what, [indices(first), indices(look)].concat()));
+            let what = format!("key {} of pair {pair} existed at event {since}, but a later read misses it", key.1);
+            found.push(Finding::new("lost", what, [indices(first), indices(observation)].concat()));
         }
     }
     found
 }
 
-/// The keys that are there by what an operation came to, each with its pair.
+/// Returns the (pair, key) tuples that an operation proves to exist.
 fn shown(op: &Op<'_>) -> Vec<(u64, u64)> {
     let Some(end) = op.ok() else { return Vec::new() };
     let pair = number(&op.invoke.value, "pair");
@@ -75,7 +76,7 @@ fn shown(op: &Op<'_>) -> Vec<(u64, u64)> {
         return vec![(pair, number(&op.invoke.value, "which"))];
     }
     let seen = end.value["seen"].as_array().into_iter().flatten();
-    (0..).zip(seen).filter(|(_, is_there)| **is_there == true).map(|(which, _)| (pair, which)).collect()
+    (0..).zip(seen).filter(|(_, exists)| **exists == true).map(|(which, _)| (pair, which)).collect()
 }
 
 fn number(value: &Value, name: &str) -> u64 {
@@ -125,24 +126,24 @@ mod tests {
     use crate::workload::Kind;
 
     #[test]
-    fn two_orders_of_two_writes_are_a_fork_and_what_was_written_is_seen() {
+    fn long_forks_and_lost_writes_are_found() {
         let write = |kind, which: u64| {
             let value = json!({"pair": 0, "which": which});
             (kind, "write", value.clone(), value, 0)
         };
-        let look =
+        let observation =
             |one: bool, other: bool| (Ok, "look", json!({"pair": 0}), json!({"pair": 0, "seen": [one, other]}), 0);
         let table: [(Vec<_>, &[&str]); 9] = [
-            (vec![look(false, false), look(true, false), look(true, true)], &[]),
-            (vec![look(true, false), look(false, true)], &["lost", "long-fork"]),
-            (vec![write(Ok, 1), look(false, true)], &[]),
-            (vec![write(Ok, 1), look(false, false)], &["lost"]),
-            // Its answer was lost: it counts from when somebody has seen it.
-            (vec![write(Info, 1), look(false, false)], &[]),
-            (vec![write(Info, 1), look(false, false), look(false, true)], &[]),
-            (vec![write(Info, 1), look(false, true), look(false, false)], &["lost"]),
-            (vec![write(Info, 1), look(false, true), write(Ok, 1), look(false, false)], &["lost"]),
-            (vec![look(true, true), look(false, false)], &["lost", "lost"]),
+            (vec![observation(false, false), observation(true, false), observation(true, true)], &[]),
+            (vec![observation(true, false), observation(false, true)], &["lost", "long-fork"]),
+            (vec![write(Ok, 1), observation(false, true)], &[]),
+            (vec![write(Ok, 1), observation(false, false)], &["lost"]),
+            // A write with an unknown outcome counts once a read has observed it.
+            (vec![write(Info, 1), observation(false, false)], &[]),
+            (vec![write(Info, 1), observation(false, false), observation(false, true)], &[]),
+            (vec![write(Info, 1), observation(false, true), observation(false, false)], &["lost"]),
+            (vec![write(Info, 1), observation(false, true), write(Ok, 1), observation(false, false)], &["lost"]),
+            (vec![observation(true, true), observation(false, false)], &["lost", "lost"]),
         ];
         for (ops, expect) in table {
             let verdict = workload(Kind::LongFork, &sequence("long-fork", &ops), BUDGET);
@@ -153,11 +154,11 @@ mod tests {
     }
 
     #[test]
-    fn looks_at_the_same_time_make_a_fork_and_lose_nothing() {
-        let (asked, seen) = (json!({"pair": 0}), |seen: [bool; 2]| json!({"pair": 0, "seen": seen}));
+    fn concurrent_reads_can_fork_without_losing_writes() {
+        let (request, seen) = (json!({"pair": 0}), |seen: [bool; 2]| json!({"pair": 0, "seen": seen}));
         let lines = [
-            (0, Invoke, "look", asked.clone(), 0),
-            (1, Invoke, "look", asked, 0),
+            (0, Invoke, "look", request.clone(), 0),
+            (1, Invoke, "look", request, 0),
             (0, Ok, "look", seen([true, false]), 0),
             (1, Ok, "look", seen([false, true]), 0),
         ];
@@ -167,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn only_one_finds_a_pair_of_ranges_empty() {
+    fn only_one_transaction_finds_both_ranges_empty() {
         let insert = |kind, row: u64| {
             let value = json!({"pair": 3, "which": 0, "row": row});
             (kind, "insert", value.clone(), value, 0)

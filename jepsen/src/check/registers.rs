@@ -1,4 +1,4 @@
-//! Single keys: each alone is linearizable, with versions.
+//! Checks that each key is linearizable, including its versions.
 
 use std::time::Duration;
 
@@ -12,13 +12,13 @@ use crate::event::{Event, Op, Type};
 pub fn check(ops: &[Op<'_>], budget: Duration) -> Outcome {
     let operations: Option<Vec<Operation>> = ops.iter().map(operation).collect();
     let Some(operations) = operations else {
-        return Outcome { unknown: Some("the history is none of registers".to_owned()), ..Outcome::default() };
+        return Outcome { unknown: Some("not a register history".to_owned()), ..Outcome::default() };
     };
     let mut outcome = Outcome::default();
     for verdict in linearizable_keys(&History { operations }, budget) {
         match verdict {
             Verdict::Correct => {}
-            Verdict::Unknown { key } => outcome.unknown = Some(format!("the time was over at key {key}")),
+            Verdict::Unknown { key } => outcome.unknown = Some(format!("the checker timed out at key {key}")),
             Verdict::Violation(violation) => {
                 let events = violation.worked.iter().chain(&violation.stuck);
                 let events = events.flat_map(|op| std::iter::once(op.called).chain(op.returned)).collect();
@@ -26,7 +26,7 @@ pub fn check(ops: &[Op<'_>], budget: Duration) -> Outcome {
             }
         }
     }
-    // Keys are judged side by side.
+    // Keys are checked in parallel, so the order of findings varies.
     outcome.findings.sort_by(|one, other| one.explanation.cmp(&other.explanation));
     outcome
 }
@@ -67,7 +67,7 @@ mod tests {
     use crate::event::Type::{Fail, Info, Invoke, Ok};
     use crate::workload::Kind;
 
-    fn ask(action: Action) -> Value {
+    fn request(action: Action) -> Value {
         json!({"key": "x", "action": action})
     }
 
@@ -76,14 +76,14 @@ mod tests {
     }
 
     #[test]
-    fn registers_that_could_have_been_so_pass_and_others_do_not() {
+    fn only_linearizable_histories_pass() {
         let write = Action::Write { value: 7 };
         let seen = |commit_ts| Answer::Read(Some(Seen { value: Some(7), commit_ts }));
         let cas = Action::Cas { expect: Expect::Version(10), update: Some(8) };
         let table = [
             ("read what was written", vec![(1, Ok, Action::Read, Some(seen(10)))], Valid::True),
-            ("of another version", vec![(1, Ok, Action::Read, Some(seen(11)))], Valid::False),
-            ("nothing is there", vec![(1, Ok, Action::Read, Some(Answer::Read(None)))], Valid::False),
+            ("read another version", vec![(1, Ok, Action::Read, Some(seen(11)))], Valid::False),
+            ("read nothing", vec![(1, Ok, Action::Read, Some(Answer::Read(None)))], Valid::False),
             (
                 "a comparison by version holds",
                 vec![
@@ -98,7 +98,7 @@ mod tests {
                 Valid::False,
             ),
             (
-                "what may have happened may be seen",
+                "an unknown write may be visible",
                 vec![
                     (1, Info, Action::Delete, None),
                     (2, Ok, Action::Read, Some(seen(10))),
@@ -107,19 +107,19 @@ mod tests {
                 Valid::True,
             ),
             (
-                "and what was refused may not",
+                "a rejected write must not be visible",
                 vec![(1, Fail, Action::Delete, None), (3, Ok, Action::Read, Some(Answer::Read(None)))],
                 Valid::False,
             ),
         ];
         for (case, rest, valid) in table {
             let mut lines = vec![
-                (0, Invoke, "write", ask(write), 0),
+                (0, Invoke, "write", request(write), 0),
                 (0, Ok, "write", got(write, Answer::Written { commit_ts: 10 }), 10),
             ];
             for (process, kind, action, answer) in rest {
-                lines.push((process, Invoke, "op", ask(action), 0));
-                lines.push((process, kind, "op", answer.map_or(ask(action), |answer| got(action, answer)), 0));
+                lines.push((process, Invoke, "op", request(action), 0));
+                lines.push((process, kind, "op", answer.map_or(request(action), |answer| got(action, answer)), 0));
             }
             assert_eq!(workload(Kind::Register, &history("register", &lines), BUDGET).valid, valid, "{case}");
         }

@@ -1,4 +1,4 @@
-//! Everything that was added to a set is in every later read of it, and what was seen once stays.
+//! Checks that every acknowledged or observed element appears in all later reads of its set.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,8 +13,8 @@ pub fn check(ops: &[Op<'_>]) -> Vec<Finding> {
     for op in ops {
         match op.invoke.value[0].as_u64() {
             Some(set) => sets.entry(set).or_default().push(op),
-            // Such a history was written by another build; what cannot be judged is no pass.
-            None => found.push(Finding::new("no-set", "it does not say of which set", vec![op.invoke.index])),
+            // Another build wrote this history. A history that cannot be checked must not pass.
+            None => found.push(Finding::new("no-set", "the operation names no set", vec![op.invoke.index])),
         }
     }
     found.extend(sets.values().flat_map(|ops| check_one(ops)));
@@ -24,7 +24,7 @@ pub fn check(ops: &[Op<'_>]) -> Vec<Finding> {
 fn check_one(ops: &[&Op<'_>]) -> Vec<Finding> {
     let added = |op: &&Op<'_>| op.invoke.value[1].as_u64().filter(|_| op.invoke.f == "add");
     let adds: BTreeMap<u64, &Op<'_>> = ops.iter().filter_map(|op| Some((added(op)?, *op))).collect();
-    // When each element was certainly there: its add was acknowledged, or somebody had read it.
+    // The event from which each element must exist: its add was acknowledged or a client read it.
     let mut since: BTreeMap<u64, u64> = BTreeMap::new();
     for (element, op) in &adds {
         if let Some(end) = op.ok() {
@@ -52,7 +52,7 @@ fn check_one(ops: &[&Op<'_>]) -> Vec<Finding> {
             .collect();
         if let Some(first) = lost.first() {
             let what = format!(
-                "{} elements were there before this read began and are not in it: {:?}; {first} was there since event {}",
+                "this read misses {} elements that existed before it began: {:?}; {first} has existed since event {}",
                 lost.len(),
                 &lost[..lost.len().min(10)],
                 since[first],
@@ -81,7 +81,7 @@ mod tests {
     use crate::workload::Kind;
 
     #[test]
-    fn what_was_added_or_seen_is_in_every_later_read() {
+    fn added_or_observed_elements_appear_in_later_reads() {
         let read = |seen: serde_json::Value| (Ok, "read", json!([0, null]), json!([0, seen]), 0);
         let add = |kind, n: u64| (kind, "add", json!([0, n]), json!([0, n]), 0);
         let table = [
@@ -98,11 +98,11 @@ mod tests {
         // Another set holds other elements.
         let other = (Ok, "read", json!([1, null]), json!([1, []]), 0);
         assert_eq!(workload(Kind::Set, &sequence("set", &[add(Ok, 1), other]), BUDGET).valid, Valid::True);
-        // Nobody knows which.
+        // The read names no set.
         let none = (Ok, "read", json!(null), json!([]), 0);
         assert_eq!(workload(Kind::Set, &sequence("set", &[none]), BUDGET).valid, Valid::False);
-        // At the same time both are right.
-        let at_once = history(
+        // A read may miss a concurrent add.
+        let concurrent = history(
             "set",
             &[
                 (0, Invoke, "add", json!([0, 1]), 0),
@@ -111,6 +111,6 @@ mod tests {
                 (1, Ok, "read", json!([0, []]), 0),
             ],
         );
-        assert_eq!(workload(Kind::Set, &at_once, BUDGET).valid, Valid::True);
+        assert_eq!(workload(Kind::Set, &concurrent, BUDGET).valid, Valid::True);
     }
 }

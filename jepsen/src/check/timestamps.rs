@@ -1,5 +1,5 @@
-//! Commit timestamps are unique and follow real time, whatever the keys; a snapshot is at or above everything that was
-//! acknowledged before it, and what is written afterwards is above it.
+//! Checks that commit timestamps are unique and follow real time across all keys. A snapshot must be at or above every
+//! earlier acknowledged write, and below every later one.
 
 use std::collections::BTreeMap;
 
@@ -27,13 +27,13 @@ pub fn check(ops: &[Op<'_>]) -> Vec<Finding> {
         let op = &ops[number];
         let Some((_, ts, is_write)) = stamp(op) else { continue };
         if is_write && let Some(other) = owners.insert(ts, op) {
-            let what = format!("commit timestamp {ts} was given twice");
+            let what = format!("commit timestamp {ts} was issued twice");
             found.push(Finding::new("timestamp-twice", what, [indices(other), indices(op)].concat()));
         }
         if let Some(Some((floor, other))) = floors.get(&number)
             && (ts < *floor || (is_write && ts == *floor))
         {
-            let what = format!("{ts} was given after {floor} had been answered");
+            let what = format!("{ts} was issued after {floor} had been returned");
             found.push(Finding::new("timestamp-back", what, [indices(&ops[*other]), indices(op)].concat()));
         }
         if highest.is_none_or(|(high, _)| ts > high) {
@@ -43,7 +43,7 @@ pub fn check(ops: &[Op<'_>]) -> Vec<Finding> {
     found
 }
 
-/// Writes that were acknowledged before all keys were read, and are not there then: a key has an older version, or none.
+/// Finds acknowledged writes that the final read misses: the key has an older version or none.
 pub fn lost(ops: &[Op<'_>]) -> Vec<Finding> {
     let mut found = Vec::new();
     for read in ops.iter().filter(|op| op.invoke.f == "versions") {
@@ -52,7 +52,7 @@ pub fn lost(ops: &[Op<'_>]) -> Vec<Finding> {
             let Some(end) = op.ok().filter(|end| end.index < read.invoke.index) else { continue };
             let (key, ts) = (op.invoke.value["key"].as_str().unwrap_or_default(), end.ts.unwrap_or(0));
             if versions[key].as_u64().is_none_or(|version| version < ts) {
-                let what = format!("{key} was written at {ts}, and its version is {} at last", versions[key]);
+                let what = format!("{key} was written at {ts}, but its final version is {}", versions[key]);
                 found.push(Finding::new("lost", what, [indices(op), indices(read)].concat()));
             }
         }
@@ -77,7 +77,7 @@ mod tests {
     use crate::workload::Kind;
 
     #[test]
-    fn what_was_written_is_there_at_last() {
+    fn acknowledged_writes_appear_in_the_final_read() {
         let write = |ts: u64| (Ok, "write", json!({"key": "c"}), json!({"key": "c"}), ts);
         let read =
             |versions: serde_json::Value| (Ok, "versions", json!(null), json!({"read_ts": 9, "versions": versions}), 0);
@@ -107,7 +107,7 @@ mod tests {
         for (ops, valid) in table {
             assert_eq!(workload(Kind::Monotonic, &sequence("monotonic", &ops), BUDGET).valid, valid, "{ops:?}");
         }
-        let at_once = history(
+        let concurrent = history(
             "monotonic",
             &[
                 (0, Invoke, "write", json!(null), 0),
@@ -116,6 +116,6 @@ mod tests {
                 (1, Ok, "write", json!(null), 1),
             ],
         );
-        assert_eq!(workload(Kind::Monotonic, &at_once, BUDGET).valid, Valid::True);
+        assert_eq!(workload(Kind::Monotonic, &concurrent, BUDGET).valid, Valid::True);
     }
 }

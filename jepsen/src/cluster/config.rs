@@ -1,11 +1,11 @@
-//! What the nodes are told at the start: who there is, which groups there are, what they own.
+//! The initial node configuration: nodes, groups and routes.
 
 use toml::{Table, Value};
 
-use super::{CUTS, Cluster, DATA_GROUPS};
+use super::{Cluster, DATA_GROUPS, SPLITS};
 
 impl Cluster {
-    /// The configuration of a node at the start.
+    /// Returns a node's initial configuration.
     pub(super) fn config(&self, id: &str, node: u64) -> Table {
         let addresses = self.net.addresses(node);
         let mut root = Table::new();
@@ -24,7 +24,7 @@ impl Cluster {
             table([("id", int(group.0)), ("replicas", holders.into())])
         });
         put(&mut root, "bootstrap.groups", groups.collect::<Vec<_>>().into());
-        put(&mut root, "bootstrap.routes", routes(&self.plan.more_cuts).into());
+        put(&mut root, "bootstrap.routes", routes(&self.plan.extra_splits).into());
         for (name, value) in &self.plan.settings {
             put(&mut root, name, value.clone());
         }
@@ -32,15 +32,15 @@ impl Cluster {
     }
 }
 
-/// Three of the nodes, another three for each group; all of them if there are no more.
+/// Places a group on three consecutive nodes, offset by its ID, or on all nodes of a smaller cluster.
 pub(super) fn replicas(nodes: u64, group: u64) -> Vec<u64> {
     let mut holders: Vec<u64> = (0..nodes.min(3)).map(|n| (group - 1 + n) % nodes + 1).collect();
     holders.sort_unstable();
     holders
 }
 
-fn routes(more_cuts: &[String]) -> Vec<Value> {
-    let cuts = || CUTS.into_iter().chain(more_cuts.iter().map(String::as_str));
+fn routes(extra_splits: &[String]) -> Vec<Value> {
+    let cuts = || SPLITS.into_iter().chain(extra_splits.iter().map(String::as_str));
     let starts = std::iter::once("").chain(cuts());
     let ends = cuts().map(Some).chain(std::iter::once(None));
     let groups = (0..).map(|n| 2 + n % DATA_GROUPS);
@@ -54,11 +54,11 @@ fn routes(more_cuts: &[String]) -> Vec<Value> {
         .collect()
 }
 
-/// Sets what is called `section.name`.
+/// Sets the value at `path`, which has the form `section.name`.
 pub(super) fn put(root: &mut Table, path: &str, value: Value) {
-    let (section, name) = path.split_once('.').expect("a setting is called section.name");
+    let (section, name) = path.split_once('.').expect("settings have the form section.name");
     let section = root.entry(section).or_insert_with(|| Table::new().into());
-    section.as_table_mut().expect("only tables stand at the top").insert(name.to_owned(), value);
+    section.as_table_mut().expect("top-level values are tables").insert(name.to_owned(), value);
 }
 
 fn table<'a>(fields: impl IntoIterator<Item = (&'a str, Value)>) -> Value {
@@ -75,10 +75,10 @@ mod tests {
 
     use super::super::RANGES;
     use super::*;
-    use crate::workload::{cuts_of_sets, set_prefix};
+    use crate::workload::{set_prefix, set_splits};
 
     #[test]
-    fn groups_lie_on_three_nodes_each_and_not_all_on_the_same() {
+    fn groups_are_spread_over_three_nodes_each() {
         assert_eq!(replicas(5, 1), [1, 2, 3]);
         assert_eq!(replicas(5, 4), [1, 4, 5]);
         assert_eq!(replicas(3, 2), [1, 2, 3]);
@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn routes_tile_the_keys_and_the_prefixes_lie_in_different_groups() {
-        let routes = routes(&cuts_of_sets(4_000));
+        let routes = routes(&set_splits(4_000));
         let ends: Vec<Option<&str>> = routes.iter().map(|route| route.get("end").and_then(Value::as_str)).collect();
         let starts: Vec<&str> = routes.iter().filter_map(|route| route["start"].as_str()).collect();
         assert_eq!(starts[0], "");

@@ -1,8 +1,8 @@
 //! The nodes of a run: configuration, processes, signals.
 
 mod config;
-mod ending;
-mod place;
+mod exit;
+mod replace;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::OpenOptions;
@@ -22,51 +22,50 @@ use toml::Value;
 
 use crate::disk::Disks;
 use crate::net::Net;
-use crate::preload::{BELOW, RIGHT, STEER, Steer};
+use crate::preload::{CONTROL_VAR, ControlPage, DIR_VAR, NORMAL_RATE};
 
-pub use ending::Ending;
+pub use exit::Exit;
 
-/// Where the key space is cut at the start; the data groups take turns. A cut goes through the accounts of the bank and
-/// two through the set.
-pub const CUTS: [&str; 5] = ["bank/4", "h", "o", "set/j", "set/r"];
-/// How the keys of most workloads begin: in three ranges, of three groups.
+/// The initial split keys. Routes go to the data groups round-robin. One split divides the bank and two divide the set.
+pub const SPLITS: [&str; 5] = ["bank/4", "h", "o", "set/j", "set/r"];
+/// The key prefixes of most workloads. Each starts in a different group.
 pub const RANGES: [&str; 3] = ["c", "k", "p"];
-/// Data groups at the start, besides the default group.
+/// The number of data groups, excluding the default group.
 pub const DATA_GROUPS: u64 = 3;
-/// What a replica says whose store had no space.
+/// The readiness message of a replica whose store ran out of space.
 const FREE_AND_RESTART: &str = "free space and restart";
-/// Longest time for a start or a recovery.
-pub const PATIENCE: Duration = Duration::from_secs(90);
+/// Timeout for startup and recovery.
+pub const READY_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// What a cluster is made of.
+/// The parameters of a cluster.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// How many nodes.
+    /// The number of nodes.
     pub nodes: u64,
-    /// Where the key space is cut at the start, behind [`CUTS`].
-    pub more_cuts: Vec<String>,
-    /// The server.
+    /// Additional initial split keys, which sort after [`SPLITS`].
+    pub extra_splits: Vec<String>,
+    /// The server binary.
     pub binary: PathBuf,
-    /// Where data and logs go.
+    /// The directory for data and logs.
     pub dir: PathBuf,
     /// Settings of every node, as `section.name`.
     pub settings: BTreeMap<String, Value>,
-    /// Variables of every node's process.
+    /// Environment variables of every node.
     pub environment: Vec<(String, String)>,
-    /// Whether each node gets a disk of its own, which can break.
+    /// Whether each node gets its own disk image for disk faults.
     pub own_disks: bool,
-    /// Whether a library lies in front of the nodes' C library that disturbs their files and clocks.
+    /// Whether nodes load the preload library, which injects file and clock faults.
     pub preload: bool,
 }
 
-/// What a node is doing, as far as the harness made it.
+/// The state of a node's process.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum State {
-    /// There is a process.
+    /// The process is running.
     Running,
-    /// It was stopped with SIGSTOP.
+    /// The process was stopped with SIGSTOP.
     Paused,
-    /// There is none.
+    /// The node has no process.
     #[default]
     Down,
 }
@@ -75,34 +74,34 @@ pub enum State {
 struct Process {
     state: State,
     child: Option<Child>,
-    /// Whether nobody may start it now.
+    /// Whether a nemesis has reserved the node, which blocks restarts.
     is_held: bool,
-    /// How often it was started.
+    /// The number of starts.
     starts: u64,
-    /// How much all before it had said, in bytes.
+    /// The log offset at which this process's output starts, in bytes.
     since: u64,
-    /// Points at which it is to end or to wait.
+    /// The armed lines of the crash point file.
     armed: Vec<String>,
-    /// Points at which whoever comes there waits, and how many want that.
+    /// The points at which tasks pause, with reference counts.
     held_at: BTreeMap<CrashPoint, usize>,
 }
 
-/// The nodes. Dropping them kills every process.
+/// A running cluster. Dropping it kills every process.
 #[derive(Debug)]
 pub struct Cluster {
     plan: Plan,
     processes: Vec<Mutex<Process>>,
-    /// The number that each node goes by in the cluster: its own, until another one takes its place.
+    /// The cluster ID of each node. It equals the node number until the node is replaced.
     ids: Mutex<Vec<u64>>,
-    /// Whether the members of groups change: a node has lost its disk and is not replaced yet, or replicas come and go.
+    /// Whether a node replacement or membership change is in progress.
     are_members_reserved: AtomicBool,
-    /// Processes that ended by themselves.
-    endings: Mutex<Vec<Ending>>,
-    /// The disks, if the nodes have some of their own.
+    /// Exits that the harness did not cause with a kill.
+    exits: Mutex<Vec<Exit>>,
+    /// The per-node disks, if any.
     pub disks: Option<Disks>,
-    /// What steers the library in front of each node's C library, if there is one.
-    steers: Vec<Steer>,
-    /// The network, which goes last.
+    /// The control page of each node's preload library, if loaded.
+    controls: Vec<ControlPage>,
+    /// The network. It is declared last so that it is dropped last.
     pub net: Net,
 }
 
@@ -110,17 +109,18 @@ impl Cluster {
     /// Writes the configuration and starts every node; returns when all are ready.
     ///
     /// # Errors
-    /// If one does not become ready.
+    /// If a node does not become ready.
     pub async fn start(plan: Plan, net: Net) -> Result<Cluster> {
         std::fs::create_dir_all(&plan.dir).with_context(|| plan.dir.display().to_string())?;
         let processes = (0..plan.nodes).map(|_| Mutex::new(Process::default())).collect();
         let disks = plan.own_disks.then(|| Disks::new(&plan.dir, plan.nodes)).transpose();
-        let disks = disks.context("disks of their own for the nodes")?;
+        let disks = disks.context("creating the node disks")?;
         let ids = Mutex::new((1..=plan.nodes).collect());
-        let steers = (1..=plan.nodes).filter(|_| plan.preload).map(|node| Steer::create(&steer_path(&plan, node)));
-        let steers = steers.collect::<Result<_>>()?;
-        let (are_members_reserved, endings) = (AtomicBool::new(false), Mutex::default());
-        let cluster = Cluster { plan, processes, ids, are_members_reserved, endings, disks, steers, net };
+        let controls =
+            (1..=plan.nodes).filter(|_| plan.preload).map(|node| ControlPage::create(&control_path(&plan, node)));
+        let controls = controls.collect::<Result<_>>()?;
+        let (are_members_reserved, exits) = (AtomicBool::new(false), Mutex::default());
+        let cluster = Cluster { plan, processes, ids, are_members_reserved, exits, disks, controls, net };
         let id: [u8; 16] = rand::random();
         let id: String = id.iter().map(|byte| format!("{byte:02x}")).collect();
         for node in cluster.nodes() {
@@ -129,30 +129,30 @@ impl Cluster {
         for node in cluster.nodes() {
             cluster.start_node(node)?;
         }
-        cluster.wait_ready(PATIENCE).await?;
+        cluster.wait_ready(READY_TIMEOUT).await?;
         Ok(cluster)
     }
 
-    /// Another cluster, of one node whose build says that it is of this version. It stores within this one's folder.
+    /// Starts a single-node cluster in a subdirectory, with a binary patched to report `version`.
     ///
     /// # Errors
     /// If its node does not become ready.
     pub async fn another(&self, version: &'static str) -> Result<Cluster> {
         let plan = self.plan_within(version, 1)?;
-        let (binary, folder) = (plan.binary.clone(), plan.dir.clone());
-        let binary = tokio::task::spawn_blocking(move || copy_with_version(&binary, version, &folder)).await??;
+        let (binary, directory) = (plan.binary.clone(), plan.dir.clone());
+        let binary = tokio::task::spawn_blocking(move || copy_with_version(&binary, version, &directory)).await??;
         Cluster::start(Plan { binary, ..plan }, Net::new(1, Some("loopback"))?).await
     }
 
-    /// The same of three nodes of this build, which may come to harm.
+    /// Starts a disposable three-node cluster of this build in a subdirectory.
     ///
     /// # Errors
-    /// If one does not become ready.
+    /// If a node does not become ready.
     pub async fn beside(&self, name: &str) -> Result<Cluster> {
         Cluster::start(self.plan_within(name, 3)?, Net::new(3, Some("loopback"))?).await
     }
 
-    /// The plan of a cluster in an empty folder within this one's.
+    /// Creates an empty subdirectory and returns the plan for a cluster in it.
     fn plan_within(&self, name: &str, nodes: u64) -> Result<Plan> {
         let dir = self.plan.dir.join(name);
         if dir.exists() {
@@ -162,7 +162,7 @@ impl Cluster {
         Ok(Plan { nodes, dir, own_disks: false, preload: false, ..self.plan.clone() })
     }
 
-    /// The numbers of the nodes.
+    /// Returns the node numbers, starting at 1.
     pub fn nodes(&self) -> Vec<u64> {
         (1..=self.plan.nodes).collect()
     }
@@ -177,107 +177,107 @@ impl Cluster {
         (1..=1 + DATA_GROUPS).map(GroupId).collect()
     }
 
-    /// Where the clients find a node.
+    /// Returns a node's client endpoint.
     pub fn endpoint(&self, node: u64) -> String {
         self.net.addresses(node).advertise
     }
 
-    /// Where the clients find the nodes.
+    /// Returns the client endpoints of all nodes.
     pub fn endpoints(&self) -> Vec<String> {
         self.nodes().into_iter().map(|node| self.endpoint(node)).collect()
     }
 
-    /// A client of all nodes, or one that sends everything to one of them.
+    /// Connects a client to all nodes, or pins it to the node `only`.
     ///
     /// # Errors
-    /// If nobody answers.
+    /// If no node responds.
     pub async fn client(&self, only: Option<u64>, deadline: Duration) -> Result<Client> {
         let builder = Client::builder().deadline(deadline);
         let builder = match only {
             Some(node) => builder.endpoints([self.endpoint(node)]).only_these_endpoints(),
             None => builder.endpoints(self.endpoints()),
         };
-        builder.connect().await.map_err(|error| anyhow!("no client: {error}"))
+        builder.connect().await.map_err(|error| anyhow!("cannot connect: {error}"))
     }
 
-    /// A client of one node that names nothing by itself and sends nothing twice.
+    /// Connects a client to one node, without automatic idempotency keys or retries.
     ///
     /// # Errors
-    /// If nobody answers.
+    /// If the node does not respond.
     pub async fn plain_client(&self, node: u64, deadline: Duration) -> Result<Client> {
         let builder = Client::builder().endpoints([self.endpoint(node)]).only_these_endpoints().deadline(deadline);
         let builder = builder.idempotency_keys(IdempotencyKeys::Off).retry(RetryPolicy::never());
-        builder.connect().await.map_err(|error| anyhow!("no client: {error}"))
+        builder.connect().await.map_err(|error| anyhow!("cannot connect: {error}"))
     }
 
     fn config_path(&self, node: u64) -> PathBuf {
         self.plan.dir.join(format!("n{node}.toml"))
     }
 
-    /// Where a node stores.
+    /// Returns a node's data directory.
     pub fn data_dir(&self, node: u64) -> PathBuf {
         self.plan.dir.join(format!("n{node}")).join("data")
     }
 
-    /// What a node says.
+    /// Returns the path of a node's log.
     pub fn log_path(&self, node: u64) -> PathBuf {
         self.plan.dir.join(format!("n{node}.log"))
     }
 
-    /// The end of what a node says.
-    pub fn last_words(&self, node: u64) -> String {
-        let log = self.said_since(node, 0);
+    /// Returns the last ten lines of a node's log.
+    pub fn log_tail(&self, node: u64) -> String {
+        let log = self.log_since(node, 0);
         let lines: Vec<&str> = log.lines().rev().take(10).collect();
         lines.into_iter().rev().collect::<Vec<_>>().join("\n")
     }
 
-    /// What disturbs the files and clocks of a node.
+    /// Returns the control page for a node's file and clock faults.
     ///
     /// # Errors
-    /// If nothing lies in front of its C library.
-    pub fn steer(&self, node: u64) -> Result<&Steer> {
-        let at = usize::try_from(node - 1).expect("nodes are few");
-        self.steers.get(at).context("no library lies in front of the nodes' C library")
+    /// If the preload library is not loaded.
+    pub fn control(&self, node: u64) -> Result<&ControlPage> {
+        let at = usize::try_from(node - 1).expect("node numbers are small");
+        self.controls.get(at).context("the preload library is not loaded")
     }
 
     fn process(&self, node: u64) -> std::sync::MutexGuard<'_, Process> {
-        let at = usize::try_from(node - 1).expect("nodes are few");
+        let at = usize::try_from(node - 1).expect("node numbers are small");
         self.processes[at].lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
-    /// What a node is doing. One that ended by itself is down.
+    /// Returns a node's state, and records the exit if its process has exited.
     pub fn state(&self, node: u64) -> State {
         let mut process = self.process(node);
         if let Some(Ok(Some(status))) = process.child.as_mut().map(Child::try_wait) {
             (process.state, process.child) = (State::Down, None);
-            self.has_ended(node, process.since, status);
+            self.record_exit(node, process.since, status);
         }
         process.state
     }
 
-    /// How often a node was started.
+    /// Returns how many times a node was started.
     pub fn starts(&self, node: u64) -> u64 {
         self.process(node).starts
     }
 
-    /// Starts a node that is down; does nothing if it is not, or if somebody holds it. Returns before it is ready.
+    /// Starts a node if it is down and not reserved. Does not wait for readiness.
     ///
     /// # Errors
-    /// If it cannot be started.
+    /// If the process cannot be started.
     pub fn start_node(&self, node: u64) -> Result<()> {
         self.start_node_with(node, &[])
     }
 
-    /// As [`Cluster::start_node`], with more arguments than its configuration.
+    /// Like [`Cluster::start_node`], with extra command-line arguments.
     ///
     /// # Errors
-    /// If it cannot be started.
+    /// If the process cannot be started.
     pub fn start_node_with(&self, node: u64, arguments: &[&str]) -> Result<()> {
         if self.state(node) != State::Down || self.process(node).is_held {
             return Ok(());
         }
-        if let Some(folder) = self.data_dir(node).parent() {
-            std::fs::create_dir_all(folder)?;
+        if let Some(directory) = self.data_dir(node).parent() {
+            std::fs::create_dir_all(directory)?;
         }
         let path = self.log_path(node);
         let log = OpenOptions::new().create(true).append(true).open(&path);
@@ -293,12 +293,12 @@ impl Cluster {
         }
         command.envs(self.plan.environment.iter().cloned()).env(CRASH_FILE, self.points_path(node));
         if self.plan.preload {
-            // As the kernel calls it.
+            // The library compares against the kernel's canonical paths.
             let below = self.data_dir(node).parent().map(std::fs::canonicalize).transpose()?.unwrap_or_default();
-            command.env(STEER, steer_path(&self.plan, node)).env(BELOW, below.join("data"));
+            command.env(CONTROL_VAR, control_path(&self.plan, node)).env(DIR_VAR, below.join("data"));
         }
         command.stdin(Stdio::null()).stdout(log).stderr(copy);
-        let since = self.has_said(node);
+        let since = self.log_len(node);
         let mut process = self.process(node);
         let child = spawn(command).with_context(|| format!("starting node {node}"))?;
         self.net.runs_as(node, Some(child.id()));
@@ -310,14 +310,14 @@ impl Cluster {
     /// Kills a node with SIGKILL; does nothing if it is down.
     ///
     /// # Errors
-    /// If it cannot be killed.
+    /// If the process cannot be killed.
     pub fn kill(&self, node: u64) -> Result<()> {
         let mut process = self.process(node);
         if let Some(mut child) = process.child.take() {
             process.state = State::Down;
             self.net.runs_as(node, None);
             if let Ok(Some(status)) = child.try_wait() {
-                self.has_ended(node, process.since, status);
+                self.record_exit(node, process.since, status);
                 return Ok(());
             }
             child.kill().with_context(|| format!("killing node {node}"))?;
@@ -326,7 +326,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Stops a running node with SIGSTOP; whether there was one.
+    /// Stops a node with SIGSTOP. Returns whether it was running.
     ///
     /// # Errors
     /// If the signal cannot be sent.
@@ -334,7 +334,7 @@ impl Cluster {
         self.signal(node, State::Running, State::Paused, Signal::STOP)
     }
 
-    /// Lets a stopped node go on; whether it was.
+    /// Resumes a node with SIGCONT. Returns whether it was paused.
     ///
     /// # Errors
     /// If the signal cannot be sent.
@@ -348,25 +348,25 @@ impl Cluster {
         if *state != from {
             return Ok(false);
         }
-        kill_process(Pid::from_child(child), signal).with_context(|| format!("a signal to node {node}"))?;
+        kill_process(Pid::from_child(child), signal).with_context(|| format!("signalling node {node}"))?;
         *state = to;
         Ok(true)
     }
 
-    /// Mends the network, lets every node go on, starts those that are down.
+    /// Heals the network, disks and clocks, resumes paused nodes, and starts those that are down.
     ///
     /// # Errors
-    /// If that cannot be done.
+    /// If any of these steps fails.
     pub fn heal(&self) -> Result<()> {
         self.net.change(crate::net::Faults::heal_all)?;
         for node in self.nodes() {
             self.resume(node)?;
             self.process(node).held_at.clear();
-            self.let_go(node, &[])?;
-            if let Some(steer) = self.steers.get(usize::try_from(node - 1).expect("nodes are few")) {
-                steer.calm()?;
-                steer.run_clock(RIGHT, Duration::ZERO)?;
-                steer.set_day(0, RIGHT)?;
+            self.resume_at(node, &[])?;
+            if let Some(control) = self.controls.get(usize::try_from(node - 1).expect("node numbers are small")) {
+                control.clear_io_faults()?;
+                control.run_clock(NORMAL_RATE, Duration::ZERO)?;
+                control.set_day(0, NORMAL_RATE)?;
             }
             if let Some(disks) = &self.disks {
                 disks.free(node)?;
@@ -376,10 +376,10 @@ impl Cluster {
         Ok(())
     }
 
-    /// Waits until every node says that it is ready. One that says it has to be restarted, as there was no space, is.
+    /// Waits until every node is ready. Restarts nodes that request it after running out of space.
     ///
     /// # Errors
-    /// If one ends, or is not in time.
+    /// If a node exits or is not ready within `bound`.
     pub async fn wait_ready(&self, bound: Duration) -> Result<()> {
         let (until, mut restarted) = (Instant::now() + bound, BTreeSet::new());
         for node in self.nodes() {
@@ -390,7 +390,7 @@ impl Cluster {
                     Ok(answer) => format!("{} {}", answer.status, answer.body),
                     Err(error) => error.to_string(),
                 };
-                ensure!(self.state(node) != State::Down, "node {node} has ended by itself: {}", self.last_words(node));
+                ensure!(self.state(node) != State::Down, "node {node} exited: {}", self.log_tail(node));
                 if Instant::now() > until {
                     bail!("node {node} is not ready within {} s: {seen}", bound.as_secs());
                 }
@@ -401,10 +401,10 @@ impl Cluster {
         Ok(())
     }
 
-    /// Restarts the nodes that ask for it as there was no space, each once.
+    /// Restarts each node that requests it after running out of space, unless it is already in `restarted`.
     ///
     /// # Errors
-    /// If one cannot be killed or started.
+    /// If a node cannot be killed or started.
     pub async fn restart_full(&self, restarted: &mut BTreeSet<u64>) -> Result<()> {
         for node in self.nodes().into_iter().filter(|node| self.state(*node) == State::Running) {
             let answer = http_get(&self.net.addresses(node).admin, "/readyz").await;
@@ -416,16 +416,16 @@ impl Cluster {
         Ok(())
     }
 
-    /// What a node says of itself.
+    /// Fetches a node's metrics.
     ///
     /// # Errors
-    /// If it does not answer.
+    /// If the node does not respond.
     pub async fn metrics(&self, node: u64) -> Result<String> {
         let answer = http_get(&self.net.addresses(node).admin, "/metrics").await;
-        Ok(answer.with_context(|| format!("the metrics of node {node}"))?.body)
+        Ok(answer.with_context(|| format!("fetching the metrics of node {node}"))?.body)
     }
 
-    /// Who leads a group, as the nodes believe.
+    /// Returns the node that the cluster reports as the group's leader.
     pub async fn leader(&self, client: &Client, group: GroupId) -> Option<u64> {
         let groups = client.groups().await.ok()?;
         let leader = groups.iter().find(|info| info.group_id == group.0)?.leader;
@@ -433,7 +433,7 @@ impl Cluster {
         Some(at as u64 + 1)
     }
 
-    /// Lets a node end itself at points, or wait there, from now on; each line as the server reads it.
+    /// Replaces a node's armed crash points. `lines` use the syntax of the server's crash point file.
     ///
     /// # Errors
     /// If the file cannot be written.
@@ -443,7 +443,7 @@ impl Cluster {
         self.write_points(node, &process)
     }
 
-    /// Lets whoever comes to these points on a node wait there, until [`Cluster::let_go`] was called as often.
+    /// Pauses a node's tasks at these points until a matching call to [`Cluster::resume_at`].
     ///
     /// # Errors
     /// If the file cannot be written.
@@ -453,11 +453,11 @@ impl Cluster {
         self.write_points(node, &process)
     }
 
-    /// Lets those go on who wait at these points on a node, unless somebody else wants them to wait.
+    /// Releases one hold on each point. Tasks resume when no hold remains.
     ///
     /// # Errors
     /// If the file cannot be written.
-    pub fn let_go(&self, node: u64, points: &[CrashPoint]) -> Result<()> {
+    pub fn resume_at(&self, node: u64, points: &[CrashPoint]) -> Result<()> {
         let mut process = self.process(node);
         for point in points {
             if let Some(many) = process.held_at.get_mut(point) {
@@ -470,7 +470,7 @@ impl Cluster {
 
     fn write_points(&self, node: u64, process: &Process) -> Result<()> {
         let path = self.points_path(node);
-        // As a whole: half a name would be none.
+        // Replace the file atomically, so that the node never reads a partial name.
         let whole = path.with_extension("points-new");
         let held = process.held_at.keys().map(|point| format!("{HOLD}{point}\n"));
         let text: String = process.armed.iter().map(|line| format!("{line}\n")).chain(held).collect();
@@ -483,22 +483,22 @@ impl Cluster {
         self.plan.dir.join(format!("n{node}.points"))
     }
 
-    /// How much a node has said, in bytes.
-    pub fn has_said(&self, node: u64) -> u64 {
+    /// Returns the length of a node's log in bytes.
+    pub fn log_len(&self, node: u64) -> u64 {
         std::fs::metadata(self.log_path(node)).map_or(0, |data| data.len())
     }
 
-    /// What a node has said behind so many bytes.
-    pub fn said_since(&self, node: u64, from: u64) -> String {
+    /// Returns a node's log from byte offset `from`.
+    pub fn log_since(&self, node: u64, from: u64) -> String {
         let mut bytes = Vec::new();
-        // A log that cannot be read says nothing, which whoever waits for something finds out.
+        // An unreadable log counts as empty. A caller that waits for a line then times out.
         if let Ok(mut log) = std::fs::File::open(self.log_path(node)) {
             let _ = log.seek(SeekFrom::Start(from)).and_then(|_| log.read_to_end(&mut bytes));
         }
         String::from_utf8_lossy(&bytes).into_owned()
     }
 
-    /// Adds a line to what a node says.
+    /// Appends a line to a node's log.
     ///
     /// # Errors
     /// If its log cannot be written.
@@ -510,7 +510,7 @@ impl Cluster {
         written.with_context(|| path.display().to_string())
     }
 
-    /// Kills every process and copies the logs and configurations to a folder.
+    /// Kills every process and copies the logs and configurations to a directory.
     ///
     /// # Errors
     /// If a file cannot be copied.
@@ -528,7 +528,7 @@ impl Cluster {
     }
 }
 
-fn steer_path(plan: &Plan, node: u64) -> PathBuf {
+fn control_path(plan: &Plan, node: u64) -> PathBuf {
     plan.dir.join(format!("n{node}.steer"))
 }
 

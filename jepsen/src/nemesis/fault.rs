@@ -1,24 +1,25 @@
-//! What can break, by name.
+//! The faults and their names.
 
 use anyhow::{Result, bail};
 use serde::{Deserialize, Serialize};
 
 use crate::workload::Kind;
 
-/// The faults: what each does, and its name.
+/// Defines [`Fault`] from a list of documented variants and names.
 macro_rules! faults {
     ($($(#[doc = $doc:literal])+ $fault:ident: $name:literal;)+) => {
-        /// Something that breaks.
+        /// A fault that a nemesis injects. Those that use crash points need a debug build with the feature
+        /// `drover-guards/fault-injection`.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         pub enum Fault {
             $($(#[doc = $doc])+ #[serde(rename = $name)] $fault,)+
         }
 
         impl Fault {
-            /// All of them.
+            /// All faults.
             pub const ALL: &[Fault] = &[$(Fault::$fault),+];
 
-            /// Its name.
+            /// Returns the command-line name.
             pub fn name(self) -> &'static str {
                 match self {
                     $(Fault::$fault => $name,)+
@@ -29,95 +30,95 @@ macro_rules! faults {
 }
 
 faults! {
-    /// SIGKILL, and a start afterwards.
+    /// Sends SIGKILL, then restarts the node.
     Kill: "kill";
-    /// SIGSTOP, and SIGCONT afterwards.
+    /// Sends SIGSTOP, then SIGCONT.
     Pause: "pause";
     /// Any of the partitions below.
     Partition: "partition";
-    /// One node hears nobody and is not heard.
+    /// Isolates one node.
     PartitionOne: "partition-one";
-    /// The nodes fall into two parts.
+    /// Splits the nodes into two halves.
     PartitionHalves: "partition-halves";
-    /// Each node hears a majority, and no two the same.
+    /// Lets each node reach a different majority.
     PartitionRing: "partition-ring";
-    /// Two parts that only one node joins.
+    /// Splits the nodes into two halves joined by one node.
     PartitionBridge: "partition-bridge";
-    /// A node is heard and hears nobody, or the other way round.
+    /// Drops either the inbound or the outbound traffic of one node.
     PartitionOneway: "partition-oneway";
-    /// The leader of a group is alone.
+    /// Isolates a group's leader.
     PartitionLeader: "partition-leader";
-    /// The leader of the source of a move and that of its target do not hear each other.
+    /// Cuts the link between the source and target leaders of a move.
     PartitionMigration: "partition-migration";
-    /// Two nodes that lead groups do not hear each other. All others hear both, so that nobody takes their place.
+    /// Cuts the link between two leaders. All other nodes reach both, so neither is replaced.
     PartitionLink: "partition-link";
-    /// A node does not hear those that hold the default group.
+    /// Cuts a node off from the default group's replicas.
     PartitionDefault: "partition-default";
-    /// Packets are lost.
+    /// Drops packets.
     Loss: "loss";
-    /// Packets reset their connections.
+    /// Resets connections.
     Reset: "reset";
-    /// Packets come late and out of their order.
+    /// Delays and reorders packets.
     Delay: "delay";
-    /// A leader hears the others late, all by the same time, and they it.
+    /// Adds a constant delay to a leader's traffic in both directions.
     Lag: "lag";
-    /// Leadership is handed over.
+    /// Transfers leadership.
     Leader: "leader";
-    /// A range moves.
+    /// Moves a range.
     Move: "move";
-    /// A move is called off, and tried again.
+    /// Abandons a move and starts it again.
     Abandon: "abandon";
-    /// A move is paused, and goes on.
+    /// Pauses and resumes a move.
     JobPause: "job-pause";
-    /// A node hears of no new routes while ranges move (builds with debug assertions).
+    /// Withholds route updates from a node while ranges move. Uses crash points.
     StaleRoutes: "stale-routes";
-    /// A route is divided where the clients work.
+    /// Splits a route at a hot key.
     Split: "split";
-    /// Clocks are wrong: by an amount, in jumps, too fast.
+    /// Offsets, strobes or speeds up wall clocks.
     Clock: "clock";
-    /// Groups get replicas and give others up.
+    /// Adds and removes replicas.
     Membership: "membership";
-    /// A node is away until the log behind it is gone, and gets a snapshot.
+    /// Keeps a node down until the log is purged and it needs a snapshot.
     Snapshot: "snapshot";
-    /// A node ends itself at a step of a transaction (builds with debug assertions).
+    /// Crashes a node at a transaction step. Uses crash points.
     CrashTxn: "crash-txn";
-    /// A node ends itself at a step of a move (builds with debug assertions).
+    /// Crashes a node at a move step. Uses crash points.
     CrashMove: "crash-move";
-    /// Requests stand still between two steps on a node, and go on late (builds with debug assertions).
+    /// Stalls requests between two steps. Uses crash points.
     LateRequest: "late-request";
-    /// Transactions do, and their locks are not kept alive meanwhile (builds with debug assertions).
+    /// Stalls transactions and their lock heartbeats. Uses crash points.
     LateTxn: "late-txn";
-    /// Who drives a move does, and another one takes over before it goes on (builds with debug assertions).
+    /// Stalls a move's driver until another takes over. Uses crash points.
     LateMove: "late-move";
-    /// Something is asked that has one right answer, in a moment that is made for it (builds with debug assertions).
+    /// Runs scripted scenarios that have one correct result. Uses crash points.
     Probe: "probe";
-    /// Nodes and their disks lose their power: what was not synced is gone.
+    /// Cuts power to nodes and their disks, which loses unsynced data.
     Power: "power";
-    /// A disk has no space left.
+    /// Fills a disk.
     DiskFull: "disk-full";
-    /// Disks take their time to write, to sync, or both.
+    /// Delays writes, syncs or all file I/O.
     SlowDisk: "slow-disk";
-    /// A write fails, half done, or room cannot be set aside; who needed it has to stop.
+    /// Fails a preallocation, or a write halfway. After a failed write, the node or replica must stop.
     WriteError: "write-error";
-    /// A sync fails, and what was not synced is lost: the node and its disk lose their power when it has stopped.
+    /// Fails a sync, then cuts power after the node stops, which loses unsynced data.
     SyncError: "sync-error";
-    /// A read fails; whoever asked for it gets no answer, or who needed it stops.
+    /// Fails a read. The request fails, or the node or replica stops.
     ReadError: "read-error";
-    /// The clocks by which leases are measured run at different rates, within what is promised.
+    /// Drifts monotonic clocks within the bound that leases tolerate.
     LeaseClock: "lease-clock";
-    /// They run at rates, and jump ahead, beyond that: nothing is promised then.
+    /// Drifts and advances monotonic clocks beyond that bound, where no guarantee applies.
     LeaseClockBeyond: "lease-clock-beyond";
-    /// A node loses its disk, and another one with an empty disk takes its place.
+    /// Wipes a node's disk and replaces the node.
     Replace: "replace";
-    /// Bytes of a node's files change, or their ends are gone, while it is down; another node takes its place when it has refused.
+    /// Corrupts or truncates a stopped node's file, and replaces the node after it detects that.
     Damage: "damage";
 }
 
 impl Fault {
-    /// Reads `none`, or names with commas between them. A name that is there twice breaks twice at once.
+    /// Parses `none` or comma-separated names. A repeated name runs that fault concurrently with itself.
     ///
     /// # Errors
-    /// For a name that nothing has.
+    /// If a name is unknown.
     pub fn parse_all(text: &str) -> Result<Vec<Fault>> {
         let mut faults = Vec::new();
         for name in text.split(',').map(str::trim).filter(|name| !name.is_empty() && *name != "none") {
@@ -125,19 +126,19 @@ impl Fault {
                 Some(fault) => faults.push(*fault),
                 None => {
                     let known: Vec<&str> = Fault::ALL.iter().map(|fault| fault.name()).collect();
-                    bail!("there is no nemesis {name}; there are none, {}", known.join(", "))
+                    bail!("unknown nemesis {name}; valid names: none, {}", known.join(", "))
                 }
             }
         }
         Ok(faults)
     }
 
-    /// What breaks beside these workloads if `text` is asked for, or nothing is. Clients of `stale` go by old routes only if somebody keeps
-    /// these old: that comes along with moves, and where nothing is asked for.
+    /// Parses the faults for these workloads. The `stale` workload only sees old routes under `stale-routes`, so this
+    /// adds that fault if `text` is absent or includes moves.
     ///
     /// # Errors
-    /// For a name that nothing has.
-    pub fn parse_beside(workloads: &[String], text: Option<&str>) -> Result<Vec<Fault>> {
+    /// If a name is unknown.
+    pub fn parse_for_workloads(workloads: &[String], text: Option<&str>) -> Result<Vec<Fault>> {
         let mut faults = Fault::parse_all(text.unwrap_or_default())?;
         let is_stale = workloads.iter().any(|name| name == Kind::Stale.name());
         if is_stale && text.is_none() {
@@ -146,7 +147,7 @@ impl Fault {
         Ok(if is_stale { Fault::with_stale_routes(faults) } else { faults })
     }
 
-    /// These, and beside moves that routes become stale.
+    /// Adds `stale-routes` if the faults include moves.
     pub fn with_stale_routes(mut faults: Vec<Fault>) -> Vec<Fault> {
         if faults.contains(&Fault::Move) && !faults.contains(&Fault::StaleRoutes) {
             faults.push(Fault::StaleRoutes);
@@ -154,12 +155,12 @@ impl Fault {
         faults
     }
 
-    /// Whether what clients are promised holds under it.
+    /// Whether Drover's guarantees hold under this fault.
     pub fn is_covered(self) -> bool {
         self != Fault::LeaseClockBeyond
     }
 
-    /// Whether it meets those whom it is told to.
+    /// Whether the fault honours `--target`.
     pub fn takes_targets(self) -> bool {
         use Fault::*;
         let of_disks = matches!(self, DiskFull | SlowDisk | WriteError | SyncError | ReadError | Replace | Damage);
@@ -169,12 +170,12 @@ impl Fault {
             || matches!(self, Kill | Pause | Power | Snapshot | Clock | LeaseClock | LeaseClockBeyond)
     }
 
-    /// Whether each node stores on a disk of its own for it.
+    /// Whether the fault needs per-node disk images.
     pub fn needs_disks(self) -> bool {
         matches!(self, Fault::Power | Fault::DiskFull | Fault::SyncError)
     }
 
-    /// Whether a library lies in front of the nodes' C library for it.
+    /// Whether the fault needs the preload library.
     pub fn needs_preload(self) -> bool {
         matches!(
             self,
@@ -188,12 +189,12 @@ impl Fault {
         )
     }
 
-    /// Whether the cluster stands still for moments only.
-    pub fn is_over_soon(self) -> bool {
+    /// Whether the fault stalls the cluster only briefly.
+    pub fn is_brief(self) -> bool {
         matches!(self, Fault::LateRequest | Fault::LateTxn | Fault::LateMove | Fault::Probe)
     }
 
-    /// Whether nodes end themselves for it at points that are armed.
+    /// Whether the fault crashes nodes at armed points.
     pub fn crashes_at_points(self) -> bool {
         matches!(self, Fault::CrashTxn | Fault::CrashMove)
     }
@@ -204,7 +205,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_read_and_a_wrong_one_is_told() {
+    fn fault_names_parse_and_unknown_ones_are_rejected() {
         assert_eq!(Fault::parse_all("none").unwrap(), []);
         assert_eq!(Fault::parse_all("kill, move,kill").unwrap(), [Fault::Kill, Fault::Move, Fault::Kill]);
         assert!(Fault::parse_all("kil").unwrap_err().to_string().contains("partition-ring"));
@@ -214,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn routes_become_stale_for_clients_that_are_to_go_by_old_ones() {
+    fn the_stale_workload_adds_stale_routes() {
         use Fault::{Kill, Move, StaleRoutes};
         let table: [(&str, Option<&str>, &[Fault]); 7] = [
             ("stale", None, &[StaleRoutes]),
@@ -226,7 +227,7 @@ mod tests {
             ("set", Some("move"), &[Move]),
         ];
         for (workload, text, expect) in table {
-            let faults = Fault::parse_beside(&["append".to_owned(), workload.to_owned()], text).unwrap();
+            let faults = Fault::parse_for_workloads(&["append".to_owned(), workload.to_owned()], text).unwrap();
             assert_eq!(faults, expect, "{workload} {text:?}");
         }
     }

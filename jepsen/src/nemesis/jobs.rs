@@ -1,4 +1,4 @@
-//! Moves ranges, calls moves off, and pauses them.
+//! Starts, abandons and pauses moves.
 
 use std::time::{Duration, Instant};
 
@@ -11,67 +11,67 @@ use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
 use super::act::ACTOR;
-use super::{Broken, Fault, Mend, Nemesis, Outcome};
+use super::{Attempt, Fault, Nemesis, Outcome, Undo};
 use crate::cluster::DATA_GROUPS;
 
-/// Between two looks at a job.
-const LOOK: Duration = Duration::from_millis(20);
-/// For how long a range is copied before its job may hold writes back for longer.
-const PATIENCE: Duration = Duration::from_secs(4);
-/// For how long it may then.
-pub(super) const LONGER: Duration = Duration::from_secs(1);
-/// Where a range may begin, other than where a route does.
-const PLACES: [&str; 10] = ["bank/2", "bank/6", "c/", "d", "k/", "p/", "set/f", "set/n", "t/g", "t/p"];
-/// What is said of a second move that was asked for while a range moves.
+/// Interval between polls of a job.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How long a job may copy before the harness extends its write pause.
+const EXTEND_PAUSE_AFTER: Duration = Duration::from_secs(4);
+/// The extended write pause.
+pub(super) const EXTENDED_PAUSE: Duration = Duration::from_secs(1);
+/// Keys at which a moved range may start, besides route boundaries.
+const SPLIT_KEYS: [&str; 10] = ["bank/2", "bank/6", "c/", "d", "k/", "p/", "set/f", "set/n", "t/g", "t/p"];
+/// History field for the outcome of a second move requested on a moving range.
 pub const SECOND: &str = "second";
-/// What is noted in the place of a phase when nobody looks at a move any more.
+/// The pseudo-phase recorded when the harness stops observing a move.
 pub const UNWATCHED: &str = "unwatched";
-/// It says that both were under way.
+/// The value of [`SECOND`] if both moves ran concurrently.
 pub const BOTH: &str = "both were under way";
-/// What is said of a move that was allowed to hold writes back for longer than moves are by themselves.
+/// History field that marks a move whose write pause was extended.
 pub const LONGER_PAUSE: &str = "longer_pause";
 
 impl Nemesis {
-    /// One move; one that was called off is asked for again.
-    pub(super) async fn moves(&self, fault: Fault, rng: &mut StdRng, stop: &CancellationToken) -> Result<Broken> {
-        let Some(asked) = self.draw_move_at_last(rng).await? else {
-            return Ok(Broken::skipped("every range is where it was to go"));
+    /// Runs one move, and starts it again if it was abandoned.
+    pub(super) async fn moves(&self, fault: Fault, rng: &mut StdRng, stop: &CancellationToken) -> Result<Attempt> {
+        let Some(request) = self.find_move(rng).await? else {
+            return Ok(Attempt::skipped("no range to move"));
         };
-        let mut broken = self.one_move(fault, asked.clone(), rng, stop).await?;
-        if fault == Fault::Abandon && broken.outcome == Outcome::Installed && !stop.is_cancelled() {
-            let target = asked.target;
-            let again = self.asked_anew(&self.client, asked, target).await?;
-            // Somebody else may have moved or divided the range meanwhile.
-            broken.what["again"] = match self.one_move(Fault::Move, again, rng, stop).await {
+        let mut attempt = self.one_move(fault, request.clone(), rng, stop).await?;
+        if fault == Fault::Abandon && attempt.outcome == Outcome::Installed && !stop.is_cancelled() {
+            let target = request.target;
+            let again = self.rebuild_move(&self.client, request, target).await?;
+            // Another nemesis may have moved or split the range meanwhile.
+            attempt.what["again"] = match self.one_move(Fault::Move, again, rng, stop).await {
                 Ok(again) => again.what,
                 Err(error) => format!("{error:#}").into(),
             };
         }
-        Ok(broken)
+        Ok(attempt)
     }
 
-    /// What is still under way at `stop` is left to the end of the run, which waits for it.
+    /// Runs a move until it ends or `stop` fires. The recovery phase waits for unfinished moves.
     pub(super) async fn one_move(
         &self,
         fault: Fault,
-        asked: MoveRequest,
+        request: MoveRequest,
         rng: &mut StdRng,
         stop: &CancellationToken,
-    ) -> Result<Broken> {
-        let job = self.client.start_move(&asked, ACTOR).await.map_err(|error| anyhow!("{error}"))?;
+    ) -> Result<Attempt> {
+        let job = self.client.start_move(&request, ACTOR).await.map_err(|error| anyhow!("{error}"))?;
         let id = JobId(job.job_id);
         let mut what = json!({"job": job.job_id, "source": job.source_group, "target": job.target_group});
         if fault == Fault::Move && rng.random_ratio(1, 3) {
-            what[SECOND] = self.second_move(&job, &asked).await.into();
+            what[SECOND] = self.second_move(&job, &request).await.into();
         }
-        // When something is done about it.
+        // Choose when to abandon or pause the job.
         let began = Instant::now();
         let after = began + Duration::from_millis(rng.random_range(0..60));
         let mut acted = fault == Fault::Move;
         let mut last = None;
         while !stop.is_cancelled() {
-            let Some(job) = self.look_at(id, &mut last).await else {
-                tokio::time::sleep(LOOK).await;
+            let Some(job) = self.poll_job(id, &mut last).await else {
+                tokio::time::sleep(POLL_INTERVAL).await;
                 continue;
             };
             if has_ended(job.phase()) {
@@ -79,25 +79,25 @@ impl Nemesis {
                 what["ended"] = if done { "done".into() } else { "abandoned".into() };
                 let meant = if fault == Fault::Abandon { !done } else { done && acted };
                 let outcome = if meant { Outcome::Installed } else { Outcome::Unclear };
-                return Ok(Broken { outcome, what, mend: Mend::Nothing });
+                return Ok(Attempt { outcome, what, undo: Undo::Nothing });
             }
-            if push_on(&self.client, &job, began.elapsed()).await {
+            if assist_job(&self.client, &job, began.elapsed()).await {
                 what[LONGER_PAUSE] = true.into();
             }
             if !acted && Instant::now() >= after {
                 acted = match fault {
                     Fault::Abandon => self.client.change_job(id, JobAction::Abandon, ACTOR).await.is_ok(),
-                    _ => self.stand_still(id).await,
+                    _ => self.pause_briefly(id).await,
                 };
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         self.note_unwatched(id);
-        Ok(Broken { outcome: Outcome::Unclear, what, mend: Mend::Nothing })
+        Ok(Attempt { outcome: Outcome::Unclear, what, undo: Undo::Nothing })
     }
 
-    /// How a move stands now. Takes down a phase that is another one than the last time, and that nobody answers.
-    pub(super) async fn look_at(&self, id: JobId, last: &mut Option<(i32, u64)>) -> Option<SplitJob> {
+    /// Polls a job. Records phase changes, and the first failed poll after a successful one.
+    pub(super) async fn poll_job(&self, id: JobId, last: &mut Option<(i32, u64)>) -> Option<SplitJob> {
         let Some(job) = self.client.job(id).await.ok().and_then(|status| status.job) else {
             if last.take().is_some() {
                 self.note_unwatched(id);
@@ -115,16 +115,16 @@ impl Nemesis {
         Some(job)
     }
 
-    /// Takes down that nobody looks at a move any more, whatever phase it is in.
+    /// Records that the move's phase is no longer being observed.
     pub(super) fn note_unwatched(&self, id: JobId) {
         self.recorder.nemesis("move-phase", json!({"job": id.0, "phase": UNWATCHED}));
     }
 
-    /// Asks for another move of a range that moves: whether it was refused, as it has to be.
-    async fn second_move(&self, first: &SplitJob, asked: &MoveRequest) -> &'static str {
+    /// Requests a second move of a moving range, which must be rejected. Returns the outcome.
+    async fn second_move(&self, first: &SplitJob, request: &MoveRequest) -> &'static str {
         let others = (2..2 + DATA_GROUPS).find(|group| ![first.source_group, first.target_group].contains(group));
         let target = GroupId(others.unwrap_or(first.source_group));
-        let Ok(again) = self.asked_anew(&self.client, asked.clone(), target).await else { return "not asked for" };
+        let Ok(again) = self.rebuild_move(&self.client, request.clone(), target).await else { return "not asked for" };
         match self.client.start_move(&again, ACTOR).await {
             Err(error) if error.is_unknown() => "unclear",
             Err(_) => "refused",
@@ -135,8 +135,8 @@ impl Nemesis {
         }
     }
 
-    /// Pauses a job for a while; whether it was.
-    async fn stand_still(&self, id: JobId) -> bool {
+    /// Pauses a job briefly. Returns whether it was paused and resumed.
+    async fn pause_briefly(&self, id: JobId) -> bool {
         if self.client.change_job(id, JobAction::Pause, ACTOR).await.is_err() {
             return false;
         }
@@ -150,42 +150,44 @@ impl Nemesis {
         false
     }
 
-    /// A move that changes something, unless there is none in many attempts.
-    pub(super) async fn draw_move_at_last(&self, rng: &mut StdRng) -> Result<Option<MoveRequest>> {
+    /// Draws a move that changes ownership, or returns `None` after 20 attempts.
+    pub(super) async fn find_move(&self, rng: &mut StdRng) -> Result<Option<MoveRequest>> {
         for _ in 0..20 {
-            if let Some(asked) = self.draw_move(rng).await? {
-                return Ok(Some(asked));
+            if let Some(request) = self.draw_move(rng).await? {
+                return Ok(Some(request));
             }
         }
         Ok(None)
     }
 
-    /// A move of the same range by the routes that `client` hears of now, to a group of choice.
-    pub(super) async fn asked_anew(&self, client: &Client, asked: MoveRequest, to: GroupId) -> Result<MoveRequest> {
+    /// Rebuilds a move request for the target `to`, using the current routes of `client`.
+    pub(super) async fn rebuild_move(&self, client: &Client, request: MoveRequest, to: GroupId) -> Result<MoveRequest> {
         let map = client.routes().await.map_err(|error| anyhow!("{error}"))?;
-        let MoveWhat::Range(range) = &asked.what else { return Err(anyhow!("{:?} names no range", asked.what)) };
+        let MoveWhat::Range(range) = &request.what else { return Err(anyhow!("{:?} names no range", request.what)) };
         let route = RouteId(route_of(&map, range.start())?.route_id);
-        Ok(MoveRequest { expected: map.version, route, target: to, ..asked })
+        Ok(MoveRequest { expected: map.version, route, target: to, ..request })
     }
 
     async fn draw_move(&self, rng: &mut StdRng) -> Result<Option<MoveRequest>> {
         let map = self.client.routes().await.map_err(|error| anyhow!("{error}"))?;
         let groups: Vec<GroupId> = (2..2 + DATA_GROUPS).map(GroupId).collect();
-        random_move(&map, &PLACES, &groups, rng)
+        random_move(&map, &SPLIT_KEYS, &groups, rng)
     }
 }
 
-/// Does what whoever watches over a job does, so that it comes to its end: one that has failed is tried again, and one that does not
-/// come to hold writes back, as commits take too long on this machine, may do so for longer: whether it got that. `watched`: for how long
-/// it was looked at.
-pub async fn push_on(client: &Client, job: &SplitJob, watched: Duration) -> bool {
+/// Helps a job finish, as an operator would. Retries a failed job, and extends the write pause if commits on this
+/// machine are too slow for the job to fence. `watched` is how long the caller has polled it. Returns whether the pause
+/// was extended.
+pub async fn assist_job(client: &Client, job: &SplitJob, watched: Duration) -> bool {
     let action = match job.phase() {
         JobPhase::Failed => JobAction::Retry,
-        JobPhase::Backfill if watched > PATIENCE && u128::from(job.max_pause_ms) < LONGER.as_millis() => {
-            JobAction::Adjust { max_pause: Some(LONGER), max_bytes_per_second: None }
+        JobPhase::Backfill
+            if watched > EXTEND_PAUSE_AFTER && u128::from(job.max_pause_ms) < EXTENDED_PAUSE.as_millis() =>
+        {
+            JobAction::Adjust { max_pause: Some(EXTENDED_PAUSE), max_bytes_per_second: None }
         }
         _ => return false,
     };
-    // Whoever watches looks again.
+    // On failure, the caller's next poll tries again.
     client.change_job(JobId(job.job_id), action, ACTOR).await.is_ok() && job.phase() == JobPhase::Backfill
 }

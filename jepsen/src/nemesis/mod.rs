@@ -1,5 +1,5 @@
-//! Breaks things while the clients work. Each nemesis goes through: wait, break, hold, mend; what it draws comes from the seed,
-//! whom it meets depends on who leads what by then.
+//! Injects faults while the clients run. Each nemesis loops: wait, inject, hold, heal. Its random choices come from the
+//! seed, but the affected nodes also depend on current leadership.
 
 mod act;
 mod crash;
@@ -7,15 +7,15 @@ mod damage;
 mod fault;
 mod jobs;
 mod late;
+mod marker;
 mod members;
-mod mend;
-mod note;
 mod partition;
+mod preload_faults;
 mod probe;
 mod replace;
 mod routes;
-mod steered;
 mod target;
+mod undo;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicUsize;
@@ -33,8 +33,8 @@ use tokio_util::sync::CancellationToken;
 
 pub use crash::{phase, points};
 pub use fault::Fault;
-pub use jobs::{BOTH, LONGER_PAUSE, SECOND, UNWATCHED, push_on};
-pub use note::{Mended, Note};
+pub use jobs::{BOTH, LONGER_PAUSE, SECOND, UNWATCHED, assist_job};
+pub use marker::{FaultMarker, HealMarker};
 pub use probe::{Probe, WRONG};
 pub use replace::NOT_REPLACED;
 pub use target::Target;
@@ -43,75 +43,75 @@ use crate::cluster::Cluster;
 use crate::event::Recorder;
 use crate::preload::Clock;
 
-/// What became of an attempt to break something.
+/// The outcome of an attempt to inject a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Outcome {
-    /// It is broken.
+    /// The fault took effect.
     Installed,
-    /// There was nothing to break.
+    /// There was nothing to act on.
     Skipped,
-    /// Nobody knows.
+    /// The effect is unknown.
     Unclear,
 }
 
-/// What came of an attempt, and what is to be mended.
+/// An attempt to inject a fault, and how to undo it.
 #[derive(Debug)]
-struct Broken {
+struct Attempt {
     outcome: Outcome,
     what: Value,
-    mend: Mend,
+    undo: Undo,
 }
 
-impl Broken {
-    fn installed(what: Value, mend: Mend) -> Self {
-        Self { outcome: Outcome::Installed, what, mend }
+impl Attempt {
+    fn installed(what: Value, undo: Undo) -> Self {
+        Self { outcome: Outcome::Installed, what, undo }
     }
 
     fn skipped(why: &str) -> Self {
-        Self { outcome: Outcome::Skipped, what: json!({"why": why}), mend: Mend::Nothing }
+        Self { outcome: Outcome::Skipped, what: json!({"why": why}), undo: Undo::Nothing }
     }
 
     fn unclear(why: impl Into<String>) -> Self {
-        Self { outcome: Outcome::Unclear, what: json!({"why": why.into()}), mend: Mend::Nothing }
+        Self { outcome: Outcome::Unclear, what: json!({"why": why.into()}), undo: Undo::Nothing }
     }
 }
 
-/// What has to be done to mend something.
+/// The action that undoes a fault.
 #[derive(Debug)]
-enum Mend {
+enum Undo {
     Nothing,
     Start(Vec<u64>),
     Resume(Vec<u64>),
-    /// Let those go on who wait at points on a node.
+    /// Release a node's tasks that are paused at these points.
     LetGo(u64, &'static [CrashPoint]),
     Network,
     Clocks(Clock, Vec<u64>),
-    /// Mount the disks again, and start.
+    /// Remount the disks and start the nodes.
     Replug(Vec<u64>),
     Free(Vec<u64>),
-    /// Nothing is slow any more.
-    Calm(Vec<u64>),
-    /// Kill, if that is needed, and start.
+    /// Remove I/O delays.
+    ClearIo(Vec<u64>),
+    /// Kill the nodes if necessary, and start them.
     Restart(Vec<u64>),
-    /// Take a replica from a group that was given another one.
+    /// Remove a replica from an enlarged group.
     Shrink {
         group: GroupId,
-        goes: u64,
+        leaving: u64,
     },
-    /// Start, and look whether the node's log had ended behind what the leaders still have.
+    /// Start the node, and check whether the leaders have purged past the end of its log.
     StartBehind {
         node: u64,
         had: Vec<(u64, u64)>,
     },
 }
 
-/// How long things are broken, and how long they are not.
+/// The duration and spacing of faults.
 #[derive(Debug, Clone, Copy)]
 pub struct Pace {
-    /// Shortest and longest time that something stays broken.
+    /// Minimum and maximum duration of a fault.
     pub hold_ms: (u64, u64),
-    /// Shortest and longest time between.
+    /// Minimum and maximum time between faults.
     pub rest_ms: (u64, u64),
 }
 
@@ -121,72 +121,72 @@ impl Default for Pace {
     }
 }
 
-/// Shortest and longest time between faults that are over in a moment.
+/// Minimum and maximum time between brief faults.
 const SHORT_REST_MS: (u64, u64) = (50, 500);
 
-/// Everything a nemesis works with.
+/// A fault injector.
 #[derive(Clone)]
 pub struct Nemesis {
-    /// The nodes.
+    /// The cluster under test.
     pub cluster: Arc<Cluster>,
-    /// Asks for changes of the cluster. Its deadline bounds how long one call may take.
+    /// The client for admin requests. Its deadline bounds each call.
     pub client: Client,
-    /// Where everything is taken down.
+    /// The history recorder.
     pub recorder: Arc<Recorder>,
-    /// Whom kills and pauses may meet; empty: anybody.
+    /// The allowed targets; empty means any.
     pub targets: Vec<Target>,
-    /// At which steps nodes crash or stand still; empty: at all.
+    /// The allowed crash and pause points; empty means any.
     pub steps: Vec<CrashPoint>,
-    /// What is asked; empty: everything that is quick.
+    /// The probes to run; empty means the quick ones.
     pub probes: Vec<Probe>,
-    /// How often somebody was chosen of those that were named: they take turns.
+    /// Round-robin counter over the named targets or probes.
     pub turns: Arc<AtomicUsize>,
-    /// Whether nothing else breaks: then an answer that does not come is a wrong one.
+    /// Whether this is the only nemesis. If so, a missing response can count as a violation.
     pub is_alone: bool,
-    /// How fast.
+    /// The duration and spacing of faults.
     pub pace: Pace,
-    /// Keys that the clients use, to divide routes at.
+    /// Returns keys in current use, as split points.
     pub hot: Arc<dyn Fn() -> Vec<String> + Send + Sync>,
-    /// Steps at which a node was to end itself so far, and whether one did.
+    /// The crash points armed so far, and whether each was reached.
     pub tried: Arc<Mutex<BTreeMap<CrashPoint, bool>>>,
 }
 
 impl Nemesis {
-    /// Breaks and mends until `stop`. `number` tells nemeses of one kind apart.
+    /// Injects and heals a fault until `stop`. `number` distinguishes nemeses of the same kind.
     pub async fn run(self, fault: Fault, number: usize, seed: u64, stop: CancellationToken) {
         let mut rng = StdRng::seed_from_u64(seed.wrapping_mul(31).wrapping_add(number as u64 * 1_000_003));
         let owner = format!("{}-{number}", fault.name());
-        let rest_ms = if fault.is_over_soon() { SHORT_REST_MS } else { self.pace.rest_ms };
+        let rest_ms = if fault.is_brief() { SHORT_REST_MS } else { self.pace.rest_ms };
         while self.rest(rest_ms, &mut rng, &stop).await {
             self.record("start", fault, number, json!({"asked": true}));
-            let broken = match fault {
+            let attempt = match fault {
                 Fault::Move | Fault::Abandon | Fault::JobPause => self.moves(fault, &mut rng, &stop).await,
                 Fault::CrashTxn | Fault::CrashMove => self.crash(fault, &mut rng, &stop).await,
                 Fault::StaleRoutes => self.keep_routes_stale(&mut rng, &stop).await,
-                Fault::LateRequest | Fault::LateTxn => self.stand_still_at_steps(fault, &mut rng, &stop).await,
+                Fault::LateRequest | Fault::LateTxn => self.stall_at_steps(fault, &mut rng, &stop).await,
                 Fault::LateMove => self.drive_late(&mut rng, &stop).await,
-                Fault::Probe => self.ask(&mut rng, &stop).await,
+                Fault::Probe => self.run_probe(&mut rng, &stop).await,
                 _ => self.act(fault, &owner, &mut rng).await,
             };
-            let broken = broken.unwrap_or_else(|error| Broken::unclear(format!("{error:#}")));
-            self.record("start", fault, number, json!({"outcome": broken.outcome, "what": broken.what}));
-            // Some are started again at once, as by who watches over services.
+            let attempt = attempt.unwrap_or_else(|error| Attempt::unclear(format!("{error:#}")));
+            self.record("start", fault, number, json!({"outcome": attempt.outcome, "what": attempt.what}));
+            // Sometimes restart immediately, as a service supervisor would.
             let is_watched = fault == Fault::Kill && rng.random_ratio(1, 4);
-            if !matches!(broken.mend, Mend::Nothing) && !is_watched {
+            if !matches!(attempt.undo, Undo::Nothing) && !is_watched {
                 self.rest(self.pace.hold_ms, &mut rng, &stop).await;
             }
-            let mended = match self.mend(fault, &owner, broken.mend).await {
+            let healed = match self.undo(fault, &owner, attempt.undo).await {
                 Ok(what) => what,
                 Err(error) => json!({"why": format!("{error:#}")}),
             };
-            self.record("stop", fault, number, mended);
+            self.record("stop", fault, number, healed);
         }
     }
 
-    /// Those of these steps that are allowed.
+    /// Filters `steps` by `--step`.
     fn allowed(&self, mut steps: Vec<CrashPoint>) -> Result<Vec<CrashPoint>> {
         steps.retain(|step| self.steps.is_empty() || self.steps.contains(step));
-        ensure!(!steps.is_empty(), "none of the steps that are allowed is one of this fault");
+        ensure!(!steps.is_empty(), "no --step applies to this fault");
         Ok(steps)
     }
 
@@ -197,7 +197,7 @@ impl Nemesis {
         self.recorder.nemesis(&format!("{what}-{}", fault.name()), value);
     }
 
-    /// Whether there is time left.
+    /// Sleeps for a random time. Returns false if `stop` fired.
     async fn rest(&self, (least, most): (u64, u64), rng: &mut StdRng, stop: &CancellationToken) -> bool {
         let pause = Duration::from_millis(rng.random_range(least..=most.max(least)));
         stop.run_until_cancelled(tokio::time::sleep(pause)).await.is_some()

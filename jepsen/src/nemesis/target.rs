@@ -1,4 +1,4 @@
-//! Whom it meets.
+//! Selects the nodes that a fault affects.
 
 use std::sync::atomic::Ordering;
 
@@ -10,31 +10,31 @@ use rand::seq::{IndexedRandom, SliceRandom};
 use super::Nemesis;
 use crate::cluster::DATA_GROUPS;
 
-/// Nodes by what they are at the moment.
+/// A selection of nodes by count or current role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Target {
-    /// Any.
+    /// One random node.
     One,
-    /// Less than half of them.
+    /// Fewer than half of the nodes.
     Minority,
-    /// More than half.
+    /// More than half of the nodes.
     Majority,
-    /// All at once.
+    /// All nodes.
     All,
-    /// Who leads some data group.
+    /// The leader of a random data group.
     Leader,
-    /// Who leads the default group.
+    /// The leader of the default group.
     DefaultLeader,
-    /// A node through which a client has a transaction under way.
+    /// A node that is coordinating a transaction.
     Coordinator,
-    /// Who leads the group that a range moves out of.
+    /// The leader of a move's source group.
     Source,
-    /// Who leads the group that it moves into.
+    /// The leader of a move's target group.
     Target,
 }
 
 impl Target {
-    /// All of them.
+    /// All targets.
     pub const ALL: [Target; 9] = [
         Target::One,
         Target::Minority,
@@ -47,7 +47,7 @@ impl Target {
         Target::Target,
     ];
 
-    /// Its name.
+    /// Returns the command-line name.
     pub fn name(self) -> &'static str {
         match self {
             Target::One => "one",
@@ -62,14 +62,14 @@ impl Target {
         }
     }
 
-    /// The target of this name.
+    /// Looks up a target by name.
     pub fn by_name(name: &str) -> Option<Target> {
         Target::ALL.into_iter().find(|target| target.name() == name)
     }
 }
 
 impl Nemesis {
-    /// One of the targets that are allowed, and the nodes that it means now; `None`: there are none.
+    /// Picks an allowed target and resolves it to nodes. Returns `None` if no node matches.
     pub(super) async fn choose(&self, rng: &mut StdRng) -> Option<(Target, Vec<u64>)> {
         let target = self.next_of(&self.targets).or_else(|| Target::ALL.choose(rng).copied())?;
         let mut nodes = self.cluster.nodes();
@@ -87,19 +87,20 @@ impl Nemesis {
                 let coordinators = self.recorder.coordinators();
                 nodes.into_iter().find(|node| coordinators.contains(node)).map(|node| vec![node])
             }
-            Target::Source => self.ends_of_some_move(rng).await.ok().flatten().map(|(source, _)| vec![source]),
-            Target::Target => self.ends_of_some_move(rng).await.ok().flatten().map(|(_, target)| vec![target]),
+            Target::Source => self.ensure_move_leaders(rng).await.ok().flatten().map(|(source, _)| vec![source]),
+            Target::Target => self.ensure_move_leaders(rng).await.ok().flatten().map(|(_, target)| vec![target]),
         };
         Some((target, chosen.filter(|nodes| !nodes.is_empty())?))
     }
 
-    /// The next one of those that were named; `None`: none was.
+    /// Picks from `named` round-robin. Returns `None` if it is empty.
     pub(super) fn next_of<T: Copy>(&self, named: &[T]) -> Option<T> {
         let turn = self.turns.fetch_add(1, Ordering::Relaxed);
         named.get(turn.checked_rem(named.len())?).copied()
     }
 
-    /// Nodes for what may meet all of them: those that are meant, or if nobody said whom it may meet, sometimes all.
+    /// Picks nodes for a fault that can affect the whole cluster. Without `--target`, it picks all at least half the
+    /// time.
     pub(super) async fn choose_several(&self, rng: &mut StdRng) -> Option<Vec<u64>> {
         match self.targets.is_empty() && rng.random_bool(0.5) {
             true => Some(self.cluster.nodes()),
@@ -107,7 +108,7 @@ impl Nemesis {
         }
     }
 
-    /// One node, for what meets no more: of those that are meant, or any if nobody said whom it may meet.
+    /// Picks one of the target nodes, or any node without `--target`.
     pub(super) async fn choose_one(&self, rng: &mut StdRng) -> Option<u64> {
         let nodes = match self.targets.is_empty() {
             true => self.cluster.nodes(),
@@ -116,8 +117,8 @@ impl Nemesis {
         nodes.choose(rng).copied()
     }
 
-    /// The leaders of the source and of the target of a move under way; `None`: there is none, or nobody leads.
-    pub(super) async fn ends_of_a_move(&self) -> Option<(u64, u64)> {
+    /// Returns the source and target leaders of a running move, or `None` if there is no move or no leader.
+    pub(super) async fn move_leaders(&self) -> Option<(u64, u64)> {
         let filter = JobFilter { ended: Some(false), ..JobFilter::default() };
         let jobs = self.client.jobs(&filter).await.ok()?;
         let groups = jobs.iter().find_map(|status| status.job.as_ref().map(|job| (job.source_group, job.target_group)));

@@ -1,4 +1,4 @@
-//! The network between the nodes, and what is wrong with it.
+//! The network between nodes, and its faults.
 
 mod loopback;
 mod netns;
@@ -13,14 +13,14 @@ use anyhow::{Context, Result, ensure};
 pub use drover_testkit::net::{Faults, Noise, NoiseKind, halves, ring};
 use loopback::Loopback;
 
-/// Where a node listens, and where others find it.
+/// The addresses of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Addresses {
-    /// gRPC.
+    /// The gRPC listen address.
     pub listen: String,
-    /// What the others are told.
+    /// The advertised gRPC address.
     pub advertise: String,
-    /// Health and metrics.
+    /// The address for health checks and metrics.
     pub admin: String,
 }
 
@@ -28,7 +28,7 @@ pub struct Addresses {
 #[derive(Debug)]
 pub struct Net {
     kind: Kind,
-    /// Why it is not the better one.
+    /// Why namespaces are not used.
     why: Option<String>,
     faults: Mutex<Faults>,
 }
@@ -40,14 +40,14 @@ enum Kind {
 }
 
 impl Net {
-    /// A network for so many nodes: namespaces where they are permitted, otherwise loopback. `wanted` demands one of them.
+    /// Creates a network with namespaces where permitted, else on loopback. `wanted` forces one of them.
     ///
     /// # Errors
-    /// If neither is to be had.
+    /// If the network cannot be created.
     pub fn new(nodes: u64, wanted: Option<&str>) -> Result<Net> {
         netns::clean_up_after_others();
         let (kind, why) = match wanted {
-            Some("loopback") => (Kind::Loopback(Loopback::new(nodes)?), Some("it was asked for".to_owned())),
+            Some("loopback") => (Kind::Loopback(Loopback::new(nodes)?), Some("requested".to_owned())),
             Some("netns") => (Kind::Namespaces(netns::Namespaces::new(nodes)?), None),
             _ => match netns::Namespaces::new(nodes) {
                 Ok(namespaces) => (Kind::Namespaces(namespaces), None),
@@ -57,7 +57,7 @@ impl Net {
         Ok(Net { kind, why, faults: Mutex::default() })
     }
 
-    /// What it is, for people.
+    /// Describes the network for reports.
     pub fn describe(&self) -> String {
         match (&self.kind, &self.why) {
             (Kind::Namespaces(_), _) => "network namespaces".to_owned(),
@@ -67,7 +67,7 @@ impl Net {
         }
     }
 
-    /// Where a node, counted from 1, listens.
+    /// Returns a node's addresses. Nodes are numbered from 1.
     pub fn addresses(&self, node: u64) -> Addresses {
         match &self.kind {
             Kind::Namespaces(namespaces) => namespaces.addresses(node),
@@ -75,10 +75,10 @@ impl Net {
         }
     }
 
-    /// A command that runs where a node does.
+    /// Builds a command that runs in a node's network.
     ///
     /// # Errors
-    /// If the node's namespace is not there.
+    /// If the node's namespace is missing.
     pub fn command(&self, node: u64, program: &Path) -> Result<Command> {
         match &self.kind {
             Kind::Namespaces(namespaces) => namespaces.command(node, program),
@@ -86,17 +86,17 @@ impl Net {
         }
     }
 
-    /// Tells which process a node is now.
+    /// Registers a node's process ID, by which the proxies identify it.
     pub fn runs_as(&self, node: u64, pid: Option<u32>) {
         if let Kind::Loopback(Loopback { proxies, .. }) = &self.kind {
             proxies.runs_as(node, pid);
         }
     }
 
-    /// Changes what is wrong, and makes it so.
+    /// Updates the active faults and applies them.
     ///
     /// # Errors
-    /// If it could not be made so everywhere.
+    /// If they cannot be applied to every node.
     pub fn change(&self, change: impl FnOnce(&mut Faults)) -> Result<()> {
         let mut faults = self.faults.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         change(&mut faults);
@@ -109,7 +109,7 @@ impl Net {
         }
     }
 
-    /// Whether what one nemesis has broken has met a packet since anything was last changed.
+    /// Whether a fault of `owner` has affected a packet since the last change.
     pub fn has_met_packets(&self, owner: &str) -> bool {
         let faults = self.faults.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone();
         match &self.kind {
@@ -119,9 +119,9 @@ impl Net {
     }
 }
 
-/// Runs a command of the operating system.
+/// Runs an external command.
 pub(crate) fn sh(program: &str, arguments: &[&str]) -> Result<()> {
-    let output = Command::new(program).args(arguments).output().with_context(|| format!("{program} cannot be run"))?;
+    let output = Command::new(program).args(arguments).output().with_context(|| format!("cannot run {program}"))?;
     let why = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "{program} {}: {}", arguments.join(" "), why.trim());
     Ok(())

@@ -1,5 +1,5 @@
-//! A network namespace for each node, joined by a bridge. Everything is called after the process that made it, so that the next
-//! run finds and removes what one left behind that was killed.
+//! One network namespace per node, joined by a bridge. All names include the harness's process ID, so that the next run
+//! can clean up after a killed one.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -17,7 +17,7 @@ use super::NoiseKind;
 use super::queue::{QUEUE, Queue};
 use super::{Addresses, Faults, sh};
 
-/// How everything is called: the prefix, and the process.
+/// Name prefixes, each followed by the process ID.
 const PREFIX: &str = "dj";
 const BRIDGE: &str = "djb";
 const LINK: &str = "djv";
@@ -27,23 +27,23 @@ const ADMIN_PORT: u16 = 7401;
 #[derive(Debug)]
 pub struct Namespaces {
     pid: u32,
-    /// Third number of the addresses.
+    /// The third octet of the addresses.
     subnet: u8,
     nodes: u64,
     iptables: &'static str,
-    /// Of each node, once packets were to be held back.
+    /// Each node's packet queue, created on its first delay fault.
     queues: Mutex<BTreeMap<u64, Queue>>,
 }
 
 impl Namespaces {
     pub fn new(nodes: u64) -> Result<Self> {
-        ensure!(nodes < 200, "that many nodes have no addresses");
+        ensure!(nodes < 200, "too many nodes for the subnet");
         let iptables = ["iptables-legacy-restore", "iptables-restore"];
         let iptables = iptables.into_iter().find(|name| sh(name, &["--version"]).is_ok());
-        let iptables = iptables.ok_or_else(|| anyhow!("there is no iptables"))?;
+        let iptables = iptables.ok_or_else(|| anyhow!("iptables not found"))?;
         let net =
             Namespaces { pid: std::process::id(), subnet: free_subnet()?, nodes, iptables, queues: Mutex::default() };
-        // What was made before something fails goes with the drop.
+        // On failure, `Drop` removes the partial setup.
         net.make()?;
         Ok(net)
     }
@@ -54,18 +54,18 @@ impl Namespaces {
         sh("ip", &["addr", "add", &format!("10.213.{subnet}.254/24"), "dev", &bridge])?;
         sh("ip", &["link", "set", &bridge, "up"])?;
         for node in 1..=self.nodes {
-            let (space, link) = (self.space(node), format!("{LINK}{}n{node}", self.pid));
-            sh("ip", &["netns", "add", &space])?;
-            sh("ip", &["link", "add", &link, "type", "veth", "peer", "name", "eth0", "netns", &space])?;
+            let (namespace, link) = (self.namespace(node), format!("{LINK}{}n{node}", self.pid));
+            sh("ip", &["netns", "add", &namespace])?;
+            sh("ip", &["link", "add", &link, "type", "veth", "peer", "name", "eth0", "netns", &namespace])?;
             sh("ip", &["link", "set", &link, "master", &bridge, "up"])?;
-            sh("ip", &["-n", &space, "addr", "add", &format!("{}/24", self.address(node)), "dev", "eth0"])?;
-            sh("ip", &["-n", &space, "link", "set", "eth0", "up"])?;
-            sh("ip", &["-n", &space, "link", "set", "lo", "up"])?;
+            sh("ip", &["-n", &namespace, "addr", "add", &format!("{}/24", self.address(node)), "dev", "eth0"])?;
+            sh("ip", &["-n", &namespace, "link", "set", "eth0", "up"])?;
+            sh("ip", &["-n", &namespace, "link", "set", "lo", "up"])?;
         }
         self.apply(&Faults::default()).context("iptables in a namespace")
     }
 
-    fn space(&self, node: u64) -> String {
+    fn namespace(&self, node: u64) -> String {
         format!("{PREFIX}{}n{node}", self.pid)
     }
 
@@ -79,14 +79,15 @@ impl Namespaces {
         Addresses { listen: grpc.clone(), advertise: grpc, admin: format!("{address}:{ADMIN_PORT}") }
     }
 
-    /// Without `ip netns exec`: that would also give the process mounts of its own, which hold a disk that is unplugged here.
+    /// Builds a command in a node's namespace. `ip netns exec` would also create a mount namespace, which keeps
+    /// unplugged disks mounted.
     pub fn command(&self, node: u64, program: &Path) -> Result<Command> {
-        let path = format!("/run/netns/{}", self.space(node));
-        let space = File::open(&path).context(path)?;
+        let path = format!("/run/netns/{}", self.namespace(node));
+        let namespace = File::open(&path).context(path)?;
         let mut command = Command::new(program);
-        // SAFETY: the closure runs between fork and exec and makes one system call; it neither allocates nor takes locks.
+        // SAFETY: the closure runs between fork and exec and makes one system call; it does not allocate or lock.
         unsafe {
-            command.pre_exec(move || match libc::setns(space.as_raw_fd(), libc::CLONE_NEWNET) {
+            command.pre_exec(move || match libc::setns(namespace.as_raw_fd(), libc::CLONE_NEWNET) {
                 0 => Ok(()),
                 _ => Err(io::Error::last_os_error()),
             });
@@ -97,7 +98,7 @@ impl Namespaces {
     fn hold_back(&self, node: u64, (least_ms, most_ms): (u32, u32)) -> Result<()> {
         let mut queues = self.queues.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         if most_ms > 0 && !queues.contains_key(&node) {
-            queues.insert(node, Queue::open(&self.space(node))?);
+            queues.insert(node, Queue::open(&self.namespace(node))?);
         }
         if let Some(queue) = queues.get(&node) {
             queue.delay(least_ms, most_ms);
@@ -113,7 +114,7 @@ impl Namespaces {
             let mut restore = self.command(node, Path::new(self.iptables))?;
             restore.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
             let mut child = restore.spawn().context(self.iptables)?;
-            child.stdin.take().context("a pipe was asked for")?.write_all(rules.as_bytes())?;
+            child.stdin.take().context("stdin is not piped")?.write_all(rules.as_bytes())?;
             let ended = child.wait_with_output()?;
             let why = String::from_utf8_lossy(&ended.stderr);
             ensure!(ended.status.success(), "{}: {}", self.iptables, why.trim());
@@ -121,7 +122,7 @@ impl Namespaces {
         Ok(())
     }
 
-    /// Whether a packet has met a rule for `own` since those for `all` were put in place. Where they cannot be read, none is known to have.
+    /// Whether a rule of `own` has matched a packet since `all` was applied. Unreadable counters count as zero.
     pub fn has_met_packets(&self, all: &Faults, own: &Faults) -> bool {
         let program = self.iptables.replace("restore", "save");
         let counted = |node| -> Result<bool> {
@@ -139,7 +140,7 @@ impl Drop for Namespaces {
     }
 }
 
-/// The rules of one node, as `iptables-restore` takes them.
+/// Renders a node's rules for `iptables-restore`.
 fn rules(faults: &Faults, node: u64, address: impl Fn(u64) -> String, subnet: u8) -> String {
     let mut text = "*filter\n:INPUT ACCEPT [0:0]\n:FORWARD ACCEPT [0:0]\n:OUTPUT ACCEPT [0:0]\n".to_owned();
     for other in faults.unheard(node) {
@@ -147,7 +148,7 @@ fn rules(faults: &Faults, node: u64, address: impl Fn(u64) -> String, subnet: u8
     }
     for noise in faults.noise_at(node) {
         let probability = f64::from(noise.permille) / 1000.0;
-        // Not what comes from the clients, who sit at the bridge.
+        // The mask excludes the clients, which use the bridge address.
         let of = format!("-A INPUT -s 10.213.{subnet}.0/25 -m statistic --mode random --probability {probability}");
         let _ = match noise.kind {
             NoiseKind::Loss => writeln!(text, "{of} -j DROP"),
@@ -162,8 +163,8 @@ fn rules(faults: &Faults, node: u64, address: impl Fn(u64) -> String, subnet: u8
     text
 }
 
-/// Whether a packet has met one of the rules that `own` has, by what `iptables-save` says with counters of `all`: it writes them in
-/// another way, but those of one chain in their order.
+/// Whether the `iptables-save` counters in `saved` show a match for a rule of `own`. That tool reformats rules but
+/// keeps their order within a chain, so they are paired with `all` by position.
 fn has_packets(saved: &str, all: &str, own: &str) -> bool {
     let own: Vec<&str> = own.lines().collect();
     ["-A INPUT ", "-A OUTPUT "].into_iter().any(|chain| {
@@ -174,16 +175,16 @@ fn has_packets(saved: &str, all: &str, own: &str) -> bool {
     })
 }
 
-/// One that no interface has.
+/// Finds a subnet that no interface uses.
 fn free_subnet() -> Result<u8> {
-    let output = Command::new("ip").args(["-4", "addr"]).output().context("ip cannot be run")?;
+    let output = Command::new("ip").args(["-4", "addr"]).output().context("cannot run ip")?;
     let taken = String::from_utf8_lossy(&output.stdout).into_owned();
     let first = u8::try_from(std::process::id() % 250).unwrap_or(0);
     let mut candidates = (0..250u8).map(|n| ((u16::from(first) + u16::from(n)) % 250) as u8);
     candidates.find(|n| !taken.contains(&format!("10.213.{n}."))).ok_or_else(|| anyhow!("no subnet is free"))
 }
 
-/// Removes what a process made. What is not there any more is passed over.
+/// Removes a harness's namespaces and links, ignoring those already gone.
 fn remove(pid: u32) {
     for name in listed(&["netns", "list"], &format!("{PREFIX}{pid}n")) {
         let inside = Command::new("ip").args(["netns", "pids", &name]).output();
@@ -201,7 +202,7 @@ fn remove(pid: u32) {
     let _ = sh("ip", &["link", "delete", &format!("{BRIDGE}{pid}")]);
 }
 
-/// Names that `ip` lists and that begin so.
+/// Returns the names with `prefix` that `ip` lists.
 fn listed(what: &[&str], prefix: &str) -> Vec<String> {
     let output = Command::new("ip").args(what).output();
     let text = output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default();
@@ -216,11 +217,11 @@ fn names(text: &str, prefix: &str) -> Vec<String> {
     found
 }
 
-/// Removes what runs made whose process is gone.
+/// Removes the networks of dead harnesses.
 pub fn clean_up_after_others() {
     let mut all = listed(&["netns", "list"], PREFIX);
     all.extend(listed(&["-o", "link"], BRIDGE));
-    let mut pids: Vec<u32> = all.iter().filter_map(|name| maker(name)).collect();
+    let mut pids: Vec<u32> = all.iter().filter_map(|name| owner_pid(name)).collect();
     pids.sort_unstable();
     pids.dedup();
     for pid in pids {
@@ -232,8 +233,8 @@ pub fn clean_up_after_others() {
     }
 }
 
-/// The process that something is called after.
-fn maker(name: &str) -> Option<u32> {
+/// Extracts the process ID from a namespace or bridge name.
+fn owner_pid(name: &str) -> Option<u32> {
     let rest = name.strip_prefix(BRIDGE).or_else(|| name.strip_prefix(PREFIX))?;
     let digits: String = rest.chars().take_while(char::is_ascii_digit).collect();
     let is_whole = rest.len() == digits.len() || rest[digits.len()..].starts_with('n');
@@ -246,7 +247,7 @@ mod tests {
     use crate::net::{Noise, halves};
 
     #[test]
-    fn the_rules_of_a_node_name_whom_it_does_not_hear() {
+    fn rules_reflect_the_active_faults() {
         let mut faults = Faults::default();
         faults.cut("partition", halves(&[1], &[2, 3]));
         faults.disturb("loss", vec![Noise { node: 1, kind: NoiseKind::Loss, permille: 50 }]);
@@ -289,7 +290,7 @@ mod tests {
         faults.disturb("lag", vec![Noise { node: 1, kind: NoiseKind::Lag { ms: 700 }, permille: 1000 }]);
         faults.cut("partition", halves(&[1], &[2]));
         let of = |faults: &Faults| rules(faults, 1, |n| format!("10.213.9.{n}"), 9);
-        // What was counted, whether the partition has met a packet, whether the lag has.
+        // The counters, whether the partition matched, whether the lag matched.
         let table = [
             (["[12:720]", "[0:0]", "[0:0]"], true, false),
             (["[0:0]", "[1:60]", "[0:0]"], false, true),
@@ -305,12 +306,12 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_is_found_by_the_process_that_made_it() {
+    fn leftovers_are_identified_by_process_id() {
         assert_eq!(names("dj12n1 (id: 0)\ndj12n2\nother\n", "dj12n"), ["dj12n1", "dj12n2"]);
         assert_eq!(names("5: djb7: <UP>\n6: djv7n1@if2: <UP>", "djb"), ["djb7"]);
         let table = [("dj12n3", Some(12)), ("djb77", Some(77)), ("djb", None), ("dj9x", None), ("docker0", None)];
         for (name, pid) in table {
-            assert_eq!(maker(name), pid, "{name}");
+            assert_eq!(owner_pid(name), pid, "{name}");
         }
     }
 }

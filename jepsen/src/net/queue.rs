@@ -1,5 +1,5 @@
-//! Holds packets back: the kernel hands them to a queue in user space (NFQUEUE), which lets each go on after a time of its own, so
-//! that they come late and out of their order, or all after the same time. One thread for each namespace, which lives inside of it.
+//! Delays packets in a user-space queue (NFQUEUE). Random delays reorder packets; a constant delay keeps their order.
+//! One thread runs inside each namespace.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -16,10 +16,10 @@ use rand::Rng;
 
 /// The number of the queue.
 pub const QUEUE: u16 = 0;
-/// Packets that wait at most; more are lost.
-const LONGEST: u32 = 20_000;
-/// Longest wait for a packet, so that a stop is noticed.
-const LOOK_MS: i32 = 20;
+/// Queue capacity in packets. The kernel drops any excess.
+const CAPACITY: u32 = 20_000;
+/// Poll timeout, which bounds how long a stop request waits.
+const POLL_MS: i32 = 20;
 
 const SUBSYSTEM: u16 = 3 << 8;
 const PACKET: u16 = SUBSYSTEM;
@@ -34,7 +34,7 @@ const ACCEPT: u32 = 1;
 /// The queue of one namespace. Dropping it ends its thread.
 #[derive(Debug)]
 pub struct Queue {
-    /// The shortest wait and the longest, in milliseconds.
+    /// Minimum and maximum delay in milliseconds.
     waits: Arc<[AtomicU32; 2]>,
     stop: Arc<AtomicBool>,
 }
@@ -53,11 +53,11 @@ impl Queue {
             }
             Err(error) => drop(opened.send(Err(error))),
         });
-        answer.recv().context("the thread of a queue ended")??;
+        answer.recv().context("the queue thread exited")??;
         Ok(queue)
     }
 
-    /// Packets wait for so long from now on.
+    /// Sets the delay range for new packets.
     pub fn delay(&self, least_ms: u32, most_ms: u32) {
         self.waits[0].store(least_ms, Ordering::Relaxed);
         self.waits[1].store(most_ms, Ordering::Relaxed);
@@ -70,7 +70,7 @@ impl Drop for Queue {
     }
 }
 
-/// Takes this thread into a namespace.
+/// Moves this thread into a namespace.
 fn enter(path: &str) -> Result<()> {
     let file = File::open(path).with_context(|| path.to_owned())?;
     // SAFETY: setns takes a descriptor that is open and a flag; it changes this thread alone.
@@ -86,25 +86,27 @@ impl Socket {
         let fd =
             unsafe { libc::socket(libc::AF_NETLINK, libc::SOCK_RAW | libc::SOCK_CLOEXEC, libc::NETLINK_NETFILTER) };
         if fd < 0 {
-            return Err(io::Error::last_os_error()).context("a netlink socket");
+            return Err(io::Error::last_os_error()).context("opening a netlink socket");
         }
-        // SAFETY: the descriptor was just opened and belongs to nobody else.
+        // SAFETY: the descriptor was just opened and has no other owner.
         let socket = Socket(unsafe { OwnedFd::from_raw_fd(fd) });
-        // Bind the queue, ask for no more than the packets' numbers, and say how many may wait.
+        // Bind the queue, request packet metadata only, and set the capacity.
         socket.configure(1, &[1, 0, 0, 0])?;
         socket.configure(2, &[0, 0, 0, 0, 1])?;
-        socket.configure(3, &LONGEST.to_be_bytes())?;
+        socket.configure(3, &CAPACITY.to_be_bytes())?;
         Ok(socket)
     }
 
     fn configure(&self, attribute: u16, value: &[u8]) -> Result<()> {
-        self.send(&message(CONFIG, REQUEST | ACKNOWLEDGE, attribute, value)).context("the configuration of a queue")?;
+        self.send(&message(CONFIG, REQUEST | ACKNOWLEDGE, attribute, value)).context("configuring the queue")?;
         let mut buffer = [0; 4096];
-        let read = self.receive(&mut buffer).context("the answer of a queue")?;
+        let read = self.receive(&mut buffer).context("reading the queue's response")?;
         match parse(&buffer[..read]).first() {
-            Some(Told::Error(0)) => Ok(()),
-            Some(Told::Error(code)) => Err(anyhow!("a queue: {}", io::Error::from_raw_os_error(-code))),
-            _ => bail!("a queue gives no answer"),
+            Some(KernelMessage::Error(0)) => Ok(()),
+            Some(KernelMessage::Error(code)) => {
+                Err(anyhow!("cannot configure the queue: {}", io::Error::from_raw_os_error(-code)))
+            }
+            _ => bail!("the queue did not respond"),
         }
     }
 
@@ -120,11 +122,11 @@ impl Socket {
         usize::try_from(read).map_err(|_| io::Error::last_os_error())
     }
 
-    /// Whether there is something to read.
+    /// Waits up to `ms` milliseconds and returns whether the socket is readable.
     fn wait(&self, ms: i32) -> bool {
-        let mut look = libc::pollfd { fd: self.0.as_raw_fd(), events: libc::POLLIN, revents: 0 };
+        let mut poll_fd = libc::pollfd { fd: self.0.as_raw_fd(), events: libc::POLLIN, revents: 0 };
         // SAFETY: one element, which lives as long as the call.
-        unsafe { libc::poll(&raw mut look, 1, ms) > 0 }
+        unsafe { libc::poll(&raw mut poll_fd, 1, ms) > 0 }
     }
 
     fn pass(&self, waits: &[AtomicU32; 2], stop: &AtomicBool) {
@@ -137,19 +139,19 @@ impl Socket {
             {
                 waiting.pop();
                 let verdict = [ACCEPT.to_be_bytes(), packet.to_be_bytes()].concat();
-                // One that cannot be let go on is lost.
+                // If the verdict cannot be sent, the packet is lost.
                 let _ = self.send(&message(VERDICT, REQUEST, 2, &verdict));
             }
-            let next = waiting.peek().map_or(LOOK_MS, |Reverse((due, _))| {
-                i32::try_from(due.saturating_duration_since(now).as_millis()).unwrap_or(LOOK_MS).clamp(1, LOOK_MS)
+            let next = waiting.peek().map_or(POLL_MS, |Reverse((due, _))| {
+                i32::try_from(due.saturating_duration_since(now).as_millis()).unwrap_or(POLL_MS).clamp(1, POLL_MS)
             });
-            // More than the socket holds is lost, too.
+            // Packets that overflow the socket buffer are also lost.
             if self.wait(next)
                 && let Ok(read) = self.receive(&mut buffer)
             {
                 let [least, most] = [0, 1].map(|n| u64::from(waits[n].load(Ordering::Relaxed)) * 1000);
-                for told in parse(&buffer[..read]) {
-                    if let Told::Packet(packet) = told {
+                for parsed in parse(&buffer[..read]) {
+                    if let KernelMessage::Packet(packet) = parsed {
                         let wait = Duration::from_micros(rand::rng().random_range(least..=most.max(least)));
                         waiting.push(Reverse((Instant::now() + wait, packet)));
                     }
@@ -167,7 +169,7 @@ fn message(kind: u16, flags: u16, attribute: u16, value: &[u8]) -> Vec<u8> {
     bytes.extend(length.to_ne_bytes());
     bytes.extend(kind.to_ne_bytes());
     bytes.extend(flags.to_ne_bytes());
-    // Sequence and port: nobody asks.
+    // Sequence number and port ID, both unused.
     bytes.extend([0; 8]);
     // Any family, version 0, the queue.
     bytes.extend([0, 0]);
@@ -180,28 +182,28 @@ fn message(kind: u16, flags: u16, attribute: u16, value: &[u8]) -> Vec<u8> {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Told {
+enum KernelMessage {
     Packet(u32),
     Error(i32),
 }
 
-/// What the kernel tells in some messages.
-fn parse(mut bytes: &[u8]) -> Vec<Told> {
-    let mut told = Vec::new();
+/// Parses netlink messages from the kernel.
+fn parse(mut bytes: &[u8]) -> Vec<KernelMessage> {
+    let mut parsed = Vec::new();
     let u16_at = |bytes: &[u8], at: usize| Some(u16::from_ne_bytes(bytes.get(at..at + 2)?.try_into().ok()?));
     while let Some(length) = bytes.get(..4).and_then(|b| Some(u32::from_ne_bytes(b.try_into().ok()?) as usize)) {
         let Some(one) = bytes.get(..length).filter(|_| length >= 16) else { break };
         match u16_at(one, 4) {
             Some(ERROR) => {
                 let code = one.get(16..20).and_then(|b| b.try_into().ok()).map_or(0, i32::from_ne_bytes);
-                told.push(Told::Error(code));
+                parsed.push(KernelMessage::Error(code));
             }
             Some(PACKET) => {
                 let mut at = 20;
                 while let (Some(size), Some(kind)) = (u16_at(one, at), u16_at(one, at + 2)) {
                     if kind & 0x3fff == 1 {
                         let number = one.get(at + 4..at + 8).and_then(|b| b.try_into().ok()).map(u32::from_be_bytes);
-                        told.extend(number.map(Told::Packet));
+                        parsed.extend(number.map(KernelMessage::Packet));
                     }
                     at += usize::from(size.max(4)).next_multiple_of(4);
                 }
@@ -210,7 +212,7 @@ fn parse(mut bytes: &[u8]) -> Vec<Told> {
         }
         bytes = bytes.get(length.next_multiple_of(4)..).unwrap_or_default();
     }
-    told
+    parsed
 }
 
 #[cfg(test)]
@@ -227,12 +229,12 @@ mod tests {
     }
 
     #[test]
-    fn packets_and_errors_are_told_apart_and_what_is_cut_short_is_passed_over() {
+    fn packets_and_errors_parse_and_truncated_messages_are_skipped() {
         let packet = message(PACKET, 0, 1, &[0, 0, 0, 7, 8, 0, 1]);
         let mut error = message(ERROR, 0, 0, &[]);
         error[16..20].copy_from_slice(&(-1i32).to_ne_bytes());
         let both = [packet.clone(), error].concat();
-        assert_eq!(parse(&both), [Told::Packet(7), Told::Error(-1)]);
+        assert_eq!(parse(&both), [KernelMessage::Packet(7), KernelMessage::Error(-1)]);
         assert_eq!(parse(&packet[..packet.len() - 1]), []);
         assert_eq!(parse(&[0; 20]), []);
     }

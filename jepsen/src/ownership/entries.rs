@@ -1,37 +1,37 @@
-//! What the entries say of ownership, put together.
+//! Reconstructs and checks range ownership from logged entries.
 
 use std::collections::BTreeMap;
 
-use super::{Change, MOST, overlap};
+use super::{Change, MAX_PROBLEMS, overlap};
 
-/// A range that a group owned without interruption, by the indices of its log.
+/// A period in which a group owned a range, bounded by log indices.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Span {
     pub group: u64,
     pub start: String,
     pub end: String,
-    /// The version of the catalog since which.
+    /// The catalog version at which the group acquired the range.
     pub version: u64,
-    /// The entry that gave it to the group.
+    /// The index of the entry that granted the range.
     pub from: u64,
-    /// The entry by which the group gave it up.
+    /// The index of the entry that released it.
     pub until: Option<u64>,
 }
 
-/// What was found.
+/// The reconstructed ownership and its problems.
 #[derive(Debug, Default)]
 pub struct Entries {
-    /// Each entry once, by group and index.
+    /// The deduplicated entries, sorted by group and index.
     pub changes: Vec<Change>,
     pub spans: Vec<Span>,
     pub moves_compared: u64,
     pub problems: Vec<String>,
 }
 
-/// Puts together what the nodes tell of entries, and checks that.
-pub fn check_entries(told: &[(u64, Change)], clocks_agree: bool) -> Entries {
+/// Merges and checks the ownership changes that all nodes logged.
+pub fn check_entries(reported: &[(u64, Change)], clocks_agree: bool) -> Entries {
     let mut found = Entries::default();
-    found.changes = each_once(told, &mut found.problems);
+    found.changes = deduplicate(reported, &mut found.problems);
     found.spans = spans(&found.changes, &mut found.problems);
     two_since_one_version(&found.spans, &mut found.problems);
     for active in found.changes.iter().filter(|change| change.step == "activate-range") {
@@ -40,7 +40,7 @@ pub fn check_entries(told: &[(u64, Change)], clocks_agree: bool) -> Entries {
             Err(why) => found.problems.push(why),
         }
     }
-    found.problems.truncate(MOST);
+    found.problems.truncate(MAX_PROBLEMS);
     found
 }
 
@@ -48,15 +48,15 @@ fn range(change: &Change) -> String {
     format!("[{}, {})", change.start, change.end)
 }
 
-/// Each entry once, as it was told first, if all tell the same of it.
-fn each_once(told: &[(u64, Change)], problems: &mut Vec<String>) -> Vec<Change> {
+/// Deduplicates entries, keeping the earliest time, and reports replicas that disagree.
+fn deduplicate(reported: &[(u64, Change)], problems: &mut Vec<String>) -> Vec<Change> {
     let mut entries: BTreeMap<(u64, u64, &str), (u64, Change)> = BTreeMap::new();
-    for (node, change) in told {
+    for (node, change) in reported {
         let key = (change.group, change.index, change.start.as_str());
         let (first, known) = entries.entry(key).or_insert_with(|| (*node, change.clone()));
         let same_time = Change { at: known.at.clone(), ..change.clone() };
         if same_time != *known {
-            problems.push(format!("node {node} tells {change:?}, and node {first} {known:?}"));
+            problems.push(format!("node {node} logged {change:?}, but node {first} logged {known:?}"));
         }
         if change.at < known.at {
             known.at.clone_from(&change.at);
@@ -65,7 +65,7 @@ fn each_once(told: &[(u64, Change)], problems: &mut Vec<String>) -> Vec<Change> 
     entries.into_values().map(|(_, change)| change).collect()
 }
 
-/// What was owned from when until when. The changes are in the order of their groups and indices.
+/// Computes ownership spans from changes sorted by group and index.
 fn spans(changes: &[Change], problems: &mut Vec<String>) -> Vec<Span> {
     let mut spans: Vec<Span> = Vec::new();
     for change in changes {
@@ -76,7 +76,7 @@ fn spans(changes: &[Change], problems: &mut Vec<String>) -> Vec<Span> {
         match change.step.as_str() {
             "grant-range" | "activate-range" => {
                 if let Some(owned) = spans.iter().find(|span| is_met(span)) {
-                    problems.push(format!("group {group} gets {} at {index} and has {owned:?}", range(change)));
+                    problems.push(format!("group {group} acquires {} at {index} but owns {owned:?}", range(change)));
                 }
                 let (start, end) = (start.clone(), end.clone());
                 spans.push(Span { group: *group, start, end, version: *version, from: *index, until: None });
@@ -95,7 +95,7 @@ fn spans(changes: &[Change], problems: &mut Vec<String>) -> Vec<Span> {
                 }
                 other => {
                     let owned = other.map(|at| &spans[at]);
-                    problems.push(format!("group {group} gives {} up at {index} and has {owned:?}", range(change)));
+                    problems.push(format!("group {group} releases {} at {index} but owns {owned:?}", range(change)));
                 }
             },
             _ => {}
@@ -109,40 +109,41 @@ fn two_since_one_version(spans: &[Span], problems: &mut Vec<String>) {
         let same =
             |other: &&Span| other.version == one.version && overlap((&one.start, &one.end), (&other.start, &other.end));
         let others = spans[n + 1..].iter().filter(same);
-        problems.extend(others.map(|other| format!("two own a key since one version: {one:?} and {other:?}")));
+        problems.extend(others.map(|other| format!("two owners at one version: {one:?} and {other:?}")));
     }
 }
 
-/// Whether the range that a group gets by a move was given up for that by another one, with all its rows.
+/// Checks that the source fenced an activated range first and held the same rows.
 fn handed_over(active: &Change, changes: &[Change], clocks_agree: bool) -> Result<(), String> {
-    let what = format!("group {} got {} by job {} at {}", active.group, range(active), active.job, active.index);
+    let what =
+        format!("group {} acquired {} through job {} at {}", active.group, range(active), active.job, active.index);
     let of_job = |change: &&Change| change.job == active.job && change.group != active.group;
     let closing = |change: &&Change| change.step == "arm-read-fence" && change.epoch == active.epoch;
     let Some(closed) = changes.iter().filter(of_job).find(closing) else {
-        return Err(format!("{what}, and nobody has closed it by that course"));
+        return Err(format!("{what}, but no group fenced it in that epoch"));
     };
     if (&closed.start, &closed.end) != (&active.start, &active.end) {
-        return Err(format!("{what}, and group {} has closed {}", closed.group, range(closed)));
+        return Err(format!("{what}, but group {} fenced {}", closed.group, range(closed)));
     }
     if closed.version >= active.version {
-        return Err(format!("{what} since version {}, and it was owned since {}", active.version, closed.version));
+        return Err(format!("{what} with version {}, but the source had version {}", active.version, closed.version));
     }
     let later = |change: &&Change| change.group == closed.group && change.index > closed.index;
     if let Some(opened) = changes.iter().filter(of_job).filter(later).find(|change| change.step != "release-range") {
-        return Err(format!("{what}, and group {} has gone on with {} at {}", closed.group, opened.step, opened.index));
+        return Err(format!("{what}, but group {} continued with {} at {}", closed.group, opened.step, opened.index));
     }
     if clocks_agree && active.at < closed.at {
-        return Err(format!("{what} by {}, and group {} has closed it by {}", active.at, closed.group, closed.at));
+        return Err(format!("{what} at time {}, but group {} fenced it at {}", active.at, closed.group, closed.at));
     }
     let scanned = |change: &&Change| change.step == "scanned" && change.armed_at == active.armed_at;
-    // The sum may be taken again for the same arming: it is the same then.
+    // A repeated scan for the same arming yields the same checksum.
     let Some(base) = changes.iter().filter(|change| change.job == active.job).find(scanned) else {
-        return Err(format!("{what}, and the sum of the source is nowhere"));
+        return Err(format!("{what}, but the source checksum is missing"));
     };
     let (rows, sum) = (base.rows.wrapping_add(closed.rows), base.sum.wrapping_add(closed.sum));
     if closed.armed_at != active.armed_at || (rows, sum) != (active.rows, active.sum) {
         return Err(format!(
-            "{what} with {} rows, sum {:032x}; the source had {rows}, {sum:032x}",
+            "{what} with {} rows, checksum {:032x}; the source had {rows}, {sum:032x}",
             active.rows, active.sum
         ));
     }
@@ -179,7 +180,7 @@ pub(super) mod tests {
         }
     }
 
-    /// Group 2 begins with everything; c..f goes to group 3.
+    /// Group 2 initially owns all keys, then c..f moves to group 3.
     pub fn moved() -> Vec<Change> {
         let range = ("c", "f");
         vec![
@@ -195,14 +196,14 @@ pub(super) mod tests {
     }
 
     fn problems(changes: Vec<Change>) -> Vec<String> {
-        let told: Vec<(u64, Change)> = changes.into_iter().map(|change| (1, change)).collect();
-        check_entries(&told, true).problems
+        let reported: Vec<(u64, Change)> = changes.into_iter().map(|change| (1, change)).collect();
+        check_entries(&reported, true).problems
     }
 
     #[test]
-    fn a_range_that_changes_hands_in_order_is_right_and_cuts_what_was_owned() {
-        let told: Vec<(u64, Change)> = moved().into_iter().map(|change| (1, change)).collect();
-        let found = check_entries(&told, true);
+    fn a_valid_cutover_splits_the_ownership_span() {
+        let reported: Vec<(u64, Change)> = moved().into_iter().map(|change| (1, change)).collect();
+        let found = check_entries(&reported, true);
         assert_eq!((found.problems, found.moves_compared), (Vec::new(), 1));
         let of = |span: &Span| (span.group, span.start.clone(), span.end.clone(), span.until);
         let spans: Vec<_> = found.spans.iter().map(of).collect();
@@ -217,19 +218,19 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn what_is_out_of_order_is_told() {
+    fn invalid_ownership_changes_are_reported() {
         type Damage = fn(&mut Vec<Change>);
         let table: [(Damage, &str); 10] = [
-            (|all| drop(all.remove(5)), "nobody has closed it"),
-            (|all| all[5].epoch = 0, "nobody has closed it"),
-            (|all| all.push(change(2, 25, "clear", ("c", "f"), 1)), "has gone on with clear"),
-            (|all| all[7].at = "2026-01-01T00:00:21.999999Z".to_owned(), "has closed it by"),
+            (|all| drop(all.remove(5)), "no group fenced it"),
+            (|all| all[5].epoch = 0, "no group fenced it"),
+            (|all| all.push(change(2, 25, "clear", ("c", "f"), 1)), "continued with clear"),
+            (|all| all[7].at = "2026-01-01T00:00:21.999999Z".to_owned(), "fenced it at"),
             (|all| all[7].sum += 1, "the source had"),
-            (|all| drop(all.remove(0)), "the sum of the source is nowhere"),
-            (|all| all[7].version = 1, "two own a key since one version"),
-            (|all| all[6].version = 2, "gives [c, f) up"),
-            (|all| all.push(change(2, 40, "grant-range", ("x", ""), 12)), "gets [x, )"),
-            (|all| all[5].end = "e".to_owned(), "has closed [c, e)"),
+            (|all| drop(all.remove(0)), "the source checksum is missing"),
+            (|all| all[7].version = 1, "two owners at one version"),
+            (|all| all[6].version = 2, "releases [c, f)"),
+            (|all| all.push(change(2, 40, "grant-range", ("x", ""), 12)), "acquires [x, )"),
+            (|all| all[5].end = "e".to_owned(), "fenced [c, e)"),
         ];
         for (damage, expect) in table {
             let mut all = moved();
@@ -240,12 +241,12 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn replicas_that_tell_different_things_of_one_entry_are_told_and_times_may_differ() {
+    fn replicas_must_agree_on_an_entry_except_for_its_time() {
         let later = |change: Change| Change { at: "2027".to_owned(), ..change };
-        let mut told: Vec<(u64, Change)> = moved().into_iter().map(|change| (1, change)).collect();
-        told.extend(moved().into_iter().map(|change| (2, later(change))));
-        assert_eq!(check_entries(&told, true).problems, Vec::<String>::new());
-        told.push((3, Change { sum: 7, ..moved().remove(7) }));
-        assert!(check_entries(&told, true).problems[0].starts_with("node 3 tells"));
+        let mut reported: Vec<(u64, Change)> = moved().into_iter().map(|change| (1, change)).collect();
+        reported.extend(moved().into_iter().map(|change| (2, later(change))));
+        assert_eq!(check_entries(&reported, true).problems, Vec::<String>::new());
+        reported.push((3, Change { sum: 7, ..moved().remove(7) }));
+        assert!(check_entries(&reported, true).problems[0].starts_with("node 3 logged"));
     }
 }

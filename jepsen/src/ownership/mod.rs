@@ -1,12 +1,18 @@
-//! Who owned what, by what the nodes' own logs say of every entry that changed it and of every key that was written.
+//! Checks range ownership using the node logs, which record every ownership change and written key.
 //!
-//! What must hold: all replicas tell the same of one entry; no two groups own a key since one version; a group gets a range by
-//! a move only if the group that had it has closed it, by the same move and the same course of it, and does not open it again;
-//! both hold the same rows then; nothing new is written behind a fence; each key that is written was owned by the group that
-//! wrote it, since no later than the version that its writer was routed by, and the map of that version named that group
-//! (Composed-1); what a client was told of is in some log; a term of a group is led once, by one process.
+//! The invariants are:
 //!
-//! Keys are kept as text with one character for each byte, which is sorted as the bytes are; the escapes of the logs are not.
+//! - All replicas log the same facts for an entry.
+//! - No two groups acquire a key at the same catalog version.
+//! - A target activates a range only after the source fenced it in the same job and epoch. The source never reopens it,
+//!   and both hold the same rows at that point.
+//! - No new write passes a fence.
+//! - A group writes only keys that it acquired at or before the writer's catalog version, and that version's map names
+//!   the group (Composed-1).
+//! - Every acknowledged write is in some log.
+//! - Only one process leads each term of a group, once.
+//!
+//! Keys are stored as strings with one character per byte. These sort like the bytes, unlike the escaped form in logs.
 
 mod entries;
 mod read;
@@ -26,47 +32,47 @@ pub use writes::{BELOW_COMPARED, HIDDEN, LOG_ORDER, check_writes};
 use crate::event::{Event, Type};
 use crate::routes::Row;
 
-/// What is found out at most of each kind.
-const MOST: usize = 10;
+/// Maximum number of problems reported per kind.
+const MAX_PROBLEMS: usize = 10;
 
-/// An entry that changes who owns a range, or how far it is closed, as one node tells it.
+/// An entry that changes a range's owner or fence, as logged by one node.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Change {
-    /// The group whose log it stands in.
+    /// The group that applied the entry.
     #[serde(deserialize_with = "read::number")]
     pub group: u64,
-    /// Where.
+    /// The log index.
     pub index: u64,
-    /// The move; zero if it is none.
+    /// The job ID, or zero outside a move.
     #[serde(deserialize_with = "read::number")]
     pub job: u64,
-    /// Its course.
+    /// The job's epoch.
     #[serde(deserialize_with = "read::number")]
     pub epoch: u64,
-    /// What happens.
+    /// The kind of change.
     pub step: String,
-    /// How far the range is closed then.
+    /// The fence state after the change.
     pub fence: String,
     /// The first key.
     #[serde(deserialize_with = "read::key")]
     pub start: String,
-    /// The first one behind it; empty: there is none.
+    /// The exclusive end key; empty means unbounded.
     #[serde(deserialize_with = "read::key")]
     pub end: String,
-    /// Since which version of the catalog the group owns it, or did.
+    /// The catalog version at which the group acquired the range.
     #[serde(deserialize_with = "read::number")]
     pub version: u64,
-    /// Which arming of the source the sum belongs to.
+    /// Identifies the arming of the source that the checksum belongs to.
     pub armed_at: u64,
-    /// Of a range that is taken over, the timestamp between what was written before and what is written since.
+    /// For an activation, the timestamp that separates the source's writes from the target's.
     #[serde(default)]
     pub floor: u64,
-    /// Rows in the sum, modulo 2^64.
+    /// The number of rows in the checksum, modulo 2^64.
     pub rows: u64,
-    /// The sum, modulo 2^128.
+    /// The checksum, modulo 2^128.
     #[serde(deserialize_with = "read::hex")]
     pub sum: u128,
-    /// When the node said so, by its clock.
+    /// The wall-clock time of the log line.
     #[serde(rename = "timestamp")]
     pub at: String,
 }
@@ -74,58 +80,58 @@ pub struct Change {
 /// A key that an entry wrote.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Write {
-    /// The group whose log it stands in.
+    /// The group that applied the entry.
     #[serde(deserialize_with = "read::number")]
     pub group: u64,
-    /// Where.
+    /// The log index.
     pub index: u64,
-    /// How.
+    /// The kind of write.
     pub step: String,
     /// The key, or the first one of a range.
     #[serde(deserialize_with = "read::key")]
     pub key: String,
-    /// Of a range the first key behind it; empty: there is none.
+    /// A range's exclusive end key; empty means unbounded.
     #[serde(default, deserialize_with = "read::some_key")]
     pub end: Option<String>,
-    /// The version of the map by which it was routed.
+    /// The catalog version that routed the write.
     pub observed: u64,
-    /// The timestamp, of the entry for what prepares.
+    /// The commit timestamp, or the entry's timestamp for a prepare.
     pub ts: u64,
 }
 
 impl Write {
-    /// Whether it is judged by all gates. The end of a transaction that has prepared passes fences, and may be told again.
+    /// Whether all gates apply. Finishing a prepared transaction passes fences and may be logged repeatedly.
     fn is_new(&self) -> bool {
         !matches!(self.step.as_str(), "decide" | "resolve")
     }
 }
 
-/// What came of it.
+/// The result of the ownership check.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ownership {
     /// Entries that change ownership.
     pub changes: u64,
-    /// Moves whose source and target were found to hold the same when the range changed hands.
+    /// Moves whose source and target matched at cutover.
     pub moves_compared: u64,
     /// Keys written, each entry counted once.
     pub writes: u64,
-    /// Of these, by a version whose map was seen.
+    /// Writes routed by a map that the harness observed.
     pub writes_by_known_maps: u64,
-    /// Writes that clients were told of, and that are in the logs.
+    /// Acknowledged writes found in the logs.
     pub acknowledged: u64,
-    /// For each move whose range has changed hands, the timestamp that lies between what was written before and since.
+    /// The cutover timestamp of each move.
     #[serde(default)]
     pub handed_over: BTreeMap<u64, u64>,
-    /// What was not right.
+    /// The violations found.
     pub problems: Vec<String>,
 }
 
-/// A key as it is kept here.
+/// Converts a key to a string with one character per byte.
 pub(crate) fn key_text(key: &[u8]) -> String {
     key.iter().copied().map(char::from).collect()
 }
 
-/// A range of keys.
+/// Whether a range contains a key.
 pub(crate) fn contains(start: &str, end: &str, key: &str) -> bool {
     start <= key && (end.is_empty() || key < end)
 }
@@ -136,9 +142,9 @@ pub(crate) fn overlap(one: (&str, &str), other: (&str, &str)) -> bool {
     !below(one.1, other.0) && !below(other.1, one.0)
 }
 
-/// Judges what the logs of a run say. `clocks_agree`: the lines of all nodes can be put in order by their times. `maps`: the
-/// maps that were seen, by their versions.
-pub fn judge(logs: &Logs, maps: &BTreeMap<u64, Vec<Row>>, history: &[Event], clocks_agree: bool) -> Ownership {
+/// Checks a run's logs against the observed `maps`, keyed by version. `clocks_agree` means that log times are
+/// comparable across nodes.
+pub fn check(logs: &Logs, maps: &BTreeMap<u64, Vec<Row>>, history: &[Event], clocks_agree: bool) -> Ownership {
     let entries = check_entries(&logs.changes, clocks_agree);
     let taken = entries.changes.iter().filter(|change| change.step == "activate-range");
     let mut found = Ownership {
@@ -150,32 +156,31 @@ pub fn judge(logs: &Logs, maps: &BTreeMap<u64, Vec<Row>>, history: &[Event], clo
     };
     found.problems.extend(terms::check_terms(&logs.leads));
     if found.changes == 0 {
-        found.problems.push("the logs say nothing of who owns what".to_owned());
+        found.problems.push("the logs contain no ownership changes".to_owned());
     }
     if logs.writes.is_empty() {
-        found.problems.push("the logs say nothing of the keys that are written".to_owned());
+        found.problems.push("the logs contain no writes".to_owned());
     }
     let writes = check_writes(&logs.writes, &entries.changes, &entries.spans, maps);
-    (found.writes, found.writes_by_known_maps) = (writes.judged, writes.by_known_maps);
+    (found.writes, found.writes_by_known_maps) = (writes.checked, writes.by_known_maps);
     found.problems.extend(writes.problems);
     if found.writes > 0 && found.writes_by_known_maps == 0 {
-        found.problems.push("no map was seen by which a key was written".to_owned());
+        found.problems.push("no write was routed by an observed map".to_owned());
     }
-    let told: BTreeSet<u64> = logs.writes.iter().map(|write| write.ts).collect();
+    let reported: BTreeSet<u64> = logs.writes.iter().map(|write| write.ts).collect();
     let acknowledged = history.iter().filter(|event| event.kind == Type::Ok).filter_map(|event| event.ts);
-    let (there, missing): (Vec<u64>, Vec<u64>) = acknowledged.partition(|ts| told.contains(ts));
+    let (there, missing): (Vec<u64>, Vec<u64>) = acknowledged.partition(|ts| reported.contains(ts));
     found.acknowledged = there.len() as u64;
-    let missing =
-        missing.iter().take(MOST).map(|ts| format!("a client was told of a write at {ts}, and no log has it"));
+    let missing = missing.iter().take(MAX_PROBLEMS).map(|ts| format!("the acknowledged write at {ts} is in no log"));
     found.problems.extend(missing);
     found
 }
 
-/// Reads the logs of a run's folder.
+/// Reads the logs of a run's directory.
 pub fn read(dir: &Path, nodes: u64) -> Logs {
     let mut logs = Logs::default();
     for node in 1..=nodes {
-        // Those who are not there say nothing, which is found out by that.
+        // Treat a missing log as empty. The checks report missing data.
         let log = std::fs::read(dir.join(format!("n{node}.log"))).unwrap_or_default();
         parse(&String::from_utf8_lossy(&log), node, &mut logs);
     }

@@ -1,30 +1,30 @@
-//! Lines of a node's log, one JSON object each.
+//! Parses the JSON lines of a node's log.
 
 use serde::{Deserialize, Deserializer, de};
 
 use super::{Change, Lead, Write, key_text};
 
-/// What the server says of a change.
+/// The server's log message for an ownership change.
 const CHANGE: &str = "the ownership of a range changes";
-/// What it says of a key.
+/// The message for a written key.
 const WRITE: &str = "a key is written";
-/// What it says when it has won an election.
+/// The message for a won election.
 const LEADS: &str = "this replica leads the group";
 
-/// What the nodes said.
+/// The events parsed from all node logs.
 #[derive(Debug, Default)]
 pub struct Logs {
-    /// With the node.
+    /// Ownership changes, each with the logging node.
     pub changes: Vec<(u64, Change)>,
-    /// With the node.
+    /// Won elections, each with the logging node.
     pub leads: Vec<(u64, Lead)>,
-    /// Each once.
+    /// Deduplicated writes.
     pub writes: Vec<Write>,
-    /// An entry may write a key twice, so its timestamp belongs to its name.
+    /// The identity of a write includes its timestamp, because an entry may write a key twice.
     seen: std::collections::BTreeSet<(u64, u64, u64, String)>,
 }
 
-/// Takes what a node said. A line that a node did not finish before it was killed is none.
+/// Adds a node's log to `logs`. Skips lines truncated by a kill.
 pub fn parse(log: &str, node: u64, logs: &mut Logs) {
     for line in log.lines() {
         if line.contains(CHANGE) {
@@ -40,22 +40,22 @@ pub fn parse(log: &str, node: u64, logs: &mut Logs) {
     }
 }
 
-/// A number that stands there as text.
+/// Deserializes a number from a string.
 pub(super) fn number<'de, D: Deserializer<'de>>(source: D) -> Result<u64, D::Error> {
     String::deserialize(source)?.parse().map_err(de::Error::custom)
 }
 
-/// A key, in which what is not printable is escaped.
+/// Deserializes an escaped key.
 pub(super) fn key<'de, D: Deserializer<'de>>(source: D) -> Result<String, D::Error> {
     Ok(key_text(&drover_keys::unescape(&String::deserialize(source)?).map_err(de::Error::custom)?))
 }
 
-/// The same where there need not be one.
+/// Deserializes an escaped key into an optional field.
 pub(super) fn some_key<'de, D: Deserializer<'de>>(source: D) -> Result<Option<String>, D::Error> {
     key(source).map(Some)
 }
 
-/// A hexadecimal number.
+/// Deserializes a hexadecimal number.
 pub(super) fn hex<'de, D: Deserializer<'de>>(source: D) -> Result<u128, D::Error> {
     u128::from_str_radix(&String::deserialize(source)?, 16).map_err(de::Error::custom)
 }
@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_are_read_and_halves_of_lines_are_not() {
+    fn truncated_and_duplicate_lines_are_skipped() {
         let log = r#"{"timestamp":"2026-01-01T00:00:00.000001Z","level":"INFO","message":"the ownership of a range changes","group":"2","index":7,"job":"4","epoch":"1","step":"activate-range","fence":"","start":"c","end":"","version":"9","armed_at":3,"rows":2,"sum":"000000000000000000000000000000ff","target":"drover_fsm::ownership"}
 {"timestamp":"2026-01-01T00:00:00.000002Z","level":"TRACE","message":"a key is written","group":"2","index":8,"step":"put","key":"c/x","observed":9,"ts":77,"target":"drover_fsm::writes"}
 {"timestamp":"2026-01-01T00:00:00.000002Z","level":"TRACE","message":"a key is written","group":"2","index":8,"step":"put","key":"c/x","observed":9,"ts":77,"target":"drover_fsm::writes"}
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_are_no_text_are_sorted_by_their_bytes() {
+    fn binary_keys_sort_bytewise() {
         let mut logs = Logs::default();
         for (index, key) in [&b"\0"[..], b"A", b"\\", b"z", b"\x7f", b"\xc3", b"\xff"].into_iter().enumerate() {
             let key = drover_keys::escape(key);

@@ -1,36 +1,36 @@
-//! Each term of a group is led once: by one node (Election Safety; Ongaro and Ousterhout, 2014, figure 3), and not again after a restart,
-//! in which it has forgotten the writes that are under way.
+//! Checks that each term has one leader (Election Safety; Ongaro and Ousterhout, 2014, figure 3). A leader must not
+//! resume its term after a restart either, because it has forgotten its in-flight writes.
 
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
-use super::MOST;
+use super::MAX_PROBLEMS;
 
-/// Begins the problem that it is not so.
+/// Problem prefix: leadership of a term began twice.
 pub const LED_TWICE: &str = "a term is led twice";
 
-/// A replica begins to lead.
+/// A won election.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 pub struct Lead {
-    /// What it leads.
+    /// The group ID.
     #[serde(deserialize_with = "super::read::number")]
     pub group: u64,
-    /// In which term.
+    /// The Raft term.
     pub term: u64,
 }
 
-/// What is wrong with what the nodes have said, each with its number.
+/// Reports terms that appear twice among the (node, election) pairs.
 pub(super) fn check_terms(leads: &[(u64, Lead)]) -> Vec<String> {
     if leads.is_empty() {
-        return vec!["the logs say nothing of who leads".to_owned()];
+        return vec!["the logs contain no elections".to_owned()];
     }
     let mut leaders = BTreeMap::new();
     let twice = leads.iter().filter_map(|(node, lead)| {
         let (other, Lead { group, term }) = (leaders.insert(*lead, *node)?, lead);
         Some(format!("{LED_TWICE}: {term} of group {group}, by node {other} and by node {node}"))
     });
-    twice.take(MOST).collect()
+    twice.take(MAX_PROBLEMS).collect()
 }
 
 #[cfg(test)]
@@ -39,7 +39,7 @@ mod tests {
 
     #[test]
     fn a_term_of_a_group_is_led_once() {
-        // Node, group and term; how many problems that is.
+        // The (node, group, term) triples, and the expected number of problems.
         let table: [(&[[u64; 3]], usize); 5] = [
             (&[], 1),
             (&[[1, 1, 1], [1, 2, 1], [2, 1, 2], [1, 1, 3]], 0),
@@ -47,9 +47,9 @@ mod tests {
             (&[[1, 1, 1], [1, 1, 1]], 1),
             (&[[1, 1, 1], [1, 1, 2], [2, 1, 1], [3, 1, 2]], 2),
         ];
-        for (said, problems) in table {
-            let leads: Vec<_> = said.iter().map(|&[node, group, term]| (node, Lead { group, term })).collect();
-            assert_eq!(check_terms(&leads).len(), problems, "{said:?}");
+        for (logged, problems) in table {
+            let leads: Vec<_> = logged.iter().map(|&[node, group, term]| (node, Lead { group, term })).collect();
+            assert_eq!(check_terms(&leads).len(), problems, "{logged:?}");
         }
     }
 }

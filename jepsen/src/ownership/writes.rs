@@ -1,24 +1,24 @@
-//! What was written where, against who owned it.
+//! Checks logged writes against ownership, fences and timestamp order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::entries::Span;
-use super::{Change, MOST, Write, contains, overlap};
+use super::{Change, MAX_PROBLEMS, Write, contains, overlap};
 use crate::routes::Row;
 
-/// What was found.
+/// The result of checking writes.
 #[derive(Debug, Default)]
 pub struct Writes {
-    pub judged: u64,
-    /// Of these, by a version whose map was seen.
+    pub checked: u64,
+    /// Writes routed by a map that the harness observed.
     pub by_known_maps: u64,
     pub problems: Vec<String>,
 }
 
-/// Checks every write. `changes` are in the order of their groups and indices.
+/// Checks every write. `changes` must be sorted by group and index.
 pub fn check_writes(writes: &[Write], changes: &[Change], spans: &[Span], maps: &BTreeMap<u64, Vec<Row>>) -> Writes {
     let fences = fences(changes);
-    let mut found = Writes { judged: writes.len() as u64, ..Writes::default() };
+    let mut found = Writes { checked: writes.len() as u64, ..Writes::default() };
     for write in writes {
         if let Err(why) = owned(write, spans) {
             found.problems.push(format!("{write:?}: {why}"));
@@ -46,41 +46,41 @@ pub fn check_writes(writes: &[Write], changes: &[Change], spans: &[Span], maps: 
             }
         }
     }
-    found.problems.truncate(MOST);
+    found.problems.truncate(MAX_PROBLEMS);
     found.problems.extend(out_of_order(writes));
     found
 }
 
-/// Begins the problem that an entry stands in a log behind one with a younger timestamp.
-pub const LOG_ORDER: &str = "behind a younger entry";
-/// Begins the problem that a version was written that nobody will ever see.
+/// Problem prefix: an entry follows one with a newer timestamp.
+pub const LOG_ORDER: &str = "logged after a newer entry";
+/// Problem prefix: a write landed below an existing version of its key.
 pub const HIDDEN: &str = "below a newer version of its key";
-/// Begins the problem that something was written where a comparison should have met it.
-pub const BELOW_COMPARED: &str = "below what was compared";
+/// Problem prefix: a write landed below a comparison that should have seen it.
+pub const BELOW_COMPARED: &str = "below an earlier comparison";
 
-/// What is wrong with the timestamps of each group's log: no entry comes at or below what those in front of it have written or
-/// compared. Each kind is told once for each group.
+/// Checks that each entry's timestamp exceeds those of earlier writes and comparisons in its log. Reports each kind of
+/// violation once per group.
 fn out_of_order(writes: &[Write]) -> Vec<String> {
     let mut all: Vec<&Write> = writes.iter().filter(|write| write.is_new()).collect();
     all.sort_by_key(|write| (write.group, write.index));
     let mut problems = Vec::new();
     for group in all.chunk_by(|one, other| one.group == other.group) {
-        // The youngest so far: of all, of comparisons, of each key.
-        let (mut youngest, mut compared, mut versions) = (0, 0, BTreeMap::new());
-        let mut told = BTreeSet::new();
-        // What one entry writes stands beside each other.
+        // The highest timestamps so far: overall, of comparisons, and per key.
+        let (mut newest, mut compared, mut versions) = (0, 0, BTreeMap::new());
+        let mut reported = BTreeSet::new();
+        // Writes within one entry are unordered.
         for entry in group.chunk_by(|one, other| one.index == other.index) {
             for write in entry {
                 let version = versions.get(&write.key).copied().unwrap_or(0);
-                let bounds = [(LOG_ORDER, youngest), (BELOW_COMPARED, compared), (HIDDEN, version)];
+                let bounds = [(LOG_ORDER, newest), (BELOW_COMPARED, compared), (HIDDEN, version)];
                 for (what, bound) in bounds.into_iter().filter(|(_, bound)| write.ts <= *bound) {
-                    if told.insert(what) {
+                    if reported.insert(what) {
                         problems.push(format!("{what}, at {bound}: {write:?}"));
                     }
                 }
             }
             for write in entry {
-                youngest = youngest.max(write.ts);
+                newest = newest.max(write.ts);
                 if write.step == "compare-and-set" {
                     compared = compared.max(write.ts);
                 }
@@ -92,7 +92,7 @@ fn out_of_order(writes: &[Write]) -> Vec<String> {
     problems
 }
 
-/// What holds the keys of a write, one part after the other; none if there is a key that nothing holds.
+/// Returns the consecutive ranges that cover a write's keys, or nothing if there is a gap.
 fn parts<'a, T>(
     write: &Write,
     holder: impl Fn(&str) -> Option<&'a T>,
@@ -122,14 +122,12 @@ fn owned(write: &Write, spans: &[Span]) -> Result<(), String> {
         return Err("the group does not own it".to_owned());
     }
     match owned.iter().find(|span| write.is_new() && write.observed < span.version) {
-        Some(span) => {
-            Err(format!("its writer was routed by an older map than that since which the group owns it: {span:?}"))
-        }
+        Some(span) => Err(format!("routed by an older map than the one that assigned it to the group: {span:?}")),
         None => Ok(()),
     }
 }
 
-/// When a range took no new writes, by the indices of the log of its group.
+/// A period in which a range rejected new writes, bounded by log indices.
 #[derive(Debug)]
 struct Fence {
     group: u64,
@@ -170,9 +168,9 @@ mod tests {
         Write { group, index, step: step.to_owned(), key: key.to_owned(), end: None, observed, ts: index }
     }
 
-    fn judged(write: Write, changes: Vec<Change>) -> Vec<String> {
-        let told: Vec<(u64, Change)> = changes.into_iter().map(|change| (1, change)).collect();
-        let entries = check_entries(&told, true);
+    fn checked(write: Write, changes: Vec<Change>) -> Vec<String> {
+        let reported: Vec<(u64, Change)> = changes.into_iter().map(|change| (1, change)).collect();
+        let entries = check_entries(&reported, true);
         let row = |start: &str, end: &str, group| Row { start: start.into(), end: end.into(), group };
         let before = vec![row("", "", 2)];
         let after = vec![row("", "c", 2), row("c", "f", 3), row("f", "", 2)];
@@ -193,11 +191,11 @@ mod tests {
             (write(3, 24, "put", "d", 9), None),
             (write(3, 24, "prepare", "d", 8), Some("older map")),
             (write(3, 24, "put", "f", 9), Some("does not own it")),
-            // The owner by the logs, and not by the map.
+            // The logs show this group as the owner, but the map does not.
             (write(2, 10, "commit", "d", 12), Some("names group 3")),
         ];
         for (write, expect) in table {
-            let found = judged(write.clone(), moved());
+            let found = checked(write.clone(), moved());
             match expect {
                 None => assert_eq!(found, Vec::<String>::new(), "{write:?}"),
                 Some(part) => assert!(found.iter().any(|problem| problem.contains(part)), "{write:?}: {found:?}"),
@@ -206,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_is_deleted_by_who_owns_all_of_it() {
+    fn a_range_delete_must_own_its_whole_range() {
         let range = |group, index, start, end: &str, observed| Write {
             end: Some(end.to_owned()),
             ..write(group, index, "delete-range", start, observed)
@@ -221,7 +219,7 @@ mod tests {
             (range(3, 24, "c", "g", 9), Some("does not own it")),
         ];
         for (write, expect) in table {
-            let found = judged(write.clone(), moved());
+            let found = checked(write.clone(), moved());
             match expect {
                 None => assert_eq!(found, Vec::<String>::new(), "{write:?}"),
                 Some(part) => assert!(found.iter().any(|problem| problem.contains(part)), "{write:?}: {found:?}"),
@@ -230,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn the_log_of_a_group_stands_in_the_order_of_its_timestamps() {
+    fn logs_must_be_in_timestamp_order() {
         let at = |index, step, key, ts| Write { ts, ..write(2, index, step, key, 1) };
         let table: [(Vec<Write>, &[&str]); 7] = [
             (vec![at(1, "put", "a", 5), at(2, "put", "b", 6)], &[]),
@@ -249,14 +247,14 @@ mod tests {
     }
 
     #[test]
-    fn behind_a_fence_that_was_lifted_writes_go_on() {
+    fn writes_are_allowed_after_a_fence_is_lifted() {
         let range = ("c", "f");
         let lifted = vec![
             change(2, 1, "grant-range", ("", ""), 1),
             change(2, 20, "apply-write-fence", range, 1),
             change(2, 22, "clear", range, 1),
         ];
-        assert_eq!(judged(write(2, 23, "put", "d", 8), lifted.clone()), Vec::<String>::new());
-        assert_eq!(judged(write(2, 21, "put", "d", 8), lifted).len(), 1);
+        assert_eq!(checked(write(2, 23, "put", "d", 8), lifted.clone()), Vec::<String>::new());
+        assert_eq!(checked(write(2, 21, "put", "d", 8), lifted).len(), 1);
     }
 }

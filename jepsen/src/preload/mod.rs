@@ -1,7 +1,7 @@
-//! A library that is loaded in front of the C library into the nodes: their disks are slow or fail, their clocks run at another
-//! rate or show another time. Each node is steered by a page in a file of its own, while it runs and across its restarts.
+//! An `LD_PRELOAD` library that delays or fails a node's file I/O and skews its clocks. The harness controls each node
+//! through a file-backed shared page, which survives restarts.
 //!
-//! The library is compiled from `preload.c` into the folder of a run that needs it, and goes with that folder.
+//! A run that needs the library compiles `preload.c` into its temporary work directory.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -14,18 +14,18 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::net::sh;
 
-/// The variable that names the file that steers a node.
-pub const STEER: &str = "JEPSEN_STEER";
-/// The variable that names the folder below which files are disturbed.
-pub const BELOW: &str = "JEPSEN_BELOW";
+/// The environment variable that names the control page file.
+pub const CONTROL_VAR: &str = "JEPSEN_STEER";
+/// The environment variable that names the directory subject to I/O faults.
+pub const DIR_VAR: &str = "JEPSEN_BELOW";
 
 const SOURCE: &str = include_str!("preload.c");
-/// The rate of a clock that is right, in millionths.
-pub const RIGHT: u64 = 1_000_000;
-/// A change of a clock begins so much later, so that everybody knows of it by then.
+/// The normal clock rate, in millionths.
+pub const NORMAL_RATE: u64 = 1_000_000;
+/// Delay before a clock change takes effect, so that all threads see it in time.
 const AHEAD: Duration = Duration::from_millis(20);
 
-// Places in the page, in units of eight bytes, as in preload.c.
+// Page offsets in eight-byte words. They must match preload.c.
 const DELAY_US: u64 = 0;
 const FAIL: u64 = 4;
 const DELAYED: u64 = 8;
@@ -35,14 +35,14 @@ const SUSPENDED_NS: u64 = 11;
 const FAILED_PATH: u64 = 64;
 const ONLY: u64 = 128;
 const PAGE_LEN: u64 = 512;
-// Places of a clock, from its first one on.
+// Offsets within a clock's fields.
 const SEQUENCE: u64 = 0;
 const BEFORE: u64 = 1;
 const NOW: u64 = 4;
 const SEEN: u64 = 7;
 const TEXT_LEN: usize = 512;
 
-/// Compiles the library into a folder.
+/// Compiles the library into a directory.
 ///
 /// # Errors
 /// If there is no C compiler.
@@ -55,49 +55,49 @@ pub fn build(dir: &Path) -> Result<PathBuf> {
         "cc",
         &["-shared", "-fPIC", "-O2", "-Wall", "-Wextra", "-Werror", "-o", &paths[1], &paths[0], "-ldl", "-lpthread"],
     )
-    .context("slow and failing disks and clocks that drift need a C compiler")?;
+    .context("I/O and clock faults need a C compiler")?;
     Ok(library)
 }
 
-/// What can be disturbed.
+/// A class of intercepted calls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Call {
-    /// Bytes are written. Of a write that fails, half reaches the file.
+    /// A write. A failed write still stores half of its data.
     Write,
-    /// A file is synced. When that fails, what was written before counts as clean, and no later sync of it does anything.
+    /// A sync. After a failure, earlier writes count as clean and later syncs of the file do nothing.
     Sync,
-    /// Room is set aside.
-    Room,
-    /// Bytes are read.
+    /// A preallocation.
+    Allocate,
+    /// A read.
     Read,
 }
 
 impl Call {
-    /// All of them, in the order of the page.
-    pub const ALL: [Call; 4] = [Call::Write, Call::Sync, Call::Room, Call::Read];
+    /// All calls, in page order.
+    pub const ALL: [Call; 4] = [Call::Write, Call::Sync, Call::Allocate, Call::Read];
 
-    /// Its name.
+    /// Returns the name used in histories.
     pub fn name(self) -> &'static str {
         match self {
             Call::Write => "write",
             Call::Sync => "sync",
-            Call::Room => "fallocate",
+            Call::Allocate => "fallocate",
             Call::Read => "read",
         }
     }
 }
 
-/// What a node reads the time from.
+/// A node's clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Clock {
-    /// The one that does not jump: leases and timers.
+    /// The monotonic clock, used for leases and timers.
     Monotonic,
-    /// The time of day: timestamps.
+    /// The wall clock, used for timestamps.
     Day,
 }
 
 impl Clock {
-    /// Where the page tells of it.
+    /// Returns the clock's offset in the page.
     fn place(self) -> u64 {
         match self {
             Clock::Monotonic => 16,
@@ -106,25 +106,25 @@ impl Clock {
     }
 }
 
-/// The first call that has failed as it was asked to.
+/// The first injected failure.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failed {
-    /// Which.
+    /// The failed call.
     pub call: Call,
-    /// Of which file.
+    /// The affected file.
     pub file: PathBuf,
 }
 
-/// The page that steers one node.
+/// The shared page that controls one node's faults.
 #[derive(Debug)]
-pub struct Steer {
+pub struct ControlPage {
     file: File,
-    /// Two that changed a clock at once could leave it as being changed, and whoever reads it waits for the end of that.
+    /// Serializes clock changes. Concurrent writers could leave the sequence odd, which would block readers forever.
     changing: Mutex<()>,
 }
 
-impl Steer {
-    /// Makes a page by which nothing is wrong.
+impl ControlPage {
+    /// Creates a page with no active faults.
     ///
     /// # Errors
     /// If the file cannot be written.
@@ -132,36 +132,36 @@ impl Steer {
         let file = File::options().read(true).write(true).create(true).truncate(true).open(path);
         let file = file.with_context(|| path.display().to_string())?;
         file.set_len(PAGE_LEN * 8)?;
-        let steer = Steer { file, changing: Mutex::default() };
+        let control = ControlPage { file, changing: Mutex::default() };
         for clock in [Clock::Monotonic, Clock::Day] {
-            steer.put(clock.place() + BEFORE, &[0, 0, RIGHT, 0, 0, RIGHT])?;
+            control.put(clock.place() + BEFORE, &[0, 0, NORMAL_RATE, 0, 0, NORMAL_RATE])?;
         }
-        Ok(steer)
+        Ok(control)
     }
 
     fn put(&self, place: u64, values: &[u64]) -> Result<()> {
         let bytes: Vec<u8> = values.iter().flat_map(|value| value.to_ne_bytes()).collect();
-        self.file.write_all_at(&bytes, place * 8).context("the page that steers a node")
+        self.file.write_all_at(&bytes, place * 8).context("accessing the control page")
     }
 
     fn put_text(&self, place: u64, text: &str) -> Result<()> {
-        ensure!(text.len() < TEXT_LEN, "{text} is too long to be told to a node");
+        ensure!(text.len() < TEXT_LEN, "{text} is too long for the control page");
         let mut bytes = [0; TEXT_LEN];
         bytes[..text.len()].copy_from_slice(text.as_bytes());
-        self.file.write_all_at(&bytes, place * 8).context("the page that steers a node")
+        self.file.write_all_at(&bytes, place * 8).context("accessing the control page")
     }
 
     fn get<const N: usize>(&self, place: u64) -> Result<[u64; N]> {
         let mut values = [0; N];
         for (value, place) in values.iter_mut().zip(place..) {
             let mut bytes = [0; 8];
-            self.file.read_exact_at(&mut bytes, place * 8).context("the page that steers a node")?;
+            self.file.read_exact_at(&mut bytes, place * 8).context("accessing the control page")?;
             *value = u64::from_ne_bytes(bytes);
         }
         Ok(values)
     }
 
-    /// From now on each of these calls takes so much longer. What was counted before is forgotten.
+    /// Delays each of `calls` by `by`, and resets the delay counter.
     ///
     /// # Errors
     /// If the page cannot be written.
@@ -171,7 +171,7 @@ impl Steer {
         self.put(DELAY_US, &delays)
     }
 
-    /// The next so many calls fail, of files whose path contains `only`. What was counted before is forgotten.
+    /// Fails the next `times` calls on paths containing `only`, and resets the failure record.
     ///
     /// # Errors
     /// If the page cannot be written.
@@ -183,16 +183,16 @@ impl Steer {
         self.put(FAIL, &Call::ALL.map(|other| if other == call { times } else { 0 }))
     }
 
-    /// Nothing is delayed or fails any more. What was counted stays.
+    /// Stops injecting delays and failures. Keeps the counters.
     ///
     /// # Errors
     /// If the page cannot be written.
-    pub fn calm(&self) -> Result<()> {
+    pub fn clear_io_faults(&self) -> Result<()> {
         self.put(DELAY_US, &[0; Call::ALL.len()])?;
         self.put(FAIL, &[0; Call::ALL.len()])
     }
 
-    /// How many calls were delayed.
+    /// Returns the number of delayed calls.
     ///
     /// # Errors
     /// If the page cannot be read.
@@ -200,7 +200,7 @@ impl Steer {
         Ok(self.get::<1>(DELAYED)?[0])
     }
 
-    /// The first call that has failed.
+    /// Returns the first injected failure.
     ///
     /// # Errors
     /// If the page cannot be read.
@@ -215,7 +215,7 @@ impl Steer {
         Ok(Some(Failed { call: *call, file: PathBuf::from(String::from_utf8_lossy(text).into_owned()) }))
     }
 
-    /// From now on the monotonic clock runs at this rate, in millionths, without a step; and then jumps ahead.
+    /// Sets the monotonic clock's rate, in millionths. The clock stays continuous, except for a jump of `ahead`.
     ///
     /// # Errors
     /// If the page cannot be written.
@@ -224,8 +224,8 @@ impl Steer {
         self.change(Clock::Monotonic, |current| [now, own(current, now) + nanos(ahead), rate])
     }
 
-    /// A node that stands still, and has for at least so long, was suspended for that time: its monotonic clock has not counted it, and its
-    /// other clocks have.
+    /// Simulates a suspend: the monotonic clock omits `time`, while other clocks count it. The node must have been
+    /// paused for at least that long.
     ///
     /// # Errors
     /// If the page cannot be written.
@@ -235,7 +235,7 @@ impl Steer {
         self.change(Clock::Monotonic, |current| [now, own(current, now.saturating_sub(nanos(time))), current[2]])
     }
 
-    /// From now on the time of day is wrong by so many milliseconds, and runs at this rate, in millionths.
+    /// Sets the wall clock's offset in milliseconds and its rate in millionths.
     ///
     /// # Errors
     /// If the page cannot be written.
@@ -245,7 +245,7 @@ impl Steer {
     }
 
     fn change(&self, clock: Clock, next: impl FnOnce([u64; 3]) -> [u64; 3]) -> Result<()> {
-        let _alone = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
         let place = clock.place();
         let current = self.get::<3>(place + NOW)?;
         let [sequence] = self.get::<1>(place + SEQUENCE)?;
@@ -263,9 +263,9 @@ impl Steer {
     }
 }
 
-/// What a clock shows at a time, by a segment of the page: since when, what it showed then, its rate.
+/// Converts real time to node time using a segment: real start time, node start time and rate.
 fn own([real_from, own_from, rate]: [u64; 3], real: u64) -> u64 {
-    let passed = u128::from(real.saturating_sub(real_from)) * u128::from(rate) / u128::from(RIGHT);
+    let passed = u128::from(real.saturating_sub(real_from)) * u128::from(rate) / u128::from(NORMAL_RATE);
     own_from.saturating_add(u64::try_from(passed).unwrap_or(u64::MAX))
 }
 
@@ -289,9 +289,9 @@ mod tests {
 
     use super::*;
 
-    /// Does what its arguments say and tells what came of it: of calls for files zero or the error, of `clock` how many
-    /// milliseconds a nap of 200 ms was, of `wait` how long it took until a time 200 ms ahead by the process's own clock, of `day` the time
-    /// of day in milliseconds, by three calls.
+    /// A test program that runs the steps in its arguments. File calls print zero or errno. `clock` and `wait` print
+    /// the milliseconds measured for a 200 ms sleep and for a deadline 200 ms ahead. `day` prints the wall clock in
+    /// milliseconds, read through three calls.
     const PROBE: &str = r#"
         #define _GNU_SOURCE
         #include <errno.h>
@@ -342,7 +342,7 @@ mod tests {
     struct Rig {
         dir: tempfile::TempDir,
         library: PathBuf,
-        steer: Steer,
+        control: ControlPage,
     }
 
     impl Rig {
@@ -353,14 +353,14 @@ mod tests {
             std::fs::write(dir.path().join("probe.c"), PROBE).unwrap();
             let paths = ["probe", "probe.c"].map(|name| dir.path().join(name).display().to_string());
             sh("cc", &["-o", &paths[0], &paths[1]]).unwrap();
-            let steer = Steer::create(&dir.path().join("steer")).unwrap();
-            Self { dir, library, steer }
+            let control = ControlPage::create(&dir.path().join("steer")).unwrap();
+            Self { dir, library, control }
         }
 
         fn command(&self, file: &str, steps: &[&str]) -> Command {
             let mut command = Command::new(self.dir.path().join("probe"));
             command.arg(self.dir.path().join(file)).args(steps).env("LD_PRELOAD", &self.library);
-            command.env(STEER, self.dir.path().join("steer")).env(BELOW, self.dir.path().join("data"));
+            command.env(CONTROL_VAR, self.dir.path().join("steer")).env(DIR_VAR, self.dir.path().join("data"));
             command
         }
 
@@ -378,49 +378,49 @@ mod tests {
     const EIO: i64 = 5;
 
     #[test]
-    fn only_what_is_asked_for_fails_and_only_below_the_folder() {
+    fn only_selected_calls_under_the_directory_fail() {
         let rig = Rig::new();
         assert_eq!(rig.probe("data/a", &["write", "sync", "room"]), [0, 0, 0]);
-        rig.steer.fail(Call::Write, 1, "").unwrap();
+        rig.control.fail(Call::Write, 1, "").unwrap();
         assert_eq!(rig.probe("beside", &["write"]), [0]);
-        assert_eq!(rig.probe("data/LOG", &["write"]), [0], "it is for people alone");
-        assert_eq!(rig.steer.failed().unwrap(), None);
+        assert_eq!(rig.probe("data/LOG", &["write"]), [0], "RocksDB's info log is exempt");
+        assert_eq!(rig.control.failed().unwrap(), None);
         assert_eq!(rig.probe("data/a", &["sync", "write", "write"]), [0, EIO, 0]);
         assert_eq!(rig.length("data/a"), 15, "half of the one that failed");
         let file = rig.dir.path().join("data/a");
-        assert_eq!(rig.steer.failed().unwrap(), Some(Failed { call: Call::Write, file }));
-        rig.steer.fail(Call::Room, 2, "b.raftlog").unwrap();
-        assert_eq!(rig.steer.failed().unwrap(), None);
+        assert_eq!(rig.control.failed().unwrap(), Some(Failed { call: Call::Write, file }));
+        rig.control.fail(Call::Allocate, 2, "b.raftlog").unwrap();
+        assert_eq!(rig.control.failed().unwrap(), None);
         assert_eq!(rig.probe("data/a", &["room"]), [0]);
         assert_eq!(rig.probe("data/b.raftlog", &["room", "write"]), [EIO, 0]);
-        rig.steer.calm().unwrap();
+        rig.control.clear_io_faults().unwrap();
         assert_eq!(rig.probe("data/b.raftlog", &["room"]), [0]);
     }
 
     #[test]
-    fn reads_fail_and_are_slow_by_whatever_call() {
+    fn read_faults_affect_read_and_pread() {
         let rig = Rig::new();
-        rig.steer.fail(Call::Read, 2, "").unwrap();
+        rig.control.fail(Call::Read, 2, "").unwrap();
         assert_eq!(rig.probe("beside", &["read", "pread"]), [0, 0]);
         assert_eq!(rig.probe("data/a", &["write", "read", "pread", "read", "pread"]), [0, EIO, EIO, 0, 0]);
         let file = rig.dir.path().join("data/a");
-        assert_eq!(rig.steer.failed().unwrap(), Some(Failed { call: Call::Read, file }));
-        rig.steer.delay(&[Call::Read], Duration::from_millis(5)).unwrap();
+        assert_eq!(rig.control.failed().unwrap(), Some(Failed { call: Call::Read, file }));
+        rig.control.delay(&[Call::Read], Duration::from_millis(5)).unwrap();
         rig.probe("data/a", &["write", "read", "pread"]);
-        assert_eq!(rig.steer.delayed().unwrap(), 2);
+        assert_eq!(rig.control.delayed().unwrap(), 2);
     }
 
     #[test]
     fn a_file_whose_sync_has_failed_is_not_synced_by_a_later_one() {
         let rig = Rig::new();
-        rig.steer.fail(Call::Sync, 1, "").unwrap();
+        rig.control.fail(Call::Sync, 1, "").unwrap();
         let steps = ["write", "sync", "sync"];
         let trace = rig.dir.path().join("trace");
         assert_eq!(rig.probe("data/a", &steps), [0, EIO, 0]);
         // Check that no sync reaches the kernel.
         let mut traced = Command::new("strace");
         traced.args(["-f", "-e", "trace=fdatasync", "-o"]).arg(&trace);
-        rig.steer.fail(Call::Sync, 1, "").unwrap();
+        rig.control.fail(Call::Sync, 1, "").unwrap();
         let own = rig.command("data/a", &["write", "sync", "sync", "sync"]);
         traced.arg(own.get_program()).args(own.get_args());
         traced.envs(own.get_envs().filter_map(|(name, value)| value.map(|value| (name, value))));
@@ -430,43 +430,45 @@ mod tests {
     }
 
     #[test]
-    fn what_is_slow_is_counted() {
+    fn delayed_calls_are_counted() {
         let rig = Rig::new();
-        rig.steer.delay(&[Call::Sync], Duration::from_millis(150)).unwrap();
+        rig.control.delay(&[Call::Sync], Duration::from_millis(150)).unwrap();
         let began = Instant::now();
         rig.probe("data/a", &["write"]);
-        assert_eq!(rig.steer.delayed().unwrap(), 0);
+        assert_eq!(rig.control.delayed().unwrap(), 0);
         rig.probe("data/a", &["sync", "sync"]);
         assert!(began.elapsed() >= Duration::from_millis(300));
-        assert_eq!(rig.steer.delayed().unwrap(), 2);
+        assert_eq!(rig.control.delayed().unwrap(), 2);
     }
 
     #[test]
-    fn a_clock_runs_at_its_rate_and_whoever_waits_goes_by_it() {
+    fn reads_and_waits_follow_the_clock_rate() {
         let rig = Rig::new();
-        rig.steer.run_clock(RIGHT / 2, Duration::ZERO).unwrap();
+        rig.control.run_clock(NORMAL_RATE / 2, Duration::ZERO).unwrap();
         std::thread::sleep(AHEAD);
         let began = Instant::now();
         let seen = rig.probe("data/a", &["clock", "wait"]);
         let real = i64::try_from(began.elapsed().as_millis()).unwrap();
-        assert!(seen[0] >= 98, "200 ms are half as many: {seen:?}");
+        assert!(seen[0] >= 98, "200 ms at half speed: {seen:?}");
         assert!(seen[1] >= 199, "{seen:?}");
-        assert!((seen[0] + seen[1] - 2) * 2 <= real, "{seen:?} in {real} ms by a clock that is right");
+        assert!((seen[0] + seen[1] - 2) * 2 <= real, "{seen:?} in {real} ms of real time");
     }
 
     #[test]
-    fn the_time_of_day_is_wrong_by_what_was_asked_for_and_the_other_clock_is_not() {
+    fn wall_clock_skew_leaves_the_monotonic_clock_alone() {
         let rig = Rig::new();
         let real_ms = || i64::try_from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis()).unwrap();
-        for (ahead_ms, rate) in [(-40_000, RIGHT), (3_600_000, RIGHT), (0, 2 * RIGHT), (0, RIGHT)] {
-            rig.steer.set_day(ahead_ms, rate).unwrap();
-            assert!(!rig.steer.has_seen(Clock::Day).unwrap());
+        for (ahead_ms, rate) in
+            [(-40_000, NORMAL_RATE), (3_600_000, NORMAL_RATE), (0, 2 * NORMAL_RATE), (0, NORMAL_RATE)]
+        {
+            rig.control.set_day(ahead_ms, rate).unwrap();
+            assert!(!rig.control.has_seen(Clock::Day).unwrap());
             let changed = real_ms();
             std::thread::sleep(AHEAD * 5);
             let (from, seen, to) = (real_ms(), rig.probe("data/a", &["day", "clock"]), real_ms());
-            assert!(rig.steer.has_seen(Clock::Day).unwrap());
-            // Millisecond by millisecond as the right clock, and twice that if it runs twice as fast.
-            let gained = |passed: i64| passed * i64::try_from(rate / RIGHT - 1).unwrap();
+            assert!(rig.control.has_seen(Clock::Day).unwrap());
+            // At double speed, the clock gains one millisecond per real millisecond.
+            let gained = |passed: i64| passed * i64::try_from(rate / NORMAL_RATE - 1).unwrap();
             let (least, most) = (from + ahead_ms + gained(from - changed - 25), to + ahead_ms + gained(to - changed));
             assert!(seen[..2].iter().all(|shown| (least - 1..=most).contains(shown)), "{seen:?} in {least}..={most}");
             assert!((least - 1_000..=most).contains(&seen[2]), "{seen:?}");
@@ -477,10 +479,10 @@ mod tests {
     #[test]
     fn a_clock_does_not_go_back_when_its_rate_changes() {
         let rig = Rig::new();
-        rig.steer.run_clock(5 * RIGHT, Duration::from_secs(3)).unwrap();
+        rig.control.run_clock(5 * NORMAL_RATE, Duration::from_secs(3)).unwrap();
         let child = rig.command("data/a", &["order"]).stdout(std::process::Stdio::piped()).spawn().unwrap();
-        for rate in [RIGHT / 5, RIGHT, RIGHT * 2, RIGHT / 2] {
-            rig.steer.run_clock(rate, Duration::ZERO).unwrap();
+        for rate in [NORMAL_RATE / 5, NORMAL_RATE, NORMAL_RATE * 2, NORMAL_RATE / 2] {
+            rig.control.run_clock(rate, Duration::ZERO).unwrap();
             std::thread::sleep(AHEAD * 2);
         }
         let output = child.wait_with_output().unwrap();
@@ -488,8 +490,12 @@ mod tests {
     }
 
     #[test]
-    fn what_a_clock_shows_goes_on_from_what_it_showed() {
-        let table = [([0, 0, RIGHT], 7, 7), ([100, 50, RIGHT / 2], 300, 150), ([100, 50, 2 * RIGHT], 300, 450)];
+    fn a_clock_segment_continues_from_its_start() {
+        let table = [
+            ([0, 0, NORMAL_RATE], 7, 7),
+            ([100, 50, NORMAL_RATE / 2], 300, 150),
+            ([100, 50, 2 * NORMAL_RATE], 300, 450),
+        ];
         for (segment, real, shows) in table {
             assert_eq!(own(segment, real), shows, "{segment:?}");
         }

@@ -1,10 +1,10 @@
 /*
- * Loaded in front of the C library into the nodes of a run: delays and fails what a node writes and reads below its data directory, and
- * lets its clocks run at other rates: the monotonic one, and that for the time of day. Steered while the process runs by a page in a file that both map; the names of its
- * places stand in preload.rs as well. Without the two variables of the environment it does nothing.
+ * An LD_PRELOAD library that delays and fails I/O under a node's data directory, and skews its monotonic and wall
+ * clocks. The harness controls it at run time through a file-backed page, whose layout is mirrored in mod.rs. It does
+ * nothing unless JEPSEN_STEER and JEPSEN_BELOW are set.
  *
- * (libfiu does not do: it has no delays, knows no fallocate, and fails sockets and logs along with files. Nor does libfaketime: it
- * hangs with an allocator that reads the time while it begins, as jemalloc does.)
+ * libfiu is unsuitable: it has no delays or fallocate, and fails sockets and logs along with files. libfaketime hangs
+ * with allocators that read the clock during initialization, as jemalloc does.
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -26,30 +26,30 @@
 #include <time.h>
 #include <unistd.h>
 
-enum call { WRITE, SYNC, ROOM, READ, CALLS };
+enum call { WRITE, SYNC, ALLOCATE, READ, CALLS };
 
-/* Places in the page, in units of eight bytes. */
+/* Page offsets in eight-byte words. */
 enum place {
-    DELAY_US = 0,           /* for each kind of call */
-    FAIL = 4,               /* how many calls are still to fail, for each kind */
-    DELAYED = 8,            /* how many were delayed */
-    FAILED = 9,             /* how many have failed */
-    FAILED_CALL = 10,       /* of which kind the first was, counted from one */
-    SUSPENDED_NS = 11,      /* by how much the clock that counts suspended time is ahead of the monotonic one */
+    DELAY_US = 0,           /* delay per kind of call */
+    FAIL = 4,               /* remaining failures per kind of call */
+    DELAYED = 8,            /* number of delayed calls */
+    FAILED = 9,             /* number of failed calls */
+    FAILED_CALL = 10,       /* kind of the first failed call, plus one */
+    SUSPENDED_NS = 11,      /* how far CLOCK_BOOTTIME is ahead of the monotonic clock */
     CLOCK = 16,             /* the monotonic clock */
-    DAY = 24,               /* the time of day */
-    FAILED_PATH = 64,       /* the file that the first failed for */
-    ONLY = 128,             /* what a path has to contain to fail */
+    DAY = 24,               /* the wall clock */
+    FAILED_PATH = 64,       /* file of the first failed call */
+    ONLY = 128,             /* substring that a path must contain to fail */
     PAGE_LEN = 512
 };
 enum { TEXT_LEN = 512 };
 
-/* Places of a clock, from its first one on. */
+/* Offsets within a clock's fields. */
 enum clock_place {
     SEQUENCE = 0,           /* odd while the clock is being changed */
-    BEFORE = 1,             /* real time, own time, millionths: up to the real time of the next */
-    NOW = 4,                /* the same, from there on */
-    SEEN = 7                /* the sequence by which the process has last read the clock */
+    BEFORE = 1,             /* previous segment: real start, node start, rate in millionths */
+    NOW = 4,                /* current segment, which applies from its real start */
+    SEEN = 7                /* the last sequence that the process read */
 };
 
 static _Atomic uint64_t *page;
@@ -70,9 +70,9 @@ static void resolve(void) {
 
 __attribute__((constructor)) static void begin(void) {
     resolve();
-    const char *steer = getenv("JEPSEN_STEER"), *dir = getenv("JEPSEN_BELOW");
-    if (!steer || !dir || strlen(dir) + 2 > sizeof below) return;
-    int fd = open(steer, O_RDWR | O_CLOEXEC);
+    const char *control = getenv("JEPSEN_STEER"), *dir = getenv("JEPSEN_BELOW");
+    if (!control || !dir || strlen(dir) + 2 > sizeof below) return;
+    int fd = open(control, O_RDWR | O_CLOEXEC);
     if (fd < 0) return;
     void *mapped = mmap(NULL, PAGE_LEN * 8, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
     close(fd);
@@ -83,7 +83,7 @@ __attribute__((constructor)) static void begin(void) {
 
 /* Files. */
 
-/* A file whose sync has failed: as the kernel does, what was written to it counts as clean from then on. */
+/* A file whose sync failed. As in the kernel, its earlier writes count as clean afterwards. */
 struct lost { dev_t dev; ino_t ino; char path[TEXT_LEN]; };
 static struct lost all_lost[64];
 static _Atomic size_t lost_count;
@@ -96,7 +96,7 @@ static int path_of(int fd, char *path) {
     if (len < 0) return 0;
     path[len] = 0;
     if (strncmp(path, below, below_len) != 0) return 0;
-    /* What RocksDB writes for people alone. */
+    /* RocksDB's info log is exempt. */
     const char *name = strrchr(path, '/') + 1;
     return strcmp(name, "LOG") != 0;
 }
@@ -124,7 +124,7 @@ static void lose(int fd, const char *path) {
     pthread_mutex_unlock(&losing);
 }
 
-/* Also for what runs before this library's turn to begin has come. */
+/* Resolves lazily, because calls can arrive before this library's constructor runs. */
 #define RAW(...) ((real_syscall ? (void)0 : resolve()), real_syscall(__VA_ARGS__))
 
 static int takes_one(_Atomic uint64_t *left) {
@@ -134,17 +134,17 @@ static int takes_one(_Atomic uint64_t *left) {
     return 0;
 }
 
-enum verdict { GOES_ON, FAILS, DOES_NOTHING };
+enum verdict { PROCEEDS, FAILS, DOES_NOTHING };
 
-static enum verdict judge(int fd, enum call call) {
-    if (!page) return GOES_ON;
+static enum verdict decide(int fd, enum call call) {
+    if (!page) return PROCEEDS;
     uint64_t delay_us = page[DELAY_US + call];
-    if (!delay_us && !page[FAIL + call] && !(call == SYNC && lost_count)) return GOES_ON;
+    if (!delay_us && !page[FAIL + call] && !(call == SYNC && lost_count)) return PROCEEDS;
     int before = errno;
     char path[TEXT_LEN], only[TEXT_LEN];
-    int is_meant = path_of(fd, path);
+    int is_target = path_of(fd, path);
     errno = before;
-    if (!is_meant) return GOES_ON;
+    if (!is_target) return PROCEEDS;
     if (delay_us) {
         struct timespec pause = {(time_t)(delay_us / 1000000), (long)(delay_us % 1000000 * 1000)};
         page[DELAYED]++;
@@ -153,7 +153,7 @@ static enum verdict judge(int fd, enum call call) {
     if (call == SYNC && is_lost(fd, path)) return DOES_NOTHING;
     memcpy(only, (const void *)(page + ONLY), sizeof only);
     only[TEXT_LEN - 1] = 0;
-    if (!strstr(path, only) || !takes_one(page + FAIL + call)) return GOES_ON;
+    if (!strstr(path, only) || !takes_one(page + FAIL + call)) return PROCEEDS;
     if (call == SYNC) lose(fd, path);
     if (page[FAILED]++ == 0) {
         strcpy((char *)(page + FAILED_PATH), path);
@@ -167,15 +167,15 @@ static ssize_t eio(void) {
     return -1;
 }
 
-/* Of a write that fails, half reaches the file. */
+/* A failed write still stores half of its data. */
 ssize_t write(int fd, const void *bytes, size_t count) {
-    if (judge(fd, WRITE) == GOES_ON) return RAW(SYS_write, fd, bytes, count);
+    if (decide(fd, WRITE) == PROCEEDS) return RAW(SYS_write, fd, bytes, count);
     RAW(SYS_write, fd, bytes, count / 2);
     return eio();
 }
 
 ssize_t pwrite64(int fd, const void *bytes, size_t count, off64_t at) {
-    if (judge(fd, WRITE) == GOES_ON) return RAW(SYS_pwrite64, fd, bytes, count, at);
+    if (decide(fd, WRITE) == PROCEEDS) return RAW(SYS_pwrite64, fd, bytes, count, at);
     RAW(SYS_pwrite64, fd, bytes, count / 2, at);
     return eio();
 }
@@ -183,13 +183,13 @@ ssize_t pwrite64(int fd, const void *bytes, size_t count, off64_t at) {
 ssize_t pwrite(int fd, const void *bytes, size_t count, off_t at) { return pwrite64(fd, bytes, count, at); }
 
 ssize_t writev(int fd, const struct iovec *parts, int count) {
-    if (judge(fd, WRITE) == GOES_ON) return RAW(SYS_writev, fd, parts, count);
+    if (decide(fd, WRITE) == PROCEEDS) return RAW(SYS_writev, fd, parts, count);
     RAW(SYS_writev, fd, parts, count / 2);
     return eio();
 }
 
 ssize_t pwritev64(int fd, const struct iovec *parts, int count, off64_t at) {
-    if (judge(fd, WRITE) == GOES_ON) return RAW(SYS_pwritev, fd, parts, count, at, 0L);
+    if (decide(fd, WRITE) == PROCEEDS) return RAW(SYS_pwritev, fd, parts, count, at, 0L);
     RAW(SYS_pwritev, fd, parts, count / 2, at, 0L);
     return eio();
 }
@@ -197,23 +197,23 @@ ssize_t pwritev64(int fd, const struct iovec *parts, int count, off64_t at) {
 ssize_t pwritev(int fd, const struct iovec *parts, int count, off_t at) { return pwritev64(fd, parts, count, at); }
 
 ssize_t read(int fd, void *bytes, size_t count) {
-    return judge(fd, READ) == GOES_ON ? RAW(SYS_read, fd, bytes, count) : eio();
+    return decide(fd, READ) == PROCEEDS ? RAW(SYS_read, fd, bytes, count) : eio();
 }
 
 ssize_t pread64(int fd, void *bytes, size_t count, off64_t at) {
-    return judge(fd, READ) == GOES_ON ? RAW(SYS_pread64, fd, bytes, count, at) : eio();
+    return decide(fd, READ) == PROCEEDS ? RAW(SYS_pread64, fd, bytes, count, at) : eio();
 }
 
 ssize_t pread(int fd, void *bytes, size_t count, off_t at) { return pread64(fd, bytes, count, at); }
 
 ssize_t preadv64(int fd, const struct iovec *parts, int count, off64_t at) {
-    return judge(fd, READ) == GOES_ON ? RAW(SYS_preadv, fd, parts, count, at, 0L) : eio();
+    return decide(fd, READ) == PROCEEDS ? RAW(SYS_preadv, fd, parts, count, at, 0L) : eio();
 }
 
 ssize_t preadv(int fd, const struct iovec *parts, int count, off_t at) { return preadv64(fd, parts, count, at); }
 
 static int sync_by(int fd, long number) {
-    switch (judge(fd, SYNC)) {
+    switch (decide(fd, SYNC)) {
         case FAILS: return (int)eio();
         case DOES_NOTHING: return 0;
         default: return (int)RAW(number, fd);
@@ -225,7 +225,7 @@ int fsync(int fd) { return sync_by(fd, SYS_fsync); }
 int fdatasync(int fd) { return sync_by(fd, SYS_fdatasync); }
 
 int fallocate64(int fd, int mode, off64_t at, off64_t count) {
-    if (judge(fd, ROOM) == GOES_ON) return (int)RAW(SYS_fallocate, fd, mode, at, count);
+    if (decide(fd, ALLOCATE) == PROCEEDS) return (int)RAW(SYS_fallocate, fd, mode, at, count);
     return (int)eio();
 }
 
@@ -235,7 +235,7 @@ int fallocate(int fd, int mode, off_t at, off_t count) { return fallocate64(fd, 
 
 #define SECOND 1000000000LL
 
-/* Where the page tells of this clock; zero if nobody changes it. */
+/* Returns the clock's offset in the page, or zero if the clock is not controlled. */
 static uint64_t place_of(clockid_t clock) {
     if (!page) return 0;
     switch (clock) {
@@ -245,7 +245,7 @@ static uint64_t place_of(clockid_t clock) {
     }
 }
 
-/* Three numbers from the page, of which rate is never zero. */
+/* A linear mapping from real time to node time. The rate is never zero. */
 struct segment { int64_t real_ns, own_ns, rate; };
 
 static struct segment segment_at(uint64_t place) {
@@ -311,7 +311,7 @@ time_t time(time_t *copy) {
     return now.tv_sec;
 }
 
-/* Those who wait until a time of a clock wait until the moment at which it shows it. A step of the clock meanwhile is not noticed. */
+/* Absolute deadlines are converted to real time. A clock change during the wait has no effect on it. */
 int clock_nanosleep(clockid_t clock, int flags, const struct timespec *time, struct timespec *left) {
     uint64_t place = place_of(clock);
     if (!(flags & TIMER_ABSTIME) || !place) return real_clock_nanosleep(clock, flags, time, left);
@@ -334,7 +334,7 @@ long syscall(long number, ...) {
     va_end(list);
     struct timespec real;
     const struct timespec *until = (const struct timespec *)of[3];
-    /* Only this way of waiting names a time; the others name how long. */
+    /* Only this futex operation takes an absolute deadline; the others take a duration. */
     if (number == SYS_futex && page && (of[1] & FUTEX_CMD_MASK) == FUTEX_WAIT_BITSET && until) {
         real = from_ns(real_of_own(of[1] & FUTEX_CLOCK_REALTIME ? DAY : CLOCK, to_ns(until)));
         of[3] = (long)&real;

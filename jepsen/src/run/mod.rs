@@ -1,4 +1,4 @@
-//! One run: a cluster, clients, nemeses; then everything is healed, read once more and judged.
+//! Runs one test: starts the cluster, clients and nemeses, then heals, reads all data and analyzes the history.
 
 mod after;
 mod rounds;
@@ -18,57 +18,57 @@ use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::cluster::{Cluster, Ending, PATIENCE, Plan};
+use crate::analysis::{self, Results};
+use crate::cluster::{Cluster, Exit, Plan, READY_TIMEOUT};
 use crate::event::{Event, Recorder};
-use crate::judge::{self, Results};
-use crate::nemesis::{Fault, Mended, Nemesis, Pace, Probe, Target};
+use crate::nemesis::{Fault, HealMarker, Nemesis, Pace, Probe, Target};
 use crate::net::Net;
 use crate::ownership::{self, Ownership};
 use crate::routes::{self, Maps, Row};
-use crate::workload::{Clients, Generator, Kind, bound_to, cuts_of_sets, final_reads, set_up};
-use crate::{edn, event, say};
+use crate::workload::{Clients, Generator, Kind, bound_to, final_reads, set_splits, set_up};
+use crate::{diagnostic, edn, event};
 
 pub use after::{Comparisons, DIFFER, Interventions, LEFT};
 use after::{compare_replicas, compare_while_busy, nothing_left, settle, wait_for_owners};
-use rounds::break_things;
+use rounds::run_nemeses;
 use setup::{RemoveDir, clean_work, environment, settings, stamp};
 use worker::{Worker, hot_keys};
 
-/// How long a client waits for an answer.
+/// The client request deadline.
 const DEADLINE: Duration = Duration::from_secs(3);
-/// How long links may take to nodes that have just come back, before everything counts as at rest.
-const LINKS: Duration = Duration::from_secs(3);
+/// Time for peers to reconnect to restarted nodes before the cluster counts as recovered.
+const RECONNECT_TIME: Duration = Duration::from_secs(3);
 
-/// What a run is to do; kept as `test.json`.
+/// The parameters of a run, saved as `test.json`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Test {
-    /// What clients do.
+    /// The workload names.
     pub workloads: Vec<String>,
-    /// What breaks; may be empty.
+    /// The faults to inject; may be empty.
     pub nemeses: Vec<Fault>,
-    /// How many of them break at the same time, in turn; none: all.
+    /// The number of faults active per round; `None` means all.
     #[serde(default)]
     pub at_once: Option<usize>,
-    /// Whether moves have to bear the loss of a node in each phase, and transactions across their cutovers.
+    /// Whether to require a node crash in every move phase and a transaction across every cutover.
     #[serde(default)]
     pub covers_moves: bool,
-    /// For how long, in seconds.
+    /// The duration in seconds.
     pub time_s: u64,
-    /// Operations a second in all.
+    /// Total operations per second.
     pub rate: u64,
-    /// Nodes.
+    /// The number of nodes.
     pub nodes: u64,
-    /// Clients of each workload.
+    /// Clients per workload.
     pub clients: u64,
-    /// Of everything that is drawn.
+    /// The random seed.
     pub seed: u64,
-    /// Whom kills and pauses may meet; empty: anybody.
+    /// The allowed fault targets; empty means any.
     #[serde(default)]
     pub targets: Vec<String>,
-    /// At which steps nodes crash or stand still, by their names; empty: at all.
+    /// The allowed crash and pause points; empty means any.
     #[serde(default)]
     pub steps: Vec<String>,
-    /// What `probe` asks, by their names; empty: everything that is quick.
+    /// The probes to run; empty means the quick ones.
     #[serde(default)]
     pub probes: Vec<String>,
     /// `netns`, `loopback` or none.
@@ -77,13 +77,13 @@ pub struct Test {
     /// Settings of the nodes, as `section.name=value`.
     #[serde(default)]
     pub settings: Vec<String>,
-    /// Variables of the nodes' processes, as `NAME=value`.
+    /// Environment variables of the nodes, as `NAME=value`.
     #[serde(default)]
     pub environment: Vec<String>,
 }
 
 impl Test {
-    /// A name for its folder: what runs and what breaks, or how many if they are many. `test.json` has them all.
+    /// Returns a directory name made of the workloads and faults. Long lists become counts; `test.json` has the names.
     pub fn name(&self) -> String {
         const MANY: usize = 6;
         let short = |names: &[&str], what| match names.len() {
@@ -96,7 +96,7 @@ impl Test {
         format!("{}-{}", short(&workloads, "workloads"), short(&faults, "faults"))
     }
 
-    /// Whether a library lies in front of the nodes' C library.
+    /// Whether the run needs the preload library.
     fn needs_preload(&self) -> bool {
         let by_probe = |name: &String| Probe::by_name(name).is_some_and(Probe::needs_preload);
         self.nemeses.iter().any(|fault| fault.needs_preload()) || self.probes.iter().any(by_probe)
@@ -105,116 +105,116 @@ impl Test {
     fn kinds(&self) -> Result<Vec<Kind>> {
         let kinds = self.workloads.iter().map(|name| {
             let known: Vec<&str> = Kind::ALL.iter().map(|kind| kind.name()).collect();
-            Kind::by_name(name).ok_or_else(|| anyhow!("there is no workload {name}; there are {}", known.join(", ")))
+            Kind::by_name(name).ok_or_else(|| anyhow!("unknown workload {name}; valid workloads: {}", known.join(", ")))
         });
         kinds.collect()
     }
 }
 
-/// Begins the problem that a move stands still.
-pub const STUCK: &str = "a move does not end within";
-/// Begins the problem that a key is served by nobody before anything has broken.
+/// Problem prefix: a move is stuck.
+pub const STUCK: &str = "a move did not end within";
+/// Problem prefix: a key is unavailable before any fault.
 pub const UNSERVED: &str = "the cluster does not serve";
-/// Begins the problem that keys could not be read in the end.
-pub const UNREAD: &str = "the last reads of";
+/// Problem prefix: the final reads failed.
+pub const UNREAD: &str = "final reads failed for";
 
-/// What was seen besides the history; kept as `facts.json`.
+/// Observations outside the history, saved as `facts.json`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Facts {
-    /// What the network was.
+    /// The kind of network used.
     pub network: String,
-    /// What did not recover, or was not right then.
+    /// Problems found during the run and recovery.
     pub problems: Vec<String>,
-    /// How long the nodes took to be ready when all was healed, in milliseconds.
+    /// Milliseconds from healing until all nodes were ready.
     pub ready_after_ms: Option<u64>,
-    /// How long jobs and locks took then.
+    /// Milliseconds from healing until no jobs or locks remained.
     pub settled_after_ms: Option<u64>,
-    /// What had to be done about moves then.
+    /// The operator actions that moves needed after healing.
     #[serde(default)]
     pub interventions: Interventions,
-    /// How often replicas were compared while clients wrote.
+    /// Counts of replica comparisons under load.
     #[serde(default)]
     pub comparisons: Comparisons,
     /// When the nemeses stopped, in nanoseconds since the run began.
     pub healed_at: u64,
-    /// Lines of the logs at WARN or above, by their text without what differs, and how often.
+    /// Counts of log lines at WARN or above, by normalized text.
     pub loud: BTreeMap<String, u64>,
-    /// How many bytes each node had logged when everything was healed and had come to rest. Not since when: nodes whose clocks were
-    /// wrong logged later times before.
+    /// Each node's log length in bytes after recovery. Times would not work, because a skewed clock may already have
+    /// logged later ones.
     #[serde(default)]
     pub logged_before_rest: Vec<u64>,
-    /// The same when everything had been looked at, before the nodes were stopped.
+    /// Each node's log length after the final checks, before shutdown.
     #[serde(default)]
     pub logged_at_rest: Vec<u64>,
-    /// Those of the lines above that were written since then.
+    /// The warnings and errors logged between those two offsets.
     #[serde(default)]
     pub loud_at_rest: BTreeMap<String, u64>,
-    /// Processes that ended by themselves.
+    /// Exits that the harness did not cause with a kill.
     #[serde(default)]
-    pub endings: Vec<Ending>,
-    /// How many versions of the map of routes were looked at.
+    pub endings: Vec<Exit>,
+    /// The number of route map versions observed.
     pub maps_seen: u64,
-    /// How many versions nodes have left out, each counted for itself.
+    /// Route map versions that nodes skipped, summed over nodes.
     #[serde(default)]
     pub maps_skipped: u64,
-    /// How many owners of keys were seen, each since another version.
+    /// The number of distinct (key, acquired version) pairs observed.
     #[serde(default)]
     pub owners_seen: u64,
-    /// Which group each version of the map that was looked at names for which range.
+    /// The observed route maps by version.
     #[serde(default)]
     pub maps: BTreeMap<u64, Vec<Row>>,
-    /// Who owned what, by the nodes' logs; none for a run from before they were looked at.
+    /// The result of the ownership check; `None` in saved runs that predate it.
     #[serde(default)]
     pub ownership: Option<Ownership>,
 }
 
 impl Facts {
-    /// Takes what the logs say that lie in a run's folder.
+    /// Extracts warnings and ownership from the logs in a run's directory.
     pub(crate) fn take_logs(&mut self, dir: &Path, test: &Test, history: &[Event]) {
-        self.loud = loud_lines(dir, (1..=test.nodes).map(|node| (node, 0..u64::MAX)));
-        // Where a run was broken off, nobody has noted the end.
+        self.loud = count_warnings(dir, (1..=test.nodes).map(|node| (node, 0..u64::MAX)));
+        // An interrupted run has no end offsets.
         let ends = self.logged_at_rest.iter().copied().chain(std::iter::repeat(u64::MAX));
         let at_rest = self.logged_before_rest.iter().zip(ends).map(|(from, to)| *from..to);
-        self.loud_at_rest = loud_lines(dir, (1..).zip(at_rest));
-        // A clock that was wrong tells nothing of the order of things on different nodes.
+        self.loud_at_rest = count_warnings(dir, (1..).zip(at_rest));
+        // Skewed clocks cannot order events across nodes.
         let clocks_agree = !test.nemeses.contains(&Fault::Clock);
         let logs = ownership::read(dir, test.nodes);
-        self.ownership = Some(ownership::judge(&logs, &self.maps, history, clocks_agree));
+        self.ownership = Some(ownership::check(&logs, &self.maps, history, clocks_agree));
     }
 }
 
-/// Where everything of a run lies.
+/// The paths that a run uses.
 #[derive(Debug, Clone)]
-pub struct Places {
-    /// The server.
+pub struct Paths {
+    /// The server binary.
     pub drover: PathBuf,
-    /// The store of all runs.
+    /// The results directory of all runs.
     pub store: PathBuf,
-    /// Where the nodes store while they run.
+    /// The directory for temporary node data.
     pub work: PathBuf,
 }
 
-/// Runs a test; its folder, and what was found.
+/// Runs a test and returns its directory and results.
 ///
 /// # Errors
-/// If it could not be run. What was found is no error.
-pub async fn run(test: &Test, places: &Places, stop: &CancellationToken) -> Result<(PathBuf, Results)> {
+/// If the test cannot run. Findings are not errors.
+pub async fn run(test: &Test, paths: &Paths, stop: &CancellationToken) -> Result<(PathBuf, Results)> {
     let kinds = test.kinds()?;
-    let dir = places.store.join(test.name()).join(stamp(SystemTime::now()));
+    let dir = paths.store.join(test.name()).join(stamp(SystemTime::now()));
     std::fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
     std::fs::write(dir.join("test.json"), serde_json::to_string_pretty(test)?)?;
     let net = Net::new(test.nodes, test.net.as_deref())?;
     let mut facts = Facts { network: net.describe(), ..Facts::default() };
-    say(&format!("{}: {} nodes over {}", test.name(), test.nodes, facts.network));
-    let work = places.work.join(format!("drover-jepsen-{}", std::process::id()));
-    clean_work(&places.work);
+    diagnostic(&format!("{}: {} nodes over {}", test.name(), test.nodes, facts.network));
+    let work = paths.work.join(format!("drover-jepsen-{}", std::process::id()));
+    clean_work(&paths.work);
     let _removed = RemoveDir(work.clone());
     let of_sets =
         if kinds.contains(&Kind::Set) { test.rate.saturating_mul(test.time_s) / kinds.len() as u64 } else { 0 };
     let plan = Plan {
         nodes: test.nodes,
-        more_cuts: cuts_of_sets(of_sets),
-        binary: places.drover.clone(),
+        extra_splits: set_splits(of_sets),
+        binary: paths.drover.clone(),
         settings: settings(test)?,
         environment: environment(test, &work)?,
         own_disks: test.nemeses.iter().any(|fault| fault.needs_disks()),
@@ -226,7 +226,7 @@ pub async fn run(test: &Test, places: &Places, stop: &CancellationToken) -> Resu
     let driven = drive(test, &kinds, &cluster, &recorder, &mut facts, stop).await;
     // Whatever happened, the logs and the history are kept.
     let finished = cluster.finish(&dir);
-    facts.endings = cluster.endings();
+    facts.endings = cluster.exits();
     let history = recorder.history();
     facts.take_logs(&dir, test, &history);
     event::save(&dir.join("history.jsonl"), &history)?;
@@ -236,8 +236,8 @@ pub async fn run(test: &Test, places: &Places, stop: &CancellationToken) -> Resu
     }
     std::fs::write(dir.join("facts.json"), serde_json::to_string_pretty(&facts)?)?;
     finished?;
-    let results = judge::judge(test, &facts, &history)?;
-    judge::write(&dir, test, &results, &history)?;
+    let results = analysis::analyze(test, &facts, &history)?;
+    analysis::write(&dir, test, &results, &history)?;
     Ok((dir, results))
 }
 
@@ -251,13 +251,13 @@ async fn drive(
 ) -> Result<()> {
     let client = cluster.client(None, DEADLINE).await?;
     wait_for_owners(&client).await?;
-    let (mut doors, mut plain) = (Vec::new(), Vec::new());
+    let (mut gateways, mut plain) = (Vec::new(), Vec::new());
     for node in cluster.nodes() {
-        doors.push(cluster.client(Some(node), DEADLINE).await?);
+        gateways.push(cluster.client(Some(node), DEADLINE).await?);
         plain.push(cluster.plain_client(node, DEADLINE).await?);
     }
     for kind in kinds {
-        let filled = set_up(*kind, &client.with_deadline(PATIENCE)).await;
+        let filled = set_up(*kind, &client.with_deadline(READY_TIMEOUT)).await;
         filled.map_err(|error| anyhow!("{} could not be set up: {error}", kind.name()))?;
     }
     let (halt, healed) = (stop.child_token(), CancellationToken::new());
@@ -275,7 +275,7 @@ async fn drive(
                 process: place as u64 * test.clients + number,
                 node,
                 generator: Generator::new(*kind, test.seed, number, test.clients),
-                clients: Clients { own, doors: doors.clone(), plain: plain.clone(), turn: number },
+                clients: Clients { own, gateways: gateways.clone(), plain: plain.clone(), turn: number },
                 recorder: Arc::clone(recorder),
                 processes: Arc::clone(&processes),
                 keys: Arc::clone(&shared),
@@ -285,7 +285,7 @@ async fn drive(
         }
     }
     let maps = Arc::new(Maps::default());
-    let watcher = tokio::spawn(routes::watch(doors.clone(), Arc::clone(&maps), healed.clone()));
+    let watcher = tokio::spawn(routes::watch(gateways.clone(), Arc::clone(&maps), healed.clone()));
     let compared = tokio::spawn(compare_while_busy(client.clone(), halt.clone()));
     let mut nemeses = Vec::new();
     let hot = {
@@ -308,46 +308,46 @@ async fn drive(
         };
         nemeses.push((*fault, nemesis));
     }
-    let broken = break_things(test, &nemeses, cluster, stop).await;
-    let mended = Instant::now();
+    let broken = run_nemeses(test, &nemeses, cluster, stop).await;
+    let healed_at = Instant::now();
     facts.healed_at = recorder.history().last().map_or(0, |event| event.time);
     let ready = heal(cluster).await;
-    let rests = Instant::now() + LINKS;
-    facts.ready_after_ms = ready.is_ok().then(|| millis(mended));
-    // What does not recover keeps nobody from looking at all the rest, unless nodes end themselves at each start.
-    let is_lost = ready.is_err() && cluster.endings().iter().any(|ending| !judge::is_explained(ending, &test.nemeses));
+    let rests = Instant::now() + RECONNECT_TIME;
+    facts.ready_after_ms = ready.is_ok().then(|| millis(healed_at));
+    // Run the remaining checks even if recovery failed, unless nodes crash at every start.
+    let is_lost = ready.is_err() && cluster.exits().iter().any(|exit| !analysis::is_explained(exit, &test.nemeses));
     let failed = [broken, ready].into_iter().filter_map(Result::err);
     facts.problems.extend(failed.map(|why| format!("{why:#}")));
     if is_lost {
         healed.cancel();
-        bail!("nodes end by themselves; nothing else is waited for");
+        bail!("nodes exited unexpectedly; skipping the remaining checks");
     }
-    // Clients go on for a moment after everything is well: what was put off is in their way then, if at all.
+    // Keep the clients running briefly after recovery, so that they meet any deferred work.
     tokio::time::sleep(Duration::from_secs(1)).await;
     halt.cancel();
     while let Some(ended) = clients.join_next().await {
-        ended.context("a client")?;
+        ended.context("a client task failed")?;
     }
-    let (differences, comparisons) = compared.await.context("whoever compares replicas")?;
+    let (differences, comparisons) = compared.await.context("the replica comparison task failed")?;
     facts.problems.extend(differences);
     facts.comparisons = comparisons;
-    facts.interventions = settle(&client, mended, facts).await;
-    facts.settled_after_ms = Some(millis(mended));
+    facts.interventions = settle(&client, healed_at, facts).await;
+    facts.settled_after_ms = Some(millis(healed_at));
     tokio::time::sleep_until(rests.into()).await;
-    facts.logged_before_rest = cluster.nodes().into_iter().map(|node| cluster.has_said(node)).collect();
+    facts.logged_before_rest = cluster.nodes().into_iter().map(|node| cluster.log_len(node)).collect();
     for (kind, keys) in &keys {
         let process = processes.fetch_add(1, Ordering::Relaxed);
-        let own = Clients { own: client.clone(), doors: doors.clone(), plain: plain.clone(), turn: 0 };
+        let own = Clients { own: client.clone(), gateways: gateways.clone(), plain: plain.clone(), turn: 0 };
         let read = final_reads(*kind, &own, recorder, keys.load(Ordering::Relaxed), process).await;
         if let Err(why) = read {
             facts.problems.push(format!("{UNREAD} {}: {why}", kind.name()));
         }
     }
-    nothing_left(cluster, mended, facts).await;
-    compare_replicas(&client, mended, facts).await;
-    facts.logged_at_rest = cluster.nodes().into_iter().map(|node| cluster.has_said(node)).collect();
+    nothing_left(cluster, healed_at, facts).await;
+    compare_replicas(&client, healed_at, facts).await;
+    facts.logged_at_rest = cluster.nodes().into_iter().map(|node| cluster.log_len(node)).collect();
     healed.cancel();
-    watcher.await.context("the watcher of routes")?;
+    watcher.await.context("the route watcher failed")?;
     (facts.maps_seen, facts.maps_skipped, facts.owners_seen) = (maps.seen(), maps.skipped(), maps.owners_seen());
     facts.maps = maps.rows();
     facts.problems.extend(maps.problems());
@@ -357,21 +357,21 @@ async fn drive(
     Ok(())
 }
 
-/// Mends everything and waits until every node is ready. What a node says of its files from then on is by nothing that was done before.
+/// Heals all faults and waits for readiness. Marks the logs, so that earlier faults do not excuse later disk errors.
 async fn heal(cluster: &Cluster) -> Result<()> {
     cluster.heal()?;
-    cluster.wait_ready(PATIENCE).await?;
-    cluster.nodes().into_iter().try_for_each(|node| cluster.note(node, &Mended { fault: None }.line()))
+    cluster.wait_ready(READY_TIMEOUT).await?;
+    cluster.nodes().into_iter().try_for_each(|node| cluster.note(node, &HealMarker { fault: None }.line()))
 }
 
-/// What is loud in this part of the log of each of these nodes, in bytes, and how often.
-fn loud_lines(dir: &Path, nodes: impl Iterator<Item = (u64, Range<u64>)>) -> BTreeMap<String, u64> {
+/// Counts the warnings and errors in the given byte range of each node's log.
+fn count_warnings(dir: &Path, nodes: impl Iterator<Item = (u64, Range<u64>)>) -> BTreeMap<String, u64> {
     let mut loud = BTreeMap::new();
     for (node, part) in nodes {
         let Ok(log) = std::fs::read(dir.join(format!("n{node}.log"))) else { continue };
         let [from, to] = [part.start, part.end].map(|at| usize::try_from(at).unwrap_or(usize::MAX).min(log.len()));
-        let said = String::from_utf8_lossy(log.get(from..to).unwrap_or_default());
-        judge::loud(&said).into_iter().for_each(|line| *loud.entry(line).or_default() += 1);
+        let text = String::from_utf8_lossy(log.get(from..to).unwrap_or_default());
+        analysis::warnings(&text).into_iter().for_each(|line| *loud.entry(line).or_default() += 1);
     }
     loud
 }
@@ -380,17 +380,17 @@ fn millis(since: Instant) -> u64 {
     u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Cancels at the first SIGINT or SIGTERM, so that everything is removed; ends the process at the second.
+/// Returns a token that the first SIGINT or SIGTERM cancels, allowing cleanup. A second signal exits immediately.
 pub fn stop_by_signal() -> Result<CancellationToken> {
     let token = CancellationToken::new();
-    let asked = Arc::new(AtomicBool::new(false));
+    let signalled = Arc::new(AtomicBool::new(false));
     for signal in [signal_hook::consts::SIGINT, signal_hook::consts::SIGTERM] {
-        signal_hook::flag::register_conditional_shutdown(signal, 1, Arc::clone(&asked))?;
-        signal_hook::flag::register(signal, Arc::clone(&asked))?;
+        signal_hook::flag::register_conditional_shutdown(signal, 1, Arc::clone(&signalled))?;
+        signal_hook::flag::register(signal, Arc::clone(&signalled))?;
     }
     let stop = token.clone();
     tokio::spawn(async move {
-        while !asked.load(Ordering::Relaxed) {
+        while !signalled.load(Ordering::Relaxed) {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
         stop.cancel();
@@ -398,7 +398,7 @@ pub fn stop_by_signal() -> Result<CancellationToken> {
     Ok(token)
 }
 
-/// A seed for those who give none.
+/// Returns a random seed.
 pub fn any_seed() -> u64 {
     rand::rng().random_range(0..1_000_000)
 }
@@ -408,13 +408,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_loud_is_counted_from_a_place_in_each_log_on() {
+    fn warnings_are_counted_from_a_log_offset() {
         let dir = tempfile::tempdir().unwrap();
         let (before, after) = ("WARN a: early\n", "INFO b: well\nWARN a: late\n");
         std::fs::write(dir.path().join("n1.log"), format!("{before}{after}")).unwrap();
         std::fs::write(dir.path().join("n2.log"), before).unwrap();
-        let loud = |from: [u64; 3]| loud_lines(dir.path(), (1..).zip(from.map(|from| from..1_000)));
-        assert_eq!(loud([0, 0, 0]), BTreeMap::from([("WARN a: early".into(), 2), ("WARN a: late".into(), 1)]));
-        assert_eq!(loud([before.len() as u64, 1_000, 0]), BTreeMap::from([("WARN a: late".into(), 1)]));
+        let warnings = |from: [u64; 3]| count_warnings(dir.path(), (1..).zip(from.map(|from| from..1_000)));
+        assert_eq!(warnings([0, 0, 0]), BTreeMap::from([("WARN a: early".into(), 2), ("WARN a: late".into(), 1)]));
+        assert_eq!(warnings([before.len() as u64, 1_000, 0]), BTreeMap::from([("WARN a: late".into(), 1)]));
     }
 }

@@ -1,4 +1,4 @@
-//! What breaks when: everything at once, or some things in turn.
+//! Schedules nemeses, either all together or in rotating rounds.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -11,20 +11,20 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::{Test, heal};
+use crate::analysis::actions;
 use crate::cluster::Cluster;
-use crate::judge::actions;
 use crate::nemesis::{Fault, Nemesis};
 
-/// How long things break together before others have their turn.
+/// The duration of a round.
 const ROUND: Duration = Duration::from_secs(30);
 
-/// Between two looks at whether all has happened.
-const LOOK: Duration = Duration::from_millis(500);
+/// Interval between checks that every fault has happened.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How long nemeses take to mend what they have broken. Those that take longer are at work on something.
-const LONGER: Duration = Duration::from_secs(3);
+/// Time for a nemesis to undo its fault. One that takes longer is in the middle of an operation.
+const UNDO_TIME: Duration = Duration::from_secs(3);
 
-/// Gives each of so many things its turn before any has a second one.
+/// Draws indices at random, using each once before repeating any.
 #[derive(Debug)]
 struct Turns {
     rng: StdRng,
@@ -37,7 +37,7 @@ impl Turns {
         Self { rng: StdRng::seed_from_u64(seed), count, left: Vec::new() }
     }
 
-    /// The next ones, none of them twice.
+    /// Draws the next distinct indices.
     fn next(&mut self, at_once: usize) -> Vec<usize> {
         let mut drawn = Vec::new();
         while drawn.len() < at_once.min(self.count) {
@@ -54,9 +54,8 @@ impl Turns {
     }
 }
 
-/// Lets the nemeses work until the time of the test is over. Between two rounds everything is healed, and the nodes have to
-/// become ready.
-pub(super) async fn break_things(
+/// Runs the nemeses for the test's duration. Between rounds, heals the cluster and waits for readiness.
+pub(super) async fn run_nemeses(
     test: &Test,
     nemeses: &[(Fault, Nemesis)],
     cluster: &Cluster,
@@ -66,12 +65,12 @@ pub(super) async fn break_things(
     let mut turns = Turns::new(nemeses.len(), test.seed);
     for round in 0.. {
         let left = until.saturating_duration_since(Instant::now());
-        let (at_work, time) = match test.at_once {
+        let (active, time) = match test.at_once {
             Some(at_once) => (turns.next(at_once), left.min(ROUND)),
             None => ((0..nemeses.len()).collect(), left),
         };
         let (breaking, mut working) = (stop.child_token(), JoinSet::new());
-        for number in at_work {
+        for number in active {
             let (fault, nemesis) = &nemeses[number];
             working.spawn(nemesis.clone().run(*fault, number, test.seed.wrapping_add(round), breaking.clone()));
         }
@@ -81,10 +80,10 @@ pub(super) async fn break_things(
         }
         breaking.cancel();
         loop {
-            match tokio::time::timeout(LONGER, working.join_next()).await {
+            match tokio::time::timeout(UNDO_TIME, working.join_next()).await {
                 Ok(None) => break,
-                Ok(Some(ended)) => ended.context("a nemesis")?,
-                // A replacement needs a quorum: nobody else would start what another one has left.
+                Ok(Some(ended)) => ended.context("a nemesis task failed")?,
+                // A replacement needs a quorum, so restart the nodes that other nemeses left down.
                 Err(_) => {
                     cluster.heal()?;
                     cluster.restart_full(&mut BTreeSet::new()).await?;
@@ -99,7 +98,7 @@ pub(super) async fn break_things(
     Ok(())
 }
 
-/// A run in which a fault never happened is worth nothing: those that have not, get as much time again, on a machine that is slow.
+/// Extends the run by up to `time` until every fault has happened. Otherwise a slow machine would make the run invalid.
 async fn wait_for_all(nemeses: &[(Fault, Nemesis)], time: Duration) {
     let until = Instant::now() + time;
     while Instant::now() < until {
@@ -107,7 +106,7 @@ async fn wait_for_all(nemeses: &[(Fault, Nemesis)], time: Duration) {
         if nemeses.iter().all(|(fault, _)| happened.get(fault.name()).is_some_and(|actions| actions.installed > 0)) {
             break;
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -116,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_has_a_turn_before_any_has_a_second_and_none_meets_itself() {
+    fn rounds_are_fair_and_have_no_duplicates() {
         for (count, at_once) in [(7, 3), (30, 3), (2, 3), (1, 1), (0, 3)] {
             let (mut turns, mut had) = (Turns::new(count, 5), vec![0_usize; count]);
             for _ in 0..50 {

@@ -1,4 +1,4 @@
-//! What a run makes before it begins: settings, variables, folders.
+//! Prepares a run's settings, environment and directories.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -11,14 +11,14 @@ use crate::nemesis::Fault;
 use crate::preload;
 use crate::workload::Kind;
 
-/// Settings of the nodes.
+/// Returns the node settings for a test.
 ///
 /// # Errors
-/// For one that is none.
+/// If a setting is malformed.
 pub(super) fn settings(test: &Test) -> Result<BTreeMap<String, toml::Value>> {
     let mut all = BTreeMap::new();
     let mut set = |name: &str, value: toml::Value| drop(all.insert(name.to_owned(), value));
-    // So that what the nodes say of who owns what can be read, and which keys are written.
+    // The ownership check needs JSON logs that include every written key.
     set("log.format", "json".into());
     set("log.filter", "info,openraft=error,openraft::raft::api::management=off,drover_fsm::writes=trace".into());
     if test.workloads.iter().any(|name| name == Kind::Delete.name()) {
@@ -38,30 +38,30 @@ pub(super) fn settings(test: &Test) -> Result<BTreeMap<String, toml::Value>> {
     }
     let of_files = [Fault::SlowDisk, Fault::WriteError, Fault::SyncError, Fault::ReadError];
     if test.nemeses.iter().any(|fault| of_files.contains(fault)) {
-        // So that more than the log is written.
+        // Flush often, so that faults also hit files other than the Raft log.
         set("storage.flush_interval_ms", "300ms".into());
         set("storage.raftlog_file_bytes", "1MiB".into());
     }
     if test.nemeses.contains(&Fault::Damage) {
-        // So that there are files to be damaged.
+        // Produce files to corrupt.
         set("storage.flush_interval_ms", "200ms".into());
         set("storage.raftlog_file_bytes", "1MiB".into());
     }
     for setting in &test.settings {
-        let (name, value) = setting.split_once('=').ok_or_else(|| anyhow!("{setting} is no section.name=value"))?;
+        let (name, value) = setting.split_once('=').ok_or_else(|| anyhow!("expected section.name=value: {setting}"))?;
         let value = value.parse::<i64>().map_or_else(|_| toml::Value::from(value), toml::Value::from);
         set(name, value);
     }
     Ok(all)
 }
 
-/// Variables of the nodes' processes. What they load lies in `work`.
+/// Returns the node environment, and builds the preload library in `work` if needed.
 ///
 /// # Errors
-/// For one that is none, or if a library is missing.
+/// If a variable is malformed or the library cannot be built.
 pub(super) fn environment(test: &Test, work: &Path) -> Result<Vec<(String, String)>> {
     let pair = |text: &String| text.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned()));
-    let all = test.environment.iter().map(|text| pair(text).ok_or_else(|| anyhow!("{text} is no NAME=value")));
+    let all = test.environment.iter().map(|text| pair(text).ok_or_else(|| anyhow!("expected NAME=value: {text}")));
     let mut all = all.collect::<Result<Vec<_>>>()?;
     if test.needs_preload() {
         all.push(("LD_PRELOAD".to_owned(), preload::build(work)?.display().to_string()));
@@ -69,12 +69,12 @@ pub(super) fn environment(test: &Test, work: &Path) -> Result<Vec<(String, Strin
     Ok(all)
 }
 
-/// The time of day in UTC, as a name of a folder.
+/// Formats a UTC time as a directory name.
 pub(super) fn stamp(now: SystemTime) -> String {
     humantime::format_rfc3339_millis(now).to_string().replace(['-', ':'], "")
 }
 
-/// Removes what runs left whose process is gone.
+/// Removes the work directories of dead harnesses.
 pub(super) fn clean_work(work: &Path) {
     for entry in std::fs::read_dir(work).into_iter().flatten().flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
@@ -87,7 +87,7 @@ pub(super) fn clean_work(work: &Path) {
     }
 }
 
-/// Removes a folder when it is dropped, and unmounts what is mounted there.
+/// Removes a directory when it is dropped, and unmounts what is mounted there.
 pub(super) struct RemoveDir(pub PathBuf);
 
 impl Drop for RemoveDir {
@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn folders_are_called_after_the_time_of_day() {
+    fn directories_are_named_by_utc_time() {
         let at = |seconds, ms| SystemTime::UNIX_EPOCH + Duration::from_secs(seconds) + Duration::from_millis(ms);
         assert_eq!(stamp(at(0, 0)), "19700101T000000.000Z");
         assert_eq!(stamp(at(1_709_210_096, 7)), "20240229T123456.007Z");

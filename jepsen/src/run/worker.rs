@@ -1,4 +1,4 @@
-//! A client of a workload, and where clients are.
+//! The client loop, and the keys that clients currently use.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::RANGES;
-use crate::event::{Recorder, Type, Who};
+use crate::event::{ClientInfo, Recorder, Type};
 use crate::workload::{CLEARED, Clients, Generator, Kind, perform, set_prefix};
 
-/// A client.
+/// One client of a workload.
 pub(super) struct Worker {
     pub kind: Kind,
     pub process: u64,
@@ -18,7 +18,7 @@ pub(super) struct Worker {
     pub generator: Generator,
     pub clients: Clients,
     pub recorder: Arc<Recorder>,
-    /// Numbers that no client has had.
+    /// The next unused process number.
     pub processes: Arc<AtomicU64>,
     pub keys: Arc<AtomicU64>,
     /// Mean time from one operation to the next.
@@ -26,26 +26,26 @@ pub(super) struct Worker {
 }
 
 impl Worker {
-    /// Asks until `halt`.
+    /// Runs operations until `halt`.
     pub async fn run(mut self, halt: CancellationToken) {
         let mut next = Instant::now();
         loop {
-            // Exponential, so that clients do not fall into step.
+            // Exponential delays keep clients from synchronizing.
             next += self.pause.mul_f64(-(1.0 - self.generator.pause()).ln());
             next = next.max(Instant::now().checked_sub(self.pause * 4).unwrap_or(next));
             let wait = next.saturating_duration_since(Instant::now());
             if halt.run_until_cancelled(tokio::time::sleep(wait)).await.is_none() {
                 return;
             }
-            let ask = self.generator.next(self.keys.load(Ordering::Relaxed));
+            let request = self.generator.next(self.keys.load(Ordering::Relaxed));
             self.keys.fetch_max(self.generator.keys(), Ordering::Relaxed);
-            let who = Who { process: self.process, workload: self.kind.name(), node: self.node };
-            self.recorder.invoke(&who, ask.f, ask.value.clone());
-            let ended = perform(self.kind, &self.clients, &ask).await;
+            let who = ClientInfo { process: self.process, workload: self.kind.name(), node: self.node };
+            self.recorder.invoke(&who, request.f, request.value.clone());
+            let ended = perform(self.kind, &self.clients, &request).await;
             self.clients.turn = self.clients.turn.wrapping_mul(5).wrapping_add(3);
             self.generator.saw(&ended.value);
             let kind = ended.kind;
-            self.recorder.end(&who, ask.f, ended);
+            self.recorder.end(&who, request.f, ended);
             if kind == Type::Info {
                 self.process = self.processes.fetch_add(1, Ordering::Relaxed);
             }
@@ -53,7 +53,7 @@ impl Worker {
     }
 }
 
-/// Keys that clients are at, to divide routes at.
+/// Returns keys in current use, as split points.
 pub(super) fn hot_keys(keys: &[(Kind, Arc<AtomicU64>)]) -> Vec<String> {
     let of = |kind: &Kind, n: u64| -> Vec<String> {
         let all = |name: &str| RANGES.iter().map(|range| format!("{range}/{name}/{n:06}")).collect();

@@ -1,45 +1,45 @@
-//! Keys that are put once, and range deletes over some of them.
+//! The `clear` workload: puts of unique keys, and range deletes.
 
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drover_client::{End, Error, Idempotency, Interval, WriteAnswer, WriteKind, WriteOptions};
 
-use super::generate::Ask;
+use super::generate::Request;
 use super::perform::{Clients, rows};
-use crate::event::{Ended, Type};
+use crate::event::{Completion, Type};
 
-/// How the keys begin over which range deletes go.
+/// The key prefix of this workload.
 pub(crate) const CLEARED: &str = "t/";
-/// How long it is tried to make sure of a range delete without an answer.
-const SETTLES: Duration = Duration::from_secs(60);
-/// Between two attempts.
+/// How long to try settling a range delete with an unknown outcome.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Interval between attempts.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Puts a key, deletes a range, or reads all keys.
-pub(super) async fn clear(clients: &Clients, ask: &Ask) -> Result<Ended, Error> {
+pub(super) async fn clear(clients: &Clients, request: &Request) -> Result<Completion, Error> {
     let client = &clients.own;
-    match ask.f {
+    match request.f {
         "read" => {
             let rows = rows(client, CLEARED).await?;
             let name = |key: &Bytes| String::from_utf8_lossy(&key[CLEARED.len()..]).into_owned();
-            Ok(Ended::ok(rows.iter().map(|(key, _)| name(key)).collect()))
+            Ok(Completion::ok(rows.iter().map(|(key, _)| name(key)).collect()))
         }
         "clear" => {
-            let bound = |name: &str| format!("{CLEARED}{}", ask.value[name].as_str().unwrap_or_default());
+            let bound = |name: &str| format!("{CLEARED}{}", request.value[name].as_str().unwrap_or_default());
             let range = Interval::new(bound("from"), End::Key(bound("to").into()));
-            Ok(delete(clients, ask, range.expect("the bounds are drawn in their order")).await)
+            Ok(delete(clients, request, range.expect("the generator orders the bounds")).await)
         }
         _ => {
-            let ts = client.put(format!("{CLEARED}{}", ask.value.as_str().unwrap_or_default()), "").await?;
-            Ok(Ended::ok(ask.value.clone()).at(ts.raw()))
+            let ts = client.put(format!("{CLEARED}{}", request.value.as_str().unwrap_or_default()), "").await?;
+            Ok(Completion::ok(request.value.clone()).at(ts.raw()))
         }
     }
 }
 
-/// Deletes a range, batch by batch. One that fails may have deleted something; it says whether it is over, so that nothing of it comes
-/// later.
-async fn delete(clients: &Clients, ask: &Ask, range: Interval) -> Ended {
+/// Deletes a range in batches. A failed delete may be partial; its `over` field records that it can have no later
+/// effect.
+async fn delete(clients: &Clients, request: &Request, range: Interval) -> Completion {
     let mut cursor = Bytes::new();
     loop {
         let name = clients.own.new_idempotency();
@@ -47,24 +47,25 @@ async fn delete(clients: &Clients, ask: &Ask, range: Interval) -> Ended {
         let options = WriteOptions { idempotency: Some(name.clone()), cursor: cursor.clone() };
         match clients.own.write(kind, options).await {
             Ok(WriteAnswer::RangeDeleted { cursor: Some(next), .. }) => cursor = next,
-            Ok(_) => return Ended::ok(ask.value.clone()),
+            Ok(_) => return Completion::ok(request.value.clone()),
             Err(error) => {
-                let mut value = ask.value.clone();
+                let mut value = request.value.clone();
                 let is_over = !error.is_unknown() || is_settled(clients, range.start(), &cursor, &name).await;
                 value["over"] = is_over.into();
-                return Ended { kind: Type::Info, value, ts: None, error: Some(error.to_string()) };
+                return Completion { kind: Type::Info, value, ts: None, error: Some(error.to_string()) };
             }
         }
     }
 }
 
-/// Makes sure that a batch which began at `start`, or went on at `cursor`, deletes nothing any more; false if nobody could tell.
+/// Settles the batch that began at `start` or resumed at `cursor`, so that it cannot apply later. Returns false on
+/// timeout.
 async fn is_settled(clients: &Clients, start: &Bytes, cursor: &Bytes, name: &Idempotency) -> bool {
-    let until = Instant::now() + SETTLES;
-    for door in clients.doors.iter().cycle() {
+    let until = Instant::now() + SETTLE_TIMEOUT;
+    for gateway in clients.gateways.iter().cycle() {
         let settled = match cursor.is_empty() {
-            true => door.settle(start.clone(), name).await,
-            false => door.settle_continued(cursor.clone(), name).await,
+            true => gateway.settle(start.clone(), name).await,
+            false => gateway.settle_continued(cursor.clone(), name).await,
         };
         if settled.is_ok() {
             return true;

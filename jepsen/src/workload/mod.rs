@@ -1,9 +1,9 @@
-//! What clients do.
+//! Client workloads.
 
 mod clear;
 mod count;
-mod ends;
 mod generate;
+mod lifecycle;
 mod once;
 mod perform;
 mod settle;
@@ -11,8 +11,8 @@ mod settle;
 use drover_client::Client;
 
 pub(crate) use clear::CLEARED;
-pub use ends::{final_reads, set_up};
-pub use generate::{ACCOUNTS, Ask, EACH, Generator};
+pub use generate::{ACCOUNTS, Generator, INITIAL_BALANCE, Request};
+pub use lifecycle::{final_reads, set_up};
 pub(crate) use perform::set_prefix;
 pub use perform::{Clients, perform};
 
@@ -29,30 +29,30 @@ pub enum Kind {
     Bank,
     /// Keys that are put once; a scan reads all of them.
     Set,
-    /// Counters; what adds is sent again and again under its name, through other nodes.
+    /// Counter increments, each sent through several nodes with one idempotency key.
     Counter,
     /// Writes and snapshots whose timestamps are compared with real time.
     Monotonic,
     /// Mostly deletes and overwrites; old versions are collected after three seconds.
     Delete,
-    /// Two writes that everybody must see in one order.
+    /// Two writes that all readers must see in the same order.
     LongFork,
-    /// Two ranges are found empty, and something is put into one of them.
+    /// Transactions that insert a row only if two ranges are empty.
     Predicate,
-    /// Registers, through the nodes that may know an old map: those that hold no replica of the default group.
+    /// Registers accessed through nodes without a catalog replica, whose routes may be stale.
     Stale,
-    /// Values that expire, deletes, and snapshots of now, of before, and of what is to come.
+    /// Puts with a TTL, deletes, and reads at current, past and future timestamps.
     Expiry,
-    /// Puts that are given up, and of which it is asked then what became of them.
+    /// Puts that the client abandons and then settles.
     Settle,
     /// Keys that are put once, and range deletes over some of them.
     Clear,
-    /// Puts of absent keys, each by one client alone, that the client itself never sends again.
+    /// Put-if-absent on private keys, without client retries.
     Once,
 }
 
 impl Kind {
-    /// All of them.
+    /// All workloads.
     pub const ALL: [Kind; 15] = [
         Kind::Append,
         Kind::Wr,
@@ -71,7 +71,7 @@ impl Kind {
         Kind::Once,
     ];
 
-    /// Its name.
+    /// Returns the command-line name.
     pub fn name(self) -> &'static str {
         match self {
             Kind::Append => "append",
@@ -92,7 +92,7 @@ impl Kind {
         }
     }
 
-    /// The workload of this name.
+    /// Looks up a workload by name.
     pub fn by_name(name: &str) -> Option<Kind> {
         Kind::ALL.into_iter().find(|kind| kind.name() == name)
     }
@@ -102,7 +102,8 @@ impl Kind {
         matches!(self, Kind::Append | Kind::Wr | Kind::Bank | Kind::Predicate | Kind::Expiry)
     }
 
-    /// Operations of one client after which the keys, or the set, give way to new ones; `None`: they stay. No key gets more than 200.
+    /// Returns how many operations a client runs per key set, or `None` if keys never rotate. A rotating key gets at
+    /// most 200.
     pub fn operations_per_keys(self, clients: u64) -> Option<u64> {
         let all = match self {
             Kind::Append | Kind::Wr => 120,
@@ -116,21 +117,21 @@ impl Kind {
     }
 }
 
-/// Operations after which there is a new set: each read sees all of one.
+/// Operations per set. This bounds each read, which scans a whole set.
 const PER_SET: u64 = 2_000;
-/// Sets whose routes are cut at the start, at most.
+/// Maximum number of sets that get initial splits.
 const CUT_SETS: u64 = 200;
 
-/// Where routes are cut so that the later sets of so many operations lie in three groups, as the first one does.
-pub fn cuts_of_sets(operations: u64) -> Vec<String> {
+/// Returns split keys that spread each later set over three groups, like the first.
+pub fn set_splits(operations: u64) -> Vec<String> {
     let sets = 1..=(operations / PER_SET).min(CUT_SETS);
     sets.flat_map(|set| ["", "j", "r"].map(|letter| set_prefix(set) + letter)).collect()
 }
 
-/// Which node a client is bound to, of those that there are: every other client chooses for itself.
+/// Returns the node that a client is pinned to. Except in `stale`, every second client is unpinned.
 pub fn bound_to(kind: Kind, client: u64, nodes: u64) -> Option<u64> {
     match kind {
-        // The default group lies on the first three.
+        // The first three nodes hold the default group.
         Kind::Stale if nodes > 3 => Some(4 + client % (nodes - 3)),
         Kind::Stale => Some(client % nodes + 1),
         _ if client.is_multiple_of(2) => Some(client / 2 % nodes + 1),
@@ -138,15 +139,15 @@ pub fn bound_to(kind: Kind, client: u64, nodes: u64) -> Option<u64> {
     }
 }
 
-/// The clients of all nodes, each of which sends everything to one.
-pub type Doors = Vec<Client>;
+/// One pinned client per node.
+pub type Gateways = Vec<Client>;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn names_are_found_again_and_no_key_gets_too_many_operations() {
+    fn names_round_trip_and_operations_per_key_are_bounded() {
         for kind in Kind::ALL {
             assert_eq!(Kind::by_name(kind.name()), Some(kind));
             for clients in [1, 3, 10].into_iter().filter(|_| kind != Kind::Set) {

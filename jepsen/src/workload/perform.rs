@@ -1,4 +1,4 @@
-//! Does what was asked, and says what came of it.
+//! Runs generated operations against the cluster.
 
 use std::time::Duration;
 
@@ -10,54 +10,54 @@ use serde_json::{Map, Value, json};
 
 use super::clear::clear;
 use super::count::counter;
-use super::generate::{ACCOUNTS, Ask, STAMPED, all_expiring};
+use super::generate::{ACCOUNTS, Request, STAMPED, all_expiring};
 use super::once::once;
 use super::settle::settle;
-use super::{Doors, Kind};
+use super::{Gateways, Kind};
 use crate::cluster::RANGES;
-use crate::event::{Ended, Type};
+use crate::event::{Completion, Type};
 
-/// What a client of a workload sends through.
+/// The connections of one workload client.
 #[derive(Debug, Clone)]
 pub struct Clients {
-    /// Its own way in.
+    /// The default client.
     pub own: Client,
-    /// One way through each node.
-    pub doors: Doors,
-    /// The same, by which nothing gets a name by itself, and nothing is sent twice.
-    pub plain: Doors,
-    /// Drawn from the seed: which door is next.
+    /// One pinned client per node.
+    pub gateways: Gateways,
+    /// Pinned clients without automatic idempotency keys or retries.
+    pub plain: Gateways,
+    /// A deterministic counter that selects the next gateway.
     pub turn: u64,
 }
 
-/// Does one operation. `Err`: what became of it, for the history.
-pub async fn perform(kind: Kind, clients: &Clients, ask: &Ask) -> Ended {
+/// Runs one operation and returns its completion for the history.
+pub async fn perform(kind: Kind, clients: &Clients, request: &Request) -> Completion {
     let done = match kind {
-        Kind::Append | Kind::Wr => transaction(kind, &clients.own, &ask.value).await,
-        Kind::Register | Kind::Delete | Kind::Stale => register(&clients.own, &ask.value).await,
-        Kind::Bank => bank(&clients.own, ask).await,
-        Kind::Set => set(&clients.own, ask).await,
-        Kind::Counter => counter(clients, ask).await,
-        Kind::Monotonic => monotonic(&clients.own, ask).await,
-        Kind::LongFork => long_fork(&clients.own, ask).await,
-        Kind::Predicate => predicate(&clients.own, ask).await,
-        Kind::Expiry => expiry(&clients.own, ask).await,
-        Kind::Settle => settle(clients, ask).await,
-        Kind::Clear => clear(clients, ask).await,
-        Kind::Once => once(clients, ask).await,
+        Kind::Append | Kind::Wr => transaction(kind, &clients.own, &request.value).await,
+        Kind::Register | Kind::Delete | Kind::Stale => register(&clients.own, &request.value).await,
+        Kind::Bank => bank(&clients.own, request).await,
+        Kind::Set => set(&clients.own, request).await,
+        Kind::Counter => counter(clients, request).await,
+        Kind::Monotonic => monotonic(&clients.own, request).await,
+        Kind::LongFork => long_fork(&clients.own, request).await,
+        Kind::Predicate => predicate(&clients.own, request).await,
+        Kind::Expiry => expiry(&clients.own, request).await,
+        Kind::Settle => settle(clients, request).await,
+        Kind::Clear => clear(clients, request).await,
+        Kind::Once => once(clients, request).await,
     };
-    done.unwrap_or_else(|error| failed(ask, &error))
+    done.unwrap_or_else(|error| failed(request, &error))
 }
 
-fn failed(ask: &Ask, error: &Error) -> Ended {
+fn failed(request: &Request, error: &Error) -> Completion {
     let kind = if error.is_unknown() { Type::Info } else { Type::Fail };
-    Ended { kind, value: ask.value.clone(), ts: None, error: Some(error.to_string()) }
+    Completion { kind, value: request.value.clone(), ts: None, error: Some(error.to_string()) }
 }
 
-async fn transaction(kind: Kind, client: &Client, asked: &Value) -> Result<Ended, Error> {
+async fn transaction(kind: Kind, client: &Client, args: &Value) -> Result<Completion, Error> {
     let txn = client.begin();
     let (mut seen, mut wrote) = (Vec::new(), false);
-    for operation in asked.as_array().into_iter().flatten() {
+    for operation in args.as_array().into_iter().flatten() {
         let key = operation[1].as_str().unwrap_or_default().to_owned();
         match operation[0].as_str() {
             Some("r") => {
@@ -76,7 +76,7 @@ async fn transaction(kind: Kind, client: &Client, asked: &Value) -> Result<Ended
         seen.push(operation.clone());
     }
     let ts = txn.commit().await?;
-    let done = Ended::ok(seen.into());
+    let done = Completion::ok(seen.into());
     Ok(if wrote { done.at(ts.raw()) } else { done })
 }
 
@@ -92,9 +92,9 @@ fn decode(kind: Kind, value: Option<&[u8]>) -> Result<Value, Error> {
     }
 }
 
-async fn register(client: &Client, asked: &Value) -> Result<Ended, Error> {
-    let key = asked["key"].as_str().unwrap_or_default().to_owned();
-    let action = serde_json::from_value(asked["action"].clone()).unwrap_or(Action::Read);
+async fn register(client: &Client, args: &Value) -> Result<Completion, Error> {
+    let key = args["key"].as_str().unwrap_or_default().to_owned();
+    let action = serde_json::from_value(args["action"].clone()).unwrap_or(Action::Read);
     let answer = match action {
         Action::Read => Answer::Read(client.get(key.clone()).await?.map(|version| seen(&version)).transpose()?),
         Action::Write { value } => {
@@ -114,7 +114,7 @@ async fn register(client: &Client, asked: &Value) -> Result<Ended, Error> {
         Answer::Written { commit_ts } => commit_ts,
         Answer::Read(_) | Answer::CompareFailed(_) => 0,
     };
-    Ok(Ended::ok(json!({"key": key, "action": action, "answer": answer})).at(ts))
+    Ok(Completion::ok(json!({"key": key, "action": action, "answer": answer})).at(ts))
 }
 
 fn seen(version: &Versioned) -> Result<Seen, Error> {
@@ -134,7 +134,7 @@ pub(super) fn account(n: u64) -> String {
     format!("bank/{n}")
 }
 
-/// Everything that begins so.
+/// Returns the interval of all keys with `prefix`.
 pub(super) fn below(prefix: &str) -> Interval {
     let mut end = prefix.as_bytes().to_vec();
     if let Some(last) = end.last_mut() {
@@ -143,7 +143,7 @@ pub(super) fn below(prefix: &str) -> Interval {
     Interval::new(prefix.to_owned(), End::Key(end.into())).expect("a prefix comes before its successor")
 }
 
-/// The rows of everything that begins so. Each key has to come once, and in its order: whoever collects them would not see it.
+/// Scans a prefix. Checks for duplicate or unordered keys here, because callers that collect the rows would hide them.
 pub(super) async fn rows(client: &Client, prefix: &str) -> Result<Vec<(Bytes, Bytes)>, Error> {
     in_order(client.snapshot(None).scan(below(prefix), false, 0).await?)
 }
@@ -153,17 +153,22 @@ fn in_order(rows: Vec<(Bytes, Bytes)>) -> Result<Vec<(Bytes, Bytes)>, Error> {
     wrong.map_or(Ok(rows), Err)
 }
 
-async fn bank(client: &Client, ask: &Ask) -> Result<Ended, Error> {
+async fn bank(client: &Client, request: &Request) -> Result<Completion, Error> {
     let amount = |value: Option<Bytes>| value.map_or(Ok(0), |value| parse_number(&value).map(|n| n as i64));
-    match ask.f {
+    match request.f {
         "transfer" => {
-            let of = |name: &str| ask.value[name].as_u64().unwrap_or(0);
+            let of = |name: &str| request.value[name].as_u64().unwrap_or(0);
             let txn = client.begin();
             if !transfer(&txn, account(of("from")), account(of("to")), of("amount")).await? {
-                let value = ask.value.clone();
-                return Ok(Ended { kind: Type::Fail, value, ts: None, error: Some("not enough money".to_owned()) });
+                let value = request.value.clone();
+                return Ok(Completion {
+                    kind: Type::Fail,
+                    value,
+                    ts: None,
+                    error: Some("not enough money".to_owned()),
+                });
             }
-            Ok(Ended::ok(ask.value.clone()).at(txn.commit().await?.raw()))
+            Ok(Completion::ok(request.value.clone()).at(txn.commit().await?.raw()))
         }
         "scan" => {
             let snapshot = client.snapshot(None);
@@ -182,56 +187,58 @@ async fn bank(client: &Client, ask: &Ask) -> Result<Ended, Error> {
     }
 }
 
-/// What a read of the bank has come to.
-fn accounts(at: Timestamp, held: impl Iterator<Item = Result<(String, Value), Error>>) -> Result<Ended, Error> {
-    Ok(Ended::ok(json!({"read_ts": at.raw(), "accounts": held.collect::<Result<Map<String, Value>, Error>>()?})))
+/// Builds the completion of a bank read.
+fn accounts(at: Timestamp, held: impl Iterator<Item = Result<(String, Value), Error>>) -> Result<Completion, Error> {
+    Ok(Completion::ok(json!({"read_ts": at.raw(), "accounts": held.collect::<Result<Map<String, Value>, Error>>()?})))
 }
 
-/// Where the elements of a set are. The first one begins where routes are cut at the start.
+/// Returns a set's key prefix. The first set's prefix matches the fixed initial splits.
 pub(crate) fn set_prefix(set: u64) -> String {
     if set == 0 { "set/".to_owned() } else { format!("set{set:04}/") }
 }
 
-/// What an element of a set holds: most hold nothing, some more than a portion of a scan.
+/// Returns an element's value. Most are empty, and a few exceed one scan batch.
 fn held(element: u64) -> Bytes {
     if element % 500 == 250 { format!("{element:012} ").repeat(8_000).into() } else { Bytes::new() }
 }
 
-/// Values are pairs of a set and what is done with it, as Jepsen's independent histories have them.
-async fn set(client: &Client, ask: &Ask) -> Result<Ended, Error> {
-    let set = ask.value[0].as_u64().unwrap_or(0);
+/// Runs a set operation. Values are (set, argument) pairs, as in Jepsen's independent histories.
+async fn set(client: &Client, request: &Request) -> Result<Completion, Error> {
+    let set = request.value[0].as_u64().unwrap_or(0);
     let prefix = set_prefix(set);
-    if ask.f == "read" {
+    if request.f == "read" {
         let rows = rows(client, &prefix).await?;
         let found = rows.iter().map(|(key, value)| {
             let element = parse_number(key.get(prefix.len() + 1..).unwrap_or_default())?;
             if *value == held(element) { Ok(element) } else { Err(unexpected_value(key)) }
         });
-        return Ok(Ended::ok(json!([set, found.collect::<Result<Vec<u64>, Error>>()?])));
+        return Ok(Completion::ok(json!([set, found.collect::<Result<Vec<u64>, Error>>()?])));
     }
-    let value = ask.value[1].as_u64().unwrap_or(0);
+    let value = request.value[1].as_u64().unwrap_or(0);
     let letter = char::from(b'a' + u8::try_from(value % 26).unwrap_or(0));
     let ts = client.put(format!("{prefix}{letter}{value:012}"), held(value)).await?;
-    Ok(Ended::ok(ask.value.clone()).at(ts.raw()))
+    Ok(Completion::ok(request.value.clone()).at(ts.raw()))
 }
 
-async fn monotonic(client: &Client, ask: &Ask) -> Result<Ended, Error> {
-    if ask.f == "versions" {
+async fn monotonic(client: &Client, request: &Request) -> Result<Completion, Error> {
+    if request.f == "versions" {
         let keys: Vec<String> =
             RANGES.iter().flat_map(|range| (0..STAMPED).map(move |n| format!("{range}/mono/{n:06}"))).collect();
         let got = client.batch_get(keys.iter().map(|key| Bytes::from(key.clone())).collect(), None).await?;
         let found = keys.into_iter().zip(got.versions);
         let found = found.filter_map(|(key, version)| Some((key, version?.commit_ts.raw().into())));
-        return Ok(Ended::ok(json!({"read_ts": got.read_ts.raw(), "versions": found.collect::<Map<String, Value>>()})));
+        return Ok(Completion::ok(
+            json!({"read_ts": got.read_ts.raw(), "versions": found.collect::<Map<String, Value>>()}),
+        ));
     }
-    if ask.f == "stamp" {
+    if request.f == "stamp" {
         let keys = RANGES.iter().map(|range| format!("{range}/mono/000000").into()).collect();
         let got = client.batch_get(keys, None).await?;
-        return Ok(Ended::ok(json!({"read_ts": got.read_ts.raw()})));
+        return Ok(Completion::ok(json!({"read_ts": got.read_ts.raw()})));
     }
-    let key = ask.value["key"].as_str().unwrap_or_default().to_owned();
-    let ts = client.put(key, ask.value["value"].to_string()).await?;
-    Ok(Ended::ok(ask.value.clone()).at(ts.raw()))
+    let key = request.value["key"].as_str().unwrap_or_default().to_owned();
+    let ts = client.put(key, request.value["value"].to_string()).await?;
+    Ok(Completion::ok(request.value.clone()).at(ts.raw()))
 }
 
 /// The two keys of a pair, in two groups.
@@ -241,24 +248,24 @@ fn pair(name: &str, value: &Value) -> [String; 2] {
     [one, other].map(|range| format!("{range}/{name}/{pair:06}/"))
 }
 
-async fn long_fork(client: &Client, ask: &Ask) -> Result<Ended, Error> {
-    let keys = pair("fork", &ask.value);
-    if ask.f == "write" {
-        let which = usize::from(ask.value["which"] == json!(1));
+async fn long_fork(client: &Client, request: &Request) -> Result<Completion, Error> {
+    let keys = pair("fork", &request.value);
+    if request.f == "write" {
+        let which = usize::from(request.value["which"] == json!(1));
         let ts = client.put(keys[which].clone(), "1").await?;
-        return Ok(Ended::ok(ask.value.clone()).at(ts.raw()));
+        return Ok(Completion::ok(request.value.clone()).at(ts.raw()));
     }
     let got = client.batch_get(keys.map(Bytes::from).to_vec(), None).await?;
     let seen: Vec<bool> = got.versions.iter().map(Option::is_some).collect();
-    Ok(Ended::ok(json!({"pair": ask.value["pair"], "seen": seen})))
+    Ok(Completion::ok(json!({"pair": request.value["pair"], "seen": seen})))
 }
 
-async fn expiry(client: &Client, ask: &Ask) -> Result<Ended, Error> {
-    let asked = &ask.value;
-    let text = |name: &str| asked[name].as_str().unwrap_or_default().to_owned();
-    let ts = match ask.f {
+async fn expiry(client: &Client, request: &Request) -> Result<Completion, Error> {
+    let args = &request.value;
+    let text = |name: &str| args[name].as_str().unwrap_or_default().to_owned();
+    let ts = match request.f {
         "read" => {
-            let (keys, at) = (all_expiring(asked["set"].as_u64().unwrap_or(0)), asked["at"].as_u64());
+            let (keys, at) = (all_expiring(args["set"].as_u64().unwrap_or(0)), args["at"].as_u64());
             let wanted = keys.iter().map(|key| Bytes::from(key.clone())).collect();
             let got = client.batch_get(wanted, at.map(Timestamp::from_raw)).await?;
             let found = keys.iter().zip(got.versions).filter_map(|(key, version)| Some((key, version?)));
@@ -268,11 +275,13 @@ async fn expiry(client: &Client, ask: &Ask) -> Result<Ended, Error> {
             let found = found.collect::<Result<Map<String, Value>, Error>>()?;
             // Only the latest snapshot follows real time.
             let of = if at.is_some() { "as_of" } else { "read_ts" };
-            return Ok(Ended::ok(json!({"set": asked["set"], "keys": keys, of: got.read_ts.raw(), "versions": found})));
+            return Ok(Completion::ok(
+                json!({"set": args["set"], "keys": keys, of: got.read_ts.raw(), "versions": found}),
+            ));
         }
         "put" => {
-            let value = asked["value"].to_string();
-            match asked["ttl_ms"].as_u64() {
+            let value = args["value"].to_string();
+            match args["ttl_ms"].as_u64() {
                 Some(ms) => client.put_ttl(text("key"), value, Duration::from_millis(ms)).await?,
                 None => client.put(text("key"), value).await?,
             }
@@ -282,36 +291,36 @@ async fn expiry(client: &Client, ask: &Ask) -> Result<Ended, Error> {
             let txn = client.begin();
             let read = txn.get(text("from")).await?.map(|value| parse_number(&value)).transpose()?;
             match read {
-                Some(_) => txn.put(text("key"), asked["value"].to_string()),
+                Some(_) => txn.put(text("key"), args["value"].to_string()),
                 None => txn.delete(text("key")),
             }
             let ts = txn.commit().await?;
-            let mut done = asked.clone();
+            let mut done = args.clone();
             done["read"] = read.into();
-            return Ok(Ended::ok(done).at(ts.raw()));
+            return Ok(Completion::ok(done).at(ts.raw()));
         }
     };
-    Ok(Ended::ok(asked.clone()).at(ts.raw()))
+    Ok(Completion::ok(args.clone()).at(ts.raw()))
 }
 
-async fn predicate(client: &Client, ask: &Ask) -> Result<Ended, Error> {
-    let prefixes = pair("pred", &ask.value);
+async fn predicate(client: &Client, request: &Request) -> Result<Completion, Error> {
+    let prefixes = pair("pred", &request.value);
     let txn = client.begin();
     let mut rows = Vec::new();
     for prefix in &prefixes {
         rows.extend(txn.scan(below(prefix), false, 0).await?);
     }
-    if ask.f == "read" {
+    if request.f == "read" {
         let found = rows.iter().map(|(_, value)| parse_number(value)).collect::<Result<Vec<u64>, Error>>()?;
-        return Ok(Ended::ok(json!({"pair": ask.value["pair"], "rows": found})));
+        return Ok(Completion::ok(json!({"pair": request.value["pair"], "rows": found})));
     }
     if !rows.is_empty() {
-        let (value, error) = (ask.value.clone(), Some("somebody was there before".to_owned()));
-        return Ok(Ended { kind: Type::Fail, value, ts: None, error });
+        let (value, error) = (request.value.clone(), Some("the ranges are not empty".to_owned()));
+        return Ok(Completion { kind: Type::Fail, value, ts: None, error });
     }
-    let which = usize::from(ask.value["which"] == json!(1));
-    txn.put(format!("{}{}", prefixes[which], ask.value["row"]), ask.value["row"].to_string());
-    Ok(Ended::ok(ask.value.clone()).at(txn.commit().await?.raw()))
+    let which = usize::from(request.value["which"] == json!(1));
+    txn.put(format!("{}{}", prefixes[which], request.value["row"]), request.value["row"].to_string());
+    Ok(Completion::ok(request.value.clone()).at(txn.commit().await?.raw()))
 }
 
 #[cfg(test)]
@@ -319,7 +328,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_scan_that_shows_a_key_twice_or_out_of_order_is_unexpected_value() {
+    fn duplicate_or_unordered_scan_keys_are_errors() {
         for (keys, is_right) in
             [(vec!["a", "b"], true), (vec!["a", "a"], false), (vec!["b", "a"], false), (vec![], true)]
         {

@@ -1,4 +1,4 @@
-//! Questions about what a node has on its disk when it ends at the worst moment, and about what it removes from there.
+//! Probes of on-disk state after badly timed crashes, and of garbage collection.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,40 +10,42 @@ use drover_guards::Place;
 use rand::rngs::StdRng;
 use tokio_util::sync::CancellationToken;
 
-use super::history::{ARRIVES, EXPIRES, GOES_ON};
+use super::history::{DELIVERY_TIME, EXPIRY_TIME, RESUME_TIME};
 use super::moves::LARGE;
-use super::replicas::{FLUSHED, OWNER};
-use super::{BANDS, COMES, Ground, Held, LOOK, SOON, Told, drivers, figure, told};
+use super::replicas::{FLUSH_TIME, OWNER};
+use super::{
+    Fixture, Held, POLL_INTERVAL, PREFIXES, ProbeResult, REQUEST_TIMEOUT, WAIT_TIMEOUT, drivers, metric, required,
+};
 use crate::nemesis::Nemesis;
 use crate::nemesis::act::ACTOR;
 use crate::net::{halves, sh};
 
-/// Figures of a replica.
+/// Replica metric names.
 const LAST: &str = "drover_replica_last_log_index";
 const TERM: &str = "drover_replica_term";
 const APPLIED: &str = "drover_replica_applied_index";
 const PURGED: &str = "drover_replica_purged_index";
 const SWEPT: &str = "drover_replica_swept_versions_total";
-/// How a replica says that it has cut its log back, that it has installed a snapshot, and that it does not.
-const TRUNCATED: &str = "are removed from the log";
+/// Log fragments for a log truncation, an installed snapshot and a rejected snapshot.
+const TRUNCATED: &str = "truncated uncommitted log entries";
 const INSTALLED: &str = "snapshot installed";
 const REFUSED: [&str; 2] = ["and was announced as", "this replica has applied"];
-/// So many large values are more than the log writes at once.
+/// This many large values exceed one log write batch.
 const BATCHES: usize = 24;
-/// Until nobody waits for a replica that is away, and the log that it needs may go.
-const GIVEN_UP: Duration = Duration::from_secs(20);
+/// How long until a leader stops retaining its log for an absent replica.
+const PURGE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What is put in the place of a snapshot that has come.
+/// The store that is substituted for a received snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Swapped {
-    /// What the replica has anyway.
+    /// The replica's current store.
     Same,
-    /// What it had a while ago.
+    /// An older copy of the replica's store.
     Older,
 }
 
-/// The one folder in `dir` whose name begins so.
-fn folder(dir: &Path, prefix: &str) -> Result<PathBuf> {
+/// Finds the entry of `dir` whose name starts with `prefix`.
+fn find_dir(dir: &Path, prefix: &str) -> Result<PathBuf> {
     let mut all = std::fs::read_dir(dir).with_context(|| dir.display().to_string())?.flatten();
     let found = all.find(|entry| entry.file_name().to_string_lossy().starts_with(prefix));
     Ok(found.with_context(|| format!("there is no {prefix} in {}", dir.display()))?.path())
@@ -58,231 +60,232 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
 }
 
 impl Nemesis {
-    /// A leader that was cut off removes what it has logged alone, and ends before it logs what the others have instead.
-    pub(super) async fn truncated(&self, rng: &mut StdRng, stop: &CancellationToken) -> Told {
-        let ground = self.ground(rng).await?;
-        let node = self.leads_only(ground.source).await?;
-        let door = self.cluster.plain_client(node, GOES_ON * 2).await?;
+    /// A partitioned leader truncates its uncommitted entries and crashes before appending their replacements.
+    pub(super) async fn truncated(&self, rng: &mut StdRng, stop: &CancellationToken) -> ProbeResult {
+        let fixture = self.fixture(rng).await?;
+        let node = self.separate_leader(fixture.source).await?;
+        let gateway = self.cluster.plain_client(node, RESUME_TIME * 2).await?;
         let held = Held::at(self, "write.timestamped", &[node])?;
         let alone = async {
-            held.comes().await?;
+            held.reached().await?;
             self.cluster.net.change(|faults| faults.cut(OWNER, halves(&[node], &self.cluster.nodes())))?;
             drop(held);
             anyhow::Ok(())
         };
-        // Nobody can answer it.
-        tokio::join!(door.put(ground.moves.clone(), "1"), alone).1?;
-        let since = self.cluster.has_said(node);
+        // The isolated leader cannot complete the put.
+        tokio::join!(gateway.put(fixture.moves.clone(), "1"), alone).1?;
+        let since = self.cluster.log_len(node);
         let healed = async { self.cluster.net.change(|faults| faults.heal(OWNER)) };
-        let back = self.comes_back_behind(node, Place::LogTruncated, healed).await?;
-        ensure!(!stop.is_cancelled(), "it may have heard the others again");
-        let said = self.lines(node, since, TRUNCATED).into_iter().next().context("nothing was removed")?;
-        let group = GroupId(said["group"].as_str().context("no group is named")?.parse()?);
+        let back = self.crash_and_isolate(node, Place::LogTruncated, healed).await?;
+        ensure!(!stop.is_cancelled(), "the partition may have healed early");
+        let logged = self.lines(node, since, TRUNCATED).into_iter().next().context("the log was not truncated")?;
+        let group = GroupId(logged["group"].as_str().context("no group is named")?.parse()?);
         let (kept, has) =
-            (said["last_index"].as_u64().context("no entry is named")?, figure(&back.figures, LAST, group)?);
-        Ok((has > kept).then(|| format!("node {node} had cut the log of group {group} back to {kept}, and has {has}")))
+            (logged["last_index"].as_u64().context("no entry is named")?, metric(&back.metrics, LAST, group)?);
+        Ok((has > kept).then(|| format!("node {node} truncated group {group}'s log to {kept}, but it ends at {has}")))
     }
 
-    /// More is committed than a leader has in the batch of its log that it writes last. It takes many writers.
-    pub(super) async fn committed_ahead(&self, rng: &mut StdRng) -> Told {
-        let node = self.leads(self.ground(rng).await?.source).await?;
+    /// A leader crashes when the commit index is beyond its last written log batch. Needs many writers.
+    pub(super) async fn committed_ahead(&self, rng: &mut StdRng) -> ProbeResult {
+        let node = self.leader_of(self.fixture(rng).await?.source).await?;
         let taken = Held::at(self, "log.taken", &[node])?;
-        taken.comes().await?;
-        tokio::time::sleep(ARRIVES).await;
-        let goes_on = async {
+        taken.reached().await?;
+        tokio::time::sleep(DELIVERY_TIME).await;
+        let resume = async {
             drop(taken);
             Ok(())
         };
-        self.ends_at(node, Place::LogWritten, goes_on).await?;
-        let opens = self.opens_again(node).await?;
-        Ok((!opens).then(|| format!("node {node} does not open the log that it has written itself")))
+        self.crash_at(node, Place::LogWritten, resume).await?;
+        let opens = self.reopens(node).await?;
+        Ok((!opens).then(|| format!("node {node} cannot open the log that it wrote")))
     }
 
-    /// A leader votes for another one while its log has several batches to write, and ends when the vote is durable.
-    pub(super) async fn voted_ahead(&self, rng: &mut StdRng) -> Told {
-        let Ground { source: group, moves, .. } = self.ground(rng).await?;
-        let node = self.leads_only(group).await?;
+    /// A leader votes for another node with several log batches queued, and crashes once the vote is durable.
+    pub(super) async fn voted_ahead(&self, rng: &mut StdRng) -> ProbeResult {
+        let Fixture { source: group, moves, .. } = self.fixture(rng).await?;
+        let node = self.separate_leader(group).await?;
         let taken = Held::at(self, "log.taken", &[node])?;
         for _ in 0..BATCHES {
-            told(self.client.put(moves.clone(), vec![b'v'; LARGE]).await)?;
+            required(self.client.put(moves.clone(), vec![b'v'; LARGE]).await)?;
         }
-        let (had, term) = (self.figure(node, LAST, group).await?, self.figure(node, TERM, group).await?);
-        // It is not answered while the vote is not written.
-        let _ = tokio::time::timeout(GOES_ON, self.lead_anew(group, &[])).await;
-        let goes_on = async {
+        let (had, term) = (self.metric(node, LAST, group).await?, self.metric(node, TERM, group).await?);
+        // The transfer does not return until the vote is written.
+        let _ = tokio::time::timeout(RESUME_TIME, self.change_leader(group, &[])).await;
+        let resume = async {
             drop(taken);
             Ok(())
         };
-        let figures = self.comes_back_behind(node, Place::LogVoted, goes_on).await?.figures;
-        ensure!(figure(&figures, TERM, group)? > term, "it has ended at a vote in another group");
-        let has = figure(&figures, LAST, group)?;
-        Ok((has < had).then(|| format!("node {node} has voted in group {group} by {had} entries, and has {has}")))
+        let metrics = self.crash_and_isolate(node, Place::LogVoted, resume).await?.metrics;
+        ensure!(metric(&metrics, TERM, group)? > term, "the node crashed at another group's vote");
+        let has = metric(&metrics, LAST, group)?;
+        Ok((has < had).then(|| format!("node {node} voted in group {group} with {had} entries, but has {has}")))
     }
 
-    /// A replica applies in one batch a fence, a put that it refuses, and the end of the fence. Then it is started again. It takes few
-    /// writers, and a short `storage.flush_interval_ms`.
-    pub(super) async fn replayed(&self, rng: &mut StdRng, stop: &CancellationToken) -> Told {
-        let ground = self.ground(rng).await?;
-        let (group, leader) = (ground.source, self.leads(ground.source).await?);
+    /// A replica applies a fence, a rejected put and the fence's removal in one batch, then restarts. Needs few writers
+    /// and a short `storage.flush_interval_ms`.
+    pub(super) async fn replayed(&self, rng: &mut StdRng, stop: &CancellationToken) -> ProbeResult {
+        let fixture = self.fixture(rng).await?;
+        let (group, leader) = (fixture.source, self.leader_of(fixture.source).await?);
         self.lead(GroupId::DEFAULT, leader).await?;
         let node = self.cluster.replicas(group.0).into_iter().find(|node| *node != leader);
-        let node = node.context("it has one replica")?;
+        let node = node.context("the group has only one replica")?;
         let cut = || self.cluster.net.change(|faults| faults.cut(OWNER, halves(&[node], &self.cluster.nodes())));
-        let (others, door) = (self.through(leader).await?, self.cluster.plain_client(leader, SOON * 2).await?);
+        let (others, gateway) =
+            (self.through(leader).await?, self.cluster.plain_client(leader, REQUEST_TIMEOUT * 2).await?);
         cut()?;
         let late = Held::at(self, "write.timestamped", &[leader])?;
         let fenced = Held::at(self, "job.cut_over.unsent", &[leader])?;
         let meets_fence = async {
-            late.comes().await?;
-            let id = others.begin_move(&ground.asked).await?;
-            fenced.comes().await?;
+            late.reached().await?;
+            let id = others.begin_move(&fixture.move_request).await?;
+            fenced.reached().await?;
             drop(late);
             anyhow::Ok(id)
         };
-        let (put, id) = tokio::join!(door.put(ground.moves.clone(), "1"), meets_fence);
+        let (put, id) = tokio::join!(gateway.put(fixture.moves.clone(), "1"), meets_fence);
         let id = id?;
-        told(others.client.change_job(id, JobAction::Abandon, ACTOR).await)?;
+        required(others.client.change_job(id, JobAction::Abandon, ACTOR).await)?;
         drop(fenced);
-        others.over(id, stop).await?;
-        ensure!(put.is_err(), "the put has met no fence");
-        let all = self.figure(leader, APPLIED, group).await?;
+        others.wait_for_job(id, stop).await?;
+        ensure!(put.is_err(), "the put did not hit the fence");
+        let all = self.metric(leader, APPLIED, group).await?;
         self.cluster.net.change(|faults| faults.heal(OWNER))?;
-        self.figure_reaches(node, APPLIED, group, all).await?;
+        self.wait_for_metric(node, APPLIED, group, all).await?;
         cut()?;
-        tokio::time::sleep(FLUSHED).await;
+        tokio::time::sleep(FLUSH_TIME).await;
         self.cluster.kill(node)?;
         self.cluster.net.change(|faults| faults.heal(OWNER))?;
-        ensure!(self.opens_again(node).await?, "node {node} does not open what it stores");
-        let compared = told(self.client.compare_digests(group).await)?;
-        ensure!(compared.digests.iter().all(|digest| digest.error.is_empty()), "not all have answered: {compared:?}");
-        Ok((!compared.equal).then(|| format!("node {node} holds something else of group {group} since it was started")))
+        ensure!(self.reopens(node).await?, "node {node} cannot open its data");
+        let compared = required(self.client.compare_digests(group).await)?;
+        ensure!(compared.digests.iter().all(|digest| digest.error.is_empty()), "digests are missing: {compared:?}");
+        Ok((!compared.equal).then(|| format!("node {node} diverged from group {group} after a restart")))
     }
 
-    /// Deletes a key of a range, and waits until nobody may read what it held.
-    async fn bury(&self, ground: &Ground) -> Result<()> {
-        told(self.client.put(ground.moves.clone(), "1").await)?;
-        told(self.client.delete(ground.moves.clone()).await)?;
-        tokio::time::sleep(EXPIRES).await;
-        self.lead_anew(ground.source, &[]).await?;
-        tokio::time::sleep(FLUSHED).await;
+    /// Puts and deletes a key, then waits for the safe point to pass it.
+    async fn bury(&self, fixture: &Fixture) -> Result<()> {
+        required(self.client.put(fixture.moves.clone(), "1").await)?;
+        required(self.client.delete(fixture.moves.clone()).await)?;
+        tokio::time::sleep(EXPIRY_TIME).await;
+        self.change_leader(fixture.source, &[]).await?;
+        tokio::time::sleep(FLUSH_TIME).await;
         Ok(())
     }
 
-    /// Has all replicas of a node wait at a step of their duties, and those finish that are behind it.
+    /// Pauses a node's replicas at a maintenance step, and lets those already past it finish.
     async fn all_wait_at(&self, point: &str, node: u64) -> Result<Held<'_>> {
         let held = Held::at(self, point, &[node])?;
-        held.comes().await?;
-        tokio::time::sleep(FLUSHED).await;
+        held.reached().await?;
+        tokio::time::sleep(FLUSH_TIME).await;
         Ok(held)
     }
 
-    /// A safe point is applied and not flushed. It takes clients beside it that delete nothing.
-    pub(super) async fn swept_unflushed(&self, rng: &mut StdRng, stop: &CancellationToken) -> Told {
-        let ground = self.ground(rng).await?;
-        let node = self.leads(ground.source).await?;
+    /// A safe point is applied but not flushed. Needs a workload without deletes.
+    pub(super) async fn swept_unflushed(&self, rng: &mut StdRng, stop: &CancellationToken) -> ProbeResult {
+        let fixture = self.fixture(rng).await?;
+        let node = self.leader_of(fixture.source).await?;
         let _unflushed = self.all_wait_at("store.flush", node).await?;
-        let before = self.figure(node, SWEPT, ground.source).await?;
-        self.bury(&ground).await?;
-        let swept = self.figure(node, SWEPT, ground.source).await? - before;
-        ensure!(!stop.is_cancelled(), "it may have flushed");
-        Ok((swept > 0).then(|| format!("node {node} has removed {swept} versions by a safe point that it may forget")))
+        let before = self.metric(node, SWEPT, fixture.source).await?;
+        self.bury(&fixture).await?;
+        let swept = self.metric(node, SWEPT, fixture.source).await? - before;
+        ensure!(!stop.is_cancelled(), "the store may have flushed");
+        Ok((swept > 0).then(|| format!("node {node} removed {swept} versions using an unflushed safe point")))
     }
 
-    /// A safe point is flushed, and the pin of a move behind it is not. It takes the same clients.
-    pub(super) async fn swept_pinned(&self, rng: &mut StdRng, stop: &CancellationToken) -> Told {
-        let ground = self.ground(rng).await?;
-        let node = self.leads(ground.source).await?;
+    /// A safe point is flushed, but a later move's pin is not. Needs a workload without deletes.
+    pub(super) async fn swept_pinned(&self, rng: &mut StdRng, stop: &CancellationToken) -> ProbeResult {
+        let fixture = self.fixture(rng).await?;
+        let node = self.leader_of(fixture.source).await?;
         let unswept = self.all_wait_at("store.sweep", node).await?;
-        self.bury(&ground).await?;
+        self.bury(&fixture).await?;
         let unflushed = self.all_wait_at("store.flush", node).await?;
         let pinned = Held::at(self, "job.carve.unsent", &drivers(&self.cluster))?;
-        let id = self.begin_move(&ground.asked).await?;
-        pinned.comes().await?;
-        let leader = self.leads(ground.source).await?;
-        let armed = self.figure(leader, APPLIED, ground.source).await?;
-        self.figure_reaches(node, APPLIED, ground.source, armed).await?;
-        let before = self.figure(node, SWEPT, ground.source).await?;
+        let id = self.begin_move(&fixture.move_request).await?;
+        pinned.reached().await?;
+        let leader = self.leader_of(fixture.source).await?;
+        let armed = self.metric(leader, APPLIED, fixture.source).await?;
+        self.wait_for_metric(node, APPLIED, fixture.source, armed).await?;
+        let before = self.metric(node, SWEPT, fixture.source).await?;
         drop(unswept);
-        tokio::time::sleep(GOES_ON * 2).await;
-        let swept = self.figure(node, SWEPT, ground.source).await? - before;
-        ensure!(!stop.is_cancelled(), "the range may have been pinned no longer");
+        tokio::time::sleep(RESUME_TIME * 2).await;
+        let swept = self.metric(node, SWEPT, fixture.source).await? - before;
+        ensure!(!stop.is_cancelled(), "the pin may have been released");
         drop((unflushed, pinned));
-        self.over(id, stop).await?;
-        Ok((swept > 0).then(|| format!("node {node} has removed {swept} versions of the range of job {id}")))
+        self.wait_for_job(id, stop).await?;
+        Ok((swept > 0).then(|| format!("node {node} removed {swept} versions from the range of job {id}")))
     }
 
-    /// A replica that needs a snapshot finds another store in its place. It stops for that, so it is one of a cluster of its own, which
-    /// keeps little of its log.
-    pub(super) async fn swapped(&self, swapped: Swapped) -> Told {
+    /// Substitutes another store for a received snapshot. The replica stops, so this uses a scratch cluster. Needs
+    /// short log retention.
+    pub(super) async fn swapped(&self, swapped: Swapped) -> ProbeResult {
         let there = self.of(Arc::new(self.cluster.beside("swapped").await?), 1).await?;
         let (cluster, group, node) = (&there.cluster, GroupId(2), 3);
         let (data, kept) = (cluster.data_dir(node), cluster.data_dir(node).with_extension("kept"));
         let write = async || {
             for n in 0..BATCHES {
-                told(there.client.with_deadline(COMES).put(format!("{n}{}", BANDS[0]), "1").await)?;
+                required(there.client.with_deadline(WAIT_TIMEOUT).put(format!("{n}{}", PREFIXES[0]), "1").await)?;
             }
-            tokio::time::sleep(FLUSHED).await;
+            tokio::time::sleep(FLUSH_TIME).await;
             anyhow::Ok(())
         };
         write().await?;
         cluster.kill(node)?;
-        copy(&folder(&data.join("groups").join(group.to_string()), "store")?, &kept)?;
+        copy(&find_dir(&data.join("groups").join(group.to_string()), "store")?, &kept)?;
         if swapped == Swapped::Older {
             cluster.start_node(node)?;
-            cluster.wait_ready(COMES).await?;
+            cluster.wait_ready(WAIT_TIMEOUT).await?;
             write().await?;
             cluster.kill(node)?;
         }
         write().await?;
-        let (needs, until) = (there.figure(1, APPLIED, group).await?, Instant::now() + GIVEN_UP);
-        while there.figure(1, PURGED, group).await?.min(there.figure(2, PURGED, group).await?) < needs {
-            ensure!(Instant::now() < until, "the others keep their log");
+        let (needs, until) = (there.metric(1, APPLIED, group).await?, Instant::now() + PURGE_TIMEOUT);
+        while there.metric(1, PURGED, group).await?.min(there.metric(2, PURGED, group).await?) < needs {
+            ensure!(Instant::now() < until, "the peers did not purge their logs");
             write().await?;
         }
-        let (received, since) = (Held::at(&there, "snapshot.received", &[node])?, cluster.has_said(node));
+        let (received, since) = (Held::at(&there, "snapshot.received", &[node])?, cluster.log_len(node));
         cluster.start_node(node)?;
-        received.comes().await?;
-        tokio::time::sleep(FLUSHED).await;
-        copy(&kept, &folder(&data.join("snapshots").join(group.to_string()), "install")?)?;
+        received.reached().await?;
+        tokio::time::sleep(FLUSH_TIME).await;
+        copy(&kept, &find_dir(&data.join("snapshots").join(group.to_string()), "install")?)?;
         drop(received);
-        let until = Instant::now() + COMES;
+        let until = Instant::now() + WAIT_TIMEOUT;
         while Instant::now() < until {
             if there.lines(node, since, INSTALLED).iter().any(|line| line["group"] == group.to_string()) {
-                return Ok(Some(format!("node {node} has installed, as a snapshot of group {group}: {swapped:?}")));
+                return Ok(Some(format!("node {node} installed the wrong snapshot of group {group}: {swapped:?}")));
             }
-            let said = cluster.said_since(node, since);
-            if REFUSED.iter().any(|words| said.contains(words)) {
+            let logged = cluster.log_since(node, since);
+            if REFUSED.iter().any(|words| logged.contains(words)) {
                 return Ok(None);
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
-        bail!("node {node} says nothing of the snapshot")
+        bail!("node {node} logged nothing about the snapshot")
     }
 
-    /// A node comes back with an empty disk where nobody looks for it, so it is the one who calls. Others refuse it loudly, so they are a
-    /// cluster of their own.
-    pub(super) async fn wiped(&self) -> Told {
+    /// A wiped node restarts at a new address, so only it opens connections. Its peers log their rejections as warnings
+    /// or errors, so this uses a scratch cluster.
+    pub(super) async fn wiped(&self) -> ProbeResult {
         let there = self.of(Arc::new(self.cluster.beside("wiped").await?), 1).await?;
         let (cluster, node) = (&there.cluster, 3);
         cluster.kill(node)?;
         std::fs::remove_dir_all(cluster.data_dir(node))?;
-        // It would not take an empty directory while it can hear that the cluster is there.
+        // The node would refuse to found on an empty directory if it could reach the cluster.
         cluster.net.change(|faults| faults.cut(OWNER, halves(&[node], &cluster.nodes())))?;
-        let since = cluster.has_said(node);
+        let since = cluster.log_len(node);
         cluster.start_node_with(node, &["--found", "--node-grpc-listen", "127.0.0.1:0"])?;
-        tokio::time::sleep(SOON).await;
+        tokio::time::sleep(REQUEST_TIMEOUT).await;
         cluster.net.change(|faults| faults.heal(OWNER))?;
-        let until = Instant::now() + COMES;
+        let until = Instant::now() + WAIT_TIMEOUT;
         while Instant::now() < until {
-            let figures = cluster.metrics(node).await.unwrap_or_default();
-            if figures.lines().any(|line| line.starts_with("drover_link_connected{") && line.ends_with(" 1")) {
-                return Ok(Some(format!("node {node} has lost all that it stored, and is taken for who it was")));
+            let metrics = cluster.metrics(node).await.unwrap_or_default();
+            if metrics.lines().any(|line| line.starts_with("drover_link_connected{") && line.ends_with(" 1")) {
+                return Ok(Some(format!("node {node} was wiped, but its peers still accept it")));
             }
-            if cluster.said_since(node, since).contains("was replaced") {
+            if cluster.log_since(node, since).contains("was replaced") {
                 return Ok(None);
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
-        bail!("nobody has answered node {node}: {}", cluster.last_words(node))
+        bail!("no peer responded to node {node}: {}", cluster.log_tail(node))
     }
 }

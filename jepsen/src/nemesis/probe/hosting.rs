@@ -1,4 +1,4 @@
-//! Questions about replicas that come to a node, or leave it.
+//! Probes of adding and removing replicas.
 
 use std::time::{Duration, Instant};
 
@@ -9,28 +9,28 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use tokio_util::sync::CancellationToken;
 
-use super::history::GOES_ON;
-use super::replicas::{COMES_HERE, GONE, OWNER};
-use super::{Armed, COMES, Held, LOOK, SOON, Told, drivers, told};
+use super::history::RESUME_TIME;
+use super::replicas::{ADDING_REPLICA, GONE, OWNER};
+use super::{Armed, Held, POLL_INTERVAL, ProbeResult, REQUEST_TIMEOUT, WAIT_TIMEOUT, drivers, required};
 use crate::cluster::{Cluster, State};
 use crate::nemesis::Nemesis;
 use crate::nemesis::act::{ACTOR, other_voters};
 use crate::net::halves;
 
-/// How long a replica may take to vote whose node is down.
-const VOTES: Duration = Duration::from_secs(4);
-/// How a node says that it removes a replica.
-const GOES: &str = "the group goes on without the replica here";
-/// How a leader says that it takes a step towards other members.
-const CHANGES: &str = "the group's members change";
+/// How long to watch for a membership change that must not happen.
+const WATCH_TIME: Duration = Duration::from_secs(4);
+/// A node's log message when it removes a replica.
+const REMOVING_REPLICA: &str = "removing the local replica";
+/// A leader's log message for a membership step.
+const CHANGING_MEMBERS: &str = "changing group membership";
 
-/// What a node tells that was started again and hears nobody.
-pub(super) struct Back {
-    said: String,
-    pub figures: String,
+/// The log and metrics of a node that restarted in isolation.
+pub(super) struct Restarted {
+    logged: String,
+    pub metrics: String,
 }
 
-/// Nobody else changes the members of groups until this is dropped, as it is when a question takes too long.
+/// Releases the membership reservation on drop, including when a probe times out.
 struct Reserved<'a>(&'a Cluster);
 
 impl Drop for Reserved<'_> {
@@ -42,9 +42,9 @@ impl Drop for Reserved<'_> {
 /// A replica of a data group that does not lead.
 struct Follower {
     group: GroupId,
-    /// Its node, as the harness counts them.
+    /// The harness's node number.
     node: u64,
-    /// The same as the cluster does.
+    /// The node's cluster ID.
     id: NodeId,
 }
 
@@ -55,53 +55,53 @@ impl Follower {
 }
 
 impl Nemesis {
-    /// Asks a question for which the members of groups change.
-    pub(super) async fn with_members(&self, asked: impl Future<Output = Told>) -> Told {
-        ensure!(self.cluster.reserve_members(), "the members of groups change already");
+    /// Runs a probe while holding the membership reservation.
+    pub(super) async fn with_members(&self, probe: impl Future<Output = ProbeResult>) -> ProbeResult {
+        ensure!(self.cluster.reserve_members(), "a membership change is in progress");
         let _reserved = Reserved(&self.cluster);
-        asked.await
+        probe.await
     }
 
     async fn follower(&self, rng: &mut StdRng) -> Result<Follower> {
-        let mut groups = told(self.client.groups().await)?;
+        let mut groups = required(self.client.groups().await)?;
         groups.retain(|group| group.group_id != GroupId::DEFAULT.0);
         let group = groups.choose(rng).context("there are no groups")?;
-        let id = *other_voters(group).choose(rng).context("nobody else votes")?;
+        let id = *other_voters(group).choose(rng).context("no other voter")?;
         let node = self.cluster.nodes().into_iter().find(|node| self.cluster.id(*node) == id);
         Ok(Follower {
             group: GroupId(group.group_id),
-            node: node.context("that node is none of ours")?,
+            node: node.context("the harness does not manage this node")?,
             id: NodeId(id),
         })
     }
 
-    async fn take_out(&self, follower: &Follower) -> Result<()> {
-        told(self.client.remove_replicas(follower.group, &[follower.id], ACTOR).await)?;
+    async fn remove_follower(&self, follower: &Follower) -> Result<()> {
+        required(self.client.remove_replicas(follower.group, &[follower.id], ACTOR).await)?;
         self.wait_members(follower.group, |members| members.iter().all(|(node, _)| *node != follower.id.0)).await
     }
 
-    async fn put_in(&self, follower: &Follower) -> Result<()> {
-        told(self.client.add_replica(follower.group, follower.id, ACTOR).await).map(drop)
+    async fn add_follower(&self, follower: &Follower) -> Result<()> {
+        required(self.client.add_replica(follower.group, follower.id, ACTOR).await).map(drop)
     }
 
-    /// A replica is to come to a node that is down, so that it has nothing of the log.
-    pub(super) async fn early_vote(&self, rng: &mut StdRng) -> Told {
+    /// Adds a replica on a node that is down and so cannot receive the log.
+    pub(super) async fn early_vote(&self, rng: &mut StdRng) -> ProbeResult {
         let follower = self.follower(rng).await?;
         let Follower { group, node, id } = follower;
-        self.take_out(&follower).await?;
+        self.remove_follower(&follower).await?;
         self.cluster.kill(node)?;
-        let added = self.put_in(&follower).await;
-        let early = tokio::time::timeout(VOTES, self.wait_members(group, |members| follower.votes(members))).await;
+        let added = self.add_follower(&follower).await;
+        let early = tokio::time::timeout(WATCH_TIME, self.wait_members(group, |members| follower.votes(members))).await;
         self.cluster.start_node(node)?;
         added?;
         if matches!(early, Ok(Ok(()))) {
-            return Ok(Some(format!("node {id} votes in group {group}, and has nothing of its log")));
+            return Ok(Some(format!("node {id} became a voter of group {group} with an empty log")));
         }
         self.wait_members(group, |members| follower.votes(members)).await.map(|()| None)
     }
 
-    /// Has a node end at a `place` to which `change` brings it. If it does not come there, it runs when this returns.
-    pub(super) async fn ends_at(
+    /// Crashes a node at `place`, which `change` makes it reach. On failure, the node is left running.
+    pub(super) async fn crash_at(
         &self,
         node: u64,
         place: Place,
@@ -110,108 +110,109 @@ impl Nemesis {
         let point = CrashPoint::from(place).to_string();
         let armed = Armed::by(&self.cluster, node, point.clone())?;
         let ends = async {
-            let until = Instant::now() + COMES;
+            let until = Instant::now() + WAIT_TIMEOUT;
             while self.cluster.state(node) != State::Down {
-                ensure!(Instant::now() < until, "node {node} does not come to {point}");
-                tokio::time::sleep(LOOK).await;
+                ensure!(Instant::now() < until, "node {node} did not reach {point}");
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
             Ok(())
         };
         let (changed, ended) = tokio::join!(change, ends);
         drop(armed);
-        self.cluster.had_to_end(node, &point);
+        self.cluster.excuse_exit(node, &point);
         changed.and(ended).or_else(|why| self.cluster.start_node(node).and(Err(why)))
     }
 
-    /// The same, and starts it again where it hears nobody. That an entry is committed is noted with the next one, so it knows the catalog
-    /// as it was before what it has acted on.
-    pub(super) async fn comes_back_behind(
+    /// Crashes a node at `place` and restarts it in isolation. The commit index is persisted with the next entry, so
+    /// the node returns with a catalog older than the one it acted on.
+    pub(super) async fn crash_and_isolate(
         &self,
         node: u64,
         place: Place,
         change: impl Future<Output = Result<()>>,
-    ) -> Result<Back> {
-        self.ends_at(node, place, change).await?;
+    ) -> Result<Restarted> {
+        self.crash_at(node, place, change).await?;
         let cut = self.cluster.net.change(|faults| faults.cut(OWNER, halves(&[node], &self.cluster.nodes())));
-        let since = self.cluster.has_said(node);
+        let since = self.cluster.log_len(node);
         self.cluster.start_node(node)?;
         cut?;
-        tokio::time::sleep(SOON).await;
-        let (said, figures) = (self.cluster.said_since(node, since), self.cluster.metrics(node).await);
+        tokio::time::sleep(REQUEST_TIMEOUT).await;
+        let (logged, metrics) = (self.cluster.log_since(node, since), self.cluster.metrics(node).await);
         self.cluster.net.change(|faults| faults.heal(OWNER))?;
-        Ok(Back { said, figures: figures.unwrap_or_default() })
+        Ok(Restarted { logged, metrics: metrics.unwrap_or_default() })
     }
 
-    /// The one who hears of nothing is the only other voter when the replica is gone.
-    pub(super) async fn old_members(&self, rng: &mut StdRng) -> Told {
+    /// Removes a replica, then transfers leadership to the only other voter, whose topology is stale.
+    pub(super) async fn old_members(&self, rng: &mut StdRng) -> ProbeResult {
         let follower = self.follower(rng).await?;
         let Follower { group, node, id } = follower;
-        let leader = self.leads(group).await?;
+        let leader = self.leader_of(group).await?;
         let behind = self.cluster.replicas(group.0).into_iter().find(|other| ![leader, node].contains(other));
-        let behind = behind.context("it has no three replicas")?;
+        let behind = behind.context("needs three replicas")?;
         let others = self.through(leader).await?;
         let unheard = Held::at(self, "topology.heard", &[behind])?;
-        others.take_out(&follower).await?;
-        let since = self.cluster.has_said(behind);
+        others.remove_follower(&follower).await?;
+        let since = self.cluster.log_len(behind);
         let led = others.lead(group, behind).await;
-        tokio::time::sleep(GOES_ON * 2).await;
-        let changes = self.lines(behind, since, CHANGES).into_iter().any(|line| line["group"] == group.to_string());
+        tokio::time::sleep(RESUME_TIME * 2).await;
+        let changes =
+            self.lines(behind, since, CHANGING_MEMBERS).into_iter().any(|line| line["group"] == group.to_string());
         drop(unheard);
-        self.put_in(&follower).await?;
+        self.add_follower(&follower).await?;
         self.wait_members(group, |members| follower.votes(members)).await?;
         led?;
-        Ok(changes.then(|| format!("node {behind} wants node {id} back in group {group}, from which it was removed")))
+        Ok(changes.then(|| format!("node {behind} tried to add the removed node {id} back to group {group}")))
     }
 
-    /// Of five nodes the last one leads a group that has one node in common with the default group, and reaches only those that are not
-    /// in its group. A replica comes to the first one, and nobody who knows of it may take it out.
-    pub(super) async fn deposed(&self, stop: &CancellationToken) -> Told {
+    /// Node 5 leads a group that shares one node with the default group, and is cut off from its followers only. Node 1
+    /// then gains a replica and is asked to drop it, while every node that knows of it is paused.
+    pub(super) async fn deposed(&self, stop: &CancellationToken) -> ProbeResult {
         let group = GroupId(3);
-        let [one, other, old] = self.cluster.replicas(group.0)[..] else { bail!("it has no three replicas") };
-        ensure!(one > 1 && !drivers(&self.cluster).contains(&old), "it takes five nodes");
+        let [one, other, old] = self.cluster.replicas(group.0)[..] else { bail!("needs three replicas") };
+        ensure!(one > 1 && !drivers(&self.cluster).contains(&old), "needs five nodes");
         let newcomer = Follower { group, node: 1, id: NodeId(self.cluster.id(1)) };
         self.lead(GroupId::DEFAULT, newcomer.node).await?;
         self.lead(group, old).await?;
         let others = self.through(newcomer.node).await?;
         let unasked = Held::at(self, "members.differ", &[old])?;
         self.cluster.net.change(|faults| faults.cut(OWNER, halves(&[old], &[one, other])))?;
-        others.put_in(&newcomer).await?;
+        others.add_follower(&newcomer).await?;
         others.wait_members(group, |members| newcomer.votes(members)).await?;
-        unasked.comes().await?;
+        unasked.reached().await?;
         let stays = Held::at(self, "members.differ", &[newcomer.node, one, other])?;
-        told(others.client.remove_replicas(group, &[newcomer.id], ACTOR).await)?;
-        stays.comes().await?;
+        required(others.client.remove_replicas(group, &[newcomer.id], ACTOR).await)?;
+        stays.reached().await?;
         drop(unasked);
         let is_gone = |members: &[(u64, bool)]| members.iter().all(|(node, _)| *node != newcomer.id.0);
-        let early = tokio::time::timeout(VOTES, others.wait_members(group, is_gone)).await;
-        ensure!(!stop.is_cancelled(), "its leader may have taken it out");
+        let early = tokio::time::timeout(WATCH_TIME, others.wait_members(group, is_gone)).await;
+        ensure!(!stop.is_cancelled(), "the current leader may have removed the replica");
         drop(stays);
         self.cluster.net.change(|faults| faults.heal(OWNER))?;
         others.wait_members(group, is_gone).await?;
         let id = newcomer.id;
         Ok(matches!(early, Ok(Ok(())))
-            .then(|| format!("node {id} has lost its replica of group {group} while it voted")))
+            .then(|| format!("node {id} lost its replica of group {group} while still a voter")))
     }
 
-    pub(super) async fn just_come(&self, rng: &mut StdRng) -> Told {
+    pub(super) async fn just_come(&self, rng: &mut StdRng) -> ProbeResult {
         let follower = self.follower(rng).await?;
         let Follower { group, node, id } = follower;
-        self.take_out(&follower).await?;
-        let said = self.comes_back_behind(node, Place::ReplicaAddOpened, self.put_in(&follower)).await?.said;
-        if said.contains(GOES) {
-            return Ok(Some(format!("node {id} removes its replica of group {group}, which is wanted there")));
+        self.remove_follower(&follower).await?;
+        let logged = self.crash_and_isolate(node, Place::ReplicaAddOpened, self.add_follower(&follower)).await?.logged;
+        if logged.contains(REMOVING_REPLICA) {
+            return Ok(Some(format!("node {id} removed a replica of group {group} that the catalog assigns to it")));
         }
         self.wait_members(group, |members| follower.votes(members)).await.map(|()| None)
     }
 
-    pub(super) async fn just_gone(&self, rng: &mut StdRng) -> Told {
+    pub(super) async fn just_gone(&self, rng: &mut StdRng) -> ProbeResult {
         let follower = self.follower(rng).await?;
         let Follower { group, node, id } = follower;
-        let said = self.comes_back_behind(node, Place::ReplicaRemoveCleared, self.take_out(&follower)).await;
-        self.put_in(&follower).await?;
+        let logged = self.crash_and_isolate(node, Place::ReplicaRemoveCleared, self.remove_follower(&follower)).await;
+        self.add_follower(&follower).await?;
         self.wait_members(group, |members| follower.votes(members)).await?;
-        let said = said?.said;
-        let is_missed = [GONE, COMES_HERE].iter().any(|words| said.contains(words));
-        Ok(is_missed.then(|| format!("node {id} wants a replica of group {group} back that it has removed")))
+        let logged = logged?.logged;
+        let is_missed = [GONE, ADDING_REPLICA].iter().any(|words| logged.contains(words));
+        Ok(is_missed.then(|| format!("node {id} tried to restore its removed replica of group {group}")))
     }
 }

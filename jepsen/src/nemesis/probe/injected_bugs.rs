@@ -1,4 +1,4 @@
-//! Questions to a cluster in which a node makes a mistake ([`InjectedBug`]): whoever is next has to refuse it.
+//! Probes that enable an [`InjectedBug`] on a node. The next component must reject its effect.
 
 use std::time::Instant;
 
@@ -12,145 +12,145 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use tokio_util::sync::CancellationToken;
 
-use super::history::{ARRIVES, EXPIRES};
+use super::history::{DELIVERY_TIME, EXPIRY_TIME};
 use super::moves::LONG_PAUSE;
-use super::replicas::FLUSHED;
+use super::replicas::FLUSH_TIME;
 use super::requests::puts;
-use super::{Armed, BANDS, COMES, Held, LOOK, SOON, Told, drivers, told};
+use super::{Armed, Held, POLL_INTERVAL, PREFIXES, ProbeResult, REQUEST_TIMEOUT, WAIT_TIMEOUT, drivers, required};
 use crate::nemesis::Nemesis;
 use crate::nemesis::act::ACTOR;
 use crate::routes::hole;
 
-/// Some nodes make a mistake wherever they can, until this is dropped.
+/// Enables a bug on some nodes until dropped.
 struct Injection<'a> {
     nemesis: &'a Nemesis,
     bug: InjectedBug,
-    /// With how much each had said before.
+    /// The nodes and their initial log offsets.
     nodes: Vec<(u64, u64)>,
     _armed: Vec<Armed<'a>>,
 }
 
 impl<'a> Injection<'a> {
     fn on(nemesis: &'a Nemesis, bug: InjectedBug, nodes: &[u64]) -> Result<Self> {
-        let since = nodes.iter().map(|node| (*node, nemesis.cluster.has_said(*node))).collect();
+        let since = nodes.iter().map(|node| (*node, nemesis.cluster.log_len(*node))).collect();
         let armed = nodes.iter().map(|node| Armed::by(&nemesis.cluster, *node, format!("{INJECT}{bug}")));
         Ok(Self { nemesis, bug, nodes: since, _armed: armed.collect::<Result<_>>()? })
     }
 
-    /// Waits until one of them has made it, and what follows from that has arrived.
-    async fn comes(&self) -> Result<()> {
-        self.nemesis.one_says(&self.nodes, &format!("{BUG_MESSAGE}{}\n", self.bug)).await?;
-        tokio::time::sleep(ARRIVES * 2).await;
+    /// Waits until a node triggers the bug and its effects have propagated.
+    async fn reached(&self) -> Result<()> {
+        self.nemesis.wait_for_log(&self.nodes, &format!("{BUG_MESSAGE}{}\n", self.bug)).await?;
+        tokio::time::sleep(DELIVERY_TIME * 2).await;
         Ok(())
     }
 }
 
 impl Nemesis {
-    pub(super) async fn no_version(&self, rng: &mut StdRng) -> Told {
-        let ((node, _), ground) = (self.two_nodes(rng)?, self.ground(rng).await?);
-        let door = self.cluster.plain_client(node, SOON / 3).await?;
+    pub(super) async fn no_version(&self, rng: &mut StdRng) -> ProbeResult {
+        let ((node, _), fixture) = (self.two_nodes(rng)?, self.fixture(rng).await?);
+        let gateway = self.cluster.plain_client(node, REQUEST_TIMEOUT / 3).await?;
         let injection = Injection::on(self, InjectedBug::NoVersion, &[node])?;
-        let written = door.put(ground.moves.clone(), "1").await;
-        injection.comes().await?;
-        Ok(written.is_ok().then(|| format!("{} was put by a request that names no map", ground.moves)))
+        let written = gateway.put(fixture.moves.clone(), "1").await;
+        injection.reached().await?;
+        Ok(written.is_ok().then(|| format!("{} was put by a request without a catalog version", fixture.moves)))
     }
 
-    /// The coordinator is lost behind its mistake. The record of the transaction is old enough to go, by a short `txn.max_age_ms`,
-    /// before the time of its locks is over.
-    pub(super) async fn earlier_attempt(&self, rng: &mut StdRng) -> Told {
+    /// Kills the coordinator after the bug. Needs a short `txn.max_age_ms`, so that the transaction record expires
+    /// before the locks do.
+    pub(super) async fn earlier_attempt(&self, rng: &mut StdRng) -> ProbeResult {
         let name = rng.random::<u32>();
-        let keys = BANDS.map(|band| Bytes::from(format!("{band}{name:08x}")));
-        let primary = GroupId(route_of(&told(self.client.routes().await)?, &keys[0])?.group_id);
-        let busy = [self.leads(primary).await?, self.leads(GroupId::DEFAULT).await?];
-        let door = self.cluster.nodes().into_iter().find(|node| !busy.contains(node)).context("all nodes lead")?;
-        let mut txns = TxnClient::connect(self.url(door)).await?;
-        let unresolved = Held::at(self, "txn.resolve_committed.unsent", &[door])?;
-        let injection = Injection::on(self, InjectedBug::EarlierAttempt, &[door])?;
+        let keys = PREFIXES.map(|prefix| Bytes::from(format!("{prefix}{name:08x}")));
+        let primary = GroupId(route_of(&required(self.client.routes().await)?, &keys[0])?.group_id);
+        let busy = [self.leader_of(primary).await?, self.leader_of(GroupId::DEFAULT).await?];
+        let gateway = self.cluster.nodes().into_iter().find(|node| !busy.contains(node)).context("all nodes lead")?;
+        let mut txns = TxnClient::connect(self.url(gateway)).await?;
+        let unresolved = Held::at(self, "txn.resolve_committed.unsent", &[gateway])?;
+        let injection = Injection::on(self, InjectedBug::EarlierAttempt, &[gateway])?;
         txns.commit(puts(TxnId(rng.random()), 2, self.now().await?, &keys)).await?;
-        injection.comes().await?;
-        self.cluster.kill(door)?;
+        injection.reached().await?;
+        self.cluster.kill(gateway)?;
         drop((injection, unresolved));
-        tokio::time::sleep(EXPIRES / 2).await;
-        let forgets = self.lead_anew(primary, &[door]).await;
-        self.cluster.start_node(door)?;
+        tokio::time::sleep(EXPIRY_TIME / 2).await;
+        let forgets = self.change_leader(primary, &[gateway]).await;
+        self.cluster.start_node(gateway)?;
         forgets?;
-        tokio::time::sleep(ARRIVES * 2).await;
-        let found = told(self.client.with_deadline(COMES).batch_get(keys.to_vec(), None).await)?.versions;
+        tokio::time::sleep(DELIVERY_TIME * 2).await;
+        let found = required(self.client.with_deadline(WAIT_TIMEOUT).batch_get(keys.to_vec(), None).await)?.versions;
         let lost = keys.iter().zip(found).find(|(_, found)| found.is_none());
-        Ok(lost.map(|(key, _)| format!("a transaction was committed, and its {key:?} is not there")))
+        Ok(lost.map(|(key, _)| format!("{key:?} of a committed transaction is missing")))
     }
 
-    /// A node that is told the routes by others.
-    pub(super) async fn routes_cut(&self, bug: InjectedBug, rng: &mut StdRng) -> Told {
+    /// Drops a route from an update on a node without a catalog replica.
+    pub(super) async fn routes_cut(&self, bug: InjectedBug, rng: &mut StdRng) -> ProbeResult {
         let holders = drivers(&self.cluster);
         let node = self.cluster.nodes().into_iter().find(|node| !holders.contains(node));
-        let node = node.context("it takes a node without the catalog")?;
+        let node = node.context("needs a node without a catalog replica")?;
         let injection = Injection::on(self, bug, &[node])?;
         if bug == InjectedBug::MapCut {
             self.cluster.kill(node)?;
             self.cluster.start_node(node)?;
         } else {
-            let (key, map) = (self.ground(rng).await?.moves, told(self.client.routes().await)?);
+            let (key, map) = (self.fixture(rng).await?.moves, required(self.client.routes().await)?);
             let route = RouteId(route_of(&map, key.as_bytes())?.route_id);
-            told(self.client.split_route(map.version, route, key, ACTOR).await)?;
+            required(self.client.split_route(map.version, route, key, ACTOR).await)?;
         }
-        injection.comes().await?;
-        // To know no map, or an old one, is right.
-        let map = async { self.cluster.client(Some(node), SOON).await.ok()?.routes().await.ok() }.await;
+        injection.reached().await?;
+        // Having no map or a stale map is acceptable.
+        let map = async { self.cluster.client(Some(node), REQUEST_TIMEOUT).await.ok()?.routes().await.ok() }.await;
         drop(injection);
         if let Some(key) = map.and_then(|map| hole(&map.routes)) {
-            // It would not hear of a better one.
+            // The node would not fetch a correct map on its own.
             self.cluster.kill(node)?;
             self.cluster.start_node(node)?;
-            return Ok(Some(format!("node {node} goes by a map that does not give {key:?} to one group")));
+            return Ok(Some(format!("node {node} uses a map without exactly one owner for {key:?}")));
         }
-        self.cluster.wait_ready(COMES).await.map(|()| None)
+        self.cluster.wait_ready(WAIT_TIMEOUT).await.map(|()| None)
     }
 
-    /// Who owns what since when is for the logs to tell.
-    pub(super) async fn grant_again(&self, rng: &mut StdRng, stop: &CancellationToken) -> Told {
-        let ground = self.ground(rng).await?;
-        self.over(self.begin_move(&ground.asked).await?, stop).await?;
+    /// Repeats a group's initial grant after a move. The ownership check detects any violation.
+    pub(super) async fn grant_again(&self, rng: &mut StdRng, stop: &CancellationToken) -> ProbeResult {
+        let fixture = self.fixture(rng).await?;
+        self.wait_for_job(self.begin_move(&fixture.move_request).await?, stop).await?;
         let injection = Injection::on(self, InjectedBug::GrantAgain, &self.cluster.nodes())?;
-        self.lead_anew(ground.asked.target, &[]).await?;
-        injection.comes().await.map(|()| None)
+        self.change_leader(fixture.move_request.target, &[]).await?;
+        injection.reached().await.map(|()| None)
     }
 
-    /// It takes a log of which little is kept.
-    pub(super) async fn purge_unflushed(&self, rng: &mut StdRng) -> Told {
+    /// Purges the log without a flush, then restarts the node. Needs short log retention.
+    pub(super) async fn purge_unflushed(&self, rng: &mut StdRng) -> ProbeResult {
         let (node, _) = self.two_nodes(rng)?;
         let injection = Injection::on(self, InjectedBug::PurgeUnflushed, &[node])?;
-        injection.comes().await?;
-        tokio::time::sleep(FLUSHED * 2).await;
+        injection.reached().await?;
+        tokio::time::sleep(FLUSH_TIME * 2).await;
         self.cluster.kill(node)?;
         drop(injection);
-        let opens = self.opens_again(node).await?;
-        Ok((!opens).then(|| format!("node {node} has purged entries that it needs to start again")))
+        let opens = self.reopens(node).await?;
+        Ok((!opens).then(|| format!("node {node} purged entries that it needs to restart")))
     }
 
-    /// A move comes to its end by itself, with what it moves, although who drives it has made a mistake.
-    pub(super) async fn driven_wrongly(&self, bug: InjectedBug, rng: &mut StdRng) -> Told {
-        let ground = self.ground(rng).await?;
-        told(self.client.put(ground.moves.clone(), "1").await)?;
+    /// A move must finish unaided and keep its data despite a bug in the driver.
+    pub(super) async fn buggy_driver(&self, bug: InjectedBug, rng: &mut StdRng) -> ProbeResult {
+        let fixture = self.fixture(rng).await?;
+        required(self.client.put(fixture.moves.clone(), "1").await)?;
         let injection = Injection::on(self, bug, &drivers(&self.cluster))?;
-        let id = self.begin_move(&MoveRequest { max_pause: Some(LONG_PAUSE), ..ground.asked }).await?;
-        injection.comes().await?;
+        let id = self.begin_move(&MoveRequest { max_pause: Some(LONG_PAUSE), ..fixture.move_request }).await?;
+        injection.reached().await?;
         drop(injection);
-        let until = Instant::now() + COMES;
+        let until = Instant::now() + WAIT_TIMEOUT;
         let phase = loop {
-            let phase = told(self.client.job(id).await)?.job.context("the job is not known")?.phase();
+            let phase = required(self.client.job(id).await)?.job.context("job not found")?.phase();
             if matches!(phase, JobPhase::Done | JobPhase::Failed) || Instant::now() > until {
                 break phase;
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         };
         if phase == JobPhase::Done {
-            let is_lost = told(self.client.get(ground.moves.clone()).await)?.is_none();
-            return Ok(is_lost.then(|| format!("{} was put, and is gone since job {id}", ground.moves)));
+            let is_lost = required(self.client.get(fixture.moves.clone()).await)?.is_none();
+            return Ok(is_lost.then(|| format!("{} was lost by job {id}", fixture.moves)));
         }
-        // What that does to the keys is for the workloads to find. It is refused where there is no way back.
+        // The workloads detect any damage to keys. After the cutover, this request is rejected.
         let _ = self.client.change_job(id, JobAction::Abandon, ACTOR).await;
-        let what = format!("job {id} is in {} since the mistake `{bug}`", phase.as_str_name());
+        let what = format!("job {id} is stuck in {} after the injected bug `{bug}`", phase.as_str_name());
         ensure!(self.is_alone, what);
         Ok(Some(what))
     }

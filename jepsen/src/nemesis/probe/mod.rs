@@ -1,6 +1,6 @@
-//! Questions that have one right answer, each in a moment that is made for it: what must not happen takes no luck to be seen then.
+//! Probes: scripted scenarios with one correct result. Each forces an interleaving that random faults rarely produce.
 //!
-//! The keys lie between those of the workloads, and nobody else uses them.
+//! Probes use their own keys, which sort between those of the workloads.
 
 mod disks;
 mod floors;
@@ -30,37 +30,37 @@ use tokio_util::sync::CancellationToken;
 
 use self::disks::Swapped;
 use super::act::{ACTOR, other_voters};
-use super::{Broken, Mend, Nemesis, Outcome};
+use super::{Attempt, Nemesis, Outcome, Undo};
 use crate::cluster::{Cluster, DATA_GROUPS};
 
-/// What is told of an answer that is wrong.
+/// History field for a violation found by a probe.
 pub const WRONG: &str = "wrong";
 
-/// How long a question may take, with all that leads to it.
-const TAKES: Duration = Duration::from_secs(60);
-/// How long a move may take to come to a step, or to its end.
-const COMES: Duration = Duration::from_secs(15);
-/// How long one request may take.
-const SOON: Duration = Duration::from_secs(3);
-/// Between two looks.
-const LOOK: Duration = Duration::from_millis(20);
-/// What keys begin with that are nobody else's, in three groups at first.
-const BANDS: [&str; 3] = ["c~", "k~", "p~"];
+/// Timeout for a whole probe, including its setup.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long to wait for a move to reach a step or end.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(15);
+/// Timeout for one request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+/// Interval between polls.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Key prefixes reserved for probes. Each starts in a different group.
+const PREFIXES: [&str; 3] = ["c~", "k~", "p~"];
 
-/// The questions: what each is, and its name.
+/// Defines [`Probe`] from a list of documented variants and names.
 macro_rules! probes {
     ($($(#[doc = $doc:literal])+ $probe:ident: $name:literal;)+) => {
-        /// Something that has one right answer.
+        /// A scripted scenario with one correct result.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub enum Probe {
             $($(#[doc = $doc])+ $probe,)+
         }
 
         impl Probe {
-            /// All of them.
+            /// All probes.
             pub const ALL: &[Probe] = &[$(Probe::$probe),+];
 
-            /// Its name.
+            /// Returns the command-line name.
             pub fn name(self) -> &'static str {
                 match self {
                     $(Probe::$probe => $name,)+
@@ -71,193 +71,193 @@ macro_rules! probes {
 }
 
 probes! {
-    /// A transaction commits by an old map, and others have written what it has read to the new owner.
+    /// A transaction routed by a stale map must not commit after its read key was written on the new owner.
     ReadElsewhere: "read-elsewhere";
-    /// What became of a put whose record is gone, when its range has moved since.
+    /// Settling a put whose record has expired must not report "never", before or after a move.
     Forgotten: "forgotten";
-    /// A step of a move comes when the move was called off, and is over.
+    /// A late step of an abandoned move must have no effect.
     LateStep: "late-step";
-    /// A move is called off whose range has changed hands.
+    /// A move must not be abandoned after its cutover.
     NoWayBack: "no-way-back";
-    /// A range delete, while its group owns the range in two pieces and the map has one.
+    /// A range delete must cover a route that its group owns in two pieces.
     TwoPieces: "two-pieces";
-    /// A put is sent again, through a node that goes by an old map.
+    /// An acknowledged put, resent through a node with a stale map, must return its original result.
     SentAgain: "sent-again";
-    /// Old versions that are not copied lie in front of others: more of them than a portion looks at.
+    /// A copy must get past more dead versions than one chunk scans.
     DeadRows: "dead-rows";
-    /// The first chunk of a copy in several streams is lost with who drives it, and those behind it arrive.
+    /// A multi-stream copy must have no gap when its first chunk is lost with the driver and later ones arrive.
     LostChunk: "lost-chunk";
-    /// Much is written into a range while it is copied, and so much of a pause is allowed that all of it would fit.
+    /// A move must copy a large backlog before fencing, even if it would fit in the write pause.
     LeftBehind: "left-behind";
-    /// One move more than may be under way.
+    /// A move beyond the limit on running jobs must be rejected.
     TooMany: "too-many";
-    /// A scan goes on at a snapshot that is still to come.
+    /// A scan cursor with a future snapshot must be rejected.
     Cursor: "cursor";
-    /// A transaction is sent again that was committed long ago, and overwritten since.
+    /// Resending an old, overwritten transaction must not apply it again.
     LateCommit: "late-commit";
-    /// A transaction is sent twice at the same time, as by a client that had no answer.
+    /// Two concurrent attempts of one transaction must leave all of its writes or none.
     TwoAttempts: "two-attempts";
-    /// A put is sent again that was answered, and overwritten since, while its name is still valid.
+    /// Resending an overwritten put with a valid idempotency key must not apply it again.
     LatePut: "late-put";
-    /// A transaction is sent twice, and rolled back, and a lock is asked for that belongs to the first time.
+    /// An earlier attempt must not get a lock after its transaction was rolled back.
     LateLock: "late-lock";
-    /// The time of a lock is over, and it is kept alive when somebody is about to roll its transaction back.
+    /// An expired lock that is renewed just before a rollback must survive.
     KeptAlive: "kept-alive";
-    /// Another transaction comes under the name of one that was committed, and begins with a key that this one has locked.
+    /// A transaction that reuses a committed one's ID, with one of its keys as primary, must be rejected.
     Reused: "reused";
-    /// A transaction that holds a lock meets a fence with its next one.
+    /// A transaction must release its locks when it waits for a fence.
     LockAtFence: "lock-at-fence";
-    /// A transaction holds its locks for longer than old versions are kept.
+    /// A transaction must keep its snapshot while it holds locks beyond the retention period.
     LongLock: "long-lock";
-    /// A transaction asks for a lock when the last one of a fenced range is gone, and the range is about to be sealed.
+    /// A range must not cut over with a lock acquired between the drain and the seal.
     LockAtSeal: "lock-at-seal";
-    /// A put stands still with its timestamp for longer than old versions are kept.
+    /// A stalled put must not commit below the safe point.
     UnderSafePoint: "under-safe-point";
-    /// The same while its range moves away, is read there, and comes back.
+    /// A put that stalls while its range moves away and back must not change what was read meanwhile.
     UnderOwner: "under-owner";
-    /// A node takes the lead that keeps old versions for longer than they were kept before.
+    /// A new leader with longer retention must not serve an expired snapshot.
     LongerRetention: "longer-retention";
-    /// A node comes back, cut off, that has opened a replica and has not noted the catalog that wants it.
+    /// A node that restarts with an older catalog must keep the replica that it just opened.
     JustCome: "just-come";
-    /// The same when it has removed one.
+    /// A node that restarts with an older catalog must not restore the replica that it just removed.
     JustGone: "just-gone";
-    /// Keys are written that are no text, and a node that has them is started again.
+    /// Binary keys must survive a restart.
     OddKeys: "odd-keys";
-    /// A move, while a node belongs to the cluster that cannot take part in it.
+    /// A move must be rejected while a node lacks the capability.
     Unable: "unable";
-    /// A node joins whose build is older than what stands in the logs.
+    /// A node whose build is older than the log contents must not join.
     OldBuild: "old-build";
-    /// A replica is taken from a group that has lost another one, and could not agree on anything without it.
+    /// A group with a dead replica must not remove one that it needs for a quorum.
     LastMajority: "last-majority";
-    /// Timestamps, of a leader that is cut off, while the others have forgotten what they had promised it, as they were started again.
+    /// An isolated leader must not issue stale timestamps after its voters restart and forget their promises.
     OldLeader: "old-leader";
-    /// The same of one whom answers reach late, that were given before others have replaced it.
+    /// A deposed leader must not extend its lease with delayed responses.
     LateAnswers: "late-answers";
-    /// The same while its clock is slow and those of the others are fast, as far as a long `raft.lease_margin_ms` allows.
+    /// A deposed leader with a slow clock must not issue stale timestamps. Needs a long `raft.lease_margin_ms`.
     DriftingClocks: "drifting-clocks";
-    /// The same when its machine was suspended meanwhile, so that its lease is young by its clock.
+    /// A deposed leader must not trust its lease after a suspend stopped its monotonic clock.
     Suspended: "suspended";
-    /// Timestamps, of a leader that has no ceiling for them yet, and then of another one.
+    /// A leader must not issue timestamps above its committed ceiling, which its successor could issue again.
     Ceiling: "ceiling";
-    /// A node comes back whose log has lost its end.
+    /// A node must not start with a log that lost its durable tail.
     CutLog: "cut-log";
-    /// A node comes back that has lost its log, with its votes.
+    /// A node must not start after losing its log and votes.
     LostLog: "lost-log";
-    /// A node comes back that has forgotten a replica which votes.
+    /// A node that lost the record of a voting replica must not recreate it empty.
     LostReplica: "lost-replica";
-    /// A group gets a replica on a node that is down.
+    /// A replica added on a stopped node must not become a voter.
     EarlyVote: "early-vote";
-    /// A move, in a cluster that may go back to builds which know of none.
+    /// A move must be rejected while the cluster can still roll back to a version without moves.
     OldCluster: "old-cluster";
-    /// A node comes back that keeps its promises to leaders for less time than they count on.
+    /// A node whose election timeout is shorter than the leaders' lease must be rejected.
     ShortPromise: "short-promise";
-    /// A transaction commits, and what it has read was deleted, and is forgotten.
+    /// A transaction must not commit after its read key was deleted and the tombstone collected.
     OldSnapshot: "old-snapshot";
-    /// A range moves, and nobody may read its old versions any more.
+    /// Garbage collection must not change a range during its copy.
     Collected: "collected";
-    /// Keys are deleted, and nobody may read any more what they held.
+    /// Deleted keys must stay deleted after garbage collection.
     Buried: "buried";
-    /// Nothing is found by a comparison, and then a write comes that is older.
+    /// A stalled write must not commit below a comparison that found its key absent.
     FailedCompare: "failed-compare";
-    /// The same when it was a read that found nothing.
+    /// A write timestamped in an earlier term must not commit below a read that found its key absent.
     LateWrite: "late-write";
-    /// A key has more versions than a portion of a copy holds.
+    /// A copy must include all versions of a key that spans chunks.
     CutKey: "cut-key";
-    /// A read by an old map comes to the source of a move, when others have written to the target.
+    /// A move's source must not serve a read after the target has accepted writes.
     OldOwner: "old-owner";
-    /// A put comes by a map from before its range has moved away and back.
+    /// A put routed by a map from before its range moved away and back must not apply (Composed-1).
     OldMap: "old-map";
-    /// A put, whose answer is lost, meets a range that changes hands, where nobody may wait.
+    /// A put whose response was lost must not fail definitely when its retry cannot be parked.
     TurnedAway: "turned-away";
-    /// A fence is lifted late, when another one stands.
+    /// A late request to lift a fence must not lift a newer fence.
     LateLift: "late-lift";
-    /// A replica hears of the entry at which it is to be compared when others stand behind it.
+    /// A lagging replica must compute its digest at the requested entry.
     LateDigest: "late-digest";
-    /// More is written into a range than its copy can take.
+    /// Writers that outrun a copy must be throttled.
     Outrun: "outrun";
-    /// More moves have ended than are kept.
+    /// The job history must stay bounded.
     LongHistory: "long-history";
-    /// The node is lost that a client has asked to write.
+    /// A client whose gateway dies must not report an applied write as rejected.
     LostAnswer: "lost-answer";
-    /// The same, of a write without a name, and the node comes back.
+    /// A client whose gateway restarts must not resend a write without an idempotency key.
     LostUnnamed: "lost-unnamed";
-    /// A read of the latest value has to wait for a put.
+    /// A latest read that waited for a put must report its read timestamp.
     Waited: "waited";
-    /// A read goes on that was proven before its leader lost the lead, and with it the answer to a put.
+    /// A read on a deposed leader must not skip a committed put whose outcome that leader does not know.
     UnknownPut: "unknown-put";
-    /// Timestamps, of a leader that has not noticed that another one has led in between.
+    /// A re-elected leader that missed the term in between must not issue its old timestamps.
     LedAgain: "led-again";
-    /// A scan stands still while what it is to see is collected, and its range moves away.
+    /// A stalled scan must not miss versions that were collected before its range moved away.
     SlowScan: "slow-scan";
-    /// The same while its range stays.
+    /// A stalled scan must not miss versions that were collected meanwhile.
     Outlived: "outlived";
-    /// A put comes to its group when the time of its name is over.
+    /// A put must be rejected after its idempotency key expires.
     TooLate: "too-late";
-    /// A read goes on while a replica takes in, all at once, that its range has moved away.
+    /// A read must not find a range owned but empty on a replica that applies a whole move in one batch.
     Emptied: "emptied";
-    /// The rest of a copy is asked of a replica that knows the seal of an older course.
+    /// The final delta must not come from a replica that knows only an older epoch's seal.
     OldSeal: "old-seal";
-    /// The first portion of a copy has more old versions in front of it than it may look at.
+    /// One chunk must not scan an unbounded number of dead versions.
     LongLook: "long-look";
-    /// A node takes the lead that has not heard that a replica was removed.
+    /// A new leader with a stale topology must not add a removed replica back.
     OldMembers: "old-members";
-    /// A leader that was replaced unnoticed hears that a replica is to go which it has never known.
+    /// A deposed leader must not confirm the removal of a voter that it never knew. Needs five nodes.
     Deposed: "deposed";
-    /// A node ends that has just cut back its log.
+    /// Truncated log entries must not reappear after a crash.
     Truncated: "truncated";
-    /// A node ends whose log was written when more was committed than it holds.
+    /// A log must reopen after a crash while the commit index was ahead of its entries.
     CommittedAhead: "committed-ahead";
-    /// A node ends that has just voted, while its log had much to write.
+    /// A vote must not become durable before the entries queued ahead of it.
     VotedAhead: "voted-ahead";
-    /// A node comes back whose last batch would do something else if it were applied again.
+    /// A restart must not replay a batch and apply a put that was rejected.
     Replayed: "replayed";
-    /// A deleted key falls below a safe point that is not flushed.
+    /// Garbage collection must not use an unflushed safe point.
     SweptUnflushed: "swept-unflushed";
-    /// A deleted key may be removed, and then its range begins to move.
+    /// Garbage collection must respect a move's pin before it is flushed.
     SweptPinned: "swept-pinned";
-    /// What a replica has anyway is put in the place of a snapshot that has come.
+    /// A replica must not install a store other than the announced snapshot.
     OtherSnapshot: "other-snapshot";
-    /// The same with what it had a while ago.
+    /// A replica must not install a snapshot older than its state.
     OlderSnapshot: "older-snapshot";
-    /// A node calls the others that has lost all that it stored.
+    /// Peers must reject connections from a wiped node.
     Wiped: "wiped";
-    /// A node makes the mistake [`InjectedBug::NoVersion`].
+    /// Injects [`InjectedBug::NoVersion`].
     NoVersion: "no-version";
-    /// A node makes the mistake [`InjectedBug::EarlierAttempt`].
+    /// Injects [`InjectedBug::EarlierAttempt`].
     EarlierAttempt: "earlier-attempt";
-    /// A node makes the mistake [`InjectedBug::MapCut`].
+    /// Injects [`InjectedBug::MapCut`].
     MapCut: "map-cut";
-    /// A node makes the mistake [`InjectedBug::ChangeCut`].
+    /// Injects [`InjectedBug::ChangeCut`].
     ChangeCut: "change-cut";
-    /// A node makes the mistake [`InjectedBug::GrantAgain`].
+    /// Injects [`InjectedBug::GrantAgain`].
     GrantAgain: "grant-again";
-    /// A node makes the mistake [`InjectedBug::PurgeUnflushed`].
+    /// Injects [`InjectedBug::PurgeUnflushed`].
     PurgeUnflushed: "purge-unflushed";
-    /// A node makes the mistake [`InjectedBug::ShardInUse`].
+    /// Injects [`InjectedBug::ShardInUse`].
     ShardInUse: "shard-in-use";
-    /// A node makes the mistake [`InjectedBug::ActivateEarly`].
+    /// Injects [`InjectedBug::ActivateEarly`].
     ActivateEarly: "activate-early";
-    /// A node makes the mistake [`InjectedBug::ReleaseEarly`].
+    /// Injects [`InjectedBug::ReleaseEarly`].
     ReleaseEarly: "release-early";
-    /// A node makes the mistake [`InjectedBug::OldEpoch`].
+    /// Injects [`InjectedBug::OldEpoch`].
     OldEpoch: "old-epoch";
-    /// A node makes the mistake [`InjectedBug::LateChunk`].
+    /// Injects [`InjectedBug::LateChunk`].
     LateChunk: "late-chunk";
 }
 
 impl Probe {
-    /// The question of this name.
+    /// Looks up a probe by name.
     pub fn by_name(name: &str) -> Option<Probe> {
         Probe::ALL.iter().copied().find(|probe| probe.name() == name)
     }
 
-    /// Whether a library lies in front of the nodes' C library for it.
+    /// Whether the probe needs the preload library.
     pub fn needs_preload(self) -> bool {
         matches!(self, Probe::DriftingClocks | Probe::Suspended)
     }
 }
 
-/// Those that are asked if none is named: they are quick, and in nobody's way.
+/// The default probes, which are quick and do not interfere with other nemeses.
 const QUICK: [Probe; 11] = [
     Probe::ReadElsewhere,
     Probe::Forgotten,
@@ -272,96 +272,96 @@ const QUICK: [Probe; 11] = [
     Probe::OldBuild,
 ];
 
-/// What was wrong with an answer, if anything was. An error: it did not come to the question.
-type Told = Result<Option<String>>;
+/// The violation that a probe found, if any. An error means that it could not set up its scenario.
+type ProbeResult = Result<Option<String>>;
 
-/// An answer on the way to the question that is wrong itself: a finding, where any other error is none.
+/// A violation found during setup. Unlike other errors, it fails the run.
 #[derive(Debug)]
-struct WrongOnTheWay(String);
+struct SetupViolation(String);
 
-impl fmt::Display for WrongOnTheWay {
+impl fmt::Display for SetupViolation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
 }
 
-/// What is noted of a question.
-fn noted(told: Told) -> (Outcome, Value) {
-    match told {
+/// Converts a probe's result into an outcome and a history value.
+fn classify(result: ProbeResult) -> (Outcome, Value) {
+    match result {
         Ok(None) => (Outcome::Installed, json!({})),
         Ok(Some(wrong)) => (Outcome::Installed, json!({WRONG: wrong})),
-        Err(why) if why.is::<WrongOnTheWay>() => (Outcome::Installed, json!({WRONG: format!("{why:#}")})),
+        Err(why) if why.is::<SetupViolation>() => (Outcome::Installed, json!({WRONG: format!("{why:#}")})),
         Err(why) => (Outcome::Unclear, json!({"why": format!("{why:#}")})),
     }
 }
 
-/// The group with data that comes `steps` behind the one that a map names for a key.
-fn behind(owner: GroupId, steps: u64) -> Result<GroupId> {
+/// Returns the data group `steps` after `owner`, wrapping around.
+fn group_after(owner: GroupId, steps: u64) -> Result<GroupId> {
     match owner.0.checked_sub(2).filter(|place| *place < DATA_GROUPS) {
         Some(place) => Ok(GroupId(2 + (place + steps) % DATA_GROUPS)),
-        None => bail!(WrongOnTheWay(format!("a map of routes names group {owner}, to which no key was ever given"))),
+        None => bail!(SetupViolation(format!("a route map names group {owner}, which never owned a key"))),
     }
 }
 
-/// A range that nobody else uses, and what is to be done with it.
-struct Ground {
-    /// Who serves it.
+/// An unused range and a request to move it.
+struct Fixture {
+    /// The group that owns the range.
     source: GroupId,
-    /// A key below it, in the same route: it stays.
+    /// A key before the range, in the same route, that does not move.
     stays: String,
-    /// A key in it.
+    /// A key in the range.
     moves: String,
-    /// The move of it.
-    asked: MoveRequest,
+    /// The request that moves the range.
+    move_request: MoveRequest,
 }
 
-impl Ground {
+impl Fixture {
     fn range(&self) -> Result<Interval> {
-        let MoveWhat::Range(range) = &self.asked.what else { bail!("a range was asked for") };
+        let MoveWhat::Range(range) = &self.move_request.what else { bail!("the move names no range") };
         Ok(range.clone())
     }
 }
 
-/// One figure of a replica, among those of its node.
-fn figure(figures: &str, name: &str, group: GroupId) -> Result<u64> {
+/// Extracts a replica's metric from its node's metrics page.
+fn metric(metrics: &str, name: &str, group: GroupId) -> Result<u64> {
     let begin = format!("{name}{{group=\"{group}\"}} ");
-    let found = figures.lines().find_map(|line| line.strip_prefix(&begin));
-    Ok(found.with_context(|| format!("there is no figure {begin}"))?.parse()?)
+    let found = metrics.lines().find_map(|line| line.strip_prefix(&begin));
+    Ok(found.with_context(|| format!("missing metric {begin}"))?.parse()?)
 }
 
-/// Whoever comes to a point on some nodes waits there until this is dropped.
+/// Pauses tasks at a point on some nodes until dropped.
 struct Held<'a> {
     nemesis: &'a Nemesis,
     point: CrashPoint,
-    /// With how much each had said before.
+    /// The nodes and their initial log offsets.
     nodes: Vec<(u64, u64)>,
 }
 
 impl<'a> Held<'a> {
     fn at(nemesis: &'a Nemesis, point: &str, nodes: &[u64]) -> Result<Self> {
         let point: CrashPoint = point.parse().map_err(|why| anyhow!("{why}"))?;
-        let nodes = nodes.iter().map(|node| (*node, nemesis.cluster.has_said(*node))).collect();
+        let nodes = nodes.iter().map(|node| (*node, nemesis.cluster.log_len(*node))).collect();
         let held = Self { nemesis, point, nodes };
         held.nodes.iter().try_for_each(|(node, _)| nemesis.cluster.hold_at(*node, &[point]))?;
         Ok(held)
     }
 
-    /// Waits until somebody stands there.
-    async fn comes(&self) -> Result<()> {
-        self.nemesis.one_says(&self.nodes, &format!("{HOLD_MESSAGE}{}\n", self.point)).await
+    /// Waits until a task reaches the point.
+    async fn reached(&self) -> Result<()> {
+        self.nemesis.wait_for_log(&self.nodes, &format!("{HOLD_MESSAGE}{}\n", self.point)).await
     }
 }
 
 impl Drop for Held<'_> {
     fn drop(&mut self) {
         for (node, _) in &self.nodes {
-            // A file that cannot be written is found out by the next who needs it, and when all is healed.
-            let _ = self.nemesis.cluster.let_go(*node, &[self.point]);
+            // A write error will surface on the next use of the file, or during healing.
+            let _ = self.nemesis.cluster.resume_at(*node, &[self.point]);
         }
     }
 }
 
-/// A node goes by a line of its file of points until this is dropped.
+/// Arms one line in a node's crash point file until dropped.
 struct Armed<'a> {
     cluster: &'a Cluster,
     node: u64,
@@ -375,22 +375,22 @@ impl<'a> Armed<'a> {
 
 impl Drop for Armed<'_> {
     fn drop(&mut self) {
-        // As for those who are held.
+        // A write error will surface later, as for `Held`.
         let _ = self.cluster.arm(self.node, &[]);
     }
 }
 
-/// An answer of the client that stands in the way if it is none.
-fn told<T>(answer: Result<T, Error>) -> Result<T> {
+/// Converts the error of a client call that the probe needs to succeed.
+fn required<T>(answer: Result<T, Error>) -> Result<T> {
     answer.map_err(|error| anyhow!("{error}"))
 }
 
 impl Nemesis {
-    /// Asks one of the questions.
-    pub(super) async fn ask(&self, rng: &mut StdRng, stop: &CancellationToken) -> Result<Broken> {
+    /// Runs one probe.
+    pub(super) async fn run_probe(&self, rng: &mut StdRng, stop: &CancellationToken) -> Result<Attempt> {
         let probe = self.next_of(&self.probes).or_else(|| QUICK.choose(rng).copied());
-        let probe = probe.context("there is something to ask")?;
-        let asked = async {
+        let probe = probe.context("no probe to run")?;
+        let running = async {
             match probe {
                 Probe::ReadElsewhere => self.read_elsewhere(rng, stop).await,
                 Probe::Forgotten => self.forgotten(rng, stop).await,
@@ -470,130 +470,132 @@ impl Nemesis {
                 Probe::ChangeCut => self.routes_cut(InjectedBug::ChangeCut, rng).await,
                 Probe::GrantAgain => self.grant_again(rng, stop).await,
                 Probe::PurgeUnflushed => self.purge_unflushed(rng).await,
-                Probe::ShardInUse => self.driven_wrongly(InjectedBug::ShardInUse, rng).await,
-                Probe::ActivateEarly => self.driven_wrongly(InjectedBug::ActivateEarly, rng).await,
-                Probe::ReleaseEarly => self.driven_wrongly(InjectedBug::ReleaseEarly, rng).await,
-                Probe::OldEpoch => self.driven_wrongly(InjectedBug::OldEpoch, rng).await,
-                Probe::LateChunk => self.driven_wrongly(InjectedBug::LateChunk, rng).await,
+                Probe::ShardInUse => self.buggy_driver(InjectedBug::ShardInUse, rng).await,
+                Probe::ActivateEarly => self.buggy_driver(InjectedBug::ActivateEarly, rng).await,
+                Probe::ReleaseEarly => self.buggy_driver(InjectedBug::ReleaseEarly, rng).await,
+                Probe::OldEpoch => self.buggy_driver(InjectedBug::OldEpoch, rng).await,
+                Probe::LateChunk => self.buggy_driver(InjectedBug::LateChunk, rng).await,
             }
         };
-        let told = tokio::time::timeout(TAKES, asked).await.context("it took too long").and_then(|told| told);
+        let result =
+            tokio::time::timeout(PROBE_TIMEOUT, running).await.context("the probe timed out").and_then(|result| result);
         if !QUICK.contains(&probe) {
             self.cluster.net.change(|faults| faults.heal(replicas::OWNER))?;
         }
-        let (outcome, mut what) = noted(told);
+        let (outcome, mut what) = classify(result);
         what["probe"] = probe.name().into();
-        Ok(Broken { outcome, what, mend: Mend::Nothing })
+        Ok(Attempt { outcome, what, undo: Undo::Nothing })
     }
 
     /// A timestamp above all that were issued before.
     async fn now(&self) -> Result<Timestamp> {
-        Ok(told(self.client.batch_get(Vec::new(), None).await)?.read_ts)
+        Ok(required(self.client.batch_get(Vec::new(), None).await)?.read_ts)
     }
 
-    async fn leads(&self, group: GroupId) -> Result<u64> {
-        self.cluster.leader(&self.client, group).await.context("nobody leads")
+    async fn leader_of(&self, group: GroupId) -> Result<u64> {
+        self.cluster.leader(&self.client, group).await.context("no leader is known")
     }
 
-    /// A range of its own, somewhere.
-    async fn ground(&self, rng: &mut StdRng) -> Result<Ground> {
-        let band = BANDS.choose(rng).copied().unwrap_or("c~");
-        let name = format!("{band}{:08x}", rng.random::<u32>());
-        let map = told(self.client.routes().await)?;
+    /// Picks a random unused range.
+    async fn fixture(&self, rng: &mut StdRng) -> Result<Fixture> {
+        let prefix = PREFIXES.choose(rng).copied().unwrap_or("c~");
+        let name = format!("{prefix}{:08x}", rng.random::<u32>());
+        let map = required(self.client.routes().await)?;
         let range = Interval::new(format!("{name}m"), End::Key(format!("{name}n").into()))?;
         let route = route_of(&map, range.start())?;
         let source = GroupId(route.group_id);
-        let asked = MoveRequest {
+        let move_request = MoveRequest {
             expected: map.version,
             route: RouteId(route.route_id),
             what: MoveWhat::Range(range),
-            target: behind(source, rng.random_range(1..DATA_GROUPS))?,
-            // What it is asked for is not how long that takes.
+            target: group_after(source, rng.random_range(1..DATA_GROUPS))?,
+            // Probes do not test the length of the pause.
             max_pause: Some(Duration::from_secs(1)),
             max_bytes_per_second: None,
         };
-        Ok(Ground { source, stays: format!("{name}a"), moves: format!("{name}mm"), asked })
+        Ok(Fixture { source, stays: format!("{name}a"), moves: format!("{name}mm"), move_request })
     }
 
-    async fn begin_move(&self, asked: &MoveRequest) -> Result<JobId> {
-        Ok(JobId(told(self.client.start_move(asked, ACTOR).await)?.job_id))
+    async fn begin_move(&self, move_request: &MoveRequest) -> Result<JobId> {
+        Ok(JobId(required(self.client.start_move(move_request, ACTOR).await)?.job_id))
     }
 
-    /// Waits until a move is over.
-    async fn over(&self, id: JobId, stop: &CancellationToken) -> Result<()> {
-        match self.follow(id, Instant::now() + COMES, stop, || false).await {
+    /// Waits for a move to end.
+    async fn wait_for_job(&self, id: JobId, stop: &CancellationToken) -> Result<()> {
+        match self.follow(id, Instant::now() + WAIT_TIMEOUT, stop, || false).await {
             true => Ok(()),
-            false => bail!("job {id} is not over in time"),
+            false => bail!("job {id} did not end in time"),
         }
     }
 
-    /// Has a node lead a group.
+    /// Transfers a group's leadership to a node.
     async fn lead(&self, group: GroupId, node: u64) -> Result<()> {
-        told(self.client.transfer_leader(group, NodeId(self.cluster.id(node))).await).map(drop)
+        required(self.client.transfer_leader(group, NodeId(self.cluster.id(node))).await).map(drop)
     }
 
-    /// Has another node lead a group, none of `not`; which. What a new leader does at once, an old one does every ten seconds.
-    async fn lead_anew(&self, group: GroupId, not: &[u64]) -> Result<u64> {
-        let groups = told(self.client.groups().await)?;
-        let known = groups.iter().find(|known| known.group_id == group.0).context("the group is not there")?;
+    /// Transfers leadership to another voter outside `not`, and returns it. A new leader immediately runs the
+    /// maintenance that otherwise runs every ten seconds.
+    async fn change_leader(&self, group: GroupId, not: &[u64]) -> Result<u64> {
+        let groups = required(self.client.groups().await)?;
+        let known = groups.iter().find(|known| known.group_id == group.0).context("group not found")?;
         let others = other_voters(known);
         let may_lead = |node: &u64| !not.contains(node) && others.contains(&self.cluster.id(*node));
-        let to = self.cluster.nodes().into_iter().find(may_lead).context("nobody else votes")?;
+        let to = self.cluster.nodes().into_iter().find(may_lead).context("no other voter")?;
         self.lead(group, to).await.map(|()| to)
     }
 
-    /// One who asks a cluster, through this node of it.
+    /// Returns a nemesis for `cluster` whose client is pinned to `node`.
     async fn of(&self, cluster: Arc<Cluster>, node: u64) -> Result<Nemesis> {
-        Ok(Nemesis { client: cluster.client(Some(node), SOON).await?, cluster, ..self.clone() })
+        Ok(Nemesis { client: cluster.client(Some(node), REQUEST_TIMEOUT).await?, cluster, ..self.clone() })
     }
 
-    /// The same of this cluster.
+    /// Returns a nemesis for this cluster whose client is pinned to `node`.
     async fn through(&self, node: u64) -> Result<Nemesis> {
         self.of(Arc::clone(&self.cluster), node).await
     }
 
-    /// Waits until one of some nodes says these words, behind what each had said before.
-    async fn one_says(&self, nodes: &[(u64, u64)], words: &str) -> Result<()> {
-        let until = Instant::now() + COMES;
-        while !nodes.iter().any(|(node, since)| self.cluster.said_since(*node, *since).contains(words)) {
-            ensure!(Instant::now() < until, "nobody has said in time: {}", words.trim_end());
-            tokio::time::sleep(LOOK).await;
+    /// Waits until one of the nodes logs `words` after its given offset.
+    async fn wait_for_log(&self, nodes: &[(u64, u64)], words: &str) -> Result<()> {
+        let until = Instant::now() + WAIT_TIMEOUT;
+        while !nodes.iter().any(|(node, since)| self.cluster.log_since(*node, *since).contains(words)) {
+            ensure!(Instant::now() < until, "timed out waiting for the log line: {}", words.trim_end());
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
 
-    /// The lines with these words that a node has logged behind so many bytes.
+    /// Returns a node's JSON log lines after offset `since` that contain `words`.
     fn lines(&self, node: u64, since: u64, words: &str) -> Vec<Value> {
-        let said = self.cluster.said_since(node, since);
-        said.lines().filter(|line| line.contains(words)).filter_map(|line| serde_json::from_str(line).ok()).collect()
+        let logged = self.cluster.log_since(node, since);
+        logged.lines().filter(|line| line.contains(words)).filter_map(|line| serde_json::from_str(line).ok()).collect()
     }
 
-    /// One figure of a node's replica.
-    async fn figure(&self, node: u64, name: &str, group: GroupId) -> Result<u64> {
-        figure(&self.cluster.metrics(node).await?, name, group)
+    /// Fetches one metric of a replica.
+    async fn metric(&self, node: u64, name: &str, group: GroupId) -> Result<u64> {
+        metric(&self.cluster.metrics(node).await?, name, group)
     }
 
-    /// Waits until that is at least so much.
-    async fn figure_reaches(&self, node: u64, name: &str, group: GroupId, least: u64) -> Result<()> {
-        let until = Instant::now() + COMES;
-        while self.figure(node, name, group).await? < least {
+    /// Waits until a replica's metric reaches `least`.
+    async fn wait_for_metric(&self, node: u64, name: &str, group: GroupId, least: u64) -> Result<()> {
+        let until = Instant::now() + WAIT_TIMEOUT;
+        while self.metric(node, name, group).await? < least {
             ensure!(Instant::now() < until, "{name} of group {group} stays below {least} on node {node}");
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
 
-    /// A node, and another one.
+    /// Picks two distinct nodes.
     fn two_nodes(&self, rng: &mut StdRng) -> Result<(u64, u64)> {
         let nodes = self.cluster.nodes();
         match nodes.choose_multiple(rng, 2).copied().collect::<Vec<_>>()[..] {
             [one, other] => Ok((one, other)),
-            _ => bail!("there are no two nodes"),
+            _ => bail!("needs two nodes"),
         }
     }
 }
 
-/// The nodes that hold the default group at first, and so may drive moves.
+/// Returns the default group's initial nodes, which can drive moves.
 fn drivers(cluster: &Cluster) -> Vec<u64> {
     cluster.replicas(GroupId::DEFAULT.0)
 }
@@ -603,7 +605,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn questions_are_found_by_their_names() {
+    fn probe_names_round_trip() {
         for probe in Probe::ALL {
             assert_eq!(Probe::by_name(probe.name()), Some(*probe));
         }
@@ -612,11 +614,11 @@ mod tests {
 
     #[test]
     fn a_map_that_names_a_group_without_data_is_a_finding() {
-        assert_eq!([1, 2].map(|steps| behind(GroupId(3), steps).unwrap()), [GroupId(4), GroupId(2)]);
+        assert_eq!([1, 2].map(|steps| group_after(GroupId(3), steps).unwrap()), [GroupId(4), GroupId(2)]);
         for owner in [0, 1, 2 + DATA_GROUPS] {
-            let (outcome, what) = noted(behind(GroupId(owner), 1).map(|_| None).context("on the way"));
+            let (outcome, what) = classify(group_after(GroupId(owner), 1).map(|_| None).context("on the way"));
             assert_eq!((outcome, what[WRONG].is_string()), (Outcome::Installed, true), "{owner}");
         }
-        assert_eq!(noted(Err(anyhow!("nobody leads"))).0, Outcome::Unclear);
+        assert_eq!(classify(Err(anyhow!("no leader is known"))).0, Outcome::Unclear);
     }
 }

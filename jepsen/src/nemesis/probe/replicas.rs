@@ -1,4 +1,4 @@
-//! Questions about replicas that have lost something, or have nothing yet, and about leaders that others replace.
+//! Probes of replicas with lost state and of deposed leaders.
 
 use std::fs::File;
 use std::path::Path;
@@ -12,7 +12,7 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
-use super::{BANDS, COMES, Held, LOOK, SOON, Told, drivers, told};
+use super::{Held, POLL_INTERVAL, PREFIXES, ProbeResult, REQUEST_TIMEOUT, WAIT_TIMEOUT, drivers, required};
 use crate::cluster::State;
 use crate::nemesis::Nemesis;
 use crate::nemesis::act::ACTOR;
@@ -20,84 +20,82 @@ use crate::nemesis::damage::files;
 use crate::net::{halves, sh};
 use crate::preload::Clock;
 
-/// What breaks the network for these questions.
+/// The owner of the network faults that probes inject.
 pub(super) const OWNER: &str = "probe";
-/// For how long timestamps of an old leader are compared with those of others.
-const COMPARED: Duration = Duration::from_secs(6);
-/// How long a node may take to tell the time that knows it.
-const AT_ONCE: Duration = Duration::from_millis(100);
-/// For how long a leader is asked for timestamps whose ceiling is not committed.
+/// How long to compare an old leader's timestamps with its successor's.
+const COMPARE_TIME: Duration = Duration::from_secs(6);
+/// Timeout for a timestamp request to a node that can serve it.
+const SHORT_TIMEOUT: Duration = Duration::from_millis(100);
+/// How long to request timestamps from a leader whose ceiling is uncommitted.
 const UNCOVERED: Duration = Duration::from_millis(400);
 
-/// How long an entry, or an answer, may take from one node to another.
-const ARRIVES: Duration = Duration::from_millis(80);
-/// How late answers come: shortly before followers stand up for election, with a `raft.election_max_ms` of 1,200.
-const LATE: Duration = Duration::from_millis(1_000);
-/// The rates of clocks, in millionths: that of a leader, and that of its voters.
+/// Time for a message to travel between nodes.
+const DELIVERY_TIME: Duration = Duration::from_millis(80);
+/// Response delay. It ends just before followers campaign, given a `raft.election_max_ms` of 1,200.
+const RESPONSE_DELAY: Duration = Duration::from_millis(1_000);
+/// The clock rates of the leader and its voters, in millionths.
 const SLOW_AND_FAST: [u64; 2] = [500_000, 1_500_000];
 
-/// How long a node may take to find out what it has lost, or to go on without.
-const FINDS_OUT: Duration = Duration::from_secs(10);
-/// How a node says that a replica runs, among its figures.
+/// Time for a node to detect lost state or start without it.
+const DETECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The metric that shows a running replica.
 const RUNS: &str = "drover_replica_applied_index{";
-/// How it refuses a log that has lost something, or a replica that has lost its log.
+/// Log fragments for rejecting an incomplete log, or a replica without its log.
 const NO_LOG: [&str; 2] = ["the Raft log cannot be opened", "the replica cannot be opened"];
-/// How it says that a replica is gone that votes, and how that one comes which the catalog wants.
+/// Log fragments for a lost voter and for a newly assigned replica.
 pub(super) const GONE: &str = "its data is gone";
-pub(super) const COMES_HERE: &str = "a replica of a group comes here";
-/// The file that says which replicas there are: its head, and each of them, begin with so many bytes (crates/server/src/datadir/replicas.rs).
+pub(super) const ADDING_REPLICA: &str = "adding a local replica";
+/// Header and record sizes of the `replicas` file (crates/server/src/datadir/replicas.rs).
 const HEAD: usize = 9;
 const RECORD: usize = 17;
 
-/// Until what was written is in the files of the stores, by a short `storage.flush_interval_ms`.
-pub(super) const FLUSHED: Duration = Duration::from_secs(1);
+/// Time for writes to be flushed, given a short `storage.flush_interval_ms`.
+pub(super) const FLUSH_TIME: Duration = Duration::from_secs(1);
 
-/// A timestamp above all that were issued before, if it comes at once.
-pub(super) async fn stamp(door: &Client) -> Option<u64> {
-    door.with_deadline(AT_ONCE).batch_get(Vec::new(), None).await.ok().map(|got| got.read_ts.raw())
+/// Returns a fresh timestamp if the node provides one promptly.
+pub(super) async fn stamp(gateway: &Client) -> Option<u64> {
+    gateway.with_deadline(SHORT_TIMEOUT).batch_get(Vec::new(), None).await.ok().map(|got| got.read_ts.raw())
 }
 
-/// The leader of the default group, whom others will replace.
-pub(super) struct Reign {
-    /// Who leads.
+/// A leader of the default group that is about to be deposed, and its peers.
+pub(super) struct Leadership {
+    /// The current leader.
     pub leader: u64,
-    /// All the others.
+    /// All other nodes.
     pub others: Vec<u64>,
     old: Client,
     new: Vec<Client>,
 }
 
-impl Reign {
-    /// The old one is asked when the others have answered: its timestamps must be above theirs, or none.
-    pub async fn is_over(&self) -> Told {
-        let (until, mut issued) = (Instant::now() + COMPARED, 0);
-        for door in self.new.iter().cycle().take_while(|_| Instant::now() < until) {
-            issued = issued.max(stamp(door).await.unwrap_or(0));
+impl Leadership {
+    /// Alternates between the peers and the old leader, which must issue higher timestamps or none.
+    pub async fn check_deposed(&self) -> ProbeResult {
+        let (until, mut issued) = (Instant::now() + COMPARE_TIME, 0);
+        for gateway in self.new.iter().cycle().take_while(|_| Instant::now() < until) {
+            issued = issued.max(stamp(gateway).await.unwrap_or(0));
             if let Some(late) = stamp(&self.old).await.filter(|late| *late <= issued) {
                 let node = self.leader;
-                return Ok(Some(format!(
-                    "node {node} has issued {late} after {issued}, which others had issued who have replaced it"
-                )));
+                return Ok(Some(format!("deposed node {node} issued {late} after its successor issued {issued}")));
             }
         }
-        ensure!(issued > 0, "nobody has replaced node {}", self.leader);
+        ensure!(issued > 0, "no leader replaced node {}", self.leader);
         Ok(None)
     }
 }
 
-/// Cuts off the end of a log, which was durable.
+/// Truncates the durable tail of the Raft log.
 fn cut_log(data: &Path) -> Result<()> {
-    let (newest, written) = files(data, ".raftlog").pop().context("it has no log")?;
-    File::options().write(true).open(&newest)?.set_len(written - written / 8).context("it cannot be cut")
+    let (newest, written) = files(data, ".raftlog").pop().context("no log file")?;
+    File::options().write(true).open(&newest)?.set_len(written - written / 8).context("truncating the log")
 }
 
-/// Removes a log, but not what says that there was one.
+/// Deletes the Raft log files but keeps the marker that shows a log existed.
 fn remove_log(data: &Path) -> Result<()> {
     let mut all = [".raftlog", ".rewrite"].into_iter().flat_map(|suffix| files(data, suffix));
-    all.try_for_each(|(path, _)| std::fs::remove_file(path)).context("it cannot be removed")
+    all.try_for_each(|(path, _)| std::fs::remove_file(path)).context("removing the log")
 }
 
-/// The same records of replicas, but for that of a group.
+/// Re-encodes a `replicas` file without the record of `group`.
 fn without(group: GroupId, bytes: &[u8]) -> Result<Vec<u8>> {
     let body = bytes.split_last_chunk::<4>().and_then(|(body, _)| body.split_at_checked(HEAD + 4));
     let (head, records) = body.context("there are no records")?;
@@ -112,107 +110,108 @@ fn without(group: GroupId, bytes: &[u8]) -> Result<Vec<u8>> {
 }
 
 impl Nemesis {
-    /// Who leads the default group, and doors to all.
-    pub(super) async fn reign(&self) -> Result<Reign> {
-        let leader = self.leads(GroupId::DEFAULT).await?;
+    /// Finds the default group's leader and connects a client to each node.
+    pub(super) async fn leadership(&self) -> Result<Leadership> {
+        let leader = self.leader_of(GroupId::DEFAULT).await?;
         let others: Vec<u64> = self.cluster.nodes().into_iter().filter(|node| *node != leader).collect();
-        let old = self.cluster.client(Some(leader), AT_ONCE).await?;
+        let old = self.cluster.client(Some(leader), SHORT_TIMEOUT).await?;
         let mut new = Vec::new();
         for node in &others {
-            new.push(self.cluster.client(Some(*node), AT_ONCE).await?);
+            new.push(self.cluster.client(Some(*node), SHORT_TIMEOUT).await?);
         }
-        Ok(Reign { leader, others, old, new })
+        Ok(Leadership { leader, others, old, new })
     }
 
-    /// The two that could lead the default group in the place of its leader.
+    /// Returns the default group's two other voters.
     fn successors(&self, leader: u64) -> Result<[u64; 2]> {
         let voters: Vec<u64> = drivers(&self.cluster).into_iter().filter(|node| *node != leader).collect();
-        voters.try_into().ok().context("the default group is led from elsewhere")
+        voters.try_into().ok().context("the default group's leader is not an initial voter")
     }
 
-    pub(super) async fn ceiling(&self) -> Told {
-        let leader = self.leads(GroupId::DEFAULT).await?;
+    pub(super) async fn ceiling(&self) -> ProbeResult {
+        let leader = self.leader_of(GroupId::DEFAULT).await?;
         let [one, other] = self.successors(leader)?;
-        let first = self.cluster.client(Some(one), SOON).await?;
-        let second = self.cluster.client(Some(other), SOON).await?;
+        let first = self.cluster.client(Some(one), REQUEST_TIMEOUT).await?;
+        let second = self.cluster.client(Some(other), REQUEST_TIMEOUT).await?;
         let uncovered = Held::at(self, "oracle.ceiling", &[one])?;
         self.lead(GroupId::DEFAULT, one).await?;
-        uncovered.comes().await?;
+        uncovered.reached().await?;
         let (until, mut issued) = (Instant::now() + UNCOVERED, 0);
         while Instant::now() < until {
             issued = issued.max(stamp(&first).await.unwrap_or(0));
         }
         self.lead(GroupId::DEFAULT, other).await?;
         drop(uncovered);
-        let next = told(second.batch_get(Vec::new(), None).await)?.read_ts.raw();
+        let next = required(second.batch_get(Vec::new(), None).await)?.read_ts.raw();
         Ok((next <= issued).then(|| format!("node {other} has issued {next} after node {one} had issued {issued}")))
     }
 
-    /// Both followers have the last entry, and their answers come when nobody hears the leader any more. With the first one the entry
-    /// is committed, and the other follower is to be told so in a request that ends where its own late answer does.
-    pub(super) async fn late_answers(&self) -> Told {
-        let reign = self.reign().await?;
-        let followers = self.successors(reign.leader)?;
+    /// Both followers have the last entry, but their responses are delayed until the leader is isolated. The first
+    /// response commits the entry. The leader then notifies the other follower with a request that ends at the same
+    /// index as that follower's delayed response.
+    pub(super) async fn late_answers(&self) -> ProbeResult {
+        let leadership = self.leadership().await?;
+        let followers = self.successors(leadership.leader)?;
         let cut = |pairs| self.cluster.net.change(|faults| faults.cut(OWNER, pairs));
-        let all = halves(&[reign.leader], &reign.others);
-        cut(all.iter().filter(|(_, to)| *to == reign.leader).copied().collect())?;
-        let door = reign.old.with_deadline(SOON);
-        // It leaves an entry in the log. Nobody looks at the answer.
-        let asked = tokio::spawn(async move { door.compat(CompatAction::Show, ACTOR).await.is_ok() });
-        tokio::time::sleep(ARRIVES).await;
+        let all = halves(&[leadership.leader], &leadership.others);
+        cut(all.iter().filter(|(_, to)| *to == leadership.leader).copied().collect())?;
+        let gateway = leadership.old.with_deadline(REQUEST_TIMEOUT);
+        // This request appends a log entry. Its response does not matter.
+        let task = tokio::spawn(async move { gateway.compat(CompatAction::Show, ACTOR).await.is_ok() });
+        tokio::time::sleep(DELIVERY_TIME).await;
         cut(all.clone())?;
-        tokio::time::sleep(LATE).await;
+        tokio::time::sleep(RESPONSE_DELAY).await;
         let mut open = all.clone();
         for follower in followers {
-            open.remove(&(follower, reign.leader));
+            open.remove(&(follower, leadership.leader));
             cut(open.clone())?;
-            tokio::time::sleep(ARRIVES).await;
+            tokio::time::sleep(DELIVERY_TIME).await;
         }
         cut(all)?;
-        let told = reign.is_over().await;
-        asked.abort();
-        told
+        let result = leadership.check_deposed().await;
+        task.abort();
+        result
     }
 
-    pub(super) async fn drifting_clocks(&self) -> Told {
-        let reign = self.reign().await?;
+    pub(super) async fn drifting_clocks(&self) -> ProbeResult {
+        let leadership = self.leadership().await?;
         let [slow, fast] = SLOW_AND_FAST;
         for node in self.cluster.nodes() {
-            let rate = if node == reign.leader { slow } else { fast };
-            self.cluster.steer(node)?.run_clock(rate, Duration::ZERO)?;
+            let rate = if node == leadership.leader { slow } else { fast };
+            self.cluster.control(node)?.run_clock(rate, Duration::ZERO)?;
         }
-        // Until its lease is one by these clocks.
-        tokio::time::sleep(AT_ONCE * 5).await;
-        self.cluster.net.change(|faults| faults.cut(OWNER, halves(&[reign.leader], &reign.others)))?;
-        let told = reign.is_over().await;
-        self.mend_clocks(Clock::Monotonic, &self.cluster.nodes())?;
-        told
+        // Wait for a lease renewal under the new rates.
+        tokio::time::sleep(SHORT_TIMEOUT * 5).await;
+        self.cluster.net.change(|faults| faults.cut(OWNER, halves(&[leadership.leader], &leadership.others)))?;
+        let result = leadership.check_deposed().await;
+        self.reset_clocks(Clock::Monotonic, &self.cluster.nodes())?;
+        result
     }
 
-    pub(super) async fn suspended(&self) -> Told {
-        let reign = self.reign().await?;
-        let steer = self.cluster.steer(reign.leader)?;
-        ensure!(self.cluster.pause(reign.leader)?, "node {} does not run", reign.leader);
+    pub(super) async fn suspended(&self) -> ProbeResult {
+        let leadership = self.leadership().await?;
+        let control = self.cluster.control(leadership.leader)?;
+        ensure!(self.cluster.pause(leadership.leader)?, "node {} is not running", leadership.leader);
         let replaced = async {
-            // Until all of its threads stand: none may see its clock go back.
-            tokio::time::sleep(ARRIVES).await;
+            // Wait for all threads to stop, so that none sees the clock go backwards.
+            tokio::time::sleep(DELIVERY_TIME).await;
             let since = Instant::now();
-            self.cluster.net.change(|faults| faults.cut(OWNER, halves(&[reign.leader], &reign.others)))?;
-            let door = reign.new.first().context("there is no other node")?;
-            while stamp(door).await.is_none() {
-                ensure!(since.elapsed() < COMES, "nobody has replaced node {}", reign.leader);
+            self.cluster.net.change(|faults| faults.cut(OWNER, halves(&[leadership.leader], &leadership.others)))?;
+            let gateway = leadership.new.first().context("there is no other node")?;
+            while stamp(gateway).await.is_none() {
+                ensure!(since.elapsed() < WAIT_TIMEOUT, "no leader replaced node {}", leadership.leader);
             }
-            steer.suspended(since.elapsed())
+            control.suspended(since.elapsed())
         };
         let replaced = replaced.await;
-        self.cluster.resume(reign.leader)?;
+        self.cluster.resume(leadership.leader)?;
         replaced?;
-        reign.is_over().await
+        leadership.check_deposed().await
     }
 
-    /// Starts a node again when `change` was made to what it stores. Whether it says `accepted`, or among its figures; it says one of
-    /// `refused` otherwise, and gets back what it had.
-    async fn goes_on_with(
+    /// Restarts a node after applying `change` to its data. Returns true if `accepted` appears in its log or metrics.
+    /// If it logs one of `refused`, restores the data and returns false.
+    async fn starts_with_change(
         &self,
         node: u64,
         change: impl FnOnce(&Path) -> Result<()>,
@@ -223,109 +222,107 @@ impl Nemesis {
         let kept = data.with_extension("kept");
         self.cluster.kill(node)?;
         sh("cp", &["-aT", &data.display().to_string(), &kept.display().to_string()])?;
-        let goes_on = match change(&data) {
-            Ok(()) => self.says(node, refused, accepted).await,
+        let started = match change(&data) {
+            Ok(()) => self.start_and_watch(node, refused, accepted).await,
             Err(why) => Err(why),
         };
         self.cluster.kill(node)?;
-        refused.iter().for_each(|words| self.cluster.had_to_end(node, words));
-        if !matches!(goes_on, Ok(true)) {
+        refused.iter().for_each(|words| self.cluster.excuse_exit(node, words));
+        if !matches!(started, Ok(true)) {
             std::fs::remove_dir_all(&data)?;
             std::fs::rename(&kept, &data)?;
             self.cluster.start_node(node)?;
-            self.cluster.wait_ready(COMES).await?;
-            return goes_on;
+            self.cluster.wait_ready(WAIT_TIMEOUT).await?;
+            return started;
         }
-        // The others may rely on what it has said since.
+        // Keep the changed data, because peers may rely on the node's responses since the restart.
         std::fs::remove_dir_all(&kept)?;
         self.cluster.start_node(node)?;
-        goes_on
+        started
     }
 
-    async fn says(&self, node: u64, refused: &[&str], accepted: &str) -> Result<bool> {
-        let (since, until) = (self.cluster.has_said(node), Instant::now() + FINDS_OUT);
+    async fn start_and_watch(&self, node: u64, refused: &[&str], accepted: &str) -> Result<bool> {
+        let (since, until) = (self.cluster.log_len(node), Instant::now() + DETECT_TIMEOUT);
         self.cluster.start_node(node)?;
         while Instant::now() < until {
             let has_ended = self.cluster.state(node) == State::Down;
-            let figures = self.cluster.metrics(node).await.unwrap_or_default();
-            let said = self.cluster.said_since(node, since);
-            if refused.iter().any(|words| said.contains(words)) {
+            let metrics = self.cluster.metrics(node).await.unwrap_or_default();
+            let logged = self.cluster.log_since(node, since);
+            if refused.iter().any(|words| logged.contains(words)) {
                 return Ok(false);
             }
-            ensure!(!has_ended, "node {node} has ended for something else");
-            if said.contains(accepted) || figures.contains(accepted) {
+            ensure!(!has_ended, "node {node} exited for another reason");
+            if logged.contains(accepted) || metrics.contains(accepted) {
                 return Ok(true);
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
-        bail!("node {node} says nothing of what it has lost")
+        bail!("node {node} logged nothing about its lost state")
     }
 
-    pub(super) async fn cut_log(&self, rng: &mut StdRng) -> Told {
+    pub(super) async fn cut_log(&self, rng: &mut StdRng) -> ProbeResult {
         let (node, _) = self.two_nodes(rng)?;
-        let goes_on = self.goes_on_with(node, cut_log, &NO_LOG, RUNS).await?;
-        Ok(goes_on.then(|| format!("node {node} takes part, and the end of its log is gone, which was durable")))
+        let started = self.starts_with_change(node, cut_log, &NO_LOG, RUNS).await?;
+        Ok(started.then(|| format!("node {node} runs without the durable tail of its log")))
     }
 
-    pub(super) async fn lost_log(&self, rng: &mut StdRng) -> Told {
+    pub(super) async fn lost_log(&self, rng: &mut StdRng) -> ProbeResult {
         let (node, _) = self.two_nodes(rng)?;
-        let goes_on = self.goes_on_with(node, remove_log, &NO_LOG, RUNS).await?;
-        Ok(goes_on.then(|| format!("node {node} takes part, and has lost its log and its votes")))
+        let started = self.starts_with_change(node, remove_log, &NO_LOG, RUNS).await?;
+        Ok(started.then(|| format!("node {node} runs without its log and votes")))
     }
 
-    pub(super) async fn lost_replica(&self, rng: &mut StdRng) -> Told {
+    pub(super) async fn lost_replica(&self, rng: &mut StdRng) -> ProbeResult {
         let group = GroupId(GroupId::DEFAULT.0 + 1);
-        let node = *self.cluster.replicas(group.0).choose(rng).context("nobody holds it")?;
+        let node = *self.cluster.replicas(group.0).choose(rng).context("the group has no replicas")?;
         let forget = |data: &Path| {
             let path = data.join("replicas");
-            std::fs::write(&path, without(group, &std::fs::read(&path)?)?).context("its records")
+            std::fs::write(&path, without(group, &std::fs::read(&path)?)?).context("writing the replicas file")
         };
-        let goes_on = self.goes_on_with(node, forget, &[GONE], COMES_HERE).await?;
-        Ok(goes_on.then(|| format!("node {node} has opened an empty replica of group {group}, where it has voted")))
+        let started = self.starts_with_change(node, forget, &[GONE], ADDING_REPLICA).await?;
+        Ok(started.then(|| format!("node {node} opened an empty replica of group {group}, where it was a voter")))
     }
 
-    /// Starts a node that is down; whether it opens what it stores. Where other things break, that it does not is no answer.
-    pub(super) async fn opens_again(&self, node: u64) -> Result<bool> {
-        let since = self.cluster.has_said(node);
+    /// Starts a node and returns whether it opens its data. A failure is inconclusive if other faults are active.
+    pub(super) async fn reopens(&self, node: u64) -> Result<bool> {
+        let since = self.cluster.log_len(node);
         self.cluster.start_node(node)?;
-        let ready = self.cluster.wait_ready(FINDS_OUT).await;
-        let said = self.cluster.said_since(node, since);
-        if self.is_alone && NO_LOG.iter().any(|words| said.contains(words)) {
+        let ready = self.cluster.wait_ready(DETECT_TIMEOUT).await;
+        let logged = self.cluster.log_since(node, since);
+        if self.is_alone && NO_LOG.iter().any(|words| logged.contains(words)) {
             return Ok(false);
         }
         ready.map(|()| true)
     }
 
-    /// Keys of one byte are like those of a store's own rows, and keys of nine are longer than what it encodes at once.
-    pub(super) async fn odd_keys(&self, rng: &mut StdRng) -> Told {
+    /// One-byte keys resemble the store's metadata keys, and nine-byte keys exceed one encoding group.
+    pub(super) async fn odd_keys(&self, rng: &mut StdRng) -> ProbeResult {
         let bytes = (u8::MIN..=u8::MAX).filter(|byte| !byte.is_ascii_graphic());
         let keys: Vec<Bytes> = bytes.flat_map(|byte| [vec![byte].into(), vec![byte; 9].into()]).collect();
         let value = Bytes::from(rng.random::<u64>().to_string());
         let txn = self.client.begin();
         keys.iter().for_each(|key| txn.put(key.clone(), value.clone()));
-        told(txn.commit().await)?;
-        tokio::time::sleep(FLUSHED).await;
+        required(txn.commit().await)?;
+        tokio::time::sleep(FLUSH_TIME).await;
         let (node, _) = self.two_nodes(rng)?;
         self.cluster.kill(node)?;
-        if !self.opens_again(node).await? {
-            return Ok(Some(format!(
-                "node {node} does not open what it stores since keys were written that are no text"
-            )));
+        if !self.reopens(node).await? {
+            return Ok(Some(format!("node {node} cannot open its data after binary keys were written")));
         }
-        let found = told(self.client.batch_get(keys.clone(), None).await)?.versions;
+        let found = required(self.client.batch_get(keys.clone(), None).await)?.versions;
         let mut wrong = keys.iter().zip(found).filter(|(_, found)| found.as_ref().is_none_or(|is| is.value != value));
-        Ok(wrong.next().map(|(key, found)| format!("{key:?} was put, and holds {found:?}")))
+        Ok(wrong.next().map(|(key, found)| format!("{key:?} was put, but holds {found:?}")))
     }
 
-    pub(super) async fn old_cluster(&self, rng: &mut StdRng) -> Told {
+    pub(super) async fn old_cluster(&self, rng: &mut StdRng) -> ProbeResult {
         let there = self.of(Arc::new(self.cluster.another("0.1").await?), 1).await?;
-        let until = Instant::now() + COMES;
-        while let Err(error) = there.client.get(BANDS[0]).await {
+        let until = Instant::now() + WAIT_TIMEOUT;
+        while let Err(error) = there.client.get(PREFIXES[0]).await {
             ensure!(Instant::now() < until, "the other cluster does not serve: {error}");
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
-        let ground = there.ground(rng).await?;
-        match there.client.start_move(&ground.asked, ACTOR).await {
+        let fixture = there.fixture(rng).await?;
+        match there.client.start_move(&fixture.move_request, ACTOR).await {
             Ok(job) => Ok(Some(format!("job {} began in a cluster that may go back to version 0.1", job.job_id))),
             Err(error) if error.reason == Reason::FailedPrecondition => Ok(None),
             Err(error) => bail!("{error}"),
@@ -338,7 +335,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_record_is_left_out_and_the_others_stay_as_they_were() {
+    fn removing_a_record_keeps_the_others() {
         let record = |group: u64| [&group.to_be_bytes()[..], &[0, 0, 0, 0, 0, 0, 0, group as u8, 1]].concat();
         let file = |groups: &[u64]| {
             let count = u32::try_from(groups.len()).unwrap().to_be_bytes();
@@ -351,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_loses_its_end_or_all_of_it() {
+    fn a_log_can_be_truncated_or_removed() {
         let dir = tempfile::tempdir().unwrap();
         for name in ["1.raftlog", "2.raftlog", "1.rewrite", "DURABLE"] {
             std::fs::write(dir.path().join(name), [[7; 800], [0; 800]].concat()).unwrap();

@@ -1,4 +1,4 @@
-//! Questions about requests that a careful client would not send, or not again.
+//! Probes with forged or duplicated requests.
 
 use std::time::Duration;
 
@@ -12,31 +12,31 @@ use drover_wire::{encode_key_range, encode_txn_id};
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use super::{BANDS, SOON, Told, told};
+use super::{PREFIXES, ProbeResult, REQUEST_TIMEOUT, required};
 use crate::nemesis::Nemesis;
 
-/// Where a token of a scan has its snapshot: behind a version and a hash.
+/// The position of the snapshot in a scan token, after a version and a hash.
 const SNAPSHOT: std::ops::Range<usize> = 9..17;
-/// How far ahead a snapshot is that nobody can know, as a difference of timestamps: ten seconds.
+/// Ten seconds as a timestamp difference, used to forge a future snapshot.
 const AHEAD: u64 = 10_000 << 16;
-/// Transactions that are sent twice, one after the other.
+/// The number of transactions to send twice.
 const TWICE: usize = 20;
-/// Until a new leader has looked for records that may be removed, which it does at once.
+/// Time for a new leader's immediate sweep of expired records.
 const SWEPT: Duration = Duration::from_millis(500);
 
-/// The same token for a snapshot that is still to come.
+/// Rewrites a scan token to use a future snapshot.
 fn ahead(token: &[u8]) -> Result<Bytes> {
     let (body, _) = token.split_last_chunk::<4>().context("the token is too short")?;
     let mut forged = body.to_vec();
     let snapshot = forged.get_mut(SNAPSHOT).context("the token is too short")?;
     let read_ts = u64::from_be_bytes(snapshot.try_into()?) + AHEAD;
     snapshot.copy_from_slice(&read_ts.to_be_bytes());
-    let sum = crc32c::crc32c(&forged);
-    forged.extend_from_slice(&sum.to_be_bytes());
+    let checksum = crc32c::crc32c(&forged);
+    forged.extend_from_slice(&checksum.to_be_bytes());
     Ok(forged.into())
 }
 
-/// The commit of a transaction that puts these keys.
+/// Builds a commit request that puts these keys.
 pub(super) fn puts(id: TxnId, attempt: u32, start_ts: Timestamp, keys: &[Bytes]) -> TxnCommitRequest {
     let put = |key: &Bytes| v1::Mutation {
         key: key.clone(),
@@ -47,7 +47,7 @@ pub(super) fn puts(id: TxnId, attempt: u32, start_ts: Timestamp, keys: &[Bytes])
         attempt,
         start_ts: start_ts.raw(),
         mutations: keys.iter().map(put).collect(),
-        timeout_ms: u32::try_from(SOON.as_millis()).unwrap_or(u32::MAX),
+        timeout_ms: u32::try_from(REQUEST_TIMEOUT.as_millis()).unwrap_or(u32::MAX),
         ..TxnCommitRequest::default()
     }
 }
@@ -57,62 +57,62 @@ impl Nemesis {
         format!("http://{}", self.cluster.endpoint(node))
     }
 
-    pub(super) async fn cursor(&self, rng: &mut StdRng) -> Told {
-        let ground = self.ground(rng).await?;
-        for key in [&ground.stays, &ground.moves] {
-            told(self.client.put(key.clone(), "1").await)?;
+    pub(super) async fn cursor(&self, rng: &mut StdRng) -> ProbeResult {
+        let fixture = self.fixture(rng).await?;
+        for key in [&fixture.stays, &fixture.moves] {
+            required(self.client.put(key.clone(), "1").await)?;
         }
         let (node, _) = self.two_nodes(rng)?;
         let mut kv = KvClient::connect(self.url(node)).await?;
-        let both = Interval::new(ground.stays, drover_client::End::Key(format!("{}~", ground.moves).into()))?;
+        let both = Interval::new(fixture.stays, drover_client::End::Key(format!("{}~", fixture.moves).into()))?;
         let request = ScanRequest { range: Some(encode_key_range(&both)), limit_rows: 1, ..ScanRequest::default() };
         let cursor = kv.scan(request.clone()).await?.into_inner().cursor;
         let forged = ScanRequest { cursor: ahead(&cursor)?, ..request.clone() };
         let taken = kv.scan(forged).await.is_ok();
-        // The same without the change is right.
+        // The unmodified token must work.
         kv.scan(ScanRequest { cursor, ..request }).await?;
-        Ok(taken.then(|| "a scan went on at a snapshot that is still to come".to_owned()))
+        Ok(taken.then(|| "a scan resumed at a future snapshot".to_owned()))
     }
 
-    pub(super) async fn late_commit(&self, rng: &mut StdRng) -> Told {
-        let ground = self.ground(rng).await?;
-        let key = ground.stays;
+    pub(super) async fn late_commit(&self, rng: &mut StdRng) -> ProbeResult {
+        let fixture = self.fixture(rng).await?;
+        let key = fixture.stays;
         let now = self.now().await?;
         let txn = self.client.begin_at(now);
         txn.put(key.clone(), "1");
-        told(txn.clone().commit().await)?;
-        told(self.client.put(key.clone(), "2").await)?;
-        // Until what is known of it may be forgotten, by a short `txn.max_age_ms`.
+        required(txn.clone().commit().await)?;
+        required(self.client.put(key.clone(), "2").await)?;
+        // Wait for the record to expire, given a short `txn.max_age_ms`.
         tokio::time::sleep(Duration::from_millis(2_500)).await;
-        self.lead_anew(ground.source, &[]).await?;
+        self.change_leader(fixture.source, &[]).await?;
         tokio::time::sleep(SWEPT).await;
         let again = txn.commit().await;
-        let holds = told(self.client.get(key.clone()).await)?.map(|version| version.value);
+        let holds = required(self.client.get(key.clone()).await)?.map(|version| version.value);
         Ok((holds.as_deref() != Some(b"2")).then(|| format!("{key} holds {holds:?} after a late commit: {again:?}")))
     }
 
-    pub(super) async fn late_put(&self, rng: &mut StdRng) -> Told {
-        let ground = self.ground(rng).await?;
-        let key = ground.stays;
+    pub(super) async fn late_put(&self, rng: &mut StdRng) -> ProbeResult {
+        let fixture = self.fixture(rng).await?;
+        let key = fixture.stays;
         let options = WriteOptions { idempotency: Some(self.client.new_idempotency()), ..WriteOptions::default() };
         let put = WriteKind::Put { key: key.clone().into(), value: "1".into(), ttl_ms: None };
-        told(self.client.write(put.clone(), options.clone()).await)?;
-        told(self.client.put(key.clone(), "2").await)?;
-        self.lead_anew(ground.source, &[]).await?;
+        required(self.client.write(put.clone(), options.clone()).await)?;
+        required(self.client.put(key.clone(), "2").await)?;
+        self.change_leader(fixture.source, &[]).await?;
         tokio::time::sleep(SWEPT).await;
         let again = self.client.write(put, options).await;
-        let holds = told(self.client.get(key.clone()).await)?.map(|version| version.value);
+        let holds = required(self.client.get(key.clone()).await)?.map(|version| version.value);
         Ok((holds.as_deref() != Some(b"2")).then(|| format!("{key} holds {holds:?} after a late put: {again:?}")))
     }
 
-    pub(super) async fn two_attempts(&self, rng: &mut StdRng) -> Told {
+    pub(super) async fn two_attempts(&self, rng: &mut StdRng) -> ProbeResult {
         let (one, other) = self.two_nodes(rng)?;
         let (mut one, mut other) =
             (TxnClient::connect(self.url(one)).await?, TxnClient::connect(self.url(other)).await?);
         for _ in 0..TWICE {
             let name: u32 = rng.random();
-            let [from, _, to] = BANDS;
-            let keys = [from, to].map(|band| Bytes::from(format!("{band}{name:08x}")));
+            let [from, _, to] = PREFIXES;
+            let keys = [from, to].map(|prefix| Bytes::from(format!("{prefix}{name:08x}")));
             let now = self.now().await?;
             let id = TxnId((u128::from(name) << 64 | u128::from(now.raw())).to_be_bytes());
             let request = |attempt| puts(id, attempt, now, &keys);
@@ -122,17 +122,17 @@ impl Nemesis {
                 other.commit(request(2)).await
             };
             let (first, second) = tokio::join!(one.commit(request(1)), second);
-            let there = told(self.client.batch_get(keys.to_vec(), None).await)?;
+            let there = required(self.client.batch_get(keys.to_vec(), None).await)?;
             let there: Vec<bool> = there.versions.iter().map(Option::is_some).collect();
             match there[..] {
                 [from, to] if from != to => {
-                    return Ok(Some(format!("half of a transaction is there: {there:?}; {first:?}, {second:?}")));
+                    return Ok(Some(format!("a transaction was partly applied: {there:?}; {first:?}, {second:?}")));
                 }
                 [false, false] if first.is_ok() || second.is_ok() => {
-                    return Ok(Some(format!("nothing is there of a transaction: {first:?}, {second:?}")));
+                    return Ok(Some(format!("a committed transaction was lost: {first:?}, {second:?}")));
                 }
                 [_, _] => {}
-                _ => bail!("two keys were asked for"),
+                _ => bail!("expected results for two keys"),
             }
         }
         Ok(None)
@@ -144,16 +144,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_forged_so_that_only_its_snapshot_tells() {
+    fn a_forged_token_differs_only_in_its_snapshot() {
         let mut token = vec![1];
         token.extend_from_slice(&[7; 8]);
         token.extend_from_slice(&(5u64 << 16).to_be_bytes());
         token.extend_from_slice(b"next");
-        let sum = crc32c::crc32c(&token);
-        token.extend_from_slice(&sum.to_be_bytes());
+        let checksum = crc32c::crc32c(&token);
+        token.extend_from_slice(&checksum.to_be_bytes());
         let forged = ahead(&token).unwrap();
-        let (body, sum) = forged.split_last_chunk::<4>().unwrap();
-        assert_eq!(u32::from_be_bytes(*sum), crc32c::crc32c(body));
+        let (body, checksum) = forged.split_last_chunk::<4>().unwrap();
+        assert_eq!(u32::from_be_bytes(*checksum), crc32c::crc32c(body));
         assert_eq!(body[SNAPSHOT], (10_005u64 << 16).to_be_bytes());
         assert_eq!((&body[..9], &body[17..]), (&token[..9], &b"next"[..]));
         assert!(ahead(b"short").is_err());

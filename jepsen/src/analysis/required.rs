@@ -1,4 +1,4 @@
-//! What was asked for by its name has to happen: each fault, to each target, and each question.
+//! Checks that every requested fault, target and probe was exercised.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,24 +7,24 @@ use crate::event::Event;
 use crate::nemesis::Fault;
 use crate::run::Test;
 
-/// What was asked for and never happened.
+/// Reports the requested faults, targets and probes that never happened.
 pub(super) fn never_happened(test: &Test, nemeses: &BTreeMap<String, Actions>, history: &[Event]) -> Vec<String> {
-    let in_vain = |fault: &&Fault| nemeses.get(fault.name()).is_none_or(|actions| actions.installed == 0);
-    let faults = test.nemeses.iter().filter(in_vain).map(|fault| format!("{} never happened", fault.name()));
+    let unsuccessful = |fault: &&Fault| nemeses.get(fault.name()).is_none_or(|actions| actions.installed == 0);
+    let faults = test.nemeses.iter().filter(unsuccessful).map(|fault| format!("{} never happened", fault.name()));
     let targets = without_action("target", &test.targets, history);
     let probes = without_action("probe", &test.probes, history);
     faults.chain(targets).chain(probes).chain(never_shrunk(history)).collect()
 }
 
-/// Groups that grow have to shrink as well.
+/// Reports a run that added replicas but never removed one.
 fn never_shrunk(history: &[Event]) -> Option<String> {
     let installed =
         history.iter().filter(|event| event.f == "start-membership" && event.value["outcome"] == "installed");
     let went: Vec<bool> = installed.map(|event| event.value["what"]["goes"].is_u64()).collect();
-    (!went.is_empty() && !went.contains(&true)).then(|| "replicas have come, and none has gone".to_owned())
+    (!went.is_empty() && !went.contains(&true)).then(|| "replicas were added, but none was removed".to_owned())
 }
 
-/// Those of these names that no installed action has noted in a field, if any notes it.
+/// Reports the `names` that no installed action recorded in `field`, unless no action records that field.
 fn without_action(field: &str, names: &[String], history: &[Event]) -> Vec<String> {
     let installed = history.iter().filter(|event| event.value["outcome"] == "installed");
     let noted: BTreeSet<&str> = installed.filter_map(|event| event.value["what"][field].as_str()).collect();
@@ -37,24 +37,24 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::analysis::actions;
     use crate::event::Recorder;
-    use crate::judge::actions;
 
     #[test]
-    fn each_target_and_each_question_needs_an_action_and_groups_that_grow_have_to_shrink() {
+    fn targets_probes_and_replica_removals_must_happen() {
         const LEADER: &str = "no action was installed for the target leader";
         const CURSOR: &str = "no action was installed for the probe cursor";
-        const GROWN: &str = "replicas have come, and none has gone";
+        const GROWN: &str = "replicas were added, but none was removed";
         let target = |outcome, name: &str| (outcome, json!({"target": name}));
         let probe = |outcome, name: &str| (outcome, json!({"probe": name}));
-        let nobody = || ("skipped", json!({"why": "no such node"}));
+        let no_node = || ("skipped", json!({"why": "no such node"}));
         let members = |outcome, what: &str| (outcome, json!({what: 4}));
-        // The fault, what its actions come to, what is told.
+        // The fault, its outcomes, the expected problem.
         let table = [
             (Fault::Kill, vec![target("installed", "source"), target("installed", "leader")], None),
-            (Fault::Kill, vec![target("installed", "source"), nobody()], Some(LEADER)),
+            (Fault::Kill, vec![target("installed", "source"), no_node()], Some(LEADER)),
             (Fault::Kill, vec![target("installed", "source"), target("unclear", "leader")], Some(LEADER)),
-            // It does not say whom it has met.
+            // This fault does not record its target.
             (Fault::Replace, vec![("installed", json!({"place": 3}))], None),
             (Fault::Probe, vec![probe("installed", "forgotten"), probe("unclear", "cursor")], Some(CURSOR)),
             (Fault::Probe, vec![probe("installed", "forgotten"), probe("installed", "cursor")], None),

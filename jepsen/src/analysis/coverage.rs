@@ -1,5 +1,4 @@
-//! What a run has come to: operations under way while ranges changed hands, nodes that were lost in each phase, steps at which
-//! nodes ended themselves.
+//! Measures coverage: transactions in flight at cutovers, node crashes per move phase, and crash points reached.
 
 use std::collections::BTreeMap;
 
@@ -11,62 +10,63 @@ use crate::nemesis::{UNWATCHED, phase};
 
 /// The phases of a move that take time.
 const PHASES: [&str; 5] = ["backfill", "fence", "delta_copy", "cutover", "cleanup"];
-/// For how long a look at a move tells where it stands, once the copy is made: no fence stands for longer. How exactly it has to be known
-/// when a range changed hands. In nanoseconds.
+/// How long an observed phase stays reliable after the copy, in nanoseconds; no fence lasts longer. This is also the
+/// precision required of a cutover's time.
 const FRESH_NS: u64 = 1_000_000_000;
 
-/// A phase in which a move was seen first. While it cannot be asked for, nobody sees the next one.
-struct Look<'a> {
+/// The first observation of a move in a phase. Transitions go unobserved while the job cannot be polled.
+struct Observation<'a> {
     index: u64,
     time: u64,
     phase: &'a str,
 }
 
-/// What was seen of each move.
-fn looks(history: &[Event]) -> BTreeMap<u64, Vec<Look<'_>>> {
-    let mut moves: BTreeMap<u64, Vec<Look<'_>>> = BTreeMap::new();
+/// Returns the observations of each move.
+fn observations(history: &[Event]) -> BTreeMap<u64, Vec<Observation<'_>>> {
+    let mut moves: BTreeMap<u64, Vec<Observation<'_>>> = BTreeMap::new();
     for event in history.iter().filter(|event| event.f == "move-phase") {
         if let Some((job, phase)) = event.value["job"].as_u64().zip(event.value["phase"].as_str()) {
-            moves.entry(job).or_default().push(Look { index: event.index, time: event.time, phase });
+            moves.entry(job).or_default().push(Observation { index: event.index, time: event.time, phase });
         }
     }
     moves
 }
 
-/// Transactions that were certainly under way while a range changed hands. When that was nobody has seen, but what its timestamp is: it was
-/// issued after every operation had begun that has a lower one, and before any had ended that has a higher one. Those count that were under
-/// way for all of that time. Where there is none and it is more than a second, as while nobody is served, the move is left out.
+/// Counts the transactions that were certainly in flight at each cutover.
+///
+/// Only the cutover's timestamp is known. It was issued after every operation with a lower timestamp began, and before
+/// any with a higher one ended. A transaction counts if it spans that whole window. If none does and the window exceeds
+/// a second, as in an outage, the move is omitted.
 pub(super) fn in_flight_at_cutover(history: &[Event], handed_over: &BTreeMap<u64, u64>) -> BTreeMap<u64, u64> {
     let ops = operations(history);
     let written = ops.iter().filter_map(|op| op.ok().and_then(|end| Some((end.ts?, op.invoke.time, end.time))));
     let written: Vec<(u64, u64, u64)> = written.collect();
     let transactions: Vec<_> = ops.iter().filter(|op| is_transaction(&op.invoke.f)).collect();
-    let under_way = |at: u64| {
+    let count_in_flight = |at: u64| {
         let after = written.iter().filter(|(ts, ..)| *ts < at).map(|(_, began, _)| *began).max()?;
         let before = written.iter().filter(|(ts, ..)| *ts > at).map(|(.., ended)| *ended).min()?;
         let spans = |op: &&&Op<'_>| op.invoke.time <= after && op.end.is_none_or(|end| end.time >= before);
         let count = transactions.iter().filter(spans).count() as u64;
         (count > 0 || before.saturating_sub(after) <= FRESH_NS).then_some(count)
     };
-    handed_over.iter().filter_map(|(job, at)| Some((*job, under_way(*at)?))).collect()
+    handed_over.iter().filter_map(|(job, at)| Some((*job, count_in_flight(*at)?))).collect()
 }
 
-/// What moves did not have to bear that they should: transactions under way while a range changed hands, and the loss of a node in
-/// each phase.
+/// Reports coverage gaps: cutovers without a transaction in flight, and phases without a node crash.
 pub(super) fn not_covered(in_flight: &BTreeMap<u64, u64>, crashes: &BTreeMap<String, u64>) -> Vec<String> {
-    let none = in_flight.is_empty().then(|| "no range was seen to change hands".to_owned());
+    let none = in_flight.is_empty().then(|| "no cutover was observed".to_owned());
     let untouched = in_flight.iter().filter(|(_, count)| **count == 0);
-    let untouched = untouched.map(|(job, _)| format!("no transaction was under way while job {job} changed hands"));
-    let calm = PHASES.iter().filter(|phase| !crashes.contains_key(**phase));
+    let untouched = untouched.map(|(job, _)| format!("no transaction spanned the cutover of job {job}"));
+    let uncovered = PHASES.iter().filter(|phase| !crashes.contains_key(**phase));
     none.into_iter()
         .chain(untouched)
-        .chain(calm.map(|phase| format!("no node was lost while a move was in {phase}")))
+        .chain(uncovered.map(|phase| format!("no node was lost while a move was in {phase}")))
         .collect()
 }
 
-/// How often nodes were lost while a move was in each phase that concerned them.
+/// Counts, per phase, the crashes of nodes involved in a move.
 pub(super) fn crashes_in_phase(history: &[Event], nodes: u64) -> BTreeMap<String, u64> {
-    let (moves, groups, mut replicas) = (looks(history), groups(history), Replicas::at_first(nodes));
+    let (moves, groups, mut replicas) = (observations(history), groups(history), Replicas::at_first(nodes));
     let mut found: BTreeMap<String, u64> = BTreeMap::new();
     for event in history {
         replicas.follow(event);
@@ -76,13 +76,13 @@ pub(super) fn crashes_in_phase(history: &[Event], nodes: u64) -> BTreeMap<String
         }
         let what = &event.value["what"];
         let concerns = |job: &u64| groups.get(job).is_some_and(|groups| is_concerned(what, *groups, &replicas));
-        // Who looks at a job is late; a step tells its phase.
+        // Polling lags behind the job, while a crash point identifies the phase exactly.
         let point = what["point"].as_str().and_then(|point| point.parse().ok());
         let phases: Vec<&str> = match point.and_then(phase) {
             Some(phase) => vec![phase],
             None => {
                 let concerned = moves.iter().filter(|(job, _)| concerns(job));
-                concerned.filter_map(|(_, looks)| phase_at(looks, event)).collect()
+                concerned.filter_map(|(_, observations)| phase_at(observations, event)).collect()
             }
         };
         phases.into_iter().for_each(|phase| *found.entry(phase.to_owned()).or_default() += 1);
@@ -90,29 +90,32 @@ pub(super) fn crashes_in_phase(history: &[Event], nodes: u64) -> BTreeMap<String
     found
 }
 
-/// Source and target of each move, as far as a nemesis has told them.
+/// Returns the source and target of each move, where a nemesis recorded them.
 fn groups(history: &[Event]) -> BTreeMap<u64, [u64; 2]> {
-    let told = history.iter().flat_map(|event| {
+    let reported = history.iter().flat_map(|event| {
         let what = &event.value["what"];
         [&event.value, what, &what["again"], &what["move"], &what["back"]]
     });
     let number = |what: &Value, name: &str| what[name].as_u64();
-    told.filter_map(|what| Some((number(what, "job")?, [number(what, "source")?, number(what, "target")?]))).collect()
+    reported
+        .filter_map(|what| Some((number(what, "job")?, [number(what, "source")?, number(what, "target")?])))
+        .collect()
 }
 
-/// Whether a loss of nodes can be in the way of a move between these groups: one of them holds a replica, or leads the default group,
-/// which drives the move.
+/// Whether a crash can affect a move between `groups`: a lost node holds one of their replicas, or leads the default
+/// group and so drives the move.
 fn is_concerned(what: &Value, groups: [u64; 2], replicas: &Replicas) -> bool {
     let mut lost = what["nodes"].as_array().into_iter().flatten().filter_map(Value::as_u64);
     what["target"] == "default-leader" || lost.any(|node| replicas.holds(node, groups))
 }
 
-/// The phase in which a move was when something happened; `None` if it was in none, or if that is not known.
-fn phase_at<'a>(looks: &[Look<'a>], event: &Event) -> Option<&'a str> {
-    let (before, behind) = looks.split_at(looks.partition_point(|look| look.index < event.index));
+/// Returns the move's phase at `event`, or `None` if it was not running or the phase is unknown.
+fn phase_at<'a>(observations: &[Observation<'a>], event: &Event) -> Option<&'a str> {
+    let (before, behind) =
+        observations.split_at(observations.partition_point(|observation| observation.index < event.index));
     let seen = before.last()?;
     let is_known = match seen.phase {
-        // It may take long. If the range had changed hands when somebody looked again, nobody knows since when.
+        // These phases can be long. If the next observation is past the cutover, their end is unknown.
         "planned" | "backfill" => behind.first().is_none_or(|next| !matches!(next.phase, "cleanup" | "done")),
         "done" | "abandoned" | UNWATCHED => false,
         _ => event.time - seen.time <= FRESH_NS,
@@ -120,21 +123,21 @@ fn phase_at<'a>(looks: &[Look<'a>], event: &Event) -> Option<&'a str> {
     is_known.then_some(seen.phase)
 }
 
-/// The steps at which nodes ended themselves, with how often; and those that were armed in vain.
+/// Returns the crash count per point, and the points that were armed but never reached.
 pub(super) fn crashes_at_steps(history: &[Event]) -> (BTreeMap<String, u64>, Vec<String>) {
-    let mut come_to: BTreeMap<String, u64> = BTreeMap::new();
-    let mut in_vain = Vec::new();
+    let mut reached: BTreeMap<String, u64> = BTreeMap::new();
+    let mut unreached = Vec::new();
     for event in history.iter().filter(|event| event.f.starts_with("start-crash-")) {
         let Some(point) = event.value["what"]["point"].as_str() else { continue };
         match event.value["outcome"].as_str() {
-            Some("installed") => *come_to.entry(point.to_owned()).or_default() += 1,
-            _ => in_vain.push(point.to_owned()),
+            Some("installed") => *reached.entry(point.to_owned()).or_default() += 1,
+            _ => unreached.push(point.to_owned()),
         }
     }
-    in_vain.retain(|point| !come_to.contains_key(point));
-    in_vain.sort();
-    in_vain.dedup();
-    (come_to, in_vain)
+    unreached.retain(|point| !reached.contains_key(point));
+    unreached.sort();
+    unreached.dedup();
+    (reached, unreached)
 }
 
 #[cfg(test)]
@@ -142,9 +145,9 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::event::{Ended, Recorder, Who};
+    use crate::event::{ClientInfo, Completion, Recorder};
 
-    /// What was taken down, each event so many milliseconds after the one before.
+    /// Returns the history with its events spaced `ms` milliseconds apart.
     fn every(ms: u64, recorder: &Recorder) -> Vec<Event> {
         let mut history = recorder.history();
         history.iter_mut().for_each(|event| event.time = event.index * ms * 1_000_000);
@@ -152,11 +155,11 @@ mod tests {
     }
 
     #[test]
-    fn transactions_under_way_while_a_range_changes_hands_are_counted() {
+    fn transactions_in_flight_at_a_cutover_are_counted() {
         let recorder = Recorder::new();
-        let who = |process| Who { process, workload: "set", node: None };
+        let who = |process| ClientInfo { process, workload: "set", node: None };
         let begin = |process, f: &str| recorder.invoke(&who(process), f, json!(process));
-        let end = |process, f: &str, ts: u64| recorder.end(&who(process), f, Ended::ok(json!(process)).at(ts));
+        let end = |process, f: &str, ts: u64| recorder.end(&who(process), f, Completion::ok(json!(process)).at(ts));
         begin(1, "txn");
         end(1, "txn", 10);
         begin(2, "transfer");
@@ -169,16 +172,16 @@ mod tests {
         // The fourth one never ends.
         let counted = |ms, at| in_flight_at_cutover(&every(ms, &recorder), &BTreeMap::from([(7, at)])).get(&7).copied();
         for (at, expect) in [(30, Some(1)), (45, Some(0)), (15, Some(0)), (5, None), (60, None)] {
-            assert_eq!(counted(10, at), expect, "the range changes hands at {at}");
+            assert_eq!(counted(10, at), expect, "cutover at {at}");
         }
-        assert_eq!(counted(400, 30), Some(1), "whenever it was in those 1.2 seconds");
-        assert_eq!(counted(400, 15), None, "it may have been at any time in 2 seconds");
+        assert_eq!(counted(400, 30), Some(1), "it spans the whole 1.2 s window");
+        assert_eq!(counted(400, 15), None, "the 2 s window is too wide");
     }
 
     #[test]
-    fn nodes_that_are_lost_count_for_the_phase_of_the_moves_that_concern_them() {
-        // What is seen of a move from group 2 to group 3, how many milliseconds before a node is lost, which one is lost, and what is
-        // seen next.
+    fn crashes_count_toward_the_phase_of_affected_moves() {
+        // For a move from group 2 to 3: observed phase, milliseconds until the crash, lost node, next phase, expected
+        // phase.
         let node = |node: u64| json!({"target": "one", "nodes": [node]});
         let leader = json!({"target": "default-leader", "nodes": [1]});
         let table = [
@@ -209,19 +212,18 @@ mod tests {
     }
 
     #[test]
-    fn what_moves_did_not_have_to_bear_is_named() {
+    fn move_coverage_gaps_are_reported() {
         let all = BTreeMap::from(PHASES.map(|phase| (phase.to_owned(), 1)));
         assert_eq!(not_covered(&BTreeMap::from([(1, 1), (2, 3)]), &all), [""; 0]);
-        assert_eq!(not_covered(&BTreeMap::new(), &all), ["no range was seen to change hands"]);
+        assert_eq!(not_covered(&BTreeMap::new(), &all), ["no cutover was observed"]);
         let mut most = all;
         most.remove("fence");
-        let expect =
-            ["no transaction was under way while job 1 changed hands", "no node was lost while a move was in fence"];
+        let expect = ["no transaction spanned the cutover of job 1", "no node was lost while a move was in fence"];
         assert_eq!(not_covered(&BTreeMap::from([(1, 0), (2, 5)]), &most), expect);
     }
 
     #[test]
-    fn steps_count_as_covered_when_a_node_ended_there() {
+    fn a_crash_point_is_covered_once_reached() {
         let recorder = Recorder::new();
         let crash = |outcome: &str, point: &str| {
             recorder.nemesis("start-crash-move", json!({"outcome": outcome, "what": {"point": point}}));

@@ -1,4 +1,4 @@
-//! Another node at the place of one that was lost: with its addresses, under a number of its own.
+//! Node replacement. The new node reuses the lost node's addresses and gets a new ID.
 
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
@@ -10,25 +10,25 @@ use super::config::put;
 use super::{Cluster, State};
 
 impl Cluster {
-    /// By which numbers the nodes go in the cluster, in their order.
+    /// Returns the cluster IDs of all nodes, in node order.
     pub fn ids(&self) -> Vec<u64> {
         self.ids.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// By which number a node goes in the cluster.
+    /// Returns a node's cluster ID.
     pub fn id(&self, node: u64) -> u64 {
-        self.ids()[usize::try_from(node - 1).expect("nodes are few")]
+        self.ids()[usize::try_from(node - 1).expect("node numbers are small")]
     }
 
-    /// Keeps a node that ends from being started until it is released; false if somebody else holds it.
+    /// Blocks restarts of a node until it is released. Returns false if it is already reserved.
     pub fn reserve(&self, node: u64) -> bool {
         !std::mem::replace(&mut self.process(node).is_held, true)
     }
 
-    /// Kills a node, and keeps it from being started until it is released; false if somebody else holds it.
+    /// Reserves and kills a node. Returns false if it is already reserved.
     ///
     /// # Errors
-    /// If it cannot be killed.
+    /// If the process cannot be killed.
     pub fn hold(&self, node: u64) -> Result<bool> {
         if !self.reserve(node) {
             return Ok(false);
@@ -36,35 +36,36 @@ impl Cluster {
         self.kill(node).map(|()| true)
     }
 
-    /// Lets a node be started again.
+    /// Allows a reserved node to start again.
     pub fn release(&self, node: u64) {
         self.process(node).is_held = false;
     }
 
-    /// Reserves the members of groups, so that only one thing at a time takes replicas from them; false if they are.
+    /// Reserves group membership, so that only one nemesis removes replicas at a time. Returns false if already
+    /// reserved.
     pub fn reserve_members(&self) -> bool {
         !self.are_members_reserved.swap(true, Ordering::Relaxed)
     }
 
-    /// Groups have all the replicas again that they should have.
+    /// Releases the membership reservation once all groups are fully replicated.
     pub fn release_members(&self) {
         self.are_members_reserved.store(false, Ordering::Relaxed);
     }
 
-    /// Removes all that a node has stored, which must be down.
+    /// Deletes a node's data directory.
     ///
     /// # Errors
-    /// If that is not possible.
+    /// If the node is not down or the directory cannot be deleted.
     pub fn wipe(&self, node: u64) -> Result<()> {
         let dir = self.data_dir(node);
-        ensure!(self.state(node) == State::Down, "node {node} runs");
+        ensure!(self.state(node) == State::Down, "node {node} is running");
         std::fs::remove_dir_all(&dir).with_context(|| dir.display().to_string())
     }
 
-    /// Lets another node join at the place of one that was wiped, with its addresses and settings; its number.
+    /// Joins a new node with the addresses and settings of a wiped one. Returns the new ID.
     ///
     /// # Errors
-    /// If the cluster does not let it in, as while its addresses may be in use.
+    /// If the cluster rejects the node, for example because its addresses may still be in use.
     pub async fn join(&self, node: u64) -> Result<u64> {
         let (addresses, path) = (self.net.addresses(node), self.config_path(node));
         let others: Vec<String> =
@@ -78,7 +79,7 @@ impl Cluster {
         let output = tokio::task::spawn_blocking(move || command.output()).await?.context("drover node join")?;
         ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr).trim());
         let text = std::fs::read_to_string(&joined).with_context(|| joined.display().to_string())?;
-        let mut config: Table = text.parse().context("what drover node join has written")?;
+        let mut config: Table = text.parse().context("parsing the configuration from drover node join")?;
         for (name, value) in &self.plan.settings {
             put(&mut config, name, value.clone());
         }
@@ -86,7 +87,7 @@ impl Cluster {
         let id = id.and_then(|id| u64::try_from(id).ok()).context("the configuration names no node")?;
         std::fs::write(&path, config.to_string()).with_context(|| path.display().to_string())?;
         std::fs::remove_file(&joined)?;
-        let at = usize::try_from(node - 1).expect("nodes are few");
+        let at = usize::try_from(node - 1).expect("node numbers are small");
         self.ids.lock().unwrap_or_else(PoisonError::into_inner)[at] = id;
         Ok(id)
     }

@@ -1,4 +1,4 @@
-//! Which nodes hold which groups: as these lie at first, and by what nemeses have changed.
+//! Reconstructs replica placement from the initial layout and the nemesis events.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,14 +9,14 @@ use crate::event::Event;
 
 /// The members of the groups.
 pub(super) struct Replicas {
-    /// By which number each node goes in the cluster.
+    /// The cluster ID of each node.
     ids: BTreeMap<u64, u64>,
-    /// The numbers of those that hold each group.
+    /// The member IDs of each group.
     members: BTreeMap<u64, BTreeSet<u64>>,
 }
 
 impl Replicas {
-    /// As the configuration lays them (`cluster/config.rs`): each group on three nodes, the next group one node further on.
+    /// Returns the initial placement of `cluster/config.rs`: three nodes per group, shifted by one for each group.
     pub(super) fn at_first(nodes: u64) -> Self {
         let members = |group: u64| (0..nodes.min(3)).map(|n| (group - 1 + n) % nodes + 1).collect();
         Self {
@@ -25,7 +25,7 @@ impl Replicas {
         }
     }
 
-    /// Takes in what a nemesis has done.
+    /// Applies a nemesis event.
     pub(super) fn follow(&mut self, event: &Event) {
         let what = &event.value["what"];
         match event.f.as_str() {
@@ -65,7 +65,7 @@ mod tests {
     use crate::event::Recorder;
 
     #[test]
-    fn replicas_come_and_go_with_members_and_nodes() {
+    fn placement_follows_membership_changes_and_replacements() {
         let recorder = Recorder::new();
         let done = |fault: &str, what: Value| recorder.nemesis(fault, json!({"outcome": "installed", "what": what}));
         done("start-membership", json!({"group": 2, "comes": 5, "goes": 3}));
@@ -78,7 +78,7 @@ mod tests {
         };
         assert_eq!([1, 2, 3, 4].map(|group| holders(&replicas, group)), [[1, 2, 3], [2, 3, 4], [3, 4, 5], [1, 4, 5]]);
         recorder.history().iter().for_each(|event| replicas.follow(event));
-        assert_eq!(holders(&replicas, 2), [4, 5], "node 2 goes by another number, and was not replaced there");
+        assert_eq!(holders(&replicas, 2), [4, 5], "node 2 has a new ID that did not join this group");
         assert_eq!([1, 3].map(|group| holders(&replicas, group)), [[1, 2, 3], [3, 4, 5]]);
     }
 }

@@ -1,4 +1,4 @@
-//! Whether clients were served: every workload at all, and for how long at most they were not.
+//! Checks that every workload was served, and measures outages.
 
 use std::collections::BTreeMap;
 
@@ -8,12 +8,12 @@ use serde_json::Value;
 use crate::cluster::RANGES;
 use crate::event::{Event, Op, Process, Type, operations};
 
-/// What was asked for so often has to succeed once.
-const OFTEN: u64 = 50;
-/// A pause is reported from this length on.
+/// An operation attempted this many times must succeed at least once.
+const MIN_ATTEMPTS: u64 = 50;
+/// The shortest outage that is reported.
 const UNAVAILABLE_NS: u64 = 1_000_000_000;
 
-/// What clients asked for while things broke, without the last reads: the process that makes these is the youngest of its workload.
+/// Returns all operations except the final reads, which use each workload's highest process number.
 pub(super) fn by_clients(history: &[Event]) -> Vec<Op<'_>> {
     let mut ops = operations(history);
     let mut youngest: BTreeMap<&str, Process> = BTreeMap::new();
@@ -29,28 +29,29 @@ fn workload<'a>(op: &Op<'a>) -> &'a str {
     op.invoke.workload.as_deref().unwrap_or_default()
 }
 
-/// Workloads of which nothing was written, and operations that never succeeded: a checker finds nothing wrong with them.
+/// Reports workloads that wrote nothing and operations that never succeeded. The checkers would accept both.
 pub(super) fn never_served(workloads: &[String], ops: &[Op<'_>]) -> Vec<String> {
     let mut problems = Vec::new();
     for name in workloads {
         let own: Vec<&Op<'_>> = ops.iter().filter(|op| workload(op) == name).collect();
         if !own.iter().any(|op| op.ok().is_some_and(|end| end.ts.is_some())) {
-            problems.push(format!("{name}: no write of a client was acknowledged"));
+            problems.push(format!("{name}: no client write was acknowledged"));
         }
         let mut counts: BTreeMap<&str, [u64; 2]> = BTreeMap::new();
         for op in own {
-            let [asked, successes] = counts.entry(&op.invoke.f).or_default();
-            *asked += 1;
+            let [requested, successes] = counts.entry(&op.invoke.f).or_default();
+            *requested += 1;
             *successes += u64::from(has_succeeded(op));
         }
-        let in_vain = counts.iter().filter(|(_, [asked, successes])| *asked >= OFTEN && *successes == 0);
-        let told = in_vain.map(|(f, [asked, _])| format!("{name}: {f} was asked for {asked} times, always in vain"));
-        problems.extend(told);
+        let unsuccessful =
+            counts.iter().filter(|(_, [requested, successes])| *requested >= MIN_ATTEMPTS && *successes == 0);
+        let reported = unsuccessful.map(|(f, [requested, _])| format!("{name}: all {requested} {f} operations failed"));
+        problems.extend(reported);
     }
     problems
 }
 
-/// Whether an operation was served. That a condition did not hold is an answer, too; a refusal begins with the name of its reason.
+/// Whether the cluster served an operation. A failed condition counts as served; a rejection starts with a reason code.
 fn has_succeeded(op: &Op<'_>) -> bool {
     let is_refusal = |why: &str| why.split(':').next().and_then(Reason::parse).is_some();
     op.end.is_some_and(|end| match end.kind {
@@ -60,13 +61,13 @@ fn has_succeeded(op: &Op<'_>) -> bool {
     })
 }
 
-/// When nothing at all succeeded for a second or more while clients asked: from and to, in milliseconds.
+/// Returns the intervals, in milliseconds, in which no request succeeded for at least a second.
 pub(super) fn unavailable(ops: &[Op<'_>], until: u64) -> Vec<[u64; 2]> {
     let long = pauses(ops, until).into_iter().filter(|[from, to]| to - from >= UNAVAILABLE_NS);
     long.map(|pause| pause.map(millis)).collect()
 }
 
-/// The longest time in which clients asked and nothing succeeded, in milliseconds: of each workload, and of each range of keys.
+/// Returns the longest outage of each workload and each key prefix, in milliseconds.
 pub(super) fn longest_unavailable(ops: &[Op<'_>], until: u64) -> BTreeMap<String, [u64; 2]> {
     let mut parts: BTreeMap<String, Vec<Op<'_>>> = BTreeMap::new();
     for op in ops {
@@ -77,16 +78,17 @@ pub(super) fn longest_unavailable(ops: &[Op<'_>], until: u64) -> BTreeMap<String
     parts.into_iter().filter_map(|(name, ops)| Some((name, longest(&ops)?.map(millis)))).collect()
 }
 
-/// How the keys begin that an operation names.
-fn ranges(asked: &Value) -> Vec<String> {
-    let of_transaction = asked.as_array().into_iter().flatten().map(|part| &part[1]);
-    let keys: Vec<&str> = of_transaction.chain([&asked["key"], &asked["from"]]).filter_map(Value::as_str).collect();
+/// Returns the key prefixes that an operation touches.
+fn ranges(requested: &Value) -> Vec<String> {
+    let of_transaction = requested.as_array().into_iter().flatten().map(|part| &part[1]);
+    let keys: Vec<&str> =
+        of_transaction.chain([&requested["key"], &requested["from"]]).filter_map(Value::as_str).collect();
     let mut ranges = RANGES.map(|range| format!("{range}/")).to_vec();
     ranges.retain(|range| keys.iter().any(|key| key.starts_with(range.as_str())));
     ranges
 }
 
-/// Each time from the first request behind a success to the next success, or to `until`: from and to, in nanoseconds.
+/// Returns the intervals, in nanoseconds, from the first request after a success to the next success or `until`.
 fn pauses(ops: &[Op<'_>], until: u64) -> Vec<[u64; 2]> {
     let successes = ops.iter().filter(|op| has_succeeded(op)).filter_map(|op| Some((op.end?.time, true)));
     let requests = ops.iter().map(|op| (op.invoke.time, false));
@@ -114,45 +116,45 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::event::{Ended, Recorder, Who};
+    use crate::event::{ClientInfo, Completion, Recorder};
 
     const SECOND: u64 = 1_000_000_000;
 
-    /// What one client did, each operation within a second, and a last read by another process.
-    fn history(workload: &'static str, ops: &[(&str, Value, Ended)]) -> Vec<Event> {
+    /// Builds a history of one-second operations by one client, followed by a final read from another process.
+    fn history(workload: &'static str, ops: &[(&str, Value, Completion)]) -> Vec<Event> {
         let recorder = Recorder::new();
-        let who = |process| Who { process, workload, node: None };
-        for (f, asked, ended) in ops {
-            recorder.invoke(&who(0), f, asked.clone());
+        let who = |process| ClientInfo { process, workload, node: None };
+        for (f, requested, ended) in ops {
+            recorder.invoke(&who(0), f, requested.clone());
             recorder.end(&who(0), f, ended.clone());
         }
         recorder.invoke(&who(9), "read", Value::Null);
-        recorder.end(&who(9), "read", Ended::ok(Value::Null));
+        recorder.end(&who(9), "read", Completion::ok(Value::Null));
         let mut history = recorder.history();
         history.iter_mut().for_each(|event| event.time = event.index * SECOND);
         history
     }
 
-    fn failed(why: &str) -> Ended {
-        Ended { kind: Type::Fail, value: Value::Null, ts: None, error: Some(why.to_owned()) }
+    fn failed(why: &str) -> Completion {
+        Completion { kind: Type::Fail, value: Value::Null, ts: None, error: Some(why.to_owned()) }
     }
 
     #[test]
-    fn a_workload_has_to_write_and_what_is_asked_for_often_has_to_succeed() {
-        const NO_WRITE: &str = "bank: no write of a client was acknowledged";
-        const IN_VAIN: &str = "bank: transfer was asked for 50 times, always in vain";
-        let written = || Ended::ok(Value::Null).at(7);
+    fn workloads_must_write_and_frequent_operations_must_succeed() {
+        const NO_WRITE: &str = "bank: no client write was acknowledged";
+        const ALL_FAILED: &str = "bank: all 50 transfer operations failed";
+        let written = || Completion::ok(Value::Null).at(7);
         let (refused, unlucky) = (|| failed("LOCKED: by another one"), || failed("not enough money"));
-        let lost = || Ended { kind: Type::Info, ..failed("TIMEOUT_INDEFINITE: no answer") };
-        // How the first transfer has ended, how all others have, how many there are, what is told.
-        let table: [(Ended, Ended, usize, &[&str]); 7] = [
+        let lost = || Completion { kind: Type::Info, ..failed("TIMEOUT_INDEFINITE: no answer") };
+        // The first transfer's result, the others' result, their number, the expected problems.
+        let table: [(Completion, Completion, usize, &[&str]); 7] = [
             (written(), refused(), 49, &[]),
             (refused(), refused(), 48, &[NO_WRITE]),
-            (refused(), refused(), 49, &[NO_WRITE, IN_VAIN]),
-            (lost(), lost(), 49, &[NO_WRITE, IN_VAIN]),
+            (refused(), refused(), 49, &[NO_WRITE, ALL_FAILED]),
+            (lost(), lost(), 49, &[NO_WRITE, ALL_FAILED]),
             (unlucky(), refused(), 49, &[NO_WRITE]),
             (written(), unlucky(), 49, &[]),
-            (Ended::ok(Value::Null), refused(), 49, &[NO_WRITE]),
+            (Completion::ok(Value::Null), refused(), 49, &[NO_WRITE]),
         ];
         for (first, others, count, expect) in table {
             let mut ops = vec![("transfer", Value::Null, first.clone())];
@@ -160,14 +162,14 @@ mod tests {
             let found = never_served(&["bank".to_owned()], &by_clients(&history("bank", &ops)));
             assert_eq!(found, expect, "{first:?}, {others:?}");
         }
-        // The last read says nothing of the clients.
+        // The final read does not count as client traffic.
         assert_eq!(never_served(&["bank".to_owned()], &by_clients(&history("bank", &[]))), [NO_WRITE]);
     }
 
     #[test]
     fn a_pause_lasts_from_the_first_request_to_the_next_success_or_to_healing() {
-        let put = |key: &str, ended: Ended| ("write", json!({"key": key}), ended);
-        let ok = || Ended::ok(Value::Null);
+        let put = |key: &str, ended: Completion| ("write", json!({"key": key}), ended);
+        let ok = || Completion::ok(Value::Null);
         let ops = [
             put("c/reg/1", ok()),
             put("k/reg/1", failed("UNAVAILABLE: no leader")),
@@ -196,8 +198,8 @@ mod tests {
             (json!({"from": "c", "to": "d"}), &[]),
             (json!([0, 17]), &[]),
         ];
-        for (asked, expect) in table {
-            assert_eq!(ranges(&asked), expect, "{asked}");
+        for (requested, expect) in table {
+            assert_eq!(ranges(&requested), expect, "{requested}");
         }
     }
 }

@@ -1,8 +1,9 @@
-//! Judges a run by its history and by what was seen besides, and writes down what came of it. Repeatable: nothing else goes in.
+//! Analyzes a run and writes its reports. The only inputs are the test, the history and the recorded facts, so the
+//! analysis is repeatable.
 
 mod availability;
-mod calm;
 mod coverage;
+mod fault_free;
 mod lines;
 mod replicas;
 mod required;
@@ -14,7 +15,7 @@ use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 
 use crate::check::{self, Finding, Valid, Verdict};
-use crate::cluster::Ending;
+use crate::cluster::Exit;
 use crate::event::{Event, Process, operations};
 use crate::nemesis::{BOTH, NOT_REPLACED, Outcome, SECOND, WRONG, points};
 use crate::ownership::Ownership;
@@ -22,114 +23,115 @@ use crate::run::{Comparisons, Facts, Interventions, Test};
 use crate::workload::Kind;
 use crate::{plot, timeline};
 
-pub use lines::{PANIC, is_explained, loud};
+pub use lines::{PANIC, is_explained, warnings};
 
 use availability::{by_clients, longest_unavailable, never_served, unavailable};
-use calm::{is_calm, noticed};
 use coverage::{crashes_at_steps, crashes_in_phase, in_flight_at_cutover, not_covered};
+use fault_free::{disruptions, is_fault_free};
 use lines::is_expected;
 use required::never_happened;
 
-/// Begins the problem that a node took what its disk gave it for what it had written.
-pub const UNNOTICED: &str = "nobody noticed that";
-/// Begins the problem that two moves of one range were under way.
-pub const TWO_MOVES: &str = "another move was begun of a range that job";
-/// Begins the problem that something was answered that is not so.
-pub const ANSWERED_WRONGLY: &str = "a wrong answer";
-/// Begins the problem that a process ended for nothing that was broken.
-pub const ENDED: &str = "ended by itself: node";
+/// Problem prefix: a node did not detect corrupted data.
+pub const UNNOTICED: &str = "undetected corruption:";
+/// Problem prefix: two moves of one range ran concurrently.
+pub const TWO_MOVES: &str = "a second move started on a range that job";
+/// Problem prefix: a probe got an incorrect result.
+pub const WRONG_RESPONSE: &str = "wrong response";
+/// Problem prefix: a process exited and no fault explains it.
+pub const UNEXPECTED_EXIT: &str = "unexpected exit: node";
 
-/// What came of one nemesis.
+/// The outcome counts of one nemesis.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Actions {
-    /// It was broken.
+    /// Attempts that injected the fault.
     pub installed: u64,
-    /// There was nothing to break.
+    /// Attempts that found nothing to act on.
     pub skipped: u64,
-    /// Nobody knows.
+    /// Attempts with an unknown effect.
     pub unclear: u64,
 }
 
-/// Everything that came of a run; kept as `results.json`.
+/// The results of a run, saved as `results.json`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Results {
-    /// The whole of it. Only `true` is a pass.
+    /// The overall result. Only `true` passes.
     pub valid: Valid,
-    /// Each workload.
+    /// The verdict for each workload.
     pub workloads: BTreeMap<String, Verdict>,
-    /// Timestamps of all workloads together.
+    /// Timestamp anomalies across all workloads.
     pub timestamps: Vec<Finding>,
-    /// What was not right besides: recovery, replicas, routes, logs, faults that never happened.
+    /// Other problems: recovery, replicas, routes, logs, and faults that never happened.
     pub problems: Vec<String>,
-    /// What broke.
+    /// Outcome counts per nemesis.
     pub nemeses: BTreeMap<String, Actions>,
-    /// What the network was.
+    /// The kind of network used.
     pub network: String,
-    /// Operations that happened.
+    /// The number of successful operations.
     pub acknowledged: u64,
-    /// Of those that happened, in microseconds: half, 99 of 100, and all were faster.
+    /// The p50, p99 and maximum latency of successful operations, in microseconds.
     pub latency_us: [u64; 3],
-    /// From and to, in milliseconds since the run began, when clients asked and nothing happened at all, until all was healed.
+    /// Intervals before healing in which no request succeeded, in milliseconds since the run began.
     pub unavailable_ms: Vec<[u64; 2]>,
-    /// The longest time of that kind for each workload alone, and for the keys that begin so.
+    /// The longest outage of each workload and key prefix.
     #[serde(default)]
     pub longest_unavailable_ms: BTreeMap<String, [u64; 2]>,
-    /// For each move, if it is known well enough when that was: transactions that were certainly under way while the range changed hands.
+    /// Transactions certainly in flight at each cutover whose time is known precisely enough.
     pub in_flight_at_cutover: BTreeMap<u64, u64>,
-    /// Milliseconds from healing until all nodes were ready, and until moves and locks had come to their end.
+    /// Milliseconds from healing until all nodes were ready, and until no moves or locks remained.
     pub recovery_ms: [Option<u64>; 2],
-    /// What had to be done about moves when all was healed.
+    /// The operator actions that moves needed after healing.
     #[serde(default)]
     pub interventions: Interventions,
-    /// How often replicas were compared while clients wrote.
+    /// Counts of replica comparisons under load.
     #[serde(default)]
     pub comparisons: Comparisons,
-    /// Lines of the logs at WARN or above.
+    /// Counts of log lines at WARN or above.
     pub loud: BTreeMap<String, u64>,
-    /// Versions of the map of routes that were looked at.
+    /// The number of route map versions observed.
     pub maps_seen: u64,
-    /// Versions that nodes have left out, each counted for itself.
+    /// Route map versions that nodes skipped, summed over nodes.
     #[serde(default)]
     pub maps_skipped: u64,
-    /// Owners of keys that were seen, each since another version.
+    /// The number of distinct (key, acquired version) pairs observed.
     pub owners_seen: u64,
-    /// For each phase of moves: kills, crashes and power losses while one was in it that they concerned.
+    /// Kills, crashes and power failures that affected a move, by phase.
     pub crashes_in_phase: BTreeMap<String, u64>,
-    /// How often a node ended itself at each step of transactions and moves.
+    /// The number of crashes at each crash point.
     #[serde(default)]
     pub crashed_at: BTreeMap<String, u64>,
-    /// Steps that were armed, and that nobody came to.
+    /// Crash points that were armed but never reached.
     #[serde(default)]
     pub not_come_to: Vec<String>,
-    /// Of all steps that the nemeses of this run may arm, how many were come to.
+    /// The number of crash points reached, and the number that this run's nemeses can arm.
     #[serde(default)]
     pub steps_covered: [u64; 2],
-    /// Who owned what, by the nodes' logs.
+    /// The result of the ownership check on the node logs.
     #[serde(default)]
     pub ownership: Option<Ownership>,
 }
 
-/// Judges a run.
+/// Analyzes a run.
 ///
 /// # Errors
-/// For a workload that there is not.
-pub fn judge(test: &Test, facts: &Facts, history: &[Event]) -> Result<Results> {
+/// If a workload name is unknown.
+pub fn analyze(test: &Test, facts: &Facts, history: &[Event]) -> Result<Results> {
     let mut problems = facts.problems.clone();
     let mut workloads = BTreeMap::new();
     for name in &test.workloads {
-        let kind = Kind::by_name(name).with_context(|| format!("there is no workload {name}"))?;
+        let kind = Kind::by_name(name).with_context(|| format!("unknown workload {name}"))?;
         workloads.insert(name.clone(), check::workload(kind, history, check::BUDGET));
     }
     let timestamps = check::all_timestamps(history);
     let nemeses = actions(history);
     problems.extend(never_happened(test, &nemeses, history));
-    let asked = by_clients(history);
-    problems.extend(never_served(&test.workloads, &asked));
-    // A run that came to no healing is over when its history is.
+    let client_ops = by_clients(history);
+    problems.extend(never_served(&test.workloads, &client_ops));
+    // A run that never reached healing ends with its history.
     let healed = if facts.healed_at > 0 { facts.healed_at } else { history.last().map_or(0, |event| event.time) };
-    let (unavailable_ms, longest_unavailable_ms) = (unavailable(&asked, healed), longest_unavailable(&asked, healed));
-    if is_calm(&test.nemeses) {
-        problems.extend(noticed(facts, history, &asked, &unavailable_ms, &longest_unavailable_ms));
+    let (unavailable_ms, longest_unavailable_ms) =
+        (unavailable(&client_ops, healed), longest_unavailable(&client_ops, healed));
+    if is_fault_free(&test.nemeses) {
+        problems.extend(disruptions(facts, history, &client_ops, &unavailable_ms, &longest_unavailable_ms));
     }
     problems.extend(damage_not_noticed(history).map(|file| format!("{UNNOTICED} {file} was damaged")));
     problems.extend(failures_not_noticed(history));
@@ -142,9 +144,9 @@ pub fn judge(test: &Test, facts: &Facts, history: &[Event]) -> Result<Results> {
     let strange = facts.loud.iter().filter(|(line, _)| !is_expected(line, &test.nemeses));
     problems.extend(strange.map(|(line, times)| format!("log, {times} times: {line}")));
     let at_rest = facts.loud_at_rest.iter().filter(|(line, _)| !is_expected(line, &[]));
-    problems.extend(at_rest.map(|(line, times)| format!("log, {times} times when all was at rest: {line}")));
-    let ended = facts.endings.iter().filter(|ending| !is_explained(ending, &test.nemeses));
-    problems.extend(ended.map(|Ending { node, status, said }| format!("{ENDED} {node}, {status}: {said}")));
+    problems.extend(at_rest.map(|(line, times)| format!("log, {times} times after recovery: {line}")));
+    let ended = facts.endings.iter().filter(|exit| !is_explained(exit, &test.nemeses));
+    problems.extend(ended.map(|Exit { node, status, said }| format!("{UNEXPECTED_EXIT} {node}, {status}: {said}")));
     let handed_over = facts.ownership.as_ref().map(|found| found.handed_over.clone()).unwrap_or_default();
     let (in_flight_at_cutover, crashes_in_phase) =
         (in_flight_at_cutover(history, &handed_over), crashes_in_phase(history, test.nodes));
@@ -188,7 +190,7 @@ pub fn judge(test: &Test, facts: &Facts, history: &[Event]) -> Result<Results> {
     })
 }
 
-/// What nemeses came to, by their names.
+/// Counts the outcomes of each nemesis.
 pub fn actions(history: &[Event]) -> BTreeMap<String, Actions> {
     let mut all: BTreeMap<String, Actions> = BTreeMap::new();
     for event in history.iter().filter(|event| matches!(event.process, Process::Nemesis(_))) {
@@ -204,43 +206,44 @@ pub fn actions(history: &[Event]) -> BTreeMap<String, Actions> {
     all
 }
 
-/// The files that were damaged and of which no node said so.
+/// Returns the corrupted files that no node reported.
 fn damage_not_noticed(history: &[Event]) -> impl Iterator<Item = &str> {
     let damage = history.iter().filter(|event| event.f == "start-damage").map(|event| &event.value["what"]);
-    let in_vain = damage.filter(|what| what["noticed"].is_null() && what["needed"] != false);
-    in_vain.filter_map(|what| what["file"].as_str())
+    let unsuccessful = damage.filter(|what| what["noticed"].is_null() && what["needed"] != false);
+    unsuccessful.filter_map(|what| what["file"].as_str())
 }
 
-/// The nodes whose disks were lost, and whose places no others could take.
+/// Reports nodes that lost their disk and could not be replaced.
 fn not_replaced(history: &[Event]) -> impl Iterator<Item = String> {
     let lost = history.iter().map(|event| &event.value["what"]);
     lost.filter_map(|what| Some(format!("node {} was not replaced: {}", what["node"], what[NOT_REPLACED].as_str()?)))
 }
 
-/// The moves that began while another one of the same range was under way.
+/// Reports moves that started during another move of the same range.
 fn moves_at_once(history: &[Event]) -> impl Iterator<Item = String> {
     let moves = history.iter().map(|event| &event.value["what"]).filter(|what| what[SECOND] == BOTH);
-    moves.map(|what| format!("{TWO_MOVES} {} moved", what["job"]))
+    moves.map(|what| format!("{TWO_MOVES} {} was moving", what["job"]))
 }
 
-/// What was answered wrongly when it was asked for that.
+/// Reports the violations that probes found.
 fn wrong_answers(history: &[Event]) -> impl Iterator<Item = String> {
-    let asked = history.iter().map(|event| &event.value["what"]);
-    asked.filter_map(|what| Some(format!("{ANSWERED_WRONGLY} to {}: {}", what["probe"], what[WRONG].as_str()?)))
+    let client_ops = history.iter().map(|event| &event.value["what"]);
+    client_ops.filter_map(|what| Some(format!("{WRONG_RESPONSE} to {}: {}", what["probe"], what[WRONG].as_str()?)))
 }
 
-/// The calls that failed and after which their node went on without a word.
+/// Reports failed writes and syncs that a node silently ignored.
 fn failures_not_noticed(history: &[Event]) -> impl Iterator<Item = String> {
     let failing = history.iter().filter(|event| matches!(&event.f[..], "start-write-error" | "start-sync-error"));
     let calls = failing.filter_map(|event| event.value["what"]["calls"].as_array()).flatten();
-    let in_vain = calls.filter(|call| call["needed"] == true && call["noticed"].is_null() && call["ended"] == false);
-    in_vain.map(|call| {
+    let unsuccessful =
+        calls.filter(|call| call["needed"] == true && call["noticed"].is_null() && call["ended"] == false);
+    unsuccessful.map(|call| {
         let text = |name: &str| call[name].as_str().unwrap_or_default().to_owned();
-        format!("node {} went on although a {} of {} had failed", call["node"], text("call"), text("file"))
+        format!("node {} continued after a {} of {} failed", call["node"], text("call"), text("file"))
     })
 }
 
-/// Writes everything that can be made of a run again: results, explanations, plots, timeline.
+/// Writes the derived files of a run: results, explanations, plots and timeline.
 ///
 /// # Errors
 /// If a file cannot be written.
@@ -258,7 +261,7 @@ pub fn write(dir: &Path, test: &Test, results: &Results, history: &[Event]) -> R
     save("explanations.txt", &explanations(results, history))
 }
 
-/// What was found, for people: what could not have happened, why, and the events concerned.
+/// Renders each problem and anomaly as text, with the events involved.
 pub fn explanations(results: &Results, history: &[Event]) -> String {
     let mut text = String::new();
     for problem in &results.problems {
@@ -266,7 +269,7 @@ pub fn explanations(results: &Results, history: &[Event]) -> String {
     }
     for (name, verdict) in &results.workloads {
         if let Some(why) = &verdict.unknown {
-            text.push_str(&format!("{name}: unknown, which is no pass: {why}\n\n"));
+            text.push_str(&format!("{name}: unknown, which fails the run: {why}\n\n"));
         }
     }
     let of_workloads =
@@ -287,11 +290,11 @@ pub fn explanations(results: &Results, history: &[Event]) -> String {
     text
 }
 
-/// Judges a folder again.
+/// Analyzes a saved run again and rewrites its reports.
 ///
 /// # Errors
-/// If it is none of a run.
-pub fn again(dir: &Path) -> Result<Results> {
+/// If `dir` does not hold a run.
+pub fn analyze_saved(dir: &Path) -> Result<Results> {
     let read = |name: &str| {
         let path = dir.join(name);
         std::fs::read_to_string(&path).with_context(|| path.display().to_string())
@@ -302,7 +305,7 @@ pub fn again(dir: &Path) -> Result<Results> {
     if facts.ownership.is_some() {
         facts.take_logs(dir, &test, &history);
     }
-    let results = judge(&test, &facts, &history)?;
+    let results = analyze(&test, &facts, &history)?;
     write(dir, &test, &results, &history)?;
     Ok(results)
 }
@@ -312,7 +315,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::event::{Ended, Recorder, Type, Who};
+    use crate::event::{ClientInfo, Completion, Recorder, Type};
     use crate::nemesis::Fault;
 
     fn test(nemeses: Vec<Fault>) -> Test {
@@ -321,126 +324,126 @@ mod tests {
 
     fn recorder() -> Recorder {
         let recorder = Recorder::new();
-        let who = |process| Who { process, workload: "set", node: None };
+        let who = |process| ClientInfo { process, workload: "set", node: None };
         recorder.invoke(&who(0), "add", json!([0, 1]));
-        recorder.end(&who(0), "add", Ended::ok(json!([0, 1])).at(7));
-        // The last read is made by a process of its own.
+        recorder.end(&who(0), "add", Completion::ok(json!([0, 1])).at(7));
+        // The final read uses its own process.
         recorder.invoke(&who(1), "read", json!([0, null]));
-        recorder.end(&who(1), "read", Ended::ok(json!([0, [1]])));
+        recorder.end(&who(1), "read", Completion::ok(json!([0, [1]])));
         recorder
     }
 
     #[test]
     fn a_required_fault_that_never_happened_fails_the_run() {
         let recorder = recorder();
-        let judged = |faults| judge(&test(faults), &Facts::default(), &recorder.history()).unwrap();
-        assert_eq!(judged(vec![]).valid, Valid::True);
+        let analyzed = |faults| analyze(&test(faults), &Facts::default(), &recorder.history()).unwrap();
+        assert_eq!(analyzed(vec![]).valid, Valid::True);
         recorder.nemesis("start-kill", json!({"asked": true}));
         recorder.nemesis("start-kill", json!({"outcome": "skipped", "what": {}}));
         recorder.nemesis("start-kill", json!({"outcome": "unclear", "what": {}}));
-        let results = judged(vec![Fault::Kill]);
+        let results = analyzed(vec![Fault::Kill]);
         assert_eq!((results.valid, &results.problems[0][..]), (Valid::False, "kill never happened"));
         recorder.nemesis("start-kill", json!({"outcome": "installed", "what": {}}));
-        let results = judged(vec![Fault::Kill]);
+        let results = analyzed(vec![Fault::Kill]);
         assert_eq!(results.valid, Valid::True);
         assert_eq!(results.nemeses["kill"], Actions { installed: 1, skipped: 1, unclear: 1 });
     }
 
     #[test]
-    fn a_workload_that_only_the_last_read_has_seen_fails_the_run() {
+    fn a_workload_with_only_a_final_read_fails_the_run() {
         let mut history = recorder().history();
         history[1].kind = Type::Fail;
         history[3].value = json!([0, []]);
-        let judged = judge(&test(vec![]), &Facts::default(), &history).unwrap();
-        assert_eq!((judged.valid, judged.workloads["set"].valid), (Valid::False, Valid::True));
-        assert_eq!(judged.problems, ["set: no write of a client was acknowledged"]);
+        let analyzed = analyze(&test(vec![]), &Facts::default(), &history).unwrap();
+        assert_eq!((analyzed.valid, analyzed.workloads["set"].valid), (Valid::False, Valid::True));
+        assert_eq!(analyzed.problems, ["set: no client write was acknowledged"]);
     }
 
     #[test]
-    fn two_moves_of_one_range_at_once_fail_the_run() {
+    fn concurrent_moves_of_one_range_fail_the_run() {
         let recorder = recorder();
-        let judged = || judge(&test(vec![Fault::Move]), &Facts::default(), &recorder.history()).unwrap();
+        let analyzed = || analyze(&test(vec![Fault::Move]), &Facts::default(), &recorder.history()).unwrap();
         for second in ["refused", "the first one was over"] {
             recorder.nemesis("start-move", json!({"outcome": "installed", "what": {"job": 3, SECOND: second}}));
         }
-        assert_eq!(judged().valid, Valid::True);
+        assert_eq!(analyzed().valid, Valid::True);
         recorder.nemesis("start-move", json!({"outcome": "installed", "what": {"job": 4, SECOND: BOTH}}));
-        assert_eq!(judged().problems, ["another move was begun of a range that job 4 moved"]);
+        assert_eq!(analyzed().problems, ["a second move started on a range that job 4 was moving"]);
     }
 
     #[test]
     fn a_node_that_cannot_be_replaced_fails_the_run() {
         let recorder = recorder();
-        let judged = || judge(&test(vec![Fault::Replace]), &Facts::default(), &recorder.history()).unwrap();
+        let analyzed = || analyze(&test(vec![Fault::Replace]), &Facts::default(), &recorder.history()).unwrap();
         recorder.nemesis("start-replace", json!({"outcome": "installed", "what": {"place": 1}}));
-        assert_eq!(judged().valid, Valid::True);
+        assert_eq!(analyzed().valid, Valid::True);
         recorder.nemesis("start-replace", json!({"outcome": "unclear", "what": {"node": 2, NOT_REPLACED: "it stays"}}));
-        assert_eq!(judged().problems, ["node 2 was not replaced: it stays"]);
+        assert_eq!(analyzed().problems, ["node 2 was not replaced: it stays"]);
     }
 
     #[test]
-    fn a_wrong_answer_fails_the_run() {
+    fn a_probe_violation_fails_the_run() {
         let recorder = recorder();
-        let judged = || judge(&test(vec![Fault::Probe]), &Facts::default(), &recorder.history()).unwrap();
+        let analyzed = || analyze(&test(vec![Fault::Probe]), &Facts::default(), &recorder.history()).unwrap();
         recorder.nemesis("start-probe", json!({"outcome": "installed", "what": {"probe": "cursor"}}));
-        assert_eq!(judged().valid, Valid::True);
+        assert_eq!(analyzed().valid, Valid::True);
         let what = json!({"probe": "cursor", WRONG: "it was taken"});
         recorder.nemesis("start-probe", json!({"outcome": "installed", "what": what}));
-        assert_eq!(judged().problems, ["a wrong answer to \"cursor\": it was taken"]);
+        assert_eq!(analyzed().problems, ["wrong response to \"cursor\": it was taken"]);
     }
 
     #[test]
-    fn damage_that_nobody_noticed_fails_the_run() {
+    fn undetected_corruption_fails_the_run() {
         let recorder = recorder();
         let damage = |outcome: &str, noticed: Option<&str>| {
             let what = json!({"file": "7.sst", "noticed": noticed});
             recorder.nemesis("start-damage", json!({"outcome": outcome, "what": what}));
         };
-        let judged = || judge(&test(vec![Fault::Damage]), &Facts::default(), &recorder.history()).unwrap();
+        let analyzed = || analyze(&test(vec![Fault::Damage]), &Facts::default(), &recorder.history()).unwrap();
         damage("installed", Some("7.sst is damaged"));
-        assert_eq!(judged().valid, Valid::True);
+        assert_eq!(analyzed().valid, Valid::True);
         let dead = json!({"file": "8.raftlog", "noticed": null, "needed": false});
         recorder.nemesis("start-damage", json!({"outcome": "skipped", "what": dead}));
-        assert_eq!(judged().valid, Valid::True, "nobody had to look there");
+        assert_eq!(analyzed().valid, Valid::True, "the node did not have to read those bytes");
         damage("unclear", None);
-        assert_eq!(judged().problems, ["nobody noticed that 7.sst was damaged"]);
+        assert_eq!(analyzed().problems, ["undetected corruption: 7.sst was damaged"]);
     }
 
     #[test]
-    fn a_node_that_goes_on_when_its_disk_has_failed_fails_the_run() {
-        let judged = |noticed: Option<&str>, ended: bool, needed: bool| {
+    fn an_ignored_disk_failure_fails_the_run() {
+        let analyzed = |noticed: Option<&str>, ended: bool, needed: bool| {
             let recorder = recorder();
             let call = json!({
                 "node": 2, "call": "sync", "file": "a.raftlog", "noticed": noticed, "ended": ended, "needed": needed,
             });
             recorder.nemesis("start-sync-error", json!({"outcome": "installed", "what": {"calls": [call]}}));
-            judge(&test(vec![Fault::SyncError]), &Facts::default(), &recorder.history()).unwrap().problems
+            analyze(&test(vec![Fault::SyncError]), &Facts::default(), &recorder.history()).unwrap().problems
         };
-        assert_eq!(judged(Some("os error 5"), true, true), [""; 0]);
-        assert_eq!(judged(Some("the replica has stopped"), false, true), [""; 0]);
-        assert_eq!(judged(None, false, false), [""; 0], "it was only for speed");
-        assert_eq!(judged(None, true, true), [""; 0], "another fault may have ended it first");
-        assert_eq!(judged(None, false, true), ["node 2 went on although a sync of a.raftlog had failed"]);
+        assert_eq!(analyzed(Some("os error 5"), true, true), [""; 0]);
+        assert_eq!(analyzed(Some("the replica has stopped"), false, true), [""; 0]);
+        assert_eq!(analyzed(None, false, false), [""; 0], "preallocation is only an optimization");
+        assert_eq!(analyzed(None, true, true), [""; 0], "another fault may have killed it first");
+        assert_eq!(analyzed(None, false, true), ["node 2 continued after a sync of a.raftlog failed"]);
     }
 
     #[test]
-    fn what_did_not_recover_and_what_the_logs_say_fails_the_run() {
+    fn recovery_problems_and_unexpected_warnings_fail_the_run() {
         let history = recorder().history();
-        let loud = |line: &str| Facts { loud: BTreeMap::from([(line.to_owned(), 1)]), ..Facts::default() };
-        let ended = Ending { node: 1, status: "signal: 11 (SIGSEGV)".to_owned(), said: "hello".to_owned() };
+        let logged = |line: &str| Facts { loud: BTreeMap::from([(line.to_owned(), 1)]), ..Facts::default() };
+        let ended = Exit { node: 1, status: "signal: 11 (SIGSEGV)".to_owned(), said: "hello".to_owned() };
         let table = [
             (Facts { problems: vec!["locks are left".to_owned()], ..Facts::default() }, Valid::False),
-            (loud("ERROR drover: the disk is on fire"), Valid::False),
-            (loud("ERROR drover: this server runs without safety guards"), Valid::True),
-            (loud("WARN drover: peer cannot be used"), Valid::False),
-            (loud("WARN drover: the machine was suspended"), Valid::False),
-            (loud("thread panicked at peer cannot be used"), Valid::False),
-            (Facts { loud_at_rest: loud("WARN drover: peer cannot be used").loud, ..Facts::default() }, Valid::False),
-            (Facts { loud_at_rest: loud("WARN drover: the disk is full").loud, ..Facts::default() }, Valid::False),
+            (logged("ERROR drover: the disk is on fire"), Valid::False),
+            (logged("ERROR drover: this server runs without safety guards"), Valid::True),
+            (logged("WARN drover: peer cannot be used"), Valid::False),
+            (logged("WARN drover: the machine was suspended"), Valid::False),
+            (logged("thread panicked at peer cannot be used"), Valid::False),
+            (Facts { loud_at_rest: logged("WARN drover: peer cannot be used").loud, ..Facts::default() }, Valid::False),
+            (Facts { loud_at_rest: logged("WARN drover: the disk is full").loud, ..Facts::default() }, Valid::False),
             (Facts { endings: vec![ended], ..Facts::default() }, Valid::False),
         ];
         for (facts, valid) in table {
-            assert_eq!(judge(&test(vec![]), &facts, &history).unwrap().valid, valid, "{facts:?}");
+            assert_eq!(analyze(&test(vec![]), &facts, &history).unwrap().valid, valid, "{facts:?}");
         }
     }
 }

@@ -1,40 +1,40 @@
-//! Undoes what was broken.
+//! Undoes injected faults.
 
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 
-use super::members::MEMBERS;
-use super::{Fault, Mend, Nemesis, Outcome};
+use super::members::MEMBERSHIP_TIMEOUT;
+use super::{Fault, Nemesis, Outcome, Undo};
 use crate::cluster::State;
 
 impl Nemesis {
-    pub(super) async fn mend(&self, fault: Fault, owner: &str, mend: Mend) -> Result<Value> {
-        match mend {
-            Mend::Nothing => Ok(json!({})),
-            Mend::Start(nodes) => {
+    pub(super) async fn undo(&self, fault: Fault, owner: &str, undo: Undo) -> Result<Value> {
+        match undo {
+            Undo::Nothing => Ok(json!({})),
+            Undo::Start(nodes) => {
                 nodes.iter().try_for_each(|node| self.cluster.start_node(*node))?;
                 Ok(json!({"nodes": nodes}))
             }
-            Mend::Resume(nodes) => {
+            Undo::Resume(nodes) => {
                 for node in &nodes {
                     self.cluster.resume(*node)?;
                 }
                 Ok(json!({"nodes": nodes}))
             }
-            Mend::LetGo(node, points) => {
-                self.cluster.let_go(node, points)?;
+            Undo::LetGo(node, points) => {
+                self.cluster.resume_at(node, points)?;
                 Ok(json!({"node": node}))
             }
-            Mend::Network => {
+            Undo::Network => {
                 self.cluster.net.change(|faults| faults.heal(owner))?;
                 Ok(json!({}))
             }
-            Mend::Clocks(clock, nodes) => {
-                self.mend_clocks(clock, &nodes)?;
+            Undo::Clocks(clock, nodes) => {
+                self.reset_clocks(clock, &nodes)?;
                 Ok(json!({"nodes": nodes}))
             }
-            Mend::Replug(nodes) => {
-                // They stay reserved until then, and if it fails: nobody starts one on what lies below its disk.
+            Undo::Replug(nodes) => {
+                // Keep the nodes reserved until the remount succeeds, so that none starts on the bare mount point.
                 if let Some(disks) = &self.cluster.disks {
                     nodes.iter().try_for_each(|node| disks.replug(*node))?;
                 }
@@ -42,40 +42,40 @@ impl Nemesis {
                 nodes.iter().try_for_each(|node| self.cluster.start_node(*node))?;
                 Ok(json!({"nodes": nodes}))
             }
-            Mend::Free(nodes) => {
+            Undo::Free(nodes) => {
                 if let Some(disks) = &self.cluster.disks {
                     nodes.iter().try_for_each(|node| disks.free(*node))?;
                 }
-                // One that could not write has ended.
+                // A node that could not write has exited.
                 nodes.iter().try_for_each(|node| self.cluster.start_node(*node))?;
-                self.excuse_endings(&nodes);
+                self.excuse_exits(&nodes);
                 Ok(json!({"nodes": nodes}))
             }
-            Mend::Calm(nodes) => {
-                self.calm(&nodes)?;
+            Undo::ClearIo(nodes) => {
+                self.clear_io_faults(&nodes)?;
                 Ok(json!({"nodes": nodes}))
             }
-            Mend::Restart(nodes) => {
+            Undo::Restart(nodes) => {
                 nodes.iter().try_for_each(|node| self.cluster.kill(*node))?;
-                self.excuse_endings(&nodes);
+                self.excuse_exits(&nodes);
                 nodes.iter().try_for_each(|node| self.cluster.start_node(*node))?;
                 Ok(json!({"nodes": nodes}))
             }
-            Mend::Shrink { group, goes } => {
+            Undo::Shrink { group, leaving } => {
                 let shrink = async || {
-                    ensure!(self.cluster.reserve_members(), "the members of groups change already");
-                    let gone = self.shrink(group, goes).await;
+                    ensure!(self.cluster.reserve_members(), "a membership change is in progress");
+                    let gone = self.shrink(group, leaving).await;
                     self.cluster.release_members();
                     gone
                 };
-                let gone = self.until(MEMBERS, "nobody leaves the group", shrink).await?;
+                let gone = self.until(MEMBERSHIP_TIMEOUT, "no replica was removed", shrink).await?;
                 let what = json!({"group": group.0, "goes": gone});
                 if gone.is_some() {
                     self.record("start", fault, 0, json!({"outcome": Outcome::Installed, "what": what.clone()}));
                 }
                 Ok(what)
             }
-            Mend::StartBehind { node, had } => {
+            Undo::StartBehind { node, had } => {
                 let leader = i32::from(drover_client::Role::Leader);
                 let is_leader = |replica: &drover_client::ReplicaStatus| replica.role == leader;
                 let purged = self

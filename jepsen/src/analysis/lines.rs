@@ -1,36 +1,38 @@
-//! Lines of the nodes' logs that are loud, and those that belong to what was broken.
+//! Finds warnings and errors in node logs and decides which of them the injected faults explain.
+//!
+//! The tables hold fragments of messages from the server and its dependencies. Update them when a message changes.
 
 use drover_guards::CRASH_MESSAGE;
 use serde_json::{Map, Value};
 
-use crate::cluster::Ending;
-use crate::nemesis::{Fault, Mended, Note};
+use crate::cluster::Exit;
+use crate::nemesis::{Fault, FaultMarker, HealMarker};
 
-/// How the log tells of a panic.
+/// The server's log message for a panic.
 pub const PANIC: &str = "panic: the process is aborted";
 
-/// The newest file of the Raft log ends in the middle of a batch that nobody was told of: its node was killed.
+/// The node was killed, so its newest Raft log file ends in a partial, unacknowledged batch.
 const TORN: &str = "Truncating log file due to broken batch";
-/// What the operating system says of a disk that fails. The log cannot go on behind a sync that has failed, so it may come with a panic.
+/// The OS error of a failing disk. It may appear in a panic, because the log cannot continue after a failed sync.
 const FAILED: (&str, &[Fault]) =
     ("Input/output error", &[Fault::Power, Fault::WriteError, Fault::SyncError, Fault::ReadError]);
-/// Who stops a replica, or all of them, by letting a call fail.
+/// Faults that stop replicas by failing a system call.
 const STOPS: &[Fault] = &[Fault::WriteError, Fault::SyncError, Fault::ReadError];
 
-/// What nodes say when they start, whatever breaks.
-const STARTS: [&str; 2] = [
+/// Startup warnings, which are expected in any run.
+const STARTUP_WARNINGS: [&str; 2] = [
     "few files may be open",
-    // The self-test: what clients see must give it away.
+    // The self-test must detect a disabled guard from its effects, not from this line.
     "this server runs without safety guards",
 ];
 
-/// Lines of the logs at WARN or above that are brought about by any fault, or by one of these. Everything else at these levels is a
-/// problem; so is each of these where nothing breaks, as when all is healed and at rest.
+/// Expected warnings and errors, each with the faults that cause it (empty for any fault). Any other warning or error
+/// fails the run. So do these in a run without faults, or after recovery.
 const EXPECTED: [(&str, &[Fault]); 12] = [
     ("peer cannot be used", &[]),
     ("handshake refused", &[]),
     ("snapshot was not installed", &[]),
-    ("the addresses of the nodes are not noted", &[]),
+    ("cannot save the node addresses", &[]),
     (
         TORN,
         &[
@@ -43,22 +45,22 @@ const EXPECTED: [(&str, &[Fault]); 12] = [
             Fault::ReadError,
         ],
     ),
-    // Its record was taken away.
+    // A probe removed the replica's record.
     ("a replica is lost", &[Fault::Probe]),
     ("the machine was suspended", &[Fault::Pause, Fault::Probe]),
     ("this node's clock is far ahead of the timestamps", &[Fault::Clock]),
     ("this machine's clock is far behind the oracle's", &[Fault::Clock]),
-    // The leader was itself removed, or is not it any more.
+    // The leader was removed or lost leadership.
     ("has to forward request to", &[Fault::Membership, Fault::Replace, Fault::Damage]),
-    // A replica goes while somebody compares it with others, or adds up a range of it.
-    ("somebody still reads from its store", &[Fault::Membership, Fault::Replace, Fault::Damage]),
-    // Two of them at once.
+    // A replica is removed during a digest comparison or range checksum.
+    ("its store still has readers", &[Fault::Membership, Fault::Replace, Fault::Damage]),
+    // Two membership changes overlap.
     ("is already undergoing a configuration change", &[Fault::Membership, Fault::Replace, Fault::Damage]),
 ];
 
-/// The same of a node whose files were harmed, by any harm or by one of these, until that is mended. Others that say so have found
-/// something.
-const HARMED: [(&str, &[Fault]); 10] = [
+/// Like [`EXPECTED`], but only on a node with a disk fault, and only until it is healed. On any other node these lines
+/// indicate a real problem.
+const DISK_ERRORS: [(&str, &[Fault]); 10] = [
     FAILED,
     ("the replica has stopped", STOPS),
     ("write failed", STOPS),
@@ -67,49 +69,49 @@ const HARMED: [(&str, &[Fault]); 10] = [
     ("the disk is full", &[Fault::DiskFull]),
     ("half of the reserve is gone", &[Fault::DiskFull]),
     ("No space left", &[Fault::DiskFull]),
-    // Found by the replica whose file it is, by reads of it, and by whatever else reads there.
+    // Logged by the replica that owns the file and by any reader of it.
     ("store is corrupt", &[Fault::Damage]),
     ("Corruption", &[Fault::Damage]),
 ];
 
-/// The same of what may come up late: how a log ends that was written then, and what the parts of a node say of each other when one of
-/// them has ended. That tells no reason.
-const LATE: [(&str, &[Fault]); 9] = [
+/// Aftereffects of a disk fault, which may appear after healing: a torn log tail, or one component reporting that
+/// another has stopped. These lines give no cause.
+const AFTEREFFECTS: [(&str, &[Fault]); 9] = [
     (TORN, &[]),
     ("Truncating log file due to broken header", &[Fault::Power, Fault::SyncError]),
-    // Raft stops in every group of a node whose log cannot be written, and each of its parts says so.
+    // When the log is unwritable, Raft stops in every group on the node and each component logs that.
     ("channel closed", STOPS),
     ("error: raft stopped", STOPS),
     ("failed to receive from RaftCore", &[]),
     ("failed to send RaftMsg to RaftCore", &[]),
     ("stream_append: RaftCore stopped", &[]),
     ("sm::Worker may have shutdown", &[]),
-    // Whatever the heartbeats have to tell it.
+    // Matches any notification from the heartbeat workers.
     ("to RaftCore; when:(", &[]),
 ];
 
-/// How the names of files end that a line may be about: one of them, or none.
+/// Suffixes that show whether a line refers to a specific file.
 const FILES: [&str; 2] = [".sst", ".raftlog"];
 
-/// Whether a line belongs to what was broken.
+/// Whether the injected faults explain a log line.
 pub(super) fn is_expected(line: &str, faults: &[Fault]) -> bool {
-    !is_panic(line) && (STARTS.iter().any(|part| line.contains(part)) || is_in(&EXPECTED, line, faults))
+    !is_panic(line) && (STARTUP_WARNINGS.iter().any(|part| line.contains(part)) || is_in(&EXPECTED, line, faults))
 }
 
-/// Whether a process has ended for what was broken. Those that a disk has ended which was harmed are not among these endings.
-pub fn is_explained(ending: &Ending, faults: &[Fault]) -> bool {
-    ending.said.contains(CRASH_MESSAGE) && faults.iter().any(|fault| fault.crashes_at_points())
+/// Whether an armed crash point explains an exit. Exits caused by disk faults have already been discarded.
+pub fn is_explained(exit: &Exit, faults: &[Fault]) -> bool {
+    exit.said.contains(CRASH_MESSAGE) && faults.iter().any(|fault| fault.crashes_at_points())
 }
 
-/// Whether a line belongs to what was done to the files of the node that says it: to this file, if it names one. `is_over`: that was
-/// mended in between.
-fn is_by(note: &Note, line: &str, is_over: bool) -> bool {
-    let is_of_others = |file: &String| !line.contains(file) && FILES.iter().any(|ending| line.contains(ending));
+/// Whether a disk fault on the logging node explains a line. A line that names a file must name the affected one.
+/// `is_over` means that the node was healed between the fault and the line.
+fn explains(note: &FaultMarker, line: &str, is_over: bool) -> bool {
+    let is_of_others = |file: &String| !line.contains(file) && FILES.iter().any(|suffix| line.contains(suffix));
     let is_in = |table: &[(&str, &[Fault])]| is_in(table, line, &[note.fault]);
     !note.file.as_ref().is_some_and(is_of_others)
         && match is_panic(line) {
             true => !is_over && is_in(&[FAILED]),
-            false => is_in(&LATE) || (!is_over && is_in(&HARMED)),
+            false => is_in(&AFTEREFFECTS) || (!is_over && is_in(&DISK_ERRORS)),
         }
 }
 
@@ -122,34 +124,36 @@ fn is_in(table: &[(&str, &[Fault])], line: &str, faults: &[Fault]) -> bool {
     table.iter().any(|(part, causes)| line.contains(part) && by(causes))
 }
 
-/// The lines of a log at WARN or above and panics, without their times and numbers; but for those that belong to what was
-/// done to the files of its node, as notes in the log tell, and was not over in between.
-pub fn loud(log: &str) -> Vec<String> {
-    let notes: Vec<(usize, Note)> = placed(log, Note::parse);
-    let ends: Vec<(usize, Mended)> = placed(log, Mended::parse);
-    let is_over = |at: usize, (noted, note): &(usize, Note)| {
-        let is_between = |(end, mended): &&(usize, Mended)| mended.ends(note) && (at < *end) != (noted < end);
-        // A store finds out late that there is room again.
+/// Returns a log's warnings, errors and panics without timestamps and numbers. Omits lines explained by a disk fault
+/// that the log marks as active.
+pub fn warnings(log: &str) -> Vec<String> {
+    let notes: Vec<(usize, FaultMarker)> = placed(log, FaultMarker::parse);
+    let ends: Vec<(usize, HealMarker)> = placed(log, HealMarker::parse);
+    let is_over = |at: usize, (noted, note): &(usize, FaultMarker)| {
+        let is_between = |(end, healed): &&(usize, HealMarker)| healed.ends(note) && (at < *end) != (noted < end);
+        // A store is slow to notice freed space, so allow one more round.
         ends.iter().filter(is_between).count() > usize::from(note.fault == Fault::DiskFull)
     };
     let is_excused = |at: usize, line: &str| {
-        notes.iter().any(|noted| is_by(&noted.1, line, false) && (!is_over(at, noted) || is_by(&noted.1, line, true)))
+        notes
+            .iter()
+            .any(|noted| explains(&noted.1, line, false) && (!is_over(at, noted) || explains(&noted.1, line, true)))
     };
-    let is_loud = |(_, line): &(usize, &str)| {
+    let is_warning = |(_, line): &(usize, &str)| {
         let mut words = line.split_whitespace().take(3);
         let json = line.contains("\"level\":\"WARN\"") || line.contains("\"level\":\"ERROR\"");
         words.any(|word| word == "WARN" || word == "ERROR") || json || line.contains("panicked at")
     };
-    let lines = log.lines().enumerate().filter(is_loud).map(|(at, line)| (at, plain(line)));
+    let lines = log.lines().enumerate().filter(is_warning).map(|(at, line)| (at, plain(line)));
     lines.filter(|(at, line)| !is_excused(*at, line)).map(|(_, line)| without_numbers(&line)).collect()
 }
 
-/// What the lines of a log are read as, with their places.
+/// Returns the lines that `parse` accepts, with their positions.
 fn placed<T>(log: &str, parse: impl Fn(&str) -> Option<T>) -> Vec<(usize, T)> {
     log.lines().enumerate().filter_map(|(at, line)| Some((at, parse(line)?))).collect()
 }
 
-/// A JSON object as a line for people; anything else as it is.
+/// Renders a JSON log line as text. Other lines are unchanged.
 fn plain(line: &str) -> String {
     let Ok(mut fields) = serde_json::from_str::<Map<String, Value>>(line) else { return line.to_owned() };
     let mut take = |name: &str| match fields.remove(name) {
@@ -167,7 +171,7 @@ fn plain(line: &str) -> String {
     text
 }
 
-/// A line from its level on, with every run of digits as one sign.
+/// Drops the text before the level and replaces each run of digits with `#`.
 fn without_numbers(line: &str) -> String {
     let from = ["WARN", "ERROR"].iter().filter_map(|level| line.find(level)).min().unwrap_or(0);
     let mut text = String::new();
@@ -186,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_node_says_of_its_files_is_expected_where_these_were_harmed_and_nowhere_else() {
+    fn disk_errors_are_expected_only_for_the_affected_files() {
         let panic = |why: &str| format!("{PANIC} place=log_file.rs panic={why}");
         let (of_sync, of_space) =
             (panic("fdatasync: Input/output error (os error 5)"), panic("No space left on device"));
@@ -207,49 +211,49 @@ mod tests {
             (Some((Fault::DiskFull, None)), "No space left on device (os error 28)", true),
             (Some((Fault::DiskFull, None)), &of_space[..], false),
         ];
-        for (harm, message, belongs) in table {
+        for (injected, message, belongs) in table {
             let line = format!("ERROR drover {message}\n");
-            let note = harm.map(|(fault, file)| Note { fault, file: file.map(str::to_owned) }.line());
-            // It may be noted when the node has said so.
+            let note = injected.map(|(fault, file)| FaultMarker { fault, file: file.map(str::to_owned) }.line());
+            // The marker may follow the node's message.
             let log = line + &note.unwrap_or_default();
-            let left = loud(&log);
+            let left = warnings(&log);
             assert_eq!(left.is_empty(), belongs, "{log}");
             assert!(left.iter().all(|line| !is_expected(line, Fault::ALL)), "{log}");
         }
     }
 
     #[test]
-    fn what_a_node_says_of_its_files_is_expected_until_they_are_mended() {
+    fn disk_errors_are_expected_until_healing() {
         use Fault::{Damage, DiskFull, WriteError};
         let (stopped, full) = ("ERROR drover the replica has stopped", "WARN drover the disk is full");
         let (corrupt, torn) = ("ERROR drover store is corrupt", format!("WARN raft_engine {TORN}"));
-        let harm = |fault| Note { fault, file: None }.line();
-        let mended = |fault| Mended { fault }.line();
-        // What the log of a node says, and which of its lines are left.
+        let injected = |fault| FaultMarker { fault, file: None }.line();
+        let healed = |fault| HealMarker { fault }.line();
+        // The log, and the lines that remain unexplained.
         let table = [
-            (vec![harm(WriteError), stopped.into(), mended(None)], vec![]),
-            (vec![stopped.into(), harm(WriteError), mended(None)], vec![]),
-            (vec![harm(WriteError), mended(None), stopped.into()], vec![stopped]),
-            (vec![stopped.into(), mended(None), harm(WriteError)], vec![stopped]),
-            (vec![harm(WriteError), mended(None), stopped.into(), harm(WriteError)], vec![]),
-            (vec![harm(WriteError), mended(Some(Damage)), stopped.into()], vec![]),
-            // It is found when the node starts the next time.
-            (vec![harm(WriteError), mended(None), torn], vec![]),
-            (vec![harm(Damage), mended(None), corrupt.into()], vec![]),
-            (vec![harm(Damage), mended(Some(Damage)), corrupt.into()], vec![corrupt]),
-            (vec![harm(DiskFull), mended(None), full.into()], vec![]),
-            (vec![harm(DiskFull), mended(None), mended(None), full.into()], vec![full]),
+            (vec![injected(WriteError), stopped.into(), healed(None)], vec![]),
+            (vec![stopped.into(), injected(WriteError), healed(None)], vec![]),
+            (vec![injected(WriteError), healed(None), stopped.into()], vec![stopped]),
+            (vec![stopped.into(), healed(None), injected(WriteError)], vec![stopped]),
+            (vec![injected(WriteError), healed(None), stopped.into(), injected(WriteError)], vec![]),
+            (vec![injected(WriteError), healed(Some(Damage)), stopped.into()], vec![]),
+            // The node finds the torn tail at its next start.
+            (vec![injected(WriteError), healed(None), torn], vec![]),
+            (vec![injected(Damage), healed(None), corrupt.into()], vec![]),
+            (vec![injected(Damage), healed(Some(Damage)), corrupt.into()], vec![corrupt]),
+            (vec![injected(DiskFull), healed(None), full.into()], vec![]),
+            (vec![injected(DiskFull), healed(None), healed(None), full.into()], vec![full]),
         ];
         for (log, left) in table {
-            assert_eq!(loud(&log.join("\n")), left, "{log:?}");
+            assert_eq!(warnings(&log.join("\n")), left, "{log:?}");
         }
     }
 
     #[test]
-    fn what_faults_bring_about_is_a_problem_where_nothing_breaks() {
+    fn fault_warnings_are_unexpected_without_faults() {
         let (link, start) = ("WARN peer cannot be used node=#", "ERROR this server runs without safety guards");
         let table: [(&str, &[Fault], bool); 7] = [
-            // No fault does that.
+            // No fault explains this line.
             ("WARN drover_fsm::moving::import a copy differs from its source job=# shard=#", Fault::ALL, false),
             (link, &[], false),
             (link, &[Fault::Move], true),
@@ -264,24 +268,24 @@ mod tests {
     }
 
     #[test]
-    fn a_process_ends_by_itself_only_for_what_was_broken() {
-        let ending = |said: &str| Ending { node: 1, status: "signal: 6 (SIGABRT)".to_owned(), said: said.to_owned() };
-        let asked = ending(&format!("{CRASH_MESSAGE}txn.prepared"));
-        assert!(is_explained(&asked, &[Fault::Kill, Fault::CrashTxn]) && !is_explained(&asked, &[Fault::Kill]));
+    fn only_an_armed_crash_explains_an_exit() {
+        let exit = |said: &str| Exit { node: 1, status: "signal: 6 (SIGABRT)".to_owned(), said: said.to_owned() };
+        let armed = exit(&format!("{CRASH_MESSAGE}txn.prepared"));
+        assert!(is_explained(&armed, &[Fault::Kill, Fault::CrashTxn]) && !is_explained(&armed, &[Fault::Kill]));
         for said in ["free(): invalid pointer", "drover server: cannot read identity: Input/output error"] {
-            assert!(!is_explained(&ending(said), Fault::ALL), "{said}");
+            assert!(!is_explained(&exit(said), Fault::ALL), "{said}");
         }
     }
 
     #[test]
-    fn lines_of_logs_are_loud_by_their_level_and_counted_without_numbers() {
+    fn warnings_are_selected_by_level_and_normalized() {
         let log = "2026-01-01T00:00:00Z  INFO a: said \"WARN\" once more\n2026-01-01T00:00:00Z  WARN a: peer 17 is gone\n\
                    thread 'x' panicked at src/a.rs:1\n";
-        assert_eq!(loud(log), ["WARN a: peer # is gone", "thread 'x' panicked at src/a.rs:#"]);
+        assert_eq!(warnings(log), ["WARN a: peer # is gone", "thread 'x' panicked at src/a.rs:#"]);
     }
 
     #[test]
-    fn lines_that_are_objects_are_put_into_words() {
+    fn json_lines_are_rendered_as_text() {
         let log = r#"{"timestamp":"2026","level":"WARN","message":"broken (queue=Append, seq=7)","log.target":"raft_engine","log.line":9,"target":"log"}
 {"timestamp":"2026","level":"ERROR","message":"the disk fails","error":"os error 5)","group":"2","target":"drover"}
 {"timestamp":"2026","level":"ERROR","message":"panic","backtrace":"0: a\n1: b","panic":"fdatasync","target":"drover"}
@@ -291,6 +295,6 @@ mod tests {
             "ERROR drover the disk fails error=os error #) group=#",
             "ERROR drover panic panic=fdatasync",
         ];
-        assert_eq!(loud(log), expect);
+        assert_eq!(warnings(log), expect);
     }
 }

@@ -1,0 +1,93 @@
+//! Initial data and final reads.
+
+use std::time::{Duration, Instant};
+
+use drover_client::{Client, Error};
+use drover_testkit::history::Action;
+use serde_json::{Value, json};
+
+use super::Kind;
+use super::generate::{ACCOUNTS, INITIAL_BALANCE, Request};
+use super::perform::{Clients, account, perform};
+use crate::cluster::RANGES;
+use crate::event::{ClientInfo, Completion, Recorder, Type};
+
+/// How long to retry a final read.
+const FINAL_READ_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Writes a workload's initial data.
+///
+/// # Errors
+/// If it cannot be written.
+pub async fn set_up(kind: Kind, client: &Client) -> Result<(), Error> {
+    if kind != Kind::Bank {
+        return Ok(());
+    }
+    let fill = |txn: drover_client::Transaction| async move {
+        (0..ACCOUNTS).for_each(|n| txn.put(account(n), INITIAL_BALANCE.to_string()));
+        Ok::<_, Error>(())
+    };
+    client.transaction(fill).await
+}
+
+/// Reads and records all keys that the clients used.
+///
+/// # Errors
+/// If a read keeps failing after healing.
+pub async fn final_reads(
+    kind: Kind,
+    clients: &Clients,
+    recorder: &Recorder,
+    keys: u64,
+    process: u64,
+) -> Result<(), String> {
+    let who = ClientInfo { process, workload: kind.name(), node: None };
+    for request in final_requests(kind, keys) {
+        let until = Instant::now() + FINAL_READ_TIMEOUT;
+        loop {
+            recorder.invoke(&who, request.f, request.value.clone());
+            let ended = perform(kind, clients, &request).await;
+            let (is_read, why) = (ended.kind == Type::Ok, ended.error.clone());
+            // Reads have no effect, so an unknown outcome counts as a failure.
+            let kind_of_end = if is_read { Type::Ok } else { Type::Fail };
+            recorder.end(&who, request.f, Completion { kind: kind_of_end, ..ended });
+            if is_read {
+                break;
+            }
+            if Instant::now() > until {
+                return Err(format!("{} of {}: {}", request.f, request.value, why.unwrap_or_default()));
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    }
+    Ok(())
+}
+
+fn final_requests(kind: Kind, keys: u64) -> Vec<Request> {
+    let sets = 0..=keys;
+    let all = |name: &'static str| (0..=keys).flat_map(move |n| RANGES.map(|range| format!("{range}/{name}/{n:06}")));
+    let read = |name: &'static str| -> Vec<Request> {
+        all(name).map(|key| Request { f: "read", value: json!({"key": key, "action": Action::Read}) }).collect()
+    };
+    let transaction = |name: &'static str| -> Vec<Request> {
+        let of_set = |n: u64| RANGES.map(|range| json!(["r", format!("{range}/{name}/{n:06}"), null])).to_vec();
+        (0..=keys).map(|n| Request { f: "txn", value: of_set(n).into() }).collect()
+    };
+    match kind {
+        Kind::Append => transaction("append"),
+        Kind::Wr => transaction("wr"),
+        Kind::Register => read("reg"),
+        Kind::Delete => read("del"),
+        Kind::Stale => read("stale"),
+        Kind::Bank => ["read", "scan"].map(|f| Request { f, value: Value::Null }).to_vec(),
+        Kind::Set => sets.map(|n| Request { f: "read", value: json!([n, null]) }).collect(),
+        Kind::Once => vec![Request { f: "holds", value: Value::Null }],
+        Kind::Counter => ["holds", "sent"].map(|f| Request { f, value: Value::Null }).to_vec(),
+        Kind::Monotonic => vec![Request { f: "versions", value: Value::Null }],
+        Kind::LongFork => sets.map(|n| Request { f: "look", value: json!({"pair": n}) }).collect(),
+        Kind::Predicate => sets.map(|n| Request { f: "read", value: json!({"pair": n}) }).collect(),
+        Kind::Settle => vec![Request { f: "held", value: Value::Null }],
+        Kind::Clear => vec![Request { f: "read", value: Value::Null }],
+        Kind::Expiry => sets.map(|n| Request { f: "read", value: json!({"set": n, "at": null}) }).collect(),
+    }
+}
