@@ -1,4 +1,4 @@
-//! What clients did and saw, in the order in which it happened.
+//! Histories of client operations, in real-time order.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,7 +8,7 @@ use std::sync::Mutex;
 
 use serde::{Deserialize, Serialize};
 
-/// What a client asked of one key. Values are numbers; drivers make them unique so that a stale read cannot hide.
+/// A request on one key. Workloads write unique numbers, so that every stale read is detectable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
     /// Read the newest value.
@@ -21,7 +21,7 @@ pub enum Action {
     Cas { expect: Expect, update: Option<u64> },
 }
 
-/// What a compare-and-set requires.
+/// The condition of a compare-and-set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Expect {
     /// No value.
@@ -34,77 +34,77 @@ pub enum Expect {
     Version(u64),
 }
 
-/// A version that an answer showed.
+/// A version returned in a reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Seen {
-    /// `None` if the answer left it out (a compare-and-set that was tried again).
+    /// The value, or `None` if the reply omitted it (a retried compare-and-set).
     pub value: Option<u64>,
-    /// When it was committed, in the 64-bit form.
+    /// The raw 64-bit commit timestamp.
     pub commit_ts: u64,
 }
 
-/// An answer.
+/// The reply to an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Answer {
-    /// To a read; `None`: no value.
+pub enum Reply {
+    /// The result of a read. `None` means that the key is absent.
     Read(Option<Seen>),
-    /// To a write, a delete, or a compare-and-set that succeeded.
+    /// A write, delete or compare-and-set succeeded.
     Written { commit_ts: u64 },
-    /// To a compare-and-set that met something else.
+    /// A compare-and-set failed, and found this version.
     CompareFailed(Option<Seen>),
 }
 
-/// How an operation ended.
+/// How an operation completed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Ending {
-    /// With an answer.
-    Answered(Answer),
-    /// With a definite error: nothing happened and nothing will.
+pub enum Completion {
+    /// The client received a reply.
+    Answered(Reply),
+    /// The client received a definite error: the operation never takes effect.
     Refused,
-    /// Without certainty: it may have happened, may still happen, or never.
+    /// The operation may have taken effect, may do so later, or never.
     Unknown,
 }
 
-/// One operation on one key. Times are places in the order of all events of the history.
+/// One operation on one key. Times are positions in the history's event order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation {
-    /// Who asked.
+    /// The client id.
     pub client: u64,
-    /// Of which key.
+    /// The key.
     pub key: String,
-    /// What was asked.
+    /// The request.
     pub action: Action,
-    /// Before the request was sent.
+    /// The time just before the request was sent.
     pub called: u64,
-    /// After the answer had come; `None` if none came before the history was closed.
+    /// The time just after the operation returned, or `None` if it was still in flight when the history was taken.
     pub returned: Option<u64>,
-    /// `None` if none came.
-    pub ended: Option<Ending>,
+    /// The result, or `None` if the operation never returned.
+    pub ended: Option<Completion>,
 }
 
 impl Operation {
-    /// How it ended; an operation that was never heard of again is of unknown fate.
-    pub fn ending(&self) -> Ending {
-        self.ended.unwrap_or(Ending::Unknown)
+    /// Returns the result. An operation that never returned has an unknown outcome.
+    pub fn completion(&self) -> Completion {
+        self.ended.unwrap_or(Completion::Unknown)
     }
 }
 
 impl fmt::Display for Operation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let returned = self.returned.map_or("never".to_owned(), |at| at.to_string());
-        write!(f, "[{}..{returned}] client {}: {:?} -> {:?}", self.called, self.client, self.action, self.ending())
+        write!(f, "[{}..{returned}] client {}: {:?} -> {:?}", self.called, self.client, self.action, self.completion())
     }
 }
 
-/// A closed history.
+/// A recorded history.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct History {
-    /// In the order of their calls.
+    /// The operations, in call order.
     pub operations: Vec<Operation>,
 }
 
 impl History {
-    /// The operations of each key, in the order of their calls.
+    /// Groups the operations by key, in call order.
     pub fn by_key(&self) -> BTreeMap<String, Vec<Operation>> {
         let mut keys: BTreeMap<String, Vec<Operation>> = BTreeMap::new();
         for operation in &self.operations {
@@ -113,20 +113,20 @@ impl History {
         keys
     }
 
-    /// How many operations were answered, refused, and left unknown.
+    /// Counts the operations by outcome.
     pub fn tally(&self) -> Tally {
         let mut tally = Tally::default();
         for operation in &self.operations {
-            match operation.ending() {
-                Ending::Answered(_) => tally.answered += 1,
-                Ending::Refused => tally.refused += 1,
-                Ending::Unknown => tally.unknown += 1,
+            match operation.completion() {
+                Completion::Answered(_) => tally.answered += 1,
+                Completion::Refused => tally.refused += 1,
+                Completion::Unknown => tally.unknown += 1,
             }
         }
         tally
     }
 
-    /// Writes the history as one JSON object a line.
+    /// Writes the history as one JSON object per line.
     ///
     /// # Errors
     /// If the file cannot be written.
@@ -140,23 +140,23 @@ impl History {
     }
 }
 
-/// Numbers of operations.
+/// Operation counts by outcome.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Tally {
-    /// With an answer.
+    /// Operations that received a reply.
     pub answered: usize,
-    /// With a definite error.
+    /// Operations that failed with a definite error.
     pub refused: usize,
-    /// Without certainty.
+    /// Operations with an unknown outcome.
     pub unknown: usize,
 }
 
-/// Names an operation while it is under way.
+/// Identifies an operation in flight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Call(usize);
 
-/// Takes down what concurrent clients do. The order of events is the order in which they enter the recorder's lock, so
-/// it never claims that one operation returned before another was called unless it did.
+/// Records the operations of concurrent clients. Events are ordered by lock acquisition, so the history shows one
+/// operation returning before another is called only if it really did.
 #[derive(Debug, Default)]
 pub struct Recorder {
     inner: Mutex<Inner>,
@@ -170,12 +170,12 @@ struct Inner {
 }
 
 impl Recorder {
-    /// An empty history.
+    /// Creates an empty recorder.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// To be called before the request is sent.
+    /// Records a call. Use this before sending the request.
     pub fn call(&self, client: u64, key: impl Into<String>, action: Action) -> Call {
         let key = key.into();
         let mut inner = self.lock();
@@ -185,15 +185,15 @@ impl Recorder {
         Call(inner.operations.len() - 1)
     }
 
-    /// To be called after the answer came.
-    pub fn end(&self, call: Call, ending: Ending) {
+    /// Records a return. Use this after receiving the response.
+    pub fn end(&self, call: Call, completion: Completion) {
         let mut inner = self.lock();
         inner.events += 1;
-        inner.answered += usize::from(matches!(ending, Ending::Answered(_)));
+        inner.answered += usize::from(matches!(completion, Completion::Answered(_)));
         let returned = inner.events;
         let operation = &mut inner.operations[call.0];
         operation.returned = Some(returned);
-        operation.ended = Some(ending);
+        operation.ended = Some(completion);
     }
 
     /// How many operations have been answered so far.
@@ -201,7 +201,7 @@ impl Recorder {
         self.lock().answered
     }
 
-    /// Everything so far. Operations that are still under way are of unknown fate in it.
+    /// Returns the history so far. Operations in flight have an unknown outcome.
     pub fn history(&self) -> History {
         History { operations: self.lock().operations.clone() }
     }
@@ -216,11 +216,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_operation_without_an_end_is_of_unknown_fate_and_every_event_has_its_own_place() {
+    fn unfinished_operations_are_unknown_and_event_times_are_distinct() {
         let recorder = Recorder::new();
         let a = recorder.call(1, "k", Action::Read);
         recorder.call(2, "k", Action::Write { value: 7 });
-        recorder.end(a, Ending::Answered(Answer::Read(None)));
+        recorder.end(a, Completion::Answered(Reply::Read(None)));
         let history = recorder.history();
         assert_eq!(history.tally(), Tally { answered: 1, refused: 0, unknown: 1 });
         let [read, write] = &history.operations[..] else { panic!("two operations") };
@@ -228,10 +228,10 @@ mod tests {
     }
 
     #[test]
-    fn a_saved_history_has_one_readable_line_for_each_operation() {
+    fn a_saved_history_has_one_json_line_per_operation() {
         let recorder = Recorder::new();
         let call = recorder.call(1, "k", Action::Cas { expect: Expect::Version(3), update: None });
-        recorder.end(call, Ending::Answered(Answer::CompareFailed(Some(Seen { value: Some(1), commit_ts: 2 }))));
+        recorder.end(call, Completion::Answered(Reply::CompareFailed(Some(Seen { value: Some(1), commit_ts: 2 }))));
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("history.jsonl");
         recorder.history().save(&path).unwrap();

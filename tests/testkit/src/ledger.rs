@@ -1,5 +1,5 @@
-//! What became of writes to keys that are each written once: the acknowledged ones must be found, the refused ones must
-//! not be, and the others may be either.
+//! Tracks the outcomes of writes to write-once keys. Acknowledged writes must be present, refused writes must be
+//! absent, and the others may be either.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,14 +7,14 @@ use std::sync::Mutex;
 
 use bytes::Bytes;
 
-/// What the writer was told.
+/// The outcome of a write, as its client saw it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fate {
-    /// Nothing yet, or that it is not certain.
+pub enum Outcome {
+    /// The write is in flight, or its outcome is unknown.
     Unknown,
-    /// It is done.
+    /// The write was applied.
     Acknowledged,
-    /// It was not done and never will be.
+    /// The write was not applied and never will be.
     Refused,
 }
 
@@ -22,7 +22,7 @@ pub enum Fate {
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Record {
     value: Bytes,
-    fate: Fate,
+    outcome: Outcome,
 }
 
 /// The writes of all clients. Every key is written by one client, once (retries with an idempotency key count as one).
@@ -32,51 +32,51 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    /// Without writes.
+    /// Creates an empty ledger.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// To be called before the write is sent.
+    /// Records a write. Use this before sending it.
     ///
     /// # Panics
     /// If the key was written before.
     pub fn attempt(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) {
-        let record = Record { value: value.into(), fate: Fate::Unknown };
+        let record = Record { value: value.into(), outcome: Outcome::Unknown };
         let before = self.lock().insert(key.into(), record);
         assert!(before.is_none(), "a key of a ledger is written once");
     }
 
-    /// To be called when the write has ended.
+    /// Records the outcome of a write.
     ///
     /// # Panics
     /// If the key was not attempted.
-    pub fn end(&self, key: &[u8], fate: Fate) {
-        self.lock().get_mut(key).expect("the write was attempted").fate = fate;
+    pub fn end(&self, key: &[u8], outcome: Outcome) {
+        self.lock().get_mut(key).expect("the write was attempted").outcome = outcome;
     }
 
-    /// How many writes met each fate: acknowledged, refused, unknown.
+    /// Returns the counts of acknowledged, refused and unknown writes.
     pub fn tally(&self) -> (usize, usize, usize) {
         let records = self.lock();
-        let count = |fate| records.values().filter(|record| record.fate == fate).count();
-        (count(Fate::Acknowledged), count(Fate::Refused), count(Fate::Unknown))
+        let count = |outcome| records.values().filter(|record| record.outcome == outcome).count();
+        (count(Outcome::Acknowledged), count(Outcome::Refused), count(Outcome::Unknown))
     }
 
-    /// Compares the ledger with what was found: all rows of the keys it is about, from one consistent read.
+    /// Compares the ledger with `found`, which must hold all rows of the ledger's keys from one snapshot.
     pub fn audit(&self, found: &BTreeMap<Bytes, Bytes>) -> Audit {
         let records = self.lock();
         let mut audit = Audit::default();
         for (key, record) in records.iter() {
-            match (record.fate, found.get(key)) {
-                (Fate::Acknowledged, Some(value)) if *value == record.value => audit.found += 1,
-                (Fate::Acknowledged, None) => audit.lost.push(key.clone()),
-                (Fate::Refused, Some(_)) => audit.risen.push(key.clone()),
-                (Fate::Refused, None) | (Fate::Unknown, None) => {}
-                (Fate::Unknown, Some(value)) if *value == record.value => audit.unknown_found += 1,
-                (Fate::Acknowledged | Fate::Unknown, Some(_)) => audit.changed.push(key.clone()),
+            match (record.outcome, found.get(key)) {
+                (Outcome::Acknowledged, Some(value)) if *value == record.value => audit.found += 1,
+                (Outcome::Acknowledged, None) => audit.lost.push(key.clone()),
+                (Outcome::Refused, Some(_)) => audit.refused_found.push(key.clone()),
+                (Outcome::Refused, None) | (Outcome::Unknown, None) => {}
+                (Outcome::Unknown, Some(value)) if *value == record.value => audit.unknown_found += 1,
+                (Outcome::Acknowledged | Outcome::Unknown, Some(_)) => audit.changed.push(key.clone()),
             }
         }
-        audit.strange = found.keys().filter(|key| !records.contains_key(*key)).cloned().collect();
+        audit.unexpected = found.keys().filter(|key| !records.contains_key(*key)).cloned().collect();
         audit
     }
 
@@ -85,33 +85,33 @@ impl Ledger {
     }
 }
 
-/// What an audit found.
+/// The result of an audit.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Audit {
-    /// Acknowledged writes that are there.
+    /// Acknowledged writes that are present.
     pub found: usize,
-    /// Writes of unknown fate that are there.
+    /// Writes with an unknown outcome that are present.
     pub unknown_found: usize,
-    /// Acknowledged writes that are not there.
+    /// Acknowledged writes that are missing.
     pub lost: Vec<Bytes>,
-    /// Refused writes that are there.
-    pub risen: Vec<Bytes>,
-    /// Writes that are there with another value.
+    /// Refused writes that are present.
+    pub refused_found: Vec<Bytes>,
+    /// Keys that have the wrong value.
     pub changed: Vec<Bytes>,
-    /// Keys that nobody wrote.
-    pub strange: Vec<Bytes>,
+    /// Keys that no client wrote.
+    pub unexpected: Vec<Bytes>,
 }
 
 impl Audit {
-    /// Whether every promise was kept.
+    /// Whether the audit found no violation.
     pub fn is_clean(&self) -> bool {
-        [&self.lost, &self.risen, &self.changed, &self.strange].into_iter().all(Vec::is_empty)
+        [&self.lost, &self.refused_found, &self.changed, &self.unexpected].into_iter().all(Vec::is_empty)
     }
 
-    /// Fails the test unless every promise was kept.
+    /// Fails the test if the audit found a violation.
     ///
     /// # Panics
-    /// With the keys concerned.
+    /// With the affected keys.
     pub fn assert_clean(&self) {
         assert!(self.is_clean(), "{self}");
     }
@@ -119,16 +119,16 @@ impl Audit {
 
 impl fmt::Display for Audit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} acknowledged writes found, {} of unknown fate found", self.found, self.unknown_found)?;
+        write!(f, "found {} acknowledged and {} unacknowledged writes", self.found, self.unknown_found)?;
         let faults = [
             ("acknowledged but lost", &self.lost),
-            ("refused but there", &self.risen),
-            ("there with another value", &self.changed),
-            ("there but never written", &self.strange),
+            ("refused but present", &self.refused_found),
+            ("with the wrong value", &self.changed),
+            ("present but never written", &self.unexpected),
         ];
         for (name, keys) in faults.into_iter().filter(|(_, keys)| !keys.is_empty()) {
             let first: Vec<String> = keys.iter().take(5).map(|key| drover_keys::escape(key)).collect();
-            write!(f, "; {} {name}, the first: {}", keys.len(), first.join(" "))?;
+            write!(f, "; {} {name}, starting with: {}", keys.len(), first.join(" "))?;
         }
         Ok(())
     }
@@ -138,37 +138,37 @@ impl fmt::Display for Audit {
 mod tests {
     use super::*;
 
-    fn audit(fate: Fate, found: &[(&'static str, &'static str)]) -> Audit {
+    fn audit(outcome: Outcome, found: &[(&'static str, &'static str)]) -> Audit {
         let ledger = Ledger::new();
         ledger.attempt("k", "v");
-        ledger.end(b"k", fate);
+        ledger.end(b"k", outcome);
         ledger.audit(&found.iter().map(|(key, value)| (Bytes::from(*key), Bytes::from(*value))).collect())
     }
 
     #[test]
-    fn each_fate_has_its_faults() {
-        let there = &[("k", "v")][..];
+    fn the_audit_checks_rows_against_each_outcome() {
+        let present = &[("k", "v")][..];
         let changed = &[("k", "w")][..];
         let table = [
-            (Fate::Acknowledged, there, true),
-            (Fate::Acknowledged, &[], false),
-            (Fate::Acknowledged, changed, false),
-            (Fate::Refused, &[], true),
-            (Fate::Refused, there, false),
-            (Fate::Refused, changed, false),
-            (Fate::Unknown, &[], true),
-            (Fate::Unknown, there, true),
-            (Fate::Unknown, changed, false),
-            (Fate::Unknown, &[("other", "v")], false),
+            (Outcome::Acknowledged, present, true),
+            (Outcome::Acknowledged, &[], false),
+            (Outcome::Acknowledged, changed, false),
+            (Outcome::Refused, &[], true),
+            (Outcome::Refused, present, false),
+            (Outcome::Refused, changed, false),
+            (Outcome::Unknown, &[], true),
+            (Outcome::Unknown, present, true),
+            (Outcome::Unknown, changed, false),
+            (Outcome::Unknown, &[("other", "v")], false),
         ];
-        for (fate, found, clean) in table {
-            let audit = audit(fate, found);
-            assert_eq!(audit.is_clean(), clean, "{fate:?} {found:?}: {audit}");
+        for (outcome, found, clean) in table {
+            let audit = audit(outcome, found);
+            assert_eq!(audit.is_clean(), clean, "{outcome:?} {found:?}: {audit}");
         }
     }
 
     #[test]
-    fn a_write_that_was_never_heard_of_again_is_of_unknown_fate() {
+    fn an_unfinished_write_has_an_unknown_outcome() {
         let ledger = Ledger::new();
         ledger.attempt("k", "v");
         assert_eq!(ledger.tally(), (0, 0, 1));

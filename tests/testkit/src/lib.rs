@@ -1,24 +1,24 @@
-//! What tests, the demonstration and benchmarks share: a cluster of real processes, workloads over the public client,
-//! and checkers that decide whether what clients saw could have happened.
+//! Shared tooling for tests, the demo and benchmarks: clusters of real processes, workloads over the public client, and
+//! consistency checkers.
 //!
 //! # Model
 //!
-//! - [`cluster`]: starts `drover server` processes on loopback ports with data directories of their own, and kills,
-//!   stops, drains and restarts them. Everything is waited for by condition and bound, never by sleeping.
-//! - [`history`] and [`check`]: a [`Recorder`] takes down what each client asked and saw;
-//!   [`check::linearizable`] searches for an order that explains it, and
-//!   [`check::timestamps_follow_real_time`] compares commit timestamps with real time.
-//! - [`ledger`]: every write that was acknowledged must be found, none that was refused may be.
-//! - [`workload`]: closed-loop clients that feed both.
-//! - [`nemesis`]: kills and stops nodes meanwhile.
-//! - [`moves`]: moves ranges meanwhile.
+//! - [`cluster`]: starts `drover server` processes on loopback, each with its own data directory, and kills, pauses,
+//!   drains and restarts them. Every wait polls a condition with a timeout instead of sleeping for a fixed time.
+//! - [`history`] and [`check`]: a [`Recorder`] logs each client's requests and replies. [`check::linearizable`]
+//!   searches for an order that explains them, and [`check::timestamps_follow_real_time`] compares commit timestamps
+//!   with real time.
+//! - [`ledger`]: checks that acknowledged writes are present and refused writes are absent.
+//! - [`workload`]: closed-loop clients that produce histories and ledgers.
+//! - [`nemesis`]: kills, pauses and isolates nodes during a workload.
+//! - [`moves`]: moves ranges during a workload.
 //! - [`net`]: cuts and delays the links between nodes.
-//! - [`terminal`]: a program at a terminal of its own, typed at and read from.
+//! - [`terminal`]: drives a program through a pseudo-terminal.
 //!
 //! # Invariants
 //!
-//! - A check that could not be finished is a failure.
-//! - No child process outlives the test process, however that ends.
+//! - A check that does not finish is a failure.
+//! - No child process outlives the test process, however it exits.
 //! - Nothing here retries to make a test pass.
 
 pub mod check;

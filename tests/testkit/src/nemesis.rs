@@ -1,35 +1,35 @@
-//! Breaks nodes of a cluster, round by round, and lets them come back.
+//! Injects node faults one at a time, and lets the cluster recover after each.
 
 use drover_guards::{CrashPoint, Moment, Place, TxnEntry};
 use drover_keys::GroupId;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use crate::cluster::{Cluster, ClusterError, PATIENCE};
+use crate::cluster::{Cluster, ClusterError, TIMEOUT};
 use crate::wait::{WaitError, wait_until};
 
-/// What happens to a node.
+/// A node fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    /// SIGKILL, and a new start once the group has another leader.
+    /// Kills a leader with SIGKILL, and restarts it once the group has a new leader.
     KillLeader,
-    /// SIGSTOP until the group has another leader, then SIGCONT: a leader that does not know that it was replaced.
+    /// Pauses a leader with SIGSTOP until the group has a new one. It resumes unaware that it was replaced.
     StopLeader,
-    /// The links of the leader carry nothing until the group has another one, and then all at once what was sent meanwhile. For
-    /// clusters that were built [`crate::cluster::ClusterBuilder::cuttable`].
-    CutLeader,
-    /// SIGKILL of any node, and a new start at once.
+    /// Isolates a leader until the group has a new one, then delivers the delayed traffic. Requires
+    /// [`crate::cluster::ClusterBuilder::with_proxies`].
+    IsolateLeader,
+    /// Kills a random node and restarts it immediately.
     KillAny,
-    /// SIGKILL of all nodes at once, and new starts.
+    /// Kills all nodes, then restarts them.
     KillAll,
-    /// SIGSTOP of any node while the workload makes progress through the others, then SIGCONT.
+    /// Pauses a random node until the workload has made progress through the others.
     StopAny,
-    /// A node that crashes while it coordinates a transaction, at a random step, and starts again. The workload has to commit
-    /// transactions of several groups through every node.
-    LoseCoordinator,
+    /// Crashes a transaction coordinator at a random step, and restarts it. The workload must commit multi-group
+    /// transactions through every node.
+    CrashCoordinator,
 }
 
-/// Between the steps of a transaction that is committed.
+/// The crash points between the steps of a successful commit.
 const COORDINATOR_POINTS: [CrashPoint; 7] = [
     CrashPoint::Txn(TxnEntry::PreparePrimary, Moment::Answered),
     CrashPoint::Txn(TxnEntry::PrepareSecondary, Moment::Answered),
@@ -40,12 +40,12 @@ const COORDINATOR_POINTS: [CrashPoint; 7] = [
     CrashPoint::Txn(TxnEntry::ResolveCommitted, Moment::Answered),
 ];
 
-/// Does one fault after the other, each on the leader of a random one of `groups`. Before the first, and after each,
-/// waits until all nodes are ready and the workload has made progress: until `successes` has grown by `progress`.
+/// Injects `faults` in order. Leader faults pick one of `groups` at random. After each fault, waits until all nodes are
+/// ready. Before the first fault and after each, waits until `successes` has grown by `progress`.
 ///
 /// # Errors
 /// If the cluster does not recover.
-pub async fn strike(
+pub async fn inject_faults(
     cluster: &Cluster,
     groups: &[GroupId],
     faults: &[Fault],
@@ -59,27 +59,27 @@ pub async fn strike(
         let group = groups[rng.random_range(0..groups.len())];
         match fault {
             Fault::KillLeader => {
-                let leader = cluster.leader(group, PATIENCE).await?;
+                let leader = cluster.leader(group, TIMEOUT).await?;
                 cluster.node(leader).kill()?;
-                cluster.leader_after(leader, group, PATIENCE).await?;
+                cluster.leader_after(leader, group, TIMEOUT).await?;
                 cluster.node(leader).start()?;
             }
             Fault::StopLeader => {
-                let leader = cluster.leader(group, PATIENCE).await?;
+                let leader = cluster.leader(group, TIMEOUT).await?;
                 cluster.node(leader).stop()?;
-                cluster.leader_after(leader, group, PATIENCE).await?;
+                cluster.leader_after(leader, group, TIMEOUT).await?;
                 cluster.node(leader).resume()?;
             }
-            Fault::CutLeader => {
-                let leader = cluster.leader(group, PATIENCE).await?;
-                cluster.cut_off(leader);
-                let gone_on = async {
-                    cluster.leader_after(leader, group, PATIENCE).await?;
+            Fault::IsolateLeader => {
+                let leader = cluster.leader(group, TIMEOUT).await?;
+                cluster.isolate(leader);
+                let progressed = async {
+                    cluster.leader_after(leader, group, TIMEOUT).await?;
                     Ok::<_, ClusterError>(advance(progress / 10, &successes).await?)
                 };
-                let gone_on = gone_on.await;
-                cluster.mend();
-                gone_on?;
+                let progressed = progressed.await;
+                cluster.heal();
+                progressed?;
             }
             Fault::KillAny => {
                 let nodes = cluster.nodes();
@@ -87,7 +87,7 @@ pub async fn strike(
             }
             Fault::KillAll => {
                 cluster.kill_all()?;
-                cluster.start_all(PATIENCE).await?;
+                cluster.start_all(TIMEOUT).await?;
             }
             Fault::StopAny => {
                 let node = &cluster.nodes()[rng.random_range(0..cluster.nodes().len())];
@@ -96,18 +96,18 @@ pub async fn strike(
                 node.resume()?;
                 advanced?;
             }
-            Fault::LoseCoordinator => {
+            Fault::CrashCoordinator => {
                 let node = &cluster.nodes()[rng.random_range(0..cluster.nodes().len())];
                 let point = COORDINATOR_POINTS[rng.random_range(0..COORDINATOR_POINTS.len())];
                 node.crash_at(Some(&point.to_string()));
                 let restarted = node.restart();
                 node.crash_at(None);
                 restarted?;
-                node.wait_crash(point, PATIENCE).await?;
+                node.wait_crash(point, TIMEOUT).await?;
                 node.start()?;
             }
         }
-        cluster.wait_ready(PATIENCE).await?;
+        cluster.wait_ready(TIMEOUT).await?;
         advance(progress, &successes).await?;
     }
     Ok(())
@@ -116,7 +116,7 @@ pub async fn strike(
 async fn advance(progress: usize, successes: impl Fn() -> usize) -> Result<(), WaitError> {
     let goal = successes() + progress;
     let what = format!("{goal} operations to have succeeded");
-    wait_until(&what, PATIENCE, async || {
+    wait_until(&what, TIMEOUT, async || {
         let now = successes();
         if now >= goal { Ok(()) } else { Err(format!("{now} operations")) }
     })

@@ -1,7 +1,7 @@
-//! A program at a terminal of its own: what a person types, and what the person sees.
+//! Drives a program through a pseudo-terminal.
 //!
-//! A pseudo terminal of the kernel stands between the test and the program, so Ctrl-C is a signal and line editing works as it does
-//! for people. What is seen is the text without colours and cursor movements.
+//! Ctrl-C raises a signal and line editing works, as they do for a user. Tests see the output without colours and
+//! cursor movements.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -25,16 +25,16 @@ pub const ENTER: &str = "\r";
 /// Tab.
 pub const TAB: &str = "\t";
 
-/// What was waited for did not appear.
+/// The expected text did not appear.
 #[derive(Debug, thiserror::Error)]
-#[error("waited {waited:?} for {wanted:?} to appear on the terminal; seen since the last: {seen:?}")]
+#[error("waited {waited:?} for {wanted:?} to appear on the terminal; output since the last match: {seen:?}")]
 pub struct NotSeen {
     wanted: String,
     waited: Duration,
     seen: String,
 }
 
-/// What the program has written so far.
+/// The program's output so far.
 #[derive(Debug, Default)]
 struct Screen {
     bytes: Vec<u8>,
@@ -49,15 +49,15 @@ pub struct Terminal {
     child: Child,
     keyboard: File,
     screen: Shared,
-    /// How much of the text was waited for already.
+    /// Bytes of text consumed by earlier matches.
     read: usize,
 }
 
 impl Terminal {
-    /// Starts a program at a terminal of 40 lines by 200 columns. It dies with the thread that called this.
+    /// Starts a program on a terminal of 40 lines by 200 columns. The program is killed when the calling thread exits.
     ///
     /// # Errors
-    /// If there is no terminal to be had, or the program cannot be started.
+    /// If the terminal cannot be opened or the program cannot be started.
     pub fn start(mut command: Command) -> io::Result<Self> {
         let master = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC)?;
         grantpt(&master)?;
@@ -66,13 +66,13 @@ impl Terminal {
         let slave: OwnedFd = rustix::fs::open(&path, OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC, Mode::empty())?;
         tcsetwinsize(&slave, Winsize { ws_row: 40, ws_col: 200, ws_xpixel: 0, ws_ypixel: 0 })?;
         command.stdin(slave.try_clone()?).stdout(slave.try_clone()?).stderr(slave).env("TERM", "xterm");
-        // SAFETY: the closure runs between fork and exec and makes system calls that are async-signal-safe; it neither allocates nor
-        // takes locks.
+        // SAFETY: the closure runs between fork and exec and makes system calls that are async-signal-safe; it neither
+        // allocates nor takes locks.
         unsafe {
             command.pre_exec(|| {
                 set_parent_process_death_signal(Some(Signal::KILL))?;
                 setsid()?;
-                // What a shell starts in the background ignores these, and so would whatever that starts.
+                // A shell's background jobs ignore these signals, and their children would inherit that.
                 for signal in [libc::SIGINT, libc::SIGQUIT] {
                     if libc::signal(signal, libc::SIG_DFL) == libc::SIG_ERR {
                         return Err(io::Error::last_os_error());
@@ -82,7 +82,7 @@ impl Terminal {
             });
         }
         let child = command.spawn()?;
-        // The command holds the slave; without it the end of the program is the end of what is read.
+        // Close our handles to the slave side, so that reads end when the program exits.
         drop(command);
         let screen = Shared::default();
         let keyboard = File::from(master);
@@ -99,14 +99,14 @@ impl Terminal {
         self.keyboard.write_all(keys.as_bytes())
     }
 
-    /// Waits until `wanted` appears behind what was waited for before; everything from there up to it, and it.
+    /// Waits until `wanted` appears after the previous match. Returns the new text up to and including it.
     ///
     /// # Errors
-    /// After `bound`, or when the program has ended without it.
-    pub fn see(&mut self, wanted: &str, bound: Duration) -> Result<String, NotSeen> {
-        let deadline = Instant::now() + bound;
+    /// If `timeout` expires or the program exits first.
+    pub fn wait_for(&mut self, wanted: &str, timeout: Duration) -> Result<String, NotSeen> {
+        let deadline = Instant::now() + timeout;
         let (lock, changed) = &*self.screen;
-        let mut screen = hold(lock);
+        let mut screen = lock_screen(lock);
         loop {
             let text = text_of(&screen.bytes);
             let unread = &text[self.read..];
@@ -117,20 +117,20 @@ impl Terminal {
             }
             let left = deadline.saturating_duration_since(Instant::now());
             if screen.closed || left.is_zero() {
-                return Err(NotSeen { wanted: wanted.to_owned(), waited: bound, seen: unread.to_owned() });
+                return Err(NotSeen { wanted: wanted.to_owned(), waited: timeout, seen: unread.to_owned() });
             }
             screen = changed.wait_timeout(screen, left).unwrap_or_else(PoisonError::into_inner).0;
         }
     }
 
-    /// Waits until the program has ended; how, and what it wrote behind what was waited for.
+    /// Waits until the program exits. Returns its status and the output after the last match.
     ///
     /// # Errors
-    /// If it cannot be waited for.
+    /// If waiting for the process fails.
     pub fn end(mut self) -> io::Result<(ExitStatus, String)> {
         let status = self.child.wait()?;
         let (lock, changed) = &*self.screen;
-        let screen = changed.wait_while(hold(lock), |screen| !screen.closed);
+        let screen = changed.wait_while(lock_screen(lock), |screen| !screen.closed);
         let screen = screen.unwrap_or_else(PoisonError::into_inner);
         Ok((status, text_of(&screen.bytes)[self.read..].to_owned()))
     }
@@ -138,22 +138,22 @@ impl Terminal {
 
 impl Drop for Terminal {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The program may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-fn hold(screen: &Mutex<Screen>) -> MutexGuard<'_, Screen> {
+fn lock_screen(screen: &Mutex<Screen>) -> MutexGuard<'_, Screen> {
     screen.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Reads until nobody holds the other side any more, which the kernel reports as an error.
+/// Reads until the slave side is closed, which the kernel reports as an error.
 fn read_all(mut source: File, screen: &(Mutex<Screen>, Condvar)) {
     let mut buffer = [0; 4096];
     loop {
         let read = source.read(&mut buffer).unwrap_or(0);
-        let mut held = hold(&screen.0);
+        let mut held = lock_screen(&screen.0);
         held.bytes.extend_from_slice(&buffer[..read]);
         held.closed = read == 0;
         screen.1.notify_all();
@@ -163,21 +163,21 @@ fn read_all(mut source: File, screen: &(Mutex<Screen>, Condvar)) {
     }
 }
 
-/// The text in what a program wrote to a terminal: without escape sequences and carriage returns, up to the last whole character
-/// or sequence. More bytes only ever add to it.
+/// Strips escape sequences and carriage returns from terminal output, up to the last complete character or sequence.
+/// More input only ever appends to the result.
 fn text_of(bytes: &[u8]) -> String {
     let mut text = Vec::new();
     let mut rest = bytes;
-    while let Some((first, behind)) = rest.split_first() {
+    while let Some((first, tail)) = rest.split_first() {
         rest = match first {
-            0x1b => match end_of_sequence(behind) {
-                Some(length) => &behind[length..],
+            0x1b => match end_of_sequence(tail) {
+                Some(length) => &tail[length..],
                 None => break,
             },
-            b'\r' => behind,
+            b'\r' => tail,
             _ => {
                 text.push(*first);
-                behind
+                tail
             }
         };
     }
@@ -186,17 +186,17 @@ fn text_of(bytes: &[u8]) -> String {
         Err(error) => {
             let whole = error.utf8_error().valid_up_to();
             let mut text = error.into_bytes();
-            // Half a character at the end; a program that writes something else than text is no subject of this.
+            // Drop a trailing partial character. Binary output is not supported.
             text.truncate(whole);
             String::from_utf8(text).unwrap_or_default()
         }
     }
 }
 
-/// How many bytes behind an escape belong to it.
-fn end_of_sequence(behind: &[u8]) -> Option<usize> {
-    match behind.first()? {
-        b'[' => behind.iter().skip(1).position(|byte| (0x40..=0x7e).contains(byte)).map(|at| at + 2),
+/// Returns the length of the sequence that follows an escape byte, or `None` if it is incomplete.
+fn end_of_sequence(tail: &[u8]) -> Option<usize> {
+    match tail.first()? {
+        b'[' => tail.iter().skip(1).position(|byte| (0x40..=0x7e).contains(byte)).map(|at| at + 2),
         _ => Some(1),
     }
 }
@@ -205,10 +205,10 @@ fn end_of_sequence(behind: &[u8]) -> Option<usize> {
 mod tests {
     use super::*;
 
-    const BOUND: Duration = Duration::from_secs(60);
+    const TIMEOUT: Duration = Duration::from_secs(60);
 
     #[test]
-    fn text_is_what_a_person_sees_and_never_shrinks() {
+    fn text_omits_escape_sequences_and_never_shrinks() {
         let written = "\x1b[?2004h\rdrover…> \x1b[J\x1b[1;32mgreen\x1b[m\x1b=\r\nend".as_bytes();
         assert_eq!(text_of(written), "drover…> green\nend");
         for length in 0..written.len() {
@@ -217,20 +217,20 @@ mod tests {
     }
 
     #[test]
-    fn what_is_typed_reaches_the_program_and_ctrl_c_is_a_signal() {
+    fn input_reaches_the_program_and_ctrl_c_is_a_signal() {
         let mut terminal = Terminal::start(Command::new("cat")).unwrap();
         terminal.press("hello\r").unwrap();
-        // Once by the terminal, once by the program.
-        assert_eq!(terminal.see("hello\nhello\n", BOUND).unwrap(), "hello\nhello\n");
+        // The terminal echoes the line, and then `cat` prints it.
+        assert_eq!(terminal.wait_for("hello\nhello\n", TIMEOUT).unwrap(), "hello\nhello\n");
         terminal.press(CTRL_D).unwrap();
         assert!(terminal.end().unwrap().0.success());
         let mut terminal = Terminal::start(Command::new("cat")).unwrap();
         terminal.press("x\r").unwrap();
-        terminal.see("x\nx\n", BOUND).unwrap();
+        terminal.wait_for("x\nx\n", TIMEOUT).unwrap();
         terminal.press(CTRL_C).unwrap();
         let (status, _) = terminal.end().unwrap();
         assert_eq!(std::os::unix::process::ExitStatusExt::signal(&status), Some(2));
         let mut terminal = Terminal::start(Command::new("true")).unwrap();
-        assert!(terminal.see("nothing", BOUND).unwrap_err().to_string().contains("nothing"));
+        assert!(terminal.wait_for("nothing", TIMEOUT).unwrap_err().to_string().contains("nothing"));
     }
 }

@@ -1,5 +1,4 @@
-//! Clients that read and write for as long as something else happens, and what they saw: what benchmarks of changes have in
-//! common.
+//! Background reads and writes with latency measurement, for the benchmarks of cluster changes.
 
 use std::time::{Duration, Instant};
 
@@ -9,26 +8,26 @@ use hdrhistogram::Histogram;
 use rand::{Rng, RngCore};
 use tokio_util::sync::CancellationToken;
 
-/// Which clients there are.
+/// The parameters of the workload.
 #[derive(Debug, Clone)]
 pub struct Traffic {
-    /// Nodes to start from.
+    /// Addresses of the nodes to connect to.
     pub endpoints: Vec<String>,
-    /// Clients that read and write, half and half, each with one request at a time.
+    /// Number of clients. Each sends 50% gets and 50% puts, one request at a time.
     pub clients: usize,
-    /// Keys they use: 0 up to this, as by [`key`].
+    /// Number of distinct keys; see [`key`].
     pub keys: u64,
-    /// Size of what they write.
+    /// Size of each written value.
     pub value_bytes: usize,
 }
 
 /// Latencies of one phase, in microseconds.
 pub struct Latencies {
-    /// Of reads.
+    /// Read latencies.
     pub gets: Histogram<u64>,
-    /// Of writes.
+    /// Write latencies.
     pub puts: Histogram<u64>,
-    /// How many requests ended with an error.
+    /// Number of failed requests.
     pub failed: u64,
     /// The first of those errors.
     pub first_error: Option<String>,
@@ -36,7 +35,7 @@ pub struct Latencies {
 
 impl Latencies {
     fn new() -> anyhow::Result<Self> {
-        // Up to a minute; what is longer counts as that.
+        // Latencies are capped at one minute.
         let empty = Histogram::new_with_max(60_000_000, 3)?;
         Ok(Self { gets: empty.clone(), puts: empty, failed: 0, first_error: None })
     }
@@ -52,7 +51,7 @@ impl Latencies {
     }
 }
 
-/// The key with this number.
+/// Formats key number `n`.
 pub fn key(n: u64) -> String {
     format!("{n:012}")
 }
@@ -61,7 +60,7 @@ impl Traffic {
     /// Runs the clients for as long as `work` takes.
     ///
     /// # Errors
-    /// If no node answers, or `work` fails.
+    /// If no node responds, or `work` fails.
     pub async fn during<T>(
         &self,
         work: impl Future<Output = anyhow::Result<T>>,
@@ -69,7 +68,7 @@ impl Traffic {
         let stop = CancellationToken::new();
         let mut clients = Vec::new();
         for _ in 0..self.clients {
-            let client = Client::connect(&self.endpoints).await.context("no node answers")?;
+            let client = Client::connect(&self.endpoints).await.context("cannot connect to any node")?;
             clients.push(tokio::spawn(drive(client, self.keys, self.value_bytes, stop.clone())));
         }
         let began = Instant::now();
@@ -83,11 +82,11 @@ impl Traffic {
         Ok((done?, all, took))
     }
 
-    /// Runs the clients alone: three seconds that do not count, then `seconds`.
+    /// Measures the baseline for `seconds`, after a three-second warm-up.
     ///
     /// # Errors
-    /// If no node answers.
-    pub async fn alone(&self, seconds: u64) -> anyhow::Result<Latencies> {
+    /// If no node responds.
+    pub async fn baseline(&self, seconds: u64) -> anyhow::Result<Latencies> {
         for (seconds, counts) in [(3, false), (seconds, true)] {
             let pause = async {
                 tokio::time::sleep(Duration::from_secs(seconds)).await;
@@ -102,7 +101,7 @@ impl Traffic {
     }
 }
 
-/// One client, until it is stopped.
+/// Runs one client until `stop` is cancelled.
 async fn drive(client: Client, keys: u64, value_bytes: usize, stop: CancellationToken) -> anyhow::Result<Latencies> {
     let mut seen = Latencies::new()?;
     while !stop.is_cancelled() {
@@ -125,14 +124,14 @@ async fn drive(client: Client, keys: u64, value_bytes: usize, stop: Cancellation
     Ok(seen)
 }
 
-/// Bytes that do not compress.
+/// Returns incompressible bytes.
 pub fn value(bytes: usize) -> Vec<u8> {
     let mut value = vec![0; bytes];
     rand::rng().fill_bytes(&mut value);
     value
 }
 
-/// Both phases as a table in Markdown.
+/// Formats both phases as a Markdown table.
 pub fn table(before: &Latencies, during: &Latencies) -> String {
     let head = "| requests | p50 ms before | p50 ms during | p99 ms before | p99 ms during | p99 during ÷ before |\n\
                 |---|---:|---:|---:|---:|---:|\n";

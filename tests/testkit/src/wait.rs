@@ -1,42 +1,42 @@
-//! Waiting for a condition, with a bound.
+//! Waits for a condition, with a timeout.
 
 use std::time::{Duration, Instant};
 
-/// Between two looks.
-const POLL: Duration = Duration::from_millis(10);
+/// The delay between polls.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// What was waited for did not come.
+/// A wait timed out.
 #[derive(Debug, thiserror::Error)]
 #[error("waited {waited:?} for {what}; last seen: {last}")]
 pub struct WaitError {
     /// The condition, as a noun phrase.
     pub what: String,
-    /// The bound.
+    /// The timeout.
     pub waited: Duration,
-    /// What the last look showed instead.
+    /// The result of the last poll.
     pub last: String,
 }
 
-/// Looks until `look` gives a value; an `Err` of a look says what was seen instead.
+/// Calls `poll` until it succeeds. Its errors should describe the observed state.
 ///
 /// # Errors
-/// After `bound`, with what the last look showed. A look that hangs counts as well.
+/// Returns the last observed state when `timeout` expires, even if a poll hangs.
 pub async fn wait_until<T, E: std::fmt::Display>(
     what: &str,
-    bound: Duration,
-    mut look: impl AsyncFnMut() -> Result<T, E>,
+    timeout: Duration,
+    mut poll: impl AsyncFnMut() -> Result<T, E>,
 ) -> Result<T, WaitError> {
-    let deadline = Instant::now() + bound;
+    let deadline = Instant::now() + timeout;
     let mut last = "nothing yet".to_owned();
     while let Some(left) = deadline.checked_duration_since(Instant::now()) {
-        match tokio::time::timeout(left, look()).await {
+        match tokio::time::timeout(left, poll()).await {
             Ok(Ok(value)) => return Ok(value),
             Ok(Err(seen)) => last = seen.to_string(),
             Err(_) => break,
         }
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
-    Err(WaitError { what: what.to_owned(), waited: bound, last })
+    Err(WaitError { what: what.to_owned(), waited: timeout, last })
 }
 
 #[cfg(test)]
@@ -44,21 +44,21 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_error_tells_what_was_seen_last() {
-        let mut looks = 0;
+    async fn the_error_reports_the_last_poll() {
+        let mut polls = 0;
         let error = wait_until("the end", Duration::from_millis(50), async || {
-            looks += 1;
-            Err::<(), _>(format!("look {looks}"))
+            polls += 1;
+            Err::<(), _>(format!("poll {polls}"))
         })
         .await
         .unwrap_err();
-        assert!(error.last.starts_with("look "), "{error}");
+        assert!(error.last.starts_with("poll "), "{error}");
     }
 
     #[tokio::test]
-    async fn a_look_that_hangs_does_not_outlast_the_bound() {
-        let bound = Duration::from_millis(50);
-        let look = async || std::future::pending::<Result<(), String>>().await;
-        assert!(wait_until("nothing", bound, look).await.is_err());
+    async fn a_hanging_poll_times_out() {
+        let timeout = Duration::from_millis(50);
+        let poll = async || std::future::pending::<Result<(), String>>().await;
+        assert!(wait_until("nothing", timeout, poll).await.is_err());
     }
 }

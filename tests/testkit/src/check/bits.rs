@@ -22,7 +22,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sets_are_equal_exactly_if_they_hold_the_same_numbers() {
+    fn sets_with_the_same_members_are_equal() {
         let of = |numbers: &[usize]| {
             let mut bits = Bits::new(130);
             numbers.iter().for_each(|number| bits.insert(*number));

@@ -1,52 +1,58 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Findings;
-use crate::ledger::Fate;
+use crate::ledger::Outcome;
 
-/// One is added to some counters by one transaction, which leaves a mark as well.
+/// A transaction that increments some counters and writes a marker key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Addition {
-    /// Names its mark; unique.
-    pub mark: String,
-    /// The counters.
+pub struct Increment {
+    /// The unique name of the marker.
+    pub marker: String,
+    /// The keys of the incremented counters.
     pub counters: Vec<String>,
-    /// What became of it, in the end.
-    pub fate: Fate,
+    /// The final outcome.
+    pub outcome: Outcome,
 }
 
-/// Checks that every counter holds as much as additions to it came through, and that their marks and no others are there.
+/// Checks that each counter equals its number of committed increments, and that exactly the committed transactions left
+/// markers.
 ///
 /// # Errors
-/// Counters that hold something else, marks that are missing or should not be there, and additions that were not settled.
+/// Lists wrong counters, missing or unexpected markers, and transactions that were not settled.
 pub fn counted_once(
-    additions: &[Addition],
+    increments: &[Increment],
     counters: &BTreeMap<String, u64>,
-    marks: &BTreeSet<String>,
+    markers: &BTreeSet<String>,
 ) -> Result<(), Findings> {
     let mut found = Vec::new();
     let mut expected: BTreeMap<&str, u64> = counters.keys().map(|counter| (counter.as_str(), 0)).collect();
     let mut known: BTreeSet<&str> = BTreeSet::new();
-    for addition in additions {
-        known.insert(&addition.mark);
-        let is_there = marks.contains(&addition.mark);
-        match (addition.fate, is_there) {
-            (Fate::Unknown, _) => found.push(format!("what became of {} was not settled", addition.mark)),
-            (Fate::Acknowledged, false) => found.push(format!("{} came through and left no mark", addition.mark)),
-            (Fate::Refused, true) => found.push(format!("{} did not come through and left a mark", addition.mark)),
-            (Fate::Acknowledged, true) | (Fate::Refused, false) => {}
+    for increment in increments {
+        known.insert(&increment.marker);
+        let has_marker = markers.contains(&increment.marker);
+        match (increment.outcome, has_marker) {
+            (Outcome::Unknown, _) => found.push(format!("the outcome of {} was not settled", increment.marker)),
+            (Outcome::Acknowledged, false) => found.push(format!("{} committed but left no marker", increment.marker)),
+            (Outcome::Refused, true) => found.push(format!("{} was refused but left a marker", increment.marker)),
+            (Outcome::Acknowledged, true) | (Outcome::Refused, false) => {}
         }
-        if addition.fate == Fate::Acknowledged {
-            addition.counters.iter().for_each(|counter| *expected.entry(counter).or_default() += 1);
+        if increment.outcome == Outcome::Acknowledged {
+            increment.counters.iter().for_each(|counter| *expected.entry(counter).or_default() += 1);
         }
     }
     for (counter, expected) in expected {
-        let held = counters.get(counter).copied().unwrap_or(0);
-        if held != expected {
-            found.push(format!("counter {counter} holds {held}; {expected} additions came through"));
+        let actual = counters.get(counter).copied().unwrap_or(0);
+        if actual != expected {
+            found.push(format!("counter {counter} is {actual}, but {expected} increments committed"));
         }
     }
-    found.extend(marks.iter().filter(|mark| !known.contains(mark.as_str())).map(|mark| format!("nobody left {mark}")));
-    Findings::none_of(found)
+    found.extend(
+        markers
+            .iter()
+            .filter(|marker| !known.contains(marker.as_str()))
+            .map(|marker| format!("unexpected marker {marker}")),
+    );
+    Findings::ok_if_empty(found)
 }
 
 #[cfg(test)]
@@ -54,26 +60,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_counter_holds_what_came_through_once_each() {
-        use Fate::{Acknowledged, Refused, Unknown};
-        let addition = |mark: &str, fate| Addition { mark: mark.into(), counters: vec!["c".into(), "d".into()], fate };
-        let three = [addition("1", Acknowledged), addition("2", Refused), addition("3", Acknowledged)];
-        let open = [addition("1", Acknowledged), addition("2", Unknown)];
+    fn each_committed_increment_counts_exactly_once() {
+        use Outcome::{Acknowledged, Refused, Unknown};
+        let increment = |marker: &str, outcome| Increment {
+            marker: marker.into(),
+            counters: vec!["c".into(), "d".into()],
+            outcome,
+        };
+        let three = [increment("1", Acknowledged), increment("2", Refused), increment("3", Acknowledged)];
+        let unsettled = [increment("1", Acknowledged), increment("2", Unknown)];
         let table = [
-            ("as it was", &three[..], [2, 2], &["1", "3"][..], true),
-            ("one is lost", &three, [1, 2], &["1", "3"], false),
-            ("one was counted twice", &three, [2, 3], &["1", "3"], false),
-            ("a mark is lost", &three, [2, 2], &["1"], false),
-            ("a refused one left a mark", &three, [2, 2], &["1", "2", "3"], false),
-            ("a mark of nobody's", &three, [2, 2], &["1", "3", "4"], false),
-            ("one is not settled", &open, [1, 1], &["1"], false),
+            ("correct", &three[..], [2, 2], &["1", "3"][..], true),
+            ("lost increment", &three, [1, 2], &["1", "3"], false),
+            ("duplicate increment", &three, [2, 3], &["1", "3"], false),
+            ("lost marker", &three, [2, 2], &["1"], false),
+            ("marker of a refused increment", &three, [2, 2], &["1", "2", "3"], false),
+            ("unexpected marker", &three, [2, 2], &["1", "3", "4"], false),
+            ("unsettled increment", &unsettled, [1, 1], &["1"], false),
         ];
-        for (case, additions, [c, d], marks, fine) in table {
+        for (case, increments, [c, d], markers, valid) in table {
             let counters = BTreeMap::from([("c".to_owned(), c), ("d".to_owned(), d)]);
-            let marks = marks.iter().map(|mark| (*mark).to_owned()).collect();
-            assert_eq!(counted_once(additions, &counters, &marks).is_ok(), fine, "{case}");
+            let markers = markers.iter().map(|marker| (*marker).to_owned()).collect();
+            assert_eq!(counted_once(increments, &counters, &markers).is_ok(), valid, "{case}");
         }
-        // A counter that nobody found holds nothing.
+        // A missing counter counts as zero.
         assert!(counted_once(&three[..1], &BTreeMap::new(), &BTreeSet::from(["1".to_owned()])).is_err());
     }
 }

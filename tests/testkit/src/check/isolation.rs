@@ -5,10 +5,10 @@ use adya::{History, Opts, Valid, Workload};
 use super::Findings;
 use crate::workload::Kind;
 
-/// Checks a history of transactions in Jepsen's format, one JSON object a line, for strict serializability.
+/// Checks a transaction history for strict serializability. The input is in Jepsen's format, one JSON object per line.
 ///
 /// # Errors
-/// What contradicts it. A history that shows nothing, or is not judged within `budget`, is an error as well.
+/// Lists the anomalies. A check that is inconclusive or exceeds `budget` also fails.
 pub fn strictly_serializable(history: &str, kind: Kind, budget: Duration) -> Result<(), Findings> {
     let history = History::from_json(history).map_err(|error| Findings(vec![error.to_string()]))?;
     let workload = match kind {
@@ -26,7 +26,7 @@ pub fn strictly_serializable(history: &str, kind: Kind, budget: Duration) -> Res
     let verdict = match report.valid {
         Valid::True => return Ok(()),
         Valid::False => "not strictly serializable",
-        Valid::Unknown => "not judged, which shows nothing",
+        Valid::Unknown => "inconclusive",
     };
     let mut found = vec![format!("{verdict}: {}", report.anomaly_types.join(", "))];
     found.extend(report.anomalies.values().flatten().map(|anomaly| anomaly.explanation.clone()));
@@ -41,33 +41,33 @@ mod tests {
 
     const BUDGET: Duration = Duration::from_secs(10);
 
-    /// Transactions as (process, how it ended, what it did), all under way at once if `at_once`, otherwise one after the
-    /// other.
-    fn history(at_once: bool, transactions: &[(u64, &str, Value)]) -> String {
+    /// Builds a history from (process, completion type, operations). The transactions all overlap if `concurrent`, and
+    /// run serially otherwise.
+    fn history(concurrent: bool, transactions: &[(u64, &str, Value)]) -> String {
         let begin =
             |(process, _, value): &(u64, &str, Value)| json!({"type": "invoke", "process": process, "value": value});
         let end =
             |(process, kind, value): &(u64, &str, Value)| json!({"type": kind, "process": process, "value": value});
-        let events: Vec<Value> = match at_once {
+        let events: Vec<Value> = match concurrent {
             true => transactions.iter().map(begin).chain(transactions.iter().map(end)).collect(),
             false => transactions.iter().flat_map(|one| [begin(one), end(one)]).collect(),
         };
         events.iter().map(|event| format!("{event}\n")).collect()
     }
 
-    fn check(kind: Kind, at_once: bool, transactions: &[(u64, &str, Value)]) -> Result<(), Findings> {
-        strictly_serializable(&history(at_once, transactions), kind, BUDGET)
+    fn check(kind: Kind, concurrent: bool, transactions: &[(u64, &str, Value)]) -> Result<(), Findings> {
+        strictly_serializable(&history(concurrent, transactions), kind, BUDGET)
     }
 
     #[test]
-    fn lists_that_contradict_each_other_are_found() {
-        let fine = [
+    fn list_anomalies_are_detected() {
+        let valid = [
             (0, "ok", json!([["append", "x", 1], ["append", "y", 1]])),
             (1, "ok", json!([["r", "x", [1]], ["append", "x", 2]])),
             (2, "info", json!([["append", "x", 3]])),
             (3, "ok", json!([["r", "x", [1, 2]], ["r", "y", [1]]])),
         ];
-        assert_eq!(check(Kind::List, false, &fine), Ok(()));
+        assert_eq!(check(Kind::List, false, &valid), Ok(()));
         let table = [
             (
                 "write skew",
@@ -79,7 +79,7 @@ mod tests {
                 ],
             ),
             (
-                "half of a transaction",
+                "a fractured read",
                 false,
                 vec![
                     (0, "ok", json!([["append", "x", 1], ["append", "y", 1]])),
@@ -96,12 +96,12 @@ mod tests {
                 ],
             ),
             (
-                "a refused one that is there",
+                "an aborted read",
                 false,
                 vec![(0, "fail", json!([["append", "x", 1]])), (1, "ok", json!([["r", "x", [1]]]))],
             ),
             (
-                "an acknowledged one that is gone",
+                "a lost write",
                 false,
                 vec![
                     (0, "ok", json!([["append", "x", 1]])),
@@ -110,19 +110,19 @@ mod tests {
                 ],
             ),
         ];
-        for (case, at_once, transactions) in table {
-            assert!(check(Kind::List, at_once, &transactions).is_err(), "{case}");
+        for (case, concurrent, transactions) in table {
+            assert!(check(Kind::List, concurrent, &transactions).is_err(), "{case}");
         }
     }
 
     #[test]
-    fn registers_that_contradict_each_other_are_found() {
-        let fine = [
+    fn register_anomalies_are_detected() {
+        let valid = [
             (0, "ok", json!([["w", "x", 1], ["w", "y", 1]])),
             (1, "ok", json!([["r", "x", 1], ["w", "x", 2]])),
             (2, "ok", json!([["r", "x", 2], ["r", "y", 1]])),
         ];
-        assert_eq!(check(Kind::Register, false, &fine), Ok(()));
+        assert_eq!(check(Kind::Register, false, &valid), Ok(()));
         let stale = [
             (0, "ok", json!([["r", "x", null], ["w", "x", 1]])),
             (1, "ok", json!([["r", "x", 1], ["w", "x", 2]])),
@@ -137,9 +137,9 @@ mod tests {
     }
 
     #[test]
-    fn a_history_that_shows_nothing_or_cannot_be_read_fails() {
+    fn an_inconclusive_or_malformed_history_fails() {
         let nothing = check(Kind::List, false, &[(0, "info", json!([["append", "x", 1]]))]).unwrap_err();
-        assert!(nothing.to_string().contains("shows nothing"), "{nothing}");
+        assert!(nothing.to_string().contains("inconclusive"), "{nothing}");
         assert!(strictly_serializable("{", Kind::List, BUDGET).is_err());
     }
 }

@@ -2,30 +2,31 @@ use std::collections::BTreeMap;
 
 use super::Findings;
 
-/// What somebody saw at one moment of two keys, each of which is written once, by different writers.
+/// An atomic read of two keys. Each key is written once, by a different writer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Look {
-    /// Names the two keys.
+pub struct Observation {
+    /// The id of the key pair.
     pub pair: u64,
-    /// How it was looked at, for the message.
+    /// The read method, for error messages.
     pub how: String,
-    /// Whether the write of each was there.
+    /// Whether each write was visible.
     pub seen: [bool; 2],
 }
 
-/// Checks that of two independent writes nobody saw only the first after somebody saw only the second: there is one order.
+/// Checks that all readers agree on the order of two independent writes: if one saw only the first, none may see only
+/// the second.
 ///
 /// # Errors
-/// The looks that contradict each other.
-pub fn no_long_fork(looks: &[Look]) -> Result<(), Findings> {
-    let mut only: BTreeMap<u64, [Option<&Look>; 2]> = BTreeMap::new();
-    for look in looks {
-        let one = match look.seen {
+/// Lists the contradicting observations.
+pub fn no_long_fork(observations: &[Observation]) -> Result<(), Findings> {
+    let mut only: BTreeMap<u64, [Option<&Observation>; 2]> = BTreeMap::new();
+    for observation in observations {
+        let one = match observation.seen {
             [true, false] => 0,
             [false, true] => 1,
             [false, false] | [true, true] => continue,
         };
-        only.entry(look.pair).or_default()[one].get_or_insert(look);
+        only.entry(observation.pair).or_default()[one].get_or_insert(observation);
     }
     let forks = only.values().filter_map(|both| match both {
         [Some(first), Some(second)] => {
@@ -33,24 +34,24 @@ pub fn no_long_fork(looks: &[Look]) -> Result<(), Findings> {
         }
         _ => None,
     });
-    Findings::none_of(forks.collect())
+    Findings::ok_if_empty(forks.collect())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn look(pair: u64, seen: [bool; 2]) -> Look {
-        Look { pair, how: format!("{seen:?}"), seen }
+    fn observation(pair: u64, seen: [bool; 2]) -> Observation {
+        Observation { pair, how: format!("{seen:?}"), seen }
     }
 
     #[test]
-    fn opposite_orders_of_one_pair_are_a_fork_and_those_of_two_pairs_are_none() {
-        let one_order = [[false, false], [true, false], [true, true], [true, false]].map(|seen| look(1, seen));
+    fn only_opposite_orders_of_the_same_pair_are_a_fork() {
+        let one_order = [[false, false], [true, false], [true, true], [true, false]].map(|seen| observation(1, seen));
         assert_eq!(no_long_fork(&one_order), Ok(()));
-        let other_pair = [look(1, [true, false]), look(2, [false, true])];
+        let other_pair = [observation(1, [true, false]), observation(2, [false, true])];
         assert_eq!(no_long_fork(&other_pair), Ok(()));
-        let fork = [look(1, [true, false]), look(1, [true, true]), look(1, [false, true])];
+        let fork = [observation(1, [true, false]), observation(1, [true, true]), observation(1, [false, true])];
         assert_eq!(no_long_fork(&fork).unwrap_err().0.len(), 1);
     }
 }

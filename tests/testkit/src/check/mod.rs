@@ -1,15 +1,16 @@
-//! Decides whether what clients saw could have happened.
+//! Consistency checkers for client histories.
 //!
-//! - [`linearizable`]: every key alone behaves like one register that all clients share.
+//! - [`linearizable`]: each key behaves like a single shared register.
 //! - [`timestamps_follow_real_time`]: commit timestamps are unique and never run backwards.
-//! - [`strictly_serializable`]: transactions on lists or registers, by the crate `adya`.
-//! - [`no_long_fork`]: nobody saw two writes in the order opposite to that in which somebody else did.
-//! - [`own_writes_are_read`]: who alone writes some keys reads what it wrote, through whichever node.
-//! - [`counted_once`]: counters hold what was added to them, however often it was sent.
-//! - [`whole_or_absent`]: of a transaction everything is there, or nothing.
+//! - [`strictly_serializable`]: list or register transactions are strictly serializable, according to the `adya` crate.
+//! - [`no_long_fork`]: no two readers see two writes in opposite orders.
+//! - [`own_writes_are_read`]: the only writer of a key reads its own writes through any node.
+//! - [`counted_once`]: an increment applies once, however often it is sent.
+//! - [`all_or_nothing`]: a transaction's writes are all visible or all absent.
 //!
-//! Everything here is pure: what was seen in, a [`Verdict`] or [`Findings`] out.
+//! The checkers do no I/O. They take observations and return a [`Verdict`] or [`Findings`].
 
+mod atomicity;
 mod bits;
 mod counters;
 mod isolation;
@@ -18,41 +19,40 @@ mod own_writes;
 mod register;
 mod timestamps;
 mod wgl;
-mod whole;
 
 use std::fmt;
 use std::time::{Duration, Instant};
 
-pub use counters::{Addition, counted_once};
+pub use atomicity::{MultiKeyWrite, all_or_nothing};
+pub use counters::{Increment, counted_once};
 pub use isolation::strictly_serializable;
-pub use long_fork::{Look, no_long_fork};
+pub use long_fork::{Observation, no_long_fork};
 pub use own_writes::{SessionEvent, own_writes_are_read};
 pub use timestamps::timestamps_follow_real_time;
-pub use whole::{Spread, whole_or_absent};
 
 use crate::history::{History, Operation};
 
-/// What was seen and could not have happened, or could not be judged: one sentence each. There is at least one.
+/// A non-empty list of anomalies or inconclusive checks, one sentence each.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{}", .0.join("\n"))]
 pub struct Findings(pub Vec<String>);
 
 impl Findings {
-    fn none_of(found: Vec<String>) -> Result<(), Findings> {
+    fn ok_if_empty(found: Vec<String>) -> Result<(), Findings> {
         if found.is_empty() { Ok(()) } else { Err(Findings(found)) }
     }
 }
 
-/// What a checker found.
+/// The result of a check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
-    /// The history could have happened.
+    /// The history is valid.
     Correct,
-    /// It could not have happened.
+    /// The history is invalid.
     Violation(Box<Violation>),
-    /// The time for the check ran out. Tests count this as a failure: a check that gave up has shown nothing.
+    /// The check timed out. This proves nothing, so tests treat it as a failure.
     Unknown {
-        /// The key that was being looked at.
+        /// The key that was being checked.
         key: String,
     },
 }
@@ -66,24 +66,24 @@ impl Verdict {
         match self {
             Verdict::Correct => {}
             Verdict::Violation(violation) => panic!("{violation}"),
-            Verdict::Unknown { key } => panic!("the check ran out of time at key {key:?}; nothing was shown"),
+            Verdict::Unknown { key } => panic!("the check timed out at key {key:?}"),
         }
     }
 }
 
-/// Why a history could not have happened.
+/// A counterexample that shows why a history is invalid.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// The key concerned.
+    /// The affected key.
     pub key: String,
-    /// One sentence.
+    /// A one-sentence summary.
     pub message: String,
-    /// The last operations of the longest order that does work, oldest first.
-    pub worked: Vec<Operation>,
+    /// The last operations of the longest valid order, oldest first.
+    pub linearized: Vec<Operation>,
     /// The operations that cannot follow.
     pub stuck: Vec<Operation>,
-    /// All that was asked of the key meanwhile, what was refused included, in the order of the calls.
-    pub meanwhile: Vec<Operation>,
+    /// All operations on the key in the same period, including refused ones, in call order.
+    pub overlapping: Vec<Operation>,
 }
 
 impl fmt::Display for Violation {
@@ -91,8 +91,8 @@ impl fmt::Display for Violation {
         writeln!(f, "key {:?}: {}", self.key, self.message)?;
         let parts = [
             ("none of these can come next", &self.stuck),
-            ("the longest order that works ends with", &self.worked),
-            ("all that was asked of the key meanwhile", &self.meanwhile),
+            ("the longest valid order ends with", &self.linearized),
+            ("all operations on the key in this period", &self.overlapping),
         ];
         for (what, operations) in parts {
             writeln!(f, "  {what}:")?;
@@ -104,13 +104,13 @@ impl fmt::Display for Violation {
     }
 }
 
-/// Checks that each key of `history` alone is linearizable, which makes the whole history linearizable (Herlihy and
-/// Wing's locality). Keys are shared out over the machine's cores; all have to be done within `budget`.
+/// Checks that each key of `history` is linearizable, which makes the whole history linearizable (Herlihy and Wing's
+/// locality). Keys are checked in parallel, and all must finish within `budget`.
 pub fn linearizable(history: &History, budget: Duration) -> Verdict {
     worst(linearizable_keys(history, budget))
 }
 
-/// As [`linearizable`], with the verdict on each key.
+/// Like [`linearizable`], but returns one verdict per key.
 pub fn linearizable_keys(history: &History, budget: Duration) -> Vec<Verdict> {
     let deadline = Instant::now() + budget;
     let keys: Vec<(String, Vec<Operation>)> = history.by_key().into_iter().collect();
@@ -130,7 +130,7 @@ pub fn linearizable_keys(history: &History, budget: Duration) -> Vec<Verdict> {
     verdicts.into_inner().expect("no worker panics while it holds the lock")
 }
 
-/// A violation says more than a check that gave up, and both more than nothing.
+/// Returns the most severe verdict. A violation outranks a timeout.
 fn worst(verdicts: Vec<Verdict>) -> Verdict {
     let rank = |verdict: &Verdict| match verdict {
         Verdict::Violation(_) => 0,

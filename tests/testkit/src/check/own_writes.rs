@@ -1,73 +1,73 @@
 use std::collections::BTreeMap;
 
 use super::Findings;
-use crate::ledger::Fate;
+use crate::ledger::Outcome;
 
-/// What a session did that alone writes its keys, one thing after the other.
+/// One step of a sequential session that is the only writer of its keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SessionEvent {
-    /// It wrote a value, which is unique, under some keys at once.
+    /// An atomic write of a unique value to some keys.
     Wrote {
         /// The keys.
         keys: Vec<String>,
-        /// What was written under each.
+        /// The value written to each key.
         value: u64,
-        /// What the session was told.
-        fate: Fate,
+        /// The outcome that the session saw.
+        outcome: Outcome,
     },
-    /// It read a key.
+    /// A read of one key.
     Read {
         /// The key.
         key: String,
-        /// What it held.
+        /// The value returned.
         value: Option<u64>,
-        /// How it was read, for the message.
+        /// The read method, for error messages.
         how: String,
     },
 }
 
-/// Checks that every read shows the last acknowledged write of its key, or one of unknown fate: a refused, an older or somebody
-/// else's value never, and after an acknowledged write not nothing.
+/// Checks that every read returns the last acknowledged write of its key, or a write with an unknown outcome. Refused,
+/// stale and foreign values are errors, as is a missing value after an acknowledged write.
 ///
 /// # Errors
-/// The reads that show something else.
+/// Lists the invalid reads.
 pub fn own_writes_are_read(session: &[SessionEvent]) -> Result<(), Findings> {
-    // For each key the last acknowledged write, and all that may still happen.
+    // Per key: the last acknowledged write, and the writes that may still apply.
     let mut keys: BTreeMap<&str, (Option<u64>, Vec<u64>)> = BTreeMap::new();
     let mut found = Vec::new();
     for event in session {
         match event {
-            SessionEvent::Wrote { fate: Fate::Refused, .. } => {}
-            SessionEvent::Wrote { keys: written, value, fate } => {
+            SessionEvent::Wrote { outcome: Outcome::Refused, .. } => {}
+            SessionEvent::Wrote { keys: written, value, outcome } => {
                 for key in written {
-                    let (last, open) = keys.entry(key).or_default();
-                    match fate {
-                        Fate::Acknowledged => *last = Some(*value),
-                        Fate::Unknown | Fate::Refused => open.push(*value),
+                    let (last, pending) = keys.entry(key).or_default();
+                    match outcome {
+                        Outcome::Acknowledged => *last = Some(*value),
+                        Outcome::Unknown | Outcome::Refused => pending.push(*value),
                     }
                 }
             }
             SessionEvent::Read { key, value, how } => {
                 let nothing = (None, Vec::new());
-                let (last, open) = keys.get(key.as_str()).unwrap_or(&nothing);
-                let may_be = value == last || value.is_some_and(|value| open.contains(&value));
-                if !may_be {
+                let (last, pending) = keys.get(key.as_str()).unwrap_or(&nothing);
+                let is_valid = value == last || value.is_some_and(|value| pending.contains(&value));
+                if !is_valid {
                     found.push(format!(
-                        "{how} of {key:?} shows {value:?}; last acknowledged was {last:?}, of unknown fate are {open:?}"
+                        "{how} of {key:?} returned {value:?}; last acknowledged: {last:?}, unknown outcome: {pending:?}"
                     ));
                 }
             }
         }
     }
-    Findings::none_of(found)
+    Findings::ok_if_empty(found)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn wrote(value: u64, fate: Fate) -> SessionEvent {
-        SessionEvent::Wrote { keys: vec!["a".into(), "b".into()], value, fate }
+    fn wrote(value: u64, outcome: Outcome) -> SessionEvent {
+        SessionEvent::Wrote { keys: vec!["a".into(), "b".into()], value, outcome }
     }
 
     fn read(key: &str, value: Option<u64>) -> SessionEvent {
@@ -75,8 +75,8 @@ mod tests {
     }
 
     #[test]
-    fn reads_show_the_last_acknowledged_write_or_one_of_unknown_fate() {
-        use Fate::{Acknowledged, Refused, Unknown};
+    fn reads_return_the_last_acknowledged_or_an_unknown_write() {
+        use Outcome::{Acknowledged, Refused, Unknown};
         let table = [
             ("nothing before the first write", vec![read("a", None)], true),
             ("a value that was never written", vec![read("a", Some(9))], false),
@@ -93,8 +93,8 @@ mod tests {
             ),
             ("nothing after an unknown one", vec![wrote(1, Acknowledged), wrote(2, Unknown), read("a", None)], false),
         ];
-        for (case, session, fine) in table {
-            assert_eq!(own_writes_are_read(&session).is_ok(), fine, "{case}");
+        for (case, session, valid) in table {
+            assert_eq!(own_writes_are_read(&session).is_ok(), valid, "{case}");
         }
     }
 }

@@ -1,11 +1,11 @@
 //! The sequential specification: one register with versions.
 
-use crate::history::{Action, Answer, Ending, Expect, Seen};
+use crate::history::{Action, Completion, Expect, Reply, Seen};
 
 /// The register between two operations.
 ///
-/// The commit timestamp of its newest version may be unknown, because the answer to the write was lost. Then `floor`
-/// is only a lower bound, and the first operation that sees the version fixes it.
+/// If a write's response was lost, the commit timestamp of the newest version is unknown. `floor` is then only a lower
+/// bound, until an operation observes the version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Register {
     value: Option<u64>,
@@ -14,33 +14,33 @@ pub struct Register {
 }
 
 impl Register {
-    /// Never written.
+    /// A register that was never written.
     pub const EMPTY: Register = Register { value: None, floor: 0, exact: true };
 
-    /// The register after `action` ended in `ending`, or `None` if it cannot end so here.
+    /// Returns the state after `action` completes with `completion`, or `None` if that is impossible in this state.
     ///
-    /// An operation that may or may not have happened is only ever asked to happen with effect: its happening without
-    /// effect is the same as its not happening, and the search may leave it out.
-    pub fn step(self, action: Action, ending: &Ending) -> Option<Register> {
-        match (action, ending) {
-            (Action::Read, Ending::Answered(Answer::Read(seen))) => self.observe(*seen),
-            (Action::Write { value }, Ending::Answered(Answer::Written { commit_ts })) => {
+    /// An operation with an unknown outcome is only tried as taking effect. The search covers the other case by
+    /// omitting it.
+    pub fn step(self, action: Action, completion: &Completion) -> Option<Register> {
+        match (action, completion) {
+            (Action::Read, Completion::Answered(Reply::Read(seen))) => self.observe(*seen),
+            (Action::Write { value }, Completion::Answered(Reply::Written { commit_ts })) => {
                 self.write(Some(value), Some(*commit_ts))
             }
-            (Action::Write { value }, Ending::Unknown) => self.write(Some(value), None),
-            (Action::Delete, Ending::Answered(Answer::Written { commit_ts })) => self.write(None, Some(*commit_ts)),
-            (Action::Delete, Ending::Unknown) => self.write(None, None),
-            (Action::Cas { expect, update }, Ending::Answered(Answer::Written { commit_ts })) => {
-                self.meet(expect)?.write(update, Some(*commit_ts))
+            (Action::Write { value }, Completion::Unknown) => self.write(Some(value), None),
+            (Action::Delete, Completion::Answered(Reply::Written { commit_ts })) => self.write(None, Some(*commit_ts)),
+            (Action::Delete, Completion::Unknown) => self.write(None, None),
+            (Action::Cas { expect, update }, Completion::Answered(Reply::Written { commit_ts })) => {
+                self.require(expect)?.write(update, Some(*commit_ts))
             }
-            (Action::Cas { expect, update }, Ending::Unknown) => self.meet(expect)?.write(update, None),
-            (Action::Cas { expect, .. }, Ending::Answered(Answer::CompareFailed(seen))) => {
+            (Action::Cas { expect, update }, Completion::Unknown) => self.require(expect)?.write(update, None),
+            (Action::Cas { expect, .. }, Completion::Answered(Reply::CompareFailed(seen))) => {
                 let after = self.observe(*seen)?;
                 // An observed version is exact, so the expectation is decided.
-                if after.meet(expect).is_none() { Some(after) } else { None }
+                if after.require(expect).is_none() { Some(after) } else { None }
             }
-            // An answer of the wrong kind, or something that is not part of a prepared history.
-            (_, Ending::Answered(_) | Ending::Refused) | (Action::Read, Ending::Unknown) => None,
+            // The reply has the wrong kind, or the search should have filtered out the operation.
+            (_, Completion::Answered(_) | Completion::Refused) | (Action::Read, Completion::Unknown) => None,
         }
     }
 
@@ -60,14 +60,14 @@ impl Register {
         }
     }
 
-    /// The register if its newest version was committed at `commit_ts`.
+    /// Returns the state if the newest version can have been committed at `commit_ts`.
     fn at(self, commit_ts: u64) -> Option<Register> {
         let fits = if self.exact { commit_ts == self.floor } else { commit_ts > self.floor };
         fits.then_some(Register { floor: commit_ts, exact: true, ..self })
     }
 
-    /// The register if the expectation holds.
-    fn meet(self, expect: Expect) -> Option<Register> {
+    /// Returns the state if the expectation holds.
+    fn require(self, expect: Expect) -> Option<Register> {
         match expect {
             Expect::Absent => self.value.is_none().then_some(self),
             Expect::Present => self.value.is_some().then_some(self),

@@ -1,21 +1,21 @@
 use std::collections::HashMap;
 
 use super::{Verdict, Violation};
-use crate::history::{Answer, Ending, History, Operation};
+use crate::history::{Completion, History, Operation, Reply};
 
-/// Checks that no two writes of the history, on whatever keys, share a commit timestamp, and that a write that began
-/// after another had been answered has the higher one.
+/// Checks that commit timestamps are unique across all keys, and that a write that starts after another is acknowledged
+/// gets a higher timestamp.
 pub fn timestamps_follow_real_time(history: &History) -> Verdict {
     let mut writes: Vec<(&Operation, u64)> = Vec::new();
     let mut owners: HashMap<u64, &Operation> = HashMap::new();
     for operation in &history.operations {
-        let Ending::Answered(Answer::Written { commit_ts }) = operation.ending() else { continue };
+        let Completion::Answered(Reply::Written { commit_ts }) = operation.completion() else { continue };
         if let Some(other) = owners.insert(commit_ts, operation) {
-            return violation(operation, other, format!("commit timestamp {commit_ts} was given twice"));
+            return violation(operation, other, format!("commit timestamp {commit_ts} was issued twice"));
         }
         writes.push((operation, commit_ts));
     }
-    // Sweep the calls in time, with the highest timestamp among the writes that had returned by then.
+    // Sweep the calls in time order, tracking the highest timestamp of the writes that have returned.
     let mut returned = writes.clone();
     returned.sort_unstable_by_key(|(operation, _)| operation.returned);
     writes.sort_unstable_by_key(|(operation, _)| operation.called);
@@ -30,7 +30,7 @@ pub fn timestamps_follow_real_time(history: &History) -> Verdict {
         if let Some((other, ts)) = highest
             && ts >= commit_ts
         {
-            return violation(operation, other, format!("{commit_ts} was given after {ts} had been answered"));
+            return violation(operation, other, format!("{commit_ts} was issued after {ts} had been acknowledged"));
         }
     }
     Verdict::Correct
@@ -40,9 +40,9 @@ fn violation(later: &Operation, earlier: &Operation, message: String) -> Verdict
     Verdict::Violation(Box::new(Violation {
         key: later.key.clone(),
         message,
-        worked: vec![earlier.clone()],
+        linearized: vec![earlier.clone()],
         stuck: vec![later.clone()],
-        meanwhile: Vec::new(),
+        overlapping: Vec::new(),
     }))
 }
 
@@ -58,12 +58,12 @@ mod tests {
             action: Action::Write { value: commit_ts },
             called,
             returned: Some(returned),
-            ended: Some(Ending::Answered(Answer::Written { commit_ts })),
+            ended: Some(Completion::Answered(Reply::Written { commit_ts })),
         }
     }
 
     #[test]
-    fn overlapping_writes_may_have_either_order_and_others_may_not() {
+    fn only_overlapping_writes_may_commit_in_either_order() {
         let table = [
             (vec![write("a", 0, 5, 20), write("b", 1, 2, 10)], true),
             (vec![write("a", 0, 1, 20), write("b", 2, 3, 10)], false),

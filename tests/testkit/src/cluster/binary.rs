@@ -34,19 +34,18 @@ pub fn built_program(name: &str) -> Result<PathBuf, ClusterError> {
     Ok(path)
 }
 
-/// Copies the server into `dir` and writes another compatibility version over the stamp of the copy: another build, as far as
-/// versions go.
+/// Copies the server binary into `dir` and patches its compatibility version stamp, so that it acts as another version.
 ///
 /// # Errors
-/// If there is no server, its stamp is not found exactly once, or the copy cannot be written.
+/// If the binary is missing, does not contain exactly one stamp, or cannot be copied.
 pub fn build_with_version(version: &str, dir: &Path) -> Result<PathBuf, ClusterError> {
     copy_with_version(&drover_binary()?, version, dir)
 }
 
-/// As [`build_with_version`], of this server.
+/// Like [`build_with_version`], for the binary at `original`.
 ///
 /// # Errors
-/// If its stamp is not found exactly once, or the copy cannot be written.
+/// If the binary does not contain exactly one stamp, or cannot be copied.
 pub fn copy_with_version(original: &Path, version: &str, dir: &Path) -> Result<PathBuf, ClusterError> {
     const LABEL: &[u8] = b"drover compatibility version: ";
     const VERSION_BYTES: usize = 16;
@@ -54,12 +53,13 @@ pub fn copy_with_version(original: &Path, version: &str, dir: &Path) -> Result<P
     let found: Vec<usize> = bytes
         .windows(LABEL.len() + 1)
         .enumerate()
-        // The label also stands in the code that looks for it, without a version behind it.
+        // The label also occurs, without a version, in the code that parses it.
         .filter(|(_, window)| window.starts_with(LABEL) && window[LABEL.len()].is_ascii_digit())
         .map(|(at, _)| at + LABEL.len())
         .collect();
     let (1, true) = (found.len(), version.len() <= VERSION_BYTES) else {
-        let why = format!("{} has {} version stamps, and {version:?} has to fit in", original.display(), found.len());
+        let why =
+            format!("{} needs one version stamp that fits {version:?}, and has {}", original.display(), found.len());
         return Err(ClusterError::Binary(why));
     };
     bytes[found[0]..found[0] + VERSION_BYTES].fill(b' ');

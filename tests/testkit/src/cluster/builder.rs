@@ -5,15 +5,15 @@ use std::sync::atomic::AtomicBool;
 
 use drover_keys::{ClusterId, GroupId, NodeId, escape};
 
-use super::{Cluster, ClusterError, Node, PATIENCE, Port};
+use super::{Cluster, ClusterError, Node, Port, TIMEOUT};
 use crate::net::Proxies;
 
-/// Where the key space is cut between data groups: route `n` ends before key `n` of the list.
+/// The boundaries of the initial routes. Route `n` ends before split key `n`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Split {
-    /// Evenly, by the first letter of lower-case keys.
+    /// Splits evenly by the first letter of lower-case keys.
     Letters,
-    /// At these keys; one less than there are data groups, or any number if the groups take turns.
+    /// Splits at these keys, and assigns the routes to the data groups round-robin.
     At(Vec<Vec<u8>>),
 }
 
@@ -25,7 +25,7 @@ pub struct ClusterBuilder {
     split: Split,
     settings: BTreeMap<String, toml::Value>,
     node_settings: BTreeMap<NodeId, BTreeMap<String, toml::Value>>,
-    cuttable: bool,
+    with_proxies: bool,
     first_port: Option<u16>,
 }
 
@@ -37,42 +37,42 @@ impl Default for ClusterBuilder {
             split: Split::Letters,
             settings: BTreeMap::new(),
             node_settings: BTreeMap::new(),
-            cuttable: false,
+            with_proxies: false,
             first_port: None,
         }
     }
 }
 
 impl ClusterBuilder {
-    /// How many nodes; each holds a replica of every group.
+    /// Sets the number of nodes. Each holds a replica of every group.
     #[must_use]
     pub fn nodes(mut self, nodes: u64) -> Self {
         self.nodes = nodes;
         self
     }
 
-    /// How many groups besides the default group.
+    /// Sets the number of groups besides the default group.
     #[must_use]
     pub fn data_groups(mut self, data_groups: u64) -> Self {
         self.data_groups = data_groups;
         self
     }
 
-    /// Where the key space is cut.
+    /// Sets the boundaries of the initial routes.
     #[must_use]
     pub fn split(mut self, split: Split) -> Self {
         self.split = split;
         self
     }
 
-    /// Gives a setting of every node a value: `path` is `section.name`, as in `docs/drover.example.toml`.
+    /// Overrides a setting on every node. `path` is `section.name`, as in `docs/drover.example.toml`.
     #[must_use]
     pub fn set(mut self, path: &str, value: impl Into<toml::Value>) -> Self {
         self.settings.insert(path.to_owned(), value.into());
         self
     }
 
-    /// Gives a setting of one node a value.
+    /// Overrides a setting on one node.
     #[must_use]
     pub fn set_on(mut self, node: NodeId, path: &str, value: impl Into<toml::Value>) -> Self {
         self.node_settings.entry(node).or_default().insert(path.to_owned(), value.into());
@@ -86,20 +86,20 @@ impl ClusterBuilder {
         self
     }
 
-    /// Lets [`Cluster::cut_off`] work: nodes reach each other through proxies.
+    /// Routes traffic between nodes through proxies, which [`Cluster::isolate`] requires.
     #[must_use]
-    pub fn cuttable(mut self) -> Self {
-        self.cuttable = true;
+    pub fn with_proxies(mut self) -> Self {
+        self.with_proxies = true;
         self
     }
 
-    /// Writes the files and starts every process, and waits until all are ready.
+    /// Writes the configuration files, starts every node, and waits until all are ready.
     ///
     /// # Errors
-    /// If one of them does not become ready.
+    /// If a node does not become ready.
     pub async fn start(self) -> Result<Cluster, ClusterError> {
         let cluster = self.prepare()?;
-        match cluster.start_all(PATIENCE).await {
+        match cluster.start_all(TIMEOUT).await {
             Ok(()) => Ok(cluster),
             Err(error) => {
                 cluster.mark_failed();
@@ -108,20 +108,20 @@ impl ClusterBuilder {
         }
     }
 
-    /// Writes the files and starts nothing.
+    /// Writes the configuration files without starting any node.
     ///
     /// # Errors
-    /// If ports or files are not to be had.
+    /// If a port cannot be reserved or a file cannot be written.
     pub fn prepare(self) -> Result<Cluster, ClusterError> {
         let dir = tempfile::Builder::new().prefix("drover-test-").tempdir();
-        let dir = dir.map_err(ClusterError::io("making a temporary folder"))?;
-        let links = self.cuttable.then(|| Arc::new(Proxies::default()));
+        let dir = dir.map_err(ClusterError::io("creating a temporary directory"))?;
+        let links = self.with_proxies.then(|| Arc::new(Proxies::default()));
         let port = || self.first_port.map_or_else(Port::take, |first| Port::first_free(first..u16::MAX));
         let mut nodes = Vec::new();
         for id in (1..=self.nodes).map(NodeId) {
             let mut node = Node::new(id, dir.path(), port()?, port()?);
             if let Some(links) = &links {
-                node.reach_through(port()?, Arc::clone(links));
+                node.set_proxy(port()?, Arc::clone(links));
                 let serving = links.serve(id.0, &node.grpc_address(), node.grpc_listen());
                 serving.map_err(ClusterError::io(format!("opening {}", node.grpc_address())))?;
             }
@@ -190,7 +190,7 @@ impl ClusterBuilder {
     }
 }
 
-/// One-letter keys that cut `a` to `z` into equal parts.
+/// Returns one-letter keys that split `a` to `z` into equal parts.
 fn letters(groups: u64) -> Vec<Vec<u8>> {
     (1..groups).map(|n| vec![b'a' + u8::try_from(n * 26 / groups).expect("less than 26")]).collect()
 }
@@ -204,10 +204,10 @@ fn bootstrap_node(node: &Node) -> toml::Value {
     toml::Value::Table(fields.into_iter().collect())
 }
 
-/// Adds settings to a configuration file that a node was given.
+/// Adds settings to a node's existing configuration file.
 pub(super) fn add_settings(path: &Path, settings: &BTreeMap<String, toml::Value>) -> Result<(), ClusterError> {
     let text = std::fs::read_to_string(path).map_err(ClusterError::io(format!("reading {}", path.display())))?;
-    let mut root: toml::Table = text.parse().expect("what `drover node join` writes is TOML");
+    let mut root: toml::Table = text.parse().expect("`drover node join` writes valid TOML");
     for (name, value) in settings {
         put(&mut root, name, value.clone());
     }
@@ -215,9 +215,9 @@ pub(super) fn add_settings(path: &Path, settings: &BTreeMap<String, toml::Value>
 }
 
 fn put(root: &mut toml::Table, path: &str, value: toml::Value) {
-    let (section, name) = path.split_once('.').expect("a setting is called section.name");
+    let (section, name) = path.split_once('.').expect("settings are named section.name");
     let section = root.entry(section).or_insert_with(|| toml::Table::new().into());
-    let section = section.as_table_mut().expect("only tables stand at the top");
+    let section = section.as_table_mut().expect("top-level entries are tables");
     section.insert(name.to_owned(), value);
 }
 
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn routes_tile_the_key_space_and_groups_take_turns() {
+    fn routes_tile_the_key_space_and_alternate_between_groups() {
         let split = Split::At(vec![b"b\0".to_vec(), b"m".to_vec(), b"x".to_vec()]);
         let routes = Cluster::builder().data_groups(2).split(split).bootstrap_routes();
         let bounds: Vec<(&str, Option<&str>, i64)> = routes

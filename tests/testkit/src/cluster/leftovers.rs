@@ -1,4 +1,4 @@
-//! What a move could leave behind, on every replica.
+//! Detects state that finished moves have leaked on any replica.
 
 use std::fmt;
 use std::time::Duration;
@@ -8,8 +8,8 @@ use drover_keys::NodeId;
 use super::{Cluster, ClusterError, NodeState, http};
 use crate::wait::wait_until;
 
-/// What is zero while nothing moves, as the metrics of a node call it.
-const OF_MOVES: [&str; 6] = [
+/// Metrics that are zero when no move is running.
+const MOVE_METRICS: [&str; 6] = [
     "drover_replica_leaving_ranges",
     "drover_replica_fenced_ranges",
     "drover_replica_arriving_ranges",
@@ -17,15 +17,15 @@ const OF_MOVES: [&str; 6] = [
     "drover_replica_stray_ranges",
     "drover_parked_requests",
 ];
-/// What is zero besides, while nobody writes.
-const OF_WRITERS: &str = "drover_replica_locks";
+/// A metric that is zero when no client is writing.
+const LOCKS_METRIC: &str = "drover_replica_locks";
 
-/// Something that should be gone.
+/// Leaked state on one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Leftover {
-    /// Where.
+    /// The node that reports it.
     pub node: NodeId,
-    /// What, as the node's metrics call it, and how many.
+    /// The non-zero metric line.
     pub line: String,
 }
 
@@ -35,7 +35,7 @@ impl fmt::Display for Leftover {
     }
 }
 
-/// The lines of metrics with one of these names whose value is not zero.
+/// Returns the non-zero lines of the named metrics.
 fn above_zero(metrics: &str, names: &[&str]) -> Vec<String> {
     let named = |line: &&str| {
         let name = line.split(['{', ' ']).next().unwrap_or_default();
@@ -45,35 +45,35 @@ fn above_zero(metrics: &str, names: &[&str]) -> Vec<String> {
     metrics.lines().filter(named).filter(|line| !zero(line)).map(str::to_owned).collect()
 }
 
-/// The lines of a node's metrics that tell of something which should be gone when all moves are over; `of_writers`: locks as well.
+/// Returns the metric lines that show leaked move state, and also locks if `include_locks` is set.
 ///
 /// # Errors
-/// The name of a figure that the node does not know.
-pub fn leftover_lines(metrics: &str, of_writers: bool) -> Result<Vec<String>, &'static str> {
-    let names: Vec<&'static str> = OF_MOVES.into_iter().chain(of_writers.then_some(OF_WRITERS)).collect();
-    let knows = |name: &str| metrics.contains(&format!("\n{name}"));
-    // A node without replicas says nothing of any.
-    let all = knows("drover_replica_is_leader");
+/// Returns the name of an expected metric that is missing.
+pub fn leftover_lines(metrics: &str, include_locks: bool) -> Result<Vec<String>, &'static str> {
+    let names: Vec<&'static str> = MOVE_METRICS.into_iter().chain(include_locks.then_some(LOCKS_METRIC)).collect();
+    let has_metric = |name: &str| metrics.contains(&format!("\n{name}"));
+    // A node without replicas exports no replica metrics.
+    let all = has_metric("drover_replica_is_leader");
     let expected = |name: &&&'static str| all || !name.starts_with("drover_replica_");
-    match names.iter().filter(expected).find(|name| !knows(name)) {
+    match names.iter().filter(expected).find(|name| !has_metric(name)) {
         Some(missing) => Err(missing),
         None => Ok(above_zero(metrics, &names)),
     }
 }
 
 impl Cluster {
-    /// What is left on running nodes of moves that are over, while no other is under way: ranges that are pinned, listed or fenced,
-    /// copies, marks that a move is over, rows that nobody owns, requests that wait; `of_writers`: locks as well.
+    /// Lists the move state on running nodes: pinned, tracked or fenced ranges, imports, ended-move markers, unowned
+    /// rows and parked requests, and also locks if `include_locks` is set. If no move is running, all of it has leaked.
     ///
     /// # Errors
-    /// If a node does not answer, or does not know one of these figures.
-    pub async fn leftovers(&self, of_writers: bool) -> Result<Vec<Leftover>, ClusterError> {
+    /// If a node does not respond or lacks one of the metrics.
+    pub async fn leftovers(&self, include_locks: bool) -> Result<Vec<Leftover>, ClusterError> {
         let mut found = Vec::new();
         for node in self.nodes().iter().filter(|node| node.state() == NodeState::Running) {
-            let what = format!("asking node {} for its metrics", node.id());
-            let answer = http::get(&node.admin_address(), "/metrics").await.map_err(ClusterError::io(&what))?;
-            let lines = leftover_lines(&answer.body, of_writers).map_err(|name| {
-                let missing = std::io::Error::other(format!("it does not know {name}"));
+            let what = format!("fetching the metrics of node {}", node.id());
+            let response = http::get(&node.admin_address(), "/metrics").await.map_err(ClusterError::io(&what))?;
+            let lines = leftover_lines(&response.body, include_locks).map_err(|name| {
+                let missing = std::io::Error::other(format!("metric {name} is missing"));
                 ClusterError::Io { what, source: missing }
             })?;
             found.extend(lines.into_iter().map(|line| Leftover { node: node.id(), line }));
@@ -81,13 +81,13 @@ impl Cluster {
         Ok(found)
     }
 
-    /// Waits until nothing is left of moves that are over; see [`Cluster::leftovers`]. What followers have not applied yet, and who is
-    /// just being woken, is waited for.
+    /// Waits until [`Cluster::leftovers`] is empty, which gives followers time to apply and parked requests time to
+    /// wake.
     ///
     /// # Errors
-    /// If something is left after the bound.
-    pub async fn wait_nothing_left(&self, of_writers: bool, bound: Duration) -> Result<(), ClusterError> {
-        Ok(wait_until("nothing to be left of moves", bound, async || match self.leftovers(of_writers).await {
+    /// If state remains after `timeout`.
+    pub async fn wait_no_leftovers(&self, include_locks: bool, timeout: Duration) -> Result<(), ClusterError> {
+        Ok(wait_until("move state to be cleaned up", timeout, async || match self.leftovers(include_locks).await {
             Ok(found) if found.is_empty() => Ok(()),
             Ok(found) => Err(found.iter().map(|leftover| format!("{leftover}; ")).collect()),
             Err(error) => Err(error.to_string()),
@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_zero_is_found_under_its_whole_name() {
+    fn non_zero_metrics_are_matched_by_full_name() {
         let metrics = "# HELP drover_replica_locks Locks\n\
                        drover_replica_locks{group=\"1\"} 0\n\
                        drover_replica_locks{group=\"2\"} 10\n\
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_figure_that_is_missing_is_not_taken_for_zero() {
+    fn a_missing_metric_is_an_error() {
         assert_eq!(leftover_lines("#\ndrover_parked_requests 0\n", true), Ok(Vec::new()), "no replicas");
         assert_eq!(leftover_lines("#\n", false), Err("drover_parked_requests"));
         let some = "#\ndrover_parked_requests 0\ndrover_replica_is_leader{group=\"1\"} 1\n";

@@ -9,7 +9,7 @@ const TAIL_LINES: usize = 40;
 /// A line of a node's log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogLine {
-    /// Whose log.
+    /// The node that logged the line.
     pub node: NodeId,
     /// The line.
     pub text: String,
@@ -21,14 +21,14 @@ impl fmt::Display for LogLine {
     }
 }
 
-/// The lines at WARN or ERROR, and panics, that contain none of `allowed`. Understands text and JSON logs.
-pub fn loud_lines(node: NodeId, log: &str, allowed: &[&str]) -> Vec<LogLine> {
-    let loud = log.lines().filter(|line| is_loud(line) && !allowed.iter().any(|part| line.contains(part)));
-    loud.map(|line| LogLine { node, text: line.to_owned() }).collect()
+/// Returns the WARN, ERROR and panic lines that contain none of `allowed`. Handles text and JSON logs.
+pub fn warning_lines(node: NodeId, log: &str, allowed: &[&str]) -> Vec<LogLine> {
+    let warnings = log.lines().filter(|line| is_warning(line) && !allowed.iter().any(|part| line.contains(part)));
+    warnings.map(|line| LogLine { node, text: line.to_owned() }).collect()
 }
 
-fn is_loud(line: &str) -> bool {
-    // The level stands near the front; a message that quotes the word later is not loud.
+fn is_warning(line: &str) -> bool {
+    // The level is near the start of the line. Ignore messages that merely quote it.
     let words = line.split_whitespace().take(3);
     let as_text = words.map(|word| word.trim_matches(|c: char| !c.is_ascii_alphabetic()));
     let as_json = |level: &str| line.contains(&format!("\"level\":\"{level}\""));
@@ -38,7 +38,7 @@ fn is_loud(line: &str) -> bool {
         || line.contains("panicked at")
 }
 
-/// The end of a log, for error messages.
+/// Returns the last lines of a log, for error messages.
 pub fn tail(path: &Path) -> String {
     match std::fs::read(path) {
         Ok(bytes) => {
@@ -55,14 +55,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn warnings_errors_and_panics_are_loud_unless_allowed() {
+    fn warnings_errors_and_panics_are_reported_unless_allowed() {
         let log = "2026-01-01T00:00:00Z  INFO drover: said \"WARN\" to a peer\n\
                    2026-01-01T00:00:00Z  WARN drover: peer 2 is gone\n\
                    2026-01-01T00:00:00Z ERROR drover: disk\n\
                    {\"timestamp\":\"t\",\"level\":\"ERROR\",\"fields\":{}}\n\
                    thread 'main' panicked at src/main.rs:1:1:\n";
-        let loud = loud_lines(NodeId(1), log, &["peer 2"]);
-        let texts: Vec<&str> = loud.iter().map(|line| line.text.as_str()).collect();
+        let warnings = warning_lines(NodeId(1), log, &["peer 2"]);
+        let texts: Vec<&str> = warnings.iter().map(|line| line.text.as_str()).collect();
         assert_eq!(texts, log.lines().skip(2).collect::<Vec<_>>());
     }
 }

@@ -1,8 +1,8 @@
 //! A cluster of real `drover server` processes on loopback.
 //!
-//! Nodes are numbered from 1. Group 1 is the default group, data groups are numbered from 2; by default they share the
-//! key space evenly by first letter. Everything lies in one temporary folder (`node-1/`, `node-1.toml`, `node-1.log`, …)
-//! that is kept, and its logs shown, if the test fails.
+//! Nodes are numbered from 1. Group 1 is the default group. Data groups are numbered from 2, and by default share the
+//! key space evenly by first letter. All files are in one temporary directory (`node-1/`, `node-1.toml`, `node-1.log`,
+//! …). If the test fails, the directory is kept and the ends of the logs are printed.
 
 mod binary;
 mod builder;
@@ -27,9 +27,9 @@ use drover_wire::proto::v1::cluster_client::ClusterClient;
 
 pub use binary::{build_with_version, built_program, copy_with_version, drover_binary};
 pub use builder::{ClusterBuilder, Split};
-pub use http::{HttpAnswer, get as http_get};
+pub use http::{HttpResponse, get as http_get};
 pub use leftovers::{Leftover, leftover_lines};
-pub use logs::{LogLine, loud_lines};
+pub use logs::{LogLine, warning_lines};
 pub use node::{Node, NodeState};
 pub use ports::{Port, PortError};
 pub use spawn::spawn;
@@ -38,47 +38,47 @@ use crate::net::{Faults, Proxies, halves};
 use crate::wait::{WaitError, wait_until};
 
 /// How long a cluster may take to start, elect or recover before a test fails.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Why a cluster could not do what a test asked of it.
+/// An error from a test cluster operation.
 #[derive(Debug, thiserror::Error)]
 pub enum ClusterError {
-    /// The binary could not be built or found.
+    /// The binary could not be found or patched.
     #[error("no drover binary: {0}")]
     Binary(String),
-    /// Files or processes.
+    /// A file or process operation failed.
     #[error("{what}: {source}")]
     Io {
-        /// What was being done.
+        /// The operation.
         what: String,
-        /// Why it failed.
+        /// The cause.
         source: std::io::Error,
     },
-    /// A new node was not admitted, or was given another number than the next.
+    /// A new node was refused, or did not get the next node id.
     #[error("drover node join: {0}")]
     Refused(String),
     /// No free ports.
     #[error(transparent)]
     Port(#[from] PortError),
-    /// A process ended when it should run; the end of its log follows.
-    #[error("node {node} ended with {status}\n{log}")]
+    /// A process exited unexpectedly.
+    #[error("node {node} exited with {status}\n{log}")]
     Exited {
-        /// Which node.
+        /// The node id.
         node: NodeId,
-        /// Its exit status.
+        /// The exit status.
         status: std::process::ExitStatus,
-        /// The end of its log.
+        /// The last lines of the node's log.
         log: String,
     },
     /// The node is not in the state the call needs.
     #[error("node {node} is {state:?}")]
     State {
-        /// Which node.
+        /// The node id.
         node: NodeId,
-        /// What it is.
+        /// The actual state.
         state: NodeState,
     },
-    /// A condition did not come true.
+    /// A wait timed out.
     #[error(transparent)]
     Wait(#[from] WaitError),
     /// A client's call failed.
@@ -87,9 +87,9 @@ pub enum ClusterError {
     /// A call to a node failed.
     #[error("node {node}: {status}")]
     Call {
-        /// Which node.
+        /// The node id.
         node: NodeId,
-        /// What it said.
+        /// The gRPC error.
         status: Box<tonic::Status>,
     },
 }
@@ -107,39 +107,39 @@ pub struct Cluster {
     dir: Option<tempfile::TempDir>,
     nodes: Vec<Node>,
     links: Option<Arc<Proxies>>,
-    /// Of every node.
+    /// Settings shared by all nodes.
     settings: BTreeMap<String, toml::Value>,
     data_groups: u64,
     failed: AtomicBool,
 }
 
 impl Cluster {
-    /// Describes a cluster: three nodes and three data groups unless told otherwise.
+    /// Returns a builder, which defaults to three nodes and three data groups.
     pub fn builder() -> ClusterBuilder {
         ClusterBuilder::default()
     }
 
-    /// Keeps the files, and shows the ends of the logs, when the cluster is dropped. A panic does so by itself.
+    /// Makes drop keep the files and print the ends of the logs. A panic has the same effect.
     pub fn mark_failed(&self) {
         self.failed.store(true, Ordering::Relaxed);
     }
 
-    /// The folder everything lies in.
+    /// The directory that holds all of the cluster's files.
     pub fn dir(&self) -> &Path {
-        self.dir.as_ref().expect("the folder is only given up on drop").path()
+        self.dir.as_ref().expect("the directory is only taken on drop").path()
     }
 
-    /// All nodes, lowest number first.
+    /// All nodes, ordered by id.
     pub fn nodes(&self) -> &[Node] {
         &self.nodes
     }
 
-    /// The numbers of all nodes.
+    /// The ids of all nodes.
     pub fn node_ids(&self) -> Vec<NodeId> {
         self.nodes.iter().map(Node::id).collect()
     }
 
-    /// One node.
+    /// Returns the node with this id.
     ///
     /// # Panics
     /// If there is no such node.
@@ -147,41 +147,39 @@ impl Cluster {
         self.nodes.iter().find(|node| node.id() == id).expect("a node of this cluster")
     }
 
-    /// Cuts the links between a node and all others, in both directions. Clients reach it. For clusters that were built
-    /// [`ClusterBuilder::cuttable`].
+    /// Cuts the links between a node and all other nodes, in both directions. Clients can still reach it.
     ///
     /// # Panics
-    /// If it was not.
-    pub fn cut_off(&self, node: NodeId) {
+    /// If the cluster was built without [`ClusterBuilder::with_proxies`].
+    pub fn isolate(&self, node: NodeId) {
         let all: Vec<u64> = self.nodes.iter().map(|node| node.id().0).collect();
-        self.links.as_ref().expect("the cluster was built cuttable").cut(halves(&[node.0], &all));
+        self.links.as_ref().expect("the cluster was built with proxies").cut(halves(&[node.0], &all));
     }
 
-    /// Cuts the link between two nodes, in both directions; all others reach both. For clusters that were built
-    /// [`ClusterBuilder::cuttable`].
+    /// Cuts the link between two nodes, in both directions. All other nodes can still reach both.
     ///
     /// # Panics
-    /// If it was not.
-    pub fn part(&self, one: NodeId, other: NodeId) {
-        self.links.as_ref().expect("the cluster was built cuttable").cut(halves(&[one.0], &[other.0]));
+    /// If the cluster was built without [`ClusterBuilder::with_proxies`].
+    pub fn cut_link(&self, one: NodeId, other: NodeId) {
+        self.links.as_ref().expect("the cluster was built with proxies").cut(halves(&[one.0], &[other.0]));
     }
 
-    /// Mends all links.
-    pub fn mend(&self) {
+    /// Heals all links.
+    pub fn heal(&self) {
         if let Some(links) = &self.links {
             links.apply(&Faults::default());
         }
     }
 
-    /// Lets a new node join through `drover node join`, and starts it. Returns when it is ready.
+    /// Adds a node with `drover node join`, starts it, and waits until it is ready.
     ///
     /// # Errors
-    /// If it is not admitted, or does not become ready.
+    /// If the node is refused or does not become ready.
     pub async fn join(&mut self) -> Result<NodeId, ClusterError> {
         let node = self.admit().await?;
         let id = node.id();
         node.start()?;
-        node.wait_ready(PATIENCE).await?;
+        node.wait_ready(TIMEOUT).await?;
         self.nodes.push(node);
         Ok(id)
     }
@@ -193,11 +191,11 @@ impl Cluster {
         let mut command = tokio::process::Command::new(drover_binary()?);
         command.args(arguments).arg("--data-dir").arg(node.data_dir()).arg("--config").arg(node.config_path());
         command.args(["--grpc-listen", &node.grpc_address(), "--admin-listen", &node.admin_address()]);
-        let ended = command.output().await.map_err(ClusterError::io("running drover node join"))?;
-        let answer = String::from_utf8_lossy(&ended.stdout).into_owned();
+        let output = command.output().await.map_err(ClusterError::io("running drover node join"))?;
+        let response = String::from_utf8_lossy(&output.stdout).into_owned();
         let expect = format!("\"node\":{next}");
-        if !ended.status.success() || !answer.contains(&expect) {
-            let why = format!("{answer}{}", String::from_utf8_lossy(&ended.stderr));
+        if !output.status.success() || !response.contains(&expect) {
+            let why = format!("{response}{}", String::from_utf8_lossy(&output.stderr));
             return Err(ClusterError::Refused(why));
         }
         builder::add_settings(node.config_path(), &self.settings)?;
@@ -219,24 +217,24 @@ impl Cluster {
         self.nodes.iter().map(Node::grpc_address).collect()
     }
 
-    /// A client that knows all nodes.
+    /// Connects a client to all nodes.
     ///
     /// # Errors
-    /// If none answers.
+    /// If no node responds.
     pub async fn client(&self) -> Result<Client, ClusterError> {
         Ok(Client::connect(self.endpoints()).await?)
     }
 
-    /// A client that sends everything to one node, whoever leads.
+    /// Connects a client that sends every request to `node`, even if it is not the leader.
     ///
     /// # Errors
-    /// If the node does not answer.
+    /// If the node does not respond.
     pub async fn client_of(&self, node: NodeId) -> Result<Client, ClusterError> {
         let builder = Client::builder().endpoints([self.node(node).grpc_address()]);
         Ok(builder.only_these_endpoints().connect().await?)
     }
 
-    /// Every row of the cluster, from one scan, every page of which is asked of the given node.
+    /// Scans all rows through the given node.
     ///
     /// # Errors
     /// If the scan fails.
@@ -244,14 +242,14 @@ impl Cluster {
         self.rows_of(through, ScanQuery::new(Interval::all())).await
     }
 
-    /// All rows as of one moment through each node, which have to be the same: what was written later, as writes of unknown fate may
-    /// be, is in none of them.
+    /// Scans all rows through each node and asserts that the results match. The scans share one timestamp, because
+    /// writes with an unknown outcome may still apply later.
     ///
     /// # Errors
     /// If a scan fails.
     ///
     /// # Panics
-    /// If nodes show different rows.
+    /// If the nodes return different rows.
     pub async fn rows_through_every_node(&self) -> Result<BTreeMap<Bytes, Bytes>, ClusterError> {
         let snapshot = self.client().await?.snapshot(None);
         snapshot.get("a").await?;
@@ -262,7 +260,7 @@ impl Cluster {
             if let Some(seen) = &seen {
                 let other: Vec<_> = rows.iter().filter(|(key, value)| seen.get(*key) != Some(value)).collect();
                 let gone: Vec<_> = seen.keys().filter(|key| !rows.contains_key(*key)).collect();
-                assert!(seen == &rows, "at {at} node {node} shows {other:?} that others do not, and none of {gone:?}");
+                assert!(seen == &rows, "at {at}, node {node} has extra rows {other:?} and lacks {gone:?}");
             }
             seen = Some(rows);
         }
@@ -281,7 +279,7 @@ impl Cluster {
     /// Waits until the replicas of every group have caught up, and fails the test unless their digests are equal.
     ///
     /// # Errors
-    /// If a replica does not catch up or does not answer.
+    /// If a replica does not catch up or does not respond.
     ///
     /// # Panics
     /// If replicas differ.
@@ -289,37 +287,37 @@ impl Cluster {
         let running = self.nodes.iter().find(|node| node.state() == NodeState::Running);
         let from = running.map(Node::id).ok_or(ClusterError::State { node: NodeId(0), state: NodeState::Down })?;
         for group in self.groups() {
-            self.wait_caught_up(group, PATIENCE).await?;
+            self.wait_caught_up(group, TIMEOUT).await?;
             let what = format!("digests of group {group} at one log index");
-            let answer = wait_until(&what, PATIENCE, async || {
-                let answer = self.compare_digests(from, group).await.map_err(|error| error.to_string())?;
-                // A replica that got the entry with a snapshot has no digest of it, and never will: it says so, and that
-                // another one is to be asked for. One that did not answer has told nothing either.
-                match answer.digests.iter().all(|digest| digest.error.is_empty()) {
-                    true => Ok(answer),
-                    false => Err(format!("{answer:?}")),
+            let response = wait_until(&what, TIMEOUT, async || {
+                let response = self.compare_digests(from, group).await.map_err(|error| error.to_string())?;
+                // Retry if a replica did not respond, or skipped the digest entry by installing a snapshot. Such a
+                // replica never computes this digest.
+                match response.digests.iter().all(|digest| digest.error.is_empty()) {
+                    true => Ok(response),
+                    false => Err(format!("{response:?}")),
                 }
             })
             .await?;
-            assert!(answer.equal, "the replicas of group {group} differ: {answer:?}");
+            assert!(response.equal, "the replicas of group {group} differ: {response:?}");
         }
         Ok(())
     }
 
-    /// Waits until every running node says that it is ready.
+    /// Waits until every running node is ready.
     ///
     /// # Errors
-    /// If one ends or the bound passes.
-    pub async fn wait_ready(&self, bound: Duration) -> Result<(), ClusterError> {
+    /// If a node exits or `timeout` expires.
+    pub async fn wait_ready(&self, timeout: Duration) -> Result<(), ClusterError> {
         for node in &self.nodes {
             if node.state() == NodeState::Running {
-                node.wait_ready(bound).await?;
+                node.wait_ready(timeout).await?;
             }
         }
         Ok(())
     }
 
-    /// Kills every node with SIGKILL at once.
+    /// Kills every node with SIGKILL.
     ///
     /// # Errors
     /// If a process cannot be killed.
@@ -335,42 +333,42 @@ impl Cluster {
     /// Starts every node that is down, and waits until all are ready.
     ///
     /// # Errors
-    /// If one does not become ready.
-    pub async fn start_all(&self, bound: Duration) -> Result<(), ClusterError> {
+    /// If a node does not become ready.
+    pub async fn start_all(&self, timeout: Duration) -> Result<(), ClusterError> {
         let down: Vec<&Node> = self.nodes.iter().filter(|node| node.state() == NodeState::Down).collect();
         for node in &down {
             node.start()?;
         }
-        // One that ends at once is not passed over as one that is down.
+        // Wait for these nodes explicitly: `Cluster::wait_ready` would skip one that exited immediately.
         for node in down {
-            node.wait_ready(bound).await?;
+            node.wait_ready(timeout).await?;
         }
-        self.wait_ready(bound).await
+        self.wait_ready(timeout).await
     }
 
-    /// What the cluster looks like from one node.
+    /// Returns the cluster status as seen by one node.
     ///
     /// # Errors
-    /// If the node does not answer.
+    /// If the node does not respond.
     pub async fn status(&self, from: NodeId) -> Result<pb::GetStatusResponse, ClusterError> {
         let call = async { self.admin(from).await?.get_status(pb::GetStatusRequest {}).await };
         Ok(call.await.map_err(|status| call_error(from, status))?.into_inner())
     }
 
-    /// What one node knows of itself.
+    /// Returns a node's own status.
     ///
     /// # Errors
-    /// If the node does not answer.
+    /// If the node does not respond.
     pub async fn node_status(&self, node: NodeId) -> Result<pb::NodeStatus, ClusterError> {
         let call = async { self.admin(node).await?.get_node_status(pb::GetNodeStatusRequest {}).await };
-        let answer = call.await.map_err(|status| call_error(node, status))?.into_inner();
-        answer.node.ok_or_else(|| call_error(node, tonic::Status::internal("the answer holds no node")))
+        let response = call.await.map_err(|status| call_error(node, status))?.into_inner();
+        response.node.ok_or_else(|| call_error(node, tonic::Status::internal("the response has no node status")))
     }
 
     /// Compares the digests of all replicas of a group.
     ///
     /// # Errors
-    /// If the node does not answer.
+    /// If the node does not respond.
     pub async fn compare_digests(
         &self,
         from: NodeId,
@@ -381,36 +379,41 @@ impl Cluster {
         Ok(call.await.map_err(|status| call_error(from, status))?.into_inner())
     }
 
-    /// Waits until a running node says that it leads the group, in a term no other running node exceeds.
+    /// Waits until a running node leads the group in the highest term of any running node.
     ///
     /// # Errors
-    /// If none does within the bound.
-    pub async fn leader(&self, group: GroupId, bound: Duration) -> Result<NodeId, ClusterError> {
+    /// If `timeout` expires.
+    pub async fn leader(&self, group: GroupId, timeout: Duration) -> Result<NodeId, ClusterError> {
         let what = format!("a leader of group {group}");
-        Ok(wait_until(&what, bound, async || self.leader_now(group).await).await?)
+        Ok(wait_until(&what, timeout, async || self.leader_now(group).await).await?)
     }
 
-    /// Waits until a running node other than `former` says that it leads the group.
+    /// Waits until a running node other than `former` leads the group.
     ///
     /// # Errors
-    /// If none does within the bound.
-    pub async fn leader_after(&self, former: NodeId, group: GroupId, bound: Duration) -> Result<NodeId, ClusterError> {
-        let what = format!("another leader of group {group} than node {former}");
+    /// If `timeout` expires.
+    pub async fn leader_after(
+        &self,
+        former: NodeId,
+        group: GroupId,
+        timeout: Duration,
+    ) -> Result<NodeId, ClusterError> {
+        let what = format!("a leader of group {group} other than node {former}");
         let other = async || match self.leader_now(group).await? {
             leader if leader == former => Err(format!("node {leader} leads it")),
             leader => Ok(leader),
         };
-        Ok(wait_until(&what, bound, other).await?)
+        Ok(wait_until(&what, timeout, other).await?)
     }
 
     /// Makes a running node the leader of the group.
     ///
     /// # Errors
-    /// If it does not become that within the bound.
-    pub async fn lead(&self, group: GroupId, node: NodeId, bound: Duration) -> Result<(), ClusterError> {
+    /// If `timeout` expires.
+    pub async fn lead(&self, group: GroupId, node: NodeId, timeout: Duration) -> Result<(), ClusterError> {
         let client = self.client().await?;
         let what = format!("node {node} to lead group {group}");
-        Ok(wait_until(&what, bound, async || match self.leader_now(group).await {
+        Ok(wait_until(&what, timeout, async || match self.leader_now(group).await {
             Ok(leader) if leader == node => Ok(()),
             Ok(leader) => match client.transfer_leader(group, node).await {
                 Ok(_) => Err(format!("node {leader} leads it")),
@@ -421,22 +424,22 @@ impl Cluster {
         .await?)
     }
 
-    /// Lets different nodes lead these groups: who leads each of them then. Who leads the first one stays.
+    /// Gives each group a leader on a different node, and returns the leaders. The first group keeps its leader.
     ///
     /// # Errors
     /// If a node does not become a leader.
     ///
     /// # Panics
     /// If there are more groups than nodes.
-    pub async fn spread<const N: usize>(&self, groups: [GroupId; N]) -> Result<[NodeId; N], ClusterError> {
+    pub async fn spread_leaders<const N: usize>(&self, groups: [GroupId; N]) -> Result<[NodeId; N], ClusterError> {
         let mut free = self.node_ids();
         let mut leaders = [NodeId(0); N];
-        for (place, group) in groups.into_iter().enumerate() {
-            let leads = self.leader(group, PATIENCE).await?;
+        for (index, group) in groups.into_iter().enumerate() {
+            let leads = self.leader(group, TIMEOUT).await?;
             let chosen = if free.contains(&leads) { leads } else { *free.first().expect("as many nodes as groups") };
-            self.lead(group, chosen, PATIENCE).await?;
+            self.lead(group, chosen, TIMEOUT).await?;
             free.retain(|node| *node != chosen);
-            leaders[place] = chosen;
+            leaders[index] = chosen;
         }
         Ok(leaders)
     }
@@ -444,10 +447,10 @@ impl Cluster {
     /// Waits until no transaction holds a lock.
     ///
     /// # Errors
-    /// If one does for longer than the bound.
-    pub async fn wait_unlocked(&self, bound: Duration) -> Result<(), ClusterError> {
+    /// If `timeout` expires.
+    pub async fn wait_unlocked(&self, timeout: Duration) -> Result<(), ClusterError> {
         let client = self.client().await?;
-        Ok(wait_until("all locks to be gone", bound, async || {
+        Ok(wait_until("all locks to be gone", timeout, async || {
             let left = client.prepared_transactions(None).await.and_then(PreparedPage::whole);
             let left = left.map_err(|error| error.to_string())?;
             if left.is_empty() { Ok(()) } else { Err(format!("{left:?}")) }
@@ -455,60 +458,60 @@ impl Cluster {
         .await?)
     }
 
-    /// Waits until all running replicas of the group have applied what is committed by now.
+    /// Waits until all running replicas of the group have applied the entries committed so far.
     ///
     /// # Errors
-    /// If they have not within the bound.
-    pub async fn wait_caught_up(&self, group: GroupId, bound: Duration) -> Result<(), ClusterError> {
+    /// If `timeout` expires.
+    pub async fn wait_caught_up(&self, group: GroupId, timeout: Duration) -> Result<(), ClusterError> {
         let what = format!("all replicas of group {group} to catch up");
-        // Of one moment: of replicas that are asked one after the other while clients write, the first one asked has never applied
-        // what the last one knows to be committed.
+        // Fix the target index once. Replicas are polled in turn, so under load the first would always lag the commit
+        // index of the last.
         let mut goal = None;
-        Ok(wait_until(&what, bound, async || {
+        Ok(wait_until(&what, timeout, async || {
             let replicas = self.replicas(group).await;
-            // Of a leader; others may know an older membership.
+            // Prefer the leader's membership, since followers may have an older one.
             let newest = replicas.iter().max_by_key(|(_, r)| (r.term, r.leader != 0, r.committed_index));
             let members = newest.map(|(_, r)| r.voters.clone()).unwrap_or_default();
             let running = self.nodes.iter().filter(|node| node.state() == NodeState::Running);
-            let all_there = running.filter(|node| members.contains(&node.id().0)).count();
-            let of_members = replicas.iter().filter(|(node, _)| members.contains(&node.0));
-            let applied: Vec<u64> = of_members.map(|(_, r)| r.applied_index).collect();
-            if all_there == 0 || applied.len() != all_there {
-                return Err(format!("{} of {all_there} running nodes say what they have applied", applied.len()));
+            let running_voters = running.filter(|node| members.contains(&node.id().0)).count();
+            let member_replicas = replicas.iter().filter(|(node, _)| members.contains(&node.0));
+            let applied: Vec<u64> = member_replicas.map(|(_, r)| r.applied_index).collect();
+            if running_voters == 0 || applied.len() != running_voters {
+                return Err(format!("{} of {running_voters} running nodes reported an applied index", applied.len()));
             }
             let committed = replicas.iter().map(|(_, r)| r.committed_index).max().unwrap_or(0);
             let goal = *goal.get_or_insert(committed);
             if applied.iter().all(|index| *index >= goal) {
                 Ok(())
             } else {
-                Err(format!("committed {goal}, applied {applied:?} on {all_there} running nodes"))
+                Err(format!("committed {goal}, applied {applied:?} on {running_voters} running nodes"))
             }
         })
         .await?)
     }
 
-    /// Every line at WARN or ERROR in the log of any node, unless it contains one of `allowed`.
+    /// Returns the WARN, ERROR and panic lines of all nodes, except those that contain one of `allowed`.
     ///
     /// # Errors
     /// If a log cannot be read.
-    pub fn loud_lines(&self, allowed: &[&str]) -> Result<Vec<LogLine>, ClusterError> {
-        let mut loud = Vec::new();
+    pub fn warning_lines(&self, allowed: &[&str]) -> Result<Vec<LogLine>, ClusterError> {
+        let mut warnings = Vec::new();
         for node in &self.nodes {
             let path = node.log_path();
             let bytes = std::fs::read(path).map_err(ClusterError::io(format!("reading {}", path.display())))?;
-            loud.extend(loud_lines(node.id(), &String::from_utf8_lossy(&bytes), allowed));
+            warnings.extend(warning_lines(node.id(), &String::from_utf8_lossy(&bytes), allowed));
         }
-        Ok(loud)
+        Ok(warnings)
     }
 
-    /// Fails the test if a node logged at WARN or ERROR what is not allowed.
+    /// Fails the test if a node logged an unexpected warning or error.
     ///
     /// # Panics
-    /// With the lines.
-    pub fn assert_quiet_logs(&self, allowed: &[&str]) {
-        let loud = self.loud_lines(allowed).expect("the logs can be read");
-        let lines: String = loud.iter().map(|line| format!("  {line}\n")).collect();
-        assert!(loud.is_empty(), "unexpected lines in the logs:\n{lines}");
+    /// With the offending lines.
+    pub fn assert_no_warnings(&self, allowed: &[&str]) {
+        let warnings = self.warning_lines(allowed).expect("the logs can be read");
+        let lines: String = warnings.iter().map(|line| format!("  {line}\n")).collect();
+        assert!(warnings.is_empty(), "unexpected lines in the logs:\n{lines}");
     }
 
     async fn leader_now(&self, group: GroupId) -> Result<NodeId, String> {
@@ -525,13 +528,13 @@ impl Cluster {
         }
     }
 
-    /// The replicas of a group on the nodes that answer.
+    /// Returns the status of the group's replicas on the nodes that respond.
     async fn replicas(&self, group: GroupId) -> Vec<(NodeId, pb::ReplicaStatus)> {
         let mut replicas = Vec::new();
         for node in self.nodes.iter().filter(|node| node.state() == NodeState::Running) {
             if let Ok(status) = self.node_status(node.id()).await {
-                let of_group = status.replicas.into_iter().filter(|replica| replica.group_id == group.0);
-                replicas.extend(of_group.map(|replica| (node.id(), replica)));
+                let in_group = status.replicas.into_iter().filter(|replica| replica.group_id == group.0);
+                replicas.extend(in_group.map(|replica| (node.id(), replica)));
             }
         }
         replicas

@@ -13,12 +13,15 @@ use super::{ClusterError, Port, drover_binary, http, logs, spawn};
 use crate::net::Proxies;
 use crate::wait::wait_until;
 
-/// What a node's process is doing, as far as this harness made it.
+/// The exact text that release 0.2 prints in place of [`HOLD_MESSAGE`].
+const RELEASED_HOLD_MESSAGE: &str = "the process waits here as a test has asked: ";
+
+/// The state of a node's process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NodeState {
-    /// It was started.
+    /// The process is running.
     Running,
-    /// It was stopped with SIGSTOP and goes on with SIGCONT.
+    /// The process is paused by SIGSTOP until SIGCONT.
     Stopped,
     /// There is no process.
     Down,
@@ -29,21 +32,21 @@ pub enum NodeState {
 pub struct Node {
     id: NodeId,
     grpc: Port,
-    /// Where others reach it, if that is not where it listens.
-    through: Option<(Port, Arc<Proxies>)>,
+    /// The proxy port that the node advertises, if any.
+    proxy: Option<(Port, Arc<Proxies>)>,
     admin: Port,
     config_path: PathBuf,
     data_dir: PathBuf,
     log_path: PathBuf,
-    /// The build to start; `None`: the one that the tests were built with.
+    /// The binary to run. `None` selects the one built with the tests.
     binary: Mutex<Option<PathBuf>>,
-    /// Whether it may found a cluster from the next start on.
+    /// Whether the next start passes `--found`.
     founds: AtomicBool,
-    /// By how much its clock is wrong from the next start on, in milliseconds.
+    /// The clock offset for the next start, in milliseconds.
     clock_shift: AtomicI64,
-    /// Where it is to crash from the next start on.
+    /// The crash point for the next start.
     crash_point: Mutex<Option<String>>,
-    /// Names the points that the running process shall crash or wait at.
+    /// The file that tells the running process where to crash or pause.
     points_path: PathBuf,
     process: Mutex<Process>,
 }
@@ -53,9 +56,9 @@ struct Process {
     state: NodeState,
     child: Option<Child>,
     starts: u32,
-    /// How much of the log was written before this start, in bytes.
+    /// The log length before this start, in bytes.
     log_before: usize,
-    /// How much of it was written before points were armed last, in bytes.
+    /// The log length when points were last armed, in bytes.
     log_before_arming: usize,
 }
 
@@ -64,7 +67,7 @@ impl Node {
         Self {
             id,
             grpc,
-            through: None,
+            proxy: None,
             admin,
             config_path: dir.join(format!("node-{id}.toml")),
             data_dir: dir.join(format!("node-{id}")),
@@ -84,84 +87,84 @@ impl Node {
         }
     }
 
-    /// Its number.
+    /// The node id.
     pub fn id(&self) -> NodeId {
         self.id
     }
 
-    /// Others reach it at this port, by these links.
-    pub(super) fn reach_through(&mut self, port: Port, links: Arc<Proxies>) {
-        self.through = Some((port, links));
+    /// Advertises the proxy at `port` as the node's address.
+    pub(super) fn set_proxy(&mut self, port: Port, links: Arc<Proxies>) {
+        self.proxy = Some((port, links));
     }
 
-    /// `host:port` of its gRPC service, for others.
+    /// The advertised gRPC address, as `host:port`.
     pub fn grpc_address(&self) -> String {
-        self.through.as_ref().map_or(&self.grpc, |(port, _)| port).address()
+        self.proxy.as_ref().map_or(&self.grpc, |(port, _)| port).address()
     }
 
-    /// Where it listens itself.
+    /// The gRPC address that the process listens on.
     pub(super) fn grpc_listen(&self) -> String {
         self.grpc.address()
     }
 
-    /// `host:port` of its admin service.
+    /// The admin address, as `host:port`.
     pub fn admin_address(&self) -> String {
         self.admin.address()
     }
 
-    /// Its configuration file.
+    /// The path of the configuration file.
     pub fn config_path(&self) -> &Path {
         &self.config_path
     }
 
-    /// Its data directory.
+    /// The path of the data directory.
     pub fn data_dir(&self) -> &Path {
         &self.data_dir
     }
 
-    /// What it wrote to its standard output and standard error, over all its starts.
+    /// The file that collects standard output and standard error across all starts.
     pub fn log_path(&self) -> &Path {
         &self.log_path
     }
 
-    /// What its process is doing. A process that ended by itself counts as down.
+    /// The process state. A process that exited by itself counts as down.
     pub fn state(&self) -> NodeState {
         let mut process = self.lock();
-        let ended = process.child.as_mut().is_some_and(|child| matches!(child.try_wait(), Ok(Some(_))));
-        if ended {
+        let exited = process.child.as_mut().is_some_and(|child| matches!(child.try_wait(), Ok(Some(_))));
+        if exited {
             process.state = NodeState::Down;
         }
         process.state
     }
 
-    /// How often it was started.
+    /// How many times the node has been started.
     pub fn starts(&self) -> u32 {
         self.lock().starts
     }
 
-    /// From the next start on the node runs this build; without one, the build that the tests were built with.
+    /// Sets the binary for later starts. `None` selects the one built with the tests.
     pub fn set_binary(&self, path: Option<PathBuf>) {
         *self.binary.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = path;
     }
 
-    /// From the next start on the node is told that the cluster is new, or no longer.
-    pub fn founds(&self, founds: bool) {
+    /// Sets whether later starts pass `--found`.
+    pub fn set_found(&self, founds: bool) {
         self.founds.store(founds, Ordering::Relaxed);
     }
 
-    /// From the next start on the node's clock is wrong by this many milliseconds.
+    /// Sets the clock offset for later starts, in milliseconds.
     pub fn shift_clock(&self, ms: i64) {
         self.clock_shift.store(ms, Ordering::Relaxed);
     }
 
-    /// From the next start on the process ends itself without warning when it comes to this point (the notation is that of
-    /// `drover_guards::CRASH_AT`); without one it does not.
+    /// Sets or clears the point at which the process aborts, for later starts. `point` uses the syntax of
+    /// `drover_guards::CRASH_AT`.
     pub fn crash_at(&self, point: Option<&str>) {
         *self.crash_point.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = point.map(str::to_owned);
     }
 
-    /// From now on the process ends itself when it comes to `crash`, and whoever comes to `hold` waits there; `None`: nowhere. Takes
-    /// the place of what was armed before.
+    /// Makes the process abort at `crash`, and pauses every task that reaches `hold`. Takes effect immediately and
+    /// replaces the previous points.
     ///
     /// # Errors
     /// If the file cannot be written.
@@ -171,16 +174,16 @@ impl Node {
         self.lock().log_before_arming = log;
         let hold = hold.map(|point| format!("{HOLD}{point}\n"));
         let text: String = crash.map(|point| format!("{point}\n")).into_iter().chain(hold).collect();
-        // As a whole: half a name would be none.
-        let whole = self.points_path.with_extension("points-new");
-        std::fs::write(&whole, text).map_err(failed())?;
-        std::fs::rename(&whole, &self.points_path).map_err(failed())
+        // Replace the file atomically, so that the node never reads a partial name.
+        let temporary = self.points_path.with_extension("points-new");
+        std::fs::write(&temporary, text).map_err(failed())?;
+        std::fs::rename(&temporary, &self.points_path).map_err(failed())
     }
 
     /// Starts the process. Returns before it is ready.
     ///
     /// # Errors
-    /// If there is one already, or it cannot be started.
+    /// If a process already exists or cannot be started.
     pub fn start(&self) -> Result<(), ClusterError> {
         self.expect_state(NodeState::Down)?;
         let log = OpenOptions::new().create(true).append(true).open(&self.log_path);
@@ -197,7 +200,7 @@ impl Node {
             0 => {}
             ms => drop(command.arg(format!("--shift-clock-ms={ms}"))),
         }
-        // Settings that the environment of the test happens to hold are not for the nodes.
+        // Keep the nodes from inheriting settings from the test's environment.
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("DROVER_")) {
             command.env_remove(name);
         }
@@ -207,7 +210,7 @@ impl Node {
         command.env(CRASH_FILE, &self.points_path);
         command.stdin(Stdio::null()).stdout(log).stderr(copy);
         let child = spawn::spawn(command).map_err(ClusterError::io(format!("starting node {}", self.id)))?;
-        if let Some((_, links)) = &self.through {
+        if let Some((_, links)) = &self.proxy {
             links.runs_as(self.id.0, Some(child.id()));
         }
         let mut process = self.lock();
@@ -225,7 +228,7 @@ impl Node {
     /// Kills the process with SIGKILL, stopped or not.
     ///
     /// # Errors
-    /// If there is none.
+    /// If there is no process.
     pub fn kill(&self) -> Result<(), ClusterError> {
         let mut process = self.lock();
         let state = process.state;
@@ -237,10 +240,10 @@ impl Node {
         Ok(())
     }
 
-    /// Stops the process with SIGSTOP: it holds its connections and answers nothing.
+    /// Pauses the process with SIGSTOP. Its connections stay open but it does not respond.
     ///
     /// # Errors
-    /// If it does not run.
+    /// If the process is not running.
     pub fn stop(&self) -> Result<(), ClusterError> {
         self.expect_state(NodeState::Running)?;
         self.signal(Signal::STOP)?;
@@ -248,7 +251,7 @@ impl Node {
         Ok(())
     }
 
-    /// Lets a stopped process go on.
+    /// Resumes a stopped process.
     ///
     /// # Errors
     /// If it is not stopped.
@@ -259,58 +262,62 @@ impl Node {
         Ok(())
     }
 
-    /// Asks the process with SIGTERM to drain and end, and waits until it has.
+    /// Sends SIGTERM, and waits until the process has drained and exited.
     ///
     /// # Errors
-    /// If it has not ended within the bound.
-    pub async fn terminate(&self, bound: Duration) -> Result<ExitStatus, ClusterError> {
+    /// If `timeout` expires.
+    pub async fn terminate(&self, timeout: Duration) -> Result<ExitStatus, ClusterError> {
         self.expect_state(NodeState::Running)?;
         self.signal(Signal::TERM)?;
-        self.wait_exit(bound).await
+        self.wait_exit(timeout).await
     }
 
-    /// Waits until the process ends by itself.
+    /// Waits until the process exits.
     ///
     /// # Errors
-    /// If it has not within the bound.
-    pub async fn wait_exit(&self, bound: Duration) -> Result<ExitStatus, ClusterError> {
-        let what = format!("node {} to end", self.id);
-        let status = wait_until(&what, bound, async || self.exit_status().ok_or("it runs")).await?;
+    /// If `timeout` expires.
+    pub async fn wait_exit(&self, timeout: Duration) -> Result<ExitStatus, ClusterError> {
+        let what = format!("node {} to exit", self.id);
+        let status = wait_until(&what, timeout, async || self.exit_status().ok_or("still running")).await?;
         self.lock().child = None;
         Ok(status)
     }
 
-    /// Waits until the process has ended itself at this crash point, and at no other.
+    /// Waits until the process aborts at exactly this crash point.
     ///
     /// # Errors
-    /// If it has not within the bound.
+    /// If `timeout` expires.
     ///
     /// # Panics
-    /// If it ended in another way.
-    pub async fn wait_crash(&self, point: CrashPoint, bound: Duration) -> Result<(), ClusterError> {
+    /// If the process exits in any other way.
+    pub async fn wait_crash(&self, point: CrashPoint, timeout: Duration) -> Result<(), ClusterError> {
         use std::os::unix::process::ExitStatusExt;
-        let status = self.wait_exit(bound).await?;
+        let status = self.wait_exit(timeout).await?;
         let log = self.log();
-        let words = log[self.lock().log_before..].lines().filter_map(|line| line.strip_prefix(CRASH_MESSAGE));
-        let said: Vec<&str> = words.collect();
-        assert_eq!(said, [point.to_string()], "node {} ended with {status}", self.id);
-        assert_eq!(status.signal(), Some(Signal::ABORT.as_raw()), "node {} ended with {status}", self.id);
+        let points = log[self.lock().log_before..].lines().filter_map(|line| line.strip_prefix(CRASH_MESSAGE));
+        let reported: Vec<&str> = points.collect();
+        assert_eq!(reported, [point.to_string()], "node {} exited with {status}", self.id);
+        assert_eq!(status.signal(), Some(Signal::ABORT.as_raw()), "node {} exited with {status}", self.id);
         Ok(())
     }
 
-    /// Waits until so many wait at this point, or have waited there, since points were armed last.
+    /// Waits until `tasks` tasks have paused at `point` since points were last armed.
     ///
     /// # Errors
-    /// If they do not within the bound.
-    pub async fn wait_held(&self, point: CrashPoint, many: usize, bound: Duration) -> Result<(), ClusterError> {
-        let (what, words) =
-            (format!("{many} on node {} to wait at {point}", self.id), format!("{HOLD_MESSAGE}{point}"));
+    /// If `timeout` expires.
+    pub async fn wait_held(&self, point: CrashPoint, tasks: usize, timeout: Duration) -> Result<(), ClusterError> {
+        let what = format!("{tasks} tasks on node {} to pause at {point}", self.id);
+        let messages = [HOLD_MESSAGE, RELEASED_HOLD_MESSAGE].map(|prefix| format!("{prefix}{point}"));
         let since = self.lock().log_before_arming;
-        let held = || match self.log()[since..].lines().filter(|line| **line == words).count() {
-            count if count >= many => Ok(()),
-            count => Err(format!("{count} do")),
+        let held = || match self.log()[since..]
+            .lines()
+            .filter(|line| messages.iter().any(|message| message == line))
+            .count()
+        {
+            count if count >= tasks => Ok(()),
+            count => Err(format!("{count} paused")),
         };
-        Ok(wait_until(&what, bound, async || held()).await?)
+        Ok(wait_until(&what, timeout, async || held()).await?)
     }
 
     /// Kills the process if there is one, and starts it again. Returns before it is ready.
@@ -324,19 +331,19 @@ impl Node {
         self.start()
     }
 
-    /// Waits until the node says that it is ready.
+    /// Waits until the node is ready.
     ///
     /// # Errors
-    /// If its process ends or the bound passes.
-    pub async fn wait_ready(&self, bound: Duration) -> Result<(), ClusterError> {
+    /// If the process exits or `timeout` expires.
+    pub async fn wait_ready(&self, timeout: Duration) -> Result<(), ClusterError> {
         let what = format!("node {} to be ready", self.id);
-        let ready = wait_until(&what, bound, async || {
+        let ready = wait_until(&what, timeout, async || {
             if let Some(status) = self.exit_status() {
                 return Ok(Err(status));
             }
             match http::get(&self.admin_address(), "/readyz").await {
-                Ok(answer) if answer.status == 200 => Ok(Ok(())),
-                Ok(answer) => Err(format!("{} {}", answer.status, answer.body)),
+                Ok(response) if response.status == 200 => Ok(Ok(())),
+                Ok(response) => Err(format!("{} {}", response.status, response.body)),
                 Err(error) => Err(error.to_string()),
             }
         })

@@ -1,6 +1,6 @@
 //! Starts child processes that die with this one.
 //!
-//! The kernel sends the death signal when the *thread* that forked ends, so all children are forked by one thread that
+//! The kernel sends the death signal when the forking *thread* exits, so all children are forked by one thread that
 //! lives as long as the process.
 
 use std::io;
@@ -13,22 +13,22 @@ use rustix::process::{Signal, set_parent_process_death_signal};
 
 type Job = (Command, Sender<io::Result<Child>>);
 
-/// Starts the command; the child gets SIGKILL when this process ends, however it ends.
+/// Starts the command. The child gets SIGKILL when this process exits for any reason.
 pub fn spawn(command: Command) -> io::Result<Child> {
     static SPAWNER: OnceLock<Sender<Job>> = OnceLock::new();
     let spawner = SPAWNER.get_or_init(|| {
         let (jobs, inbox) = channel::<Job>();
         std::thread::spawn(move || {
-            for (command, answer) in inbox {
-                // The caller waits for the answer, so it is there to take it.
-                let _ = answer.send(fork(command));
+            for (command, response) in inbox {
+                // The caller blocks on the result, so the send cannot fail.
+                let _ = response.send(fork(command));
             }
         });
         jobs
     });
-    let (answer, result) = channel();
+    let (response, result) = channel();
     let gone = |_| io::Error::other("the thread that starts processes is gone");
-    spawner.send((command, answer)).map_err(|_| io::Error::other("the thread that starts processes is gone"))?;
+    spawner.send((command, response)).map_err(|_| io::Error::other("the thread that starts processes is gone"))?;
     result.recv().map_err(gone)?
 }
 

@@ -1,4 +1,5 @@
-//! Moves ranges while a test runs: random ranges ([`random_move`], [`Mover`]), or one range back and forth ([`Shuttle`]).
+//! Moves ranges while a test runs: random ranges ([`random_move`], [`Mover`]), or one range back and forth
+//! ([`Shuttle`]).
 
 mod random;
 mod shuttle;

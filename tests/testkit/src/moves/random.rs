@@ -89,7 +89,7 @@ impl Mover {
 
     async fn start(&self, rng: &mut StdRng) -> Result<()> {
         if let Some(request) = random_move(&self.client.routes().await?, self.keys, &self.groups, rng)? {
-            self.client.start_move(&MoveRequest { max_pause: Pace::FREELY.max_pause, ..request }, "mover").await?;
+            self.client.start_move(&MoveRequest { max_pause: Pace::RELAXED.max_pause, ..request }, "mover").await?;
         }
         Ok(())
     }

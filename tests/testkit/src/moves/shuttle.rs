@@ -10,26 +10,26 @@ use drover_client::{
 use super::{route_of, running_jobs, wait_ended};
 use crate::wait::{WaitError, wait_until};
 
-/// How long one thing may take that is asked of the cluster while nodes are broken.
-const BOUND: Duration = Duration::from_secs(60);
+/// The timeout for one cluster operation, including retries while nodes are down.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What a move is allowed; by default what the cluster says.
+/// The limits of a move. `None` selects the cluster's default.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Pace {
-    /// How long writes may be held back.
+    /// The maximum write pause.
     pub max_pause: Option<Duration>,
-    /// How fast rows may be copied while the source serves.
+    /// The maximum copy rate while the source still serves the range.
     pub max_bytes_per_second: Option<u64>,
 }
 
 impl Pace {
-    /// Writes may be held back for so long that a move comes to its end on a busy machine, too.
-    pub const FREELY: Pace = Pace { max_pause: Some(Duration::from_secs(1)), max_bytes_per_second: None };
+    /// Allows a write pause long enough for a move to finish on a busy machine.
+    pub const RELAXED: Pace = Pace { max_pause: Some(Duration::from_secs(1)), max_bytes_per_second: None };
 }
 
 /// A range, and the two groups that it moves between.
 pub struct Shuttle {
-    /// Asks for the moves.
+    /// The client that requests the moves.
     pub client: Client,
     /// The range.
     pub interval: Interval,
@@ -38,38 +38,38 @@ pub struct Shuttle {
 }
 
 impl Shuttle {
-    /// Where the range is, and where it goes next.
+    /// Returns the source and the target of the next move.
     ///
     /// # Errors
-    /// If nobody says.
-    pub async fn ends(&self) -> Result<(GroupId, GroupId), WaitError> {
+    /// If the routes are unavailable for a minute.
+    pub async fn direction(&self) -> Result<(GroupId, GroupId), WaitError> {
         let route = self.route().await?.1;
         let [first, second] = self.groups;
         Ok(if route.group_id == first.0 { (first, second) } else { (second, first) })
     }
 
     async fn route(&self) -> Result<(drover_client::CatalogVersion, drover_client::Route), WaitError> {
-        wait_until("the routes", BOUND, async || {
+        wait_until("the routes", TIMEOUT, async || {
             let routes = self.client.routes().await?;
             anyhow::Ok((routes.version, route_of(&routes, self.interval.start())?.clone()))
         })
         .await
     }
 
-    /// Begins to move the range to the other group. What cannot be begun for now is tried again.
+    /// Starts moving the range to the other group, retrying on errors.
     ///
     /// # Errors
-    /// If it cannot be begun for a minute.
+    /// If no attempt succeeds within a minute.
     pub async fn begin(&self, pace: Pace) -> Result<JobId, WaitError> {
-        let (_, target) = self.ends().await?;
-        wait_until("a move to begin", BOUND, async || {
-            // An unclear answer may have begun one.
+        let (_, target) = self.direction().await?;
+        wait_until("a move to begin", TIMEOUT, async || {
+            // An earlier attempt with an unknown outcome may have started the job.
             if let Some(job) = self.live().await?.pop() {
                 return Ok(job);
             }
             let (expected, route) =
                 self.route().await.map_err(|error| Error::definite(Reason::Timeout, error.to_string()))?;
-            let asked = MoveRequest {
+            let request = MoveRequest {
                 expected,
                 route: RouteId(route.route_id),
                 what: MoveWhat::Range(self.interval.clone()),
@@ -77,7 +77,7 @@ impl Shuttle {
                 max_pause: pace.max_pause,
                 max_bytes_per_second: pace.max_bytes_per_second,
             };
-            self.client.start_move(&asked, "shuttle").await.map(|job| JobId(job.job_id))
+            self.client.start_move(&request, "shuttle").await.map(|job| JobId(job.job_id))
         })
         .await
     }
@@ -88,33 +88,33 @@ impl Shuttle {
         Ok(here.map(|job| JobId(job.job_id)).collect())
     }
 
-    /// The job, once somebody says how it is.
+    /// Returns a job's status, retrying on errors.
     ///
     /// # Errors
-    /// If nobody does for a minute.
+    /// If no attempt succeeds within a minute.
     pub async fn status(&self, job: JobId) -> Result<SplitJobStatus, WaitError> {
-        wait_until(&format!("job {job}"), BOUND, async || self.client.job(job).await).await
+        wait_until(&format!("job {job}"), TIMEOUT, async || self.client.job(job).await).await
     }
 
-    /// Calls a job off.
+    /// Abandons a job.
     ///
     /// # Errors
-    /// If that cannot be done for a minute.
+    /// If no attempt succeeds within a minute.
     pub async fn abandon(&self, job: JobId) -> Result<(), WaitError> {
-        let what = format!("job {job} to be called off");
-        wait_until(&what, BOUND, async || self.client.change_job(job, JobAction::Abandon, "shuttle").await.map(drop))
+        let what = format!("job {job} to be abandoned");
+        wait_until(&what, TIMEOUT, async || self.client.change_job(job, JobAction::Abandon, "shuttle").await.map(drop))
             .await
     }
 
-    /// Allows a job another pace, unless it is over by now.
+    /// Changes a job's limits, unless the job has ended.
     ///
     /// # Errors
-    /// If that cannot be done for a minute.
-    pub async fn allow(&self, job: JobId, pace: Pace) -> Result<(), WaitError> {
-        let what = format!("job {job} to be allowed {pace:?}");
+    /// If no attempt succeeds within a minute.
+    pub async fn adjust(&self, job: JobId, pace: Pace) -> Result<(), WaitError> {
+        let what = format!("job {job} to be adjusted to {pace:?}");
         let Pace { max_pause, max_bytes_per_second } = pace;
-        let allow = JobAction::Adjust { max_pause, max_bytes_per_second };
-        wait_until(&what, BOUND, async || match self.client.change_job(job, allow, "shuttle").await {
+        let adjust = JobAction::Adjust { max_pause, max_bytes_per_second };
+        wait_until(&what, TIMEOUT, async || match self.client.change_job(job, adjust, "shuttle").await {
             Ok(_) => Ok(()),
             Err(error) => match self.phase(job).await {
                 Ok(phase) if has_ended(phase) => Ok(()),
@@ -124,15 +124,15 @@ impl Shuttle {
         .await
     }
 
-    /// Has a job that was given up tried again.
+    /// Retries a failed job.
     ///
     /// # Errors
-    /// If it stays given up for a minute.
+    /// If no attempt succeeds within a minute.
     pub async fn retry(&self, job: JobId) -> Result<(), WaitError> {
-        let what = format!("job {job} to be tried again");
-        wait_until(&what, BOUND, async || match self.client.change_job(job, JobAction::Retry, "shuttle").await {
+        let what = format!("job {job} to be retried");
+        wait_until(&what, TIMEOUT, async || match self.client.change_job(job, JobAction::Retry, "shuttle").await {
             Ok(_) => Ok(()),
-            // An attempt whose answer was lost may have done it, and then it is refused.
+            // The request is refused if an earlier attempt succeeded but its response was lost.
             Err(error) => match self.phase(job).await {
                 Ok(phase) if phase != JobPhase::Failed => Ok(()),
                 Ok(_) | Err(_) => Err(error.to_string()),
@@ -141,22 +141,22 @@ impl Shuttle {
         .await
     }
 
-    /// Waits until a job has ended, or was given up and waits for people.
+    /// Waits until a job has ended, or has failed and needs an operator.
     ///
     /// # Errors
-    /// If neither has come within the bound.
-    pub async fn ended_or_failed(&self, job: JobId, bound: Duration) -> Result<JobPhase, WaitError> {
-        wait_until(&format!("job {job} to end or to fail"), bound, async || match self.phase(job).await? {
+    /// If `timeout` expires.
+    pub async fn ended_or_failed(&self, job: JobId, timeout: Duration) -> Result<JobPhase, WaitError> {
+        wait_until(&format!("job {job} to end or to fail"), timeout, async || match self.phase(job).await? {
             phase if phase == JobPhase::Failed || has_ended(phase) => Ok(phase),
             phase => Err(format!("it is {phase:?}")),
         })
         .await
     }
 
-    /// How far a job is.
+    /// Returns a job's current phase.
     ///
     /// # Errors
-    /// If nobody says.
+    /// If the request fails.
     pub async fn phase(&self, job: JobId) -> Result<JobPhase, String> {
         let status = self.client.job(job).await.map_err(|error| error.to_string())?;
         Ok(status.job.as_ref().map(|job| job.phase()).ok_or("a job without a record")?)
@@ -165,9 +165,9 @@ impl Shuttle {
     /// Waits until a job has ended.
     ///
     /// # Errors
-    /// If it has not within the bound.
-    pub async fn ended(&self, job: JobId, bound: Duration) -> Result<JobPhase, WaitError> {
-        Ok(wait_ended(&self.client, job, bound).await?.phase())
+    /// If `timeout` expires.
+    pub async fn ended(&self, job: JobId, timeout: Duration) -> Result<JobPhase, WaitError> {
+        Ok(wait_ended(&self.client, job, timeout).await?.phase())
     }
 }
 

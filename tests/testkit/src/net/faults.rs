@@ -1,42 +1,42 @@
-//! What is wrong between the nodes, as a value. Several nemeses break the network at once, each under its own name, and heal
-//! only what they broke.
+//! Describes the network faults between nodes. Several nemeses can inject faults concurrently. Each uses its own name
+//! and heals only its own faults.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// From whom to whom nothing comes through.
+/// A set of blocked links, as (sender, receiver).
 pub type Cut = BTreeSet<(u64, u64)>;
 
-/// What becomes of packets.
+/// A kind of packet fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NoiseKind {
-    /// They are lost.
+    /// Drops packets.
     Loss,
-    /// They reset their connection.
+    /// Resets the connection.
     Reset,
-    /// They come up to so many milliseconds late, each after a time of its own, and so out of their order.
+    /// Delays each packet by a random time, which reorders them.
     Delay {
-        /// The longest.
-        most_ms: u32,
+        /// The maximum delay, in milliseconds.
+        max_ms: u32,
     },
-    /// They come so many milliseconds late, all of them and in their order; so does what the node sends.
+    /// Delays all packets to and from the node by a fixed time, preserving their order.
     Lag {
-        /// How late.
+        /// The delay, in milliseconds.
         ms: u32,
     },
 }
 
-/// Packets that come to a node from others.
+/// A fault that affects the packets that a node receives from other nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Noise {
-    /// To whom.
+    /// The receiving node.
     pub node: u64,
-    /// What becomes of them.
+    /// The kind of fault.
     pub kind: NoiseKind,
-    /// How many of a thousand.
+    /// The share of affected packets, in thousandths.
     pub permille: u32,
 }
 
-/// Everything that is wrong.
+/// All active faults, by owner.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Faults {
     cuts: BTreeMap<String, Cut>,
@@ -44,23 +44,23 @@ pub struct Faults {
 }
 
 impl Faults {
-    /// Nothing comes through between these any more.
+    /// Sets the links that `owner` blocks.
     pub fn cut(&mut self, owner: &str, pairs: Cut) {
         self.cuts.insert(owner.to_owned(), pairs);
     }
 
-    /// Packets are lost, or reset their connections.
+    /// Sets the packet faults of `owner`.
     pub fn disturb(&mut self, owner: &str, noise: Vec<Noise>) {
         self.noise.insert(owner.to_owned(), noise);
     }
 
-    /// Takes back what one nemesis did.
+    /// Removes the faults of `owner`.
     pub fn heal(&mut self, owner: &str) {
         self.cuts.remove(owner);
         self.noise.remove(owner);
     }
 
-    /// What one nemesis did.
+    /// Returns only the faults of `owner`.
     pub fn only(&self, owner: &str) -> Faults {
         let cuts = self.cuts.iter().filter(|(name, _)| *name == owner);
         let noise = self.noise.iter().filter(|(name, _)| *name == owner);
@@ -70,25 +70,25 @@ impl Faults {
         }
     }
 
-    /// Takes back everything.
+    /// Removes all faults.
     pub fn heal_all(&mut self) {
         *self = Self::default();
     }
 
-    /// Whether nothing comes from one to the other.
+    /// Whether the link from `from` to `to` is blocked.
     pub fn is_cut(&self, from: u64, to: u64) -> bool {
         self.cuts.values().any(|cut| cut.contains(&(from, to)))
     }
 
-    /// Who is not heard by a node.
-    pub fn unheard(&self, by: u64) -> BTreeSet<u64> {
-        self.cuts.values().flatten().filter(|(_, to)| *to == by).map(|(from, _)| *from).collect()
+    /// Returns the nodes whose packets cannot reach `receiver`.
+    pub fn blocked_senders(&self, receiver: u64) -> BTreeSet<u64> {
+        self.cuts.values().flatten().filter(|(_, to)| *to == receiver).map(|(from, _)| *from).collect()
     }
 
-    /// How late packets that come to a node are at least and at most, in milliseconds.
+    /// Returns the minimum and maximum delay of packets to a node, in milliseconds.
     pub fn delay_at(&self, node: u64) -> (u32, u32) {
         let delay = |noise: Noise| match noise.kind {
-            NoiseKind::Delay { most_ms } => (0, most_ms),
+            NoiseKind::Delay { max_ms } => (0, max_ms),
             NoiseKind::Lag { ms } => (ms, ms),
             NoiseKind::Loss | NoiseKind::Reset => (0, 0),
         };
@@ -96,19 +96,20 @@ impl Faults {
         self.noise_at(node).into_iter().map(delay).fold((0, 0), longer)
     }
 
-    /// What becomes of packets that come to a node.
+    /// Returns the faults that affect packets to a node.
     pub fn noise_at(&self, node: u64) -> Vec<Noise> {
         self.noise.values().flatten().filter(|noise| noise.node == node).copied().collect()
     }
 }
 
-/// Both directions between every node of one side and every node of the other.
+/// Returns all links between the two sides, in both directions.
 pub fn halves(one: &[u64], other: &[u64]) -> Cut {
     let pairs = one.iter().flat_map(|a| other.iter().map(move |b| (*a, *b)));
     pairs.filter(|(a, b)| a != b).flat_map(|(a, b)| [(a, b), (b, a)]).collect()
 }
 
-/// Each node hears only its neighbours in the ring: with five nodes everybody sees a majority, and no two the same one.
+/// Returns a cut that leaves each node connected only to its neighbours in a ring. With five nodes, each sees a
+/// different majority.
 pub fn ring(nodes: &[u64]) -> Cut {
     let count = nodes.len();
     let reach = (count / 2) / 2;
@@ -129,25 +130,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_one_nemesis_heals_another_may_still_have_broken() {
+    fn healing_one_owner_keeps_the_faults_of_others() {
         let mut faults = Faults::default();
         faults.cut("a", halves(&[1], &[2, 3]));
         faults.cut("b", Cut::from([(2, 1)]));
         assert!(faults.is_cut(1, 2) && faults.is_cut(2, 1) && faults.is_cut(3, 1) && !faults.is_cut(2, 3));
         faults.heal("a");
         assert!(!faults.is_cut(1, 2) && faults.is_cut(2, 1));
-        assert_eq!(faults.unheard(1), BTreeSet::from([2]));
+        assert_eq!(faults.blocked_senders(1), BTreeSet::from([2]));
         faults.heal("b");
         assert_eq!(faults, Faults::default());
     }
 
     #[test]
-    fn in_a_ring_of_five_everybody_hears_a_majority_and_nobody_all() {
+    fn each_node_in_a_ring_of_five_reaches_a_bare_majority() {
         let nodes = [1, 2, 3, 4, 5];
         let cut = ring(&nodes);
         for node in nodes {
-            let hears = nodes.iter().filter(|other| !cut.contains(&(**other, node))).count();
-            assert_eq!(hears, 3, "node {node}: {cut:?}");
+            let reachable = nodes.iter().filter(|other| !cut.contains(&(**other, node))).count();
+            assert_eq!(reachable, 3, "node {node}: {cut:?}");
         }
         assert!(cut.iter().all(|(a, b)| cut.contains(&(*b, *a))));
     }

@@ -17,33 +17,33 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::caller::{Call, who_calls};
+use super::caller::{Connection, identify_caller};
 use super::faults::{Cut, Faults, Noise, NoiseKind};
 
-/// Between two looks at whether a cut is healed.
-const LOOK: Duration = Duration::from_millis(10);
-/// Pieces of a connection that are under way at most.
-const UNDER_WAY: usize = 1024;
-/// How late what was lost comes, as if it were sent again.
-const SENT_AGAIN: Duration = Duration::from_millis(200);
+/// How often a blocked connection checks whether its link has healed.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// The maximum number of chunks queued in each direction of a connection.
+const MAX_QUEUED_CHUNKS: usize = 1024;
+/// The delay that simulates the retransmission of a lost packet.
+const RETRANSMIT_DELAY: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Default)]
 struct Shared {
     faults: RwLock<Faults>,
     pids: Mutex<BTreeMap<u64, u32>>,
-    met: Mutex<Met>,
+    hits: Mutex<Hits>,
 }
 
-/// What bytes have met since the faults were last changed.
+/// The faults that have affected traffic since the last [`Proxies::apply`].
 #[derive(Debug, Default)]
-struct Met {
+struct Hits {
     cut: Cut,
     noise: Vec<Noise>,
 }
 
 impl Shared {
-    fn met(&self) -> MutexGuard<'_, Met> {
-        self.met.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+    fn hits(&self) -> MutexGuard<'_, Hits> {
+        self.hits.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 }
 
@@ -92,14 +92,15 @@ impl Proxies {
     pub fn apply(&self, faults: &Faults) {
         let mut applied = self.shared.faults.write().unwrap_or_else(std::sync::PoisonError::into_inner);
         applied.clone_from(faults);
-        *self.shared.met() = Met::default();
+        *self.shared.hits() = Hits::default();
     }
 
-    /// Whether bytes have met one of these faults since the last [`Proxies::apply`]. Those of a sender who was not recognised meet none.
+    /// Whether any of these faults has affected traffic since the last [`Proxies::apply`]. Faults never affect an
+    /// unidentified sender.
     pub fn has_met_packets(&self, own: &Faults) -> bool {
-        let met = self.shared.met();
-        met.cut.iter().any(|(from, to)| own.is_cut(*from, *to))
-            || met.noise.iter().any(|noise| own.noise_at(noise.node).contains(noise))
+        let hits = self.shared.hits();
+        hits.cut.iter().any(|(from, to)| own.is_cut(*from, *to))
+            || hits.noise.iter().any(|noise| own.noise_at(noise.node).contains(noise))
     }
 }
 
@@ -111,10 +112,10 @@ async fn accept(node: u64, listener: TcpListener, target: String, shared: Arc<Sh
         let (target, shared) = (target.clone(), Arc::clone(&shared));
         connections.spawn(async move {
             let Ok(to) = stream.local_addr() else { return };
-            let from = calling_node(Call { from: peer, to }, &shared).await;
-            // Nobody answers through a cut.
+            let from = calling_node(Connection { from: peer, to }, &shared).await;
+            // A new connection must not reach the node over a cut link.
             hold(&shared, from, Some(node)).await;
-            // Dropping the stream tells the other side that nobody is there.
+            // If the node is down, dropping the stream closes the caller's connection.
             let Ok(inner) = TcpStream::connect(&target).await else { return };
             let _ = (stream.set_nodelay(true), inner.set_nodelay(true));
             let ((outer_read, outer_write), (inner_read, inner_write)) = (stream.into_split(), inner.into_split());
@@ -126,17 +127,18 @@ async fn accept(node: u64, listener: TcpListener, target: String, shared: Arc<Sh
     }
 }
 
-/// Waits while nothing comes through.
+/// Waits while the link is cut.
 async fn hold(shared: &Shared, from: Option<u64>, to: Option<u64>) {
     let (Some(from), Some(to)) = (from, to) else { return };
     let is_cut = || shared.faults.read().unwrap_or_else(std::sync::PoisonError::into_inner).is_cut(from, to);
     while is_cut() {
-        shared.met().cut.insert((from, to));
-        tokio::time::sleep(LOOK).await;
+        shared.hits().cut.insert((from, to));
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Passes bytes on until one side has closed or the connection is reset. What comes late holds up what comes behind it, and no more.
+/// Forwards bytes until one side closes or the connection is reset. A delayed chunk blocks later ones, but delays do
+/// not accumulate.
 async fn pump(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
@@ -144,27 +146,25 @@ async fn pump(
     sink: Option<u64>,
     shared: &Shared,
 ) {
-    let (under_way, mut arriving) = mpsc::channel::<(Instant, Vec<u8>)>(UNDER_WAY);
-    let take = async move {
+    let (queue, mut arriving) = mpsc::channel::<(Instant, Vec<u8>)>(MAX_QUEUED_CHUNKS);
+    let receive = async move {
         let mut buffer = vec![0; 64 * 1024];
         while let Ok(read) = from.read(&mut buffer).await
             && read > 0
         {
-            let late = match noise(shared, source, sink) {
+            let delay = match noise(shared, source, sink) {
                 None => Duration::ZERO,
-                Some(NoiseKind::Loss) => SENT_AGAIN,
+                Some(NoiseKind::Loss) => RETRANSMIT_DELAY,
                 Some(NoiseKind::Reset) => return,
-                Some(NoiseKind::Delay { most_ms }) => {
-                    Duration::from_millis(rand::rng().random_range(0..=most_ms).into())
-                }
+                Some(NoiseKind::Delay { max_ms }) => Duration::from_millis(rand::rng().random_range(0..=max_ms).into()),
                 Some(NoiseKind::Lag { ms }) => Duration::from_millis(ms.into()),
             };
-            if under_way.send((Instant::now() + late, buffer[..read].to_vec())).await.is_err() {
+            if queue.send((Instant::now() + delay, buffer[..read].to_vec())).await.is_err() {
                 return;
             }
         }
     };
-    let give = async move {
+    let deliver = async move {
         while let Some((due, bytes)) = arriving.recv().await {
             // A timer rounds up to the next millisecond, which would slow down healthy links.
             if due > Instant::now() {
@@ -176,10 +176,10 @@ async fn pump(
             }
         }
     };
-    // What was sent before the end still arrives.
+    // Deliver the queued bytes even after the sender has closed.
     tokio::select! {
-        () = give => {}
-        () = async { take.await; std::future::pending().await } => {}
+        () = deliver => {}
+        () = async { receive.await; std::future::pending().await } => {}
     }
 }
 
@@ -190,18 +190,18 @@ fn noise(shared: &Shared, source: Option<u64>, sink: Option<u64>) -> Option<Nois
     let sent = faults.noise_at(source).into_iter().filter(lags);
     let all: Vec<Noise> = sent.chain(faults.noise_at(node)).collect();
     let noise = all.into_iter().find(|noise| rand::rng().random_range(0..1000) < noise.permille)?;
-    let mut met = shared.met();
-    if !met.noise.contains(&noise) {
-        met.noise.push(noise);
+    let mut hits = shared.hits();
+    if !hits.noise.contains(&noise) {
+        hits.noise.push(noise);
     }
     Some(noise.kind)
 }
 
 /// Returns the node that opened the connection, or `None` for a client.
-async fn calling_node(call: Call, shared: &Shared) -> Option<u64> {
+async fn calling_node(connection: Connection, shared: &Shared) -> Option<u64> {
     let pids = shared.pids.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone();
     let nodes: Vec<_> = pids.into_iter().map(|(node, pid)| (NodeId(node), pid)).collect();
-    who_calls(call, &nodes).await.map(|node| node.0)
+    identify_caller(connection, &nodes).await.map(|node| node.0)
 }
 
 #[cfg(test)]
@@ -210,17 +210,17 @@ mod tests {
     use crate::net::halves;
 
     #[tokio::test]
-    async fn a_fault_counts_once_bytes_of_a_node_have_met_it() {
+    async fn a_fault_counts_only_after_it_affects_node_traffic() {
         let proxies = Proxies::default();
         let mut faults = Faults::default();
         faults.cut("cut", halves(&[1], &[2]));
         faults.disturb("loss", vec![Noise { node: 3, kind: NoiseKind::Loss, permille: 1000 }]);
         proxies.apply(&faults);
-        let met = || ["cut", "loss"].map(|owner| proxies.has_met_packets(&faults.only(owner)));
+        let hits = || ["cut", "loss"].map(|owner| proxies.has_met_packets(&faults.only(owner)));
         let send = async |from, to| {
             let _ = tokio::time::timeout(Duration::ZERO, hold(&proxies.shared, from, Some(to))).await;
             noise(&proxies.shared, from, Some(to));
-            met()
+            hits()
         };
         let table = [
             (None, 2, [false, false]),
@@ -233,11 +233,11 @@ mod tests {
             assert_eq!(send(from, to).await, expect, "{from:?} to {to}");
         }
         proxies.apply(&faults);
-        assert_eq!(met(), [false, false]);
+        assert_eq!(hits(), [false, false]);
     }
 
     #[tokio::test]
-    async fn nothing_passes_a_link_that_is_cut_and_all_of_it_when_it_is_mended() {
+    async fn a_cut_link_holds_bytes_until_it_heals() {
         let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let links = Proxies::default();
         let port = crate::cluster::Port::take().unwrap();

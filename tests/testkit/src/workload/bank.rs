@@ -1,4 +1,4 @@
-//! Accounts between which money is moved, so that the total stays.
+//! Transfers between bank accounts, whose total must stay constant.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,111 +12,110 @@ use tokio_util::sync::CancellationToken;
 
 use super::parse_number;
 
-/// Names the accounts among other keys.
-const MARK: &str = "/bank/";
+/// Distinguishes account keys from other keys.
+const KEY_INFIX: &str = "/bank/";
 
 /// Accounts spread evenly over keys that begin with the letters `a` to `z`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bank {
-    /// How many.
+    /// Number of accounts.
     pub accounts: usize,
-    /// What each holds at first.
-    pub each: i64,
+    /// The initial balance of each account.
+    pub initial_balance: i64,
 }
 
-/// What has been done so far.
+/// Progress counters of the workload.
 #[derive(Debug, Default)]
 pub struct BankReport {
-    moved: AtomicUsize,
-    looks: AtomicUsize,
+    transfers: AtomicUsize,
+    audits: AtomicUsize,
 }
 
 impl BankReport {
-    /// How many transfers were acknowledged.
-    pub fn moved(&self) -> usize {
-        self.moved.load(Ordering::SeqCst)
+    /// Number of acknowledged transfers.
+    pub fn transfers(&self) -> usize {
+        self.transfers.load(Ordering::SeqCst)
     }
 
-    /// How often the total was looked at, and right.
-    pub fn looks(&self) -> usize {
-        self.looks.load(Ordering::SeqCst)
+    /// Number of successful checks of the total.
+    pub fn audits(&self) -> usize {
+        self.audits.load(Ordering::SeqCst)
     }
 }
 
 impl Bank {
-    /// What all accounts hold together, always.
+    /// The expected sum of all balances.
     pub fn total(&self) -> i64 {
-        self.each * i64::try_from(self.accounts).expect("few accounts")
+        self.initial_balance * i64::try_from(self.accounts).expect("few accounts")
     }
 
     fn account(&self, n: usize) -> String {
         let letter = char::from(b'a' + u8::try_from(n * 26 / self.accounts).expect("less than 26"));
-        format!("{letter}{MARK}{n}")
+        format!("{letter}{KEY_INFIX}{n}")
     }
 
-    /// Puts the first money into all accounts at once.
+    /// Writes the initial balances in one transaction.
     ///
     /// # Errors
-    /// As for transactions.
+    /// If the transaction fails.
     pub async fn fill(&self, client: &Client) -> Result<(), Error> {
         let fill = |txn: Transaction| async move {
-            (0..self.accounts).for_each(|n| txn.put(self.account(n), self.each.to_string()));
+            (0..self.accounts).for_each(|n| txn.put(self.account(n), self.initial_balance.to_string()));
             Ok(())
         };
         client.transaction(fill).await
     }
 
-    /// The total, by reading every account at one moment, and by a scan of everything.
+    /// Computes the total twice: with a batch get, and with a full scan.
     ///
     /// # Errors
-    /// If they cannot be read.
+    /// If a read fails.
     pub async fn totals(&self, client: &Client) -> Result<[i64; 2], Error> {
-        self.look(client, false).await
+        self.read_totals(client, false).await
     }
 
-    async fn look(&self, client: &Client, reverse: bool) -> Result<[i64; 2], Error> {
+    async fn read_totals(&self, client: &Client, reverse: bool) -> Result<[i64; 2], Error> {
         let accounts = (0..self.accounts).map(|n| self.account(n).into()).collect();
         let got = client.batch_get(accounts, None).await?;
         let read = got.versions.iter().flatten().map(|version| number(&version.value)).sum();
         let rows = client.snapshot(None).scan(Interval::all(), reverse, 0).await?;
         let accounts =
-            rows.iter().filter(|(key, _)| key.get(1..).is_some_and(|rest| rest.starts_with(MARK.as_bytes())));
+            rows.iter().filter(|(key, _)| key.get(1..).is_some_and(|rest| rest.starts_with(KEY_INFIX.as_bytes())));
         Ok([read, accounts.map(|(_, value)| number(value)).sum()])
     }
 
-    /// Moves money with one task for each client of `movers`, and looks at the total with one for each of `lookers`, until
-    /// `stop`.
+    /// Runs transfers on each of `writers` and checks the total on each of `readers`, until `stop` is cancelled.
     ///
     /// # Panics
-    /// If a look shows another total.
+    /// If a reader sees the wrong total.
     pub async fn run(
         self,
-        movers: Vec<Client>,
-        lookers: Vec<Client>,
+        writers: Vec<Client>,
+        readers: Vec<Client>,
         report: &Arc<BankReport>,
         stop: &CancellationToken,
     ) {
         let mut tasks = JoinSet::new();
-        let step = movers.len();
-        for (task, client) in movers.into_iter().enumerate() {
+        let step = writers.len();
+        for (task, client) in writers.into_iter().enumerate() {
             let (report, stop) = (Arc::clone(report), stop.clone());
             tasks.spawn(async move {
                 for n in (task..).step_by(step).take_while(|_| !stop.is_cancelled()) {
                     match self.transfer(&client, n).await {
-                        Ok(_) => drop(report.moved.fetch_add(1, Ordering::SeqCst)),
+                        Ok(_) => drop(report.transfers.fetch_add(1, Ordering::SeqCst)),
                         Err(error) => assert!(error.is_unknown() || error.reason != Reason::Internal, "{error}"),
                     }
                 }
             });
         }
-        for client in lookers {
+        for client in readers {
             let (report, stop) = (Arc::clone(report), stop.clone());
             tasks.spawn(async move {
                 for reverse in [false, true].into_iter().cycle().take_while(|_| !stop.is_cancelled()) {
-                    // A look that ends without an answer shows nothing.
-                    if let Ok(totals) = self.look(&client, reverse).await {
-                        assert_eq!(totals, [self.total(); 2], "money was made or lost");
-                        report.looks.fetch_add(1, Ordering::SeqCst);
+                    // Failed reads prove nothing, so ignore them.
+                    if let Ok(totals) = self.read_totals(&client, reverse).await {
+                        assert_eq!(totals, [self.total(); 2], "the total changed");
+                        report.audits.fetch_add(1, Ordering::SeqCst);
                     }
                 }
             });
@@ -134,7 +133,8 @@ impl Bank {
     }
 }
 
-/// Moves `amount` between two accounts within `txn`. Returns `false`, and writes nothing, if the funds are insufficient.
+/// Moves `amount` between two accounts within `txn`. Returns `false`, and writes nothing, if the funds are
+/// insufficient.
 ///
 /// # Errors
 /// If a read fails, or as for [`parse_number`].

@@ -8,46 +8,46 @@ use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use super::fate_of;
-use crate::ledger::{Fate, Ledger};
+use super::outcome_of;
+use crate::ledger::{Ledger, Outcome};
 
-/// Told of every row that has ended, and how.
-pub type OnRow = Arc<dyn Fn(&Bytes, Fate) + Send + Sync>;
+/// A callback that receives the key and outcome of each write.
+pub type OnRow = Arc<dyn Fn(&Bytes, Outcome) + Send + Sync>;
 
-/// Puts rows, each once, and keeps a ledger of them.
+/// Writes each row once, and records it in a ledger.
 pub struct Load<I> {
-    /// What to put; endless for a load that is stopped from outside.
+    /// The rows to write. May be infinite if the load is cancelled externally.
     pub rows: I,
-    /// Told of every row that has ended, and how.
+    /// Called after each write.
     pub on_row: OnRow,
 }
 
-/// How a load went.
+/// The duration and latencies of a load.
 #[derive(Debug, Clone)]
 pub struct LoadReport {
-    /// From the first row to the last.
+    /// The total duration.
     pub took: Duration,
-    /// How long acknowledged writes took, in microseconds.
+    /// Latencies of acknowledged writes, in microseconds.
     pub latency_us: Histogram<u64>,
 }
 
 impl LoadReport {
-    /// Acknowledged writes a second.
+    /// Acknowledged writes per second.
     pub fn per_second(&self) -> f64 {
         self.latency_us.len() as f64 / self.took.as_secs_f64()
     }
 
-    /// The latency below which this percentage of the acknowledged writes stayed.
+    /// The latency of acknowledged writes at this percentile.
     pub fn latency(&self, percentile: f64) -> Duration {
         Duration::from_micros(self.latency_us.value_at_percentile(percentile))
     }
 }
 
 impl<I: Iterator<Item = (Bytes, Bytes)> + Send + 'static> Load<I> {
-    /// Puts rows with one task for each client until there are no more, or `stop`.
+    /// Writes rows with one task per client, until they run out or `stop` is cancelled.
     ///
     /// # Panics
-    /// If a key comes twice.
+    /// If a key occurs twice.
     pub async fn run(self, clients: Vec<Client>, ledger: &Arc<Ledger>, stop: &CancellationToken) -> LoadReport {
         let began = Instant::now();
         let rows = Arc::new(Mutex::new(self.rows));
@@ -63,7 +63,7 @@ impl<I: Iterator<Item = (Bytes, Bytes)> + Send + 'static> Load<I> {
     }
 }
 
-/// Up to an hour, to three digits.
+/// Creates a histogram for up to one hour, with three significant digits.
 fn histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1, 3_600_000_000, 3).expect("these bounds are valid")
 }
@@ -80,15 +80,15 @@ async fn load<I: Iterator<Item = (Bytes, Bytes)>>(
         let Some((key, value)) = rows.lock().await.next() else { break };
         ledger.attempt(key.clone(), value.clone());
         let sent = Instant::now();
-        let fate = match client.put(key.clone(), value).await {
+        let outcome = match client.put(key.clone(), value).await {
             Ok(_) => {
                 latency_us.saturating_record(u64::try_from(sent.elapsed().as_micros()).unwrap_or(u64::MAX));
-                Fate::Acknowledged
+                Outcome::Acknowledged
             }
-            Err(error) => fate_of(&error),
+            Err(error) => outcome_of(&error),
         };
-        ledger.end(&key, fate);
-        on_row(&key, fate);
+        ledger.end(&key, outcome);
+        on_row(&key, outcome);
     }
     latency_us
 }

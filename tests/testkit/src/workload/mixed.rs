@@ -1,4 +1,4 @@
-//! All kinds of clients at once, in and around one range, and all that is checked of what they saw.
+//! Runs all workloads concurrently in and around one range, and checks their results.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,62 +9,62 @@ use drover_client::{Client, End, Interval};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    AdditionReport, Additions, Bank, BankReport, Door, Kind, Mix, PairCount, PairReport, Pairs, Registers, Sessions,
-    Transactions, Tried, TxnRecorder, Wide,
+    Bank, BankReport, Gateway, IncrementReport, Increments, Kind, Mix, PairCount, PairReport, Pairs, Registers,
+    SentIncrement, Sessions, Transactions, TxnRecorder, Wide,
 };
 use crate::Recorder;
 use crate::check::{
-    SessionEvent, Spread, counted_once, linearizable, no_long_fork, own_writes_are_read, strictly_serializable,
-    timestamps_follow_real_time, whole_or_absent,
+    MultiKeyWrite, SessionEvent, all_or_nothing, counted_once, linearizable, no_long_fork, own_writes_are_read,
+    strictly_serializable, timestamps_follow_real_time,
 };
-use crate::cluster::{Cluster, ClusterError, PATIENCE};
+use crate::cluster::{Cluster, ClusterError, TIMEOUT};
 use crate::wait::{WaitError, wait_until};
 
 /// How long one check may take.
 const CHECK_BUDGET: Duration = Duration::from_secs(60);
-/// How long clients of one node wait for it, and others for whoever is there.
-const PATIENT: Duration = Duration::from_secs(2);
-const HASTY: Duration = Duration::from_millis(500);
-/// How many kinds of clients are counted. The last one needs all nodes.
+/// Client deadlines. Clients pinned to one node use the long one, and most others the short one.
+const LONG_DEADLINE: Duration = Duration::from_secs(2);
+const SHORT_DEADLINE: Duration = Duration::from_millis(500);
+/// Number of progress counters. The last one advances only if all nodes are reachable.
 const KINDS: usize = 9;
 
-/// Appends to lists, writes of registers in transactions, writes and deletes of single keys, transfers, scans of everything in
-/// both directions, wide transactions, pairs of writes that all have to see in one order, additions whose commits are sent again
-/// and again, and sessions that read what they wrote. Each kind touches [`Mixed::range`] and what lies outside.
+/// Combines list appends, register transactions, single-key operations, transfers, full scans in both directions, wide
+/// transactions, long-fork pairs, resent increments and read-your-writes sessions. Each workload touches keys inside
+/// and outside [`Mixed::range`].
 pub struct Mixed {
     lists: Transactions,
     registers: Transactions,
     singles: Registers,
     bank: Bank,
     wide: Wide,
-    additions: Additions,
+    increments: Increments,
     sessions: Sessions,
-    seen: Seen,
+    recorders: Recorders,
 }
 
-/// What is taken down while they run.
+/// The histories and counters that the running workloads update.
 #[derive(Default)]
-struct Seen {
+struct Recorders {
     lists: Arc<TxnRecorder>,
     registers: Arc<TxnRecorder>,
     singles: Arc<Recorder>,
     bank: Arc<BankReport>,
     wide: Arc<AtomicUsize>,
     pairs: Arc<PairCount>,
-    additions: Arc<AdditionReport>,
+    increments: Arc<IncrementReport>,
     session_reads: Arc<AtomicUsize>,
 }
 
-/// What the clients came to when they were stopped.
-pub struct CameTo {
-    wide: Vec<Spread>,
+/// The results that the workloads return when they stop.
+pub struct MixedResults {
+    wide: Vec<MultiKeyWrite>,
     pairs: PairReport,
-    additions: Vec<Tried>,
+    increments: Vec<SentIncrement>,
     sessions: Vec<Vec<SessionEvent>>,
 }
 
 impl Mixed {
-    /// All choices come from `seed`.
+    /// Creates the workloads from a random seed.
     pub fn new(seed: u64) -> Self {
         let named = |keys: [&str; 4], what: &str| keys.map(|key| format!("{key}/{what}/")).to_vec();
         let txns = |keys, kind| Transactions { keys, kind, txns_per_key_set: 60, seed };
@@ -72,95 +72,96 @@ impl Mixed {
             lists: txns(named(["b", "d", "h", "t"], "list"), Kind::List),
             registers: txns(named(["a", "e", "i", "u"], "register"), Kind::Register),
             singles: Registers { keys: named(["b", "f", "j", "v"], "single"), mix: Mix::default(), seed },
-            bank: Bank { accounts: 9, each: 100 },
+            bank: Bank { accounts: 9, initial_balance: 100 },
             wide: Wide { letters: vec!['c', 'g', 'w'], name: seed.to_string() },
-            additions: Additions { tasks: 1, seed },
+            increments: Increments { tasks: 1, seed },
             sessions: Sessions { sessions: 1, seed },
-            seen: Seen::default(),
+            recorders: Recorders::default(),
         }
     }
 
-    /// The range in and around which all happens.
+    /// The range that tests should move under this workload.
     pub fn range() -> Interval {
         Interval::new("c", End::Key("k".into())).expect("c is below k")
     }
 
-    /// Puts the first money into the accounts.
+    /// Writes the initial account balances.
     ///
     /// # Errors
-    /// As for transactions.
+    /// If the transaction fails.
     pub async fn fill(&self, client: &Client) -> Result<(), drover_client::Error> {
         self.bank.fill(client).await
     }
 
-    /// Runs all of them until `stop`.
+    /// Runs all workloads until `stop` is cancelled.
     ///
     /// # Errors
-    /// If a node cannot be reached at first.
+    /// If a node is unreachable at the start.
     ///
     /// # Panics
-    /// If a client sees what cannot be.
-    pub async fn run(&self, cluster: &Cluster, stop: &CancellationToken) -> Result<CameTo, ClusterError> {
+    /// If a client observes an anomaly.
+    pub async fn run(&self, cluster: &Cluster, stop: &CancellationToken) -> Result<MixedResults, ClusterError> {
         let anywhere = |deadline| Client::builder().endpoints(cluster.endpoints()).deadline(deadline).connect();
-        let (mut doors, mut hasty, whoever) = (Vec::new(), Vec::new(), anywhere(PATIENT).await?);
+        let (mut gateways, mut short_deadline, any_node) = (Vec::new(), Vec::new(), anywhere(LONG_DEADLINE).await?);
         for node in cluster.nodes() {
             let only = Client::builder().endpoints([node.grpc_address()]).only_these_endpoints();
-            doors.push((node.id(), only.deadline(PATIENT).connect().await?));
-            hasty.push(anywhere(HASTY).await?);
+            gateways.push((node.id(), only.deadline(LONG_DEADLINE).connect().await?));
+            short_deadline.push(anywhere(SHORT_DEADLINE).await?);
         }
-        let patient: Vec<Client> = doors.iter().map(|(_, client)| client.clone()).collect();
+        let pinned: Vec<Client> = gateways.iter().map(|(_, client)| client.clone()).collect();
         let of = |clients: &[Client], some: &[usize]| some.iter().map(|at| clients[*at].clone()).collect::<Vec<_>>();
-        let lanes = vec![([hasty[0].clone(), hasty[1].clone()], of(&hasty, &[2, 0]))];
-        let commits = cluster.nodes().iter().zip(&patient);
-        let commits = commits.map(|(node, client)| Door::new(client.clone(), &node.grpc_address())).collect();
-        let (_, _, _, (), wide, pairs, additions, sessions) = tokio::join!(
-            self.lists.run(of(&patient, &[0, 1]), &self.seen.lists, stop),
-            self.registers.run(vec![patient[2].clone(), hasty[0].clone()], &self.seen.registers, stop),
-            self.singles.run(vec![patient[1].clone(), hasty[1].clone()], &self.seen.singles, stop),
-            self.bank.run(of(&patient, &[0, 1]), vec![whoever], &self.seen.bank, stop),
-            self.wide.run(of(&patient, &[2, 0]), &self.seen.wide, stop),
-            Pairs.run(lanes, &self.seen.pairs, stop),
-            self.additions.run(commits, &self.seen.additions, stop),
-            self.sessions.run(doors, &self.seen.session_reads, stop),
+        let lanes = vec![([short_deadline[0].clone(), short_deadline[1].clone()], of(&short_deadline, &[2, 0]))];
+        let commits = cluster.nodes().iter().zip(&pinned);
+        let commits = commits.map(|(node, client)| Gateway::new(client.clone(), &node.grpc_address())).collect();
+        let (_, _, _, (), wide, pairs, increments, sessions) = tokio::join!(
+            self.lists.run(of(&pinned, &[0, 1]), &self.recorders.lists, stop),
+            self.registers.run(vec![pinned[2].clone(), short_deadline[0].clone()], &self.recorders.registers, stop),
+            self.singles.run(vec![pinned[1].clone(), short_deadline[1].clone()], &self.recorders.singles, stop),
+            self.bank.run(of(&pinned, &[0, 1]), vec![any_node], &self.recorders.bank, stop),
+            self.wide.run(of(&pinned, &[2, 0]), &self.recorders.wide, stop),
+            Pairs.run(lanes, &self.recorders.pairs, stop),
+            self.increments.run(commits, &self.recorders.increments, stop),
+            self.sessions.run(gateways, &self.recorders.session_reads, stop),
         );
-        Ok(CameTo { wide, pairs, additions, sessions })
+        Ok(MixedResults { wide, pairs, increments, sessions })
     }
 
     fn done(&self) -> [usize; KINDS] {
-        let seen = &self.seen;
+        let recorders = &self.recorders;
         [
-            seen.lists.committed(),
-            seen.registers.committed(),
-            seen.singles.answered(),
-            seen.bank.moved(),
-            seen.wide.load(Ordering::SeqCst),
-            seen.bank.looks(),
-            seen.pairs.done(),
-            seen.additions.acknowledged(),
-            seen.session_reads.load(Ordering::SeqCst),
+            recorders.lists.committed(),
+            recorders.registers.committed(),
+            recorders.singles.answered(),
+            recorders.bank.transfers(),
+            recorders.wide.load(Ordering::SeqCst),
+            recorders.bank.audits(),
+            recorders.pairs.done(),
+            recorders.increments.acknowledged(),
+            recorders.session_reads.load(Ordering::SeqCst),
         ]
     }
 
-    /// Waits until so much more of each kind was acknowledged.
+    /// Waits until each workload has completed `more` further operations.
     ///
     /// # Errors
-    /// If it is not.
+    /// If the wait times out.
     pub async fn advance(&self, more: usize) -> Result<(), WaitError> {
-        self.advance_of(KINDS, more).await
+        self.advance_first(KINDS, more).await
     }
 
-    /// As [`Mixed::advance`] while clients cannot do anything through one node. Sessions read through all of them, so they wait.
+    /// Like [`Mixed::advance`], for use while one node is unavailable. Skips the sessions, which read through every
+    /// node.
     ///
     /// # Errors
-    /// If it is not.
-    pub async fn advance_elsewhere(&self, more: usize) -> Result<(), WaitError> {
-        self.advance_of(KINDS - 1, more).await
+    /// If the wait times out.
+    pub async fn advance_without_sessions(&self, more: usize) -> Result<(), WaitError> {
+        self.advance_first(KINDS - 1, more).await
     }
 
-    /// Of the first so many kinds.
-    async fn advance_of(&self, kinds: usize, more: usize) -> Result<(), WaitError> {
+    /// Waits for progress on the first `kinds` counters.
+    async fn advance_first(&self, kinds: usize, more: usize) -> Result<(), WaitError> {
         let before = self.done();
-        wait_until("work of every kind to be done", PATIENCE, async || {
+        wait_until("every workload to make progress", TIMEOUT, async || {
             let now = self.done();
             match now.iter().zip(before).take(kinds).all(|(now, before)| *now >= before + more) {
                 true => Ok(()),
@@ -170,34 +171,34 @@ impl Mixed {
         .await
     }
 
-    /// Reads everything once more, through each node, and checks all that was seen.
+    /// Runs the final reads through each node, and checks all histories.
     ///
     /// # Errors
-    /// If something cannot be read.
+    /// If a read fails.
     ///
     /// # Panics
-    /// With what is wrong.
-    pub async fn check(&self, cluster: &Cluster, came_to: CameTo) -> Result<(), ClusterError> {
-        let CameTo { wide, mut pairs, additions, mut sessions } = came_to;
+    /// If a check fails.
+    pub async fn check(&self, cluster: &Cluster, results: MixedResults) -> Result<(), ClusterError> {
+        let MixedResults { wide, mut pairs, increments, mut sessions } = results;
         let client = cluster.client().await?;
-        cluster.wait_unlocked(PATIENCE).await?;
-        self.lists.final_read(&client, &self.seen.lists).await?;
-        self.registers.final_read(&client, &self.seen.registers).await?;
-        self.singles.final_read(&client, &self.seen.singles).await?;
+        cluster.wait_unlocked(TIMEOUT).await?;
+        self.lists.final_read(&client, &self.recorders.lists).await?;
+        self.registers.final_read(&client, &self.recorders.registers).await?;
+        self.singles.final_read(&client, &self.recorders.singles).await?;
         self.sessions.final_read(&client, &mut sessions).await?;
         Pairs.final_read(&client, &mut pairs).await?;
-        no_long_fork(&pairs.looks).unwrap_or_else(|found| panic!("{found}"));
-        let additions = self.additions.settle(&client, additions).await?;
-        cluster.wait_unlocked(PATIENCE).await?;
-        let (counters, marks) = self.additions.final_read(&client).await?;
-        counted_once(&additions, &counters, &marks).unwrap_or_else(|found| panic!("{found}"));
-        for (kind, recorder) in [(Kind::List, &self.seen.lists), (Kind::Register, &self.seen.registers)] {
+        no_long_fork(&pairs.observations).unwrap_or_else(|found| panic!("{found}"));
+        let increments = self.increments.settle(&client, increments).await?;
+        cluster.wait_unlocked(TIMEOUT).await?;
+        let (counters, markers) = self.increments.final_read(&client).await?;
+        counted_once(&increments, &counters, &markers).unwrap_or_else(|found| panic!("{found}"));
+        for (kind, recorder) in [(Kind::List, &self.recorders.lists), (Kind::Register, &self.recorders.registers)] {
             let history = recorder.history();
             let path = cluster.dir().join(format!("{kind:?}.jsonl"));
             std::fs::write(&path, &history).map_err(ClusterError::io(format!("writing {}", path.display())))?;
             strictly_serializable(&history, kind, CHECK_BUDGET).unwrap_or_else(|found| panic!("{kind:?}: {found}"));
         }
-        let singles = self.seen.singles.history();
+        let singles = self.recorders.singles.history();
         let path = cluster.dir().join("singles.jsonl");
         singles.save(&path).map_err(ClusterError::io(format!("writing {}", path.display())))?;
         linearizable(&singles, CHECK_BUDGET).assert_correct();
@@ -210,16 +211,16 @@ impl Mixed {
             assert_eq!(totals, [self.bank.total(); 2], "through node {node}");
         }
         let rows = cluster.rows_through_every_node().await?;
-        whole_or_absent(&wide, &rows).unwrap_or_else(|found| panic!("{found}"));
+        all_or_nothing(&wide, &rows).unwrap_or_else(|found| panic!("{found}"));
         Ok(())
     }
 }
 
 impl fmt::Display for Mixed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let [lists, registers, singles, moved, wide, looks, pairs, additions, reads] = self.done();
+        let [lists, registers, singles, transfers, wide, audits, pairs, increments, reads] = self.done();
         write!(f, "{lists} list and {registers} register transactions, {singles} single operations, ")?;
-        write!(f, "{moved} transfers, {looks} looks at their total, {wide} wide transactions, {pairs} pairs, ")?;
-        write!(f, "{additions} additions, {reads} reads of sessions")
+        write!(f, "{transfers} transfers, {audits} checks of their total, {wide} wide transactions, {pairs} pairs, ")?;
+        write!(f, "{increments} increments, {reads} session reads")
     }
 }

@@ -1,7 +1,7 @@
-//! Closed-loop clients: each sends its next operation when the last has ended.
+//! Closed-loop workloads: each client sends its next operation when the previous one completes.
 
-mod additions;
 mod bank;
+mod increments;
 mod loader;
 mod mixed;
 mod pairs;
@@ -10,10 +10,10 @@ mod sessions;
 mod txns;
 mod wide;
 
-pub use additions::{AdditionReport, Additions, Door, Tried};
 pub use bank::{Bank, BankReport, transfer};
+pub use increments::{Gateway, IncrementReport, Increments, SentIncrement};
 pub use loader::{Load, LoadReport, OnRow};
-pub use mixed::{CameTo, Mixed};
+pub use mixed::{Mixed, MixedResults};
 pub use pairs::{PairCount, PairReport, Pairs};
 pub use registers::{Mix, Registers};
 pub use sessions::Sessions;
@@ -23,28 +23,28 @@ pub use wide::Wide;
 use drover_kv::Error;
 use tokio::task::JoinSet;
 
-use crate::history::Ending;
-use crate::ledger::Fate;
+use crate::history::Completion;
+use crate::ledger::Outcome;
 
-/// What an error means for a history.
-pub fn ending_of(error: &Error) -> Ending {
-    if error.is_unknown() { Ending::Unknown } else { Ending::Refused }
+/// Classifies an error for a history.
+pub fn completion_of(error: &Error) -> Completion {
+    if error.is_unknown() { Completion::Unknown } else { Completion::Refused }
 }
 
-/// What an error means for a ledger.
-pub fn fate_of(error: &Error) -> Fate {
-    if error.is_unknown() { Fate::Unknown } else { Fate::Refused }
+/// Classifies an error for a ledger.
+pub fn outcome_of(error: &Error) -> Outcome {
+    if error.is_unknown() { Outcome::Unknown } else { Outcome::Refused }
 }
 
-/// What all tasks came to, in the order in which they ended.
+/// Collects the results of all tasks, in completion order.
 ///
 /// # Panics
-/// If one does.
+/// If a task panics.
 async fn join<T: 'static>(mut tasks: JoinSet<T>) -> Vec<T> {
     let mut all = Vec::new();
     while let Some(ended) = tasks.join_next().await {
         match ended {
-            Ok(came_to) => all.push(came_to),
+            Ok(results) => all.push(results),
             Err(error) => std::panic::resume_unwind(error.into_panic()),
         }
     }

@@ -1,4 +1,4 @@
-//! Pairs of keys, each written once by writers that know nothing of each other, and readers of both.
+//! The long-fork workload: two independent writers each write one key of a pair, while readers read both.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -9,15 +9,15 @@ use drover_kv::Error;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use super::fate_of;
-use crate::check::Look;
-use crate::ledger::Fate;
+use super::outcome_of;
+use crate::check::Observation;
+use crate::ledger::Outcome;
 
-/// Runs pair after pair, each with two writers and some readers at once.
+/// Runs one pair after another, each with two writers and several concurrent readers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Pairs;
 
-/// What has been done so far.
+/// Progress counters of the workload.
 #[derive(Debug, Default)]
 pub struct PairCount {
     done: AtomicUsize,
@@ -25,31 +25,31 @@ pub struct PairCount {
 }
 
 impl PairCount {
-    /// How many pairs are done, both writes of which were acknowledged.
+    /// Number of pairs with both writes acknowledged.
     pub fn done(&self) -> usize {
         self.done.load(Ordering::SeqCst)
     }
 
-    /// How many looks saw one write without the other: those that show something.
+    /// Number of reads that saw exactly one write. Only these can reveal a fork.
     pub fn one_sided(&self) -> usize {
         self.one_sided.load(Ordering::SeqCst)
     }
 }
 
-/// What became of the pairs.
+/// The results of the workload.
 #[derive(Debug, Default)]
 pub struct PairReport {
-    /// What the readers saw.
-    pub looks: Vec<Look>,
-    /// Names the pairs, with what the writers of each were told.
-    pub written: Vec<(u64, [Fate; 2])>,
+    /// All successful reads.
+    pub observations: Vec<Observation>,
+    /// Each pair's id, with the outcomes of its two writes.
+    pub written: Vec<(u64, [Outcome; 2])>,
 }
 
 impl Pairs {
-    /// Until `stop`, one lane of pairs for each of `lanes`: the clients of the two writers, and of the readers.
+    /// Runs one task per lane until `stop` is cancelled. A lane consists of two writers and some readers.
     ///
     /// # Panics
-    /// If a task does.
+    /// If a task panics.
     pub async fn run(
         self,
         lanes: Vec<([Client; 2], Vec<Client>)>,
@@ -64,7 +64,7 @@ impl Pairs {
                 let mut report = PairReport::default();
                 let mut pair = lane;
                 while !stop.is_cancelled() {
-                    one(pair, &writers, &readers, &count, &mut report).await;
+                    run_pair(pair, &writers, &readers, &count, &mut report).await;
                     pair += step;
                 }
                 report
@@ -72,26 +72,26 @@ impl Pairs {
         }
         let mut all = PairReport::default();
         for report in super::join(tasks).await {
-            all.looks.extend(report.looks);
+            all.observations.extend(report.observations);
             all.written.extend(report.written);
         }
         all
     }
 
-    /// Looks at every pair once more.
+    /// Reads every pair once more.
     ///
     /// # Errors
-    /// If one cannot be read.
+    /// If a read fails.
     pub async fn final_read(self, client: &Client, report: &mut PairReport) -> Result<(), Error> {
         for (pair, _) in &report.written {
-            let seen = look(client, *pair, 0).await?;
-            report.looks.push(Look { pair: *pair, how: "the last look".to_owned(), seen });
+            let seen = read_pair(client, *pair, 0).await?;
+            report.observations.push(Observation { pair: *pair, how: "the final read".to_owned(), seen });
         }
         Ok(())
     }
 }
 
-/// In one group, or in two.
+/// Returns a pair's keys, which are in one group or in two.
 fn keys(pair: u64) -> [String; 2] {
     match pair % 3 {
         0 => [format!("b/pair/{pair}/x"), format!("c/pair/{pair}/y")],
@@ -99,40 +99,44 @@ fn keys(pair: u64) -> [String; 2] {
     }
 }
 
-async fn one(pair: u64, writers: &[Client; 2], readers: &[Client], count: &PairCount, report: &mut PairReport) {
+async fn run_pair(pair: u64, writers: &[Client; 2], readers: &[Client], count: &PairCount, report: &mut PairReport) {
     let written = CancellationToken::new();
     let writing = async {
         let [x, y] = keys(pair);
-        let fates = tokio::join!(write(&writers[0], x, pair), write(&writers[1], y, pair));
+        let outcomes = tokio::join!(write(&writers[0], x, pair), write(&writers[1], y, pair));
         written.cancel();
-        [fates.0, fates.1]
+        [outcomes.0, outcomes.1]
     };
     let reading = readers.iter().enumerate().map(|(number, reader)| {
         let written = &written;
         async move {
-            let mut looks = Vec::new();
+            let mut observations = Vec::new();
             for kind in number.. {
                 let last = written.is_cancelled();
-                if let Ok(seen) = look(reader, pair, kind).await {
+                if let Ok(seen) = read_pair(reader, pair, kind).await {
                     count.one_sided.fetch_add(usize::from(seen[0] != seen[1]), Ordering::SeqCst);
-                    looks.push(Look { pair, how: format!("reader {number} by {}", KINDS[kind % KINDS.len()]), seen });
+                    observations.push(Observation {
+                        pair,
+                        how: format!("reader {number} by {}", KINDS[kind % KINDS.len()]),
+                        seen,
+                    });
                 }
                 if last {
-                    return looks;
+                    return observations;
                 }
             }
-            looks
+            observations
         }
     });
-    let (fates, looks) = tokio::join!(writing, futures::future::join_all(reading));
-    count.done.fetch_add(usize::from(fates == [Fate::Acknowledged; 2]), Ordering::SeqCst);
-    report.written.push((pair, fates));
-    report.looks.extend(looks.into_iter().flatten());
+    let (outcomes, observations) = tokio::join!(writing, futures::future::join_all(reading));
+    count.done.fetch_add(usize::from(outcomes == [Outcome::Acknowledged; 2]), Ordering::SeqCst);
+    report.written.push((pair, outcomes));
+    report.observations.extend(observations.into_iter().flatten());
 }
 
-/// By itself, as a transaction of one group, or as one of two groups, whose locks stand for a while.
-async fn write(client: &Client, key: String, pair: u64) -> Fate {
-    let ended = match pair % 4 {
+/// Writes the key with a put, a single-group transaction, or a two-group transaction that briefly holds locks.
+async fn write(client: &Client, key: String, pair: u64) -> Outcome {
+    let result = match pair % 4 {
         0 => client.put(key, "1").await,
         kind => {
             let txn = client.begin();
@@ -143,12 +147,12 @@ async fn write(client: &Client, key: String, pair: u64) -> Fate {
             txn.commit().await
         }
     };
-    ended.map_or_else(|error| fate_of(&error), |_| Fate::Acknowledged)
+    result.map_or_else(|error| outcome_of(&error), |_| Outcome::Acknowledged)
 }
 
-const KINDS: [&str; 4] = ["one read", "a transaction", "a transaction the other way round", "scans of a snapshot"];
+const KINDS: [&str; 4] = ["one read", "a transaction", "a transaction in reverse order", "scans of a snapshot"];
 
-async fn look(client: &Client, pair: u64, kind: usize) -> Result<[bool; 2], Error> {
+async fn read_pair(client: &Client, pair: u64, kind: usize) -> Result<[bool; 2], Error> {
     let [x, y] = keys(pair);
     match kind % KINDS.len() {
         0 => {
@@ -171,7 +175,7 @@ async fn look(client: &Client, pair: u64, kind: usize) -> Result<[bool; 2], Erro
             let snapshot = client.snapshot(None);
             let part = |key: &str| Interval::new(key.to_owned(), End::Key(Bytes::from(format!("{key}~"))));
             let scan = async |key: &str| {
-                let part = part(key).expect("no key ends after it begins");
+                let part = part(key).expect("the end is after the start");
                 Ok::<_, Error>(!snapshot.scan(part, false, 0).await?.is_empty())
             };
             Ok([scan(&x).await?, scan(&y).await?])

@@ -8,10 +8,10 @@ use rand::{Rng, SeedableRng};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use super::ending_of;
-use crate::history::{Action, Answer, Ending, Expect, Recorder, Seen};
+use super::completion_of;
+use crate::history::{Action, Completion, Expect, Recorder, Reply, Seen};
 
-/// How often each kind of operation is chosen, relative to the others.
+/// The relative weights of the operation kinds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Mix {
     /// Reads.
@@ -30,22 +30,22 @@ impl Default for Mix {
     }
 }
 
-/// Clients that read and write few keys, so that they meet often. Values are unique numbers.
+/// Clients that contend for a few keys. Values are unique numbers.
 #[derive(Debug, Clone)]
 pub struct Registers {
     /// The keys.
     pub keys: Vec<String>,
-    /// What is done to them.
+    /// The operation mix.
     pub mix: Mix,
-    /// Seed of all choices.
+    /// The random seed.
     pub seed: u64,
 }
 
 impl Registers {
-    /// Runs one task for each client until `stop`; returns when the last operation of each has ended.
+    /// Runs one task per client until `stop` is cancelled, then waits for the operations in flight.
     ///
     /// # Panics
-    /// If an answer does not hold what the workload wrote.
+    /// If a read returns a value that is not a number.
     pub async fn run(&self, clients: Vec<Client>, recorder: &Arc<Recorder>, stop: &CancellationToken) {
         let mut tasks = JoinSet::new();
         for (number, client) in (0u64..).zip(clients) {
@@ -66,15 +66,15 @@ impl Registers {
         }
     }
 
-    /// Reads every key once more, and records that.
+    /// Records a final read of every key.
     ///
     /// # Errors
-    /// If one cannot be read.
+    /// If a read fails.
     pub async fn final_read(&self, client: &Client, recorder: &Recorder) -> Result<(), Error> {
         for key in &self.keys {
             let call = recorder.call(u64::MAX, key.clone(), Action::Read);
             let read = client.get(key.clone()).await?.map(|version| seen(&version));
-            recorder.end(call, Ending::Answered(Answer::Read(read)));
+            recorder.end(call, Completion::Answered(Reply::Read(read)));
         }
         Ok(())
     }
@@ -88,7 +88,7 @@ struct Worker {
     recorder: Arc<Recorder>,
     rng: StdRng,
     writes: u64,
-    /// What this client saw last, for comparisons that have a chance.
+    /// The version that this client saw last. Expecting it lets some comparisons succeed.
     last: Option<Seen>,
 }
 
@@ -98,9 +98,9 @@ impl Worker {
             let key = self.keys[self.rng.random_range(0..self.keys.len())].clone();
             let action = self.choose();
             let call = self.recorder.call(self.number, key.clone(), action);
-            let ending = self.perform(key, action).await.unwrap_or_else(|error| ending_of(&error));
-            self.recorder.end(call, ending);
-            if let Ending::Answered(Answer::Read(seen) | Answer::CompareFailed(seen)) = ending {
+            let completion = self.perform(key, action).await.unwrap_or_else(|error| completion_of(&error));
+            self.recorder.end(call, completion);
+            if let Completion::Answered(Reply::Read(seen) | Reply::CompareFailed(seen)) = completion {
                 self.last = seen;
             }
         }
@@ -130,26 +130,26 @@ impl Worker {
         }
     }
 
-    /// Unique over all clients.
+    /// Returns a value that is unique across all clients.
     fn next_value(&mut self) -> u64 {
         self.writes += 1;
         self.number * 1_000_000_000 + self.writes
     }
 
-    async fn perform(&self, key: String, action: Action) -> Result<Ending, Error> {
-        let answer = match action {
-            Action::Read => Answer::Read(self.client.get(key).await?.map(|version| seen(&version))),
-            Action::Write { value } => Answer::Written { commit_ts: self.client.put(key, encode(value)).await?.raw() },
-            Action::Delete => Answer::Written { commit_ts: self.client.delete(key).await?.raw() },
+    async fn perform(&self, key: String, action: Action) -> Result<Completion, Error> {
+        let response = match action {
+            Action::Read => Reply::Read(self.client.get(key).await?.map(|version| seen(&version))),
+            Action::Write { value } => Reply::Written { commit_ts: self.client.put(key, encode(value)).await?.raw() },
+            Action::Delete => Reply::Written { commit_ts: self.client.delete(key).await?.raw() },
             Action::Cas { expect, update } => {
                 let update = update.map_or(Update::Delete, |value| Update::Put { value: encode(value), ttl_ms: None });
                 match self.client.compare_and_set(key, expectation(expect), update).await? {
-                    CompareAndSet::Written { commit_ts } => Answer::Written { commit_ts: commit_ts.raw() },
-                    CompareAndSet::Failed { current } => Answer::CompareFailed(current.as_ref().map(seen)),
+                    CompareAndSet::Written { commit_ts } => Reply::Written { commit_ts: commit_ts.raw() },
+                    CompareAndSet::Failed { current } => Reply::CompareFailed(current.as_ref().map(seen)),
                 }
             }
         };
-        Ok(Ending::Answered(answer))
+        Ok(Completion::Answered(response))
     }
 }
 

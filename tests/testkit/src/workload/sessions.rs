@@ -13,25 +13,25 @@ use rand::{Rng, SeedableRng};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use super::fate_of;
+use super::outcome_of;
 use crate::check::SessionEvent;
-use crate::ledger::Fate;
+use crate::ledger::Outcome;
 
-/// Sessions side by side, each with keys of its own.
+/// Concurrent sessions, each with its own keys.
 #[derive(Debug, Clone)]
 pub struct Sessions {
-    /// How many.
+    /// Number of sessions.
     pub sessions: usize,
-    /// Seed of all choices.
+    /// The random seed.
     pub seed: u64,
 }
 
 impl Sessions {
-    /// Runs until `stop`, over clients of one node each: what each session did. `reads` counts what was read through another node
-    /// than the last write went through.
+    /// Runs until `stop` is cancelled, and returns each session's events. Each client must be pinned to its node.
+    /// `reads` counts the reads, which never use the node of the preceding write.
     ///
     /// # Panics
-    /// If a value is none that was written.
+    /// If a read returns a value that is not a number.
     pub async fn run(
         &self,
         nodes: Vec<(NodeId, Client)>,
@@ -55,10 +55,10 @@ impl Sessions {
     /// Reads every key of every session once more.
     ///
     /// # Panics
-    /// If a value is none that was written.
+    /// If a read returns a value that is not a number.
     ///
     /// # Errors
-    /// If one cannot be read.
+    /// If a read fails.
     pub async fn final_read(&self, client: &Client, sessions: &mut [Vec<SessionEvent>]) -> Result<(), Error> {
         for session in sessions {
             let written = session.iter().filter_map(|event| match event {
@@ -68,7 +68,7 @@ impl Sessions {
             let keys: std::collections::BTreeSet<String> = written.flatten().collect();
             for key in keys {
                 let value = client.get(key.clone()).await?.map(|version| number(&version.value));
-                session.push(SessionEvent::Read { key, value, how: "the last read".to_owned() });
+                session.push(SessionEvent::Read { key, value, how: "the final read".to_owned() });
             }
         }
         Ok(())
@@ -79,7 +79,8 @@ struct Session {
     number: usize,
     nodes: Vec<(NodeId, Client)>,
     rng: StdRng,
-    /// Counts the pairs of keys: after a write of unknown fate, which may happen later, there are new ones.
+    /// The number of the current key pair. A write with an unknown outcome may apply later, so the session then
+    /// switches to new keys.
     keys: u64,
     events: Vec<SessionEvent>,
 }
@@ -90,11 +91,11 @@ impl Session {
     async fn run(mut self, reads: Arc<AtomicUsize>, stop: CancellationToken) -> Vec<SessionEvent> {
         for value in (1..).take_while(|_| !stop.is_cancelled()) {
             let writer = self.rng.random_range(0..self.nodes.len());
-            let (fate, written_at) = self.write(writer, value).await;
+            let (outcome, written_at) = self.write(writer, value).await;
             for _ in 0..2 {
                 let reader = (writer + self.rng.random_range(1..self.nodes.len())) % self.nodes.len();
                 let kind = self.rng.random_range(0..READS.len());
-                // One that ends without an answer shows nothing.
+                // Failed reads prove nothing, so ignore them.
                 if let Ok(values) = self.read(reader, kind, written_at).await {
                     reads.fetch_add(1, Ordering::SeqCst);
                     let how = format!(
@@ -106,23 +107,23 @@ impl Session {
                     }
                 }
             }
-            if fate == Fate::Unknown {
+            if outcome == Outcome::Unknown {
                 self.keys += 1;
             }
         }
         self.events
     }
 
-    /// In two groups.
+    /// Returns the current keys, which are in two groups.
     fn pair(&self) -> [String; 2] {
         ["c", "x"].map(|letter| format!("{letter}/session/{}/{}", self.number, self.keys))
     }
 
-    /// One key alone, or both in one transaction.
-    async fn write(&mut self, writer: usize, value: u64) -> (Fate, Option<Timestamp>) {
+    /// Writes one key, or both in a transaction.
+    async fn write(&mut self, writer: usize, value: u64) -> (Outcome, Option<Timestamp>) {
         let client = self.nodes[writer].1.clone();
         let [x, y] = self.pair();
-        let (keys, ended) = match self.rng.random_range(0..4) {
+        let (keys, result) = match self.rng.random_range(0..4) {
             0 => (vec![x.clone()], client.put(x, value.to_string()).await),
             1 => (vec![y.clone()], client.put(y, value.to_string()).await),
             _ => {
@@ -132,9 +133,9 @@ impl Session {
                 (vec![x, y], txn.commit().await)
             }
         };
-        let fate = ended.as_ref().map_or_else(fate_of, |_| Fate::Acknowledged);
-        self.events.push(SessionEvent::Wrote { keys, value, fate });
-        (fate, ended.ok())
+        let outcome = result.as_ref().map_or_else(outcome_of, |_| Outcome::Acknowledged);
+        self.events.push(SessionEvent::Wrote { keys, value, outcome });
+        (outcome, result.ok())
     }
 
     async fn read(&self, reader: usize, kind: usize, written_at: Option<Timestamp>) -> Result<Vec<Option<u64>>, Error> {
@@ -156,7 +157,7 @@ impl Session {
                 let mut values = Vec::new();
                 for key in [x, y] {
                     let end = End::Key(Bytes::from(format!("{key}\0")));
-                    let part = Interval::new(key, end).expect("no key ends after it begins");
+                    let part = Interval::new(key, end).expect("the end is after the start");
                     values.push(snapshot.scan(part, false, 0).await?.pop().map(|(_, value)| value));
                 }
                 values

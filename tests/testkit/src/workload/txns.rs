@@ -1,4 +1,4 @@
-//! Transactions on few keys, recorded for a checker of isolation in Jepsen's format.
+//! Transactions on a few keys, recorded in Jepsen's format for an isolation checker.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-/// What is kept under each key.
+/// The data type of each key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// A list; transactions append to it and read all of it.
@@ -20,20 +20,20 @@ pub enum Kind {
     Register,
 }
 
-/// Clients that run transactions of a few operations each. What is written is unique.
+/// Clients that run short transactions. All written values are unique.
 #[derive(Debug, Clone)]
 pub struct Transactions {
-    /// How the keys begin. After `txns_per_key_set` transactions they give way to new ones that begin alike.
+    /// The key prefixes. Each key set has one key per prefix.
     pub keys: Vec<String>,
-    /// What is kept under them.
+    /// The data type of the keys.
     pub kind: Kind,
-    /// How many transactions go by before the keys are replaced.
+    /// Number of transactions after which the workload switches to a new key set.
     pub txns_per_key_set: u64,
-    /// Seed of all choices.
+    /// The random seed.
     pub seed: u64,
 }
 
-/// What clients did, one JSON object for each beginning and each end, in the order in which it happened.
+/// Records one JSON object per invocation and completion, in real-time order.
 #[derive(Debug, Default)]
 pub struct TxnRecorder {
     lines: Mutex<Vec<Value>>,
@@ -56,7 +56,7 @@ impl TxnRecorder {
         self.committed.load(Ordering::SeqCst)
     }
 
-    /// How many ended in each way: `ok`, `fail` or `info`.
+    /// Counts the events of one type: `invoke`, `ok`, `fail` or `info`.
     pub fn count(&self, kind: &str) -> usize {
         let lines = self.lines.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         lines.iter().filter(|line| line["type"] == kind).count()
@@ -68,17 +68,17 @@ impl TxnRecorder {
         lines.iter().map(|line| format!("{line}\n")).collect()
     }
 
-    /// A process that has not ended without an answer.
+    /// Allocates a process id. An id must not be reused after an unknown outcome.
     fn process(&self) -> u64 {
         self.processes.fetch_add(1, Ordering::SeqCst)
     }
 }
 
 impl Transactions {
-    /// Runs one task for each client until `stop`; returns when the last transaction of each has ended.
+    /// Runs one task per client until `stop` is cancelled, then waits for the transactions in flight.
     ///
     /// # Panics
-    /// If an answer does not hold what the workload wrote.
+    /// If a read returns a malformed value.
     pub async fn run(&self, clients: Vec<Client>, recorder: &Arc<TxnRecorder>, stop: &CancellationToken) {
         let begun = Arc::new(AtomicU64::new(0));
         let mut tasks = JoinSet::new();
@@ -94,12 +94,12 @@ impl Transactions {
             };
             tasks.spawn(worker.run(stop.clone()));
         }
-        while let Some(ended) = tasks.join_next().await {
-            ended.expect("a client does not panic");
+        while let Some(result) = tasks.join_next().await {
+            result.expect("a client does not panic");
         }
     }
 
-    /// The names of the keys when so many transactions have begun.
+    /// Returns the key set in use after `begun` transactions have started.
     fn key_set(&self, begun: u64) -> u64 {
         begun / self.txns_per_key_set.max(1)
     }
@@ -108,10 +108,10 @@ impl Transactions {
         format!("{}{set:04}", self.keys[which])
     }
 
-    /// Reads every key there ever was, in one transaction for each set of keys, and records that.
+    /// Records a final read of every key, in one transaction per key set.
     ///
     /// # Errors
-    /// If one cannot be read.
+    /// If a read fails.
     pub async fn final_read(&self, client: &Client, recorder: &TxnRecorder) -> Result<(), Error> {
         let begun = recorder.count("invoke") as u64;
         for set in 0..=self.key_set(begun) {
@@ -145,21 +145,21 @@ impl Worker {
     async fn run(mut self, stop: CancellationToken) {
         while !stop.is_cancelled() {
             let number = self.begun.fetch_add(1, Ordering::SeqCst);
-            let asked = self.choose(number);
-            self.recorder.push("invoke", self.process, &asked);
+            let requested = self.choose(number);
+            self.recorder.push("invoke", self.process, &requested);
             let txn = self.client.begin();
-            let ended = async {
-                let seen = self.perform(&txn, &asked).await?;
+            let result = async {
+                let seen = self.perform(&txn, &requested).await?;
                 txn.commit().await?;
                 Ok::<_, Error>(seen)
             };
-            match ended.await {
+            match result.await {
                 Ok(seen) => self.recorder.push("ok", self.process, &seen),
                 Err(error) if error.is_unknown() => {
-                    self.recorder.push("info", self.process, &asked);
+                    self.recorder.push("info", self.process, &requested);
                     self.process = self.recorder.process();
                 }
-                Err(_) => self.recorder.push("fail", self.process, &asked),
+                Err(_) => self.recorder.push("fail", self.process, &requested),
             }
         }
     }
@@ -167,10 +167,10 @@ impl Worker {
     fn choose(&mut self, number: u64) -> Vec<Value> {
         let set = self.workload.key_set(number);
         let (operations, keys) = (self.rng.random_range(1..=4), self.workload.keys.len());
-        let choose = |place: u64| {
+        let choose = |position: u64| {
             let key = self.workload.key(set, self.rng.random_range(0..keys));
-            // Unique over all transactions.
-            let value = number * 4 + place + 1;
+            // The value is unique across all transactions.
+            let value = number * 4 + position + 1;
             match (self.rng.random_bool(0.5), self.workload.kind) {
                 (true, _) => json!(["r", key, null]),
                 (false, Kind::List) => json!(["append", key, value]),
@@ -180,10 +180,10 @@ impl Worker {
         (0..operations).map(choose).collect()
     }
 
-    async fn perform(&self, txn: &Transaction, asked: &[Value]) -> Result<Vec<Value>, Error> {
+    async fn perform(&self, txn: &Transaction, requested: &[Value]) -> Result<Vec<Value>, Error> {
         let mut seen = Vec::new();
-        for operation in asked {
-            let key = operation[1].as_str().expect("keys are texts").to_owned();
+        for operation in requested {
+            let key = operation[1].as_str().expect("keys are strings").to_owned();
             match operation[0].as_str() {
                 Some("r") => {
                     let value = txn.get(key.clone()).await?;
@@ -206,7 +206,7 @@ impl Worker {
     }
 }
 
-/// What a key holds, as the checker takes it. An empty list and a register that was never written are `null`.
+/// Converts a stored value for the checker. A missing list is empty, and a missing register is `null`.
 fn decode(kind: Kind, value: Option<&[u8]>) -> Value {
     let text = value.map(|value| std::str::from_utf8(value).expect("only text is written to these keys"));
     let number = |text: &str| text.parse::<u64>().expect("only numbers are written to these keys");

@@ -7,41 +7,41 @@ use drover_client::Client;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use super::fate_of;
-use crate::check::Spread;
-use crate::ledger::Fate;
+use super::outcome_of;
+use crate::check::MultiKeyWrite;
+use crate::ledger::Outcome;
 
-/// Each transaction writes one key for each of some first letters. Every key is written once.
+/// Each transaction writes one key per initial letter. Every key is written once.
 #[derive(Debug, Clone)]
 pub struct Wide {
-    /// The first letters. They take turns as the first one, where the primary is.
+    /// The initial letters of the keys. The primary key rotates among them.
     pub letters: Vec<char>,
-    /// Tells the keys from those of other runs.
+    /// Distinguishes the keys from those of other runs.
     pub name: String,
 }
 
 impl Wide {
-    /// Runs one task for each client until `stop`: what was written. Counts in `acknowledged`.
+    /// Runs one task per client until `stop` is cancelled, and returns all writes. Counts commits in `acknowledged`.
     ///
     /// # Panics
-    /// If a task does.
+    /// If a task panics.
     pub async fn run(
         &self,
         clients: Vec<Client>,
         acknowledged: &Arc<AtomicUsize>,
         stop: &CancellationToken,
-    ) -> Vec<Spread> {
+    ) -> Vec<MultiKeyWrite> {
         let mut tasks = JoinSet::new();
         for (task, client) in clients.into_iter().enumerate() {
             let (this, stop, acknowledged) = (self.clone(), stop.clone(), Arc::clone(acknowledged));
             tasks.spawn(async move {
                 let mut written = Vec::new();
                 for n in (0..).take_while(|_| !stop.is_cancelled()) {
-                    let spread = this.write(&client, task, n).await;
-                    if spread.fate == Fate::Acknowledged {
+                    let write = this.write(&client, task, n).await;
+                    if write.outcome == Outcome::Acknowledged {
                         acknowledged.fetch_add(1, Ordering::SeqCst);
                     }
-                    written.push(spread);
+                    written.push(write);
                 }
                 written
             });
@@ -49,13 +49,13 @@ impl Wide {
         super::join(tasks).await.into_iter().flatten().collect()
     }
 
-    async fn write(&self, client: &Client, task: usize, n: usize) -> Spread {
+    async fn write(&self, client: &Client, task: usize, n: usize) -> MultiKeyWrite {
         let value = format!("{}/{task}/{n}", self.name);
         let letters = self.letters.iter().cycle().skip(n % self.letters.len()).take(self.letters.len());
         let keys: Vec<String> = letters.map(|letter| format!("{letter}/wide/{value}")).collect();
         let txn = client.begin();
         keys.iter().for_each(|key| txn.put(key.clone(), value.clone()));
-        let fate = txn.commit().await.map_or_else(|error| fate_of(&error), |_| Fate::Acknowledged);
-        Spread { keys, value, fate }
+        let outcome = txn.commit().await.map_or_else(|error| outcome_of(&error), |_| Outcome::Acknowledged);
+        MultiKeyWrite { keys, value, outcome }
     }
 }

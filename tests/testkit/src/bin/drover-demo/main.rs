@@ -1,32 +1,32 @@
-//! The demonstration behind `scripts/demo`: a real data set goes into a cluster of real processes, the leader of a
-//! data group is killed in the middle, and everything is read back and compared. Then half of a group's data moves to another group
-//! while clients use it, the leader of the default group is killed in the middle of that, and everything is compared again.
+//! The demo that `scripts/demo` runs. It loads a real data set into a three-node cluster, kills a data group's leader
+//! during the load, and verifies every record. It then moves half of that group's data to another group under traffic,
+//! kills the default group's leader during the move, and verifies everything again.
 
 mod histogram;
 mod moving;
 mod outage;
 mod report;
-mod story;
+mod scenario;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Parser;
 
-/// Loads a data set into a cluster of real processes, kills a leader in the middle, checks every record, and moves a range under
-/// traffic while another leader is killed.
+/// Loads a data set into a three-node cluster and moves a range under traffic. Kills a leader during each step, and
+/// verifies every record.
 #[derive(Debug, Parser)]
 struct Args {
-    /// Lines of `key;value`: Debian's UnicodeData.txt, or any other file of the kind.
+    /// File of `key;value` lines, such as Debian's UnicodeData.txt.
     #[arg(long)]
     data: PathBuf,
-    /// Clients that load at the same time.
+    /// Number of concurrent clients that load the data.
     #[arg(long, default_value_t = 64)]
     clients: usize,
     /// Load only this many records.
     #[arg(long)]
     records: Option<usize>,
-    /// Size of the pages that lie beside the records of the range that moves, in megabytes (1,000,000 bytes).
+    /// Filler data to add to the range before it moves, in megabytes (1,000,000 bytes).
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u64).range(8..))]
     page_megabytes: u64,
 }
@@ -35,7 +35,7 @@ fn main() -> ExitCode {
     let args = Args::parse();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let outcome = match runtime {
-        Ok(runtime) => runtime.block_on(story::tell(&args)),
+        Ok(runtime) => runtime.block_on(scenario::run(&args)),
         Err(error) => Err(error.into()),
     };
     match outcome {

@@ -1,5 +1,5 @@
-//! The second half of the demonstration: half of a group's records, with pages that make it the largest part of the data, moves to
-//! another group while clients write and read it, and the node that drives the move is killed.
+//! The second part of the demo: half of a group's records move to another group while clients read and write the range,
+//! and the node that drives the move is killed. Filler rows ("pages") make this range the largest part of the data.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,34 +11,34 @@ use drover_bench::{Clients, Flaws, MoveTerms, Moved, Rows, Seen, Stage, Traffic,
 use drover_client::Client;
 use drover_keys::{GroupId, Interval, NodeId};
 use drover_testkit::Cluster;
-use drover_testkit::cluster::PATIENCE;
+use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
 use indicatif::ProgressBar;
 
-use crate::story::{Records, spinner};
+use crate::scenario::{Records, spinner};
 
 /// Size of a page.
 const PAGE_BYTES: usize = 4_096;
-/// Half of the clients write, half of them read.
+/// Four writers and four readers.
 const CLIENTS: Clients = Clients { writers: 4, readers: 4, keys: 1 };
 const WARM_UP: Duration = Duration::from_secs(1);
 const BASELINE: Duration = Duration::from_secs(3);
 
-/// What moves.
+/// The range to move.
 #[derive(Debug)]
 pub struct Half {
     /// The upper half of the records of a route.
     pub interval: Interval,
-    /// Pages come behind its first key, and before the next.
+    /// Key prefix of the pages. They sort between the first and the second record of the range.
     pub pages: Bytes,
-    /// Who has it.
+    /// The group that owns the range.
     pub source: GroupId,
-    /// Who gets it.
+    /// The group that receives the range.
     pub target: GroupId,
 }
 
 impl Half {
-    /// The upper half of the records of this route, by number.
+    /// Selects the upper half of a route, by record count.
     pub fn of(route: &Interval, source: GroupId, target: GroupId, records: &Records) -> Result<Half> {
         let mut keys: Vec<&Bytes> = records.iter().map(|(key, _)| key).filter(|key| route.contains(key)).collect();
         keys.sort_unstable();
@@ -48,43 +48,45 @@ impl Half {
     }
 }
 
-/// What the move came to.
+/// The results of the move.
 #[derive(Debug)]
 pub struct MoveOutcome {
-    /// The move.
+    /// The groups, size and duration of the move.
     pub moved: Moved,
-    /// Bytes of the pages.
+    /// Total size of the pages.
     pub page_bytes: u64,
     /// The node that led the default group, and so drove the move.
     pub killed: NodeId,
-    /// Bytes that had been copied by then.
+    /// Bytes copied before the kill.
     pub killed_after_bytes: u64,
-    /// What clients saw.
+    /// Latencies and errors that the clients observed.
     pub seen: Seen,
-    /// What reading the pages back found.
+    /// Missing or wrong pages found by the final read.
     pub flaws: Flaws,
 }
 
-/// Moves a half under traffic and kills the leader of the default group when a quarter is copied.
+/// Moves the range under traffic, and kills the default group's leader once a quarter is copied.
 pub async fn move_half(cluster: &Cluster, client: &Client, half: &Half, megabytes: u64) -> Result<MoveOutcome> {
     let prefix = half.pages.clone();
     let rows = Rows::new(megabytes * 1_000_000 / PAGE_BYTES as u64, PAGE_BYTES, move |n| {
         [&prefix[..], format!("{n:08}").as_bytes()].concat().into()
     });
-    let bar = ProgressBar::new(rows.bytes()).with_message("loading pages");
+    let bar = ProgressBar::new(rows.bytes()).with_message("loading filler data");
     let shown = bar.clone();
-    load(client, &rows, move |bytes| shown.inc(bytes)).await.map_err(|error| anyhow!("loading pages: {error}"))?;
+    load(client, &rows, move |bytes| shown.inc(bytes))
+        .await
+        .map_err(|error| anyhow!("loading filler data: {error}"))?;
     bar.finish_and_clear();
 
-    let killed = lone_leader(cluster, half).await?;
+    let killed = separate_default_leader(cluster, half).await?;
     let stage = Stage::default();
     let traffic = Traffic::start(client, &rows, CLIENTS, &stage);
-    let bar = spinner("eight clients write and read the pages");
+    let bar = spinner("running 8 clients on the range");
     tokio::time::sleep(WARM_UP).await;
     stage.advance();
     tokio::time::sleep(BASELINE).await;
     stage.advance();
-    bar.set_message("the range moves");
+    bar.set_message("moving the range");
     let copied = Arc::new(AtomicU64::new(0));
     let moving = async {
         stage.advance();
@@ -98,33 +100,34 @@ pub async fn move_half(cluster: &Cluster, client: &Client, half: &Half, megabyte
     };
     let killing = kill_and_restart(cluster, killed, &copied, rows.bytes() / 4);
     let (moved, killed_after_bytes) = tokio::try_join!(moving, killing)?;
-    ensure!(killed_after_bytes < rows.bytes(), "the copy was over before node {killed} was killed");
+    ensure!(killed_after_bytes < rows.bytes(), "the copy finished before node {killed} was killed");
     let seen = traffic.end().await?;
-    bar.finish_with_message("the range was moved");
-    cluster.wait_ready(PATIENCE).await?;
-    let flaws = verify(client, &rows, || {}).await.map_err(|error| anyhow!("reading pages back: {error}"))?;
+    bar.finish_with_message("range moved");
+    cluster.wait_ready(TIMEOUT).await?;
+    let flaws = verify(client, &rows, || {}).await.map_err(|error| anyhow!("verifying filler data: {error}"))?;
     Ok(MoveOutcome { moved, page_bytes: rows.bytes(), killed, killed_after_bytes, seen, flaws })
 }
 
-/// Lets a node lead the default group that leads neither source nor target: clients then see what the move costs them, and not
-/// an election of the groups that serve them, which the first half shows.
-async fn lone_leader(cluster: &Cluster, half: &Half) -> Result<NodeId> {
-    let busy = [cluster.leader(half.source, PATIENCE).await?, cluster.leader(half.target, PATIENCE).await?];
-    let lone = cluster.node_ids().into_iter().find(|node| !busy.contains(node)).context("every node leads")?;
-    cluster.lead(GroupId::DEFAULT, lone, PATIENCE).await?;
-    Ok(lone)
+/// Transfers the default group's leadership to a node that leads neither source nor target. Clients then see the cost
+/// of the move without a data group election, which the first part of the demo already shows.
+async fn separate_default_leader(cluster: &Cluster, half: &Half) -> Result<NodeId> {
+    let busy = [cluster.leader(half.source, TIMEOUT).await?, cluster.leader(half.target, TIMEOUT).await?];
+    let idle = cluster.node_ids().into_iter().find(|node| !busy.contains(node)).context("every node leads")?;
+    cluster.lead(GroupId::DEFAULT, idle, TIMEOUT).await?;
+    Ok(idle)
 }
 
-/// Kills the node when so many bytes are copied, and starts it again when another leads; how many were copied.
+/// Kills the node once `bytes` are copied, and restarts it after a new leader is elected. Returns the bytes copied
+/// before the kill.
 async fn kill_and_restart(cluster: &Cluster, node: NodeId, copied: &AtomicU64, bytes: u64) -> Result<u64> {
-    wait_until("a quarter to be copied", PATIENCE, async || match copied.load(Ordering::SeqCst) {
+    wait_until("a quarter to be copied", TIMEOUT, async || match copied.load(Ordering::SeqCst) {
         now if now >= bytes => Ok(()),
         now => Err(format!("{now} bytes")),
     })
     .await?;
     cluster.node(node).kill()?;
     let killed_after = copied.load(Ordering::SeqCst);
-    cluster.leader(GroupId::DEFAULT, PATIENCE).await?;
+    cluster.leader(GroupId::DEFAULT, TIMEOUT).await?;
     cluster.node(node).start()?;
     Ok(killed_after)
 }
@@ -136,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_upper_half_of_a_route_moves_and_the_pages_lie_in_it() {
+    fn the_moved_range_is_the_upper_half_and_contains_the_pages() {
         let records: Records = ["0041", "0042", "0043", "0044", "0045"].map(|key| (key.into(), Bytes::new())).into();
         let route = Interval::new("0042", End::Unbounded).unwrap();
         let half = Half::of(&route, GroupId(2), GroupId(3), &records).unwrap();

@@ -3,9 +3,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drover_keys::Interval;
-use drover_testkit::ledger::Fate;
+use drover_testkit::ledger::Outcome;
 
-/// Watches when writes to some keys are acknowledged.
+/// Measures the longest gap between acknowledged writes to some key ranges.
 #[derive(Debug)]
 pub struct OutageWatch {
     intervals: Vec<Interval>,
@@ -25,9 +25,9 @@ impl OutageWatch {
         Self { intervals, inner: Mutex::default() }
     }
 
-    /// A write has ended.
-    pub fn ended(&self, key: &Bytes, fate: Fate) {
-        if fate != Fate::Acknowledged || !self.intervals.iter().any(|interval| interval.contains(key)) {
+    /// Records the outcome of a write.
+    pub fn record(&self, key: &Bytes, outcome: Outcome) {
+        if outcome != Outcome::Acknowledged || !self.intervals.iter().any(|interval| interval.contains(key)) {
             return;
         }
         let mut inner = self.lock();
@@ -38,12 +38,12 @@ impl OutageWatch {
         inner.last = Some(now);
     }
 
-    /// The leader is killed now.
+    /// Records the time at which the leader is killed.
     pub fn killed(&self) {
         self.lock().killed = Some(Instant::now());
     }
 
-    /// The longest time after the kill in which no write was acknowledged; `None` if none was acknowledged after it.
+    /// Returns the longest gap that ended after the kill, or `None` if no write was acknowledged since.
     pub fn longest(&self) -> Option<Duration> {
         let inner = self.lock();
         inner.killed.zip(inner.last).filter(|(killed, last)| last > killed).map(|_| inner.longest)

@@ -8,35 +8,35 @@ use drover_testkit::workload::LoadReport;
 use crate::histogram;
 use crate::moving::MoveOutcome;
 
-/// What the demonstration found.
+/// The results of the demo.
 pub struct Report {
     /// Records in the data set.
     pub records: usize,
-    /// How the load went.
+    /// Throughput and latency of the load.
     pub load: LoadReport,
-    /// Writes that were acknowledged, refused, and of unknown fate.
+    /// Counts of acknowledged, refused and unknown writes.
     pub tally: (usize, usize, usize),
     /// The group whose leader was killed, and that leader.
     pub killed: (GroupId, NodeId),
-    /// How long the group acknowledged nothing.
+    /// How long the group acknowledged no writes.
     pub outage: Option<Duration>,
-    /// The node everything was read through, and how long that took.
+    /// The node that served the verification scan, and the scan's duration.
     pub read: (NodeId, Duration),
-    /// Ledger against what was read.
+    /// The ledger audit after the load.
     pub audit: Audit,
-    /// How half of the group's data moved.
+    /// The results of the move.
     pub moved: MoveOutcome,
-    /// Ledger against what was read when it had moved.
+    /// The ledger audit after the move.
     pub audit_after_move: Audit,
     /// For each group: whether the digests of all replicas are equal, and over how many rows.
     pub digests: Vec<(GroupId, bool, u64)>,
 }
 
 impl Report {
-    /// Whether all is as it must be.
-    pub fn is_good(&self) -> bool {
+    /// Whether every check passed.
+    pub fn passed(&self) -> bool {
         let (acknowledged, refused, unknown) = self.tally;
-        // With the client's retries, killing a leader costs latency and no write.
+        // The client retries, so killing a leader must not fail any write.
         let all_written = acknowledged == self.records && refused == 0 && unknown == 0;
         let loaded = all_written && self.audit.is_clean() && self.outage.is_some();
         let moved = self.moved.seen.errors == 0
@@ -61,7 +61,7 @@ impl Report {
         let bytes = moved.bytes.max(*page_bytes);
         writeln!(
             f,
-            "moved          {} from group {} to group {} in {:.1} s, {:.1} MB/s",
+            "range moved    {} from group {} to group {} in {:.1} s, {:.1} MB/s",
             megabytes(bytes),
             moved.source,
             moved.target,
@@ -69,24 +69,28 @@ impl Report {
             bytes as f64 / 1e6 / moved.took.as_secs_f64(),
         )?;
         let after = megabytes(*killed_after_bytes);
-        writeln!(f, "leader killed  node {killed}, which led the default group, when {after} were copied")?;
+        writeln!(f, "leader killed  node {killed} (driving the move) after {after} were copied")?;
         let (writes, reads) = (seen.writes.moving.len(), seen.reads.moving.len());
-        writeln!(f, "meanwhile      eight clients: {writes} writes, {reads} reads, {} errors", seen.errors)?;
+        writeln!(f, "during move    8 clients: {writes} writes, {reads} reads, {} errors", seen.errors)?;
         if let Some(error) = &seen.first_error {
             writeln!(f, "first error    {error}")?;
         }
         let longest = |pause: Option<u64>| pause.map_or("unknown".to_owned(), |us| ms(Duration::from_micros(us)));
         let (write, read) = (seen.writes.pause_us(0), seen.reads.pause_us(0));
-        writeln!(f, "longest        {} for a write, {} for a read", longest(write), longest(read))?;
+        writeln!(f, "max latency    write {}, read {}", longest(write), longest(read))?;
         for line in histogram::lines(&seen.writes, &seen.reads) {
             writeln!(f, "{line}")?;
         }
         let (missing, wrong) = (flaws.missing + seen.flaws.missing, flaws.wrong + seen.flaws.wrong);
-        writeln!(f, "read back      {} acknowledged writes: {missing} missing, {wrong} wrong", seen.acknowledged)?;
+        writeln!(
+            f,
+            "verified       {} client writes to the moved range: {missing} missing, {wrong} wrong",
+            seen.acknowledged
+        )?;
         for flaw in seen.flaws.described.iter().chain(&flaws.described) {
             writeln!(f, "               {flaw}")?;
         }
-        writeln!(f, "records again  {}", self.audit_after_move)
+        writeln!(f, "verified       records after the move: {}", self.audit_after_move)
     }
 }
 
@@ -95,7 +99,7 @@ impl fmt::Display for Report {
         let (acknowledged, refused, unknown) = self.tally;
         let (group, node) = self.killed;
         let latency = |percentile| ms(self.load.latency(percentile));
-        writeln!(f, "records        {} written, {refused} refused, {unknown} unknown", acknowledged)?;
+        writeln!(f, "loaded         {} records, {refused} refused, {unknown} with unknown outcome", acknowledged)?;
         writeln!(
             f,
             "throughput     {:.0} writes/s over {:.1} s",
@@ -104,21 +108,21 @@ impl fmt::Display for Report {
         )?;
         writeln!(f, "latency        p50 {}  p99 {}  p99.9 {}", latency(50.0), latency(99.0), latency(99.9))?;
         let outage = self.outage.map_or("no write was acknowledged after the kill".to_owned(), |outage| {
-            format!("no write acknowledged for {}", ms(outage))
+            format!("writes to the group paused for {}", ms(outage))
         });
-        writeln!(f, "leader killed  node {node}, which led group {group}: {outage}")?;
+        writeln!(f, "leader killed  node {node} (leader of group {group}): {outage}")?;
         writeln!(
             f,
-            "read back      through node {} in {:.1} s: {}",
+            "verified       records through node {} in {:.1} s: {}",
             self.read.0,
             self.read.1.as_secs_f64(),
             self.audit
         )?;
         self.write_move(f)?;
         for (group, equal, rows) in &self.digests {
-            let verdict = if *equal { "replicas equal" } else { "REPLICAS DIFFER" };
+            let verdict = if *equal { "replicas identical" } else { "REPLICAS DIFFER" };
             writeln!(f, "group {group}        {verdict}, {rows} rows")?;
         }
-        write!(f, "verdict        {}", if self.is_good() { "everything is there and right" } else { "FAILED" })
+        write!(f, "result         {}", if self.passed() { "PASSED: no data lost or corrupted" } else { "FAILED" })
     }
 }

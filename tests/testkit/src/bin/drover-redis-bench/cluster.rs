@@ -16,8 +16,8 @@ use redis::{RedisError, RedisResult};
 pub struct RedisCluster(ClusterConnection);
 
 impl RedisCluster {
-    /// Connects through one server. A refused request is retried every millisecond until `deadline`: the library's default
-    /// backoff of over a second would count against Redis as a pause.
+    /// Connects through one server. A refused request is retried every millisecond until `deadline`: the library's
+    /// default backoff of over a second would count against Redis as a pause.
     pub async fn connect(address: &str, deadline: Duration) -> RedisResult<Self> {
         let client = ClusterClient::builder([format!("redis://{address}")])
             .tcp_settings(TcpSettings::default().set_nodelay(true))

@@ -1,7 +1,7 @@
-//! The measurement of `drover bench move` on a Redis Cluster, for `scripts/bench-move`: the same rows under the same traffic, and
-//! `redis-cli --cluster reshard` moves the slots that hold them back and forth between two servers.
+//! Runs the `drover bench move` workload on a Redis Cluster, for `scripts/bench-move`. Rows and traffic are the same,
+//! and `redis-cli --cluster reshard` moves their slots back and forth between two servers.
 
-#![allow(clippy::print_stdout, reason = "the figures are what the program is for")]
+#![allow(clippy::print_stdout, reason = "the program prints its results")]
 
 mod cluster;
 
@@ -18,43 +18,43 @@ use serde_json::{Value, json};
 
 use crate::cluster::RedisCluster;
 
-/// Moves slots of a Redis Cluster back and forth while clients use their keys. Prints one JSON object; ends with 1 if a
-/// client saw an error, or an acknowledged write is missing.
+/// Moves Redis Cluster slots back and forth under load. Prints one JSON object. Exits with 1 if a client saw an error
+/// or an acknowledged write is missing.
 #[derive(Debug, Parser)]
 struct Args {
-    /// The servers between which slots move; the first has slot 0 and those after it.
+    /// The two servers to move slots between. The first must own the slots from 0 up.
     #[arg(long, required = true, value_delimiter = ',')]
     servers: Vec<String>,
     /// Ids of these servers, in the same order.
     #[arg(long, required = true, value_delimiter = ',')]
     ids: Vec<String>,
-    /// What moves slots.
+    /// Path of redis-cli, which moves the slots.
     #[arg(long, default_value = "redis-cli")]
     redis_cli: PathBuf,
-    /// How many slots the rows are spread over; all of them move. One if requests have more than one key.
+    /// Number of slots that hold the rows; all of them move. Must be 1 for multi-key requests.
     #[arg(long, default_value_t = 512, value_parser = clap::value_parser!(u16).range(1..4096))]
     slots: u16,
     /// Size of all values, in megabytes (1,000,000 bytes).
     #[arg(long, default_value_t = 100)]
     megabytes: u64,
-    /// Size of each value.
+    /// Size of each value, in bytes.
     #[arg(long, default_value_t = 1024)]
     value_bytes: u32,
-    /// Writers, and as many readers.
+    /// Number of writers, and also of readers.
     #[arg(long, default_value_t = 1)]
     clients: u64,
-    /// How many keys, drawn at random, each request writes or reads at one moment.
+    /// Number of random keys that each request reads or writes atomically.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
     keys: u16,
-    /// How often the slots move.
+    /// Number of moves.
     #[arg(long, default_value_t = 4)]
     moves: u32,
-    /// How long is measured before the first move.
+    /// Duration of the baseline measurement, in seconds.
     #[arg(long, default_value_t = 10)]
     seconds: u64,
 }
 
-/// As `drover bench move`: how long a request may take, and how long clients run before anything counts.
+/// The request deadline and the warm-up time match `drover bench move`.
 const DEADLINE: Duration = Duration::from_secs(5);
 const WARM_UP: Duration = Duration::from_secs(2);
 
@@ -63,16 +63,16 @@ async fn reshard(args: &Args, from: usize, to: usize) -> Result<Duration> {
     let mut command = tokio::process::Command::new(&args.redis_cli);
     command.args(["--cluster", "reshard", &args.servers[from], "--cluster-from", &args.ids[from]]);
     command.args(["--cluster-to", &args.ids[to], "--cluster-slots", &args.slots.to_string(), "--cluster-yes"]);
-    let ended = command.output().await.context("redis-cli cannot be run")?;
-    let text = String::from_utf8_lossy(&ended.stdout);
+    let output = command.output().await.context("cannot run redis-cli")?;
+    let text = String::from_utf8_lossy(&output.stdout);
     let last = text.lines().last().unwrap_or_default();
-    ensure!(ended.status.success(), "redis-cli: {last} {}", String::from_utf8_lossy(&ended.stderr));
+    ensure!(output.status.success(), "redis-cli: {last} {}", String::from_utf8_lossy(&output.stderr));
     Ok(began.elapsed())
 }
 
 async fn run(args: &Args) -> Result<bool> {
-    ensure!(args.servers.len() == 2 && args.ids.len() == 2, "slots move between two servers");
-    ensure!(args.keys == 1 || args.slots == 1, "keys of different slots cannot be in one request: --slots 1");
+    ensure!(args.servers.len() == 2 && args.ids.len() == 2, "--servers and --ids need exactly two values each");
+    ensure!(args.keys == 1 || args.slots == 1, "a request cannot span slots; use --slots 1");
     let store = RedisCluster::connect(&args.servers[0], DEADLINE).await?;
     let tags = cluster::hash_tags(args.slots);
     let count = args.megabytes * 1_000_000 / u64::from(args.value_bytes);
@@ -102,7 +102,7 @@ async fn run(args: &Args) -> Result<bool> {
     Ok(seen.errors == 0 && seen.flaws.is_empty() && flaws.is_empty())
 }
 
-/// Figures are called as by `drover bench move --json`.
+/// Builds the report, with the same field names as `drover bench move --json`.
 fn report(args: &Args, rows: &Arc<Rows>, load: Duration, took_ms: &[u64], seen: &Seen, flaws: &Flaws) -> Value {
     let mut object = json!({
         "megabytes": args.megabytes,

@@ -1,9 +1,9 @@
-//! Wing and Gong's search with Lowe's memory, as in Porcupine: try every order that respects real time, never the same
-//! (set of operations done, register) twice.
+//! Wing and Gong's linearizability search with Lowe's memoization, as in Porcupine. It tries every order that respects
+//! real time, and never revisits a pair of (linearized operations, register state).
 //!
-//! Operations with a definite refusal did not happen and are left out before. Operations of unknown fate have a call
-//! and no return: they may be put anywhere after their call, or nowhere. The search is won when all that is left are
-//! such operations.
+//! Refused operations had no effect and are filtered out first. An operation with an unknown outcome has a call but no
+//! return, so it may be placed anywhere after its call or omitted. The search succeeds when only such operations
+//! remain.
 
 use std::collections::HashSet;
 use std::time::Instant;
@@ -11,38 +11,39 @@ use std::time::Instant;
 use super::bits::Bits;
 use super::register::Register;
 use super::{Verdict, Violation};
-use crate::history::{Action, Ending, Operation};
+use crate::history::{Action, Completion, Operation};
 
 /// How many operations of the longest order a violation shows.
 const SHOWN: usize = 12;
-/// Steps between two looks at the clock.
+/// Search steps between deadline checks.
 const STEPS_PER_CLOCK: u64 = 1024;
 
 /// Checks the operations on one key.
 pub fn check(key: &str, operations: &[Operation], deadline: Instant) -> Verdict {
-    let telling: Vec<&Operation> = operations.iter().filter(|operation| matters(operation)).collect();
-    match Search::new(&telling).run(deadline) {
-        Found::Order => Verdict::Correct,
-        Found::OutOfTime => Verdict::Unknown { key: key.to_owned() },
-        Found::None { worked, stuck } => {
-            let worked: Vec<Operation> = worked.iter().rev().take(SHOWN).rev().map(|&op| telling[op].clone()).collect();
-            let mut stuck: Vec<Operation> = stuck.iter().map(|&op| telling[op].clone()).collect();
-            // Those of unknown fate may be many, and need not come at all.
-            stuck.sort_by_key(|operation| operation.ending() == Ending::Unknown);
+    let relevant: Vec<&Operation> = operations.iter().filter(|operation| matters(operation)).collect();
+    match Search::new(&relevant).run(deadline) {
+        SearchResult::Order => Verdict::Correct,
+        SearchResult::OutOfTime => Verdict::Unknown { key: key.to_owned() },
+        SearchResult::None { linearized, stuck } => {
+            let linearized: Vec<Operation> =
+                linearized.iter().rev().take(SHOWN).rev().map(|&op| relevant[op].clone()).collect();
+            let mut stuck: Vec<Operation> = stuck.iter().map(|&op| relevant[op].clone()).collect();
+            // List unknown outcomes last: there may be many, and they are optional.
+            stuck.sort_by_key(|operation| operation.completion() == Completion::Unknown);
             Verdict::Violation(Box::new(Violation {
                 key: key.to_owned(),
-                message: "what clients saw is not linearizable".to_owned(),
-                meanwhile: meanwhile(operations, &worked, &stuck),
-                worked,
+                message: "the history is not linearizable".to_owned(),
+                overlapping: overlapping(operations, &linearized, &stuck),
+                linearized,
                 stuck,
             }))
         }
     }
 }
 
-/// Of `operations` those that were under way between the first call of `worked` and the last answer of `stuck`.
-fn meanwhile(operations: &[Operation], worked: &[Operation], stuck: &[Operation]) -> Vec<Operation> {
-    let shown = || worked.iter().chain(stuck);
+/// Returns the operations in flight between the first call of `linearized` and the last return of `stuck`.
+fn overlapping(operations: &[Operation], linearized: &[Operation], stuck: &[Operation]) -> Vec<Operation> {
+    let shown = || linearized.iter().chain(stuck);
     let from = shown().map(|operation| operation.called).min().unwrap_or_default();
     let until = shown().filter_map(|operation| operation.returned).max().unwrap_or(u64::MAX);
     let overlaps = |operation: &&Operation| {
@@ -51,20 +52,20 @@ fn meanwhile(operations: &[Operation], worked: &[Operation], stuck: &[Operation]
     operations.iter().filter(overlaps).cloned().collect()
 }
 
-/// Whether the operation can have told or changed anything.
+/// Whether the operation can have observed or changed the register.
 fn matters(operation: &Operation) -> bool {
-    match (operation.action, operation.ending()) {
-        (_, Ending::Refused) | (Action::Read, Ending::Unknown) => false,
-        (_, Ending::Answered(_) | Ending::Unknown) => true,
+    match (operation.action, operation.completion()) {
+        (_, Completion::Refused) | (Action::Read, Completion::Unknown) => false,
+        (_, Completion::Answered(_) | Completion::Unknown) => true,
     }
 }
 
-enum Found {
+enum SearchResult {
     Order,
     OutOfTime,
-    /// The longest order, and the operations that were open when it could not go on.
+    /// No valid order exists. Holds the longest order, and the operations pending at its end.
     None {
-        worked: Vec<usize>,
+        linearized: Vec<usize>,
         stuck: Vec<usize>,
     },
 }
@@ -72,14 +73,14 @@ enum Found {
 /// A call or a return, in a doubly linked list ordered by time.
 struct Event {
     operation: usize,
-    /// For a call: where its return stands, if it returned.
+    /// For a call, the index of its return event, if any.
     returns: Option<usize>,
     is_call: bool,
     before: usize,
     after: usize,
 }
 
-/// Place of the list's head; also stands for its end.
+/// Index of the sentinel that marks both ends of the list.
 const HEAD: usize = 0;
 
 struct Search<'a> {
@@ -87,7 +88,7 @@ struct Search<'a> {
     events: Vec<Event>,
     done: Bits,
     register: Register,
-    /// Calls taken, and the register before each.
+    /// The linearized calls, each with the register state before it.
     taken: Vec<(usize, Register)>,
     seen: HashSet<(Bits, Register)>,
     longest: Vec<usize>,
@@ -108,33 +109,33 @@ impl<'a> Search<'a> {
         }
     }
 
-    fn run(mut self, deadline: Instant) -> Found {
+    fn run(mut self, deadline: Instant) -> SearchResult {
         let mut at = self.events[HEAD].after;
         let mut steps = 0u64;
         while at != HEAD {
             steps += 1;
             if steps.is_multiple_of(STEPS_PER_CLOCK) && Instant::now() >= deadline {
-                return Found::OutOfTime;
+                return SearchResult::OutOfTime;
             }
             if self.events[at].is_call {
                 at = if self.take(at) { self.events[HEAD].after } else { self.events[at].after };
                 continue;
             }
-            // An operation has returned that is not in the order yet: what was taken last was wrong.
-            self.note_longest(at);
-            match self.give_back() {
+            // This operation returned without being linearized, so backtrack.
+            self.record_longest(at);
+            match self.backtrack() {
                 Some(call) => at = self.events[call].after,
-                None => return Found::None { worked: self.longest, stuck: self.stuck },
+                None => return SearchResult::None { linearized: self.longest, stuck: self.stuck },
             }
         }
-        Found::Order
+        SearchResult::Order
     }
 
-    /// Puts the operation next in the order, if it can stand there and this is news.
+    /// Appends the operation to the order, if it is valid there and leads to an unvisited state.
     fn take(&mut self, call: usize) -> bool {
         let number = self.events[call].operation;
         let operation = self.operations[number];
-        let Some(register) = self.register.step(operation.action, &operation.ending()) else { return false };
+        let Some(register) = self.register.step(operation.action, &operation.completion()) else { return false };
         self.done.insert(number);
         if !self.seen.insert((self.done.clone(), register)) {
             self.done.remove(number);
@@ -149,8 +150,8 @@ impl<'a> Search<'a> {
         true
     }
 
-    /// Takes the last operation out of the order again; `None` if the order is empty.
-    fn give_back(&mut self) -> Option<usize> {
+    /// Removes the last operation from the order and returns its call, or `None` if the order is empty.
+    fn backtrack(&mut self) -> Option<usize> {
         let (call, register) = self.taken.pop()?;
         self.register = register;
         self.done.remove(self.events[call].operation);
@@ -161,7 +162,7 @@ impl<'a> Search<'a> {
         Some(call)
     }
 
-    fn note_longest(&mut self, returned: usize) {
+    fn record_longest(&mut self, returned: usize) {
         if self.taken.len() < self.longest.len() || (!self.stuck.is_empty() && self.taken.len() == self.longest.len()) {
             return;
         }
@@ -187,12 +188,12 @@ impl<'a> Search<'a> {
     }
 }
 
-/// The list of events, with the head at its start.
+/// Builds the event list, with the sentinel first.
 fn link(operations: &[&Operation]) -> Vec<Event> {
     let mut order: Vec<(u64, usize, bool)> = Vec::with_capacity(operations.len() * 2);
     for (number, operation) in operations.iter().enumerate() {
         order.push((operation.called, number, true));
-        if let (Some(returned), Ending::Answered(_)) = (operation.returned, operation.ending()) {
+        if let (Some(returned), Completion::Answered(_)) = (operation.returned, operation.completion()) {
             order.push((returned, number, false));
         }
     }

@@ -3,39 +3,39 @@ use std::time::{Duration, Instant};
 use proptest::prelude::*;
 
 use super::*;
-use crate::history::{Answer, Expect, Seen};
+use crate::history::{Expect, Reply, Seen};
 
-fn operation(called: u64, returned: u64, action: Action, ending: Ending) -> Operation {
-    let returned = (ending != Ending::Unknown).then_some(returned);
-    Operation { client: called, key: "k".to_owned(), action, called, returned, ended: Some(ending) }
+fn operation(called: u64, returned: u64, action: Action, completion: Completion) -> Operation {
+    let returned = (completion != Completion::Unknown).then_some(returned);
+    Operation { client: called, key: "k".to_owned(), action, called, returned, ended: Some(completion) }
 }
 
 fn write(called: u64, returned: u64, value: u64, commit_ts: u64) -> Operation {
-    operation(called, returned, Action::Write { value }, Ending::Answered(Answer::Written { commit_ts }))
+    operation(called, returned, Action::Write { value }, Completion::Answered(Reply::Written { commit_ts }))
 }
 
 fn lost_write(called: u64, value: u64) -> Operation {
-    operation(called, 0, Action::Write { value }, Ending::Unknown)
+    operation(called, 0, Action::Write { value }, Completion::Unknown)
 }
 
 fn delete(called: u64, returned: u64, commit_ts: u64) -> Operation {
-    operation(called, returned, Action::Delete, Ending::Answered(Answer::Written { commit_ts }))
+    operation(called, returned, Action::Delete, Completion::Answered(Reply::Written { commit_ts }))
 }
 
 fn read(called: u64, returned: u64, seen: Option<(u64, u64)>) -> Operation {
     let seen = seen.map(|(value, commit_ts)| Seen { value: Some(value), commit_ts });
-    operation(called, returned, Action::Read, Ending::Answered(Answer::Read(seen)))
+    operation(called, returned, Action::Read, Completion::Answered(Reply::Read(seen)))
 }
 
 fn cas(called: u64, returned: u64, expect: Expect, update: u64, commit_ts: u64) -> Operation {
     let action = Action::Cas { expect, update: Some(update) };
-    operation(called, returned, action, Ending::Answered(Answer::Written { commit_ts }))
+    operation(called, returned, action, Completion::Answered(Reply::Written { commit_ts }))
 }
 
-fn failed_cas(called: u64, returned: u64, expect: Expect, met: Option<(Option<u64>, u64)>) -> Operation {
+fn failed_cas(called: u64, returned: u64, expect: Expect, current: Option<(Option<u64>, u64)>) -> Operation {
     let action = Action::Cas { expect, update: Some(99) };
-    let met = met.map(|(value, commit_ts)| Seen { value, commit_ts });
-    operation(called, returned, action, Ending::Answered(Answer::CompareFailed(met)))
+    let current = current.map(|(value, commit_ts)| Seen { value, commit_ts });
+    operation(called, returned, action, Completion::Answered(Reply::CompareFailed(current)))
 }
 
 fn verdict(operations: &[Operation]) -> Verdict {
@@ -70,7 +70,7 @@ fn known_good_histories_are_accepted() {
             vec![lost_write(1, 1), cas(2, 3, Expect::Version(7), 2, 8), read(4, 5, Some((2, 8)))],
         ),
         (
-            "a failed comparison shows what it met",
+            "a failed comparison returns the current version",
             vec![
                 write(1, 2, 1, 10),
                 failed_cas(3, 4, Expect::Absent, Some((Some(1), 10))),
@@ -88,7 +88,7 @@ fn known_good_histories_are_accepted() {
 #[test]
 fn known_bad_histories_are_rejected() {
     let histories = [
-        ("a value that nobody wrote", vec![read(1, 2, Some((1, 10)))]),
+        ("a value that was never written", vec![read(1, 2, Some((1, 10)))]),
         ("a stale read", vec![write(1, 2, 1, 10), write(3, 4, 2, 11), read(5, 6, Some((1, 10)))]),
         ("a lost acknowledged write", vec![write(1, 2, 1, 10), read(3, 4, None)]),
         (
@@ -105,7 +105,7 @@ fn known_bad_histories_are_rejected() {
             "one lost write at two timestamps",
             vec![lost_write(1, 1), read(2, 3, Some((1, 5))), read(4, 5, Some((1, 6)))],
         ),
-        ("a lost write seen before it was asked for", vec![read(1, 2, Some((1, 5))), lost_write(3, 1)]),
+        ("a lost write seen before its call", vec![read(1, 2, Some((1, 5))), lost_write(3, 1)]),
         (
             "two compare-and-sets that both found the key absent",
             vec![cas(1, 4, Expect::Absent, 1, 10), cas(2, 3, Expect::Absent, 2, 11)],
@@ -119,8 +119,8 @@ fn known_bad_histories_are_rejected() {
             vec![write(1, 2, 1, 10), failed_cas(3, 4, Expect::Value(1), Some((Some(1), 10)))],
         ),
         (
-            "an answer of the wrong kind",
-            vec![operation(1, 2, Action::Read, Ending::Answered(Answer::Written { commit_ts: 1 }))],
+            "a reply of the wrong kind",
+            vec![operation(1, 2, Action::Read, Completion::Answered(Reply::Written { commit_ts: 1 }))],
         ),
     ];
     for (name, operations) in histories {
@@ -130,20 +130,23 @@ fn known_bad_histories_are_rejected() {
 
 #[test]
 fn a_violation_names_the_operations_that_cannot_come_next() {
-    let refused = operation(5, 6, Action::Write { value: 3 }, Ending::Refused);
+    let refused = operation(5, 6, Action::Write { value: 3 }, Completion::Refused);
     let [lost, stale] = [lost_write(7, 4), read(8, 9, Some((1, 10)))];
-    let worked = [write(1, 2, 1, 10), write(3, 4, 2, 11)];
-    let operations = [&worked[..], &[refused, lost.clone(), stale.clone()]].concat();
+    let linearized = [write(1, 2, 1, 10), write(3, 4, 2, 11)];
+    let operations = [&linearized[..], &[refused, lost.clone(), stale.clone()]].concat();
     let Verdict::Violation(violation) = verdict(&operations) else { panic!("a stale read") };
-    let told = violation.to_string();
-    assert_eq!((violation.worked, violation.stuck), (vec![worked[0].clone(), worked[1].clone(), lost], vec![stale]));
-    assert_eq!(violation.meanwhile, operations, "what was refused is shown as well");
-    assert!(told.find("[8..9]") < told.find("[1..2]"), "{told}");
+    let message = violation.to_string();
+    assert_eq!(
+        (violation.linearized, violation.stuck),
+        (vec![linearized[0].clone(), linearized[1].clone(), lost], vec![stale])
+    );
+    assert_eq!(violation.overlapping, operations, "refused operations are listed too");
+    assert!(message.find("[8..9]") < message.find("[1..2]"), "{message}");
 }
 
 #[test]
-fn running_out_of_time_is_not_taken_for_correct() {
-    // Many lost writes and a read of a value that nobody wrote: every subset and order has to be tried.
+fn a_timeout_is_not_reported_as_correct() {
+    // Many lost writes and a read of an unwritten value force the search to try every subset and order.
     let mut operations: Vec<Operation> = (0..40).map(|n| lost_write(n + 1, n)).collect();
     operations.push(read(100, 101, Some((777, 5))));
     let verdict = check("k", &operations, Instant::now());
@@ -151,18 +154,18 @@ fn running_out_of_time_is_not_taken_for_correct() {
 }
 
 #[test]
-fn refused_writes_and_unanswered_reads_say_nothing() {
-    let refused = operation(1, 2, Action::Write { value: 1 }, Ending::Refused);
-    let unanswered = operation(3, 0, Action::Read, Ending::Unknown);
+fn refused_writes_and_unanswered_reads_are_ignored() {
+    let refused = operation(1, 2, Action::Write { value: 1 }, Completion::Refused);
+    let unanswered = operation(3, 0, Action::Read, Completion::Unknown);
     assert_eq!(verdict(&[refused.clone(), unanswered, read(4, 5, None)]), Verdict::Correct);
     assert!(matches!(verdict(&[refused, read(4, 5, Some((1, 1)))]), Verdict::Violation(_)));
 }
 
-/// The definition, literally: some order of all answered operations and some of the lost ones respects real time and
-/// the register.
+/// Checks the definition by brute force: some order of all answered operations and a subset of the lost ones respects
+/// real time and the register.
 fn by_definition(operations: &[Operation]) -> bool {
     fn extend(left: &mut Vec<&Operation>, register: Register) -> bool {
-        if left.iter().all(|operation| operation.ending() == Ending::Unknown) {
+        if left.iter().all(|operation| operation.completion() == Completion::Unknown) {
             return true;
         }
         for at in 0..left.len() {
@@ -171,7 +174,7 @@ fn by_definition(operations: &[Operation]) -> bool {
             if too_early {
                 continue;
             }
-            if let Some(after) = register.step(next.action, &next.ending()) {
+            if let Some(after) = register.step(next.action, &next.completion()) {
                 left.remove(at);
                 let found = extend(left, after);
                 left.insert(at, next);
@@ -200,8 +203,8 @@ fn any_expect() -> impl Strategy<Value = Expect> {
     ]
 }
 
-/// Any operation with any ending, right or wrong.
-fn any_operation() -> impl Strategy<Value = (Action, Ending)> {
+/// Generates an operation with an arbitrary, possibly invalid, result.
+fn any_operation() -> impl Strategy<Value = (Action, Completion)> {
     let action = prop_oneof![
         Just(Action::Read),
         (0u64..3).prop_map(|value| Action::Write { value }),
@@ -209,57 +212,57 @@ fn any_operation() -> impl Strategy<Value = (Action, Ending)> {
         (any_expect(), proptest::option::of(0u64..3)).prop_map(|(expect, update)| Action::Cas { expect, update }),
     ];
     (action, any_seen(), 1u64..5, 0u8..10).prop_map(|(action, seen, commit_ts, kind)| {
-        let ending = match (action, kind) {
-            (_, 0) => Ending::Refused,
-            (_, 1..=3) => Ending::Unknown,
-            (Action::Read, _) => Ending::Answered(Answer::Read(seen)),
-            (Action::Cas { .. }, 4..=5) => Ending::Answered(Answer::CompareFailed(seen)),
+        let completion = match (action, kind) {
+            (_, 0) => Completion::Refused,
+            (_, 1..=3) => Completion::Unknown,
+            (Action::Read, _) => Completion::Answered(Reply::Read(seen)),
+            (Action::Cas { .. }, 4..=5) => Completion::Answered(Reply::CompareFailed(seen)),
             (Action::Write { .. } | Action::Delete | Action::Cas { .. }, _) => {
-                Ending::Answered(Answer::Written { commit_ts })
+                Completion::Answered(Reply::Written { commit_ts })
             }
         };
-        (action, ending)
+        (action, completion)
     })
 }
 
-/// Few operations with overlapping times.
+/// Generates a few overlapping operations.
 fn small_history() -> impl Strategy<Value = Vec<Operation>> {
     proptest::collection::vec((any_operation(), 0u64..12, 1u64..6), 0..6).prop_map(|parts| {
         let times = parts.iter().enumerate();
-        // Distinct times: an event's place, then its number.
+        // Adding the operation's index keeps all times distinct.
         times
-            .map(|(n, ((action, ending), called, length))| {
+            .map(|(n, ((action, completion), called, length))| {
                 let called = called * 100 + n as u64;
-                operation(called, called + length * 100 + 50, *action, *ending)
+                operation(called, called + length * 100 + 50, *action, *completion)
             })
             .collect()
     })
 }
 
-/// How one operation of a real execution looks from outside.
+/// The kind, timing and outcome of one operation in a generated execution.
 #[derive(Debug, Clone)]
 struct Shape {
     action: u8,
     before: u64,
     after: u64,
-    fate: u8,
+    outcome: u8,
 }
 
-/// Runs the actions one after the other on a real register; each takes effect at its place, was called up to `before`
-/// places earlier and returned up to `after` places later.
+/// Runs the actions serially on a register. Each takes effect at its position, is called `before` positions earlier,
+/// and returns `after` positions later.
 fn execute(shapes: &[Shape]) -> Vec<Operation> {
     let mut newest: Option<(Option<u64>, u64)> = None;
     let mut history = Vec::new();
-    for (place, shape) in (1u64..).zip(shapes) {
-        let commit_ts = place * 2;
+    for (position, shape) in (1u64..).zip(shapes) {
+        let commit_ts = position * 2;
         let present = newest.and_then(|(value, ts)| value.map(|value| (value, ts)));
         let seen = present.map(|(value, commit_ts)| Seen { value: Some(value), commit_ts });
         let action = match shape.action {
             0..=3 => Action::Read,
-            4..=6 => Action::Write { value: place },
+            4..=6 => Action::Write { value: position },
             7 => Action::Delete,
-            8 => Action::Cas { expect: Expect::Version(present.map_or(1, |(_, ts)| ts)), update: Some(place) },
-            _ => Action::Cas { expect: Expect::Absent, update: Some(place) },
+            8 => Action::Cas { expect: Expect::Version(present.map_or(1, |(_, ts)| ts)), update: Some(position) },
+            _ => Action::Cas { expect: Expect::Absent, update: Some(position) },
         };
         let holds = match action {
             Action::Read => false,
@@ -267,16 +270,16 @@ fn execute(shapes: &[Shape]) -> Vec<Operation> {
             Action::Cas { expect: Expect::Absent, .. } => present.is_none(),
             Action::Cas { .. } => present.is_some(),
         };
-        let answer = match action {
-            Action::Read => Answer::Read(seen),
-            _ if holds => Answer::Written { commit_ts },
-            _ => Answer::CompareFailed(seen),
+        let response = match action {
+            Action::Read => Reply::Read(seen),
+            _ if holds => Reply::Written { commit_ts },
+            _ => Reply::CompareFailed(seen),
         };
-        let (ending, happened) = match shape.fate {
-            0 => (Ending::Refused, false),
-            1 => (Ending::Unknown, false),
-            2 => (Ending::Unknown, true),
-            _ => (Ending::Answered(answer), true),
+        let (completion, happened) = match shape.outcome {
+            0 => (Completion::Refused, false),
+            1 => (Completion::Unknown, false),
+            2 => (Completion::Unknown, true),
+            _ => (Completion::Answered(response), true),
         };
         if happened && holds {
             newest = match action {
@@ -285,40 +288,40 @@ fn execute(shapes: &[Shape]) -> Vec<Operation> {
                 Action::Delete | Action::Read => Some((None, commit_ts)),
             };
         }
-        // Distinct times that keep the order of the places.
-        let called = (place * 1000).saturating_sub(shape.before * 1000) + place;
-        let returned = place * 1000 + 500 + shape.after * 1000 + place;
-        history.push(operation(called, returned, action, ending));
+        // The times are distinct and preserve the order of the positions.
+        let called = (position * 1000).saturating_sub(shape.before * 1000) + position;
+        let returned = position * 1000 + 500 + shape.after * 1000 + position;
+        history.push(operation(called, returned, action, completion));
     }
     history
 }
 
-/// Proving that there is no order at all means to try every fate of every unknown operation, which doubles the work each
-/// time: few of them, in histories of a moderate length.
+/// Generates short executions with few unknown outcomes, because each one doubles the work of proving that no order
+/// exists.
 fn shapes() -> impl Strategy<Value = Vec<Shape>> {
-    let shape = (0u8..10, 0u64..6, 0u64..6, 0u8..40).prop_map(|(action, before, after, fate)| Shape {
+    let shape = (0u8..10, 0u64..6, 0u64..6, 0u8..40).prop_map(|(action, before, after, outcome)| Shape {
         action,
         before,
         after,
-        fate,
+        outcome,
     });
     proptest::collection::vec(shape, 1..60)
 }
 
-/// Makes one read return a version that another write had replaced, and was known to have replaced, before the read
-/// was called. `None` if the history has no such place.
+/// Makes one read return a version whose overwrite was acknowledged before the read began. Returns `None` if no read
+/// qualifies.
 fn make_stale(history: &[Operation]) -> Option<Vec<Operation>> {
     let versions: Vec<(u64, u64, &Operation)> = history
         .iter()
-        .filter_map(|operation| match (operation.action, operation.ending()) {
-            (Action::Write { value }, Ending::Answered(Answer::Written { commit_ts })) => {
+        .filter_map(|operation| match (operation.action, operation.completion()) {
+            (Action::Write { value }, Completion::Answered(Reply::Written { commit_ts })) => {
                 Some((value, commit_ts, operation))
             }
             _ => None,
         })
         .collect();
     for (at, operation) in history.iter().enumerate().rev() {
-        if !matches!(operation.ending(), Ending::Answered(Answer::Read(Some(_)))) {
+        if !matches!(operation.completion(), Completion::Answered(Reply::Read(Some(_)))) {
             continue;
         }
         let known = versions.iter().filter(|(_, _, w)| w.returned.is_some_and(|r| r < operation.called));
@@ -326,7 +329,7 @@ fn make_stale(history: &[Operation]) -> Option<Vec<Operation>> {
         if let Some((value, commit_ts, _)) = versions.iter().find(|(_, ts, _)| *ts < newest) {
             let mut stale = history.to_vec();
             let seen = Seen { value: Some(*value), commit_ts: *commit_ts };
-            stale[at].ended = Some(Ending::Answered(Answer::Read(Some(seen))));
+            stale[at].ended = Some(Completion::Answered(Reply::Read(Some(seen))));
             return Some(stale);
         }
     }
@@ -358,8 +361,8 @@ proptest! {
 }
 
 #[test]
-fn most_generated_executions_have_a_place_for_a_stale_read() {
-    let shape = |n: u64| Shape { action: (n * 7 % 10) as u8, before: n % 3, after: n % 4, fate: 9 };
+fn a_typical_execution_can_be_given_a_stale_read() {
+    let shape = |n: u64| Shape { action: (n * 7 % 10) as u8, before: n % 3, after: n % 4, outcome: 9 };
     let history = execute(&(0..60).map(shape).collect::<Vec<_>>());
     assert!(make_stale(&history).is_some());
 }

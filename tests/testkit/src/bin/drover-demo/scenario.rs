@@ -1,4 +1,4 @@
-//! What happens, in order.
+//! The steps of the demo, in order.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -11,8 +11,8 @@ use bytes::Bytes;
 use drover_client::{Client, ClientBuilder, Routes, ScanQuery};
 use drover_keys::{End, GroupId, Interval, NodeId};
 use drover_testkit::Cluster;
-use drover_testkit::cluster::{PATIENCE, Split};
-use drover_testkit::ledger::{Fate, Ledger};
+use drover_testkit::cluster::{Split, TIMEOUT};
+use drover_testkit::ledger::{Ledger, Outcome};
 use drover_testkit::wait::wait_until;
 use drover_testkit::workload::{Load, LoadReport};
 use indicatif::{ProgressBar, ProgressStyle};
@@ -26,32 +26,32 @@ use crate::report::Report;
 /// Keys and values of the data set.
 pub type Records = Vec<(Bytes, Bytes)>;
 
-/// Runs the demonstration; `false` if anything was missing or wrong.
-pub async fn tell(args: &Args) -> Result<bool> {
+/// Runs the demo. Returns `false` if a check failed.
+pub async fn run(args: &Args) -> Result<bool> {
     let rows = read_rows(args)?;
-    say(&format!("{} records from {}", rows.len(), args.data.display()))?;
+    print_line(&format!("{} records from {}", rows.len(), args.data.display()))?;
     let cluster = start(&rows).await?;
-    let outcome = act(args, &cluster, &rows).await;
+    let outcome = run_steps(args, &cluster, &rows).await;
     if !matches!(outcome, Ok(true)) {
         cluster.mark_failed();
     }
     outcome
 }
 
-async fn act(args: &Args, cluster: &Cluster, rows: &Records) -> Result<bool> {
+async fn run_steps(args: &Args, cluster: &Cluster, rows: &Records) -> Result<bool> {
     let client = client(&cluster.endpoints()).connect().await?;
     let group = busiest_group(&client.routes().await?, rows);
-    let victim = cluster.leader(group, PATIENCE).await?;
+    let victim = cluster.leader(group, TIMEOUT).await?;
 
     let ledger = Arc::new(Ledger::new());
     let watch = Arc::new(OutageWatch::new(intervals_of(&client.routes().await?, group)?));
     let load = load_with_kill(args, cluster, rows, &ledger, &watch, victim).await?;
 
-    cluster.wait_ready(PATIENCE).await?;
+    cluster.wait_ready(TIMEOUT).await?;
     for group in cluster.groups() {
-        cluster.wait_caught_up(group, PATIENCE).await?;
+        cluster.wait_caught_up(group, TIMEOUT).await?;
     }
-    let reader = reader_but(cluster, victim);
+    let reader = other_node(cluster, victim);
     let began = Instant::now();
     let found = read_back(cluster, reader, rows.len()).await?;
     let read = (reader, began.elapsed());
@@ -60,9 +60,9 @@ async fn act(args: &Args, cluster: &Cluster, rows: &Records) -> Result<bool> {
     let half = half_of(cluster, &client.routes().await?, group, rows)?;
     let moved = moving::move_half(cluster, &client, &half, args.page_megabytes).await?;
     for group in cluster.groups() {
-        cluster.wait_caught_up(group, PATIENCE).await?;
+        cluster.wait_caught_up(group, TIMEOUT).await?;
     }
-    let reader = reader_but(cluster, moved.killed);
+    let reader = other_node(cluster, moved.killed);
     let mut found = read_back(cluster, reader, rows.len()).await?;
     found.retain(|key, _| !key.starts_with(&half.pages));
     let report = Report {
@@ -77,16 +77,16 @@ async fn act(args: &Args, cluster: &Cluster, rows: &Records) -> Result<bool> {
         audit_after_move: ledger.audit(&found),
         digests: compare(cluster, reader).await?,
     };
-    say(&format!("\n{report}"))?;
-    Ok(report.is_good())
+    print_line(&format!("\n{report}"))?;
+    Ok(report.passed())
 }
 
-/// To standard output; progress bars go to standard error.
-fn say(text: &str) -> Result<()> {
+/// Prints to standard output. Progress bars use standard error.
+fn print_line(text: &str) -> Result<()> {
     Ok(writeln!(std::io::stdout(), "{text}")?)
 }
 
-/// Lines of `key;rest`; later lines with a key that was there before are left out.
+/// Reads `key;value` lines. If a key repeats, its last line wins.
 fn read_rows(args: &Args) -> Result<Records> {
     let text = std::fs::read_to_string(&args.data).with_context(|| format!("reading {}", args.data.display()))?;
     let pairs = text.lines().filter_map(|line| line.split_once(';'));
@@ -95,29 +95,29 @@ fn read_rows(args: &Args) -> Result<Records> {
     let mut rows: Records = rows.into_iter().collect();
     rows.truncate(args.records.unwrap_or(usize::MAX));
     ensure!(rows.len() >= 100, "{} holds fewer than 100 records", args.data.display());
-    // In an order that has nothing to do with the keys, so that all groups have work all the time.
-    rows.sort_by_cached_key(|(key, _)| scatter(key));
+    // Shuffle the records so that all groups are busy throughout the load.
+    rows.sort_by_cached_key(|(key, _)| fnv1a(key));
     Ok(rows)
 }
 
-/// FNV-1a: an order that has nothing to do with that of the keys.
-fn scatter(key: &[u8]) -> u64 {
+/// Hashes a key with FNV-1a.
+fn fnv1a(key: &[u8]) -> u64 {
     key.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
 }
 
-/// Three nodes and three data groups that share the records evenly.
+/// Starts three nodes, with three data groups that share the records evenly.
 async fn start(rows: &Records) -> Result<Cluster> {
     let bar = spinner("starting three nodes");
     let mut keys: Vec<&Bytes> = rows.iter().map(|(key, _)| key).collect();
     keys.sort_unstable();
     let cuts = [1, 2].map(|n| keys[keys.len() * n / 3].to_vec());
     let cluster = Cluster::builder().nodes(3).data_groups(3).split(Split::At(cuts.into())).start().await?;
-    bar.finish_with_message("three nodes, three data groups, ready");
+    bar.finish_with_message("cluster ready: 3 nodes, 3 data groups");
     Ok(cluster)
 }
 
 fn client(endpoints: &[String]) -> ClientBuilder {
-    // Longer than an election and a restart: a killed leader shall cost latency and no errors.
+    // The deadline outlasts an election and a restart, so a killed leader causes latency but no errors.
     Client::builder().endpoints(endpoints).deadline(Duration::from_secs(30))
 }
 
@@ -127,10 +127,11 @@ fn intervals_of(routes: &Routes, group: GroupId) -> Result<Vec<Interval>> {
     Ok(of_group.map(|route| Interval::new(route.start.clone(), end(&route.end))).collect::<Result<_, _>>()?)
 }
 
-/// The upper half of the group's records, and another data group that gets it.
+/// Selects the upper half of the group's records, and another data group as the target.
 fn half_of(cluster: &Cluster, routes: &Routes, group: GroupId, rows: &Records) -> Result<Half> {
     let route = intervals_of(routes, group)?.into_iter().next().context("the group has no route")?;
-    let target = cluster.data_groups().into_iter().find(|other| *other != group).context("there is one data group")?;
+    let target =
+        cluster.data_groups().into_iter().find(|other| *other != group).context("there is only one data group")?;
     Half::of(&route, group, target, rows)
 }
 
@@ -146,7 +147,7 @@ fn busiest_group(routes: &Routes, rows: &Records) -> GroupId {
     counts.into_iter().max_by_key(|(_, count)| *count).map_or(GroupId::DEFAULT, |(group, _)| group)
 }
 
-/// Loads everything; kills the victim after two fifths of the records and starts it again after three.
+/// Loads all records. Kills `victim` at 40% and restarts it at 60%.
 async fn load_with_kill(
     args: &Args,
     cluster: &Cluster,
@@ -160,8 +161,8 @@ async fn load_with_kill(
     let done = Arc::new(AtomicUsize::new(0));
     let on_row = {
         let (bar, done, watch) = (bar.clone(), done.clone(), watch.clone());
-        Arc::new(move |key: &Bytes, fate: Fate| {
-            watch.ended(key, fate);
+        Arc::new(move |key: &Bytes, outcome: Outcome| {
+            watch.record(key, outcome);
             done.fetch_add(1, Ordering::Relaxed);
             bar.inc(1);
         })
@@ -170,13 +171,13 @@ async fn load_with_kill(
     let clients = vec![client; args.clients.max(1)];
     let stop = CancellationToken::new();
     let nemesis = async {
-        reach(&done, rows.len() * 2 / 5).await?;
+        wait_written(&done, rows.len() * 2 / 5).await?;
         watch.killed();
         cluster.node(victim).kill()?;
         bar.println(format!("node {victim} killed with SIGKILL"));
-        reach(&done, rows.len() * 3 / 5).await?;
+        wait_written(&done, rows.len() * 3 / 5).await?;
         cluster.node(victim).start()?;
-        bar.println(format!("node {victim} started again"));
+        bar.println(format!("node {victim} restarted"));
         anyhow::Ok(())
     };
     let (report, killed) = tokio::join!(load.run(clients, ledger, &stop), nemesis);
@@ -185,10 +186,10 @@ async fn load_with_kill(
     Ok(report)
 }
 
-async fn reach(done: &AtomicUsize, count: usize) -> Result<()> {
+async fn wait_written(done: &AtomicUsize, count: usize) -> Result<()> {
     let what = format!("{count} records to be written");
-    let patience = Duration::from_secs(600);
-    wait_until(&what, patience, async || {
+    let timeout = Duration::from_secs(600);
+    wait_until(&what, timeout, async || {
         let now = done.load(Ordering::Relaxed);
         if now >= count { Ok(()) } else { Err(format!("{now} records")) }
     })
@@ -196,14 +197,14 @@ async fn reach(done: &AtomicUsize, count: usize) -> Result<()> {
     Ok(())
 }
 
-/// A node that was not killed, so that what it reads has gone over the network.
-fn reader_but(cluster: &Cluster, victim: NodeId) -> NodeId {
+/// Picks a node other than `victim`, so that the data it reads has crossed the network.
+fn other_node(cluster: &Cluster, victim: NodeId) -> NodeId {
     cluster.node_ids().into_iter().find(|id| *id != victim).unwrap_or(victim)
 }
 
 async fn read_back(cluster: &Cluster, reader: NodeId, records: usize) -> Result<BTreeMap<Bytes, Bytes>> {
     let client = client(&[cluster.node(reader).grpc_address()]).only_these_endpoints().connect().await?;
-    let bar = progress("reading back", records);
+    let bar = progress("verifying", records);
     let mut found = BTreeMap::new();
     let mut scan = client.scan(ScanQuery::new(Interval::all()));
     while let Some(page) = scan.next_page().await? {
@@ -218,9 +219,9 @@ async fn compare(cluster: &Cluster, from: NodeId) -> Result<Vec<(GroupId, bool, 
     let bar = spinner("comparing replicas");
     let mut digests = Vec::new();
     for group in cluster.groups() {
-        let answer = cluster.compare_digests(from, group).await?;
-        let rows = answer.digests.iter().map(|digest| digest.rows).max().unwrap_or(0);
-        digests.push((group, answer.equal, rows));
+        let response = cluster.compare_digests(from, group).await?;
+        let rows = response.digests.iter().map(|digest| digest.rows).max().unwrap_or(0);
+        digests.push((group, response.equal, rows));
     }
     bar.finish_with_message("replicas compared");
     Ok(digests)
