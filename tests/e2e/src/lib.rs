@@ -1,14 +1,16 @@
-//! Tests over whole nodes, and the list of everything that reads foreign bytes.
+//! End-to-end tests, and the list of all decoders of untrusted bytes.
 //!
 //! # Model
 //!
-//! - `tests/` starts real `drover server` processes (through `drover-testkit`), breaks them and looks at what clients see.
-//! - [`decoders`] names every function that turns bytes from a disk, a peer, a client or a person into values. Each is
-//!   run on its seeds and on mutations of them by `tests/decoders.rs`, and for longer by the targets in `tests/fuzz/`.
+//! - `tests/` starts real `drover server` processes through `drover-testkit`, injects faults, and checks what clients
+//!   see.
+//! - [`decoders`] lists every function that decodes bytes from a disk, a peer, a client or an operator.
+//!   `tests/e2e/decoders.rs` runs each on its seeds and their mutations, and the targets in `tests/fuzz/` do so for
+//!   longer.
 //!
 //! # Invariants
 //!
-//! - No bytes make a decoder panic.
-//! - What a decoder accepts, its encoder writes so that it is accepted again as the same value.
+//! - No input makes a decoder panic.
+//! - Every accepted value round-trips through its encoder.
 
 pub mod decoders;

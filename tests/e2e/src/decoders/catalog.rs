@@ -1,4 +1,4 @@
-//! What is stored and sent of the catalog.
+//! Decoders for the catalog's storage and wire formats.
 
 use bytes::Bytes;
 use drover_catalog::{
@@ -13,7 +13,7 @@ use prost::Message;
 
 use super::{message, moving};
 
-pub(super) fn a_route() -> Route {
+pub(super) fn sample_route() -> Route {
     Route {
         id: RouteId(4),
         interval: Interval::new("a", End::Key("m\0".into())).expect("its bounds are in order"),
@@ -25,7 +25,7 @@ pub(super) fn a_route() -> Route {
 
 pub(super) fn catalog_command(bytes: &[u8]) -> bool {
     let Ok(command) = drover_fsm::decode_catalog_command(Bytes::copy_from_slice(bytes)) else { return false };
-    // What no catalog would accept is read, and not sent on.
+    // An invalid command may decode even though the encoder rejects it.
     if let Ok(again) = drover_fsm::encode_catalog_command(&command) {
         assert_eq!(drover_fsm::decode_catalog_command(again), Ok(command));
     }
@@ -41,7 +41,7 @@ pub(super) fn catalog_command_seeds() -> Vec<Vec<u8>> {
     let encode = |kind| {
         let (request_id, actor) = (RequestId([7; 16]), "somebody".to_owned());
         let command = CatalogCommand { request_id, actor, now: PhysicalMs::default(), kind };
-        drover_fsm::encode_catalog_command(&command).expect("it is acceptable").to_vec()
+        drover_fsm::encode_catalog_command(&command).expect("the seed is valid").to_vec()
     };
     kinds.into_iter().chain(moving::catalog_kinds()).map(encode).collect()
 }
@@ -53,7 +53,7 @@ pub(super) fn catalog_reply(bytes: &[u8]) -> bool {
 }
 
 pub(super) fn catalog_reply_seeds() -> Vec<Vec<u8>> {
-    let split = Split { version: CatalogVersion(3), left: a_route(), right: a_route() };
+    let split = Split { version: CatalogVersion(3), left: sample_route(), right: sample_route() };
     let replies = [
         CatalogReply::Split(Box::new(split)),
         CatalogReply::Group(GroupDescriptor::new(GroupId(2), &[NodeId(1), NodeId(2)].into())),
@@ -63,7 +63,7 @@ pub(super) fn catalog_reply_seeds() -> Vec<Vec<u8>> {
     replies.iter().map(|reply| drover_fsm::encode_catalog_reply(reply).to_vec()).collect()
 }
 
-/// A key, its length in front, and a value.
+/// Decodes a length-prefixed key followed by a value.
 pub(super) fn catalog_row(bytes: &[u8]) -> bool {
     let Some((&length, rest)) = bytes.split_first() else { return false };
     let Some((key, value)) = rest.split_at_checked(usize::from(length)) else { return false };
@@ -74,9 +74,9 @@ pub(super) fn catalog_row(bytes: &[u8]) -> bool {
 }
 
 pub(super) fn catalog_row_seeds() -> Vec<Vec<u8>> {
-    let delta = RouteDelta { version: CatalogVersion(2), removed: vec![RouteId(9)], upserted: vec![a_route()] };
+    let delta = RouteDelta { version: CatalogVersion(2), removed: vec![RouteId(9)], upserted: vec![sample_route()] };
     let rows = [
-        CatalogRow::Route(a_route()),
+        CatalogRow::Route(sample_route()),
         CatalogRow::Delta(delta.into()),
         CatalogRow::Group(GroupDescriptor::new(GroupId(2), &[NodeId(1)].into())),
         CatalogRow::Job(moving::job().into()),
@@ -93,14 +93,14 @@ pub(super) fn route_delta(bytes: &[u8]) -> bool {
 }
 
 pub(super) fn route_delta_seeds() -> Vec<Vec<u8>> {
-    vec![drover_wire::encode_route_delta(&a_delta()).encode_to_vec()]
+    vec![drover_wire::encode_route_delta(&sample_delta()).encode_to_vec()]
 }
 
-pub(super) fn a_delta() -> RouteDelta {
-    RouteDelta { version: CatalogVersion(2), removed: vec![RouteId(9)], upserted: vec![a_route()] }
+pub(super) fn sample_delta() -> RouteDelta {
+    RouteDelta { version: CatalogVersion(2), removed: vec![RouteId(9)], upserted: vec![sample_route()] }
 }
 
-/// What a node that follows the routes is told: all of them, or what changed.
+/// Decodes a route watch event: a snapshot or a delta.
 pub(super) fn route_event(bytes: &[u8]) -> bool {
     use v1::route_event::Event;
     let event = v1::RouteEvent::decode(bytes).ok().and_then(|event| event.event);
@@ -132,7 +132,7 @@ fn two_routes() -> Vec<Route> {
         id: RouteId(id),
         interval: Interval::new(start, end).expect("its bounds are in order"),
         state: RouteState::Active,
-        ..a_route()
+        ..sample_route()
     };
     vec![route(1, "", End::Key("m".into())), route(2, "m", End::Unbounded)]
 }

@@ -1,4 +1,4 @@
-//! Frames of the links between nodes: everything that nodes say to each other about groups.
+//! Decoders for link frames, which carry all group traffic between nodes.
 
 use drover_transport::fuzzing as transport;
 use drover_wire::proto::storage::v1 as stored;
@@ -6,10 +6,10 @@ use drover_wire::proto::v1;
 use drover_wire::{decode_group_request, decode_group_response, encode_group_request, encode_group_response};
 use prost::Message;
 
-use super::catalog::a_delta;
+use super::catalog::sample_delta;
 use super::{error_bytes, log_entry_seeds, log_id, message, operations};
 
-/// Whether the bytes are a frame of messages that are all read.
+/// Whether the bytes are a frame whose messages all decode.
 pub(super) fn frame(bytes: &[u8]) -> bool {
     let Ok(frame) = v1::LinkFrame::decode(bytes) else { return false };
     frame.messages.into_iter().filter_map(|message| message.body).all(body)
@@ -21,13 +21,13 @@ fn body(body: v1::link_message::Body) -> bool {
         Body::GroupRequest(request) => {
             message::<v1::GroupRequest, _, _>(&request.encode_to_vec(), decode_group_request, encode_group_request)
         }
-        // What cannot be read is an error as well, and each error has a meaning.
+        // A malformed response decodes to an error, so every response is accepted.
         Body::GroupResponse(mut response) => {
             drop(drover_wire::take_newer_routes(&mut response));
-            let answer = decode_group_response(response);
-            let again = encode_group_response(answer.clone());
-            if answer.is_ok() {
-                assert_eq!(decode_group_response(again), answer);
+            let decoded = decode_group_response(response);
+            let again = encode_group_response(decoded.clone());
+            if decoded.is_ok() {
+                assert_eq!(decode_group_response(again), decoded);
             }
             true
         }
@@ -47,7 +47,7 @@ fn body(body: v1::link_message::Body) -> bool {
     }
 }
 
-/// Frames with one message of each kind.
+/// Returns one frame for each kind of message.
 pub(super) fn frames() -> Vec<Vec<u8>> {
     use v1::link_message::Body;
     let entry = |bytes: Vec<u8>| stored::RaftEntry::decode(&*bytes).expect("a seed decodes");
@@ -62,7 +62,7 @@ pub(super) fn frames() -> Vec<Vec<u8>> {
             leader_commit: log_id(8),
         }),
     ];
-    let asked = writes().into_iter().chain(reads()).map(|body| {
+    let requests = writes().into_iter().chain(reads()).map(|body| {
         Body::GroupRequest(v1::GroupRequest {
             group_id: 2,
             timeout_ms: 50,
@@ -71,25 +71,25 @@ pub(super) fn frames() -> Vec<Vec<u8>> {
             body: Some(body),
         })
     });
-    let answered = answers().into_iter().map(|body| {
-        let newer_routes = vec![drover_wire::encode_route_delta(&a_delta())];
+    let responses = group_responses().into_iter().map(|body| {
+        let newer_routes = vec![drover_wire::encode_route_delta(&sample_delta())];
         Body::GroupResponse(v1::GroupResponse { body: Some(body), newer_routes, lock: Some(lock()) })
     });
-    let bodies = asked.chain(answered).chain(others).chain(raft_bodies());
+    let bodies = requests.chain(responses).chain(others).chain(raft_bodies());
     let frames = bodies.map(|body| v1::LinkFrame { messages: vec![v1::LinkMessage { id: 1, body: Some(body) }] });
     frames.map(|frame| frame.encode_to_vec()).collect()
 }
 
 fn writes() -> Vec<v1::group_request::Body> {
     let write = |operation| {
-        // The timestamp comes when the leader proposes.
+        // The leader assigns the timestamp when it proposes.
         let operation = stored::Operation { commit_ts: 0, ..operation };
         v1::group_request::Body::Write(v1::GroupWrite { operation: Some(operation) })
     };
     operations().into_iter().map(write).collect()
 }
 
-/// What changes nothing, except for a command of the catalog.
+/// Returns the read-only requests, plus one catalog command.
 fn reads() -> Vec<v1::group_request::Body> {
     use v1::group_request::Body;
     let range = || stored::Range { start: "a".into(), end: Some("m".into()) };
@@ -130,8 +130,8 @@ fn lock() -> v1::Lock {
     v1::Lock { key: "k".into(), txn: super::txn_ref(), primary: "p".into(), start_ts: 5, expire_at: 6 }
 }
 
-/// What a group may know of a transaction.
-fn known() -> Vec<v1::group_txn_known::State> {
+/// Returns each transaction state that a group can report.
+fn txn_states() -> Vec<v1::group_txn_known::State> {
     use v1::group_txn_known::State;
     let attempt = || Some(stored::TxnAttempt { number: 2, coordinator: 3 });
     let remote = vec!["z".into()];
@@ -139,11 +139,11 @@ fn known() -> Vec<v1::group_txn_known::State> {
         State::Nothing(v1::Unit {}),
         State::Prepared(v1::GroupTxnPrepared { attempt: attempt(), start_ts: 5, expire_at: 6 }),
         State::Committed(stored::TxnCommittedState { attempt: attempt(), commit_ts: 6, fingerprint: 0, remote }),
-        State::RolledBack(attempt().expect("it is one")),
+        State::RolledBack(attempt().expect("the attempt is set")),
     ]
 }
 
-fn answers() -> Vec<v1::group_response::Body> {
+fn group_responses() -> Vec<v1::group_response::Body> {
     use v1::group_response::Body;
     use v1::group_written::Outcome;
     let version = || v1::Version { value: "v".into(), commit_ts: 300, expire_at: 400 };
@@ -168,7 +168,7 @@ fn answers() -> Vec<v1::group_response::Body> {
         eta_ms: Some(7),
         ..v1::SplitJobProgress::default()
     };
-    let status = known().into_iter().map(|state| Body::TxnStatus(v1::GroupTxnKnown { state: Some(state) }));
+    let status = txn_states().into_iter().map(|state| Body::TxnStatus(v1::GroupTxnKnown { state: Some(state) }));
     let plain = vec![
         Body::Error(error_bytes()),
         written(Outcome::CommitTs(300)),
@@ -199,7 +199,7 @@ fn elected() -> Option<stored::Vote> {
     Some(stored::Vote { term: 3, node_id: 1, committed: true })
 }
 
-/// Votes, transfers, and answers to them and to appends.
+/// Returns Raft append, vote and transfer requests, and their responses.
 fn raft_bodies() -> Vec<v1::link_message::Body> {
     use v1::link_message::Body;
     use v1::{raft_request, raft_response};
@@ -208,7 +208,7 @@ fn raft_bodies() -> Vec<v1::link_message::Body> {
         last_log_id: log_id(9),
         leadership_transfer: true,
     };
-    let asked = [
+    let requests = [
         raft_request::Body::Append(v1::AppendRequest { vote: elected(), ..v1::AppendRequest::default() }),
         raft_request::Body::Vote(candidate),
         raft_request::Body::PreVote(candidate),
@@ -223,12 +223,13 @@ fn raft_bodies() -> Vec<v1::link_message::Body> {
     let higher = v1::append_response::Kind::HigherVote.into();
     let higher = v1::AppendResponse { kind: higher, vote: elected(), ..v1::AppendResponse::default() };
     let changed = v1::transfer_response::Kind::VoteChanged.into();
-    let answered = [
+    let responses = [
         raft_response::Body::Append(success.clone()),
         raft_response::Body::Vote(v1::VoteResponse { vote: elected(), granted: true, last_log_id: log_id(9) }),
         raft_response::Body::Transfer(v1::TransferResponse { kind: changed, vote: elected(), log_id: None }),
     ];
-    let asked = asked.map(|body| Body::RaftRequest(v1::RaftRequest { group_id: 2, replica_id: 3, body: Some(body) }));
-    let answered = answered.map(|body| Body::RaftResponse(v1::RaftResponse { body: Some(body) }));
-    asked.into_iter().chain(answered).chain([Body::AppendResponse(success), Body::AppendResponse(higher)]).collect()
+    let requests =
+        requests.map(|body| Body::RaftRequest(v1::RaftRequest { group_id: 2, replica_id: 3, body: Some(body) }));
+    let responses = responses.map(|body| Body::RaftResponse(v1::RaftResponse { body: Some(body) }));
+    requests.into_iter().chain(responses).chain([Body::AppendResponse(success), Body::AppendResponse(higher)]).collect()
 }

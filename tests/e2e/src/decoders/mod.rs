@@ -1,4 +1,4 @@
-//! Everything that reads foreign bytes, in one list.
+//! The list of all decoders of untrusted bytes.
 
 mod catalog;
 mod link;
@@ -26,18 +26,18 @@ use drover_wire::proto::v1;
 use drover_wire::{Request, decode_operation, encode_operation};
 use prost::Message;
 
-/// A function that reads foreign bytes.
+/// A function that decodes untrusted bytes.
 #[derive(Clone, Copy)]
 pub struct Decoder {
-    /// Also the name of the fuzz target and of its folder of seeds.
+    /// The name, shared with the fuzz target and its seed directory.
     pub name: &'static str,
-    /// Whether the bytes are accepted. Panics if what was read does not survive being written and read again.
+    /// Returns whether the bytes are accepted. Panics if the decoded value does not round-trip.
     pub run: fn(&[u8]) -> bool,
-    /// Bytes that are accepted, to start mutations from.
+    /// Returns valid inputs to start mutations from.
     pub seeds: fn() -> Vec<Vec<u8>>,
 }
 
-/// All of them.
+/// All decoders.
 pub const ALL: &[Decoder] = &[
     Decoder { name: "data_key", run: data_key, seeds: data_key_seeds },
     Decoder { name: "memcomparable", run: memcomparable_string, seeds: memcomparable_seeds },
@@ -52,7 +52,7 @@ pub const ALL: &[Decoder] = &[
     Decoder { name: "applied_state", run: applied_state, seeds: applied_state_seeds },
     Decoder { name: "outcome_record", run: outcome_record, seeds: outcome_record_seeds },
     Decoder { name: "txn_rows", run: txn_rows, seeds: txn_row_seeds },
-    Decoder { name: "cursor", run: |bytes| sealed(bytes, cursor), seeds: cursor_seeds },
+    Decoder { name: "cursor", run: |bytes| checksummed(bytes, cursor), seeds: cursor_seeds },
     Decoder { name: "link_frame", run: link::frame, seeds: link::frames },
     Decoder { name: "session_request", run: session_request, seeds: session_request_seeds },
     Decoder { name: "catalog_command", run: catalog::catalog_command, seeds: catalog::catalog_command_seeds },
@@ -75,11 +75,15 @@ pub const ALL: &[Decoder] = &[
     Decoder { name: "copied_row", run: mvcc::copied_row, seeds: mvcc::copied_rows },
     Decoder { name: "store_format", run: mvcc::store_format, seeds: mvcc::store_formats },
     Decoder { name: "active_store", run: drover_fsm::fuzzing::active, seeds: drover_fsm::fuzzing::actives },
-    Decoder { name: "identity", run: |bytes| sealed(bytes, identity), seeds: identity_seeds },
-    Decoder { name: "peer_identities", run: |bytes| sealed(bytes, transport::peers), seeds: transport::peer_files },
+    Decoder { name: "identity", run: |bytes| checksummed(bytes, identity), seeds: identity_seeds },
+    Decoder {
+        name: "peer_identities",
+        run: |bytes| checksummed(bytes, transport::peers),
+        seeds: transport::peer_files,
+    },
     Decoder {
         name: "replica_records",
-        run: |bytes| sealed(bytes, server::replica_records),
+        run: |bytes| checksummed(bytes, server::replica_records),
         seeds: server::replica_files,
     },
     Decoder { name: "known_nodes", run: server::nodes, seeds: server::nodes_files },
@@ -88,10 +92,10 @@ pub const ALL: &[Decoder] = &[
     Decoder { name: "unary_request", run: server::unary_request, seeds: server::unary_requests },
 ];
 
-/// The decoder called `name`, found while compiling: a program that keeps it in a constant links no other.
+/// Returns the decoder called `name`. A program that stores the result in a constant links no other decoder.
 ///
 /// # Panics
-/// If there is none.
+/// If no decoder has this name.
 pub const fn named(name: &str) -> Decoder {
     let mut at = 0;
     while at < ALL.len() {
@@ -113,9 +117,9 @@ const fn same(mut one: &[u8], mut other: &[u8]) -> bool {
     one.is_empty() && other.is_empty()
 }
 
-/// Runs a reader of something that ends with its CRC-32C. What stands in front is also read with the right one: hardly any other
-/// bytes would come past it.
-fn sealed(bytes: &[u8], read: fn(&[u8]) -> bool) -> bool {
+/// Runs a decoder whose input ends with a CRC-32C. Also runs it with the checksum corrected, because mutated input
+/// would almost never pass the check.
+fn checksummed(bytes: &[u8], read: fn(&[u8]) -> bool) -> bool {
     if let Some((content, _)) = bytes.split_last_chunk::<4>() {
         read(&[content, &crc32c::crc32c(content).to_be_bytes()].concat());
     }
@@ -172,7 +176,7 @@ fn timestamp_seeds() -> Vec<Vec<u8>> {
     vec![b"1700000000000.7".to_vec(), b"12345".to_vec()]
 }
 
-/// Reads a message, turns it into a value and back; both readings must give the same value.
+/// Decodes a message into a value, and asserts that the value round-trips.
 fn message<M, T, E>(bytes: &[u8], read: impl Fn(M) -> Result<T, E>, write: impl Fn(&T) -> M) -> bool
 where
     M: Message + Default,
@@ -181,8 +185,8 @@ where
 {
     let Ok(message) = M::decode(bytes) else { return false };
     let Ok(value) = read(message) else { return false };
-    let again = M::decode(&*write(&value).encode_to_vec()).expect("what was encoded decodes");
-    assert_eq!(read(again).expect("what was written is accepted"), value);
+    let again = M::decode(&*write(&value).encode_to_vec()).expect("an encoded message decodes");
+    assert_eq!(read(again).expect("an encoded value decodes"), value);
     true
 }
 
@@ -325,7 +329,7 @@ fn txn_row_seeds() -> Vec<Vec<u8>> {
     let marker = stored::TxnMarker { start_ts: 5, attempt: attempt(), commit_ts: Some(6), fingerprint: Some(7) };
     let states = [
         stored::txn_record::State::Committed(committed),
-        stored::txn_record::State::RolledBack(attempt().expect("it is one")),
+        stored::txn_record::State::RolledBack(attempt().expect("the attempt is set")),
     ];
     let records = states.map(|state| stored::TxnRecord { start_ts: 5, state: Some(state) }.encode_to_vec());
     [lock.encode_to_vec(), marker.encode_to_vec()].into_iter().chain(records).collect()
@@ -348,8 +352,8 @@ fn stored_value_seeds() -> Vec<Vec<u8>> {
 
 fn command(bytes: &[u8]) -> bool {
     let Ok((term, command)) = Command::decode(1, &CommandBytes(Bytes::copy_from_slice(bytes))) else { return false };
-    let again = command.encode(term).expect("a command that was read can be written");
-    assert_eq!(Command::decode(1, &again).expect("what was written is accepted"), (term, command));
+    let again = command.encode(term).expect("a decoded command encodes");
+    assert_eq!(Command::decode(1, &again).expect("an encoded value decodes"), (term, command));
     true
 }
 
@@ -385,7 +389,7 @@ fn whole_range() -> stored::Range {
 fn group_state(bytes: &[u8]) -> bool {
     let Ok(state) = codec::state::decode(Some(bytes)) else { return false };
     let again = codec::state::encode(&state);
-    assert_eq!(codec::state::decode(Some(&again)).expect("what was written is accepted"), state);
+    assert_eq!(codec::state::decode(Some(&again)).expect("an encoded value decodes"), state);
     true
 }
 
@@ -398,14 +402,14 @@ fn group_state_seeds() -> Vec<Vec<u8>> {
         ..stored::OwnedInterval::default()
     };
     let granted = stored::GroupState { bootstrapped: true, owned: vec![owned], ..stored::GroupState::default() };
-    let moving = moving::remembered(granted.clone());
+    let moving = moving::with_moves(granted.clone());
     vec![Vec::new(), granted.encode_to_vec(), moving.encode_to_vec()]
 }
 
 fn applied_state(bytes: &[u8]) -> bool {
     let Ok(applied) = Applied::decode(GroupId(2), Some(bytes)) else { return false };
     let again = applied.encode();
-    assert_eq!(Applied::decode(GroupId(2), Some(&again)).expect("what was written is accepted"), applied);
+    assert_eq!(Applied::decode(GroupId(2), Some(&again)).expect("an encoded value decodes"), applied);
     true
 }
 
@@ -418,7 +422,7 @@ fn applied_state_seeds() -> Vec<Vec<u8>> {
 
 fn outcome_record(bytes: &[u8]) -> bool {
     let Ok(record) = OutcomeRecord::decode(Bytes::copy_from_slice(bytes)) else { return false };
-    assert_eq!(OutcomeRecord::decode(record.encode()).expect("what was written is accepted"), record);
+    assert_eq!(OutcomeRecord::decode(record.encode()).expect("an encoded value decodes"), record);
     true
 }
 
@@ -438,7 +442,7 @@ fn outcome_record_seeds() -> Vec<Vec<u8>> {
     records.iter().map(Message::encode_to_vec).collect()
 }
 
-/// What the request of every cursor hashes to, here.
+/// The request hash that all cursors here use.
 const CURSOR_REQUEST: u64 = 0x0102_0304_0506_0708;
 
 fn cursor(bytes: &[u8]) -> bool {
@@ -453,7 +457,7 @@ fn cursor_seeds() -> Vec<Vec<u8>> {
     vec![cursor("k").encode().to_vec(), cursor("key\0").encode().to_vec()]
 }
 
-/// The form in which a peer sends an error: google.rpc.Status with an ErrorInfo.
+/// Returns an error in its wire form: a google.rpc.Status with an ErrorInfo.
 fn error_bytes() -> Bytes {
     let error = drover_wire::status_bytes_to_error(&Bytes::new());
     drover_wire::error_to_status_bytes(&error)
@@ -515,26 +519,26 @@ fn session_request_seeds() -> Vec<Vec<u8>> {
     requests.map(|request| request.encode_to_vec()).collect()
 }
 
-/// What a client reads.
+/// Decodes a session response as a client does.
 fn session_response(bytes: &[u8]) -> bool {
     use v1::session_answer::Answer;
     let Ok(response) = v1::SessionResponse::decode(bytes) else { return false };
     response.answers.into_iter().all(|answer| match answer.answer {
-        // Every error has a meaning, so all decode.
+        // Any status bytes decode to some error.
         Some(Answer::Error(status)) => {
             drop(drover_wire::status_bytes_to_error(&status));
             true
         }
-        Some(Answer::Get(got)) => got.version.into_iter().all(survives),
-        Some(Answer::CompareAndSet(done)) => done.current.into_iter().all(survives),
-        Some(Answer::BatchGet(got)) => got.versions.into_iter().filter_map(|maybe| maybe.version).all(survives),
-        Some(Answer::Scan(page)) => page.entries.into_iter().filter_map(|entry| entry.version).all(survives),
+        Some(Answer::Get(got)) => got.version.into_iter().all(round_trips),
+        Some(Answer::CompareAndSet(done)) => done.current.into_iter().all(round_trips),
+        Some(Answer::BatchGet(got)) => got.versions.into_iter().filter_map(|maybe| maybe.version).all(round_trips),
+        Some(Answer::Scan(page)) => page.entries.into_iter().filter_map(|entry| entry.version).all(round_trips),
         Some(_) => true,
         None => false,
     })
 }
 
-fn survives(version: v1::Version) -> bool {
+fn round_trips(version: v1::Version) -> bool {
     let read = drover_wire::decode_version(version.clone());
     assert_eq!(drover_wire::encode_version(read), version);
     true

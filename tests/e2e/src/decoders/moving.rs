@@ -1,15 +1,15 @@
-//! What is stored of ranges that move: seeds of the decoders that read it among other things.
+//! Seeds with move state, for the catalog, command and group state decoders.
 
 use drover_catalog::job::{
-    BaseSum, ClosedSince, CopyTime, Failure, Handover, HandoverTerms, JobAdjustment, JobEvent, JobOptions, JobPause,
-    JobPhase, SplitJob,
+    BaseChecksum, ClosedSince, CopyTime, Failure, Handover, HandoverTerms, JobAdjustment, JobEvent, JobOptions,
+    JobPause, JobPhase, SplitJob,
 };
 use drover_catalog::{CatalogCommandKind, StartJob};
 use drover_hlc::{PhysicalMs, Timestamp};
 use drover_keys::{CatalogVersion, GroupId, JobEpoch, JobId, RouteId, ShardId};
 use drover_wire::proto::storage::v1 as stored;
 
-use super::catalog::a_route;
+use super::catalog::sample_route;
 use super::whole_range;
 
 fn terms() -> HandoverTerms {
@@ -17,8 +17,8 @@ fn terms() -> HandoverTerms {
     HandoverTerms { floor_ts: at(3), history_start: at(4), txn_horizon: at(5), record_horizon: at(6) }
 }
 
-fn base() -> BaseSum {
-    BaseSum { armed_at: 7, hash: 1 << 64 | 2, rows: 3 }
+fn base() -> BaseChecksum {
+    BaseChecksum { armed_at: 7, hash: 1 << 64 | 2, rows: 3 }
 }
 
 fn pause() -> JobPause {
@@ -29,7 +29,7 @@ fn copied() -> Option<CopyTime> {
     Some(CopyTime { bytes: 300, ms: 301 })
 }
 
-/// A job that has everything a job can have.
+/// Returns a job with every optional field set.
 pub(super) fn job() -> SplitJob {
     let now = PhysicalMs::default();
     SplitJob {
@@ -37,7 +37,7 @@ pub(super) fn job() -> SplitJob {
         epoch: JobEpoch(6),
         phase: JobPhase::Cleanup,
         paused: true,
-        interval: a_route().interval,
+        interval: sample_route().interval,
         from_route: RouteId(4),
         source: GroupId(2),
         target: GroupId(3),
@@ -59,12 +59,12 @@ pub(super) fn job() -> SplitJob {
     }
 }
 
-/// What the catalog is told of jobs.
+/// Returns the catalog commands that concern jobs.
 pub(super) fn catalog_kinds() -> Vec<CatalogCommandKind> {
     let start = StartJob {
         expected_version: CatalogVersion(2),
         route: RouteId(4),
-        interval: a_route().interval,
+        interval: sample_route().interval,
         target: GroupId(3),
         options: JobOptions::default(),
     };
@@ -85,7 +85,7 @@ fn sum() -> Option<stored::RowSum> {
     Some(stored::RowSum { hash_high: 1, hash_low: 2, rows: 3 })
 }
 
-/// Entries of the log that carry out a move.
+/// Returns the log commands of a move.
 pub(super) fn commands() -> Vec<stored::command::Body> {
     use stored::import_chunk::Rows;
     use stored::move_command::Step;
@@ -131,8 +131,8 @@ pub(super) fn commands() -> Vec<stored::command::Body> {
     steps.into_iter().map(step).chain([horizon]).collect()
 }
 
-/// A state that remembers moves in both directions; what it owns moves away.
-pub(super) fn remembered(state: stored::GroupState) -> stored::GroupState {
+/// Adds an outgoing move of the owned range and an incoming move to `state`.
+pub(super) fn with_moves(state: stored::GroupState) -> stored::GroupState {
     let range = || Some(whole_range());
     let source = stored::SourceJob {
         job_id: 5,

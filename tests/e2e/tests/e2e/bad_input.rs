@@ -1,4 +1,4 @@
-//! Requests that are wrong are refused with the documented reason, change nothing, and harm nobody.
+//! Invalid requests are refused with the documented reason, change nothing, and do not affect other requests.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -10,7 +10,7 @@ use drover_hlc::Timestamp;
 use drover_keys::{GroupId, NodeId};
 use drover_kv::{Certainty, Error, Idempotency, Reason, WriteKind};
 use drover_testkit::Cluster;
-use drover_testkit::cluster::PATIENCE;
+use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::kv_client::KvClient;
@@ -22,14 +22,14 @@ use rand::{Rng, SeedableRng};
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Channel;
 
-/// One node is enough: nothing here is about replication.
+/// Starts a single node, since these tests do not involve replication.
 async fn cluster() -> Cluster {
     let builder = Cluster::builder().nodes(1).data_groups(2);
     builder.set("limits.value_bytes", 100_000).set("limits.batch_bytes", 150_000).start().await.unwrap()
 }
 
-/// A client that asks once: it has no limits of its own, so the server has to refuse.
-async fn asks_once(cluster: &Cluster) -> Client {
+/// Connects a client without retries or local limits, so that any refusal comes from the server.
+async fn client_without_retries(cluster: &Cluster) -> Client {
     Client::builder().endpoints(cluster.endpoints()).retry(RetryPolicy::never()).connect().await.unwrap()
 }
 
@@ -38,21 +38,21 @@ async fn raw(cluster: &Cluster) -> KvClient<Channel> {
     KvClient::connect(address).await.unwrap()
 }
 
-fn assert_refused<T: std::fmt::Debug>(answer: Result<T, Error>, reason: Reason) {
-    let error = answer.unwrap_err();
+fn assert_refused<T: std::fmt::Debug>(response: Result<T, Error>, reason: Reason) {
+    let error = response.unwrap_err();
     assert_eq!((error.reason, error.certainty), (reason, Certainty::Definite), "{error}");
     assert!(!error.message.is_empty());
 }
 
-fn refused<T: std::fmt::Debug>(answer: Result<T, tonic::Status>, reason: Reason) {
-    assert_refused(answer.map_err(|status| status_to_error(&status)), reason);
+fn refused<T: std::fmt::Debug>(response: Result<T, tonic::Status>, reason: Reason) {
+    assert_refused(response.map_err(|status| status_to_error(&status)), reason);
 }
 
 #[tokio::test]
-async fn keys_values_and_batches_beyond_the_limits_are_refused_and_write_nothing() {
+async fn oversized_keys_values_and_batches_are_refused() {
     let cluster = cluster().await;
     let mut kv = raw(&cluster).await;
-    let client = asks_once(&cluster).await;
+    let client = client_without_retries(&cluster).await;
     let put = |key: Bytes, value: Bytes| v1::PutRequest { key, value, ..v1::PutRequest::default() };
     refused(kv.put(put(Bytes::new(), "v".into())).await, Reason::KeyEmpty);
     refused(kv.get(v1::GetRequest::default()).await, Reason::KeyEmpty);
@@ -62,12 +62,12 @@ async fn keys_values_and_batches_beyond_the_limits_are_refused_and_write_nothing
     assert_refused(client.put("k", vec![0; 100_001]).await, Reason::ValueTooLarge);
     let keys: Vec<Bytes> = (0..40u32).map(|n| format!("{n:04000}").into()).collect();
     assert_refused(client.batch_get(keys, None).await, Reason::BatchTooLarge);
-    // Far larger than the limit: still told which one, by a stream that goes on.
+    // Far above the limit, the error still names the limit and the stream stays open.
     let huge = client.put("k", vec![0; 10 << 20]).await.unwrap_err();
     assert!(!huge.is_unknown() && huge.message.contains("100000"), "{huge}");
     assert_eq!(huge.reason, Reason::ValueTooLarge);
     refused(kv.put(put("k".into(), vec![0; 10 << 20].into())).await, Reason::ValueTooLarge);
-    // Larger than a node with these limits reads.
+    // This exceeds the largest message that the node accepts.
     let unread = client.put("k", vec![0; 40 << 20]).await.unwrap_err();
     assert!(
         unread.message.contains("limits.batch_bytes") && unread.message.contains("nothing was changed"),
@@ -81,7 +81,7 @@ async fn keys_values_and_batches_beyond_the_limits_are_refused_and_write_nothing
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_message_that_is_too_large_to_be_read_costs_the_calls_beside_it_nothing() {
+async fn an_oversized_message_does_not_fail_concurrent_calls() {
     let cluster = cluster().await;
     let client = Client::connect(cluster.endpoints()).await.unwrap();
     for round in 0..3 {
@@ -94,10 +94,10 @@ async fn a_message_that_is_too_large_to_be_read_costs_the_calls_beside_it_nothin
     }
     let rows = cluster.all_rows(NodeId(1)).await.unwrap();
     assert!(rows.len() == 600 && !rows.contains_key(&b"huge"[..]), "{} rows", rows.len());
-    cluster.assert_quiet_logs(&[]);
+    cluster.assert_no_warnings(&[]);
 }
 
-/// Requests that would write `k` or remove it, each with something that is too large.
+/// Sends requests that cover key `k`, each with one oversized field.
 async fn oversized(kv: &mut KvClient<Channel>) -> Vec<(&'static str, Reason, Result<(), tonic::Status>)> {
     let named = |bytes: usize| {
         let not_after = Timestamp::MAX.raw();
@@ -118,14 +118,14 @@ async fn oversized(kv: &mut KvClient<Channel>) -> Vec<(&'static str, Reason, Res
     let (invalid, large) = (Reason::InvalidArgument, Reason::KeyTooLarge);
     let century = 100 * 365 * 24 * 3_600 * 1_000;
     vec![
-        ("put, name of 65 bytes", invalid, kv.put(put(0, named(65))).await.map(drop)),
-        ("put, name of 1 MiB", invalid, kv.put(put(0, named(1 << 20))).await.map(drop)),
-        ("compare, name of 65 bytes", invalid, kv.compare_and_set(cas(0, named(65))).await.map(drop)),
-        ("clear, name of 65 bytes", invalid, kv.delete_range(clear(range(1, None), named(65))).await.map(drop)),
-        ("delete, name of 65 bytes", invalid, {
+        ("put, 65-byte idempotency key", invalid, kv.put(put(0, named(65))).await.map(drop)),
+        ("put, 1 MiB idempotency key", invalid, kv.put(put(0, named(1 << 20))).await.map(drop)),
+        ("compare, 65-byte idempotency key", invalid, kv.compare_and_set(cas(0, named(65))).await.map(drop)),
+        ("clear, 65-byte idempotency key", invalid, kv.delete_range(clear(range(1, None), named(65))).await.map(drop)),
+        ("delete, 65-byte idempotency key", invalid, {
             kv.delete(v1::DeleteRequest { key: "k".into(), options: named(65) }).await.map(drop)
         }),
-        ("settle, name of 65 bytes", invalid, {
+        ("settle, 65-byte idempotency key", invalid, {
             kv.settle(v1::SettleRequest { key: "k".into(), options: named(65), ..Default::default() }).await.map(drop)
         }),
         ("put, time to live above a century", invalid, kv.put(put(century + 1, None)).await.map(drop)),
@@ -140,14 +140,14 @@ async fn oversized(kv: &mut KvClient<Channel>) -> Vec<(&'static str, Reason, Res
 }
 
 #[tokio::test]
-async fn names_lifetimes_and_bounds_beyond_the_limits_are_refused_and_change_nothing() {
+async fn oversized_idempotency_keys_ttls_and_bounds_are_refused() {
     let cluster = cluster().await;
     let mut kv = raw(&cluster).await;
     let client = cluster.client().await.unwrap();
     client.put("k", "old").await.unwrap();
     let before = client.get("k").await.unwrap();
-    for (what, reason, answer) in oversized(&mut kv).await {
-        let error = status_to_error(&answer.expect_err(what));
+    for (what, reason, response) in oversized(&mut kv).await {
+        let error = status_to_error(&response.expect_err(what));
         assert_eq!((error.reason, error.certainty), (reason, Certainty::Definite), "{what}: {error}");
         assert!(error.message.contains("limit"), "{what}: {error}");
         assert_eq!(client.get("k").await.unwrap(), before, "{what}");
@@ -156,7 +156,7 @@ async fn names_lifetimes_and_bounds_beyond_the_limits_are_refused_and_change_not
 }
 
 #[tokio::test]
-async fn names_lifetimes_and_bounds_at_the_limits_are_taken() {
+async fn idempotency_keys_ttls_and_bounds_at_the_limits_are_accepted() {
     let cluster = cluster().await;
     let mut kv = raw(&cluster).await;
     let client = cluster.client().await.unwrap();
@@ -167,7 +167,7 @@ async fn names_lifetimes_and_bounds_at_the_limits_are_taken() {
         kv.put(v1::PutRequest { key: key.into(), value: "v".into(), ttl_ms, options }).await.unwrap();
     }
     let kept = client.get("kept").await.unwrap().unwrap();
-    assert_eq!(kept.expire_at, None, "a time to live of zero is none");
+    assert_eq!(kept.expire_at, None, "a TTL of zero means no expiry");
     let named = client.get("named").await.unwrap().unwrap();
     let lives_ms = named.expire_at.unwrap().physical().unix_ms() - named.commit_ts.physical().unix_ms();
     assert_eq!(lives_ms, century);
@@ -185,7 +185,7 @@ async fn names_lifetimes_and_bounds_at_the_limits_are_taken() {
 }
 
 #[tokio::test]
-async fn ranges_that_are_reversed_or_empty_are_refused() {
+async fn reversed_or_empty_ranges_are_refused() {
     let cluster = cluster().await;
     let mut kv = raw(&cluster).await;
     let range = |start: &'static str, end: Option<&'static str>| {
@@ -217,12 +217,12 @@ async fn timestamps_and_cursors_that_the_cluster_did_not_issue_are_refused() {
         refused(kv.delete_range(delete).await, Reason::CursorInvalid);
     }
     assert_eq!(client.get("k").await.unwrap().unwrap().value, "v");
-    // A timestamp that was refused has not moved the cluster's time.
+    // The refused timestamps have not advanced the cluster's clock.
     assert!(client.put("k", "w").await.unwrap() < later);
 }
 
 #[tokio::test]
-async fn a_cursor_that_was_made_up_for_a_future_snapshot_is_refused_like_a_future_timestamp() {
+async fn a_forged_cursor_for_a_future_snapshot_is_refused() {
     use drover_coordinator::cursor::{Cursor, request_hash};
     let cluster = cluster().await;
     let mut raw = raw(&cluster).await;
@@ -234,18 +234,18 @@ async fn a_cursor_that_was_made_up_for_a_future_snapshot_is_refused_like_a_futur
 }
 
 #[tokio::test]
-async fn an_idempotency_key_without_an_end_is_refused_and_writes_nothing() {
+async fn an_idempotency_key_without_an_expiry_is_refused() {
     let cluster = cluster().await;
     let mut raw = raw(&cluster).await;
     let options = Some(v1::Options { idempotency_key: "i".into(), ..v1::Options::default() });
     let put = v1::PutRequest { key: "k".into(), value: "v".into(), options, ..v1::PutRequest::default() };
     refused(raw.put(put).await, Reason::InvalidArgument);
-    assert_eq!(asks_once(&cluster).await.get("k").await.unwrap(), None);
+    assert_eq!(client_without_retries(&cluster).await.get("k").await.unwrap(), None);
 }
 
-/// The halves of the 64 bits mean nothing of their own: a record lives until its end has passed, wherever that lies.
+/// The top bit of the expiry has no special meaning: a record lives until its expiry, however late that is.
 #[tokio::test]
-async fn an_idempotency_key_may_end_at_any_timestamp_up_to_the_last_one() {
+async fn an_idempotency_key_may_expire_at_any_timestamp() {
     let cluster = cluster().await;
     let mut kv = raw(&cluster).await;
     for not_after in [(1 << 63) - 1, 1 << 63, (1 << 63) + 1, u64::MAX] {
@@ -270,20 +270,20 @@ async fn an_idempotency_key_may_end_at_any_timestamp_up_to_the_last_one() {
     assert_eq!(cluster.all_rows(NodeId(1)).await.unwrap().len(), 4);
 }
 
-/// Of unknown certainty, because the record of an earlier attempt may be gone, and at once: no attempt will ever say more.
+/// The outcome is unknown because an earlier attempt's record may be gone. Retrying would not reveal more.
 #[tokio::test]
-async fn a_write_or_a_settle_past_the_end_of_its_idempotency_key_is_told_so_at_once() {
+async fn an_expired_idempotency_key_fails_writes_and_settles_immediately() {
     let cluster = cluster().await;
-    let client = cluster.client().await.unwrap().with_deadline(PATIENCE);
+    let client = cluster.client().await.unwrap().with_deadline(TIMEOUT);
     let past = |name: &str| Idempotency { key: name.to_owned().into(), not_after: Timestamp::from_raw(1) };
     let put = |value: &'static str| WriteKind::Put { key: "k".into(), value: value.into(), ttl_ms: None };
     let options = WriteOptions { idempotency: Some(past("put")), ..WriteOptions::default() };
     let error = client.write(put("late"), options).await.unwrap_err();
     assert_eq!((error.reason, error.certainty), (Reason::IdempotencyExpired, Certainty::Unknown), "{error}");
     assert_eq!(client.get("k").await.unwrap(), None);
-    // The first settle leaves a record that is over already; when it is swept, nobody can tell any more.
+    // The first settle writes a record that has already expired. Once that is swept, the outcome is unknown.
     let forgotten =
-        wait_until("the record to be swept", PATIENCE, async || match client.settle("k", &past("settle")).await {
+        wait_until("the record to be swept", TIMEOUT, async || match client.settle("k", &past("settle")).await {
             Ok(settled) => Err(format!("{settled:?}")),
             Err(error) => Ok(error),
         });
@@ -292,7 +292,7 @@ async fn a_write_or_a_settle_past_the_end_of_its_idempotency_key_is_told_so_at_o
 }
 
 #[tokio::test]
-async fn groups_and_nodes_that_do_not_exist_are_named_in_the_refusal() {
+async fn unknown_groups_and_nodes_are_refused() {
     let cluster = cluster().await;
     let client = cluster.client().await.unwrap();
     assert_refused(client.compare_digests(GroupId(99)).await, Reason::UnknownGroup);
@@ -300,8 +300,8 @@ async fn groups_and_nodes_that_do_not_exist_are_named_in_the_refusal() {
     assert_refused(client.transfer_leader(GroupId(2), NodeId(99)).await, Reason::UnknownNode);
 }
 
-/// Calls a method with messages of another type than it takes.
-async fn misused<M: prost::Message + Default + 'static, A: prost::Message + Default + 'static>(
+/// Calls a method with messages of the wrong type.
+async fn call_with_wrong_type<M: prost::Message + Default + 'static, A: prost::Message + Default + 'static>(
     cluster: &Cluster,
     method: &'static str,
     messages: Vec<M>,
@@ -314,34 +314,35 @@ async fn misused<M: prost::Message + Default + 'static, A: prost::Message + Defa
 }
 
 #[tokio::test]
-async fn bytes_that_are_no_request_are_refused_as_such_and_what_came_before_them_is_answered() {
+async fn malformed_requests_are_refused_after_earlier_ones_are_served() {
     let cluster = cluster().await;
     cluster.client().await.unwrap().put("k", "v").await.unwrap();
-    // A number where the key should be.
+    // Send a number in place of the key.
     for method in ["/drover.v1.Kv/Get", "/drover.v1.Kv/Put", "/drover.v1.Txn/Status"] {
         let wrong = vec![v1::TransferLeaderRequest { group_id: 7, to_node: 7, timeout_ms: 7 }];
-        let answer = misused::<_, v1::GetResponse>(&cluster, method, wrong).await;
-        let status = match answer {
+        let response = call_with_wrong_type::<_, v1::GetResponse>(&cluster, method, wrong).await;
+        let status = match response {
             Ok(mut answers) => answers.message().await.unwrap_err(),
             Err(status) => status,
         };
         refused::<()>(Err(status), Reason::InvalidArgument);
     }
-    // In a session they end the stream, behind the answers to what came before them.
+    // In a session, a malformed message ends the stream after the responses to earlier calls.
     let get = v1::GetRequest { key: "k".into(), ..v1::GetRequest::default() };
     let call = v1::SessionCall { id: 5, call: Some(v1::session_call::Call::Get(get)) };
-    // Field 1 is the list of calls in the one, and bytes in the other.
+    // Field 1 is the call list in `SessionRequest`, and raw bytes in `GetRequest`.
     let message = |bytes: Vec<u8>| v1::GetRequest { key: bytes.into(), ..v1::GetRequest::default() };
     let messages = vec![message(call.encode_to_vec()), message(vec![0xff; 3]), message(call.encode_to_vec())];
-    let mut answers = misused::<_, v1::SessionResponse>(&cluster, "/drover.v1.Kv/Session", messages).await.unwrap();
+    let mut answers =
+        call_with_wrong_type::<_, v1::SessionResponse>(&cluster, "/drover.v1.Kv/Session", messages).await.unwrap();
     let first = answers.message().await.unwrap().unwrap().answers;
-    assert_eq!(first.iter().map(|answer| answer.id).collect::<Vec<_>>(), [5]);
+    assert_eq!(first.iter().map(|response| response.id).collect::<Vec<_>>(), [5]);
     refused(answers.message().await, Reason::InvalidArgument);
-    cluster.assert_quiet_logs(&[]);
+    cluster.assert_no_warnings(&[]);
 }
 
 #[tokio::test]
-async fn garbage_on_a_port_harms_nobody_and_is_not_worth_a_warning() {
+async fn garbage_on_a_port_is_ignored_without_a_warning() {
     let cluster = cluster().await;
     let client = cluster.client().await.unwrap();
     let mut rng = StdRng::seed_from_u64(5);
@@ -350,7 +351,7 @@ async fn garbage_on_a_port_harms_nobody_and_is_not_worth_a_warning() {
         for round in 0..50 {
             let mut garbage = vec![0u8; rng.random_range(1..4096)];
             rng.fill(&mut garbage[..]);
-            // Some of it gets past the first bytes of HTTP/2.
+            // Half of the inputs start with a valid HTTP/2 preface.
             let preface: &[u8] = if round % 2 == 0 { b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" } else { b"" };
             let mut stream = TcpStream::connect(&address).unwrap();
             stream.set_read_timeout(Some(Duration::from_millis(20))).unwrap();
@@ -361,5 +362,5 @@ async fn garbage_on_a_port_harms_nobody_and_is_not_worth_a_warning() {
     }
     client.put("k", "v").await.unwrap();
     assert_eq!(client.get("k").await.unwrap().unwrap().value, "v");
-    cluster.assert_quiet_logs(&[]);
+    cluster.assert_no_warnings(&[]);
 }

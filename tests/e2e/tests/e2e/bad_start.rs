@@ -1,24 +1,24 @@
-//! A node that must not serve says why and what to do, ends, and changes nothing.
+//! A node that must not serve reports the cause and the remedy, changes nothing, and exits.
 
 use std::net::TcpListener;
 use std::path::Path;
 
 use drover_keys::NodeId;
 use drover_testkit::Cluster;
-use drover_testkit::cluster::{Node, PATIENCE};
+use drover_testkit::cluster::{Node, TIMEOUT};
 use drover_testkit::wait::wait_until;
 
 fn single() -> Cluster {
     Cluster::builder().nodes(1).data_groups(1).prepare().unwrap()
 }
 
-/// Starts the node and waits for it to fail; its log must contain every part.
+/// Starts the node, and asserts that it fails and logs each of `parts`.
 async fn assert_refuses_to_start(node: &Node, parts: &[&str]) {
     let before = node.log().len();
     node.start().unwrap();
-    let status = node.wait_exit(PATIENCE).await.unwrap();
+    let status = node.wait_exit(TIMEOUT).await.unwrap();
     let log = node.log().split_off(before);
-    assert!(!status.success(), "it ended with {status}\n{log}");
+    assert!(!status.success(), "the node exited with {status}\n{log}");
     for part in parts {
         assert!(log.contains(part), "{part:?} is not in\n{log}");
     }
@@ -36,7 +36,7 @@ fn set(table: &mut toml::Table, section: &str, name: &str, value: impl Into<toml
 }
 
 #[tokio::test]
-async fn a_port_that_is_taken_is_named_with_its_setting() {
+async fn a_port_in_use_is_reported_with_its_setting() {
     let cluster = single();
     let node = cluster.node(NodeId(1));
     for (address, setting) in [(node.grpc_address(), "node.grpc_listen"), (node.admin_address(), "node.admin_listen")] {
@@ -45,11 +45,11 @@ async fn a_port_that_is_taken_is_named_with_its_setting() {
         drop(taken);
     }
     node.start().unwrap();
-    node.wait_ready(PATIENCE).await.unwrap();
+    node.wait_ready(TIMEOUT).await.unwrap();
 }
 
 #[tokio::test]
-async fn settings_that_are_unknown_or_out_of_range_are_all_named_at_once() {
+async fn all_invalid_settings_are_reported_together() {
     let cluster = single();
     let node = cluster.node(NodeId(1));
     edit(node.config_path(), |table| {
@@ -57,17 +57,17 @@ async fn settings_that_are_unknown_or_out_of_range_are_all_named_at_once() {
         table.insert("raft".to_owned(), toml::Table::from_iter([("heartbeat_ms".to_owned(), 1.into())]).into());
     });
     assert_refuses_to_start(node, &["no_such_setting", "heartbeat_ms", "node-1.toml"]).await;
-    assert!(!node.data_dir().exists(), "nothing is created before the configuration is known to be good");
+    assert!(!node.data_dir().exists(), "an invalid configuration must not create the data directory");
 }
 
 #[tokio::test]
-async fn a_data_directory_of_a_newer_format_is_refused_and_left_as_it_is() {
+async fn a_data_directory_of_a_newer_format_is_refused_unchanged() {
     let cluster = single();
     let node = cluster.node(NodeId(1));
     node.start().unwrap();
-    node.wait_ready(PATIENCE).await.unwrap();
+    node.wait_ready(TIMEOUT).await.unwrap();
     cluster.client().await.unwrap().put("k", "v").await.unwrap();
-    node.terminate(PATIENCE).await.unwrap();
+    node.terminate(TIMEOUT).await.unwrap();
 
     let identity = files_below(node.data_dir()).into_iter().find(|path| path.ends_with("identity")).unwrap();
     let known = std::fs::read(&identity).unwrap();
@@ -76,18 +76,18 @@ async fn a_data_directory_of_a_newer_format_is_refused_and_left_as_it_is() {
         // magic (8), version (1), directory format (4, BE) ... checksum (4, BE)
         bytes[12] += 1;
         let body = bytes.len() - 4;
-        let sum = crc32c::crc32c(&bytes[..body]).to_be_bytes();
-        bytes[body..].copy_from_slice(&sum);
+        let checksum = crc32c::crc32c(&bytes[..body]).to_be_bytes();
+        bytes[body..].copy_from_slice(&checksum);
         bytes
     };
     std::fs::write(&identity, &newer).unwrap();
     let files = contents(node.data_dir());
     assert_refuses_to_start(node, &["newer", "start the newer build"]).await;
-    assert_eq!(contents(node.data_dir()), files, "a directory that is refused is left as it was");
+    assert_eq!(contents(node.data_dir()), files, "a refused directory must not change");
 
     std::fs::write(&identity, known).unwrap();
     node.start().unwrap();
-    node.wait_ready(PATIENCE).await.unwrap();
+    node.wait_ready(TIMEOUT).await.unwrap();
     assert!(cluster.client().await.unwrap().get("k").await.unwrap().is_some());
 }
 
@@ -96,16 +96,16 @@ async fn a_node_that_has_lost_everything_but_its_identity_does_not_vote_again() 
     let cluster = single();
     let node = cluster.node(NodeId(1));
     node.start().unwrap();
-    node.wait_ready(PATIENCE).await.unwrap();
-    node.terminate(PATIENCE).await.unwrap();
+    node.wait_ready(TIMEOUT).await.unwrap();
+    node.terminate(TIMEOUT).await.unwrap();
     for path in files_below(node.data_dir()).into_iter().filter(|path| !path.ends_with("identity")) {
         std::fs::remove_file(path).unwrap();
     }
     assert_refuses_to_start(node, &["Raft log of this node is missing", "replace the node"]).await;
-    assert_eq!(files_below(node.data_dir()).len(), 1, "it is left as it was");
+    assert_eq!(files_below(node.data_dir()).len(), 1, "a refused directory must not change");
 }
 
-/// All files but the lock, which names the process that tried last.
+/// Lists all files except the lock file, which names the last process that tried to start.
 fn files_below(dir: &Path) -> Vec<std::path::PathBuf> {
     let entries = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
     let entries = entries.filter(|path| !path.ends_with("LOCK"));
@@ -117,30 +117,30 @@ fn contents(dir: &Path) -> std::collections::BTreeMap<std::path::PathBuf, Vec<u8
 }
 
 #[tokio::test]
-async fn groups_and_routes_that_are_added_to_the_configuration_of_a_node_that_was_started_are_not_read() {
+async fn bootstrap_changes_after_the_first_start_are_ignored() {
     let cluster = single();
     let node = cluster.node(NodeId(1));
     node.start().unwrap();
-    node.wait_ready(PATIENCE).await.unwrap();
+    node.wait_ready(TIMEOUT).await.unwrap();
     cluster.client().await.unwrap().put("z", "before").await.unwrap();
-    node.terminate(PATIENCE).await.unwrap();
+    node.terminate(TIMEOUT).await.unwrap();
 
     add_group_nine(node, 1);
     node.start().unwrap();
-    node.wait_ready(PATIENCE).await.unwrap();
+    node.wait_ready(TIMEOUT).await.unwrap();
     let replicas = cluster.node_status(node.id()).await.unwrap().replicas;
     assert_eq!(replicas.iter().map(|replica| replica.group_id).collect::<Vec<_>>(), [1, 2]);
     group_two_owns_everything(&cluster).await;
 }
 
 #[tokio::test]
-async fn groups_and_routes_that_a_node_of_the_cluster_alone_is_configured_with_own_nothing() {
+async fn a_group_configured_on_only_one_node_owns_nothing() {
     let cluster = Cluster::builder().nodes(3).data_groups(1).prepare().unwrap();
     for id in [1, 2] {
         cluster.node(NodeId(id)).start().unwrap();
     }
     for id in [1, 2] {
-        cluster.node(NodeId(id)).wait_ready(PATIENCE).await.unwrap();
+        cluster.node(NodeId(id)).wait_ready(TIMEOUT).await.unwrap();
     }
     cluster.client().await.unwrap().put("z", "before").await.unwrap();
     let node = cluster.node(NodeId(3));
@@ -150,7 +150,7 @@ async fn groups_and_routes_that_a_node_of_the_cluster_alone_is_configured_with_o
     group_two_owns_everything(&cluster).await;
 }
 
-/// Writes a group into the configuration of a node that no other node knows, and gives it half of the keys.
+/// Adds group 9, with half of the keys, to one node's configuration only.
 fn add_group_nine(node: &Node, replica: u64) {
     edit(node.config_path(), |table| {
         let bootstrap = table["bootstrap"].as_table_mut().unwrap();
@@ -177,7 +177,7 @@ async fn a_data_directory_in_use_is_refused() {
     let cluster = single();
     let node = cluster.node(NodeId(1));
     node.start().unwrap();
-    node.wait_ready(PATIENCE).await.unwrap();
+    node.wait_ready(TIMEOUT).await.unwrap();
     let intruder = single();
     let second = intruder.node(NodeId(1));
     let cluster_id =
@@ -191,13 +191,13 @@ async fn a_data_directory_in_use_is_refused() {
 }
 
 #[tokio::test]
-async fn the_data_directory_of_another_cluster_or_node_is_refused_and_left_as_it_was() {
+async fn a_data_directory_of_another_cluster_or_node_is_refused_unchanged() {
     let cluster = single();
     let node = cluster.node(NodeId(1));
     node.start().unwrap();
-    node.wait_ready(PATIENCE).await.unwrap();
+    node.wait_ready(TIMEOUT).await.unwrap();
     cluster.client().await.unwrap().put("k", "v").await.unwrap();
-    node.terminate(PATIENCE).await.unwrap();
+    node.terminate(TIMEOUT).await.unwrap();
     let good = std::fs::read_to_string(node.config_path()).unwrap();
 
     edit(node.config_path(), |table| set(table, "cluster", "id", "0123456789abcdef0123456789abcdef"));
@@ -215,7 +215,7 @@ async fn the_data_directory_of_another_cluster_or_node_is_refused_and_left_as_it
 
     std::fs::write(node.config_path(), good).unwrap();
     node.start().unwrap();
-    node.wait_ready(PATIENCE).await.unwrap();
+    node.wait_ready(TIMEOUT).await.unwrap();
     assert_eq!(cluster.client().await.unwrap().get("k").await.unwrap().unwrap().value, "v");
 }
 
@@ -230,56 +230,54 @@ async fn a_directory_that_drover_did_not_make_is_refused() {
     assert_eq!(std::fs::read_to_string(photo).unwrap(), "not a database");
 }
 
-/// Waits until the log of a running or ended node contains `part`.
+/// Waits until the node's log contains `part`. The node may have exited.
 async fn wait_for_log(node: &Node, part: &str) {
     let what = format!("{part:?} in the log of node {}", node.id());
-    wait_until(&what, PATIENCE, async || if node.log().contains(part) { Ok(()) } else { Err("not yet") })
-        .await
-        .unwrap();
+    wait_until(&what, TIMEOUT, async || if node.log().contains(part) { Ok(()) } else { Err("not yet") }).await.unwrap();
 }
 
 #[tokio::test]
-async fn a_node_of_another_cluster_is_turned_away_and_the_cluster_serves_on() {
+async fn a_node_of_another_cluster_is_rejected() {
     let cluster = Cluster::builder().data_groups(1).prepare().unwrap();
-    let stranger = cluster.node(NodeId(3));
-    edit(stranger.config_path(), |table| set(table, "cluster", "id", "0123456789abcdef0123456789abcdef"));
+    let foreign = cluster.node(NodeId(3));
+    edit(foreign.config_path(), |table| set(table, "cluster", "id", "0123456789abcdef0123456789abcdef"));
     for node in cluster.nodes() {
         node.start().unwrap();
     }
     for id in [1, 2] {
-        cluster.node(NodeId(id)).wait_ready(PATIENCE).await.unwrap();
+        cluster.node(NodeId(id)).wait_ready(TIMEOUT).await.unwrap();
     }
     let client = cluster.client_of(NodeId(1)).await.unwrap();
     client.put("k", "v").await.unwrap();
-    let ended = stranger.wait_exit(PATIENCE).await.unwrap();
-    assert!(!ended.success());
-    wait_for_log(stranger, "the cluster refuses this node: WRONG_CLUSTER").await;
+    let status = foreign.wait_exit(TIMEOUT).await.unwrap();
+    assert!(!status.success());
+    wait_for_log(foreign, "the cluster refuses this node: WRONG_CLUSTER").await;
     client.put("k", "w").await.unwrap();
 }
 
-/// The others are gone, or know nothing either: nobody is left who could object.
+/// No other node is available to report that the cluster already exists.
 #[tokio::test]
-async fn a_node_whose_disk_is_not_mounted_founds_no_second_cluster() {
+async fn a_node_with_an_unmounted_disk_does_not_found_a_second_cluster() {
     let cluster = single();
     let node = cluster.node(NodeId(1));
-    node.founds(false);
+    node.set_found(false);
     assert_refuses_to_start(node, &["--found", "mount its disk"]).await;
-    node.founds(true);
+    node.set_found(true);
     node.start().unwrap();
-    node.wait_ready(PATIENCE).await.unwrap();
+    node.wait_ready(TIMEOUT).await.unwrap();
     node.kill().unwrap();
-    node.founds(false);
+    node.set_found(false);
     let elsewhere = node.data_dir().with_extension("elsewhere");
     std::fs::rename(node.data_dir(), &elsewhere).unwrap();
     assert_refuses_to_start(node, &["--found", "mount its disk"]).await;
     std::fs::remove_dir_all(node.data_dir()).unwrap();
     std::fs::rename(&elsewhere, node.data_dir()).unwrap();
     node.start().unwrap();
-    node.wait_ready(PATIENCE).await.unwrap();
+    node.wait_ready(TIMEOUT).await.unwrap();
 }
 
 #[tokio::test]
-async fn a_node_whose_disk_was_wiped_is_recognised_and_may_not_vote() {
+async fn a_wiped_node_is_detected_and_cannot_vote() {
     let cluster = Cluster::builder().data_groups(1).start().await.unwrap();
     let client = cluster.client_of(NodeId(1)).await.unwrap();
     client.put("k", "v").await.unwrap();
@@ -288,28 +286,28 @@ async fn a_node_whose_disk_was_wiped_is_recognised_and_may_not_vote() {
     std::fs::remove_dir_all(wiped.data_dir()).unwrap();
     wiped.start().unwrap();
     wait_for_log(cluster.node(NodeId(1)), "the data directory of node 3 was replaced").await;
-    // It is told so, and what to do.
-    assert!(!wiped.wait_exit(PATIENCE).await.unwrap().success());
+    // The wiped node exits and logs the remedy.
+    assert!(!wiped.wait_exit(TIMEOUT).await.unwrap().success());
     wait_for_log(wiped, "must join under a new id").await;
     wiped.start().unwrap();
     client.put("k", "w").await.unwrap();
     // Without its vote there is no quorum once another node is gone.
     cluster.node(NodeId(2)).kill().unwrap();
-    let hasty = client.with_deadline(std::time::Duration::from_secs(3));
-    assert!(hasty.put("k", "x").await.is_err());
+    let short_deadline = client.with_deadline(std::time::Duration::from_secs(3));
+    assert!(short_deadline.put("k", "x").await.is_err());
     cluster.node(NodeId(2)).start().unwrap();
-    cluster.node(NodeId(2)).wait_ready(PATIENCE).await.unwrap();
+    cluster.node(NodeId(2)).wait_ready(TIMEOUT).await.unwrap();
     client.put("k", "y").await.unwrap();
 }
 
-/// The number and the addresses of every node that is registered.
+/// Returns the id and addresses of every registered node.
 async fn registered(cluster: &Cluster) -> Vec<(u64, String, String)> {
     let nodes = cluster.client().await.unwrap().nodes().await.unwrap();
     nodes.into_iter().map(|node| (node.node_id, node.grpc_address, node.admin_address)).collect()
 }
 
 #[tokio::test]
-async fn a_second_node_under_the_id_of_a_live_one_is_turned_away_and_changes_nothing() {
+async fn a_duplicate_of_a_live_node_is_rejected() {
     let cluster = Cluster::builder().data_groups(1).start().await.unwrap();
     cluster.client().await.unwrap().put("k", "v").await.unwrap();
     let before = registered(&cluster).await;
@@ -330,7 +328,7 @@ async fn a_second_node_under_the_id_of_a_live_one_is_turned_away_and_changes_not
     let replicas = spare.node_status(second.id()).await.unwrap().replicas;
     assert!(replicas.iter().all(|replica| replica.term == 0 && replica.last_log_index == 0), "{replicas:?}");
     assert_eq!(registered(&cluster).await, before);
-    // The live one is a voter as before.
+    // The original node still votes.
     cluster.node(NodeId(2)).kill().unwrap();
     let client = cluster.client_of(NodeId(3)).await.unwrap();
     client.put("k", "w").await.unwrap();

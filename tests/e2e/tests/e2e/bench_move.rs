@@ -1,4 +1,4 @@
-//! `drover bench move` against a running cluster: what it reports, and how it ends.
+//! The report and exit codes of `drover bench move` against a running cluster.
 
 use std::process::Output;
 
@@ -16,19 +16,19 @@ async fn bench(cluster: &Cluster, options: &str) -> Output {
 }
 
 async fn report(cluster: &Cluster, options: &str) -> Value {
-    let ended = bench(cluster, &format!("{options} --json")).await;
-    assert_eq!(ended.status.code(), Some(0), "{}", String::from_utf8_lossy(&ended.stderr));
-    serde_json::from_slice(&ended.stdout).unwrap()
+    let output = bench(cluster, &format!("{options} --json")).await;
+    assert_eq!(output.status.code(), Some(0), "{}", String::from_utf8_lossy(&output.stderr));
+    serde_json::from_slice(&output.stdout).unwrap()
 }
 
-/// How many rows of measurements there are.
-async fn left(cluster: &Cluster) -> u64 {
+/// Counts the benchmark's rows.
+async fn row_count(cluster: &Cluster) -> u64 {
     let rows = Interval::new("bench-move/", End::Key("bench-move0".into())).unwrap();
     cluster.client().await.unwrap().count(rows, None).await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_range_moves_there_and_back_and_the_report_says_what_clients_saw() {
+async fn the_benchmark_moves_a_range_both_ways_and_reports_client_latency() {
     let cluster = Cluster::builder().data_groups(2).start().await.unwrap();
     let used = report(&cluster, "--megabytes 1 --moves 2 --clients 2 --seconds 1 --warm-up 1ms").await;
     for name in ["errors", "missing", "wrong"] {
@@ -40,7 +40,7 @@ async fn a_range_moves_there_and_back_and_the_report_says_what_clients_saw() {
     for name in ["acknowledged", "write_before_count", "read_during_count", "write_pause_max_us", "read_pause_max_us"] {
         assert!(used[name].as_u64().unwrap() > 0, "{name}: {used}");
     }
-    assert_eq!((&used["rows"], left(&cluster).await), (&976.into(), 0));
+    assert_eq!((&used["rows"], row_count(&cluster).await), (&976.into(), 0));
 
     let idle = report(&cluster, "--megabytes 1 --moves 1 --clients 0 --keep --max-rate 0").await;
     assert_eq!(
@@ -48,18 +48,18 @@ async fn a_range_moves_there_and_back_and_the_report_says_what_clients_saw() {
         (&Value::Null, &0.into(), &0.into())
     );
     assert!(idle["copy_to_load"].as_f64().unwrap() > 0.0, "{idle}");
-    assert_eq!(left(&cluster).await, 976);
+    assert_eq!(row_count(&cluster).await, 976);
     cluster.assert_replicas_equal().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_that_has_no_other_group_is_told_so() {
+async fn the_benchmark_needs_a_second_group() {
     let cluster = Cluster::builder().data_groups(1).start().await.unwrap();
     for options in ["", "--to-group 2"] {
-        let ended = bench(&cluster, options).await;
-        let said = String::from_utf8_lossy(&ended.stderr).into_owned();
-        assert_eq!(ended.status.code(), Some(2), "{said}");
-        assert!(said.contains("there has to be another group"), "{said}");
+        let output = bench(&cluster, options).await;
+        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert_eq!(output.status.code(), Some(2), "{stderr}");
+        assert!(stderr.contains("the benchmark needs a different group"), "{stderr}");
     }
-    assert_eq!(left(&cluster).await, 0);
+    assert_eq!(row_count(&cluster).await, 0);
 }

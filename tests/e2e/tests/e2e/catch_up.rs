@@ -1,16 +1,16 @@
-//! Replicas that missed what has been purged from the log get a snapshot.
+//! A replica that missed purged log entries catches up by snapshot.
 
 use drover_client::Client;
 use drover_keys::NodeId;
 use drover_testkit::Cluster;
-use drover_testkit::cluster::{ClusterBuilder, PATIENCE};
+use drover_testkit::cluster::{ClusterBuilder, TIMEOUT};
 use drover_testkit::wait::wait_until;
 use futures::{StreamExt, TryStreamExt};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-/// Keeps next to nothing of the log.
-fn forgetful() -> ClusterBuilder {
+/// Configures a cluster that retains almost no log.
+fn with_short_log() -> ClusterBuilder {
     let builder = Cluster::builder().data_groups(1).set("raft.log_retention_entries", 10);
     builder.set("raft.snapshot_entries", 100).set("raft.purge_batch_entries", 1).set("storage.flush_interval_ms", 200)
 }
@@ -25,10 +25,10 @@ async fn write_past(cluster: &Cluster, client: &Client, index: u64) {
     let group = cluster.data_groups()[0];
     let mut round = 0;
     let what = format!("the log to be purged past {index}");
-    wait_until(&what, PATIENCE, async || {
+    wait_until(&what, TIMEOUT, async || {
         round += 1;
         write(client, round, 200).await;
-        let leader = cluster.leader(group, PATIENCE).await.map_err(|e| e.to_string())?;
+        let leader = cluster.leader(group, TIMEOUT).await.map_err(|e| e.to_string())?;
         let status = cluster.node_status(leader).await.map_err(|e| e.to_string())?;
         let replica = status.replicas.iter().find(|replica| replica.group_id == group.0);
         let purged = replica.map_or(0, |replica| replica.purged_index);
@@ -39,8 +39,8 @@ async fn write_past(cluster: &Cluster, client: &Client, index: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replica_that_was_away_too_long_catches_up_by_snapshot() {
-    let cluster = forgetful().start().await.unwrap();
+async fn a_lagging_replica_catches_up_by_snapshot() {
+    let cluster = with_short_log().start().await.unwrap();
     let client = cluster.client().await.unwrap();
     let group = cluster.data_groups()[0];
     write(&client, 0, 50).await;
@@ -50,37 +50,37 @@ async fn a_replica_that_was_away_too_long_catches_up_by_snapshot() {
     lagging.kill().unwrap();
     write_past(&cluster, &client, last).await;
     lagging.start().unwrap();
-    lagging.wait_ready(PATIENCE).await.unwrap();
+    lagging.wait_ready(TIMEOUT).await.unwrap();
     cluster.assert_replicas_equal().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_that_starts_empty_catches_up_by_snapshot() {
-    let cluster = forgetful().prepare().unwrap();
+    let cluster = with_short_log().prepare().unwrap();
     for id in [1, 2] {
         cluster.node(NodeId(id)).start().unwrap();
     }
-    cluster.wait_ready(PATIENCE).await.unwrap();
+    cluster.wait_ready(TIMEOUT).await.unwrap();
     let client = cluster.client_of(NodeId(1)).await.unwrap();
     write_past(&cluster, &client, 100).await;
     cluster.node(NodeId(3)).start().unwrap();
-    cluster.wait_ready(PATIENCE).await.unwrap();
+    cluster.wait_ready(TIMEOUT).await.unwrap();
     cluster.assert_replicas_equal().await.unwrap();
 }
 
-/// More is written while the snapshot is sent than the log keeps behind a flush. Without what stands in the log behind the snapshot it would
-/// take another one, and that as long again.
+/// Clients write more during the snapshot transfer than the log normally retains. If the leader purged the entries
+/// after the snapshot, the replica would need one snapshot after another.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replica_catches_up_although_more_is_written_meanwhile_than_the_log_keeps() {
-    let cluster = forgetful().set("raft.snapshot_bytes_per_second", 256 << 10).prepare().unwrap();
+async fn a_replica_catches_up_while_writes_exceed_log_retention() {
+    let cluster = with_short_log().set("raft.snapshot_bytes_per_second", 256 << 10).prepare().unwrap();
     for id in [1, 2] {
         cluster.node(NodeId(id)).start().unwrap();
     }
-    cluster.wait_ready(PATIENCE).await.unwrap();
+    cluster.wait_ready(TIMEOUT).await.unwrap();
     let client = cluster.client_of(NodeId(1)).await.unwrap();
     let mut rng = StdRng::seed_from_u64(1);
     for n in 0..250 {
-        // Does not compress.
+        // Use incompressible values.
         let mut value = vec![0; 8 << 10];
         rng.fill(&mut value[..]);
         client.put(format!("large {n}"), value).await.unwrap();
@@ -94,29 +94,29 @@ async fn a_replica_catches_up_although_more_is_written_meanwhile_than_the_log_ke
         }
     };
     tokio::select! {
-        ready = late.wait_ready(PATIENCE) => ready.unwrap(),
-        () = writers => unreachable!("it goes on for ever"),
+        ready = late.wait_ready(TIMEOUT) => ready.unwrap(),
+        () = writers => unreachable!("the writer never stops"),
     }
     cluster.assert_replicas_equal().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_killed_while_it_receives_a_snapshot_still_catches_up() {
-    let cluster = forgetful().prepare().unwrap();
+    let cluster = with_short_log().prepare().unwrap();
     for id in [1, 2] {
         cluster.node(NodeId(id)).start().unwrap();
     }
-    cluster.wait_ready(PATIENCE).await.unwrap();
+    cluster.wait_ready(TIMEOUT).await.unwrap();
     let client = cluster.client_of(NodeId(1)).await.unwrap();
     write_past(&cluster, &client, 100).await;
     let late = cluster.node(NodeId(3));
-    // Killed at many different moments of its first minute of life.
+    // Kill the node at several points within its first second.
     for pause_ms in [20, 60, 120, 240, 480, 960] {
         late.start().unwrap();
         tokio::time::sleep(std::time::Duration::from_millis(pause_ms)).await;
         late.kill().unwrap();
     }
     late.start().unwrap();
-    late.wait_ready(PATIENCE).await.unwrap();
+    late.wait_ready(TIMEOUT).await.unwrap();
     cluster.assert_replicas_equal().await.unwrap();
 }

@@ -1,4 +1,4 @@
-//! What operators type, against a running cluster: for people and for scripts, and how refusals end.
+//! Operator commands against a running cluster: text output, JSON output and exit codes.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use drover_client::{Client, NodeId, TransactionStatus, TxnId};
 use drover_guards::{CrashPoint, Place};
 use drover_testkit::Cluster;
-use drover_testkit::cluster::{ClusterBuilder, PATIENCE, Split, drover_binary};
+use drover_testkit::cluster::{ClusterBuilder, Split, TIMEOUT, drover_binary};
 use drover_testkit::terminal::Terminal;
 use drover_testkit::wait::wait_until;
 use serde_json::Value;
@@ -15,14 +15,14 @@ use tokio::process::{Child, ChildStdout, Command};
 
 use crate::registered::all_can_move;
 
-/// How a command ended.
-struct Ended {
+/// The exit code and output of a command.
+struct CommandResult {
     code: i32,
     out: String,
     err: String,
 }
 
-/// A command line that talks to these nodes.
+/// Runs `drover` commands against these nodes.
 struct Cli {
     endpoints: String,
 }
@@ -39,20 +39,20 @@ impl Cli {
         command
     }
 
-    async fn run(&self, line: &str) -> Ended {
+    async fn run(&self, line: &str) -> CommandResult {
         let output = self.command(line).output().await.unwrap();
         let text = |bytes| String::from_utf8(bytes).unwrap();
-        Ended { code: output.status.code().unwrap(), out: text(output.stdout), err: text(output.stderr) }
+        CommandResult { code: output.status.code().unwrap(), out: text(output.stdout), err: text(output.stderr) }
     }
 
-    /// What a command prints that succeeds.
+    /// Runs a command that must succeed, and returns its output.
     async fn text(&self, line: &str) -> String {
-        let ended = self.run(line).await;
-        assert_eq!((ended.code, ended.err.as_str()), (0, ""), "{line}: {}", ended.out);
-        ended.out
+        let result = self.run(line).await;
+        assert_eq!((result.code, result.err.as_str()), (0, ""), "{line}: {}", result.out);
+        result.out
     }
 
-    /// The objects that it prints.
+    /// Runs a command with `--json`, and returns the objects that it prints.
     async fn objects(&self, line: &str) -> Vec<Value> {
         let text = self.text(&format!("{line} --json")).await;
         text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
@@ -64,26 +64,26 @@ impl Cli {
         objects.remove(0)
     }
 
-    /// The cluster says no, and that nothing was changed.
+    /// Asserts that the cluster refuses the command and reports that nothing changed.
     async fn refused(&self, line: &str, reason: &str) {
         for (line, as_json) in [(line.to_owned(), false), (format!("{line} --json"), true)] {
-            let ended = self.run(&line).await;
-            assert_eq!(ended.code, 4, "{line}: {}", ended.err);
-            let named = ended.err.starts_with(&format!("error: {reason}: "));
-            assert!(named && ended.err.contains("nothing was changed"), "{line}: {}", ended.err);
+            let result = self.run(&line).await;
+            assert_eq!(result.code, 4, "{line}: {}", result.err);
+            let named = result.err.starts_with(&format!("error: {reason}: "));
+            assert!(named && result.err.contains("nothing was changed"), "{line}: {}", result.err);
             if !as_json {
-                assert_eq!(ended.out, "", "{line}");
+                assert_eq!(result.out, "", "{line}");
                 continue;
             }
-            let failure: Value = serde_json::from_str(&ended.out).unwrap();
+            let failure: Value = serde_json::from_str(&result.out).unwrap();
             let error = &failure["error"];
-            let told = (&error["reason"], &error["certainty"], &failure["exit_code"]);
-            assert_eq!(told, (&reason.into(), &"definite".into(), &4.into()), "{line}: {failure}");
+            let reported = (&error["reason"], &error["certainty"], &failure["exit_code"]);
+            assert_eq!(reported, (&reason.into(), &"definite".into(), &4.into()), "{line}: {failure}");
         }
     }
 }
 
-/// The words of each line of a table, without its head.
+/// Splits each table row into words, skipping the header.
 fn rows(text: &str) -> Vec<Vec<&str>> {
     text.lines().skip(1).map(|line| line.split_whitespace().collect()).collect()
 }
@@ -92,12 +92,12 @@ fn numbers(value: &Value, name: &str) -> Vec<u64> {
     value.as_array().unwrap().iter().map(|item| item[name].as_u64().unwrap()).collect()
 }
 
-/// The first command of a script: nothing has told it what time it is in the cluster. Its own clock is right.
+/// A new client has a correct local clock, and has not yet learned the cluster's time.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_write_is_taken_by_a_cluster_whose_clocks_are_an_hour_ahead() {
+async fn a_write_succeeds_when_cluster_clocks_are_an_hour_ahead() {
     let cluster = Cluster::builder().data_groups(1).set("oracle.max_clock_step_ms", "6h").prepare().unwrap();
     cluster.nodes().iter().for_each(|node| node.shift_clock(3_600_000));
-    cluster.start_all(PATIENCE).await.unwrap();
+    cluster.start_all(TIMEOUT).await.unwrap();
     cluster.client().await.unwrap().put("library", "v").await.unwrap();
     let cli = Cli::of(&cluster);
     assert!(cli.text("kv put command v").await.starts_with("done at "));
@@ -105,7 +105,7 @@ async fn a_write_is_taken_by_a_cluster_whose_clocks_are_an_hour_ahead() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn routes_are_listed_shown_and_divided() {
+async fn routes_are_listed_shown_and_split() {
     let mut cluster = Cluster::builder().data_groups(2).start().await.unwrap();
     let cli = Cli::of(&cluster);
     let listed = cli.json("route list").await;
@@ -137,10 +137,10 @@ async fn routes_are_listed_shown_and_divided() {
     let text = cli.text("route show c").await;
     assert!(text.contains("the group owns [, n) since version 1;"), "{text}");
 
-    // A node that holds nothing has heard of no leader yet: those that tell the sizes are the leaders.
+    // A node without replicas knows no leaders yet. It learns them from the nodes that report the sizes.
     let fourth = cluster.join().await.unwrap();
     let cli = Cli { endpoints: cluster.node(fourth).grpc_address() };
-    let listed = wait_until("the node to know the newest routes", PATIENCE, async || {
+    let listed = wait_until("the node to know the newest routes", TIMEOUT, async || {
         let text = cli.text("route list").await;
         if text.starts_with(&format!("catalog version {}\n", version + 2)) { Ok(text) } else { Err(text) }
     });
@@ -158,7 +158,7 @@ async fn routes_are_listed_shown_and_divided() {
     assert_eq!(numbers(&listed["routes"], "leader").len(), 4);
 }
 
-/// A `route watch` that runs.
+/// A running `route watch` or `job watch` command.
 struct Watch {
     lines: Lines<BufReader<ChildStdout>>,
     _child: Child,
@@ -172,10 +172,14 @@ impl Watch {
     }
 
     async fn line(&mut self) -> String {
-        tokio::time::timeout(PATIENCE, self.lines.next_line()).await.expect("a line").unwrap().expect("it goes on")
+        tokio::time::timeout(TIMEOUT, self.lines.next_line())
+            .await
+            .expect("a line")
+            .unwrap()
+            .expect("the watch is running")
     }
 
-    /// The version of the next event, as people read it.
+    /// Reads the version of the next event from text output.
     async fn version(&mut self) -> u64 {
         loop {
             if let Some(version) = self.line().await.strip_prefix("catalog version ") {
@@ -190,25 +194,25 @@ impl Watch {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_watch_of_routes_goes_on_without_a_gap_when_its_node_restarts() {
+async fn a_route_watch_continues_without_gaps_when_its_node_restarts() {
     let cluster = Cluster::builder().data_groups(1).start().await.unwrap();
     let cli = Cli::of(&cluster);
     let first = cli.json("route list").await["version"].as_u64().unwrap();
     let route = cli.json("route list").await["routes"][0]["route"].as_u64().unwrap();
-    let mut people = Watch::start(&cli, "route watch");
+    let mut text_watch = Watch::start(&cli, "route watch");
     let mut script = Watch::start(&cli, "route watch --json");
     let snapshot = script.object().await;
     assert_eq!((&snapshot["version"], numbers(&snapshot["routes"], "route")), (&first.into(), vec![route]));
-    assert_eq!(people.version().await, first);
+    assert_eq!(text_watch.version().await, first);
 
-    // They follow the first of the nodes. It stops in order, then without, and comes back; each time routes change while it
-    // is away and after it has come back.
+    // Both watches use node 1, which is first terminated and then killed. Each time, routes change while it is down and
+    // after it restarts.
     let watched = cluster.node(NodeId(1));
     let mut version = first;
     for (down, keys) in [("terminated", ["y", "x"]), ("killed", ["w", "v"])] {
         match down {
             "killed" => watched.kill().unwrap(),
-            _ => assert!(watched.terminate(PATIENCE).await.unwrap().success()),
+            _ => assert!(watched.terminate(TIMEOUT).await.unwrap().success()),
         }
         for (at, key) in keys.into_iter().enumerate() {
             cli.json(&format!("route split {route} {key}")).await;
@@ -221,14 +225,14 @@ async fn a_watch_of_routes_goes_on_without_a_gap_when_its_node_restarts() {
             );
             let starts: Vec<_> = change["changed"].as_array().unwrap().iter().map(|route| &route["start"]).collect();
             assert_eq!(starts, ["", key], "{change}");
-            assert_eq!(people.version().await, version, "{down}");
+            assert_eq!(text_watch.version().await, version, "{down}");
             if at == 0 {
                 watched.start().unwrap();
-                cluster.wait_ready(PATIENCE).await.unwrap();
+                cluster.wait_ready(TIMEOUT).await.unwrap();
             }
         }
     }
-    // From a version that is known, without the routes of before. A node that was away may tell all of them instead.
+    // Resume from a known version, without a snapshot. Use node 2, because a restarted node may send a snapshot anyway.
     let cli = Cli { endpoints: cluster.node(NodeId(2)).grpc_address() };
     let mut later = Watch::start(&cli, &format!("route watch --json --from {}", first + 2));
     assert_eq!(later.object().await["version"], first + 3);
@@ -236,7 +240,7 @@ async fn a_watch_of_routes_goes_on_without_a_gap_when_its_node_restarts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_and_replicas_come_and_go() {
+async fn nodes_and_replicas_are_added_and_removed() {
     let mut cluster = Cluster::builder().data_groups(1).start().await.unwrap();
     assert_eq!(cluster.join().await.unwrap(), NodeId(4));
     let cli = Cli::of(&cluster);
@@ -278,14 +282,14 @@ async fn nodes_and_replicas_come_and_go() {
     cli.refused("node remove 4", "UNKNOWN_NODE").await;
     cli.refused("node drain 99", "UNKNOWN_NODE").await;
     assert_eq!(numbers(&cli.json("node list").await["nodes"], "node"), [1, 2, 3]);
-    assert!(!cluster.node(NodeId(4)).wait_exit(PATIENCE).await.unwrap().success());
+    assert!(!cluster.node(NodeId(4)).wait_exit(TIMEOUT).await.unwrap().success());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_version_is_held_back_and_the_audit_log_tells_who_did_what() {
+async fn the_version_is_frozen_and_the_audit_log_records_the_actor() {
     let cluster = Cluster::builder().data_groups(1).start().await.unwrap();
     let cli = Cli::of(&cluster);
-    let shown = wait_until("the version of the cluster to be known", PATIENCE, async || {
+    let shown = wait_until("the version of the cluster to be known", TIMEOUT, async || {
         let shown = cli.json("compat show").await;
         if shown["cluster_version"].is_null() { Err(shown) } else { Ok(shown) }
     });
@@ -313,9 +317,9 @@ async fn the_version_is_held_back_and_the_audit_log_tells_who_did_what() {
 
     cli.text("node drain 3 --actor ada").await;
     let events = cli.objects("audit --limit 3").await;
-    let told: Vec<_> = events.iter().map(|event| (event["actor"].as_str(), event["action"].as_str())).collect();
+    let reported: Vec<_> = events.iter().map(|event| (event["actor"].as_str(), event["action"].as_str())).collect();
     let by = |who, what| (Some(who), Some(what));
-    assert_eq!(told, [by("operator", "unfreeze"), by("operator", "unfreeze"), by("ada", "drain-node")]);
+    assert_eq!(reported, [by("operator", "unfreeze"), by("operator", "unfreeze"), by("ada", "drain-node")]);
     assert_eq!(events[2]["details"], "drains");
     let text = cli.text("audit --limit 1").await;
     assert!(text.starts_with(" seq") && text.ends_with("drains\n") && text.lines().count() == 2, "{text}");
@@ -323,9 +327,9 @@ async fn the_version_is_held_back_and_the_audit_log_tells_who_did_what() {
     assert!(all.windows(2).all(|pair| pair[0]["seq"].as_u64().unwrap() + 1 == pair[1]["seq"].as_u64().unwrap()));
 }
 
-/// What the operators of a transaction type.
+/// Covers the `txn` subcommands.
 #[tokio::test(flavor = "multi_thread")]
-async fn transactions_are_run_from_scripts_and_asked_about() {
+async fn transactions_are_run_from_scripts_and_queried() {
     let cluster = Cluster::builder().data_groups(2).start().await.unwrap();
     let cli = Cli::of(&cluster);
     let dir = tempfile::tempdir().unwrap();
@@ -336,9 +340,9 @@ async fn transactions_are_run_from_scripts_and_asked_about() {
     };
     let first = script("# two groups\nexpect-absent a\nput a 1\nput z 2\nget a\nget gone\n");
     assert_eq!(cli.text(&first).await, "a\t1\ngone\n");
-    let ended = cli.run(&first).await;
-    assert_eq!((ended.code, ended.out.as_str()), (1, ""), "{}", ended.err);
-    assert!(ended.err.contains("a is not as expected; nothing was changed"), "{}", ended.err);
+    let result = cli.run(&first).await;
+    assert_eq!((result.code, result.out.as_str()), (1, ""), "{}", result.err);
+    assert!(result.err.contains("a is not as expected; nothing was changed"), "{}", result.err);
     let second = script("expect z 2\nput m 3\ndelete a\nscan - - 2\n");
     assert_eq!(cli.text(&second).await, "m\t3\nz\t2\n");
     let shown = cli.objects(&script("get a\nget m\n")).await;
@@ -359,37 +363,37 @@ async fn transactions_are_run_from_scripts_and_asked_about() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn transactions_are_measured_and_the_bank_is_audited() {
+async fn transaction_benchmarks_run_and_audit_the_bank() {
     let split = Split::At(vec![b"bench/000000000100".to_vec()]);
     let cluster = Cluster::builder().data_groups(2).split(split).start().await.unwrap();
     let cli = Cli::of(&cluster);
     let options = "--clients 4 --keys 200 --accounts 5 --seconds 1 --warm-up 1ms";
     for mix in ["cas", "rmw", "txn-one-group", "txn-two-groups", "bank"] {
-        let ended = cli.run(&format!("bench --mix {mix} {options} --json")).await;
-        assert_eq!(ended.code, 0, "{mix}: {}", ended.err);
-        let report: Value = serde_json::from_str(&ended.out).unwrap();
+        let result = cli.run(&format!("bench --mix {mix} {options} --json")).await;
+        assert_eq!(result.code, 0, "{mix}: {}", result.err);
+        let report: Value = serde_json::from_str(&result.out).unwrap();
         assert_eq!((&report["failed"], report["missed"].is_u64()), (&0.into(), true), "{report}");
         assert!(report["by_request"][mix]["count"].as_u64().unwrap() > 0, "{report}");
         if mix == "cas" {
             let [kept, missed] = [&report["by_request"][mix]["count"], &report["missed"]].map(|n| n.as_u64().unwrap());
-            assert!(missed < kept, "most versions are as they were known: {report}");
+            assert!(missed < kept, "most comparisons should succeed: {report}");
         } else {
             assert!((0.0..1.0).contains(&report["abort_share"].as_f64().unwrap()), "{report}");
         }
     }
-    // Of the first half of the keys there is only one group.
-    let ended = cli.run("bench --mix txn-two-groups --keys 100 --seconds 1 --no-prefill").await;
-    assert!(ended.code == 5 && ended.err.contains("all keys lie in one group"), "{} {}", ended.code, ended.err);
+    // The first half of the keys is in a single group.
+    let result = cli.run("bench --mix txn-two-groups --keys 100 --seconds 1 --no-prefill").await;
+    assert!(result.code == 5 && result.err.contains("all keys lie in one group"), "{} {}", result.code, result.err);
 }
 
-/// A cluster in which `a` and `z` are locked, for a minute, by a transaction whose coordinator is gone.
+/// Starts a cluster in which a crashed coordinator has left one-minute locks on `a` and `z`.
 async fn with_lost_transaction(builder: ClusterBuilder) -> (Cluster, TxnId) {
     let cluster = builder.data_groups(2).set("txn.lock_ttl_ms", 60_000).start().await.unwrap();
     let node = cluster.node(NodeId(3));
     let point = CrashPoint::At(Place::TxnPrepared);
     node.crash_at(Some(&point.to_string()));
     node.restart().unwrap();
-    cluster.wait_ready(PATIENCE).await.unwrap();
+    cluster.wait_ready(TIMEOUT).await.unwrap();
     let through = Client::builder().endpoints([node.grpc_address()]).only_these_endpoints();
     let through = through.deadline(Duration::from_secs(2)).connect().await.unwrap();
     let txn = through.begin();
@@ -397,21 +401,21 @@ async fn with_lost_transaction(builder: ClusterBuilder) -> (Cluster, TxnId) {
     txn.put("a", "1");
     txn.put("z", "1");
     assert!(txn.commit().await.unwrap_err().is_unknown());
-    node.wait_crash(point, PATIENCE).await.unwrap();
+    node.wait_crash(point, TIMEOUT).await.unwrap();
     node.crash_at(None);
     node.start().unwrap();
-    cluster.wait_ready(PATIENCE).await.unwrap();
+    cluster.wait_ready(TIMEOUT).await.unwrap();
     (cluster, id)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_job_that_fails_for_an_old_lock_has_held_no_write_back_and_ends_when_it_is_retried() {
+async fn a_job_blocked_by_an_old_lock_fails_without_fencing_and_succeeds_on_retry() {
     let (cluster, txn) = with_lost_transaction(Cluster::builder().set("migration.catch_up_ms", 3_000)).await;
-    let (cli, client) = (Cli::of(&cluster), cluster.client().await.unwrap().with_deadline(PATIENCE));
+    let (cli, client) = (Cli::of(&cluster), cluster.client().await.unwrap().with_deadline(TIMEOUT));
     all_can_move(&client).await;
     let now_ms = async || client.put("y", "").await.unwrap().physical().unix_ms();
     let locked_by = now_ms().await;
-    wait_until("the lock to be a second old", PATIENCE, async || match now_ms().await - locked_by {
+    wait_until("the lock to be a second old", TIMEOUT, async || match now_ms().await - locked_by {
         1_000.. => Ok(()),
         ms => Err(format!("{ms} ms")),
     })
@@ -433,7 +437,7 @@ async fn a_job_that_fails_for_an_old_lock_has_held_no_write_back_and_ends_when_i
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_lost_coordinator_has_locked_is_listed_kept_alive_and_settled_by_hand() {
+async fn orphaned_locks_are_listed_kept_alive_and_resolved_manually() {
     let (cluster, id) = with_lost_transaction(Cluster::builder()).await;
     let (cli, client) = (Cli::of(&cluster), cluster.client().await.unwrap());
     let listed = cli.json("txn list").await;
@@ -449,7 +453,7 @@ async fn what_a_lost_coordinator_has_locked_is_listed_kept_alive_and_settled_by_
     let before = expires(client.transaction_status(id, "a").await.unwrap());
     let after = expires(client.keep_transaction_alive(id, "a").await.unwrap());
     assert!(after > before, "{before} {after}");
-    // Its coordinator might still be at work; only who knows better may end it.
+    // The coordinator might still be running, so resolving the transaction requires `--force`.
     cli.refused(&format!("txn resolve {id}"), "FAILED_PRECONDITION").await;
     cli.text(&format!("txn resolve {id} --force")).await;
     assert_eq!(rows(&cli.text("txn list").await), Vec::<Vec<&str>>::new());
@@ -461,12 +465,12 @@ async fn what_a_lost_coordinator_has_locked_is_listed_kept_alive_and_settled_by_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ranges_are_moved_by_command_and_jobs_are_followed_and_steered() {
+async fn move_jobs_are_started_watched_and_controlled() {
     let cluster = Cluster::builder().data_groups(2).start().await.unwrap();
     let cli = Cli::of(&cluster);
-    let client = cluster.client().await.unwrap().with_deadline(PATIENCE);
+    let client = cluster.client().await.unwrap().with_deadline(TIMEOUT);
     all_can_move(&client).await;
-    // So much that a job at the lowest rate stays under way, in versions of which each is paid for within seconds.
+    // Write enough to keep a job running at the lowest rate. Each version is small enough to copy within seconds.
     let noise: Vec<u8> = (0..256u32 << 10).map(|n| n.wrapping_mul(2_654_435_761).to_be_bytes()[0]).collect();
     for key in ["d", "e", "f"].repeat(8) {
         client.put(key, noise.clone()).await.unwrap();
@@ -482,10 +486,10 @@ async fn ranges_are_moved_by_command_and_jobs_are_followed_and_steered() {
     assert_eq!((&plan["start"], &plan["end"], &plan["keys"]), (&"c".into(), &"f".into(), &2.into()));
     let text = cli.text(&format!("route move {route} --to-group 3 --dry-run")).await;
     assert!(text.starts_with("would move [, n) from group 2 to group 3\n"), "{text}");
-    assert!(text.ends_with("nothing stands against it\n"), "{text}");
-    let ended = cli.run(&format!("route move {route} --to-group 9 --dry-run")).await;
-    assert_eq!((ended.code, ended.err.as_str()), (1, ""), "{}", ended.out);
-    assert!(ended.out.contains("would be refused: UNKNOWN_GROUP: "), "{}", ended.out);
+    assert!(text.ends_with("would be accepted\n"), "{text}");
+    let result = cli.run(&format!("route move {route} --to-group 9 --dry-run")).await;
+    assert_eq!((result.code, result.err.as_str()), (1, ""), "{}", result.out);
+    assert!(result.out.contains("would be refused: UNKNOWN_GROUP: "), "{}", result.out);
 
     cli.refused(&format!("route move {route} --to-group 9"), "UNKNOWN_GROUP").await;
     cli.refused(&format!("route move {route} --to-group 2"), "FAILED_PRECONDITION").await;
@@ -525,12 +529,12 @@ async fn ranges_are_moved_by_command_and_jobs_are_followed_and_steered() {
     let adjusted = cli.json(&format!("job adjust {id} --max-pause 300ms")).await;
     assert_eq!((&adjusted["max_pause_ms"], &adjusted["max_bytes_per_second"]), (&300.into(), &65_536.into()));
     cli.refused(&format!("job adjust {id} --max-rate 1KiB"), "INVALID_ARGUMENT").await;
-    assert_eq!(cli.run(&format!("job adjust {id}")).await.code, 2, "to what?");
+    assert_eq!(cli.run(&format!("job adjust {id}")).await.code, 2, "adjust needs an option");
 
-    // At a terminal it is a view that changes in place.
+    // On a terminal, the watch updates in place.
     let mut view = Terminal::start(cli.command(&format!("job watch {id}")).into_std()).unwrap();
     for part in [&format!("job {id} from group 2 to group 3: backfill"), "iB", " left, ", "projected pause "] {
-        view.see(part, PATIENCE).unwrap();
+        view.wait_for(part, TIMEOUT).unwrap();
     }
 
     let abandoned = cli.json(&format!("job abandon {id}")).await;
@@ -545,7 +549,7 @@ async fn ranges_are_moved_by_command_and_jobs_are_followed_and_steered() {
     let audit = cli.text("audit").await;
     assert!(audit.contains("start-job") && audit.contains(&format!("job {id}")), "{audit}");
 
-    // The range is free again. A move is followed to its end where that is asked for, otherwise it is told how to.
+    // The range can move again. With `--wait` the command follows the job; otherwise it prints how to watch it.
     let text = cli.text(&format!("route move {route} --from c --to-group 3 --wait")).await;
     assert!(text.starts_with(&format!("job {} from group 2 to group 3: planned\n", id + 1)), "{text}");
     assert!(text.ends_with(&format!("job {} from group 2 to group 3: done\n", id + 1)), "{text}");

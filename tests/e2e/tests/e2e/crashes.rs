@@ -1,4 +1,4 @@
-//! Acknowledged writes survive crashes of processes; refused ones never appear.
+//! Acknowledged writes survive process crashes, and refused writes never appear.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -7,13 +7,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use drover_client::{Client, IdempotencyKeys, RetryPolicy};
 use drover_testkit::Cluster;
-use drover_testkit::cluster::PATIENCE;
+use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::ledger::Ledger;
-use drover_testkit::nemesis::{Fault, strike};
+use drover_testkit::nemesis::{Fault, inject_faults};
 use drover_testkit::workload::Load;
 use tokio_util::sync::CancellationToken;
 
-/// Rows whose keys are spread over all groups, without end.
+/// Returns an infinite sequence of rows, spread over all groups.
 fn rows() -> impl Iterator<Item = (Bytes, Bytes)> + Send {
     (0u64..).map(|n| {
         let letter = char::from(b'a' + u8::try_from(n * 7 % 26).unwrap());
@@ -21,17 +21,18 @@ fn rows() -> impl Iterator<Item = (Bytes, Bytes)> + Send {
     })
 }
 
-/// Clients that retry under a name, and others that send once and give up soon, so that every kind of ending occurs. For each
-/// node there is one that knows no other: what it is given while the node is down never leaves it, and is refused.
+/// Returns clients that produce every kind of outcome. Some retry with idempotency keys, and some have no keys and a
+/// short deadline. One client is pinned to each node, so its writes are definitely refused while that node is down.
 async fn clients(cluster: &Cluster, each: usize) -> Vec<Client> {
-    let patient = Client::builder().endpoints(cluster.endpoints()).connect().await.unwrap();
-    let hasty = Client::builder().endpoints(cluster.endpoints()).idempotency_keys(IdempotencyKeys::Off);
-    let hasty = hasty.deadline(Duration::from_millis(300));
-    let mut clients = [vec![patient; each], vec![hasty.clone().connect().await.unwrap(); each]].concat();
+    let retrying = Client::builder().endpoints(cluster.endpoints()).connect().await.unwrap();
+    let short_deadline = Client::builder().endpoints(cluster.endpoints()).idempotency_keys(IdempotencyKeys::Off);
+    let short_deadline = short_deadline.deadline(Duration::from_millis(300));
+    let mut clients = [vec![retrying; each], vec![short_deadline.clone().connect().await.unwrap(); each]].concat();
     let twice = RetryPolicy { max_attempts: Some(2), ..RetryPolicy::default() };
     for node in cluster.nodes() {
-        let faithful = hasty.clone().endpoints([node.grpc_address()]).only_these_endpoints().retry(twice.clone());
-        clients.push(faithful.connect().await.unwrap());
+        let pinned =
+            short_deadline.clone().endpoints([node.grpc_address()]).only_these_endpoints().retry(twice.clone());
+        clients.push(pinned.connect().await.unwrap());
     }
     clients
 }
@@ -43,20 +44,20 @@ async fn load_while(cluster: &Cluster, faults: &[Fault], seed: u64) -> Arc<Ledge
     let clients = clients(cluster, 8).await;
     let groups = cluster.groups();
     let nemesis = async {
-        let struck = strike(cluster, &groups, faults, seed, 500, || ledger.tally().0).await;
+        let injected = inject_faults(cluster, &groups, faults, seed, 500, || ledger.tally().0).await;
         stop.cancel();
-        struck.unwrap();
+        injected.unwrap();
     };
     tokio::join!(load.run(clients, &ledger, &stop), nemesis);
     ledger
 }
 
 async fn audit(cluster: &Cluster, ledger: &Ledger) {
-    cluster.wait_ready(PATIENCE).await.unwrap();
+    cluster.wait_ready(TIMEOUT).await.unwrap();
     let (acknowledged, refused, unknown) = ledger.tally();
     eprintln!("{acknowledged} acknowledged, {refused} refused, {unknown} unknown");
-    assert!(acknowledged > 1000, "only {acknowledged} writes were acknowledged: too few to show anything");
-    assert!(refused > 0, "no write was refused: nothing shows that refused ones do not appear");
+    assert!(acknowledged > 1000, "only {acknowledged} writes were acknowledged");
+    assert!(refused > 0, "the test needs at least one refused write");
     for node in cluster.node_ids() {
         ledger.audit(&cluster.all_rows(node).await.unwrap()).assert_clean();
     }
@@ -64,7 +65,7 @@ async fn audit(cluster: &Cluster, ledger: &Ledger) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_acknowledged_write_is_lost_and_no_refused_one_appears_while_nodes_are_killed() {
+async fn node_kills_lose_no_acknowledged_write_and_apply_no_refused_write() {
     let cluster = Cluster::builder().start().await.unwrap();
     let faults =
         [Fault::KillAny, Fault::KillLeader, Fault::KillAny, Fault::KillLeader, Fault::StopLeader, Fault::KillAny];
@@ -73,7 +74,7 @@ async fn no_acknowledged_write_is_lost_and_no_refused_one_appears_while_nodes_ar
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn everything_is_there_after_all_nodes_were_killed_at_once() {
+async fn all_writes_survive_killing_every_node() {
     // Flushes and purges happen between the crashes, so that recovery starts from them.
     let builder = Cluster::builder().set("storage.flush_interval_ms", 500).set("raft.log_retention_entries", 100);
     let cluster = builder.set("raft.snapshot_entries", 500).start().await.unwrap();
@@ -82,33 +83,34 @@ async fn everything_is_there_after_all_nodes_were_killed_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_retry_under_one_name_applies_once_although_leaders_are_killed() {
+async fn idempotent_retries_apply_once_while_leaders_are_killed() {
     use drover_kv::{Expectation, Update};
 
     let cluster = Cluster::builder().data_groups(1).start().await.unwrap();
     let groups = cluster.data_groups();
-    let client = Client::builder().endpoints(cluster.endpoints()).deadline(PATIENCE).connect().await.unwrap();
+    let client = Client::builder().endpoints(cluster.endpoints()).deadline(TIMEOUT).connect().await.unwrap();
     let stop = CancellationToken::new();
     client.put("counter", "0").await.unwrap();
     let increments = AtomicUsize::new(0);
     let count = async {
         let mut value = 0u64;
         while !stop.is_cancelled() {
-            // If an attempt applied and its repetition were judged anew, the comparison would fail.
+            // The comparison would fail if a retry of an applied attempt were evaluated again.
             let expect = Expectation::Value(value.to_string().into());
             let update = Update::Put { value: (value + 1).to_string().into(), ttl_ms: None };
-            let answer = client.compare_and_set("counter", expect, update).await.unwrap();
-            assert!(matches!(answer, drover_client::CompareAndSet::Written { .. }), "at {value}: {answer:?}");
+            let response = client.compare_and_set("counter", expect, update).await.unwrap();
+            assert!(matches!(response, drover_client::CompareAndSet::Written { .. }), "at {value}: {response:?}");
             value += 1;
             increments.fetch_add(1, Ordering::Relaxed);
         }
         value
     };
     let nemesis = async {
-        let struck =
-            strike(&cluster, &groups, &[Fault::KillLeader; 4], 3, 50, || increments.load(Ordering::Relaxed)).await;
+        let injected =
+            inject_faults(&cluster, &groups, &[Fault::KillLeader; 4], 3, 50, || increments.load(Ordering::Relaxed))
+                .await;
         stop.cancel();
-        struck.unwrap();
+        injected.unwrap();
     };
     let (value, ()) = tokio::join!(count, nemesis);
     let found = client.get("counter").await.unwrap().unwrap();

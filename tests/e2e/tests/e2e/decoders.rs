@@ -1,4 +1,4 @@
-//! Every decoder on its seeds, on everything that a flipped bit or a cut makes of them, and on random bytes.
+//! Runs every decoder on its seeds, on all their truncations and bit flips, and on random bytes.
 
 use std::path::Path;
 
@@ -6,7 +6,7 @@ use drover_e2e::decoders::{ALL, named};
 use proptest::prelude::*;
 
 #[test]
-fn every_decoder_accepts_its_seeds_and_survives_each_cut_and_each_flipped_bit_of_them() {
+fn every_decoder_accepts_its_seeds_and_survives_truncations_and_bit_flips() {
     for decoder in ALL {
         let seeds = (decoder.seeds)();
         assert!(!seeds.is_empty(), "{} has no seeds", decoder.name);
@@ -25,13 +25,13 @@ fn every_decoder_accepts_its_seeds_and_survives_each_cut_and_each_flipped_bit_of
 }
 
 #[test]
-fn no_input_that_a_fuzzer_found_breaks_its_decoder_again() {
+fn fuzzer_regression_inputs_do_not_panic() {
     let found = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/found");
     let mut inputs = 0;
-    for folder in std::fs::read_dir(found).unwrap() {
-        let folder = folder.unwrap();
-        let decoder = named(folder.file_name().to_str().unwrap());
-        for input in std::fs::read_dir(folder.path()).unwrap() {
+    for directory in std::fs::read_dir(found).unwrap() {
+        let directory = directory.unwrap();
+        let decoder = named(directory.file_name().to_str().unwrap());
+        for input in std::fs::read_dir(directory.path()).unwrap() {
             (decoder.run)(&std::fs::read(input.unwrap().path()).unwrap());
             inputs += 1;
         }
@@ -58,7 +58,7 @@ fn every_decoder_has_a_fuzz_target_and_every_target_a_decoder() {
 }
 
 #[test]
-fn the_documentation_says_of_every_decoder_what_it_covers() {
+fn every_decoder_is_documented() {
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/fuzzing.md");
     let text = std::fs::read_to_string(docs).unwrap();
     let covered = text.split("\n## ").find(|section| section.starts_with("What is covered\n")).unwrap();
@@ -67,7 +67,7 @@ fn the_documentation_says_of_every_decoder_what_it_covers() {
     }
 }
 
-/// A seed with several places overwritten, doubled or removed.
+/// Generates a seed with several bytes overwritten, inserted, removed or duplicated.
 fn mutated() -> impl Strategy<Value = (usize, Vec<u8>)> {
     let edits = proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>(), 0u8..4), 1..12);
     (0..ALL.len(), any::<prop::sample::Index>(), edits).prop_map(|(decoder, seed, edits)| {

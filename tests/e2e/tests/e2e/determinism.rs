@@ -1,17 +1,17 @@
-//! Replicas agree although everything that apply must not look at differs between their nodes.
+//! Replicas stay identical although their nodes differ in everything that apply must not depend on.
 
 use std::time::Duration;
 
 use drover_client::{Client, CompatAction, End, Interval, NodeId, RouteId, Settled, WriteKind, WriteOptions};
 use drover_testkit::Cluster;
-use drover_testkit::cluster::PATIENCE;
+use drover_testkit::cluster::TIMEOUT;
 use futures::{StreamExt, TryStreamExt};
 
-/// The nodes differ in their clocks, by hours; in limits, retention and sizes; in how often they flush and what they keep of the
-/// log; and in what they know of the routes, since one of them has no replica of the default group. Every kind of command
-/// of a user goes through, with leaders on each of them.
+/// The nodes differ in clocks (by hours), limits, retention, sizes and flush intervals. Their route caches differ too,
+/// because one node has no replica of the default group. Every kind of user command runs with each of the first three
+/// nodes as leader.
 #[tokio::test(flavor = "multi_thread")]
-async fn h24_replicas_agree_although_configuration_clock_and_route_cache_of_their_nodes_differ() {
+async fn h24_replicas_agree_despite_different_settings_clocks_and_route_caches() {
     const HOUR_MS: i64 = 3_600_000;
     let (one, two, three) = (NodeId(1), NodeId(2), NodeId(3));
     let mut cluster = Cluster::builder()
@@ -31,8 +31,8 @@ async fn h24_replicas_agree_although_configuration_clock_and_route_cache_of_thei
     for (node, shift) in [(one, 0), (two, 5 * HOUR_MS), (three, -7 * HOUR_MS)] {
         cluster.node(node).shift_clock(shift);
     }
-    cluster.start_all(PATIENCE).await.unwrap();
-    // Follows the routes of another node, and so is behind it.
+    cluster.start_all(TIMEOUT).await.unwrap();
+    // This node gets its routes from another node, so its cache lags.
     let four = cluster.join().await.unwrap();
     let client = cluster.client().await.unwrap();
     for group in cluster.data_groups() {
@@ -44,7 +44,7 @@ async fn h24_replicas_agree_although_configuration_clock_and_route_cache_of_thei
         }
         commands(&client, round).await;
         settles_and_deletes(&client, round).await;
-        changes_of_the_cluster(&client, round, four).await;
+        operator_commands(&client, round, four).await;
     }
     cluster.assert_replicas_equal().await.unwrap();
     for group in cluster.data_groups() {
@@ -54,7 +54,7 @@ async fn h24_replicas_agree_although_configuration_clock_and_route_cache_of_thei
 }
 
 async fn lead(client: &Client, group: drover_client::GroupId, leader: NodeId) {
-    drover_testkit::wait::wait_until(&format!("node {leader} to lead group {group}"), PATIENCE, || async {
+    drover_testkit::wait::wait_until(&format!("node {leader} to lead group {group}"), TIMEOUT, || async {
         client.transfer_leader(group, leader).await.map_err(|error| error.to_string())
     })
     .await
@@ -82,7 +82,7 @@ async fn commands(client: &Client, round: usize) {
     client.split_route(routes.version, RouteId(route.route_id), at, "test").await.unwrap();
 }
 
-/// Named writes whose outcome is asked for, some of which were never sent, and deletes of whole ranges.
+/// Settles idempotent writes, some of which were never sent, and deletes a range.
 async fn settles_and_deletes(client: &Client, round: usize) {
     for n in 0..20 {
         let (key, name) = (format!("s{n:04}"), client.new_idempotency());
@@ -96,17 +96,17 @@ async fn settles_and_deletes(client: &Client, round: usize) {
         assert_eq!(matches!(settled, Settled::Applied { .. }), sent, "{settled:?}");
     }
     let letter = |n: usize| char::from(b'c' + u8::try_from(n).unwrap()).to_string();
-    // Over the boundaries of routes, and of groups.
+    // The range crosses route and group boundaries.
     let interval = Interval::new(letter(round), End::Key(letter(round + 14).into())).unwrap();
     let deleted = client.delete_range(interval.clone(), |_| {}).await.unwrap();
     assert!(deleted.deleted > 20, "{deleted:?}");
     assert_eq!(client.count(interval, None).await.unwrap(), 0);
 }
 
-/// What an operator does, but for replicas and splits, which are above.
-async fn changes_of_the_cluster(client: &Client, round: usize, node: NodeId) {
+/// Runs the operator commands other than replica changes and splits, which are covered above.
+async fn operator_commands(client: &Client, round: usize, node: NodeId) {
     let known = async || client.compat(CompatAction::Freeze, "test").await.map_err(|error| error.to_string());
-    drover_testkit::wait::wait_until("a version of the cluster that can be frozen", PATIENCE, known).await.unwrap();
+    drover_testkit::wait::wait_until("a version of the cluster that can be frozen", TIMEOUT, known).await.unwrap();
     for action in [CompatAction::Freeze, CompatAction::Show, CompatAction::Unfreeze, CompatAction::Unfreeze] {
         client.compat(action, "test").await.unwrap();
     }

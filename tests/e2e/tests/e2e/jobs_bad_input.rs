@@ -1,10 +1,10 @@
-//! Moves that are wrong, late or impossible: each is refused as `docs/errors.md` says, before anything was changed, and a
-//! dry run tells the same.
+//! Invalid, stale and impossible moves are refused as `docs/errors.md` describes, before anything changes. A dry run
+//! reports the same refusal.
 
 use drover_client::{CompatAction, GroupId, NodeId};
 use drover_kv::{Certainty, Reason};
 use drover_testkit::Cluster;
-use drover_testkit::cluster::{PATIENCE, build_with_version, drover_binary};
+use drover_testkit::cluster::{TIMEOUT, build_with_version, drover_binary};
 use drover_testkit::wait::wait_until;
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::cluster_client::ClusterClient;
@@ -16,10 +16,10 @@ use tokio::process::Command;
 use crate::disk_full::SmallDisk;
 use crate::job_requests::{Fixture, LEFT, RIGHT, key_range, noise, options};
 use crate::registered::all_can_move;
-use crate::upgrade::{OWN, cluster_version, replace};
+use crate::upgrade::{OWN_VERSION, cluster_version, replace};
 
 #[tokio::test]
-async fn a_move_of_what_is_not_there_or_to_where_it_cannot_go_is_refused_and_changes_nothing() {
+async fn invalid_moves_are_refused_and_change_nothing() {
     let mut this = Fixture::new().await;
     let good = this.good().await;
     type Request = v1::StartSplitMigrationRequest;
@@ -31,30 +31,25 @@ async fn a_move_of_what_is_not_there_or_to_where_it_cannot_go_is_refused_and_cha
         }),
         ("an unknown group", Reason::UnknownGroup, "99", Request { target_group: 99, ..good.clone() }),
         ("no group", Reason::UnknownGroup, "group 0", Request { target_group: 0, ..good.clone() }),
-        (
-            "the group that has it",
-            Reason::FailedPrecondition,
-            "group 2",
-            Request { target_group: LEFT, ..good.clone() },
-        ),
+        ("the current owner", Reason::FailedPrecondition, "group 2", Request { target_group: LEFT, ..good.clone() }),
         ("a key of another route", Reason::InvalidArgument, "z", {
             Request { what: Some(What::SplitKey("z".into())), ..good.clone() }
         }),
         ("the first key of the route", Reason::InvalidArgument, "nothing to split", {
             Request { what: Some(What::SplitKey("".into())), ..good.clone() }
         }),
-        ("the key behind the last one", Reason::InvalidArgument, "nothing to split", {
+        ("the end key of the route", Reason::InvalidArgument, "nothing to split", {
             Request { what: Some(What::SplitKey("n".into())), ..good.clone() }
         }),
-        ("a range over the end of the route", Reason::InvalidArgument, "does not hold all", {
+        ("a range over the end of the route", Reason::InvalidArgument, "does not contain all", {
             Request { what: key_range("c", Some("z")), ..good.clone() }
         }),
-        ("a range without end", Reason::InvalidArgument, "does not hold all", {
+        ("a range without end", Reason::InvalidArgument, "does not contain all", {
             Request { what: key_range("c", None), ..good.clone() }
         }),
         ("a reversed range", Reason::RangeReversed, "", Request { what: key_range("d", Some("c")), ..good.clone() }),
         ("no range", Reason::InvalidArgument, "split_key", Request { what: None, ..good.clone() }),
-        ("a version that is to come", Reason::VersionMismatch, "read the routes", {
+        ("a future version", Reason::VersionMismatch, "read the routes", {
             Request { expected_version: version + 1, ..good.clone() }
         }),
         ("no pause at all", Reason::InvalidArgument, "from 10 to 60000", {
@@ -63,41 +58,44 @@ async fn a_move_of_what_is_not_there_or_to_where_it_cannot_go_is_refused_and_cha
         ("a pause of weeks", Reason::InvalidArgument, "from 10 to 60000", {
             Request { options: options(&[("max_pause_ms", "9999999999")]), ..good.clone() }
         }),
-        ("a byte a second", Reason::InvalidArgument, "at least 65536", {
+        ("one byte per second", Reason::InvalidArgument, "at least 65536", {
             Request { options: options(&[("max_bytes_per_second", "1")]), ..good.clone() }
         }),
-        ("a rate that is no number", Reason::InvalidArgument, "whole number", {
+        ("a negative rate", Reason::InvalidArgument, "whole number", {
             Request { options: options(&[("max_bytes_per_second", "-5")]), ..good.clone() }
         }),
-        ("an unknown option", Reason::InvalidArgument, "there is no option \"speed\"; there are max_pause_ms", {
-            Request { options: options(&[("speed", "1")]), ..good.clone() }
-        }),
+        (
+            "an unknown option",
+            Reason::InvalidArgument,
+            "there is no option \"speed\"; valid options are max_pause_ms",
+            { Request { options: options(&[("speed", "1")]), ..good.clone() } },
+        ),
         ("a key that is too long", Reason::KeyTooLarge, "", {
             Request { what: Some(What::SplitKey(vec![b'c'; 5_000].into())), ..good.clone() }
         }),
     ];
-    for (case, reason, says, request) in table {
+    for (case, reason, fragment, request) in table {
         let message = this.refused(request, reason, case).await;
-        assert!(message.contains(says), "{case}: {message}");
+        assert!(message.contains(fragment), "{case}: {message}");
     }
 
-    // By a map that is not the newest.
-    let (looked_at, route) = (drover_client::CatalogVersion(version), drover_client::RouteId(route));
-    let halves = this.client.split_route(looked_at, route, "k", "test").await.unwrap();
-    this.knows(halves.version).await;
+    // The request uses a stale route map.
+    let (observed, route) = (drover_client::CatalogVersion(version), drover_client::RouteId(route));
+    let halves = this.client.split_route(observed, route, "k", "test").await.unwrap();
+    this.wait_version(halves.version).await;
     let message = this.refused(good.clone(), Reason::VersionMismatch, "an old version").await;
     assert!(message.contains("read the routes"), "{message}");
 
-    // Without an identity it is not known again; a dry run needs none.
-    let nameless = Request { request_id: "short".into(), ..this.good().await };
-    let error = this.start(nameless.clone()).await.unwrap_err();
+    // A move needs a valid request id so that retries are recognized. A dry run does not.
+    let bad_id = Request { request_id: "short".into(), ..this.good().await };
+    let error = this.start(bad_id.clone()).await.unwrap_err();
     assert_eq!((error.reason, error.is_unknown()), (Reason::InvalidArgument, false), "{error}");
-    assert_eq!(this.plan(nameless).await.refusal, None);
+    assert_eq!(this.plan(bad_id).await.refusal, None);
     assert_eq!(this.ids().await, [0u64; 0]);
 }
 
 #[tokio::test]
-async fn a_dry_run_tells_what_a_move_comes_to_and_creates_nothing() {
+async fn a_dry_run_estimates_the_move_and_creates_nothing() {
     let mut this = Fixture::new().await;
     for key in ["a", "c", "d", "e", "z"] {
         this.client.put(key, "v").await.unwrap();
@@ -119,54 +117,54 @@ async fn a_dry_run_tells_what_a_move_comes_to_and_creates_nothing() {
     assert_eq!((plan.refusal, plan.keys, plan.copy_ms), (None, Some(4), None));
 
     assert_eq!((this.ids().await, this.audit().await), (Vec::new(), audit));
-    // The dry run has not used up the id.
+    // The dry run has not consumed the request id.
     let job = this.start(good.clone()).await.unwrap();
     assert_eq!((job.start.clone(), job.end.clone(), job.from_route), ("c".into(), Some("n".into()), good.route_id));
     assert_eq!(this.audit().await, [(format!("job {}", job.job_id), "test".to_owned())]);
 }
 
 #[tokio::test]
-async fn a_dry_run_tells_how_long_the_copy_is_likely_to_take_once_a_range_was_moved() {
+async fn a_dry_run_estimates_copy_time_from_an_earlier_move() {
     let mut this = Fixture::new().await;
     this.fill().await;
     let good = this.good().await;
     assert_eq!(this.plan(good.clone()).await.likely_copy_ms, None);
-    // So slow that the time of its copy tells something.
+    // Copy slowly enough for the measured time to be meaningful.
     let slow = v1::StartSplitMigrationRequest { options: options(&[("max_bytes_per_second", "4194304")]), ..good };
     let job = this.start(slow).await.unwrap().job_id;
-    this.done(job).await;
+    this.wait_done(job).await;
     let rest = v1::StartSplitMigrationRequest { what: key_range("", Some("c")), ..this.good().await };
     let plan = this.plan(rest).await;
     assert!(plan.likely_copy_ms.is_some() && plan.likely_copy_ms >= plan.copy_ms, "{plan:?}");
 }
 
 #[tokio::test]
-async fn a_start_that_is_sent_again_gets_the_first_answer_whatever_has_become_of_the_routes() {
+async fn a_retried_start_returns_the_original_job_after_routes_change() {
     let mut this = Fixture::new().await;
     this.fill().await;
     let good = this.slow().await;
-    let job = this.start_held(good.clone()).await;
+    let job = this.start_paused(good.clone()).await;
     assert_eq!(this.start(good.clone()).await.unwrap(), job);
-    // The other route is divided: the version that the request names is over.
+    // Split the other route, which makes the request's version stale.
     let right = this.client.routes().await.unwrap();
     let route = drover_client::RouteId(right.routes[1].route_id);
-    let divided = this.client.split_route(right.version, route, "t", "test").await.unwrap();
-    assert!(divided.version > good.expected_version);
-    this.knows(divided.version).await;
+    let split = this.client.split_route(right.version, route, "t", "test").await.unwrap();
+    assert!(split.version > good.expected_version);
+    this.wait_version(split.version).await;
     assert_eq!(this.start(good.clone()).await.unwrap(), job);
     assert_eq!(this.ids().await, [job.job_id]);
-    // The same id for something else is no retry.
+    // A different request with the same id is not a retry.
     let other = v1::StartSplitMigrationRequest { target_group: 1, ..good };
     let error = this.start(other).await.unwrap_err();
     assert_eq!((error.reason, error.is_unknown()), (Reason::IdempotencyReused, false), "{error}");
 }
 
 #[tokio::test]
-async fn a_second_job_over_the_same_keys_is_refused_until_the_first_has_ended() {
+async fn a_job_that_overlaps_a_running_job_is_refused() {
     let mut this = Fixture::new().await;
     this.fill().await;
     let slow = this.slow().await;
-    let job = this.start_held(slow).await;
+    let job = this.start_paused(slow).await;
     let again = this.good().await;
     let table = [
         ("the same", again.what.clone()),
@@ -177,18 +175,18 @@ async fn a_second_job_over_the_same_keys_is_refused_until_the_first_has_ended() 
     for (case, what) in table {
         let request = v1::StartSplitMigrationRequest { what, target_group: 1, ..again.clone() };
         let message = this.refused(request, Reason::FailedPrecondition, case).await;
-        assert!(message.contains(&format!("job {} moves keys of", job.job_id)), "{case}: {message}");
+        assert!(message.contains(&format!("job {} is moving keys of", job.job_id)), "{case}: {message}");
     }
-    // What it does not touch may move; the key where it begins is not part of that.
-    let beside = v1::StartSplitMigrationRequest { what: key_range("", Some("c")), ..again };
-    let beside = this.start(beside).await.unwrap();
-    assert_eq!((beside.job_id, beside.end), (job.job_id + 1, Some("c".into())));
+    // An adjacent range may move, because its end key is exclusive.
+    let adjacent = v1::StartSplitMigrationRequest { what: key_range("", Some("c")), ..again };
+    let adjacent = this.start(adjacent).await.unwrap();
+    assert_eq!((adjacent.job_id, adjacent.end), (job.job_id + 1, Some("c".into())));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_move_is_refused_while_a_group_has_no_majority_or_a_node_cannot_take_part() {
+async fn a_move_is_refused_without_a_quorum_or_with_an_incapable_node() {
     let mut this = Fixture::over(Cluster::builder().nodes(3).data_groups(2).start().await.unwrap()).await;
-    // A node of an older build: it is live, and knows nothing of moves.
+    // Register a live node of an older build that does not support moves.
     let mut cluster = ClusterClient::connect(format!("http://{}", this.cluster.endpoints()[0])).await.unwrap();
     let old = v1::RegisterNodeRequest {
         store_id: vec![9; 16].into(),
@@ -209,11 +207,11 @@ async fn a_move_is_refused_while_a_group_has_no_majority_or_a_node_cannot_take_p
     let good = this.good().await;
     assert_eq!(this.plan(good).await.refusal, None);
 
-    // The target is left to one node, and that one is gone.
+    // Shrink the target group to one node, and kill that node.
     let target = GroupId(RIGHT);
     for node in [1, 2].map(NodeId) {
         this.client.remove_replicas(target, &[node], "test").await.unwrap();
-        wait_until("the replica to be gone", PATIENCE, || async {
+        wait_until("the replica to be gone", TIMEOUT, || async {
             let groups = this.client.groups().await.map_err(|error| error.to_string())?;
             let group = groups.into_iter().find(|group| group.group_id == RIGHT).unwrap();
             if group.replicas.iter().any(|replica| replica.node_id == node.0) {
@@ -226,7 +224,7 @@ async fn a_move_is_refused_while_a_group_has_no_majority_or_a_node_cannot_take_p
         .unwrap();
     }
     this.cluster.node(NodeId(3)).kill().unwrap();
-    wait_until("the node to count as gone", PATIENCE, || async {
+    wait_until("the node to be reported as down", TIMEOUT, || async {
         let nodes = this.client.nodes().await.map_err(|error| error.to_string())?;
         if nodes.iter().any(|node| node.node_id == 3 && node.live) { Err(format!("{nodes:?}")) } else { Ok(()) }
     })
@@ -238,14 +236,14 @@ async fn a_move_is_refused_while_a_group_has_no_majority_or_a_node_cannot_take_p
 }
 
 #[tokio::test]
-async fn a_move_is_refused_to_a_group_whose_replicas_have_stopped_on_live_nodes() {
+async fn a_move_to_a_group_with_stopped_replicas_is_refused() {
     let mut this = Fixture::new().await;
     let node = this.cluster.node(NodeId(1));
-    node.terminate(PATIENCE).await.unwrap();
-    // It names the store of the replica, which cannot be opened without it.
+    node.terminate(TIMEOUT).await.unwrap();
+    // The replica cannot open without this file, which names its store.
     std::fs::remove_file(node.data_dir().join("groups").join(RIGHT.to_string()).join("ACTIVE")).unwrap();
     node.start().unwrap();
-    wait_until("the replica to have stopped", PATIENCE, || async {
+    wait_until("the replica to have stopped", TIMEOUT, || async {
         let status = this.cluster.node_status(NodeId(1)).await.map_err(|error| error.to_string())?;
         let is_stopped = |replica: &v1::ReplicaStatus| replica.group_id == RIGHT && replica.role() == Role::Stopped;
         if status.replicas.iter().any(is_stopped) { Ok(()) } else { Err(format!("{status:?}")) }
@@ -257,11 +255,11 @@ async fn a_move_is_refused_to_a_group_whose_replicas_have_stopped_on_live_nodes(
     this.client.put("c", "the source serves").await.unwrap();
     let good = v1::StartSplitMigrationRequest { timeout_ms: 8_000, ..this.good().await };
     let message = this.refused(good, Reason::FailedPrecondition, "a target that has stopped").await;
-    assert!(message.contains("nobody answers as the leader of group 3"), "{message}");
+    assert!(message.contains("the leader of group 3, the move's target, does not respond"), "{message}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_move_is_refused_while_the_cluster_is_older_than_moves_or_frozen_there() {
+async fn a_move_is_refused_while_the_cluster_version_is_too_old() {
     let builds = tempfile::tempdir().unwrap();
     let old = Some(build_with_version("0.1", builds.path()).unwrap());
     let cluster = Cluster::builder().nodes(2).data_groups(2).prepare().unwrap();
@@ -269,7 +267,7 @@ async fn a_move_is_refused_while_the_cluster_is_older_than_moves_or_frozen_there
         node.set_binary(old.clone());
         node.start().unwrap();
     }
-    cluster.wait_ready(PATIENCE).await.unwrap();
+    cluster.wait_ready(TIMEOUT).await.unwrap();
     let mut this = Fixture::over(cluster).await;
     cluster_version(&this.client, "0.1").await;
     let too_low = async |this: &mut Fixture, case: &str| {
@@ -285,14 +283,14 @@ async fn a_move_is_refused_while_the_cluster_is_older_than_moves_or_frozen_there
     this.reconnect().await;
     too_low(&mut this, "frozen below").await;
     this.client.compat(CompatAction::Unfreeze, "test").await.unwrap();
-    cluster_version(&this.client, OWN).await;
+    cluster_version(&this.client, OWN_VERSION).await;
     let good = this.good().await;
     assert_eq!(this.plan(good).await.refusal, None);
 }
 
-/// Waits until node 1 has looked at its disk, and has so many bytes above its reserve.
-async fn node_has(this: &Fixture, is: impl Fn(&v1::NodeStatus, u64) -> bool) {
-    wait_until("the node to look at its disk", PATIENCE, || async {
+/// Waits until `is` accepts the status of node 1 and its free bytes above the reserve.
+async fn wait_disk(this: &Fixture, is: impl Fn(&v1::NodeStatus, u64) -> bool) {
+    wait_until("the node to check its disk", TIMEOUT, || async {
         let status = this.cluster.node_status(NodeId(1)).await.map_err(|error| error.to_string())?;
         let above = status.disk_free_bytes.saturating_sub(status.disk_reserve_bytes);
         if is(&status, above) { Ok(()) } else { Err(format!("{above} bytes above the reserve: {status:?}")) }
@@ -303,7 +301,7 @@ async fn node_has(this: &Fixture, is: impl Fn(&v1::NodeStatus, u64) -> bool) {
 
 #[tokio::test]
 #[cfg_attr(not(feature = "root-tests"), ignore = "needs root")]
-async fn a_copy_for_which_the_target_has_no_room_is_refused_before_there_is_a_job_and_when_it_is_retried_as_root() {
+async fn starting_or_retrying_a_move_is_refused_without_space_on_the_target_as_root() {
     const RESERVE: u64 = 32 << 20;
     let builder = Cluster::builder().nodes(1).data_groups(2).set("disk.reserve_bytes", RESERVE as i64);
     let builder = builder.set("disk.check_interval_ms", 50).set("storage.write_buffer_bytes", 1 << 20);
@@ -312,80 +310,80 @@ async fn a_copy_for_which_the_target_has_no_room_is_refused_before_there_is_a_jo
     let node = cluster.node(NodeId(1));
     let disk = SmallDisk::mount(node.data_dir(), 512);
     node.start().unwrap();
-    node.wait_ready(PATIENCE).await.unwrap();
+    node.wait_ready(TIMEOUT).await.unwrap();
     let mut this = Fixture::over(cluster).await;
     for n in 0..64 {
         this.client.put(format!("d{n:02}"), noise(1 << 20)).await.unwrap();
     }
     let good = this.good().await;
-    let bytes = wait_until("the range to be on disk", PATIENCE, || {
+    let bytes = wait_until("the range to be on disk", TIMEOUT, || {
         let mut distribution = this.distribution.clone();
         let request = v1::StartSplitMigrationRequest { dry_run: true, ..good.clone() };
         async move {
-            let answer = distribution.start_split_migration(request).await.map_err(|status| status.to_string())?;
-            let bytes = answer.into_inner().plan.unwrap().approximate_bytes.unwrap();
+            let response = distribution.start_split_migration(request).await.map_err(|status| status.to_string())?;
+            let bytes = response.into_inner().plan.unwrap().approximate_bytes.unwrap();
             if bytes > 48 << 20 { Ok(bytes) } else { Err(format!("{bytes} bytes")) }
         }
     })
     .await
     .unwrap();
-    assert_eq!(this.plan(good.clone()).await.refusal, None, "there is room for {bytes} bytes");
-    // Less than the copy fits above the reserve, whatever the Raft log gives back yet: the disk is not full, and has no room.
+    assert_eq!(this.plan(good.clone()).await.refusal, None, "there is space for {bytes} bytes");
+    // The disk is not full, but the copy does not fit above the reserve even if the Raft log frees space.
     let ballast = disk.leave_free(((RESERVE * 5 / 4) >> 20) + 4);
-    node_has(&this, |status, above| {
+    wait_disk(&this, |status, above| {
         assert!(!status.disk_full, "{status:?}");
         above < bytes
     })
     .await;
-    let message = this.refused(good.clone(), Reason::FailedPrecondition, "no room").await;
-    assert!(message.contains("node 1 holds a replica of group 3, and has no room"), "{message}");
+    let message = this.refused(good.clone(), Reason::FailedPrecondition, "no space").await;
+    assert!(message.contains("node 1 holds a replica of group 3 and has no space"), "{message}");
     std::fs::remove_file(ballast).unwrap();
-    node_has(&this, |_, above| above > 3 * bytes).await;
-    // What this move will take is not there for another one.
+    wait_disk(&this, |_, above| above > 3 * bytes).await;
+    // The space that this move needs is unavailable to other moves.
     let slow = v1::StartSplitMigrationRequest { options: options(&[("max_bytes_per_second", "1048576")]), ..good };
-    let job = this.start_held(slow).await;
-    let beside = v1::StartSplitMigrationRequest { what: key_range("a", Some("b")), ..this.good().await };
-    let plan = this.plan(beside.clone()).await;
+    let job = this.start_paused(slow).await;
+    let adjacent = v1::StartSplitMigrationRequest { what: key_range("a", Some("b")), ..this.good().await };
+    let plan = this.plan(adjacent.clone()).await;
     assert_eq!(plan.refusal, None);
     let pending = plan.rooms[0].pending_bytes;
     assert!((40 << 20..80 << 20).contains(&pending), "{pending} bytes of 64 MiB");
-    // It comes to a disk that is full, and fails. Then there is some room again, and not enough.
+    // The job fails on a full disk. Then some space is freed, but too little.
     let (resume, retry) = (this.change(job.job_id), this.change(job.job_id));
     let ballast = disk.leave_free((RESERVE >> 20) - 8);
-    node_has(&this, |status, _| status.disk_full).await;
+    wait_disk(&this, |status, _| status.disk_full).await;
     this.distribution.resume_split_job(resume).await.unwrap();
-    // Whoever follows it is told, and does not wait for somebody to look after it.
+    // `job watch` reports the failure and exits instead of waiting for an operator.
     let mut watch = Command::new(drover_binary().unwrap());
     watch.args(["job", "watch", &job.job_id.to_string(), "--endpoints", &this.cluster.endpoints().join(",")]);
-    let watched = tokio::time::timeout(PATIENCE, watch.kill_on_drop(true).output()).await.unwrap().unwrap();
+    let watched = tokio::time::timeout(TIMEOUT, watch.kill_on_drop(true).output()).await.unwrap().unwrap();
     let (out, err) = (String::from_utf8(watched.stdout).unwrap(), String::from_utf8(watched.stderr).unwrap());
     assert_eq!(watched.status.code(), Some(6), "{out}{err}");
     assert!(out.lines().last().unwrap().contains(": failed: "), "{out}");
     assert!(err.contains(&format!("drover job retry {}", job.job_id)), "{err}");
     std::fs::remove_file(ballast).unwrap();
     let ballast = disk.leave_free(((RESERVE * 5 / 4) >> 20) + 4);
-    node_has(&this, |status, above| !status.disk_full && above < 40 << 20).await;
+    wait_disk(&this, |status, above| !status.disk_full && above < 40 << 20).await;
     let refused = status_to_error(&this.distribution.retry_split_job(retry.clone()).await.unwrap_err());
     assert_eq!((refused.reason, refused.certainty), (Reason::FailedPrecondition, Certainty::Definite), "{refused}");
-    assert!(refused.message.contains("has no room for a copy"), "{refused}");
+    assert!(refused.message.contains("has no space for a copy"), "{refused}");
     std::fs::remove_file(ballast).unwrap();
-    node_has(&this, |_, above| above > 3 * bytes).await;
+    wait_disk(&this, |_, above| above > 3 * bytes).await;
     this.distribution.retry_split_job(retry).await.unwrap();
 
     let change = this.change(job.job_id);
     this.distribution.abandon_split_job(change).await.unwrap();
-    wait_until("nothing to be on its way", PATIENCE, || {
+    wait_until("no bytes to be pending", TIMEOUT, || {
         let mut distribution = this.distribution.clone();
-        let request = v1::StartSplitMigrationRequest { dry_run: true, ..beside.clone() };
+        let request = v1::StartSplitMigrationRequest { dry_run: true, ..adjacent.clone() };
         async move {
-            let answer = distribution.start_split_migration(request).await.map_err(|status| status.to_string())?;
-            let pending = answer.into_inner().plan.unwrap().rooms[0].pending_bytes;
+            let response = distribution.start_split_migration(request).await.map_err(|status| status.to_string())?;
+            let pending = response.into_inner().plan.unwrap().rooms[0].pending_bytes;
             if pending == 0 { Ok(()) } else { Err(pending.to_string()) }
         }
     })
     .await
     .unwrap();
-    // The node has to go before its disk does.
+    // Stop the node before unmounting its disk.
     drop(this);
     drop(disk);
 }

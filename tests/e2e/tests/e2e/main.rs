@@ -1,4 +1,4 @@
-//! Tests over real processes, and the decoders' seeds. One binary: each file by itself would link everything once more.
+//! Tests on real processes, and the decoder tests. They share one binary to save link time.
 
 #![allow(clippy::unwrap_used)]
 
@@ -7,31 +7,31 @@ mod bad_start;
 mod bench_move;
 mod catch_up;
 mod cli;
-mod come_back;
 mod compat;
 mod connect;
+mod corruption;
 mod crashes;
-mod damage;
 mod decoders;
 mod determinism;
 mod disk_full;
 mod drain;
 mod examples;
 mod interrupted_snapshot;
+mod job_control;
 mod job_requests;
 mod jobs_bad_input;
-mod jobs_under_way;
-mod large_answers;
+mod large_responses;
 mod linearizable;
 mod membership;
-mod move_courses;
 mod move_crashes;
-mod move_losses;
+mod move_failovers;
+mod move_scenarios;
 mod move_shapes;
 mod moves;
 mod moves_serializable;
 mod raised_limits;
 mod registered;
+mod rejoin;
 mod replicas;
 mod routes;
 mod serializable;

@@ -1,26 +1,26 @@
-//! A node crashes at each step of a move, where it drives the job, leads the source or leads the target. Each time the move
-//! comes to its end, nobody sees any of it but as time that passes, and nothing is left of it.
+//! The driver, the source leader or the target leader crashes at each step of a move. Every move must end, cost clients
+//! only latency, and leave no state behind.
 //!
-//! The table of the steps is [`CrashPoint::all`]: the code can crash nowhere else. [`cases`] says who has to crash there.
+//! [`CrashPoint::all`] lists every crash point in the code, and [`cases`] assigns the roles that crash at each.
 
 use std::time::{Duration, Instant};
 
 use drover_client::{JobId, JobPhase, NodeId};
 use drover_guards::{CrashPoint, JobMark, Moment, MoveEntry};
 use drover_testkit::Cluster;
-use drover_testkit::cluster::PATIENCE;
+use drover_testkit::cluster::TIMEOUT;
 
-use crate::move_courses::{Course, HASTY, PATIENT, Role, Scene, is_asked};
+use crate::move_scenarios::{Fixture, LONG_CATCH_UP, Role, SHORT_CATCH_UP, Scenario, is_operator_event};
 
 #[derive(Debug, Clone, Copy)]
 struct Case {
     point: CrashPoint,
     role: Role,
-    course: Course,
+    scenario: Scenario,
 }
 
-/// The groups whose logs hold an entry.
-fn places(entry: MoveEntry) -> &'static [Role] {
+/// Returns the roles whose groups log this entry.
+fn roles_logging(entry: MoveEntry) -> &'static [Role] {
     use MoveEntry::*;
     match entry {
         Arm | FenceWrites | Seal | FenceReads | Release => &[Role::Source],
@@ -29,72 +29,74 @@ fn places(entry: MoveEntry) -> &'static [Role] {
     }
 }
 
-/// Every step of a move, and everybody who can crash there.
+/// Returns every step of a move, with each role that can crash there.
 fn cases() -> Vec<Case> {
     let roles = |point| match point {
         CrashPoint::At(_) | CrashPoint::Txn(..) => vec![],
         CrashPoint::Move(_, moment) if moment.is_on_the_coordinator() => vec![Role::Migrator],
-        CrashPoint::Move(entry, _) => places(entry).to_vec(),
-        // People ask for it, by whichever node.
-        CrashPoint::Job(mark, moment) if is_asked(mark) && moment.is_on_the_coordinator() => vec![],
-        // Who drives the job holds the catalog as well: it is about to propose what it is about to send, and has the answer
-        // when it has applied it.
-        CrashPoint::Job(mark, Moment::Unproposed | Moment::Applied) if !is_asked(mark) => vec![],
+        CrashPoint::Move(entry, _) => roles_logging(entry).to_vec(),
+        // An operator sends this event, through any node.
+        CrashPoint::Job(mark, moment) if is_operator_event(mark) && moment.is_on_the_coordinator() => vec![],
+        // The driver also leads the catalog's group, so `Unproposed` coincides with `Unsent`, and `Applied` with
+        // `Answered`.
+        CrashPoint::Job(mark, Moment::Unproposed | Moment::Applied) if !is_operator_event(mark) => vec![],
         CrashPoint::Job(..) => vec![Role::Migrator],
     };
-    let of = |point| roles(point).into_iter().map(move |role| Case { point, role, course: Course::to(point) });
+    let of =
+        |point| roles(point).into_iter().map(move |role| Case { point, role, scenario: Scenario::reaching(point) });
     CrashPoint::all().flat_map(of).collect()
 }
 
-impl Scene {
-    /// Lets a node crash at a step, and come back; then the move comes to its end, and nothing is left of it.
+impl Fixture {
+    /// Crashes a node at a step and restarts it. Asserts that the move ends and leaves no state behind.
     async fn crash(&self, case: Case) {
-        let Case { point, role, course } = case;
+        let Case { point, role, scenario } = case;
         let began = Instant::now();
-        let (victim, job) = self.come_to_crash(case).await;
+        let (victim, job) = self.run_until_crash(case).await;
         let crashed = began.elapsed();
         if let CrashPoint::Job(JobMark::Abandon, _) = point {
-            // Whoever asked for it has no answer, and asks again. Who drives the job now waits as well.
+            // The operator got no response and retries. The new driver is paused too.
             self.shuttle.abandon(job).await.unwrap();
         }
         self.arm(None, None);
         self.cluster.node(victim).start().unwrap();
-        let ended = self.finish(job, course).await;
-        self.cluster.wait_ready(PATIENCE).await.unwrap();
-        assert_eq!(ended == JobPhase::Abandoned, course == Course::Abandoned, "{point} at the {role:?}: {ended:?}");
-        self.cluster.wait_nothing_left(false, PATIENCE).await.unwrap();
+        let ended = self.finish(job, scenario).await;
+        self.cluster.wait_ready(TIMEOUT).await.unwrap();
+        assert_eq!(ended == JobPhase::Abandoned, scenario == Scenario::Abandoned, "{point} at the {role:?}: {ended:?}");
+        self.cluster.wait_no_leftovers(false, TIMEOUT).await.unwrap();
         self.cluster.assert_replicas_equal().await.unwrap();
-        eprintln!("{point} at the {role:?}: {crashed:?} until it crashed, {:?} in all", began.elapsed());
+        eprintln!("{point} at the {role:?}: crashed after {crashed:?}, {:?} in total", began.elapsed());
     }
 
-    /// Moves the range until somebody crashes at the step: not every move comes to each. Who it is, and the job.
-    async fn come_to_crash(&self, case: Case) -> (NodeId, JobId) {
-        let Case { point, role, course } = case;
-        let until = Instant::now() + PATIENCE;
+    /// Repeats the move until the node crashes, because not every move reaches every step. Returns the node and the
+    /// job.
+    async fn run_until_crash(&self, case: Case) -> (NodeId, JobId) {
+        let Case { point, role, scenario } = case;
+        let until = Instant::now() + TIMEOUT;
         loop {
-            let [driver, source, target] = self.spread().await;
+            let [driver, source, target] = self.spread_leaders().await;
             let victim = match role {
                 Role::Migrator => driver,
                 Role::Source => source,
                 Role::Target => target,
             };
-            self.arm(Some((victim, point)), course.held());
-            let job = self.begin(course).await;
+            self.arm(Some((victim, point)), scenario.hold_point());
+            let job = self.begin(scenario).await;
             let release = || self.arm(Some((victim, point)), None);
             tokio::select! {
                 biased;
-                crashed = self.cluster.node(victim).wait_crash(point, 2 * PATIENCE) => {
+                crashed = self.cluster.node(victim).wait_crash(point, 2 * TIMEOUT) => {
                     crashed.unwrap();
                     return (victim, job);
                 }
-                _ = self.follow(course, self.cluster.node(driver), job, release) => {
-                    assert!(Instant::now() < until, "no move comes to {point} at the {role:?}");
+                _ = self.follow(scenario, self.cluster.node(driver), job, release) => {
+                    assert!(Instant::now() < until, "no move reached {point} at the {role:?}");
                 }
             }
         }
     }
 
-    /// One node crashes at a point; whoever drives a job waits at another.
+    /// Arms a crash point on one node, and a hold point on every node that might drive the job.
     fn arm(&self, crash: Option<(NodeId, CrashPoint)>, hold: Option<CrashPoint>) {
         for node in self.cluster.nodes() {
             let point = crash.filter(|(victim, _)| *victim == node.id()).map(|(_, point)| point);
@@ -104,15 +106,15 @@ impl Scene {
 }
 
 async fn every_crash_of(seed: u64, catch_up: Duration, which: impl Fn(&Case) -> bool) {
-    let scene = Scene::start(seed, catch_up, Cluster::builder()).await;
-    // Those of a tight pause last: they need the most time.
+    let fixture = Fixture::start(seed, catch_up, Cluster::builder()).await;
+    // Run the cases with a tight pause last, because they take longest.
     let mut cases: Vec<Case> = cases().into_iter().filter(which).collect();
-    cases.sort_by_key(|case| case.course == Course::Behind);
+    cases.sort_by_key(|case| case.scenario == Scenario::Behind);
     assert!(!cases.is_empty());
-    scene
+    fixture
         .under_load(async || {
             for case in cases {
-                scene.crash(case).await;
+                fixture.crash(case).await;
             }
         })
         .await;
@@ -120,33 +122,36 @@ async fn every_crash_of(seed: u64, catch_up: Duration, which: impl Fn(&Case) -> 
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
-async fn who_drives_a_move_crashes_before_and_after_each_step_of_the_groups_and_another_goes_on() {
-    every_crash_of(31, PATIENT, |case| case.role == Role::Migrator && matches!(case.point, CrashPoint::Move(..))).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep tier"]
-async fn who_drives_a_move_crashes_around_each_note_of_the_catalog_and_another_goes_on() {
-    every_crash_of(32, PATIENT, |case| matches!(case.point, CrashPoint::Job(..)) && case.course != Course::Failing)
+async fn a_move_survives_a_driver_crash_around_each_group_step() {
+    every_crash_of(31, LONG_CATCH_UP, |case| case.role == Role::Migrator && matches!(case.point, CrashPoint::Move(..)))
         .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
-async fn who_drives_a_move_crashes_around_the_notes_that_it_was_given_up_and_is_tried_again() {
-    every_crash_of(35, HASTY, |case| case.course == Course::Failing).await;
+async fn a_move_survives_a_driver_crash_around_each_catalog_event() {
+    every_crash_of(32, LONG_CATCH_UP, |case| {
+        matches!(case.point, CrashPoint::Job(..)) && case.scenario != Scenario::Failing
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
-async fn a_leader_of_the_source_crashes_around_each_step_and_the_move_comes_to_its_end() {
-    every_crash_of(33, PATIENT, |case| case.role == Role::Source).await;
+async fn a_move_survives_a_driver_crash_around_failure_and_retry() {
+    every_crash_of(35, SHORT_CATCH_UP, |case| case.scenario == Scenario::Failing).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
-async fn a_leader_of_the_target_crashes_around_each_step_and_the_move_comes_to_its_end() {
-    every_crash_of(34, PATIENT, |case| case.role == Role::Target).await;
+async fn a_move_survives_a_source_leader_crash_around_each_step() {
+    every_crash_of(33, LONG_CATCH_UP, |case| case.role == Role::Source).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_move_survives_a_target_leader_crash_around_each_step() {
+    every_crash_of(34, LONG_CATCH_UP, |case| case.role == Role::Target).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -156,5 +161,5 @@ async fn a_move_completes_when_each_role_crashes_around_the_cutover() {
         CrashPoint::Job(JobMark::HandOver, Moment::Committed),
         CrashPoint::Move(MoveEntry::Activate, Moment::Committed),
     ];
-    every_crash_of(36, PATIENT, |case| points.contains(&case.point)).await;
+    every_crash_of(36, LONG_CATCH_UP, |case| points.contains(&case.point)).await;
 }

@@ -1,5 +1,5 @@
-//! Moves of ranges of every shape, and moves while something else changes: each time everything can be read afterwards as it was,
-//! replicas are equal, and nothing is left of the move.
+//! Moves of unusual ranges, and moves concurrent with other changes. Afterwards all data must be intact, replicas must
+//! be equal, and no move state may remain.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use drover_client::{
 };
 use drover_guards::{CrashPoint, Place};
 use drover_testkit::Cluster;
-use drover_testkit::cluster::{ClusterBuilder, PATIENCE};
+use drover_testkit::cluster::{ClusterBuilder, TIMEOUT};
 use drover_testkit::ledger::Ledger;
 use drover_testkit::moves::{Pace, Shuttle};
 use drover_testkit::wait::wait_until;
@@ -22,24 +22,24 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio_util::sync::CancellationToken;
 
-const ME: &str = "test";
-/// So slow that something can happen meanwhile.
-const SLOWLY: Pace = Pace { max_bytes_per_second: Some(1 << 20), ..Pace::FREELY };
-/// So slowly that it waits for whatever is done meanwhile, and as fast as it goes.
-const CREEPING: Pace = Pace { max_bytes_per_second: Some(64 << 10), ..Pace::FREELY };
-const UNBOUNDED: Pace = Pace { max_bytes_per_second: Some(0), ..Pace::FREELY };
+const ACTOR: &str = "test";
+/// Slow enough for other operations to overlap the move.
+const SLOW: Pace = Pace { max_bytes_per_second: Some(1 << 20), ..Pace::RELAXED };
+/// Slow enough to outlast any concurrent operation in these tests.
+const VERY_SLOW: Pace = Pace { max_bytes_per_second: Some(64 << 10), ..Pace::RELAXED };
+const UNBOUNDED: Pace = Pace { max_bytes_per_second: Some(0), ..Pace::RELAXED };
 
 fn interval(start: &'static str, end: &'static str) -> Interval {
     Interval::new(start, End::Key(end.into())).unwrap()
 }
 
-/// A cluster with two data groups: the first owns all below `n`.
-struct Stage {
+/// A cluster with two data groups. The first owns the keys below `n`.
+struct Fixture {
     cluster: Cluster,
     client: Client,
 }
 
-impl Stage {
+impl Fixture {
     async fn new() -> Self {
         Self::of(Cluster::builder()).await
     }
@@ -55,42 +55,42 @@ impl Stage {
     }
 
     /// Moves a range to the other group.
-    async fn carry(&self, shuttle: &Shuttle, pace: Pace) {
-        let (_, target) = shuttle.ends().await.unwrap();
+    async fn move_range(&self, shuttle: &Shuttle, pace: Pace) {
+        let (_, target) = shuttle.direction().await.unwrap();
         let job = shuttle.begin(pace).await.unwrap();
-        assert_eq!(shuttle.ended(job, 2 * PATIENCE).await.unwrap(), JobPhase::Done);
-        assert_eq!(shuttle.ends().await.unwrap().0, target);
+        assert_eq!(shuttle.ended(job, 2 * TIMEOUT).await.unwrap(), JobPhase::Done);
+        assert_eq!(shuttle.direction().await.unwrap().0, target);
     }
 
     async fn put_all(&self, rows: impl IntoIterator<Item = (String, Bytes)>) -> BTreeMap<Bytes, Bytes> {
-        let mut book = BTreeMap::new();
+        let mut expected = BTreeMap::new();
         for (key, value) in rows {
             self.client.put(key.clone(), value.clone()).await.unwrap();
-            book.insert(key.into(), value);
+            expected.insert(key.into(), value);
         }
-        book
+        expected
     }
 
-    /// Through every node all rows are there and no other; nothing is left of moves.
-    async fn assert_all_is(&self, book: &BTreeMap<Bytes, Bytes>) {
+    /// Asserts that every node returns exactly these rows, and that no move state remains.
+    async fn assert_rows(&self, expected: &BTreeMap<Bytes, Bytes>) {
         for node in self.cluster.node_ids() {
             let rows = self.cluster.all_rows(node).await.unwrap();
             let keys = |rows: &BTreeMap<Bytes, Bytes>| rows.keys().cloned().collect::<Vec<_>>();
-            assert!(rows == *book, "through node {node}: {:?} instead of {:?}", keys(&rows), keys(book));
+            assert!(rows == *expected, "through node {node}: {:?} instead of {:?}", keys(&rows), keys(expected));
         }
-        self.assert_nothing_left().await;
+        self.assert_no_leftovers().await;
     }
 
-    async fn assert_nothing_left(&self) {
-        self.cluster.wait_ready(PATIENCE).await.unwrap();
-        self.cluster.wait_unlocked(PATIENCE).await.unwrap();
-        self.cluster.wait_nothing_left(true, PATIENCE).await.unwrap();
+    async fn assert_no_leftovers(&self) {
+        self.cluster.wait_ready(TIMEOUT).await.unwrap();
+        self.cluster.wait_unlocked(TIMEOUT).await.unwrap();
+        self.cluster.wait_no_leftovers(true, TIMEOUT).await.unwrap();
         self.cluster.assert_replicas_equal().await.unwrap();
     }
 }
 
-/// Writes while something goes on, and checks then that all that was acknowledged is there.
-async fn under_writes<T>(stage: &Stage, work: impl AsyncFnOnce() -> T) -> T {
+/// Runs `work` under write load, then checks that every acknowledged write is present.
+async fn under_writes<T>(fixture: &Fixture, work: impl AsyncFnOnce() -> T) -> T {
     let (ledger, stop) = (Arc::new(Ledger::new()), CancellationToken::new());
     let rows = (0u64..).map(|n| {
         let letter = char::from(b'a' + u8::try_from(n * 7 % 26).unwrap());
@@ -102,11 +102,11 @@ async fn under_writes<T>(stage: &Stage, work: impl AsyncFnOnce() -> T) -> T {
         stop.cancel();
         done
     };
-    let (_, done) = tokio::join!(load.run(vec![stage.client.clone(); 4], &ledger, &stop), working);
+    let (_, done) = tokio::join!(load.run(vec![fixture.client.clone(); 4], &ledger, &stop), working);
     let (acknowledged, refused, _) = ledger.tally();
     assert!(acknowledged > 100 && refused == 0, "{acknowledged} acknowledged, {refused} refused");
-    for node in stage.cluster.node_ids() {
-        let rows = stage.cluster.all_rows(node).await.unwrap();
+    for node in fixture.cluster.node_ids() {
+        let rows = fixture.cluster.all_rows(node).await.unwrap();
         let written = rows.into_iter().filter(|(key, _)| key[1..].starts_with(b"/written/")).collect();
         ledger.audit(&written).assert_clean();
     }
@@ -114,59 +114,63 @@ async fn under_writes<T>(stage: &Stage, work: impl AsyncFnOnce() -> T) -> T {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn two_ranges_change_places_at_once() {
-    let stage = Stage::new().await;
-    let (low, high) = (stage.shuttle(interval("c", "f")), stage.shuttle(interval("p", "s")));
+async fn two_ranges_swap_groups_concurrently() {
+    let fixture = Fixture::new().await;
+    let (low, high) = (fixture.shuttle(interval("c", "f")), fixture.shuttle(interval("p", "s")));
     for n in 0..30 {
         let letter = if n % 2 == 0 { "d" } else { "q" };
-        stage.client.put(format!("{letter}/much/{n}"), vec![b'm'; 100 << 10]).await.unwrap();
+        fixture.client.put(format!("{letter}/much/{n}"), vec![b'm'; 100 << 10]).await.unwrap();
     }
-    under_writes(&stage, async || {
+    under_writes(&fixture, async || {
         for _ in 0..4 {
-            let ends = (low.ends().await.unwrap(), high.ends().await.unwrap());
-            let (first, second) = (low.begin(CREEPING).await.unwrap(), high.begin(CREEPING).await.unwrap());
+            let direction = (low.direction().await.unwrap(), high.direction().await.unwrap());
+            let (first, second) = (low.begin(VERY_SLOW).await.unwrap(), high.begin(VERY_SLOW).await.unwrap());
             assert_ne!(first, second);
-            wait_until("both are being copied", PATIENCE, async || {
+            wait_until("both jobs to be copying", TIMEOUT, async || {
                 let phases = (low.phase(first).await?, high.phase(second).await?);
                 (phases == (JobPhase::Backfill, JobPhase::Backfill)).then_some(()).ok_or(format!("{phases:?}"))
             })
             .await
             .unwrap();
-            low.allow(first, SLOWLY).await.unwrap();
-            high.allow(second, SLOWLY).await.unwrap();
-            let (first, second) = tokio::join!(low.ended(first, PATIENCE), high.ended(second, PATIENCE));
+            low.adjust(first, SLOW).await.unwrap();
+            high.adjust(second, SLOW).await.unwrap();
+            let (first, second) = tokio::join!(low.ended(first, TIMEOUT), high.ended(second, TIMEOUT));
             assert_eq!((first.unwrap(), second.unwrap()), (JobPhase::Done, JobPhase::Done));
-            let turned = |(source, target)| (target, source);
-            assert_eq!((low.ends().await.unwrap(), high.ends().await.unwrap()), (turned(ends.0), turned(ends.1)));
+            let reversed = |(source, target)| (target, source);
+            assert_eq!(
+                (low.direction().await.unwrap(), high.direction().await.unwrap()),
+                (reversed(direction.0), reversed(direction.1))
+            );
         }
     })
     .await;
-    stage.assert_nothing_left().await;
+    fixture.assert_no_leftovers().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_range_moves_in_several_streams_and_no_copy_differs() {
-    let stage = Stage::of(Cluster::builder().set("migration.streams", 8).set("migration.chunk_bytes", 16 << 10)).await;
-    let shuttle = stage.shuttle(interval("c", "k"));
-    stage.put_all((0..200).map(|n| (format!("d/much/{n}"), Bytes::from(vec![b'm'; 10 << 10])))).await;
-    under_writes(&stage, async || {
+async fn a_range_moves_in_parallel_streams_without_a_checksum_mismatch() {
+    let fixture =
+        Fixture::of(Cluster::builder().set("migration.streams", 8).set("migration.chunk_bytes", 16 << 10)).await;
+    let shuttle = fixture.shuttle(interval("c", "k"));
+    fixture.put_all((0..200).map(|n| (format!("d/much/{n}"), Bytes::from(vec![b'm'; 10 << 10])))).await;
+    under_writes(&fixture, async || {
         for _ in 0..4 {
-            // Chunks cross the network.
-            let (source, target) = shuttle.ends().await.unwrap();
-            stage.cluster.spread([GroupId::DEFAULT, source, target]).await.unwrap();
-            let job = shuttle.begin(SLOWLY).await.unwrap();
-            assert_eq!(shuttle.ended(job, PATIENCE).await.unwrap(), JobPhase::Done);
+            // Separate the leaders, so that chunks cross the network.
+            let (source, target) = shuttle.direction().await.unwrap();
+            fixture.cluster.spread_leaders([GroupId::DEFAULT, source, target]).await.unwrap();
+            let job = shuttle.begin(SLOW).await.unwrap();
+            assert_eq!(shuttle.ended(job, TIMEOUT).await.unwrap(), JobPhase::Done);
             assert_eq!(shuttle.status(job).await.unwrap().job.unwrap().starts, 1);
         }
     })
     .await;
-    stage.assert_nothing_left().await;
-    assert_eq!(stage.client.count(interval("d/much/", "d/much0"), None).await.unwrap(), 200);
+    fixture.assert_no_leftovers().await;
+    assert_eq!(fixture.client.count(interval("d/much/", "d/much0"), None).await.unwrap(), 200);
 }
 
-/// The nodes whose replicas vote, once no change of the group is under way.
-async fn settled(client: &Client, group: GroupId) -> Vec<u64> {
-    wait_until(&format!("the change of group {group} to end"), PATIENCE, async || {
+/// Waits until the group has no membership change in progress, and returns its voters.
+async fn stable_voters(client: &Client, group: GroupId) -> Vec<u64> {
+    wait_until(&format!("the change of group {group} to end"), TIMEOUT, async || {
         let groups = client.groups().await.map_err(|error| error.to_string())?;
         let info = groups.into_iter().find(|info| info.group_id == group.0).ok_or("it is not listed")?;
         match info.replicas.iter().all(|replica| replica.state() == ReplicaState::Active && replica.votes) {
@@ -179,102 +183,102 @@ async fn settled(client: &Client, group: GroupId) -> Vec<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_range_moves_while_a_node_of_its_source_and_of_its_target_and_who_drives_the_move_are_replaced() {
-    let mut stage = Stage::new().await;
-    let new = stage.cluster.join().await.unwrap();
-    stage.client = stage.cluster.client().await.unwrap();
-    let shuttle = stage.shuttle(interval("c", "k"));
+async fn a_range_moves_while_source_target_and_driver_replicas_are_replaced() {
+    let mut fixture = Fixture::new().await;
+    let new = fixture.cluster.join().await.unwrap();
+    fixture.client = fixture.cluster.client().await.unwrap();
+    let shuttle = fixture.shuttle(interval("c", "k"));
     for n in 0..40 {
-        stage.client.put(format!("d/much/{n}"), vec![b'm'; 100 << 10]).await.unwrap();
+        fixture.client.put(format!("d/much/{n}"), vec![b'm'; 100 << 10]).await.unwrap();
     }
-    under_writes(&stage, async || {
-        // The source's replacement while the range goes, the target's while it comes back: the same group.
+    under_writes(&fixture, async || {
+        // Replace a replica of the source twice, of the target twice, and then of the default group.
         for at in 0..5 {
-            let (source, target) = shuttle.ends().await.unwrap();
+            let (source, target) = shuttle.direction().await.unwrap();
             let group = match at {
                 0 | 1 => source,
                 2 | 3 => target,
                 _ => GroupId::DEFAULT,
             };
-            let job = shuttle.begin(CREEPING).await.unwrap();
-            let members = settled(&stage.client, group).await;
-            let leader = stage.cluster.leader(group, PATIENCE).await.unwrap();
-            // First the new node takes the place of the leader, later whoever left comes back.
-            let comes = stage.cluster.node_ids().into_iter().find(|node| !members.contains(&node.0)).unwrap();
-            assert!(at > 1 || comes == new);
-            stage.client.add_replica(group, comes, ME).await.unwrap();
-            assert_eq!(settled(&stage.client, group).await.len(), 4);
-            stage.client.remove_replicas(group, &[leader], ME).await.unwrap();
-            assert!(!settled(&stage.client, group).await.contains(&leader.0));
-            assert_eq!(shuttle.phase(job).await.unwrap(), JobPhase::Backfill, "it did not last for the replacement");
-            shuttle.allow(job, UNBOUNDED).await.unwrap();
-            assert_eq!(shuttle.ended(job, PATIENCE).await.unwrap(), JobPhase::Done, "{source} to {target}");
+            let job = shuttle.begin(VERY_SLOW).await.unwrap();
+            let members = stable_voters(&fixture.client, group).await;
+            let leader = fixture.cluster.leader(group, TIMEOUT).await.unwrap();
+            // The new node replaces the leader at first. In later rounds, the removed node returns.
+            let joining = fixture.cluster.node_ids().into_iter().find(|node| !members.contains(&node.0)).unwrap();
+            assert!(at > 1 || joining == new);
+            fixture.client.add_replica(group, joining, ACTOR).await.unwrap();
+            assert_eq!(stable_voters(&fixture.client, group).await.len(), 4);
+            fixture.client.remove_replicas(group, &[leader], ACTOR).await.unwrap();
+            assert!(!stable_voters(&fixture.client, group).await.contains(&leader.0));
+            assert_eq!(shuttle.phase(job).await.unwrap(), JobPhase::Backfill, "the backfill ended too early");
+            shuttle.adjust(job, UNBOUNDED).await.unwrap();
+            assert_eq!(shuttle.ended(job, TIMEOUT).await.unwrap(), JobPhase::Done, "{source} to {target}");
         }
     })
     .await;
-    stage.assert_nothing_left().await;
-    assert_eq!(stage.client.count(interval("d/much/", "d/much0"), None).await.unwrap(), 40);
+    fixture.assert_no_leftovers().await;
+    assert_eq!(fixture.client.count(interval("d/much/", "d/much0"), None).await.unwrap(), 40);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_range_without_a_row_moves_and_takes_rows_then() {
-    let stage = Stage::new().await;
-    let shuttle = stage.shuttle(interval("c", "k"));
-    stage.carry(&shuttle, Pace::FREELY).await;
-    let book = stage.put_all([("c".to_owned(), Bytes::from_static(b"1")), ("j".to_owned(), "2".into())]).await;
-    stage.carry(&shuttle, Pace::FREELY).await;
-    stage.assert_all_is(&book).await;
+async fn an_empty_range_moves_and_then_accepts_writes() {
+    let fixture = Fixture::new().await;
+    let shuttle = fixture.shuttle(interval("c", "k"));
+    fixture.move_range(&shuttle, Pace::RELAXED).await;
+    let expected = fixture.put_all([("c".to_owned(), Bytes::from_static(b"1")), ("j".to_owned(), "2".into())]).await;
+    fixture.move_range(&shuttle, Pace::RELAXED).await;
+    fixture.assert_rows(&expected).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_range_of_one_key_moves_out_of_the_midst_of_others() {
-    let stage = Stage::new().await;
+async fn a_single_key_moves_without_its_neighbours() {
+    let fixture = Fixture::new().await;
     let rows = ["dd", "dda", "de", "dd\0", "dc"].map(|key| (key.to_owned(), Bytes::from(key)));
-    let book = stage.put_all(rows).await;
-    let shuttle = stage.shuttle(Interval::point("dd"));
+    let expected = fixture.put_all(rows).await;
+    let shuttle = fixture.shuttle(Interval::point("dd"));
     for _ in 0..2 {
-        stage.carry(&shuttle, Pace::FREELY).await;
+        fixture.move_range(&shuttle, Pace::RELAXED).await;
         for key in ["dd", "dda", "de", "dd\0", "dc"] {
-            let read = stage.client.get(key).await.unwrap();
+            let read = fixture.client.get(key).await.unwrap();
             assert_eq!(read.map(|version| version.value), Some(Bytes::from(key)));
         }
-        stage.assert_all_is(&book).await;
+        fixture.assert_rows(&expected).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_hot_key_moves_with_each_of_its_hundred_thousand_versions() {
+async fn a_hot_key_moves_with_all_its_versions() {
     const VERSIONS: usize = 100_000;
-    let stage = Stage::new().await;
+    let fixture = Fixture::new().await;
     let put = |n: usize| {
-        let client = stage.client.clone();
+        let client = fixture.client.clone();
         async move { (client.put("hot", n.to_string()).await.unwrap(), n) }
     };
     let written: BTreeMap<Timestamp, usize> =
         futures::stream::iter((0..VERSIONS).map(put)).buffer_unordered(512).collect().await;
     assert_eq!(written.len(), VERSIONS);
-    let shuttle = stage.shuttle(interval("c", "k"));
-    stage.carry(&shuttle, Pace::FREELY).await;
+    let shuttle = fixture.shuttle(interval("c", "k"));
+    fixture.move_range(&shuttle, Pace::RELAXED).await;
     let (last, newest) = written.last_key_value().unwrap();
-    let read = stage.client.get("hot").await.unwrap().unwrap();
+    let read = fixture.client.get("hot").await.unwrap().unwrap();
     assert_eq!((read.commit_ts, &read.value[..]), (*last, newest.to_string().as_bytes()));
-    let look = |(at, n): (&Timestamp, &usize)| {
-        let (client, at, n) = (stage.client.clone(), *at, *n);
+    let check = |(at, n): (&Timestamp, &usize)| {
+        let (client, at, n) = (fixture.client.clone(), *at, *n);
         async move {
             let read = client.get_at("hot", at).await.unwrap().unwrap();
             assert_eq!((read.commit_ts, &read.value[..]), (at, n.to_string().as_bytes()));
         }
     };
-    let looks = written.iter().step_by(17).map(look).collect::<Vec<_>>();
-    futures::stream::iter(looks).buffer_unordered(64).collect::<()>().await;
-    stage.assert_all_is(&[("hot".into(), newest.to_string().into())].into()).await;
+    let checks = written.iter().step_by(17).map(check).collect::<Vec<_>>();
+    futures::stream::iter(checks).buffer_unordered(64).collect::<()>().await;
+    fixture.assert_rows(&[("hot".into(), newest.to_string().into())].into()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_deleted_and_what_expires_during_the_move_stays_gone_and_is_there_in_the_past() {
-    let stage = Stage::new().await;
-    let (client, ttl) = (&stage.client, Duration::from_millis(1_500));
-    let mut book = stage.put_all((0..60).map(|n| (format!("d/much/{n}"), vec![b'm'; 100 << 10].into()))).await;
+async fn deleted_and_expired_keys_stay_gone_and_keep_their_history() {
+    let fixture = Fixture::new().await;
+    let (client, ttl) = (&fixture.client, Duration::from_millis(1_500));
+    let mut expected = fixture.put_all((0..60).map(|n| (format!("d/much/{n}"), vec![b'm'; 100 << 10].into()))).await;
     let mut deleted = Vec::new();
     for n in 0..20 {
         let key = format!("e/deleted/{n}");
@@ -282,9 +286,9 @@ async fn what_was_deleted_and_what_expires_during_the_move_stays_gone_and_is_the
         client.delete(key.clone()).await.unwrap();
         deleted.push((key, written));
     }
-    let shuttle = stage.shuttle(interval("c", "k"));
-    let job = shuttle.begin(SLOWLY).await.unwrap();
-    // Before the copy comes to them, and while what is written is listed.
+    let shuttle = fixture.shuttle(interval("c", "k"));
+    let job = shuttle.begin(SLOW).await.unwrap();
+    // Write keys on both sides of the copy's position, while writes are being tracked.
     let mut expiring = Vec::new();
     for n in 0..20 {
         let key = format!("{}/expires/{n}", if n % 2 == 0 { "c" } else { "j" });
@@ -294,56 +298,57 @@ async fn what_was_deleted_and_what_expires_during_the_move_stays_gone_and_is_the
         client.delete(key.clone()).await.unwrap();
         deleted.push((key, written));
     }
-    wait_until("all to expire", PATIENCE, async || {
+    wait_until("all to expire", TIMEOUT, async || {
         let left = client.count(interval("c/expires/", "c/expires0"), None).await.map_err(|error| error.to_string())?;
         if left == 0 { Ok(()) } else { Err(format!("{left} are left")) }
     })
     .await
     .unwrap();
     let status = shuttle.status(job).await.unwrap();
-    assert_eq!(status.job.unwrap().phase(), JobPhase::Backfill, "it is over before anything expired during it");
-    assert_eq!(shuttle.ended(job, PATIENCE).await.unwrap(), JobPhase::Done);
+    assert_eq!(status.job.unwrap().phase(), JobPhase::Backfill, "the backfill ended before the keys expired");
+    assert_eq!(shuttle.ended(job, TIMEOUT).await.unwrap(), JobPhase::Done);
     for (key, written) in deleted.iter().chain(&expiring) {
         assert_eq!(client.get(key.clone()).await.unwrap(), None, "{key}");
         let then = client.get_at(key.clone(), *written).await.unwrap().unwrap();
         assert_eq!(then.commit_ts, *written, "{key}");
     }
-    // What comes later at the same keys is not hidden.
+    // Later writes to the same keys are visible.
     for (key, _) in &expiring {
         client.put(key.clone(), "again").await.unwrap();
-        book.insert(key.clone().into(), "again".into());
+        expected.insert(key.clone().into(), "again".into());
     }
-    stage.assert_all_is(&book).await;
+    fixture.assert_rows(&expected).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_range_full_of_locks_whose_coordinators_are_gone_moves_when_they_are_resolved() {
+async fn a_range_with_many_orphaned_locks_moves_once_they_are_resolved() {
     const TXNS: usize = 10_000;
-    const AT_ONCE: usize = 1_000;
+    const BATCH: usize = 1_000;
     const PREPARED: CrashPoint = CrashPoint::At(Place::TxnPrepared);
-    // Each that waits keeps its locks alive: the more often, the less is left of a slow machine for those that are still to be prepared.
+    // Each paused transaction sends lock heartbeats. A long TTL keeps them from starving the remaining prepares on a
+    // slow machine.
     let builder = Cluster::builder().set("txn.lock_ttl_ms", 40_000).set("limits.max_requests", 20_000);
-    let stage = Stage::of(builder).await;
-    let (cluster, [here, there, lost]) = (&stage.cluster, [NodeId(1), NodeId(2), NodeId(3)]);
+    let fixture = Fixture::of(builder).await;
+    let (cluster, [here, there, lost]) = (&fixture.cluster, [NodeId(1), NodeId(2), NodeId(3)]);
     for (group, node) in [(GroupId::DEFAULT, here), (GroupId(2), here), (GroupId(3), there)] {
-        cluster.lead(group, node, PATIENCE).await.unwrap();
+        cluster.lead(group, node, TIMEOUT).await.unwrap();
     }
-    let book = stage.put_all([("c/free".to_owned(), Bytes::from_static(b"0"))]).await;
+    let expected = fixture.put_all([("c/free".to_owned(), Bytes::from_static(b"0"))]).await;
     let coordinator = cluster.node(lost);
     coordinator.arm(None, Some(PREPARED)).unwrap();
     let only = Client::builder().endpoints([coordinator.grpc_address()]).only_these_endpoints();
-    let client = only.deadline(4 * PATIENCE).max_in_flight(TXNS).connect().await.unwrap();
+    let client = only.deadline(4 * TIMEOUT).max_in_flight(TXNS).connect().await.unwrap();
     let mut txns = tokio::task::JoinSet::new();
     for n in 0..TXNS {
         let txn = client.begin();
-        // Where the first key is, the outcome is recorded.
+        // The first key is the primary, so alternate it between the groups.
         let keys = [format!("e/{n:05}"), format!("t/{n:05}")];
         let first = n % 2;
         txn.put(keys[first].clone(), "never");
         txn.put(keys[1 - first].clone(), "never");
         txns.spawn(txn.commit());
-        if txns.len().is_multiple_of(AT_ONCE) {
-            coordinator.wait_held(PREPARED, txns.len(), PATIENCE).await.unwrap();
+        if txns.len().is_multiple_of(BATCH) {
+            coordinator.wait_held(PREPARED, txns.len(), TIMEOUT).await.unwrap();
         }
     }
     coordinator.arm(None, None).unwrap();
@@ -351,19 +356,19 @@ async fn a_range_full_of_locks_whose_coordinators_are_gone_moves_when_they_are_r
     txns.shutdown().await;
     coordinator.start().unwrap();
 
-    let shuttle = stage.shuttle(interval("c", "k"));
+    let shuttle = fixture.shuttle(interval("c", "k"));
     let written = AtomicUsize::new(0);
     let stop = CancellationToken::new();
-    // Who meets no lock goes on writing while the move waits for those that do.
+    // Writes to unlocked keys continue while the move waits for the locks.
     let writing = async {
         while !stop.is_cancelled() {
-            stage.client.put("c/free", "0").await.unwrap();
+            fixture.client.put("c/free", "0").await.unwrap();
             written.fetch_add(1, Ordering::SeqCst);
         }
     };
     let moving = async {
-        let job = shuttle.begin(Pace::FREELY).await.unwrap();
-        wait_until("the job to wait for locks", PATIENCE, async || {
+        let job = shuttle.begin(Pace::RELAXED).await.unwrap();
+        wait_until("the job to wait for locks", TIMEOUT, async || {
             let status = shuttle.status(job).await.map_err(|error| error.to_string())?;
             let waits = format!("{status:?}");
             if waits.contains("hold locks") { Ok(()) } else { Err(waits) }
@@ -371,99 +376,101 @@ async fn a_range_full_of_locks_whose_coordinators_are_gone_moves_when_they_are_r
         .await
         .unwrap();
         let before = written.load(Ordering::SeqCst);
-        wait_until("writes beside the locks", PATIENCE, async || match written.load(Ordering::SeqCst) {
+        wait_until("writes to an unlocked key", TIMEOUT, async || match written.load(Ordering::SeqCst) {
             now if now > before + 10 => Ok(()),
             now => Err(format!("{now} after {before}")),
         })
         .await
         .unwrap();
-        let ended = shuttle.ended(job, 3 * PATIENCE).await.unwrap();
+        let ended = shuttle.ended(job, 3 * TIMEOUT).await.unwrap();
         stop.cancel();
         assert_eq!(ended, JobPhase::Done);
         let known = shuttle.status(job).await.unwrap().job.unwrap();
-        assert_eq!(known.fences, 1, "writes were held back in vain, for locks that were known to stand");
+        assert_eq!(known.fences, 1, "the job fenced writes despite known locks");
     };
     tokio::join!(writing, moving);
-    // Thousands of locks may be left outside of the range, and whoever reads there first has to resolve them all.
-    let mut others = stage.client.with_deadline(2 * PATIENCE).scan(ScanQuery::new(interval("t", "u")));
+    // Thousands of locks may remain outside the range, and the first reader must resolve them all.
+    let mut others = fixture.client.with_deadline(2 * TIMEOUT).scan(ScanQuery::new(interval("t", "u")));
     while let Some(page) = others.next_page().await.unwrap() {
         assert!(page.entries.is_empty(), "{:?} was never committed", page.entries[0].key);
     }
-    stage.assert_all_is(&book).await;
+    fixture.assert_rows(&expected).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_hears_of_no_new_routes_answers_nothing_by_its_old_ones() {
-    const HEARD: CrashPoint = CrashPoint::At(Place::RoutesHeard);
-    let Stage { cluster, .. } = Stage::new().await;
+async fn a_node_with_stale_routes_serves_no_stale_data() {
+    const ROUTES_RECEIVED: CrashPoint = CrashPoint::At(Place::RoutesHeard);
+    let Fixture { cluster, .. } = Fixture::new().await;
     let only = async |node: u64, deadline| {
         let endpoint = cluster.node(NodeId(node)).grpc_address();
         Client::builder().endpoints([endpoint]).only_these_endpoints().deadline(deadline).connect().await.unwrap()
     };
-    let (knowing, left) = (only(1, PATIENCE).await, only(3, Duration::from_secs(2)).await);
+    let (current, left) = (only(1, TIMEOUT).await, only(3, Duration::from_secs(2)).await);
     let version = async |client: &Client| client.routes().await.unwrap().version;
-    let stage = Stage { client: knowing, cluster };
-    let mut book = stage.put_all([("c/moves".to_owned(), "old".into()), ("t/stays".to_owned(), "old".into())]).await;
+    let fixture = Fixture { client: current, cluster };
+    let mut expected =
+        fixture.put_all([("c/moves".to_owned(), "old".into()), ("t/stays".to_owned(), "old".into())]).await;
     assert_eq!(left.get("c/moves").await.unwrap().unwrap().value, "old");
-    let deaf = stage.cluster.node(NodeId(3));
-    deaf.arm(None, Some(HEARD)).unwrap();
-    let shuttle = stage.shuttle(interval("c", "k"));
-    stage.carry(&shuttle, Pace::FREELY).await;
-    book.extend(stage.put_all([("c/moves".to_owned(), "new".into())]).await);
+    let stale_node = fixture.cluster.node(NodeId(3));
+    stale_node.arm(None, Some(ROUTES_RECEIVED)).unwrap();
+    let shuttle = fixture.shuttle(interval("c", "k"));
+    fixture.move_range(&shuttle, Pace::RELAXED).await;
+    expected.extend(fixture.put_all([("c/moves".to_owned(), "new".into())]).await);
 
     let before = version(&left).await;
-    assert!(before < version(&stage.client).await);
+    assert!(before < version(&fixture.client).await);
     for error in [
         left.get("c/moves").await.map(drop).unwrap_err(),
         left.put("c/moves", "lost").await.map(drop).unwrap_err(),
         left.compare_and_set("c/moves", Expectation::Value("old".into()), Update::Delete).await.map(drop).unwrap_err(),
         left.count(interval("a", "z"), None).await.map(drop).unwrap_err(),
     ] {
-        // On a busy machine the deadline may pass before the node has said that nothing was done; the rows tell in the end.
+        // On a busy machine the deadline may expire before the definite refusal arrives. The final scan checks that
+        // nothing was written.
         assert!(matches!(error.reason, Reason::Timeout | Reason::TimeoutIndefinite), "{error}");
     }
-    // What did not move is served.
+    // The node still serves keys that did not move.
     assert_eq!(left.get("t/stays").await.unwrap().unwrap().value, "old");
     assert_eq!(version(&left).await, before);
 
-    // It hears of them again; then it ends as it hears of the next ones, and knows them when it is back.
-    deaf.arm(None, None).unwrap();
-    wait_until("the routes to be known", PATIENCE, async || match left.get("c/moves").await {
+    // Let the node receive routes again. Then crash it on the next update, which it must know after the restart.
+    stale_node.arm(None, None).unwrap();
+    wait_until("the routes to be known", TIMEOUT, async || match left.get("c/moves").await {
         Ok(found) if found.as_ref().is_some_and(|found| found.value == "new") => Ok(()),
         other => Err(format!("{other:?}")),
     })
     .await
     .unwrap();
-    deaf.arm(Some(HEARD), None).unwrap();
-    stage.carry(&shuttle, Pace::FREELY).await;
-    deaf.wait_crash(HEARD, PATIENCE).await.unwrap();
-    deaf.arm(None, None).unwrap();
-    deaf.start().unwrap();
-    stage.cluster.wait_ready(PATIENCE).await.unwrap();
-    stage.assert_all_is(&book).await;
+    stale_node.arm(Some(ROUTES_RECEIVED), None).unwrap();
+    fixture.move_range(&shuttle, Pace::RELAXED).await;
+    stale_node.wait_crash(ROUTES_RECEIVED, TIMEOUT).await.unwrap();
+    stale_node.arm(None, None).unwrap();
+    stale_node.start().unwrap();
+    fixture.cluster.wait_ready(TIMEOUT).await.unwrap();
+    fixture.assert_rows(&expected).await;
 }
 
-/// Nothing else is in the way of this fence; the flush takes half a minute.
+/// Only the flush, which takes half a minute, delays this fence.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_fence_waits_for_a_store_that_flushes() {
+async fn a_fence_waits_for_a_running_flush() {
     let builder = Cluster::builder().set("storage.background_bytes_per_second", 1 << 20);
-    let stage = Stage::of(builder.set("storage.flush_interval_ms", 3_600_000)).await;
-    // More than a write buffer holds, beside the range; no codec makes it less.
+    let fixture = Fixture::of(builder.set("storage.flush_interval_ms", 3_600_000)).await;
+    // Overflow the write buffer with incompressible data outside the range.
     let mut value = vec![0; 2 << 20];
     StdRng::seed_from_u64(1).fill(&mut value[..]);
     let value = Bytes::from(value);
-    let mut book = stage.put_all((0..18).map(|n| (format!("a/{n}"), value.clone()))).await;
-    let shuttle = stage.shuttle(interval("c", "d"));
-    let job = shuttle.begin(Pace::FREELY).await.unwrap();
-    wait_until("the job to wait for the flush", PATIENCE, async || {
-        let status = stage.client.job(job).await.map_err(|error| error.to_string())?;
+    let mut expected = fixture.put_all((0..18).map(|n| (format!("a/{n}"), value.clone()))).await;
+    let shuttle = fixture.shuttle(interval("c", "d"));
+    let job = shuttle.begin(Pace::RELAXED).await.unwrap();
+    wait_until("the job to wait for the flush", TIMEOUT, async || {
+        let status = fixture.client.job(job).await.map_err(|error| error.to_string())?;
         let (known, progress) = (status.job.unwrap(), status.progress.unwrap_or_default());
-        assert_eq!(known.fences, 0, "writes were held back while the store flushes");
-        if progress.waits_for.contains("flush or compact") { Ok(()) } else { Err(progress.waits_for) }
+        assert_eq!(known.fences, 0, "the job fenced writes during the flush");
+        if progress.waits_for.contains("flushing, compacting") { Ok(()) } else { Err(progress.waits_for) }
     })
     .await
     .unwrap();
-    book.extend(stage.put_all([("c/meanwhile".to_owned(), value)]).await);
-    assert_eq!(shuttle.ended(job, 2 * PATIENCE).await.unwrap(), JobPhase::Done);
-    stage.assert_all_is(&book).await;
+    expected.extend(fixture.put_all([("c/meanwhile".to_owned(), value)]).await);
+    assert_eq!(shuttle.ended(job, 2 * TIMEOUT).await.unwrap(), JobPhase::Done);
+    fixture.assert_rows(&expected).await;
 }

@@ -1,4 +1,4 @@
-//! Ranges of a running cluster move between groups, while clients use them.
+//! Ranges move between groups while clients use them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use drover_client::{
     Client, End, GroupId, Interval, JobId, JobPhase, MoveRequest, MoveWhat, RouteId, SplitJobStatus, has_ended,
 };
 use drover_testkit::Cluster;
-use drover_testkit::cluster::PATIENCE;
+use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::ledger::Ledger;
 use drover_testkit::moves::Pace;
 use drover_testkit::workload::{Load, LoadReport};
@@ -16,30 +16,30 @@ use tokio_util::sync::CancellationToken;
 
 use crate::registered::all_live;
 
-/// The route that holds `key` now.
+/// Returns the catalog version and the route that contains `key`.
 async fn route_of(client: &Client, key: &str) -> (drover_client::CatalogVersion, drover_client::Route) {
     let routes = client.routes().await.unwrap();
     let after = routes.routes.partition_point(|route| route.start.as_ref() <= key.as_bytes());
     (routes.version, routes.routes[after - 1].clone())
 }
 
-/// Begins to move what of the route of `key` lies from there on to `target`.
+/// Starts moving the route of `key`, from that key on, to `target`.
 async fn start(client: &Client, key: &'static str, target: GroupId) -> JobId {
     let (expected, route) = route_of(client, key).await;
     let end = route.end.map_or(End::Unbounded, End::Key);
-    let asked = MoveRequest {
+    let request = MoveRequest {
         expected,
         route: RouteId(route.route_id),
         what: MoveWhat::Range(Interval::new(key, end).unwrap()),
         target,
-        max_pause: Pace::FREELY.max_pause,
+        max_pause: Pace::RELAXED.max_pause,
         max_bytes_per_second: None,
     };
-    JobId(client.start_move(&asked, "test").await.unwrap().job_id)
+    JobId(client.start_move(&request, "test").await.unwrap().job_id)
 }
 
 /// Waits until a job has ended.
-async fn ended(client: &Client, job: JobId) -> SplitJobStatus {
+async fn wait_ended(client: &Client, job: JobId) -> SplitJobStatus {
     let waiting = async {
         loop {
             let status = client.job(job).await.unwrap();
@@ -55,7 +55,7 @@ async fn ended(client: &Client, job: JobId) -> SplitJobStatus {
     }
 }
 
-/// Writes and reads what it wrote, until it is stopped; how long each of either took.
+/// A cluster with a write load that is recorded in a ledger.
 struct Traffic {
     cluster: Cluster,
     mover: Client,
@@ -71,7 +71,7 @@ impl Traffic {
         Self { cluster, mover, ledger: Arc::new(Ledger::new()), stop: CancellationToken::new() }
     }
 
-    /// Writes with 16 tasks while `work` goes on.
+    /// Writes with 16 tasks while `work` runs.
     async fn during<T>(&self, work: impl Future<Output = T>) -> (LoadReport, T) {
         let client = Client::connect(self.cluster.endpoints()).await.unwrap();
         let rows = (0u64..).map(|n| (format!("{:08}", n * 7_919 % 100_000_000).into(), Bytes::from(vec![b'v'; 100])));
@@ -84,13 +84,13 @@ impl Traffic {
         tokio::join!(load.run(vec![client; 16], &self.ledger, &self.stop), working)
     }
 
-    /// The other data group than that of the route of `key`.
+    /// Returns a data group that does not own `key`.
     async fn other_group(&self, key: &str) -> GroupId {
         let (_, route) = route_of(&self.mover, key).await;
         self.cluster.data_groups().into_iter().find(|group| group.0 != route.group_id).unwrap()
     }
 
-    async fn assert_whole(&self) {
+    async fn assert_intact(&self) {
         for node in self.cluster.node_ids() {
             self.ledger.audit(&self.cluster.all_rows(node).await.unwrap()).assert_clean();
         }
@@ -99,15 +99,15 @@ impl Traffic {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_range_moves_back_and_forth_under_writes_without_an_error_or_a_loss() {
-    // Twenty times there and back.
+async fn a_range_moves_back_and_forth_under_writes_without_errors_or_loss() {
+    // Twenty round trips.
     const MOVES: usize = 40;
     let traffic = Traffic::new().await;
     let moving = async {
         for _ in 0..MOVES {
             let target = traffic.other_group("05").await;
             let job = start(&traffic.mover, "05", target).await;
-            let status = ended(&traffic.mover, job).await;
+            let status = wait_ended(&traffic.mover, job).await;
             assert_eq!(status.job.unwrap().phase(), JobPhase::Done);
             assert_eq!(route_of(&traffic.mover, "05").await.1.group_id, target.0);
         }
@@ -123,25 +123,25 @@ async fn a_range_moves_back_and_forth_under_writes_without_an_error_or_a_loss() 
     );
     assert!(acknowledged > 100, "only {acknowledged} writes");
     assert_eq!((refused, unknown), (0, 0));
-    traffic.assert_whole().await;
+    traffic.assert_intact().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_range_moves_although_the_leaders_of_all_that_is_concerned_are_killed() {
+async fn a_range_moves_while_each_involved_leader_is_killed() {
     let traffic = Traffic::new().await;
     let moving = async {
         for n in 0..6 {
             let (_, route) = route_of(&traffic.mover, "05").await;
             let target = traffic.other_group("05").await;
             let victims = [GroupId::DEFAULT, GroupId(route.group_id), target];
-            let victim = traffic.cluster.leader(victims[n % 3], PATIENCE).await.unwrap();
+            let victim = traffic.cluster.leader(victims[n % 3], TIMEOUT).await.unwrap();
             let job = start(&traffic.mover, "05", target).await;
             tokio::time::sleep(Duration::from_millis(20 * n as u64)).await;
             traffic.cluster.node(victim).kill().unwrap();
-            let status = ended(&traffic.mover, job).await;
+            let status = wait_ended(&traffic.mover, job).await;
             assert_eq!(status.job.unwrap().phase(), JobPhase::Done);
             traffic.cluster.node(victim).start().unwrap();
-            traffic.cluster.wait_ready(PATIENCE).await.unwrap();
+            traffic.cluster.wait_ready(TIMEOUT).await.unwrap();
             all_live(&traffic.mover, 3).await;
         }
     };
@@ -150,5 +150,5 @@ async fn a_range_moves_although_the_leaders_of_all_that_is_concerned_are_killed(
     println!("{acknowledged} writes");
     assert!(acknowledged > 100, "only {acknowledged} writes");
     assert_eq!(refused, 0);
-    traffic.assert_whole().await;
+    traffic.assert_intact().await;
 }

@@ -1,4 +1,4 @@
-//! Limits that the operator has raised hold for every operation, through every node, and for clients that know nothing of them.
+//! Raised limits apply to every operation through every node, without any client configuration.
 
 use std::io::Write;
 
@@ -6,13 +6,13 @@ use bytes::Bytes;
 use drover_client::{Client, CompareAndSet, Interval, RetryPolicy, ScanQuery, Transaction};
 use drover_kv::{Certainty, Error, Expectation, Limits, Reason, Update};
 use drover_testkit::Cluster;
-use drover_testkit::cluster::{PATIENCE, drover_binary};
+use drover_testkit::cluster::{TIMEOUT, drover_binary};
 
-/// Above what a value and a key may have by default.
+/// These sizes exceed the default value and key limits.
 const VALUE_BYTES: usize = 9_000_000;
 const KEY_BYTES: usize = 5_000;
 
-/// Two data groups, one of which owns the keys below "n".
+/// Starts two data groups with raised limits. The first owns the keys below "n".
 async fn raised() -> Cluster {
     let limits =
         [("limits.key_bytes", "16KiB"), ("limits.value_bytes", "20MiB"), ("limits.batch_bytes", "40MiB")].into_iter();
@@ -50,12 +50,12 @@ async fn swap(txn: Transaction, left: Bytes, right: Bytes) -> Result<(), Error> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn values_and_keys_up_to_raised_limits_are_written_and_read_by_every_operation_through_every_node() {
+async fn raised_limits_apply_to_every_operation_through_every_node() {
     let cluster = raised().await;
     let (left, right) = (long_key(b'a'), long_key(b'z'));
     for node in cluster.node_ids() {
         let builder = Client::builder().endpoints([cluster.node(node).grpc_address()]).only_these_endpoints();
-        let client = builder.deadline(PATIENCE).connect().await.unwrap();
+        let client = builder.deadline(TIMEOUT).connect().await.unwrap();
         client.put(left.clone(), value(1)).await.unwrap();
         assert_eq!(client.get(left.clone()).await.unwrap().unwrap().value, value(1));
         let update = Update::Put { value: value(2), ttl_ms: None };
@@ -69,14 +69,14 @@ async fn values_and_keys_up_to_raised_limits_are_written_and_read_by_every_opera
         assert_eq!(scanned(&client).await, [(left.clone(), value(3)), (right.clone(), value(2))]);
         assert_eq!(client.delete_range(Interval::all(), |_| {}).await.unwrap().deleted, 2);
     }
-    cluster.assert_quiet_logs(&[]);
+    cluster.assert_no_warnings(&[]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_exceeds_raised_limits_is_refused_by_the_server_with_those_limits() {
+async fn the_server_refuses_requests_above_the_raised_limits() {
     let cluster = raised().await;
     let client = Client::builder().endpoints(cluster.endpoints()).retry(RetryPolicy::never());
-    let client = client.deadline(PATIENCE).connect().await.unwrap();
+    let client = client.deadline(TIMEOUT).connect().await.unwrap();
     client.put("k", value(1)).await.unwrap();
     let refused = |what: &str, error: Error, reason: Reason, limit: &str| {
         assert_eq!((error.reason, error.certainty), (reason, Certainty::Definite), "{what}: {error}");
@@ -87,14 +87,14 @@ async fn what_exceeds_raised_limits_is_refused_by_the_server_with_those_limits()
     let long = client.put(vec![b'k'; (16 << 10) + 1], "v").await.unwrap_err();
     refused("key", long, Reason::KeyTooLarge, "16384");
     let many = client.batch_get(vec!["k".into(); 5], None).await.unwrap_err();
-    refused("answer", many, Reason::BatchTooLarge, "41943040");
+    refused("response", many, Reason::BatchTooLarge, "41943040");
     let txn = client.begin();
     for key in ["k", "x", "z"] {
         txn.put(key, vec![0; 15 << 20]);
     }
     refused("transaction", txn.commit().await.unwrap_err(), Reason::BatchTooLarge, "41943040");
     assert_eq!(client.get("k").await.unwrap().unwrap().value, value(1));
-    // Whoever gives the client limits is refused by those.
+    // A client with its own limits enforces those.
     let narrow = Client::builder().endpoints(cluster.endpoints()).limits(Limits::default());
     let large = narrow.connect().await.unwrap().put("k", value(2)).await.unwrap_err();
     refused("limits of the client", large, Reason::ValueTooLarge, "8388608");

@@ -1,4 +1,4 @@
-//! Nodes that join and leave, and replicas that are added and removed, while clients write.
+//! Nodes join and leave, and replicas are added and removed, while clients write.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -6,9 +6,9 @@ use std::sync::Arc;
 use drover_client::{Client, GroupId, NewNode, NodeId, Reason, ReplicaState};
 use drover_guards::CrashPoint;
 use drover_testkit::Cluster;
-use drover_testkit::cluster::PATIENCE;
+use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::ledger::Ledger;
-use drover_testkit::nemesis::{Fault, strike};
+use drover_testkit::nemesis::{Fault, inject_faults};
 use drover_testkit::wait::wait_until;
 use drover_testkit::workload::Load;
 use drover_wire::proto::v1::WatchTopologyRequest;
@@ -16,11 +16,11 @@ use drover_wire::proto::v1::cluster_client::ClusterClient;
 use drover_wire::status_to_error;
 use tokio_util::sync::CancellationToken;
 
-const ME: &str = "test";
+const ACTOR: &str = "test";
 
-/// The nodes whose replicas vote, once no change of the group is under way.
-async fn settled(client: &Client, group: GroupId) -> Vec<u64> {
-    wait_until(&format!("the change of group {group} to end"), PATIENCE, || async {
+/// Waits until the group has no membership change in progress, and returns its voters.
+async fn stable_voters(client: &Client, group: GroupId) -> Vec<u64> {
+    wait_until(&format!("the change of group {group} to end"), TIMEOUT, || async {
         let groups = client.groups().await.map_err(|error| error.to_string())?;
         let info = groups.into_iter().find(|info| info.group_id == group.0).ok_or("it is not listed")?;
         match info.replicas.iter().all(|replica| replica.state() == ReplicaState::Active && replica.votes) {
@@ -33,13 +33,13 @@ async fn settled(client: &Client, group: GroupId) -> Vec<u64> {
 }
 
 async fn add(client: &Client, group: GroupId, node: NodeId) {
-    client.add_replica(group, node, ME).await.unwrap();
-    assert!(settled(client, group).await.contains(&node.0));
+    client.add_replica(group, node, ACTOR).await.unwrap();
+    assert!(stable_voters(client, group).await.contains(&node.0));
 }
 
 async fn remove(client: &Client, group: GroupId, nodes: &[NodeId]) {
-    client.remove_replicas(group, nodes, ME).await.unwrap();
-    let left = settled(client, group).await;
+    client.remove_replicas(group, nodes, ACTOR).await.unwrap();
+    let left = stable_voters(client, group).await;
     assert!(nodes.iter().all(|node| !left.contains(&node.0)), "{left:?}");
 }
 
@@ -50,11 +50,11 @@ fn rows() -> impl Iterator<Item = (bytes::Bytes, bytes::Bytes)> + Send {
     })
 }
 
-/// Waits until nothing is left on a node of a group's replica.
-async fn no_data_left(cluster: &Cluster, node: NodeId, group: GroupId) {
+/// Waits until a node has deleted its data for the group.
+async fn wait_data_deleted(cluster: &Cluster, node: NodeId, group: GroupId) {
     let path = cluster.node(node).data_dir().join("groups").join(group.to_string());
-    wait_until(&format!("{} to be removed", path.display()), PATIENCE, || async {
-        if path.exists() { Err("it is there") } else { Ok(()) }
+    wait_until(&format!("{} to be removed", path.display()), TIMEOUT, || async {
+        if path.exists() { Err("it still exists") } else { Ok(()) }
     })
     .await
     .unwrap();
@@ -80,24 +80,24 @@ async fn a_cluster_grows_from_three_nodes_to_five_and_back_under_traffic() {
         }
     }
     cluster.assert_replicas_equal().await.unwrap();
-    // The two with which the cluster began, the leaders among them.
+    // Remove two of the founding nodes, including any leaders on them.
     let leaving = [NodeId(1), NodeId(2)];
     for group in cluster.groups() {
         remove(&admin, group, &leaving).await;
         for node in leaving {
-            no_data_left(&cluster, node, group).await;
+            wait_data_deleted(&cluster, node, group).await;
         }
     }
     for node in leaving {
-        admin.remove_node(node, ME).await.unwrap();
-        let status = cluster.node(node).wait_exit(PATIENCE).await.unwrap();
+        admin.remove_node(node, ACTOR).await.unwrap();
+        let status = cluster.node(node).wait_exit(TIMEOUT).await.unwrap();
         assert!(!status.success());
         let log = cluster.node(node).log();
         assert!(log.contains("was removed from the cluster"), "{log}");
     }
-    // Some more rows by those that are left.
+    // The remaining nodes keep accepting writes.
     let before = ledger.tally().0;
-    wait_until("further rows", PATIENCE, || async {
+    wait_until("further rows", TIMEOUT, || async {
         if ledger.tally().0 > before + 100 { Ok(()) } else { Err("not yet") }
     })
     .await
@@ -110,19 +110,19 @@ async fn a_cluster_grows_from_three_nodes_to_five_and_back_under_traffic() {
     ledger.audit(&cluster.all_rows(NodeId(3)).await.unwrap()).assert_clean();
     cluster.assert_replicas_equal().await.unwrap();
     for group in cluster.groups() {
-        assert_eq!(settled(&admin, group).await, [3, 4, 5]);
+        assert_eq!(stable_voters(&admin, group).await, [3, 4, 5]);
     }
-    // All of it survives.
+    // The data survives a full restart.
     cluster.kill_all().unwrap();
     for node in [3, 4, 5].map(NodeId) {
         cluster.node(node).start().unwrap();
     }
-    cluster.wait_ready(PATIENCE).await.unwrap();
+    cluster.wait_ready(TIMEOUT).await.unwrap();
     ledger.audit(&cluster.all_rows(NodeId(5)).await.unwrap()).assert_clean();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_whose_disk_was_wiped_is_replaced_by_a_new_one_and_nothing_is_lost() {
+async fn a_wiped_node_is_replaced_without_data_loss() {
     let mut cluster = Cluster::builder().data_groups(2).start().await.unwrap();
     let client = Client::connect(cluster.endpoints()).await.unwrap();
     let ledger = Arc::new(Ledger::new());
@@ -135,20 +135,20 @@ async fn a_node_whose_disk_was_wiped_is_replaced_by_a_new_one_and_nothing_is_los
     for group in cluster.groups() {
         add(&client, group, new).await;
         remove(&client, group, &[NodeId(3)]).await;
-        assert_eq!(settled(&client, group).await, [1, 2, 4]);
+        assert_eq!(stable_voters(&client, group).await, [1, 2, 4]);
     }
-    client.remove_node(NodeId(3), ME).await.unwrap();
+    client.remove_node(NodeId(3), ACTOR).await.unwrap();
     ledger.audit(&cluster.all_rows(new).await.unwrap()).assert_clean();
     cluster.assert_replicas_equal().await.unwrap();
-    // Its number stays gone.
+    // The removed node's id cannot be reused.
     cluster.node(NodeId(3)).start().unwrap();
-    assert!(!cluster.node(NodeId(3)).wait_exit(PATIENCE).await.unwrap().success());
-    // The group does without another node, so the new one votes.
+    assert!(!cluster.node(NodeId(3)).wait_exit(TIMEOUT).await.unwrap().success());
+    // The groups survive the loss of another node, so the new one votes.
     cluster.node(NodeId(1)).kill().unwrap();
     client.put("zz", "v").await.unwrap();
 }
 
-/// A reason, and a part of what it is explained with.
+/// Asserts a definite refusal with this reason and a message that contains `part`.
 async fn assert_refused<T: std::fmt::Debug>(
     call: impl Future<Output = Result<T, drover_client::Error>>,
     reason: Reason,
@@ -160,25 +160,25 @@ async fn assert_refused<T: std::fmt::Debug>(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn changes_that_would_hurt_are_refused_and_change_nothing() {
+async fn unsafe_membership_changes_are_refused() {
     let mut cluster = Cluster::builder().data_groups(1).start().await.unwrap();
     let client = Client::connect(cluster.endpoints()).await.unwrap();
     let new = cluster.join().await.unwrap();
     let (group, n) = (GroupId(2), NodeId);
     let before = client.groups().await.unwrap();
     let failed = Reason::FailedPrecondition;
-    assert_refused(client.remove_replicas(group, &[n(1), n(2)], ME), failed, "a majority").await;
-    assert_refused(client.remove_replicas(group, &[n(1), n(2), n(3)], ME), failed, "no replica left").await;
-    assert_refused(client.remove_replicas(group, &[], ME), Reason::InvalidArgument, "no node was named").await;
-    assert_refused(client.remove_replicas(group, &[new], ME), failed, "holds no replica").await;
-    assert_refused(client.remove_replicas(group, &[n(9)], ME), failed, "holds no replica").await;
-    assert_refused(client.remove_replicas(GroupId(9), &[n(1)], ME), Reason::UnknownGroup, "no group 9").await;
-    assert_refused(client.add_replica(GroupId(9), new, ME), Reason::UnknownGroup, "no group 9").await;
-    assert_refused(client.add_replica(group, n(9), ME), Reason::UnknownNode, "no node 9").await;
-    assert_refused(client.add_replica(group, n(1), ME), failed, "already holds").await;
-    client.drain_node(new, true, ME).await.unwrap();
-    assert_refused(client.add_replica(group, new, ME), failed, "draining").await;
-    client.drain_node(new, false, ME).await.unwrap();
+    assert_refused(client.remove_replicas(group, &[n(1), n(2)], ACTOR), failed, "a majority").await;
+    assert_refused(client.remove_replicas(group, &[n(1), n(2), n(3)], ACTOR), failed, "no replica left").await;
+    assert_refused(client.remove_replicas(group, &[], ACTOR), Reason::InvalidArgument, "no nodes were specified").await;
+    assert_refused(client.remove_replicas(group, &[new], ACTOR), failed, "holds no replica").await;
+    assert_refused(client.remove_replicas(group, &[n(9)], ACTOR), failed, "holds no replica").await;
+    assert_refused(client.remove_replicas(GroupId(9), &[n(1)], ACTOR), Reason::UnknownGroup, "no group 9").await;
+    assert_refused(client.add_replica(GroupId(9), new, ACTOR), Reason::UnknownGroup, "no group 9").await;
+    assert_refused(client.add_replica(group, n(9), ACTOR), Reason::UnknownNode, "no node 9").await;
+    assert_refused(client.add_replica(group, n(1), ACTOR), failed, "already holds").await;
+    client.drain_node(new, true, ACTOR).await.unwrap();
+    assert_refused(client.add_replica(group, new, ACTOR), failed, "draining").await;
+    client.drain_node(new, false, ACTOR).await.unwrap();
     let stray = |capabilities| NewNode {
         store: [9; 16],
         grpc_address: "127.0.0.1:1".to_owned(),
@@ -187,33 +187,33 @@ async fn changes_that_would_hurt_are_refused_and_change_nothing() {
         capabilities,
     };
     let huge = vec!["x".repeat(10 << 20)];
-    assert_refused(client.register_node(&stray(huge), ME), Reason::InvalidArgument, "64 are allowed").await;
+    assert_refused(client.register_node(&stray(huge), ACTOR), Reason::InvalidArgument, "64 are allowed").await;
     let taken = NewNode { grpc_address: cluster.node(n(1)).grpc_address(), ..stray(Vec::new()) };
-    assert_refused(client.register_node(&taken, ME), Reason::WrongNode, "is the address of node 1").await;
+    assert_refused(client.register_node(&taken, ACTOR), Reason::WrongNode, "is the address of node 1").await;
     let old = NewNode { version: (0, 0), ..stray(Vec::new()) };
-    assert_refused(client.register_node(&old, ME), failed, "Upgrade the node").await;
+    assert_refused(client.register_node(&old, ACTOR), failed, "Upgrade the node").await;
     assert_eq!(client.groups().await.unwrap(), before);
     assert_eq!(client.nodes().await.unwrap().len(), 4);
 
-    // A replica that cannot catch up is called off, and nothing of it stays.
+    // Cancelling a replica that cannot catch up leaves no data behind.
     cluster.node(new).stop().unwrap();
-    client.add_replica(group, new, ME).await.unwrap();
-    assert_refused(client.add_replica(group, new, ME), failed, "already holds").await;
-    assert_refused(client.remove_replicas(group, &[n(1)], ME), failed, "node 4 is joining").await;
+    client.add_replica(group, new, ACTOR).await.unwrap();
+    assert_refused(client.add_replica(group, new, ACTOR), failed, "already holds").await;
+    assert_refused(client.remove_replicas(group, &[n(1)], ACTOR), failed, "node 4 is joining").await;
     client.put("k", "v").await.unwrap();
     remove(&client, group, &[new]).await;
     cluster.node(new).resume().unwrap();
-    no_data_left(&cluster, new, group).await;
-    // It may come again, as another replica.
+    wait_data_deleted(&cluster, new, group).await;
+    // The node can be added again, as a new replica.
     add(&client, group, new).await;
     cluster.assert_replicas_equal().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_joins_under_a_number_that_is_taken_or_into_another_cluster_is_told_so() {
+async fn joining_with_a_used_id_or_the_wrong_cluster_is_refused() {
     let cluster = Cluster::builder().data_groups(1).start().await.unwrap();
-    let stranger = Cluster::builder().nodes(1).data_groups(1).prepare().unwrap();
-    let node = stranger.node(NodeId(1));
+    let foreign = Cluster::builder().nodes(1).data_groups(1).prepare().unwrap();
+    let node = foreign.node(NodeId(1));
     let original: toml::Table = std::fs::read_to_string(node.config_path()).unwrap().parse().unwrap();
     let text = std::fs::read_to_string(cluster.node(NodeId(1)).config_path()).unwrap();
     let theirs = text.parse::<toml::Table>().unwrap()["cluster"]["id"].as_str().unwrap().to_owned();
@@ -225,43 +225,45 @@ async fn a_node_that_joins_under_a_number_that_is_taken_or_into_another_cluster_
         joined.insert("join".to_owned(), cluster.endpoints().join(",").into());
         std::fs::write(node.config_path(), table.to_string()).unwrap();
     };
-    let said = async |part: &str| {
+    let assert_exits_with = async |part: &str| {
         let from = node.log().len();
         node.start().unwrap();
-        assert!(!node.wait_exit(PATIENCE).await.unwrap().success());
+        assert!(!node.wait_exit(TIMEOUT).await.unwrap().success());
         let log = node.log()[from..].to_owned();
         assert!(log.contains(part), "{log}");
     };
     let ours = original["cluster"]["id"].as_str().unwrap().to_owned();
     join(&ours);
-    said("WRONG_CLUSTER").await;
-    // What this cluster knows is not told to nodes of another: they would give up what they shall keep.
+    assert_exits_with("WRONG_CLUSTER").await;
+    // The cluster must not send its topology to a node of another cluster, which would then delete its own replicas.
     let address = format!("http://{}", cluster.node(NodeId(1)).grpc_address());
     let mut client = ClusterClient::connect(address).await.unwrap();
     let request = WatchTopologyRequest { cluster_id: ours.clone(), ..Default::default() };
     let refused = client.watch_topology(request).await.unwrap_err();
     assert_eq!(status_to_error(&refused).reason, Reason::WrongCluster);
-    // The directory is one of its own cluster now.
+    // The data directory now belongs to the node's own cluster.
     join(&theirs);
-    said("it belongs to cluster").await;
+    assert_exits_with("it belongs to cluster").await;
     std::fs::remove_dir_all(node.data_dir()).unwrap();
-    // A new directory under a number that is taken.
-    said("must join under a new id").await;
+    // Try a new directory with a node id that is in use.
+    assert_exits_with("must join under a new id").await;
     assert_eq!(cluster.client().await.unwrap().nodes().await.unwrap().len(), 3);
 }
 
-/// Adds and removes replicas of all groups without end, one after the other, until `stop`; how many changes came to their end.
+/// Adds and removes replicas of each group in turn until `stop` is cancelled. Returns the number of accepted changes.
 async fn keep_changing(client: &Client, groups: &[GroupId], nodes: u64, stop: &CancellationToken) -> usize {
     let mut changes = 0;
     for round in 0.. {
         let group = groups[round % groups.len()];
-        let members = settled(client, group).await;
+        let members = stable_voters(client, group).await;
         let absent = (1..=nodes).find(|node| !members.contains(node));
-        // The catalog may be between two leaders, and a live node may count as silent for a moment: the next round tries
-        // again. What was decided goes on in any case.
+        // The catalog may have no leader, or a live node may briefly count as down. The next round retries, and
+        // accepted changes proceed regardless.
         let decided = match absent {
-            Some(node) => client.add_replica(group, NodeId(node), ME).await,
-            None => client.remove_replicas(group, &[NodeId(members[round / groups.len() % members.len()])], ME).await,
+            Some(node) => client.add_replica(group, NodeId(node), ACTOR).await,
+            None => {
+                client.remove_replicas(group, &[NodeId(members[round / groups.len() % members.len()])], ACTOR).await
+            }
         };
         match decided {
             Ok(_) => changes += 1,
@@ -275,12 +277,12 @@ async fn keep_changing(client: &Client, groups: &[GroupId], nodes: u64, stop: &C
             return changes;
         }
     }
-    unreachable!("the rounds have no end")
+    unreachable!("the loop is infinite")
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn members_change_while_nodes_are_killed_and_nothing_is_lost() {
-    // Short logs, so that replicas that come or were away get snapshots.
+async fn membership_changes_under_node_kills_lose_no_data() {
+    // Keep logs short, so that new and lagging replicas need snapshots.
     let builder = Cluster::builder().data_groups(2).set("raft.log_retention_entries", 50);
     let builder = builder.set("raft.snapshot_entries", 200).set("raft.purge_batch_entries", 1);
     let mut cluster = builder.set("storage.flush_interval_ms", 300).start().await.unwrap();
@@ -293,16 +295,16 @@ async fn members_change_while_nodes_are_killed_and_nothing_is_lost() {
     let faults =
         [Fault::KillAny, Fault::KillLeader, Fault::KillAny, Fault::KillLeader, Fault::StopLeader, Fault::KillAny];
     let nemesis = async {
-        let struck = strike(&cluster, &groups, &faults, 7, 300, || ledger.tally().0).await;
+        let injected = inject_faults(&cluster, &groups, &faults, 7, 300, || ledger.tally().0).await;
         stop.cancel();
-        struck.unwrap();
+        injected.unwrap();
     };
     let (_, (), changes) =
         tokio::join!(load.run(clients, &ledger, &stop), nemesis, keep_changing(&admin, &groups, 4, &stop));
-    cluster.wait_ready(PATIENCE).await.unwrap();
+    cluster.wait_ready(TIMEOUT).await.unwrap();
     assert!(changes > 6, "only {changes} changes");
     for group in cluster.groups() {
-        settled(&admin, group).await;
+        stable_voters(&admin, group).await;
     }
     for node in cluster.node_ids() {
         ledger.audit(&cluster.all_rows(node).await.unwrap()).assert_clean();
@@ -310,10 +312,10 @@ async fn members_change_while_nodes_are_killed_and_nothing_is_lost() {
     cluster.assert_replicas_equal().await.unwrap();
 }
 
-/// A node hangs while its replica is removed and a new one is wanted in its place. When it goes on it holds the old replica
-/// still, with a log that would do. It must not become the new one: the node is about to remove it.
+/// A node hangs while its replica is removed and added again. When it resumes, it still has the old replica with a
+/// usable log. That replica must not act as the new one, because the node is about to delete it.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replica_of_a_node_that_hung_does_not_take_the_place_of_the_one_that_follows_it() {
+async fn a_removed_replica_on_a_hung_node_does_not_act_as_its_successor() {
     let mut cluster = Cluster::builder().data_groups(1).start().await.unwrap();
     let client = Client::connect(cluster.endpoints()).await.unwrap();
     let (group, new) = (GroupId(2), cluster.join().await.unwrap());
@@ -321,23 +323,23 @@ async fn a_replica_of_a_node_that_hung_does_not_take_the_place_of_the_one_that_f
     client.put("k", "v").await.unwrap();
     cluster.node(new).stop().unwrap();
     remove(&client, group, &[new]).await;
-    client.add_replica(group, new, ME).await.unwrap();
+    client.add_replica(group, new, ACTOR).await.unwrap();
     client.put("k", "w").await.unwrap();
     cluster.node(new).resume().unwrap();
-    assert_eq!(settled(&client, group).await, [1, 2, 3, 4]);
+    assert_eq!(stable_voters(&client, group).await, [1, 2, 3, 4]);
     cluster.assert_replicas_equal().await.unwrap();
     let status = cluster.node_status(new).await.unwrap();
     let replica = status.replicas.iter().find(|replica| replica.group_id == group.0).unwrap();
     assert_eq!(replica.error, "");
     let log = cluster.node(new).log();
-    assert!(log.contains("the group goes on without the replica here") && !log.contains("a replica is lost"), "{log}");
+    assert!(log.contains("removing the local replica") && !log.contains("a replica is lost"), "{log}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_finds_the_cluster_again_when_all_nodes_that_its_configuration_names_are_gone() {
+async fn a_node_rejoins_after_all_its_configured_peers_are_gone() {
     let mut cluster = Cluster::builder().nodes(1).data_groups(1).start().await.unwrap();
     let (first, second) = (NodeId(1), cluster.join().await.unwrap());
-    // Holds nothing, and was told of the first node alone.
+    // The third node has no replicas, and its configuration names only the first node.
     let third = cluster.join().await.unwrap();
     let path = cluster.node(third).config_path().to_owned();
     let mut table: toml::Table = std::fs::read_to_string(&path).unwrap().parse().unwrap();
@@ -350,15 +352,15 @@ async fn a_node_finds_the_cluster_again_when_all_nodes_that_its_configuration_na
         add(&client, group, second).await;
         remove(&client, group, &[first]).await;
     }
-    client.remove_node(first, ME).await.unwrap();
-    cluster.node(first).wait_exit(PATIENCE).await.unwrap();
+    client.remove_node(first, ACTOR).await.unwrap();
+    cluster.node(first).wait_exit(TIMEOUT).await.unwrap();
     cluster.node(third).restart().unwrap();
-    cluster.node(third).wait_ready(PATIENCE).await.unwrap();
+    cluster.node(third).wait_ready(TIMEOUT).await.unwrap();
     assert_eq!(cluster.client_of(third).await.unwrap().get("k").await.unwrap().unwrap().value, "v");
 }
 
-/// The only founder of a cluster that has grown loses its disk. With an empty directory and its old configuration it could
-/// found everything a second time, all by itself.
+/// The only founder of a grown cluster loses its disk. With an empty directory and its old configuration, it could
+/// found the cluster again on its own.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_founder_whose_disk_was_wiped_does_not_found_a_second_cluster() {
     let mut cluster = Cluster::builder().nodes(1).data_groups(1).start().await.unwrap();
@@ -373,7 +375,7 @@ async fn a_founder_whose_disk_was_wiped_does_not_found_a_second_cluster() {
     wiped.kill().unwrap();
     std::fs::remove_dir_all(wiped.data_dir()).unwrap();
     wiped.start().unwrap();
-    assert!(!wiped.wait_exit(PATIENCE).await.unwrap().success());
+    assert!(!wiped.wait_exit(TIMEOUT).await.unwrap().success());
     let log = wiped.log();
     assert!(log.contains("it must join under a new id"), "{log}");
     assert!(!log[log.rfind("new_directory=true").unwrap()..].contains("leads the group"), "{log}");
@@ -381,7 +383,7 @@ async fn a_founder_whose_disk_was_wiped_does_not_found_a_second_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replica_that_was_removed_while_its_node_was_down_is_gone_soon_after_the_node_is_back() {
+async fn a_replica_removed_while_its_node_was_down_is_deleted_after_restart() {
     let mut cluster = Cluster::builder().data_groups(1).start().await.unwrap();
     let client = Client::connect(cluster.endpoints()).await.unwrap();
     let new = cluster.join().await.unwrap();
@@ -394,12 +396,12 @@ async fn a_replica_that_was_removed_while_its_node_was_down_is_gone_soon_after_t
     }
     cluster.node(new).start().unwrap();
     for group in cluster.groups() {
-        no_data_left(&cluster, new, group).await;
+        wait_data_deleted(&cluster, new, group).await;
     }
-    cluster.node(new).wait_ready(PATIENCE).await.unwrap();
+    cluster.node(new).wait_ready(TIMEOUT).await.unwrap();
     let log = cluster.node(new).log();
-    assert!(!log.contains("it is not removed yet"), "{log}");
-    // And again, as others.
+    assert!(!log.contains("cannot remove the replica yet"), "{log}");
+    // Add the node again, with new replicas.
     for group in cluster.groups() {
         add(&client, group, new).await;
     }
@@ -407,7 +409,7 @@ async fn a_replica_that_was_removed_while_its_node_was_down_is_gone_soon_after_t
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_crashes_between_two_steps_of_a_change_of_its_replicas_comes_to_the_same_end() {
+async fn replica_changes_survive_a_crash_at_each_step() {
     let mut cluster = Cluster::builder().data_groups(1).start().await.unwrap();
     let client = Client::connect(cluster.endpoints()).await.unwrap();
     let (group, new) = (GroupId(2), cluster.join().await.unwrap());
@@ -416,42 +418,42 @@ async fn a_node_that_crashes_between_two_steps_of_a_change_of_its_replicas_comes
         node.crash_at(point);
         node.kill().unwrap();
         node.start().unwrap();
-        node.wait_ready(PATIENCE)
+        node.wait_ready(TIMEOUT)
     };
     let ended = async |point: &str| {
         let node = cluster.node(new);
-        node.wait_crash(point.parse().unwrap(), PATIENCE).await.unwrap();
+        node.wait_crash(point.parse().unwrap(), TIMEOUT).await.unwrap();
         node.crash_at(None);
         node.start().unwrap();
-        node.wait_ready(PATIENCE).await.unwrap();
+        node.wait_ready(TIMEOUT).await.unwrap();
     };
-    let coming = ["replica.clear.store", "replica.add.cleared", "replica.add.recorded", "replica.add.opened"];
-    let going = ["replica.remove.recorded", "replica.clear.store", "replica.remove.cleared", "replica.remove.recorded"];
-    // The other points are those of `txn_crashes.rs` and `move_crashes.rs`.
+    let adding = ["replica.clear.store", "replica.add.cleared", "replica.add.recorded", "replica.add.opened"];
+    let removing =
+        ["replica.remove.recorded", "replica.clear.store", "replica.remove.cleared", "replica.remove.recorded"];
+    // `txn_crashes.rs` and `move_crashes.rs` cover the other points.
     let places: BTreeSet<String> = CrashPoint::all().map(|point| point.to_string()).collect();
     let places = places.iter().filter(|point| point.starts_with("replica.")).map(String::as_str);
-    assert_eq!(coming.into_iter().chain(going).collect::<BTreeSet<_>>(), places.collect());
-    for (round, (coming, going)) in coming.into_iter().zip(going).enumerate() {
+    assert_eq!(adding.into_iter().chain(removing).collect::<BTreeSet<_>>(), places.collect());
+    for (round, (adding, removing)) in adding.into_iter().zip(removing).enumerate() {
         client.put(format!("k{round}"), "v").await.unwrap();
-        crashes(Some(coming)).await.unwrap();
-        client.add_replica(group, new, ME).await.unwrap();
-        ended(coming).await;
-        assert_eq!(settled(&client, group).await, [1, 2, 3, 4], "{coming}");
+        crashes(Some(adding)).await.unwrap();
+        client.add_replica(group, new, ACTOR).await.unwrap();
+        ended(adding).await;
+        assert_eq!(stable_voters(&client, group).await, [1, 2, 3, 4], "{adding}");
         cluster.assert_replicas_equal().await.unwrap();
 
-        crashes(Some(going)).await.unwrap();
-        client.remove_replicas(group, &[new], ME).await.unwrap();
-        ended(going).await;
-        assert_eq!(settled(&client, group).await, [1, 2, 3], "{going}");
-        no_data_left(&cluster, new, group).await;
+        crashes(Some(removing)).await.unwrap();
+        client.remove_replicas(group, &[new], ACTOR).await.unwrap();
+        ended(removing).await;
+        assert_eq!(stable_voters(&client, group).await, [1, 2, 3], "{removing}");
+        wait_data_deleted(&cluster, new, group).await;
     }
     cluster.assert_replicas_equal().await.unwrap();
 }
 
-/// The configuration of the first nodes names them as the replicas of everything, and the routes as they were then.
+/// The founders' configuration still lists them as replicas of every group, with the original routes.
 #[tokio::test(flavor = "multi_thread")]
-async fn when_the_default_group_has_moved_away_the_first_nodes_start_again_from_the_catalog_and_not_from_their_configuration()
- {
+async fn founders_restart_from_the_catalog_after_leaving_the_default_group() {
     let mut cluster = Cluster::builder().data_groups(1).start().await.unwrap();
     let client = Client::connect(cluster.endpoints()).await.unwrap();
     let joined = [cluster.join().await.unwrap(), cluster.join().await.unwrap(), cluster.join().await.unwrap()];
@@ -463,18 +465,18 @@ async fn when_the_default_group_has_moved_away_the_first_nodes_start_again_from_
     let routes = client.routes().await.unwrap();
     let last = routes.routes.last().unwrap();
     let (version, route) = (routes.version, drover_client::RouteId(last.route_id));
-    client.split_route(version, route, [&last.start[..], b"zz"].concat(), ME).await.unwrap();
+    client.split_route(version, route, [&last.start[..], b"zz"].concat(), ACTOR).await.unwrap();
     client.put("k", "v").await.unwrap();
 
     cluster.kill_all().unwrap();
-    // First those that could believe that there is no cluster yet.
+    // Start the founders first, since they might assume that no cluster exists yet.
     for node in cluster.node_ids() {
         cluster.node(node).start().unwrap();
     }
-    cluster.wait_ready(PATIENCE).await.unwrap();
+    cluster.wait_ready(TIMEOUT).await.unwrap();
     for node in cluster.node_ids() {
         let client = cluster.client_of(node).await.unwrap();
-        wait_until("the routes to be those of the catalog", PATIENCE, || async {
+        wait_until("the routes to be those of the catalog", TIMEOUT, || async {
             let known = client.routes().await.map_err(|error| error.to_string())?;
             match known.version.0 == version.0 + 1 && known.routes.len() == routes.routes.len() + 1 {
                 true => Ok(()),
@@ -484,8 +486,8 @@ async fn when_the_default_group_has_moved_away_the_first_nodes_start_again_from_
         .await
         .unwrap();
         assert_eq!(client.get("k").await.unwrap().unwrap().value, "v", "{node}");
-        assert_eq!(settled(&client, GroupId::DEFAULT).await, [4, 5, 6]);
-        assert_eq!(settled(&client, GroupId(2)).await, [1, 2, 3]);
+        assert_eq!(stable_voters(&client, GroupId::DEFAULT).await, [4, 5, 6]);
+        assert_eq!(stable_voters(&client, GroupId(2)).await, [1, 2, 3]);
     }
     client.put("k", "w").await.unwrap();
     cluster.assert_replicas_equal().await.unwrap();

@@ -1,12 +1,11 @@
-//! Routes of a running cluster: they are durable, they can be divided under traffic, and whoever follows them misses
-//! nothing.
+//! Routes are durable, can be split under traffic, and can be watched without gaps.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use drover_client::{CatalogVersion, Client, NodeId, Reason, RouteEventKind, RouteId, RouteWatch, Routes};
 use drover_testkit::Cluster;
-use drover_testkit::cluster::{PATIENCE, Split};
+use drover_testkit::cluster::{Split, TIMEOUT};
 use drover_testkit::ledger::Ledger;
 use drover_testkit::wait::wait_until;
 use drover_testkit::workload::Load;
@@ -14,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
-/// The route that holds `key`.
+/// Returns the route that contains `key`.
 fn route_of<'a>(routes: &'a Routes, key: &[u8]) -> &'a drover_client::Route {
     let after = routes.routes.partition_point(|route| route.start.as_ref() <= key);
     &routes.routes[after - 1]
@@ -28,7 +27,7 @@ fn assert_tiled(routes: &Routes) {
     assert_eq!(routes.routes.last().unwrap().end, None);
 }
 
-/// Splits the route of `key`. The node that tells the routes may be a little behind; then it is asked again.
+/// Splits at `key`, retrying if the node returned slightly stale routes.
 async fn split(client: &Client, key: &str) -> drover_client::SplitRangeResponse {
     loop {
         let routes = client.routes().await.unwrap();
@@ -41,7 +40,7 @@ async fn split(client: &Client, key: &str) -> drover_client::SplitRangeResponse 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_route_is_divided_many_times_under_heavy_writes_without_an_error_or_a_loss() {
+async fn many_splits_under_heavy_writes_cause_no_errors_or_loss() {
     const SPLITS: u64 = 150;
     let cluster = Cluster::builder().start().await.unwrap();
     let client = Client::connect(cluster.endpoints()).await.unwrap();
@@ -53,7 +52,7 @@ async fn a_route_is_divided_many_times_under_heavy_writes_without_an_error_or_a_
     let reading = async {
         let mut reads = 0u64;
         while !stop.is_cancelled() {
-            // From the left of every boundary to its right.
+            // This scan crosses every route boundary.
             reader.count(drover_client::Interval::all(), None).await.unwrap();
             reader.get(format!("{:08}", reads * 104_729 % 100_000_000)).await.unwrap();
             reads += 1;
@@ -85,9 +84,9 @@ async fn a_route_is_divided_many_times_under_heavy_writes_without_an_error_or_a_
     cluster.assert_replicas_equal().await.unwrap();
 }
 
-/// More routes than one answer holds, of a map that changes faster than it could be read page by page.
+/// The map exceeds one response, and changes faster than a client could page through it.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_large_map_is_read_as_a_whole_while_routes_are_divided_without_a_pause() {
+async fn a_large_route_map_is_read_consistently_during_continuous_splits() {
     let starts: Vec<Vec<u8>> = (1..1_200).map(|n| format!("{n:04}").into_bytes()).collect();
     let cluster = Cluster::builder().nodes(1).data_groups(2).split(Split::At(starts)).start().await.unwrap();
     let splitter = Client::connect(cluster.endpoints()).await.unwrap();
@@ -97,7 +96,7 @@ async fn a_large_map_is_read_as_a_whole_while_routes_are_divided_without_a_pause
     let splitting = async {
         let mut version = first.version;
         let mut routes: Vec<_> = first.routes.iter().map(|route| (route.route_id, route.start.clone())).collect();
-        // A piece is cut off from the end of every route, and again and again.
+        // Repeatedly split a piece off the end of every route.
         for suffix in (1u8..b'0').rev() {
             for (id, start) in &mut routes {
                 if stop.is_cancelled() {
@@ -109,7 +108,7 @@ async fn a_large_map_is_read_as_a_whole_while_routes_are_divided_without_a_pause
                 *id = split.left.unwrap().route_id;
             }
         }
-        panic!("there was nothing left to divide");
+        panic!("ran out of split keys");
     };
     let reading = async {
         for _ in 0..10 {
@@ -122,10 +121,10 @@ async fn a_large_map_is_read_as_a_whole_while_routes_are_divided_without_a_pause
         stop.cancel();
     };
     let (last, ()) = tokio::join!(splitting, reading);
-    assert!(last > first.version, "nothing was divided meanwhile");
+    assert!(last > first.version, "no split overlapped the reads");
 }
 
-/// Who is to serve what is wanted most when nobody does.
+/// Operators need the routes most during an outage.
 #[tokio::test(flavor = "multi_thread")]
 async fn routes_are_listed_although_no_group_has_a_leader() {
     let cluster = Cluster::builder().data_groups(2).start().await.unwrap();
@@ -135,8 +134,8 @@ async fn routes_are_listed_although_no_group_has_a_leader() {
     let before = client.list_routes(true).await.unwrap();
     assert!(before.routes.iter().all(|route| route.approximate_bytes.is_some()), "{before:?}");
     others.iter().for_each(|node| node.kill().unwrap());
-    // Until then a leader may count on the others.
-    let routes = wait_until("the groups to be silent", PATIENCE, async || {
+    // A leader keeps responding until its lease expires.
+    let routes = wait_until("the groups to stop responding", TIMEOUT, async || {
         let routes = client.list_routes(true).await.unwrap();
         match routes.routes.iter().all(|route| route.approximate_bytes.is_none()) {
             true => Ok(routes),
@@ -150,7 +149,7 @@ async fn routes_are_listed_although_no_group_has_a_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn routes_outlive_every_process_and_the_configuration_is_not_read_again() {
+async fn routes_survive_a_full_restart() {
     let cluster = Cluster::builder().start().await.unwrap();
     let client = Client::connect(cluster.endpoints()).await.unwrap();
     for key in ["b", "bb", "x"] {
@@ -163,10 +162,10 @@ async fn routes_outlive_every_process_and_the_configuration_is_not_read_again() 
     for node in cluster.nodes() {
         node.start().unwrap();
     }
-    cluster.wait_ready(PATIENCE).await.unwrap();
+    cluster.wait_ready(TIMEOUT).await.unwrap();
     let client = Client::connect(cluster.endpoints()).await.unwrap();
-    // A node that was killed catches up with what it had not flushed.
-    let after = wait_until("the routes as they were", PATIENCE, || async {
+    // A killed node first replays the entries that it had not flushed.
+    let after = wait_until("the routes to be recovered", TIMEOUT, || async {
         let routes = client.routes().await.map_err(|error| error.to_string())?;
         if routes.version >= before.version { Ok(routes) } else { Err(format!("version {}", routes.version)) }
     })
@@ -189,7 +188,7 @@ async fn distribution(cluster: &Cluster, node: NodeId) -> Distribution {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_routes_of_a_range_are_told_at_exactly_the_version_that_was_asked_for() {
+async fn intersecting_routes_are_returned_at_exactly_the_requested_version() {
     use drover_wire::proto::v1::GetIntersectingRoutesRequest;
     let cluster = Cluster::builder().nodes(1).data_groups(2).start().await.unwrap();
     let client = Client::connect(cluster.endpoints()).await.unwrap();
@@ -198,7 +197,7 @@ async fn the_routes_of_a_range_are_told_at_exactly_the_version_that_was_asked_fo
     }
     let mut raw = distribution(&cluster, NodeId(1)).await;
     let present = client.routes().await.unwrap().version.0;
-    // By the default of the harness groups 2 and 3 meet at "n".
+    // By default, the boundary between groups 2 and 3 is "n".
     let request = |start: &str, end: Option<&str>, version, timeout_ms| GetIntersectingRoutesRequest {
         start: Bytes::copy_from_slice(start.as_bytes()),
         end: end.map(|end| Bytes::copy_from_slice(end.as_bytes())),
@@ -216,56 +215,59 @@ async fn the_routes_of_a_range_are_told_at_exactly_the_version_that_was_asked_fo
         ("", Some("a"), &[""]),
     ];
     for (start, end, expect) in table {
-        let told = raw.get_intersecting_routes(request(start, end, present, 5_000)).await.unwrap().into_inner().routes;
-        let starts: Vec<_> = told.iter().map(|route| std::str::from_utf8(&route.start).unwrap()).collect();
+        let returned =
+            raw.get_intersecting_routes(request(start, end, present, 5_000)).await.unwrap().into_inner().routes;
+        let starts: Vec<_> = returned.iter().map(|route| std::str::from_utf8(&route.start).unwrap()).collect();
         assert_eq!(starts, expect, "[{start}, {end:?})");
-        assert!(told.iter().all(|route| route.group_id == if route.start == "n" { 3 } else { 2 }), "{told:?}");
+        assert!(returned.iter().all(|route| route.group_id == if route.start == "n" { 3 } else { 2 }), "{returned:?}");
     }
     let refusals = [
         (request("", None, present - 1, 5_000), Reason::VersionMismatch, "an older version is not kept"),
-        (request("", None, present + 1, 50), Reason::VersionMismatch, "one of the future does not come in time"),
+        (request("", None, present + 1, 50), Reason::VersionMismatch, "a future version times out"),
         (request("", None, 0, 5_000), Reason::VersionMismatch, "a version is needed"),
         (request("m", Some("b"), present, 5_000), Reason::RangeReversed, "the bounds are reversed"),
-        (request("m", Some(""), present, 5_000), Reason::RangeReversed, "an end that is there is a key"),
+        (request("m", Some(""), present, 5_000), Reason::RangeReversed, "an empty end is not unbounded"),
     ];
     for (request, reason, why) in refusals {
         let error = drover_wire::status_to_error(&raw.get_intersecting_routes(request).await.unwrap_err());
         assert_eq!((error.reason, error.is_unknown()), (reason, false), "{why}: {error}");
     }
-    // One that is about to come is waited for.
+    // The node waits for a version that arrives within the timeout.
     let mut waiter = raw.clone();
-    let (told, _) =
+    let (returned, _) =
         tokio::join!(waiter.get_intersecting_routes(request("", None, present + 1, 30_000)), split(&client, "x"));
-    assert_eq!(told.unwrap().into_inner().routes.len(), 5);
+    assert_eq!(returned.unwrap().into_inner().routes.len(), 5);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_has_heard_of_no_routes_tells_none() {
+async fn a_node_without_a_catalog_refuses_route_queries() {
     use drover_wire::proto::v1::distribution_client::DistributionClient;
     use drover_wire::proto::v1::{GetIntersectingRoutesRequest, GetRouteOwnershipRequest, ListRoutesRequest};
-    // One of three founders is no quorum, so there is no catalog.
+    // One of three founders is not a quorum, so there is no catalog.
     let cluster = Cluster::builder().prepare().unwrap();
     let node = &cluster.nodes()[0];
     node.start().unwrap();
     let connect = async || {
         DistributionClient::connect(format!("http://{}", node.grpc_address())).await.map_err(|error| error.to_string())
     };
-    let mut raw = wait_until("the node listens", PATIENCE, connect).await.unwrap();
-    let told = [
-        raw.list_routes(ListRoutesRequest::default()).await.map(|told| format!("{told:?}")),
-        raw.get_route_ownership(GetRouteOwnershipRequest::default()).await.map(|told| format!("{told:?}")),
-        raw.get_intersecting_routes(GetIntersectingRoutesRequest::default()).await.map(|told| format!("{told:?}")),
+    let mut raw = wait_until("the node to listen", TIMEOUT, connect).await.unwrap();
+    let returned = [
+        raw.list_routes(ListRoutesRequest::default()).await.map(|returned| format!("{returned:?}")),
+        raw.get_route_ownership(GetRouteOwnershipRequest::default()).await.map(|returned| format!("{returned:?}")),
+        raw.get_intersecting_routes(GetIntersectingRoutesRequest::default())
+            .await
+            .map(|returned| format!("{returned:?}")),
     ];
-    for told in told {
-        let error = drover_wire::status_to_error(&told.unwrap_err());
+    for returned in returned {
+        let error = drover_wire::status_to_error(&returned.unwrap_err());
         assert!(error.is_transient() && error.message.contains("does not know the routes yet"), "{error}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sizes_follow_what_was_written_to_each_route() {
+async fn route_sizes_reflect_written_data() {
     use drover_wire::proto::v1::ListRoutesRequest;
-    // Sizes are those of files, so what was written shows when it was flushed.
+    // Sizes come from files, so writes count only after a flush.
     let cluster = Cluster::builder().data_groups(2).set("storage.flush_interval_ms", 200).start().await.unwrap();
     let client = Client::connect(cluster.endpoints()).await.unwrap();
     split(&client, "d").await;
@@ -274,10 +276,10 @@ async fn sizes_follow_what_was_written_to_each_route() {
     for n in 0..64 {
         client.put(format!("e{n:03}"), value()).await.unwrap();
     }
-    // Every node tells it, whoever leads, and in pages as well as at once.
+    // Every node reports the sizes, across pages, whether or not it leads.
     for node in cluster.node_ids() {
         let mut raw = distribution(&cluster, node).await;
-        wait_until("sizes of what was written", PATIENCE, async || {
+        wait_until("the sizes to reflect the writes", TIMEOUT, async || {
             let (mut routes, mut start) = (Vec::new(), Some(Bytes::new()));
             while let Some(from) = start {
                 let request = ListRoutesRequest { start: from, limit: 2, with_sizes: true, ..Default::default() };
@@ -287,7 +289,7 @@ async fn sizes_follow_what_was_written_to_each_route() {
             }
             let found = |key: &str| routes.iter().find(|route| route.start == key).cloned().unwrap();
             let (empty, full, other) = (found(""), found("d"), found("n"));
-            assert!(routes.iter().all(|route| route.leader != 0), "whoever told the size leads: {routes:?}");
+            assert!(routes.iter().all(|route| route.leader != 0), "sizes come from leaders: {routes:?}");
             assert!(routes.iter().all(|route| route.acquired_version == Some(CatalogVersion::FIRST.0)), "{routes:?}");
             let bytes = [&empty, &full, &other].map(|route| route.approximate_bytes.unwrap());
             let about = WRITTEN as u64 / 2..WRITTEN as u64 * 3;
@@ -298,14 +300,14 @@ async fn sizes_follow_what_was_written_to_each_route() {
         })
         .await
         .unwrap();
-        // Nobody asked for sizes.
+        // Sizes are omitted unless requested.
         let routes = raw.list_routes(ListRoutesRequest::default()).await.unwrap().into_inner().routes;
-        let untold = |route: &drover_client::Route| (route.approximate_bytes, route.acquired_version) == (None, None);
-        assert!(routes.iter().all(untold), "{routes:?}");
+        let omitted = |route: &drover_client::Route| (route.approximate_bytes, route.acquired_version) == (None, None);
+        assert!(routes.iter().all(omitted), "{routes:?}");
     }
 }
 
-/// What reflection tells of a node, in alphabetical order.
+/// The services that a node lists by reflection, in alphabetical order.
 const SERVICES: [&str; 8] = [
     "drover.v1.Cluster",
     "drover.v1.Compat",
@@ -317,22 +319,23 @@ const SERVICES: [&str; 8] = [
     "grpc.reflection.v1.ServerReflection",
 ];
 
-/// Asks for the services by reflection, and for the file that describes one of them.
-async fn listed(channel: tonic::transport::Channel) -> Vec<String> {
+/// Lists the services by reflection, and checks that one service's descriptor is available.
+async fn list_services(channel: tonic::transport::Channel) -> Vec<String> {
     use tonic_reflection::pb::v1::ServerReflectionRequest;
     use tonic_reflection::pb::v1::server_reflection_client::ServerReflectionClient;
     use tonic_reflection::pb::v1::server_reflection_request::MessageRequest;
     use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
-    let ask = |message| ServerReflectionRequest { host: String::new(), message_request: Some(message) };
+    let request = |message| ServerReflectionRequest { host: String::new(), message_request: Some(message) };
     let requests = [
-        ask(MessageRequest::FileContainingSymbol("drover.v1.Kv".to_owned())),
-        ask(MessageRequest::ListServices(String::new())),
+        request(MessageRequest::FileContainingSymbol("drover.v1.Kv".to_owned())),
+        request(MessageRequest::ListServices(String::new())),
     ];
     let mut client = ServerReflectionClient::new(channel);
-    let mut answers = client.server_reflection_info(futures::stream::iter(requests)).await.unwrap().into_inner();
-    let file = answers.message().await.unwrap().unwrap().message_response.unwrap();
+    let mut responses = client.server_reflection_info(futures::stream::iter(requests)).await.unwrap().into_inner();
+    let file = responses.message().await.unwrap().unwrap().message_response.unwrap();
     assert!(matches!(file, MessageResponse::FileDescriptorResponse(file) if !file.file_descriptor_proto.is_empty()));
-    let Some(MessageResponse::ListServicesResponse(list)) = answers.message().await.unwrap().unwrap().message_response
+    let Some(MessageResponse::ListServicesResponse(list)) =
+        responses.message().await.unwrap().unwrap().message_response
     else {
         panic!("reflection lists no services")
     };
@@ -342,35 +345,36 @@ async fn listed(channel: tonic::transport::Channel) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_value_is_gone_when_its_time_to_live_has_passed() {
+async fn a_value_expires_after_its_ttl() {
     let cluster = Cluster::builder().start().await.unwrap();
     let client = cluster.client().await.unwrap();
     let written = client.put_ttl("k", "v", std::time::Duration::from_millis(300)).await.unwrap();
     let before = client.get_at("k", written).await.unwrap().unwrap();
     assert_eq!((before.commit_ts, &before.value[..]), (written, &b"v"[..]));
     let expiry = before.expire_at.unwrap();
-    wait_until("the value to expire", PATIENCE, async || match client.get("k").await.unwrap() {
+    wait_until("the value to expire", TIMEOUT, async || match client.get("k").await.unwrap() {
         None => Ok(()),
         Some(version) => Err(format!("{version:?}")),
     })
     .await
     .unwrap();
-    assert!(client.latest_commit_ts("k").await.unwrap() == Some(written), "its version is there, and expired");
+    assert!(client.latest_commit_ts("k").await.unwrap() == Some(written), "the expired version still exists");
     assert!(client.put("other", "x").await.unwrap() >= expiry, "it lived at least that long");
     let rows = client.scan(drover_client::ScanQuery::new(drover_client::Interval::all())).next_page().await.unwrap();
     assert_eq!(rows.unwrap().entries.len(), 1, "a scan does not show it either");
 }
 
-/// Raw calls, so that no client library picks the node.
+/// Uses raw calls, so that the client library does not pick the node.
 #[tokio::test(flavor = "multi_thread")]
-async fn every_node_takes_every_request_says_what_it_serves_and_whether_it_is_healthy() {
+async fn every_node_serves_requests_reflection_and_health_checks() {
     use drover_wire::proto::v1;
     let cluster = Cluster::builder().start().await.unwrap();
     for (n, node) in cluster.nodes().iter().enumerate() {
         let channel = tonic::transport::Endpoint::from_shared(format!("http://{}", node.grpc_address())).unwrap();
         let channel = channel.connect().await.unwrap();
         let mut kv = v1::kv_client::KvClient::new(channel.clone());
-        // One key in each data group, so that at most one of them is led by the node that is asked.
+        // Use one key in each data group, so that the node has to forward requests for the groups that it does not
+        // lead.
         for key in ["0", "k", "z"] {
             let value = format!("{key}{n}");
             let put = v1::PutRequest { key: key.into(), value: value.clone().into(), ..Default::default() };
@@ -383,8 +387,8 @@ async fn every_node_takes_every_request_says_what_it_serves_and_whether_it_is_he
             assert_eq!(latest.commit_ts, version.commit_ts);
         }
         let never = v1::LatestCommitTsRequest { key: "never".into(), ..Default::default() };
-        assert_eq!(kv.latest_commit_ts(never).await.unwrap().into_inner().commit_ts, 0, "there is none");
-        assert_eq!(listed(channel.clone()).await, SERVICES);
+        assert_eq!(kv.latest_commit_ts(never).await.unwrap().into_inner().commit_ts, 0, "the key was never written");
+        assert_eq!(list_services(channel.clone()).await, SERVICES);
         for reverse in [false, true] {
             let scanned = kv.scan(v1::ScanRequest { reverse, ..Default::default() }).await.unwrap().into_inner();
             let mut keys: Vec<_> = scanned.entries.into_iter().map(|entry| entry.key).collect();
@@ -395,21 +399,21 @@ async fn every_node_takes_every_request_says_what_it_serves_and_whether_it_is_he
         }
         let mut health = HealthClient::new(channel);
         for service in ["", "drover.v1.Kv", "drover.v1.Distribution"] {
-            becomes(&mut health, service, ServingStatus::Serving).await;
+            wait_health(&mut health, service, ServingStatus::Serving).await;
         }
     }
-    // Without a quorum the one that is left serves nothing, and says so.
+    // Without a quorum, the remaining node reports that it is not serving.
     cluster.nodes()[0].kill().unwrap();
     cluster.nodes()[1].kill().unwrap();
     let left = cluster.nodes()[2].grpc_address();
     let channel = tonic::transport::Endpoint::from_shared(format!("http://{left}")).unwrap().connect().await.unwrap();
     let mut health = HealthClient::new(channel);
-    becomes(&mut health, "", ServingStatus::NotServing).await;
+    wait_health(&mut health, "", ServingStatus::NotServing).await;
 }
 
-/// Waits until the standard health service says this of a service; it follows the node's readiness.
-async fn becomes(health: &mut HealthClient<tonic::transport::Channel>, service: &str, wanted: ServingStatus) {
-    wait_until("what the health service says", PATIENCE, async || {
+/// Waits until the gRPC health service, which follows the node's readiness, reports `wanted`.
+async fn wait_health(health: &mut HealthClient<tonic::transport::Channel>, service: &str, wanted: ServingStatus) {
+    wait_until("the expected health status", TIMEOUT, async || {
         let check = tonic_health::pb::HealthCheckRequest { service: service.to_owned() };
         match health.check(check).await.map_err(|status| status.to_string())?.into_inner().status() {
             status if status == wanted => Ok(()),
@@ -421,7 +425,7 @@ async fn becomes(health: &mut HealthClient<tonic::transport::Channel>, service: 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn splits_that_cannot_be_are_refused_and_change_nothing() {
+async fn invalid_splits_are_refused_and_change_nothing() {
     let cluster = Cluster::builder().nodes(1).start().await.unwrap();
     let client = Client::connect(cluster.endpoints()).await.unwrap();
     split(&client, "b").await;
@@ -446,7 +450,8 @@ async fn splits_that_cannot_be_are_refused_and_change_nothing() {
     assert_eq!(client.routes().await.unwrap(), before);
 }
 
-/// The versions of a watch up to `last`, checked to be without a gap, and the routes that they lead to.
+/// Follows a watch up to version `last` and asserts that it has no gaps. Returns the versions and the resulting route
+/// count.
 async fn follow(watch: &mut RouteWatch, last: CatalogVersion) -> (Vec<u64>, usize) {
     let (mut versions, mut routes) = (Vec::new(), 0);
     loop {
@@ -470,7 +475,7 @@ async fn follow(watch: &mut RouteWatch, last: CatalogVersion) -> (Vec<u64>, usiz
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_watch_starts_with_everything_goes_on_with_changes_and_can_be_resumed_elsewhere() {
+async fn a_watch_sends_a_snapshot_then_deltas_and_resumes_on_another_node() {
     let cluster = Cluster::builder().start().await.unwrap();
     let client = Client::connect(cluster.endpoints()).await.unwrap();
     let first = client.routes().await.unwrap();
@@ -484,7 +489,7 @@ async fn a_watch_starts_with_everything_goes_on_with_changes_and_can_be_resumed_
     assert_eq!(routes, first.routes.len() + 3);
     drop(watch);
 
-    // Another node goes on where the first one stopped, without a snapshot.
+    // Resume on another node, without a snapshot.
     for key in ["4", "5"] {
         split(&client, key).await;
     }
@@ -495,9 +500,9 @@ async fn a_watch_starts_with_everything_goes_on_with_changes_and_can_be_resumed_
     assert_eq!(versions, [then.0 + 1, then.0 + 2]);
 }
 
-/// A node alone knows no catalog. It must not say that there are no routes, least of all again and again.
+/// A lone node has no catalog. It must not send empty route maps in the meantime.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_knows_no_catalog_says_nothing_of_routes_until_it_knows_one() {
+async fn a_watch_sends_nothing_until_the_node_has_a_catalog() {
     use drover_wire::proto::v1::distribution_client::DistributionClient;
     use drover_wire::proto::v1::{WatchRoutesRequest, route_event::Event};
     let cluster = Cluster::builder().data_groups(1).prepare().unwrap();
@@ -505,14 +510,14 @@ async fn a_node_that_knows_no_catalog_says_nothing_of_routes_until_it_knows_one(
     alone.start().unwrap();
     let address = format!("http://{}", alone.grpc_address());
     let mut client =
-        wait_until("the node to answer", PATIENCE, || DistributionClient::connect(address.clone())).await.unwrap();
+        wait_until("the node to respond", TIMEOUT, || DistributionClient::connect(address.clone())).await.unwrap();
     let mut events = client.watch_routes(WatchRoutesRequest::default()).await.unwrap().into_inner();
-    let (told, ()) = tokio::join!(events.message(), async {
+    let (returned, ()) = tokio::join!(events.message(), async {
         for id in [1, 2] {
             cluster.node(NodeId(id)).start().unwrap();
         }
     });
-    let Some(Event::Snapshot(first)) = told.unwrap().unwrap().event else {
+    let Some(Event::Snapshot(first)) = returned.unwrap().unwrap().event else {
         panic!("a watch begins with the whole map")
     };
     assert!(first.version >= 1 && !first.routes.is_empty(), "{first:?}");

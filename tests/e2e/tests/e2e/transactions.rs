@@ -1,4 +1,4 @@
-//! Transactions over real processes.
+//! Transactions on real processes.
 
 use std::time::Duration;
 
@@ -8,14 +8,14 @@ use drover_client::{
 };
 use drover_guards::{CrashPoint, Moment, Place, TxnEntry};
 use drover_testkit::Cluster;
-use drover_testkit::cluster::PATIENCE;
+use drover_testkit::cluster::TIMEOUT;
 
 async fn number(txn: &Transaction, key: &str) -> Result<i64, Error> {
     let value = txn.get(key.to_owned()).await?;
     Ok(value.map_or(0, |value| std::str::from_utf8(&value).unwrap().parse().unwrap()))
 }
 
-/// Adds to counters, all at once.
+/// Adds to several counters atomically.
 async fn add(client: &Client, keys: &[&str], by: i64) -> Result<(), Error> {
     client
         .transaction(|txn| async move {
@@ -29,10 +29,10 @@ async fn add(client: &Client, keys: &[&str], by: i64) -> Result<(), Error> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn transactions_of_one_group_and_of_several_apply_as_a_whole_and_see_themselves() {
+async fn transactions_are_atomic_and_read_their_own_writes() {
     let cluster = Cluster::builder().data_groups(3).start().await.unwrap();
     let client = Client::connect(cluster.endpoints()).await.unwrap();
-    // Keys of three groups.
+    // The keys are in three groups.
     let keys = ["a", "k", "z"];
     let groups: std::collections::BTreeSet<u64> = {
         let routes = client.routes().await.unwrap();
@@ -42,14 +42,14 @@ async fn transactions_of_one_group_and_of_several_apply_as_a_whole_and_see_thems
         };
         keys.iter().map(group).collect()
     };
-    assert_eq!(groups.len(), 3, "the keys lie in {groups:?}");
+    assert_eq!(groups.len(), 3, "the keys are in {groups:?}");
     for keys in [&keys[..1], &keys[..2], &keys[..]] {
         add(&client, keys, 5).await.unwrap();
     }
     for (key, expect) in [("a", "15"), ("k", "10"), ("z", "5")] {
         assert_eq!(client.get(key).await.unwrap().unwrap().value, expect);
     }
-    // Its own writes are part of what it reads, and of nothing else before the commit.
+    // Before the commit, only the transaction itself sees its writes.
     let txn = client.begin();
     txn.put("b", "new");
     txn.delete("k");
@@ -68,16 +68,16 @@ async fn transactions_of_one_group_and_of_several_apply_as_a_whole_and_see_thems
     assert_eq!(client.get("k").await.unwrap(), None);
     assert_eq!(client.get("b").await.unwrap().unwrap().commit_ts, commit_ts);
     assert_eq!(client.get("c").await.unwrap().unwrap().commit_ts, commit_ts);
-    // Reads that are under way at once share one snapshot.
+    // Concurrent reads share one snapshot.
     let txn = client.begin();
     let (one, two, rows) = tokio::join!(txn.get("b"), txn.get("z"), txn.scan(Interval::all(), false, 0));
     assert_eq!((one.unwrap().unwrap(), two.unwrap().unwrap()), ("new".into(), "5".into()));
     assert_eq!(rows.unwrap().len(), 4);
-    // The snapshot from before it is as it was.
+    // The snapshot before the commit is unchanged.
     let before = client.snapshot(Some(start_ts));
     assert_eq!(before.get("k").await.unwrap().unwrap(), "10");
     assert_eq!(before.scan(Interval::all(), false, 0).await.unwrap().len(), 3);
-    // One that has read nothing is the same, too, when it is committed again.
+    // Committing twice is idempotent, even for a transaction without reads.
     let txn = client.begin();
     txn.put("d", "once");
     let commit_ts = txn.clone().commit().await.unwrap();
@@ -86,7 +86,7 @@ async fn transactions_of_one_group_and_of_several_apply_as_a_whole_and_see_thems
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_changed_since_it_was_read_is_a_conflict_and_is_tried_again() {
+async fn a_changed_read_causes_a_conflict_and_a_retry() {
     let cluster = Cluster::builder().data_groups(2).start().await.unwrap();
     let client = Client::connect(cluster.endpoints()).await.unwrap();
     client.put("a", "1").await.unwrap();
@@ -98,7 +98,7 @@ async fn what_changed_since_it_was_read_is_a_conflict_and_is_tried_again() {
         txn.put(also, "lost");
         let error = txn.commit().await.unwrap_err();
         assert_eq!((error.reason, error.is_unknown()), (Reason::TxnConflict, false), "{error}");
-        // A key that was not there when it was looked for, and a range that was empty.
+        // Reads of absent keys and empty ranges are validated too.
         let txn = client.begin();
         assert_eq!(txn.get("absent").await.unwrap(), None);
         assert!(txn.scan(Interval::point("m"), false, 0).await.unwrap().is_empty());
@@ -108,7 +108,7 @@ async fn what_changed_since_it_was_read_is_a_conflict_and_is_tried_again() {
         client.delete("m").await.unwrap();
     }
     assert_eq!(client.get("b").await.unwrap(), None);
-    // Many at once on the same counters: each counts exactly once.
+    // Concurrent increments of the same counters each apply exactly once.
     let adding = (0..40).map(|n| {
         let client = client.clone();
         let keys: &[&str] = if n % 2 == 0 { &["n"] } else { &["n", "zz"] };
@@ -117,11 +117,11 @@ async fn what_changed_since_it_was_read_is_a_conflict_and_is_tried_again() {
     futures::future::join_all(adding).await;
     assert_eq!(client.get("n").await.unwrap().unwrap().value, "40");
     assert_eq!(client.get("zz").await.unwrap().unwrap().value, "20");
-    cluster.wait_unlocked(PATIENCE).await.unwrap();
+    cluster.wait_unlocked(TIMEOUT).await.unwrap();
     cluster.assert_replicas_equal().await.unwrap();
 }
 
-/// Where a coordinator may be lost, and whether the transaction is committed then.
+/// Coordinator crash points, and whether the transaction is committed at each.
 const POINTS: [(CrashPoint, bool); 8] = [
     (CrashPoint::Txn(TxnEntry::PreparePrimary, Moment::Unsent), false),
     (CrashPoint::Txn(TxnEntry::PreparePrimary, Moment::Answered), false),
@@ -134,7 +134,7 @@ const POINTS: [(CrashPoint, bool); 8] = [
 ];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_lost_coordinator_leaves_behind_is_settled_by_others() {
+async fn other_nodes_resolve_the_locks_of_a_crashed_coordinator() {
     let builder = Cluster::builder().data_groups(3).set("txn.lock_ttl_ms", 1_000);
     let cluster = builder.start().await.unwrap();
     let keys = ["a", "k", "z"];
@@ -142,7 +142,7 @@ async fn what_a_lost_coordinator_leaves_behind_is_settled_by_others() {
         let node = cluster.node(drover_client::NodeId(1 + round % 3));
         node.crash_at(Some(&point.to_string()));
         node.restart().unwrap();
-        cluster.wait_ready(PATIENCE).await.unwrap();
+        cluster.wait_ready(TIMEOUT).await.unwrap();
         let through = Client::builder().endpoints([node.grpc_address()]).only_these_endpoints();
         let through = through.deadline(Duration::from_secs(2)).connect().await.unwrap();
         let others = Client::connect(cluster.endpoints()).await.unwrap();
@@ -154,8 +154,8 @@ async fn what_a_lost_coordinator_leaves_behind_is_settled_by_others() {
         }
         let error = txn.commit().await.unwrap_err();
         assert!(error.is_unknown(), "{point}: {error}");
-        node.wait_crash(point, PATIENCE).await.unwrap();
-        // Nobody waits for longer than the locks live.
+        node.wait_crash(point, TIMEOUT).await.unwrap();
+        // Readers wait no longer than the lock TTL.
         let mut values = Vec::new();
         for key in keys {
             values.push(others.get(key).await.unwrap().map(|version| version.value));
@@ -164,15 +164,15 @@ async fn what_a_lost_coordinator_leaves_behind_is_settled_by_others() {
         assert_eq!(values[0] != before, committed, "{point}: {before:?} {values:?}");
         node.crash_at(None);
         node.start().unwrap();
-        cluster.wait_ready(PATIENCE).await.unwrap();
+        cluster.wait_ready(TIMEOUT).await.unwrap();
         add(&others, &keys, 1).await.unwrap();
     }
-    cluster.wait_unlocked(PATIENCE).await.unwrap();
+    cluster.wait_unlocked(TIMEOUT).await.unwrap();
     cluster.assert_replicas_equal().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_transaction_can_be_asked_about_and_given_up() {
+async fn a_transaction_can_be_queried_and_aborted() {
     let cluster = Cluster::builder().data_groups(2).start().await.unwrap();
     let client = Client::connect(cluster.endpoints()).await.unwrap();
     let id = drover_client::TxnId([7; 16]);
@@ -191,11 +191,11 @@ async fn a_transaction_can_be_asked_about_and_given_up() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_transaction_keeps_its_deadline_over_all_its_calls() {
+async fn one_deadline_covers_all_calls_of_a_transaction() {
     let cluster = Cluster::builder().start().await.unwrap();
     let client = cluster.client().await.unwrap().with_deadline(Duration::from_secs(2));
     let reads = std::sync::atomic::AtomicU32::new(0);
-    let ended: Result<(), Error> = client
+    let result: Result<(), Error> = client
         .transaction(async |txn| {
             for _ in 0..200 {
                 txn.get("k").await?;
@@ -205,15 +205,15 @@ async fn a_transaction_keeps_its_deadline_over_all_its_calls() {
             Ok(())
         })
         .await;
-    let error = ended.unwrap_err();
+    let error = result.unwrap_err();
     assert_eq!((error.reason, error.is_unknown()), (Reason::Timeout, false), "{error}");
     assert!((1..200).contains(&reads.into_inner()), "each call had a deadline of its own");
 }
 
-/// Reads a key and lets somebody else change it, so that each run ends with a conflict. The error, and how many runs there were.
+/// Runs a transaction whose read is always overwritten by `other`. Returns the error and the number of runs.
 async fn always_conflicting(client: &Client, other: &Client, options: TransactionOptions) -> (Error, u32) {
     let runs = std::sync::atomic::AtomicU32::new(0);
-    let ended: Result<(), Error> = client
+    let result: Result<(), Error> = client
         .transaction_with(options, async |txn| {
             let run = runs.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
             txn.get("k").await?;
@@ -222,25 +222,25 @@ async fn always_conflicting(client: &Client, other: &Client, options: Transactio
             Ok(())
         })
         .await;
-    (ended.unwrap_err(), runs.into_inner())
+    (result.unwrap_err(), runs.into_inner())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_transaction_that_always_conflicts_ends_with_its_runs_or_with_its_deadline() {
+async fn conflict_retries_stop_at_the_run_limit_or_the_deadline() {
     let cluster = Cluster::builder().start().await.unwrap();
     let client = cluster.client().await.unwrap();
     let few = TransactionOptions { max_runs: 3, ..TransactionOptions::default() };
     let (error, runs) = always_conflicting(&client, &client, few).await;
     assert_eq!((error.reason, error.is_unknown(), runs), (Reason::TxnConflict, false, 3), "{error}");
     assert!(error.message.ends_with("(after 3 runs)"), "{error}");
-    // The deadline is that of all runs together.
-    let patient = TransactionOptions { max_runs: u32::MAX, max_backoff: Duration::from_millis(50), ..few };
-    let hasty = client.with_deadline(Duration::from_secs(2));
-    let (error, runs) = always_conflicting(&hasty, &client, patient).await;
-    // Whoever's time runs out while a commit is under way cannot know what becomes of it.
+    // The deadline covers all runs together.
+    let unlimited = TransactionOptions { max_runs: u32::MAX, max_backoff: Duration::from_millis(50), ..few };
+    let short_deadline = client.with_deadline(Duration::from_secs(2));
+    let (error, runs) = always_conflicting(&short_deadline, &client, unlimited).await;
+    // If the deadline expires while a commit is in flight, its outcome is unknown.
     let definite = matches!(error.reason, Reason::TxnConflict | Reason::Timeout) && !error.is_unknown();
-    let under_way = error.reason == Reason::TimeoutIndefinite && error.is_unknown();
-    assert!(definite || under_way, "{error}");
+    let in_flight = error.reason == Reason::TimeoutIndefinite && error.is_unknown();
+    assert!(definite || in_flight, "{error}");
     assert!(runs > 3, "{runs}");
     assert_eq!(client.get("mine").await.unwrap(), None);
 }
@@ -264,7 +264,7 @@ async fn conditions_hold_until_the_commit_or_nothing_is_written() {
         assert_eq!(txn.update_if("a", expect.clone(), put("2")).await.unwrap(), holds, "{expect:?}");
         assert_eq!(txn.get("a").await.unwrap().unwrap(), if holds { "2" } else { "1" }, "{expect:?}");
         txn.put("z", "too");
-        // Whether it held or not, it was looked at: if it changes, neither write happens.
+        // The condition counts as a read whether or not it held, so a change to the key prevents both writes.
         written = client.put("a", "1").await.unwrap();
         assert_eq!(txn.commit().await.unwrap_err().reason, Reason::TxnConflict, "{expect:?}");
         assert_eq!(client.get("z").await.unwrap(), None, "{expect:?}");

@@ -1,8 +1,8 @@
-//! A node crashes at each step of a transaction, where it coordinates it, leads the group of the primary or that of other keys.
-//! Each time others settle what it leaves behind, and nothing is lost, torn, or out of order.
+//! The coordinator, the primary's leader or a secondary's leader crashes at each step of a transaction. Other nodes
+//! must resolve what it leaves behind, and no write may be lost, partial or reordered.
 //!
-//! The table of the steps is [`CrashPoint::all`]: the code can crash nowhere else. [`role`] says who has to crash there; what
-//! has to do with replicas is part of `replicas.rs`.
+//! [`CrashPoint::all`] lists every crash point in the code, and [`role`] assigns the role that crashes at each.
+//! `replicas.rs` covers the replica lifecycle points.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,22 +11,23 @@ use std::time::{Duration, Instant};
 use drover_client::{Client, GroupId};
 use drover_guards::{CrashPoint, Moment, Place, TxnEntry};
 use drover_testkit::Cluster;
-use drover_testkit::check::{Spread, strictly_serializable, whole_or_absent};
-use drover_testkit::cluster::{Node, NodeState, PATIENCE};
+use drover_testkit::check::{MultiKeyWrite, all_or_nothing, strictly_serializable};
+use drover_testkit::cluster::{Node, NodeState, TIMEOUT};
 use drover_testkit::wait::wait_until;
 use drover_testkit::workload::{Bank, BankReport, Kind, Transactions, TxnRecorder, Wide};
 use tokio_util::sync::CancellationToken;
 
-/// Who crashes.
+/// The role of the node that crashes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Role {
     /// The coordinator of the transaction.
     Coordinator,
-    /// The leader of the group that holds its primary.
+    /// The leader of the group that holds the primary key.
     Primary,
-    /// The leader of another group that it writes to.
+    /// The leader of another group that the transaction writes to.
     Secondary,
-    /// Nobody who has to do with transactions: these are points of `replicas.rs`, `move_crashes.rs`, `move_shapes.rs` and `drover-jepsen`.
+    /// Unrelated to transactions. `replicas.rs`, `move_crashes.rs`, `move_shapes.rs` and `drover-jepsen` cover these
+    /// points.
     Other,
 }
 
@@ -47,7 +48,8 @@ fn role(point: CrashPoint) -> Role {
     }
 }
 
-/// How often the point is passed before: the crash comes in the middle of the load. What is rare is not waited for.
+/// How many times the node passes the point before it crashes, so that the crash happens under load. Rare points crash
+/// the first time.
 fn passes(point: CrashPoint) -> u64 {
     match point {
         CrashPoint::Txn(TxnEntry::Heartbeat | TxnEntry::Rollback | TxnEntry::ResolveRolledBack, _) => 0,
@@ -55,28 +57,28 @@ fn passes(point: CrashPoint) -> u64 {
     }
 }
 
-/// A cluster that goes through one crash after the other.
-struct Scene {
+/// A cluster that is reused for a series of crashes.
+struct Fixture {
     cluster: Cluster,
     bank: Bank,
 }
 
-/// What clients do around a crash.
+/// The history and counters of the workloads around one crash.
 struct Load {
     recorder: Arc<TxnRecorder>,
     report: Arc<BankReport>,
     wide: Arc<AtomicUsize>,
 }
 
-impl Scene {
+impl Fixture {
     async fn start() -> Self {
         let cluster = Cluster::builder().data_groups(3).set("txn.lock_ttl_ms", 1_000).start().await.unwrap();
-        let bank = Bank { accounts: 9, each: 100 };
+        let bank = Bank { accounts: 9, initial_balance: 100 };
         bank.fill(&cluster.client().await.unwrap()).await.unwrap();
         Self { cluster, bank }
     }
 
-    /// Lets a node crash at `point` under load, and come back; then everything is as it should be.
+    /// Crashes a node at `point` under load, restarts it, and checks the results.
     async fn crash(&self, round: u64, point: CrashPoint) {
         let began = Instant::now();
         let nodes = self.cluster.nodes();
@@ -84,14 +86,14 @@ impl Scene {
         let (victim, steady, stalled) = (of(0), of(1), of(2));
         victim.crash_at(Some(&format!("{point}:{}", passes(point))));
         victim.restart().unwrap();
-        self.cluster.wait_ready(PATIENCE).await.unwrap();
+        self.cluster.wait_ready(TIMEOUT).await.unwrap();
         let groups = self.cluster.data_groups();
         let group = |offset: u64| groups[usize::try_from((round + offset) % 3).unwrap()];
-        // A node that starts leads nothing, so this is the only group that it leads.
-        let doors = match role(point) {
+        // A restarted node leads nothing, so the victim leads only the group assigned here.
+        let gateways = match role(point) {
             Role::Coordinator => [victim, steady],
             Role::Primary | Role::Secondary => {
-                self.cluster.lead(group(0), victim.id(), PATIENCE).await.unwrap();
+                self.cluster.lead(group(0), victim.id(), TIMEOUT).await.unwrap();
                 [steady, stalled]
             }
             Role::Other => unreachable!("{point} has nothing to do with transactions"),
@@ -103,21 +105,21 @@ impl Scene {
             seed: round,
         };
         let wide = Wide { letters: vec!['c', 'm', 'w'], name: round.to_string() };
-        // Some clients wait until a node is back and ask it again, others are left without an answer.
-        let patient = self.clients(doors, Duration::from_secs(5)).await;
-        let hasty = self.clients(doors, Duration::from_millis(400)).await;
+        // Some clients retry until the node is back. Others time out with an unknown outcome.
+        let long_deadline = self.clients(gateways, Duration::from_secs(5)).await;
+        let short_deadline = self.clients(gateways, Duration::from_millis(400)).await;
         let load = Load { recorder: Arc::default(), report: Arc::default(), wide: Arc::default() };
         let stop = CancellationToken::new();
         let crash = async {
             if let CrashPoint::Txn(TxnEntry::Heartbeat, _) = point {
-                // A group that does not answer makes transactions wait that hold locks in others. It soon has another leader: who
-                // has waited by then may have had its primary elsewhere, so it happens again until one had it here.
+                // Stall one group, so that transactions wait and send heartbeats for their locks in other groups. The
+                // group soon elects a new leader, so repeat until a waiting transaction has its primary on the victim.
                 let stalls = async {
                     loop {
                         let leaders =
                             [(group(0), victim), (group(1), stalled), (group(2), steady), (GroupId::DEFAULT, steady)];
                         for (group, leader) in leaders {
-                            self.cluster.lead(group, leader.id(), PATIENCE).await.unwrap();
+                            self.cluster.lead(group, leader.id(), TIMEOUT).await.unwrap();
                         }
                         load.advance(3).await;
                         stalled.stop().unwrap();
@@ -126,35 +128,35 @@ impl Scene {
                     }
                 };
                 tokio::select! {
-                    crashed = victim.wait_crash(point, PATIENCE) => crashed.unwrap(),
+                    crashed = victim.wait_crash(point, TIMEOUT) => crashed.unwrap(),
                     () = stalls => {}
                 }
                 if stalled.state() == NodeState::Stopped {
                     stalled.resume().unwrap();
                 }
             } else {
-                victim.wait_crash(point, PATIENCE).await.unwrap();
+                victim.wait_crash(point, TIMEOUT).await.unwrap();
             }
-            // The others go on without it, past what it has left.
+            // The other nodes make progress despite the locks that the victim left.
             load.advance(5).await;
             victim.crash_at(None);
             victim.start().unwrap();
-            victim.wait_ready(PATIENCE).await.unwrap();
+            victim.wait_ready(TIMEOUT).await.unwrap();
             load.advance(15).await;
             stop.cancel();
         };
         let (_, (), written, ()) = tokio::join!(
-            lists.run([patient.clone(), hasty.clone()].concat(), &load.recorder, &stop),
-            self.bank.run(patient.clone(), vec![patient[1].clone()], &load.report, &stop),
-            wide.run(hasty, &load.wide, &stop),
+            lists.run([long_deadline.clone(), short_deadline.clone()].concat(), &load.recorder, &stop),
+            self.bank.run(long_deadline.clone(), vec![long_deadline[1].clone()], &load.report, &stop),
+            wide.run(short_deadline, &load.wide, &stop),
             crash
         );
         let crashed_after = began.elapsed();
         self.check(&lists, &load, &written).await;
-        eprintln!("{point}: {crashed_after:?} until it was back, {:?} in all; {load}", began.elapsed());
+        eprintln!("{point}: recovered after {crashed_after:?}, {:?} in total; {load}", began.elapsed());
     }
 
-    /// Clients of one node each, whoever leads.
+    /// Returns one client pinned to each of `nodes`.
     async fn clients(&self, nodes: [&Node; 2], deadline: Duration) -> Vec<Client> {
         let mut clients = Vec::new();
         for node in nodes {
@@ -164,8 +166,8 @@ impl Scene {
         clients
     }
 
-    async fn check(&self, lists: &Transactions, load: &Load, written: &[Spread]) {
-        self.cluster.wait_unlocked(PATIENCE).await.unwrap();
+    async fn check(&self, lists: &Transactions, load: &Load, written: &[MultiKeyWrite]) {
+        self.cluster.wait_unlocked(TIMEOUT).await.unwrap();
         lists.final_read(&self.cluster.client().await.unwrap(), &load.recorder).await.unwrap();
         let history = load.recorder.history();
         std::fs::write(self.cluster.dir().join("history.jsonl"), &history).unwrap();
@@ -175,17 +177,17 @@ impl Scene {
             assert_eq!(totals, [self.bank.total(); 2], "through node {node}");
         }
         let rows = self.cluster.rows_through_every_node().await.unwrap();
-        whole_or_absent(written, &rows).unwrap_or_else(|found| panic!("{found}"));
+        all_or_nothing(written, &rows).unwrap_or_else(|found| panic!("{found}"));
         self.cluster.assert_replicas_equal().await.unwrap();
     }
 }
 
 impl Load {
-    /// Waits until so many more transactions of each kind were acknowledged.
+    /// Waits until each workload has committed `more` further transactions.
     async fn advance(&self, more: usize) {
-        let now = || [self.recorder.committed(), self.report.moved(), self.wide.load(Ordering::SeqCst)];
+        let now = || [self.recorder.committed(), self.report.transfers(), self.wide.load(Ordering::SeqCst)];
         let before = now();
-        wait_until("transactions to be committed", PATIENCE, async || match now() {
+        wait_until("transactions to be committed", TIMEOUT, async || match now() {
             now if now.iter().zip(before).all(|(now, before)| *now >= before + more) => Ok(()),
             now => Err(format!("{now:?} after {before:?}")),
         })
@@ -198,47 +200,47 @@ impl std::fmt::Display for Load {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let [ok, fail, info] = ["ok", "fail", "info"].map(|kind| self.recorder.count(kind));
         write!(f, "lists {ok} committed, {fail} refused, {info} unknown; ")?;
-        write!(f, "{} transfers, {} wide committed", self.report.moved(), self.wide.load(Ordering::SeqCst))
+        write!(f, "{} transfers, {} wide committed", self.report.transfers(), self.wide.load(Ordering::SeqCst))
     }
 }
 
 async fn every_crash_of(role_of: Role, which: impl Fn(CrashPoint) -> bool) {
-    let scene = Scene::start().await;
+    let fixture = Fixture::start().await;
     let points: Vec<CrashPoint> = CrashPoint::all().filter(|point| role(*point) == role_of && which(*point)).collect();
     assert!(!points.is_empty());
     for (round, point) in (0..).zip(points) {
-        scene.crash(round, point).await;
+        fixture.crash(round, point).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
-async fn a_coordinator_that_crashes_before_an_entry_or_between_two_leaves_nothing_behind() {
+async fn a_coordinator_crash_before_or_between_entries_leaves_nothing_behind() {
     every_crash_of(Role::Coordinator, |point| !matches!(point, CrashPoint::Txn(_, Moment::Answered))).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
-async fn a_coordinator_that_crashes_after_an_entry_leaves_nothing_behind() {
+async fn a_coordinator_crash_after_an_entry_leaves_nothing_behind() {
     every_crash_of(Role::Coordinator, |point| matches!(point, CrashPoint::Txn(_, Moment::Answered))).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
-async fn a_leader_where_the_primary_is_that_crashes_around_an_entry_tears_no_transaction() {
+async fn transactions_stay_atomic_when_the_primary_leader_crashes() {
     every_crash_of(Role::Primary, |_| true).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
-async fn a_leader_elsewhere_that_crashes_around_an_entry_tears_no_transaction() {
+async fn transactions_stay_atomic_when_a_secondary_leader_crashes() {
     every_crash_of(Role::Secondary, |_| true).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn transactions_stay_atomic_when_a_node_crashes_around_the_commit_point() {
-    let scene = Scene::start().await;
+    let fixture = Fixture::start().await;
     for (round, moment) in (0..).zip([Moment::Unsent, Moment::Committed, Moment::Answered]) {
-        scene.crash(round, CrashPoint::Txn(TxnEntry::Decide, moment)).await;
+        fixture.crash(round, CrashPoint::Txn(TxnEntry::Decide, moment)).await;
     }
 }

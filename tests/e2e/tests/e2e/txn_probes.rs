@@ -1,5 +1,5 @@
-//! What strict serializability means to single clients, looked for directly, while leaders and coordinators are killed, crash
-//! and are stopped.
+//! Direct checks of what strict serializability guarantees to clients, while leaders and coordinators are killed, crash
+//! or are paused.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -8,29 +8,29 @@ use std::time::Duration;
 use drover_client::{Client, NodeId};
 use drover_testkit::Cluster;
 use drover_testkit::check::{counted_once, no_long_fork, own_writes_are_read};
-use drover_testkit::cluster::PATIENCE;
-use drover_testkit::ledger::Fate;
-use drover_testkit::nemesis::{Fault, strike};
-use drover_testkit::workload::{AdditionReport, Additions, Door, PairCount, Pairs, Sessions};
+use drover_testkit::cluster::TIMEOUT;
+use drover_testkit::ledger::Outcome;
+use drover_testkit::nemesis::{Fault, inject_faults};
+use drover_testkit::workload::{Gateway, IncrementReport, Increments, PairCount, Pairs, Sessions};
 use tokio_util::sync::CancellationToken;
 
 const FAULTS: [Fault; 6] = [
     Fault::KillLeader,
-    Fault::LoseCoordinator,
+    Fault::CrashCoordinator,
     Fault::StopLeader,
     Fault::KillAny,
     Fault::StopAny,
-    Fault::LoseCoordinator,
+    Fault::CrashCoordinator,
 ];
 
-/// How long a client waits for an answer.
+/// How long a client waits for a response.
 const DEADLINE: Duration = Duration::from_secs(2);
 
 async fn cluster() -> Cluster {
     Cluster::builder().data_groups(3).set("txn.lock_ttl_ms", 1_000).start().await.unwrap()
 }
 
-/// One client for each node, which sends nothing elsewhere.
+/// Returns one client pinned to each node.
 async fn clients(cluster: &Cluster, deadline: Duration) -> Vec<(NodeId, Client)> {
     let mut clients = Vec::new();
     for node in cluster.nodes() {
@@ -40,8 +40,8 @@ async fn clients(cluster: &Cluster, deadline: Duration) -> Vec<(NodeId, Client)>
     clients
 }
 
-/// Strikes while something runs until `stop`, and makes progress of `progress` between the faults.
-async fn while_struck<T>(
+/// Injects faults during `running`, waiting for `progress` successes between them, and then cancels `stop`.
+async fn under_faults<T>(
     cluster: &Cluster,
     seed: u64,
     progress: usize,
@@ -50,55 +50,55 @@ async fn while_struck<T>(
     running: impl Future<Output = T>,
 ) -> T {
     let nemesis = async {
-        let struck = strike(cluster, &cluster.groups(), &FAULTS, seed, progress, successes).await;
+        let injected = inject_faults(cluster, &cluster.groups(), &FAULTS, seed, progress, successes).await;
         stop.cancel();
-        struck.unwrap();
+        injected.unwrap();
     };
-    let (came_to, ()) = tokio::join!(running, nemesis);
-    cluster.wait_ready(PATIENCE).await.unwrap();
-    cluster.wait_unlocked(PATIENCE).await.unwrap();
-    came_to
+    let (results, ()) = tokio::join!(running, nemesis);
+    cluster.wait_ready(TIMEOUT).await.unwrap();
+    cluster.wait_unlocked(TIMEOUT).await.unwrap();
+    results
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_writes_are_seen_in_one_order_by_all_readers() {
     let cluster = cluster().await;
     let of = async |deadline| clients(&cluster, deadline).await.into_iter().map(|(_, client)| client).collect();
-    // A pair is over when all its readers are: those of a node that is stopped do not wait for long.
+    // A pair waits for all its readers, so they use a short deadline in case their node is paused.
     let (writers, readers): (Vec<Client>, Vec<Client>) = (of(DEADLINE).await, of(Duration::from_millis(300)).await);
     let (count, stop) = (Arc::new(PairCount::default()), CancellationToken::new());
     // The two writers of a lane go through different nodes.
     let lanes = [(0, 1), (1, 2), (2, 0), (1, 0), (2, 1), (0, 2)];
     let lanes = lanes.map(|(x, y)| ([writers[x].clone(), writers[y].clone()], readers.clone())).into_iter();
     let running = Pairs.run(lanes.collect(), &count, &stop);
-    let mut report = while_struck(&cluster, 21, 15, || count.done(), stop.clone(), running).await;
+    let mut report = under_faults(&cluster, 21, 15, || count.done(), stop.clone(), running).await;
     Pairs.final_read(&cluster.client().await.unwrap(), &mut report).await.unwrap();
-    eprintln!("{} pairs, {} one-sided looks of {}", report.written.len(), count.one_sided(), report.looks.len());
-    assert!(count.one_sided() > 50, "only {} looks saw one write without the other", count.one_sided());
-    no_long_fork(&report.looks).unwrap_or_else(|found| panic!("{found}"));
-    let last = report.looks.iter().rev().zip(report.written.iter().rev());
-    for (look, (pair, fates)) in last {
-        assert_eq!(look.pair, *pair);
-        for (seen, fate) in look.seen.into_iter().zip(fates) {
-            let fine = match fate {
-                Fate::Acknowledged => seen,
-                Fate::Refused => !seen,
-                Fate::Unknown => true,
+    eprintln!("{} pairs, {} one-sided reads of {}", report.written.len(), count.one_sided(), report.observations.len());
+    assert!(count.one_sided() > 50, "only {} reads saw one write without the other", count.one_sided());
+    no_long_fork(&report.observations).unwrap_or_else(|found| panic!("{found}"));
+    let last = report.observations.iter().rev().zip(report.written.iter().rev());
+    for (observation, (pair, outcomes)) in last {
+        assert_eq!(observation.pair, *pair);
+        for (seen, outcome) in observation.seen.into_iter().zip(outcomes) {
+            let valid = match outcome {
+                Outcome::Acknowledged => seen,
+                Outcome::Refused => !seen,
+                Outcome::Unknown => true,
             };
-            assert!(fine, "pair {pair}: {fates:?}, {look:?}");
+            assert!(valid, "pair {pair}: {outcomes:?}, {observation:?}");
         }
     }
     cluster.assert_replicas_equal().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_wrote_through_one_node_reads_that_through_every_other() {
+async fn a_session_reads_its_writes_through_every_node() {
     let cluster = cluster().await;
     let (reads, stop) = (Arc::new(AtomicUsize::new(0)), CancellationToken::new());
     let sessions = Sessions { sessions: 6, seed: 22 };
     let running = sessions.run(clients(&cluster, DEADLINE).await, &reads, &stop);
     let done = || reads.load(Ordering::SeqCst);
-    let mut events = while_struck(&cluster, 22, 150, done, stop.clone(), running).await;
+    let mut events = under_faults(&cluster, 22, 150, done, stop.clone(), running).await;
     sessions.final_read(&cluster.client().await.unwrap(), &mut events).await.unwrap();
     eprintln!("{} reads", done());
     for session in &events {
@@ -108,23 +108,23 @@ async fn who_wrote_through_one_node_reads_that_through_every_other() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_commit_that_is_sent_again_and_again_through_any_node_counts_once() {
+async fn a_commit_resent_through_any_node_applies_once() {
     let cluster = cluster().await;
-    let doors = clients(&cluster, DEADLINE).await.into_iter();
-    let doors = doors.map(|(node, client)| Door::new(client, &cluster.node(node).grpc_address()));
-    let (report, stop) = (Arc::new(AdditionReport::default()), CancellationToken::new());
-    let additions = Additions { tasks: 6, seed: 23 };
-    let running = additions.run(doors.collect(), &report, &stop);
-    let tried = while_struck(&cluster, 23, 40, || report.acknowledged(), stop.clone(), running).await;
-    let (acknowledged, repeated, open) = (report.acknowledged(), report.repeated(), report.open());
+    let gateways = clients(&cluster, DEADLINE).await.into_iter();
+    let gateways = gateways.map(|(node, client)| Gateway::new(client, &cluster.node(node).grpc_address()));
+    let (report, stop) = (Arc::new(IncrementReport::default()), CancellationToken::new());
+    let increments = Increments { tasks: 6, seed: 23 };
+    let running = increments.run(gateways.collect(), &report, &stop);
+    let tried = under_faults(&cluster, 23, 40, || report.acknowledged(), stop.clone(), running).await;
+    let (acknowledged, repeated, unknown) = (report.acknowledged(), report.repeated(), report.unknown());
     let client = cluster.client().await.unwrap();
-    let settled = additions.settle(&client, tried).await.unwrap();
-    let of = |fate| settled.iter().filter(|addition| addition.fate == fate).count();
-    eprintln!("{acknowledged} acknowledged, {repeated} answers to commits sent again, {open} open at first");
-    eprintln!("in the end {} came through, {} did not", of(Fate::Acknowledged), of(Fate::Refused));
-    assert!(repeated > 50 && open > 0, "{repeated} answers to commits sent again and {open} open ones show little");
-    cluster.wait_unlocked(PATIENCE).await.unwrap();
-    let (counters, marks) = additions.final_read(&client).await.unwrap();
-    counted_once(&settled, &counters, &marks).unwrap_or_else(|found| panic!("{found}"));
+    let settled = increments.settle(&client, tried).await.unwrap();
+    let of = |outcome| settled.iter().filter(|increment| increment.outcome == outcome).count();
+    eprintln!("{acknowledged} acknowledged, {repeated} responses to resends, {unknown} initially unknown");
+    eprintln!("after settling: {} committed, {} refused", of(Outcome::Acknowledged), of(Outcome::Refused));
+    assert!(repeated > 50 && unknown > 0, "too few resends ({repeated}) or unknown outcomes ({unknown})");
+    cluster.wait_unlocked(TIMEOUT).await.unwrap();
+    let (counters, markers) = increments.final_read(&client).await.unwrap();
+    counted_once(&settled, &counters, &markers).unwrap_or_else(|found| panic!("{found}"));
     cluster.assert_replicas_equal().await.unwrap();
 }

@@ -1,36 +1,36 @@
-//! A new version is rolled out, taken back, and rolled out again, under traffic.
+//! A new version is rolled out, rolled back and rolled out again, under traffic.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_client::{Client, CompatAction, CompatResponse, GroupId, Interval, JobPhase, NodeId};
+use drover_client::{Client, CompatAction, CompatResponse, End, GroupId, Interval, JobPhase, NodeId};
 use drover_testkit::Cluster;
-use drover_testkit::cluster::{PATIENCE, build_with_version};
+use drover_testkit::cluster::{TIMEOUT, build_with_version};
 use drover_testkit::ledger::Ledger;
 use drover_testkit::moves::{Pace, Shuttle};
 use drover_testkit::wait::wait_until;
 use drover_testkit::workload::{Bank, Load};
 use tokio_util::sync::CancellationToken;
 
-const ME: &str = "test";
+const ACTOR: &str = "test";
 /// The version of this build.
-pub(crate) const OWN: &str = concat!(env!("CARGO_PKG_VERSION_MAJOR"), ".", env!("CARGO_PKG_VERSION_MINOR"));
-/// A version rises only after all nodes have served for ten seconds.
-const SETTLE: Duration = Duration::from_secs(90);
+pub(crate) const OWN_VERSION: &str = concat!(env!("CARGO_PKG_VERSION_MAJOR"), ".", env!("CARGO_PKG_VERSION_MINOR"));
+/// The timeout for the cluster version to rise, which happens only after all nodes have served for ten seconds.
+const VERSION_TIMEOUT: Duration = Duration::from_secs(90);
 
 async fn state(client: &Client) -> CompatResponse {
-    client.compat(CompatAction::Show, ME).await.unwrap()
+    client.compat(CompatAction::Show, ACTOR).await.unwrap()
 }
 
-fn shown(version: Option<&drover_client::SoftwareVersion>) -> String {
+fn format_version(version: Option<&drover_client::SoftwareVersion>) -> String {
     version.map_or("-".to_owned(), |version| format!("{}.{}", version.major, version.minor))
 }
 
 /// Waits until the cluster has this version.
 pub(crate) async fn cluster_version(client: &Client, wanted: &str) {
-    wait_until("the cluster's version to rise", SETTLE, || async {
-        let now = shown(state(client).await.cluster_version.as_ref());
+    wait_until("the cluster's version to rise", VERSION_TIMEOUT, || async {
+        let now = format_version(state(client).await.cluster_version.as_ref());
         if now == wanted { Ok(()) } else { Err(now) }
     })
     .await
@@ -39,10 +39,10 @@ pub(crate) async fn cluster_version(client: &Client, wanted: &str) {
 
 /// Waits until each of these nodes is known to run this version.
 async fn versions(client: &Client, wanted: &[(u64, &str)]) {
-    wait_until("nodes to report their versions", PATIENCE, || async {
+    wait_until("nodes to report their versions", TIMEOUT, || async {
         let state = state(client).await;
         let found: Vec<(u64, String)> =
-            state.nodes.iter().map(|node| (node.node_id, shown(node.version.as_ref()))).collect();
+            state.nodes.iter().map(|node| (node.node_id, format_version(node.version.as_ref()))).collect();
         let all = wanted.iter().all(|(node, version)| found.iter().any(|(n, v)| n == node && v == version));
         if all { Ok(()) } else { Err(format!("{found:?}")) }
     })
@@ -50,11 +50,11 @@ async fn versions(client: &Client, wanted: &[(u64, &str)]) {
     .unwrap();
 }
 
-/// Waits until all nodes have served for as long as a version needs to rise.
-async fn settled(client: &Client) {
-    wait_until("all nodes to have served for ten seconds", SETTLE, || async {
+/// Waits until all nodes have served long enough for the cluster version to rise.
+async fn wait_stable(client: &Client) {
+    wait_until("all nodes to have served for ten seconds", VERSION_TIMEOUT, || async {
         let state = state(client).await;
-        // By the cluster's own time: that of the newest audit event, which is of this very look.
+        // Use the cluster's clock: the newest audit event records the request just made.
         let events = client.audit_events(1).await.map_err(|error| error.to_string())?;
         let now = events.last().map_or(0, |event| event.at_unix_ms);
         let since: Vec<u64> = state.nodes.iter().map(|node| node.serving_since_unix_ms).collect();
@@ -70,22 +70,22 @@ async fn settled(client: &Client) {
 /// Stops a node and starts it from another binary; `None` is this build.
 pub(crate) async fn replace(cluster: &Cluster, node: NodeId, binary: &Option<PathBuf>) {
     let node = cluster.node(node);
-    assert!(node.terminate(PATIENCE).await.unwrap().success());
+    assert!(node.terminate(TIMEOUT).await.unwrap().success());
     node.set_binary(binary.clone());
     node.start().unwrap();
-    cluster.wait_ready(PATIENCE).await.unwrap();
+    cluster.wait_ready(TIMEOUT).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_frozen_cluster_can_go_back_and_one_that_was_let_go_cannot() {
+async fn a_cluster_can_roll_back_only_while_frozen() {
     let builds = tempfile::tempdir().unwrap();
-    upgrade_and_roll_back((None, OWN), (Some(build_with_version("7.3", builds.path()).unwrap()), "7.3")).await;
+    upgrade_and_roll_back((None, OWN_VERSION), (Some(build_with_version("7.3", builds.path()).unwrap()), "7.3")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn release_0_2_upgrades_under_load_and_rolls_back_while_frozen() {
-    upgrade_and_roll_back((Some(crate::compat::released_binary()), "0.2"), (None, OWN)).await;
+    upgrade_and_roll_back((Some(crate::compat::released_binary()), "0.2"), (None, OWN_VERSION)).await;
 }
 
 /// A binary (`None` is this build) and its version.
@@ -94,19 +94,19 @@ type Build = (Option<PathBuf>, &'static str);
 async fn upgrade_and_roll_back((old, old_version): Build, (new, new_version): Build) {
     let cluster = Cluster::builder().prepare().unwrap();
     cluster.nodes().iter().for_each(|node| node.set_binary(old.clone()));
-    cluster.start_all(PATIENCE).await.unwrap();
+    cluster.start_all(TIMEOUT).await.unwrap();
     let client = Client::connect(cluster.endpoints()).await.unwrap();
-    let (bank, report) = (Bank { accounts: 9, each: 100 }, Arc::default());
+    let (bank, report) = (Bank { accounts: 9, initial_balance: 100 }, Arc::default());
     bank.fill(&client).await.unwrap();
-    let shuttle =
-        Shuttle { client: client.clone(), interval: Interval::prefix(b"c"), groups: [GroupId(2), GroupId(4)] };
+    let interval = Interval::new("c", End::Key("d".into())).unwrap();
+    let shuttle = Shuttle { client: client.clone(), interval, groups: [GroupId(2), GroupId(4)] };
     // The replaced node drives a move of one account. Equal digests show that both versions apply it alike.
     let replace_and_move = async |node: NodeId, binary: &Option<PathBuf>| {
         replace(&cluster, node, binary).await;
         if node == NodeId(1) {
-            cluster.lead(GroupId::DEFAULT, node, PATIENCE).await.unwrap();
-            let job = shuttle.begin(Pace::FREELY).await.unwrap();
-            assert_eq!(shuttle.ended(job, PATIENCE).await.unwrap(), JobPhase::Done);
+            cluster.lead(GroupId::DEFAULT, node, TIMEOUT).await.unwrap();
+            let job = shuttle.begin(Pace::RELAXED).await.unwrap();
+            assert_eq!(shuttle.ended(job, TIMEOUT).await.unwrap(), JobPhase::Done);
             cluster.assert_replicas_equal().await.unwrap();
         }
     };
@@ -116,57 +116,60 @@ async fn upgrade_and_roll_back((old, old_version): Build, (new, new_version): Bu
     let load = Load { rows, on_row: Arc::new(|_, _| {}) };
     let writers = Client::connect(cluster.endpoints()).await.unwrap();
     let rolling = async {
-        let is = async |wanted: &str| {
+        let assert_version = async |wanted: &str| {
             let state = state(&client).await;
             assert_eq!(
-                (shown(state.cluster_version.as_ref()), shown(state.high_water.as_ref())),
+                (format_version(state.cluster_version.as_ref()), format_version(state.high_water.as_ref())),
                 (wanted.into(), wanted.into())
             );
         };
         cluster_version(&client, old_version).await;
-        client.compat(CompatAction::Freeze, ME).await.unwrap();
+        client.compat(CompatAction::Freeze, ACTOR).await.unwrap();
 
-        // Rolled out, in mixed versions.
+        // Roll out the new version, passing through mixed versions.
         for id in cluster.node_ids() {
             replace_and_move(id, &new).await;
         }
         versions(&client, &[(1, new_version), (2, new_version), (3, new_version)]).await;
-        is(old_version).await;
+        assert_version(old_version).await;
 
-        // Taken back altogether, and only then let go: nothing is left for which the version could rise.
+        // Roll back completely before unfreezing, so that the cluster version cannot rise.
         for id in cluster.node_ids() {
             replace_and_move(id, &old).await;
         }
         versions(&client, &[(1, old_version), (2, old_version), (3, old_version)]).await;
-        let unfrozen = client.compat(CompatAction::Unfreeze, ME).await.unwrap();
-        assert_eq!((shown(unfrozen.cluster_version.as_ref()), unfrozen.freeze), (old_version.to_owned(), None));
-        settled(&client).await;
-        is(old_version).await;
+        let unfrozen = client.compat(CompatAction::Unfreeze, ACTOR).await.unwrap();
+        assert_eq!(
+            (format_version(unfrozen.cluster_version.as_ref()), unfrozen.freeze),
+            (old_version.to_owned(), None)
+        );
+        wait_stable(&client).await;
+        assert_version(old_version).await;
 
-        // Forward again. The first node in the new version does not make it rise, the last one does.
+        // Roll out again. The cluster version rises only after the last node is upgraded.
         for id in cluster.node_ids() {
-            is(old_version).await;
+            assert_version(old_version).await;
             replace(&cluster, id, &new).await;
         }
         cluster_version(&client, new_version).await;
-        is(new_version).await;
+        assert_version(new_version).await;
 
-        // No way back.
+        // The old version is now refused.
         let node = cluster.node(NodeId(3));
-        assert!(node.terminate(PATIENCE).await.unwrap().success());
+        assert!(node.terminate(TIMEOUT).await.unwrap().success());
         node.set_binary(old.clone());
         node.start().unwrap();
-        let status = node.wait_exit(PATIENCE).await.unwrap();
+        let status = node.wait_exit(TIMEOUT).await.unwrap();
         assert!(!status.success(), "{status}");
         assert!(node.log().contains(&format!("Upgrade the node to {new_version} or later")), "{}", node.log());
         node.set_binary(new.clone());
         node.start().unwrap();
-        cluster.wait_ready(PATIENCE).await.unwrap();
+        cluster.wait_ready(TIMEOUT).await.unwrap();
         stop.cancel();
     };
     let transfers = bank.run(vec![writers.clone()], Vec::new(), &report, &stop);
     tokio::join!(load.run(vec![writers; 4], &ledger, &stop), transfers, rolling);
-    assert!(report.moved() > 10, "only {} transfers", report.moved());
+    assert!(report.transfers() > 10, "only {} transfers", report.transfers());
     assert_eq!(bank.totals(&client).await.unwrap(), [bank.total(); 2]);
     let (acknowledged, refused, unknown) = ledger.tally();
     assert!(acknowledged > 100, "only {acknowledged} writes");

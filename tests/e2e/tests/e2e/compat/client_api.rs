@@ -1,5 +1,5 @@
-//! The Rust client's API as released. This module has no tests to run: it stops compiling if a released signature changes,
-//! or if an exhaustive type gains or loses a field or variant.
+//! The Rust client's API as released. This module has no tests to run: it stops compiling if a released signature
+//! changes, or if an exhaustive type gains or loses a field or variant.
 
 #![allow(unused, reason = "checked by the compiler alone")]
 
@@ -13,11 +13,11 @@ use drover_client::{
     IdempotencyKeys, Interval, JobAction, JobFilter, JobId, JobPhase, JobWatch, Leadership, Limits, MovePlan,
     MoveRefusal, MoveRequest, MoveWhat, NewNode, NodeId, NodeRoom, NodeStatus, Ownership, Page, PreparedPage,
     PreparedTransaction, RangeProgress, Reason, RegisteredNode, ReplicaDigest, ReplicaState, ReplicaStatus,
-    RetryPolicy, Route, RouteDelta, RouteEvent, RouteEventKind, RouteId, RouteSnapshotPart, RouteState, RouteWatch,
-    Routes, Scan, ScanLimits, ScanQuery, Settled, Snapshot, SoftwareVersion, SplitJob, SplitJobCopyTime,
+    RetryPolicy, Role, Route, RouteDelta, RouteEvent, RouteEventKind, RouteId, RouteSnapshotPart, RouteState,
+    RouteWatch, Routes, Scan, ScanLimits, ScanQuery, Settled, Snapshot, SoftwareVersion, SplitJob, SplitJobCopyTime,
     SplitJobFailure, SplitJobPause, SplitJobProgress, SplitJobStatus, SplitRangeResponse, Timestamp, Transaction,
     TransactionContents, TransactionOptions, TransactionStatus, TxnId, Update, Versioned, WriteAnswer, WriteKind,
-    WriteOptions, decide, has_ended, replica_status::Role,
+    WriteOptions, decide, has_ended,
 };
 use drover_hlc::*;
 use drover_keys::*;

@@ -1,16 +1,16 @@
 //! Data directories that release 0.2 left behind when it was killed open whole.
 //!
-//! They hold flushed rows, an unflushed log tail, old versions, TTLs, a prepared transaction, a committed transaction with
-//! unresolved locks, and a move in the middle of its backfill.
+//! They hold flushed rows, an unflushed log tail, old versions, TTLs, a prepared transaction, a committed transaction
+//! with unresolved locks, and a move in the middle of its backfill.
 
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, SystemTime};
 
-use drover_client::{Client, ClusterId, GroupId, Interval, JobId, JobPhase, NodeId, ScanQuery, Timestamp};
+use drover_client::{Client, ClusterId, End, GroupId, Interval, JobId, JobPhase, NodeId, ScanQuery, Timestamp};
 use drover_guards::{CrashPoint, Moment, Place, TxnEntry};
 use drover_testkit::Cluster;
-use drover_testkit::cluster::{ClusterBuilder, PATIENCE};
+use drover_testkit::cluster::{ClusterBuilder, TIMEOUT};
 use drover_testkit::moves::{Pace, Shuttle};
 use drover_testkit::wait::wait_until;
 use futures::TryStreamExt;
@@ -34,12 +34,13 @@ struct Expected {
 
 /// Two data groups, which split the keys at `n`. Locks do not expire during the test.
 fn builder() -> ClusterBuilder {
-    let builder = Cluster::builder().data_groups(2).set("cluster.id", ClusterId(2).to_string());
+    let builder = Cluster::builder().data_groups(2).set("cluster.id", ClusterId([2; 16]).to_string());
     builder.set("txn.lock_ttl_ms", 600_000).set("migration.chunk_bytes", 16 << 10)
 }
 
 fn shuttle(client: &Client) -> Shuttle {
-    Shuttle { client: client.clone(), interval: Interval::prefix(b"e/"), groups: [GroupId(2), GroupId(3)] }
+    let interval = Interval::new("e/", End::Key("e0".into())).unwrap();
+    Shuttle { client: client.clone(), interval, groups: [GroupId(2), GroupId(3)] }
 }
 
 /// Lists every row with its commit and expiry timestamps.
@@ -84,11 +85,11 @@ async fn write_rows(client: &Client, round: &'static str) -> Timestamp {
 /// Starts a transaction over both groups, and stalls its coordinator at `point`.
 async fn interrupt_transaction(cluster: &Cluster, coordinator: NodeId, name: &str, point: CrashPoint) {
     cluster.node(coordinator).arm(None, Some(point)).unwrap();
-    let txn = cluster.client_of(coordinator).await.unwrap().with_deadline(PATIENCE).begin();
+    let txn = cluster.client_of(coordinator).await.unwrap().with_deadline(TIMEOUT).begin();
     txn.put(format!("b/txn/{name}"), "v");
     txn.put(format!("y/txn/{name}"), "v");
     tokio::spawn(txn.commit());
-    cluster.node(coordinator).wait_held(point, 1, PATIENCE).await.unwrap();
+    cluster.node(coordinator).wait_held(point, 1, TIMEOUT).await.unwrap();
 }
 
 /// Runs the released binary, kills it and archives its data directories.
@@ -96,7 +97,7 @@ async fn record(archive: &Path) {
     // The directories remember these ports, so they are ones that no other test uses.
     let cluster = builder().first_port(11_900).set("storage.flush_interval_ms", 3_600_000).prepare().unwrap();
     cluster.nodes().iter().for_each(|node| node.set_binary(Some(released_binary())));
-    cluster.start_all(PATIENCE).await.unwrap();
+    cluster.start_all(TIMEOUT).await.unwrap();
     let client = cluster.client().await.unwrap();
     let snapshot_ts = write_rows(&client, "flushed").await;
     for node in cluster.node_ids() {
@@ -104,10 +105,10 @@ async fn record(archive: &Path) {
         crate::upgrade::replace(&cluster, node, &Some(released_binary())).await;
     }
     write_rows(&client, "unflushed").await;
-    cluster.wait_unlocked(PATIENCE).await.unwrap();
+    cluster.wait_unlocked(TIMEOUT).await.unwrap();
     let shuttle = shuttle(&client);
-    let job = shuttle.begin(Pace { max_bytes_per_second: Some(16 << 10), ..Pace::FREELY }).await.unwrap();
-    wait_until("some rows to be copied", PATIENCE, async || {
+    let job = shuttle.begin(Pace { max_bytes_per_second: Some(16 << 10), ..Pace::RELAXED }).await.unwrap();
+    wait_until("some rows to be copied", TIMEOUT, async || {
         let status = shuttle.status(job).await.unwrap();
         status.progress.filter(|progress| progress.bytes_copied > 64 << 10).ok_or("too few")
     })
@@ -140,9 +141,9 @@ async fn assert_opens(archive: &Path) {
     for node in cluster.nodes() {
         // Resume at the time of the kill, so that TTLs and history retention do not depend on today's date.
         node.shift_clock(expected.killed_at_ms - now_ms());
-        node.founds(false);
+        node.set_found(false);
     }
-    cluster.start_all(PATIENCE).await.unwrap();
+    cluster.start_all(TIMEOUT).await.unwrap();
     let client = cluster.client().await.unwrap();
     assert_kept(&expected.audit_log, &audit_log(&client).await);
 
@@ -152,9 +153,9 @@ async fn assert_opens(archive: &Path) {
     client.resolve_transaction(prepared.id, true).await.unwrap();
 
     let (shuttle, job) = (shuttle(&client), JobId(expected.job));
-    shuttle.allow(job, Pace { max_bytes_per_second: Some(0), ..Pace::FREELY }).await.unwrap();
-    assert_eq!(shuttle.ended(job, PATIENCE).await.unwrap(), JobPhase::Done);
-    assert_eq!(shuttle.ends().await.unwrap().0, GroupId(3));
+    shuttle.adjust(job, Pace { max_bytes_per_second: Some(0), ..Pace::RELAXED }).await.unwrap();
+    assert_eq!(shuttle.ended(job, TIMEOUT).await.unwrap(), JobPhase::Done);
+    assert_eq!(shuttle.direction().await.unwrap().0, GroupId(3));
 
     let (interrupted, others): (Vec<_>, Vec<_>) =
         rows(&client, None).await.into_iter().partition(|row| row.contains("/txn/"));

@@ -1,22 +1,22 @@
-//! Answers are bounded in bytes wherever they pass: between nodes, on a session, on a page of a scan. What does not fit is
-//! refused or comes later, and nothing beside it is lost.
+//! Response sizes are bounded between nodes, on sessions and in scan pages. Data that does not fit is refused or sent
+//! later, without affecting other requests.
 
 use bytes::Bytes;
 use drover_client::{Client, Interval, RetryPolicy, ScanQuery};
 use drover_keys::{GroupId, NodeId};
 use drover_kv::{Certainty, Limits, Reason};
 use drover_testkit::Cluster;
-use drover_testkit::cluster::PATIENCE;
+use drover_testkit::cluster::TIMEOUT;
 use tokio_util::sync::CancellationToken;
 
-/// A client that asks one node, on one connection, and never a second time.
-async fn once(cluster: &Cluster, node: NodeId) -> Client {
+/// Connects a client that uses one connection to one node and never retries.
+async fn client_without_retries(cluster: &Cluster, node: NodeId) -> Client {
     let builder = Client::builder().endpoints([cluster.node(node).grpc_address()]).only_these_endpoints();
-    builder.retry(RetryPolicy::never()).deadline(PATIENCE).connect().await.unwrap()
+    builder.retry(RetryPolicy::never()).deadline(TIMEOUT).connect().await.unwrap()
 }
 
-/// Writes until `stop`; returns how many.
-async fn write_on(client: Client, stop: &CancellationToken) -> u64 {
+/// Writes until `stop` is cancelled, and returns the number of writes.
+async fn keep_writing(client: Client, stop: &CancellationToken) -> u64 {
     let mut writes = 0;
     while !stop.is_cancelled() {
         client.put("small", "value").await.unwrap();
@@ -29,18 +29,19 @@ fn largest_value() -> Bytes {
     vec![7; Limits::default().value_bytes].into()
 }
 
-/// The answer would not fit into a message between nodes, which would end the connection for everybody.
+/// The response would exceed the message limit between nodes, which would close their shared connection.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_batch_of_values_that_is_too_large_is_refused_by_the_leader_and_disturbs_no_other_request() {
+async fn an_oversized_batch_get_is_refused_without_affecting_other_requests() {
     let cluster = Cluster::builder().data_groups(1).start().await.unwrap();
     cluster.client().await.unwrap().put("large", largest_value()).await.unwrap();
-    let leader = cluster.leader(GroupId(2), PATIENCE).await.unwrap();
+    let leader = cluster.leader(GroupId(2), TIMEOUT).await.unwrap();
     let other = cluster.node_ids().into_iter().find(|node| *node != leader).unwrap();
-    let (client, writer) = (once(&cluster, other).await, once(&cluster, other).await);
+    let (client, writer) =
+        (client_without_retries(&cluster, other).await, client_without_retries(&cluster, other).await);
     let stop = CancellationToken::new();
-    let asking = async {
+    let reading = async {
         let fits = client.batch_get(vec!["large".into(); 2], None).await.unwrap();
-        assert_eq!(fits.versions.iter().flatten().count(), 2, "as much as the limit says");
+        assert_eq!(fits.versions.iter().flatten().count(), 2, "exactly at the limit");
         for keys in [3, 8, 64] {
             let error = client.batch_get(vec!["large".into(); keys], None).await.unwrap_err();
             assert_eq!((error.reason, error.certainty), (Reason::BatchTooLarge, Certainty::Definite), "{error}");
@@ -48,16 +49,16 @@ async fn a_batch_of_values_that_is_too_large_is_refused_by_the_leader_and_distur
         }
         stop.cancel();
     };
-    let (writes, ()) = tokio::join!(write_on(writer, &stop), asking);
+    let (writes, ()) = tokio::join!(keep_writing(writer, &stop), reading);
     assert!(writes > 0);
-    cluster.assert_quiet_logs(&[]);
+    cluster.assert_no_warnings(&[]);
 }
 
-/// All of them together are more than a client takes in one message.
+/// Together, the responses exceed the client's message limit.
 #[tokio::test(flavor = "multi_thread")]
-async fn many_large_answers_on_one_session_come_in_many_messages() {
+async fn large_responses_on_one_session_are_split_across_messages() {
     let cluster = Cluster::builder().nodes(1).data_groups(1).start().await.unwrap();
-    let client = once(&cluster, NodeId(1)).await;
+    let client = client_without_retries(&cluster, NodeId(1)).await;
     let value = largest_value();
     client.put("large", value.clone()).await.unwrap();
     let stop = CancellationToken::new();
@@ -68,30 +69,30 @@ async fn many_large_answers_on_one_session_come_in_many_messages() {
         stop.cancel();
         lengths
     };
-    let (writes, lengths) = tokio::join!(write_on(client.clone(), &stop), reading);
+    let (writes, lengths) = tokio::join!(keep_writing(client.clone(), &stop), reading);
     assert!(writes > 0);
     for length in lengths {
         assert_eq!(length, Ok(value.len()));
     }
 }
 
-/// Keys of each page, and what a page has in bytes at most.
+/// Returns the keys of each page, and the size of the largest page in bytes.
 async fn pages(client: &Client, query: ScanQuery) -> (Vec<String>, usize) {
     let mut scan = client.scan(query);
-    let (mut pages, mut most) = (Vec::new(), 0);
+    let (mut pages, mut largest) = (Vec::new(), 0);
     while let Some(page) = scan.next_page().await.unwrap() {
         let size = |entry: &drover_kv::Entry| entry.key.len() + entry.version.value.len();
-        most = most.max(page.entries.iter().map(size).sum());
+        largest = largest.max(page.entries.iter().map(size).sum());
         pages.push(page.entries.iter().map(|entry| String::from_utf8_lossy(&entry.key)).collect());
     }
-    (pages, most)
+    (pages, largest)
 }
 
 #[tokio::test]
-async fn a_page_over_two_groups_ends_in_front_of_the_row_that_does_not_fit() {
+async fn a_page_across_two_groups_ends_before_the_row_that_does_not_fit() {
     let cluster = Cluster::builder().nodes(1).data_groups(2).start().await.unwrap();
     let client = cluster.client().await.unwrap();
-    // The boundary lies between "b" and "x".
+    // The group boundary is between "b" and "x".
     for (key, bytes) in [("a", 400), ("b", 300), ("x", 900), ("y", 100)] {
         client.put(key, vec![7; bytes]).await.unwrap();
     }
@@ -105,8 +106,8 @@ async fn a_page_over_two_groups_ends_in_front_of_the_row_that_does_not_fit() {
     ];
     for (bytes, reverse, expect) in table {
         let query = ScanQuery { reverse, ..ScanQuery::new(Interval::all()) }.page(0, bytes);
-        let (pages, most) = pages(&client, query).await;
+        let (pages, largest) = pages(&client, query).await;
         assert_eq!(pages, expect, "{bytes} {reverse}");
-        assert!(bytes == 10 || most as u64 <= bytes, "{most} bytes on a page of {bytes}");
+        assert!(bytes == 10 || largest as u64 <= bytes, "{largest} bytes on a page of {bytes}");
     }
 }

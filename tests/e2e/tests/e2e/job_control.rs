@@ -1,11 +1,11 @@
-//! What is asked of jobs that there are: they are listed, followed, paused, adjusted and called off. What does not fit
-//! is refused, and changes nothing.
+//! Existing jobs can be listed, watched, paused, adjusted and abandoned. Invalid requests are refused and change
+//! nothing.
 
 use drover_client::NodeId;
 use drover_guards::{CrashPoint, JobMark, Moment};
 use drover_kv::{Certainty, Reason};
 use drover_testkit::Cluster;
-use drover_testkit::cluster::PATIENCE;
+use drover_testkit::cluster::TIMEOUT;
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::distribution_client::DistributionClient;
 use drover_wire::proto::v1::split_job::Phase;
@@ -14,24 +14,24 @@ use drover_wire::status_to_error;
 use crate::job_requests::{Fixture, LEFT, RIGHT, key_range};
 
 #[tokio::test]
-async fn a_job_is_called_off_paused_and_resumed_and_what_does_not_fit_is_refused() {
+async fn a_job_is_paused_resumed_and_abandoned_and_invalid_changes_are_refused() {
     let mut this = Fixture::new().await;
     this.fill().await;
     let slow = this.slow().await;
-    let job = this.start_held(slow).await.job_id;
+    let job = this.start_paused(slow).await.job_id;
     let resume = this.change(job);
     this.distribution.resume_split_job(resume).await.unwrap();
     let error = |status: tonic::Status| status_to_error(&status);
 
     let unknown = this.change(99);
-    let answers = [
+    let responses = [
         this.distribution.abandon_split_job(unknown.clone()).await,
         this.distribution.retry_split_job(unknown.clone()).await,
         this.distribution.pause_split_job(unknown.clone()).await,
         this.distribution.resume_split_job(unknown).await,
     ];
-    for answer in answers {
-        let error = error(answer.unwrap_err());
+    for response in responses {
+        let error = error(response.unwrap_err());
         assert_eq!((error.reason, error.is_unknown()), (Reason::UnknownJob, false), "{error}");
     }
     let get = v1::GetSplitJobRequest { job_id: 99, timeout_ms: 20_000 };
@@ -42,13 +42,13 @@ async fn a_job_is_called_off_paused_and_resumed_and_what_does_not_fit_is_refused
     let retry = this.change(job);
     let refused = error(this.distribution.retry_split_job(retry).await.unwrap_err());
     assert_eq!((refused.reason, refused.is_unknown()), (Reason::FailedPrecondition, false));
-    assert!(refused.message.contains("only a job that has failed can be tried again"), "{refused}");
+    assert!(refused.message.contains("only a failed job can be retried"), "{refused}");
 
     let pause = this.change(job);
     let paused = this.distribution.pause_split_job(pause.clone()).await.unwrap().into_inner().job.unwrap();
     assert!(paused.paused);
     let again = this.distribution.pause_split_job(pause).await.unwrap().into_inner().job.unwrap();
-    assert_eq!(again, paused, "the same request gets the same answer");
+    assert_eq!(again, paused, "a retry gets the same response");
     let resume = this.change(job);
     assert!(!this.distribution.resume_split_job(resume).await.unwrap().into_inner().job.unwrap().paused);
 
@@ -63,18 +63,18 @@ async fn a_job_is_called_off_paused_and_resumed_and_what_does_not_fit_is_refused
 }
 
 #[tokio::test]
-async fn a_job_under_way_is_allowed_another_pause_and_rate_and_nonsense_changes_nothing() {
+async fn a_running_job_accepts_only_valid_pause_and_rate_limits() {
     let mut this = Fixture::new().await;
     this.fill().await;
     let slow = this.slow().await;
-    let before = this.start_held(slow).await;
+    let before = this.start_paused(slow).await;
     type Options = &'static [(&'static str, &'static str)];
     let mut adjust = async |job_id: u64, options: Options| {
         let options = options.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         let v1::ChangeSplitJobRequest { request_id, actor, timeout_ms, .. } = this.change(job_id);
         let request = v1::AdjustSplitJobRequest { job_id, options, request_id, actor, timeout_ms };
-        let answer = this.distribution.adjust_split_job(request).await;
-        answer.map(|answer| answer.into_inner().job.unwrap()).map_err(|status| status_to_error(&status))
+        let response = this.distribution.adjust_split_job(request).await;
+        response.map(|response| response.into_inner().job.unwrap()).map_err(|status| status_to_error(&status))
     };
     let table: [(u64, Options, Reason); 5] = [
         (99, &[("max_pause_ms", "50")], Reason::UnknownJob),
@@ -89,21 +89,21 @@ async fn a_job_under_way_is_allowed_another_pause_and_rate_and_nonsense_changes_
     }
     let same = adjust(before.job_id, &[]).await.unwrap();
     let allowed = |job: &v1::SplitJob| (job.max_pause_ms, job.max_bytes_per_second);
-    assert_eq!(allowed(&same), allowed(&before), "of what was refused nothing was done");
+    assert_eq!(allowed(&same), allowed(&before), "refused requests changed nothing");
     let longer = adjust(before.job_id, &[("max_pause_ms", "4000")]).await.unwrap();
     assert_eq!((longer.max_pause_ms, longer.max_bytes_per_second), (4_000, before.max_bytes_per_second));
-    assert_eq!((longer.epoch, longer.starts), (before.epoch, before.starts), "it goes on where it is");
+    assert_eq!((longer.epoch, longer.starts), (before.epoch, before.starts), "the job does not restart");
     let faster = adjust(before.job_id, &[("max_bytes_per_second", "0")]).await.unwrap();
-    assert_eq!((faster.max_pause_ms, faster.max_bytes_per_second), (4_000, 0), "0 is a rate: no limit");
+    assert_eq!((faster.max_pause_ms, faster.max_bytes_per_second), (4_000, 0), "a rate of 0 means unlimited");
 }
 
 #[tokio::test]
-async fn a_move_whose_range_was_handed_over_is_neither_called_off_nor_held_up() {
+async fn a_finished_move_cannot_be_changed() {
     let mut this = Fixture::new().await;
     this.fill().await;
     let good = this.good().await;
     let job = this.start(good).await.unwrap().job_id;
-    this.done(job).await;
+    this.wait_done(job).await;
     let get = v1::GetSplitJobRequest { job_id: job, timeout_ms: 20_000 };
     let before = (
         this.distribution.get_split_job(get).await.unwrap().into_inner(),
@@ -111,14 +111,14 @@ async fn a_move_whose_range_was_handed_over_is_neither_called_off_nor_held_up() 
         this.client.audit_events(100).await.unwrap(),
     );
     let change = this.change(job);
-    let answers = [
+    let responses = [
         this.distribution.abandon_split_job(change.clone()).await,
         this.distribution.retry_split_job(change.clone()).await,
         this.distribution.pause_split_job(change.clone()).await,
         this.distribution.resume_split_job(change).await,
     ];
-    for answer in answers {
-        let error = status_to_error(&answer.unwrap_err());
+    for response in responses {
+        let error = status_to_error(&response.unwrap_err());
         assert_eq!((error.reason, error.certainty), (Reason::FailedPrecondition, Certainty::Definite), "{error}");
         assert!(error.message.contains("nothing was changed"), "{error}");
     }
@@ -131,27 +131,27 @@ async fn a_move_whose_range_was_handed_over_is_neither_called_off_nor_held_up() 
 }
 
 #[tokio::test]
-async fn a_move_is_not_called_off_any_more_once_its_target_was_named_and_comes_to_its_end() {
-    /// The target serves, and the catalog has not heard of that.
+async fn a_move_cannot_be_abandoned_after_the_cutover() {
+    /// The target serves the range, but the catalog has not yet recorded that.
     const SERVES: CrashPoint = CrashPoint::Job(JobMark::Activated, Moment::Unsent);
     let mut this = Fixture::new().await;
     this.client.put("c", "value").await.unwrap();
     this.cluster.node(NodeId(1)).arm(None, Some(SERVES)).unwrap();
     let good = this.good().await;
     let job = this.start(good).await.unwrap().job_id;
-    this.cluster.node(NodeId(1)).wait_held(SERVES, 1, PATIENCE).await.unwrap();
+    this.cluster.node(NodeId(1)).wait_held(SERVES, 1, TIMEOUT).await.unwrap();
     let get = v1::GetSplitJobRequest { job_id: job, timeout_ms: 20_000 };
     let before = this.distribution.get_split_job(get).await.unwrap().into_inner().job.unwrap();
     assert_eq!(before.phase(), Phase::Cutover);
     assert_ne!(before.handed_over_version, 0, "the catalog names the target");
 
     let (abandon, retry) = (this.change(job), this.change(job));
-    let answers = [
-        (this.distribution.abandon_split_job(abandon).await, "the range was handed over and the job goes forward"),
-        (this.distribution.retry_split_job(retry).await, "only a job that has failed can be tried again"),
+    let responses = [
+        (this.distribution.abandon_split_job(abandon).await, "the range was handed over, so the job cannot roll back"),
+        (this.distribution.retry_split_job(retry).await, "only a failed job can be retried"),
     ];
-    for (answer, why) in answers {
-        let error = status_to_error(&answer.unwrap_err());
+    for (response, why) in responses {
+        let error = status_to_error(&response.unwrap_err());
         assert_eq!((error.reason, error.certainty), (Reason::FailedPrecondition, Certainty::Definite), "{error}");
         assert!(error.message.contains("nothing was changed") && error.message.contains(why), "{error}");
     }
@@ -159,12 +159,12 @@ async fn a_move_is_not_called_off_any_more_once_its_target_was_named_and_comes_t
     assert_eq!(after, before);
 
     this.cluster.node(NodeId(1)).arm(None, None).unwrap();
-    this.done(job).await;
+    this.wait_done(job).await;
     assert_eq!(this.client.get("c").await.unwrap().unwrap().value, "value");
 }
 
 #[tokio::test]
-async fn jobs_are_listed_by_what_they_are_in_pages_that_hold_together() {
+async fn jobs_are_filtered_and_paginated() {
     let mut this = Fixture::new().await;
     this.fill().await;
     let ranges = [("a", "b"), ("b", "c"), ("c", "d"), ("d", "e"), ("e", "f")];
@@ -173,7 +173,7 @@ async fn jobs_are_listed_by_what_they_are_in_pages_that_hold_together() {
         let target_group = if start < "c" { RIGHT } else { 1 };
         let request = this.slow().await;
         let what = key_range(start, Some(end));
-        ids.push(this.start_held(v1::StartSplitMigrationRequest { what, target_group, ..request }).await.job_id);
+        ids.push(this.start_paused(v1::StartSplitMigrationRequest { what, target_group, ..request }).await.job_id);
     }
     ids.reverse();
     assert_eq!(this.ids().await, ids);
@@ -189,7 +189,7 @@ async fn jobs_are_listed_by_what_they_are_in_pages_that_hold_together() {
         list.page_token = page.next_page_token;
         let other = v1::ListSplitJobsRequest { target_group: RIGHT, ..list.clone() };
         let error = status_to_error(&this.distribution.list_split_jobs(other).await.unwrap_err());
-        assert_eq!(error.reason, Reason::CursorInvalid, "the next page of another listing: {error}");
+        assert_eq!(error.reason, Reason::CursorInvalid, "the token belongs to another filter: {error}");
     }
     assert_eq!(pages, ids.chunks(2).map(<[u64]>::to_vec).collect::<Vec<_>>());
 
@@ -213,11 +213,11 @@ async fn jobs_are_listed_by_what_they_are_in_pages_that_hold_together() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn any_node_starts_shows_and_follows_a_job() {
+async fn any_node_shows_and_watches_a_job() {
     let mut this = Fixture::over(Cluster::builder().data_groups(2).start().await.unwrap()).await;
     this.fill().await;
     let slow = this.slow().await;
-    let job = this.start_held(slow).await;
+    let job = this.start_paused(slow).await;
     for endpoint in this.cluster.endpoints() {
         let mut node = DistributionClient::connect(format!("http://{endpoint}")).await.unwrap();
         let get = v1::GetSplitJobRequest { job_id: job.job_id, timeout_ms: 20_000 };
@@ -228,7 +228,7 @@ async fn any_node_starts_shows_and_follows_a_job() {
         let first = events.message().await.unwrap().unwrap().job.unwrap();
         assert_eq!(first.job_id, job.job_id);
         assert!(first.paused);
-        // Somebody changes it, through another node: the stream tells it.
+        // The stream reports changes made through another node.
         let (resume, pause) = (this.change(job.job_id), this.change(job.job_id));
         this.distribution.resume_split_job(resume).await.unwrap();
         while events.message().await.unwrap().unwrap().job.unwrap().paused {}

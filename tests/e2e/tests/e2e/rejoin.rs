@@ -1,4 +1,4 @@
-//! Nodes that come back at other addresses, or first without their disk.
+//! Nodes that restart at new addresses, or temporarily without their disk.
 
 use std::path::Path;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use drover_client::{Client, Interval, Reason};
 use drover_keys::NodeId;
 use drover_testkit::Cluster;
-use drover_testkit::cluster::{Node, PATIENCE, http_get};
+use drover_testkit::cluster::{Node, TIMEOUT, http_get};
 use drover_testkit::wait::{WaitError, wait_until};
 use drover_transport::PeerIdentities;
 
@@ -16,25 +16,25 @@ fn settings(path: &Path) -> toml::Table {
     std::fs::read_to_string(path).unwrap().parse().unwrap()
 }
 
-/// The catalog on their disks tells the old addresses, and cannot be told the new ones before its group has a leader.
+/// The stored catalog has the old addresses, and cannot be updated until the default group has a leader.
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_that_all_come_back_at_other_addresses_find_each_other_by_their_configuration() {
+async fn nodes_that_all_change_addresses_reconnect_through_their_configuration() {
     let cluster = Cluster::builder().data_groups(1).start().await.unwrap();
     cluster.client().await.unwrap().put("k", "v").await.unwrap();
-    let ends = futures::future::join_all(cluster.nodes().iter().map(|node| node.terminate(PATIENCE))).await;
+    let ends = futures::future::join_all(cluster.nodes().iter().map(|node| node.terminate(TIMEOUT))).await;
     assert!(ends.into_iter().all(|end| end.unwrap().success()));
 
-    let moved = elsewhere(&cluster);
-    moved.start_all(PATIENCE).await.unwrap();
+    let moved = on_new_ports(&cluster);
+    moved.start_all(TIMEOUT).await.unwrap();
 
-    let client = moved.client_of(NodeId(1)).await.unwrap().with_deadline(PATIENCE);
+    let client = moved.client_of(NodeId(1)).await.unwrap().with_deadline(TIMEOUT);
     assert_eq!(client.get("k").await.unwrap().unwrap().value, "v");
     client.put("k", "w").await.unwrap();
     wait_addresses(&client, &moved.endpoints()).await;
 }
 
-/// The same nodes at other ports, which nobody listens on yet.
-fn elsewhere(cluster: &Cluster) -> Cluster {
+/// Prepares the same nodes on new ports, without starting them.
+fn on_new_ports(cluster: &Cluster) -> Cluster {
     let moved = Cluster::builder().data_groups(1).prepare().unwrap();
     for node in moved.nodes() {
         let before = cluster.node(node.id());
@@ -48,7 +48,7 @@ fn elsewhere(cluster: &Cluster) -> Cluster {
 }
 
 async fn wait_addresses(client: &Client, expect: &[String]) {
-    wait_until("the catalog to know the new addresses", PATIENCE, async || {
+    wait_until("the catalog to know the new addresses", TIMEOUT, async || {
         let nodes = client.nodes().await.map_err(|error| error.to_string())?;
         let known: Vec<String> = nodes.into_iter().map(|node| node.grpc_address).collect();
         if known == expect { Ok(()) } else { Err(format!("{known:?}")) }
@@ -58,15 +58,15 @@ async fn wait_addresses(client: &Client, expect: &[String]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_that_runs_follows_nodes_that_move_one_after_the_other() {
+async fn a_client_follows_a_rolling_address_change() {
     let cluster = Cluster::builder().data_groups(1).start().await.unwrap();
-    let (client, moved) = (cluster.client().await.unwrap().with_deadline(PATIENCE), elsewhere(&cluster));
+    let (client, moved) = (cluster.client().await.unwrap().with_deadline(TIMEOUT), on_new_ports(&cluster));
     let mut addresses = cluster.endpoints();
     for (at, node) in moved.nodes().iter().enumerate() {
         client.put("k", node.id().to_string()).await.unwrap();
-        assert!(cluster.node(node.id()).terminate(PATIENCE).await.unwrap().success());
+        assert!(cluster.node(node.id()).terminate(TIMEOUT).await.unwrap().success());
         node.start().unwrap();
-        node.wait_ready(PATIENCE).await.unwrap();
+        node.wait_ready(TIMEOUT).await.unwrap();
         addresses[at] = node.grpc_address();
         wait_addresses(&client, &addresses).await;
     }
@@ -74,89 +74,89 @@ async fn a_client_that_runs_follows_nodes_that_move_one_after_the_other() {
     assert_eq!(client.get("k").await.unwrap().unwrap().value, "w");
 }
 
-/// Its node has the number of the one that was there before, and leads all that it has.
+/// The other cluster's node has the same id as the previous one, and leads all its groups.
 #[tokio::test(flavor = "multi_thread")]
-async fn another_cluster_that_has_come_to_an_address_is_neither_written_to_nor_read() {
+async fn a_client_ignores_another_cluster_at_a_reused_address() {
     let cluster = Cluster::builder().data_groups(1).start().await.unwrap();
-    let (client, gone) = (cluster.client().await.unwrap().with_deadline(PATIENCE), cluster.node(NodeId(1)));
+    let (client, gone) = (cluster.client().await.unwrap().with_deadline(TIMEOUT), cluster.node(NodeId(1)));
     for group in cluster.groups() {
-        cluster.lead(group, gone.id(), PATIENCE).await.unwrap();
+        cluster.lead(group, gone.id(), TIMEOUT).await.unwrap();
     }
     client.put("k", "v").await.unwrap();
     gone.kill().unwrap();
 
     let address = gone.grpc_address();
     let other = Cluster::builder().nodes(1).data_groups(1).prepare().unwrap();
-    let stranger = &other.nodes()[0];
-    let text = std::fs::read_to_string(stranger.config_path()).unwrap();
-    std::fs::write(stranger.config_path(), text.replace(&stranger.grpc_address(), &address)).unwrap();
-    stranger.start().unwrap();
-    stranger.wait_ready(PATIENCE).await.unwrap();
+    let foreign = &other.nodes()[0];
+    let text = std::fs::read_to_string(foreign.config_path()).unwrap();
+    std::fs::write(foreign.config_path(), text.replace(&foreign.grpc_address(), &address)).unwrap();
+    foreign.start().unwrap();
+    foreign.wait_ready(TIMEOUT).await.unwrap();
 
     for n in 0..20 {
         assert_eq!(client.get("k").await.unwrap().unwrap().value, "v");
         client.put(format!("k/{n}"), "v").await.unwrap();
     }
-    let its_own = Client::connect([address.clone()]).await.unwrap();
-    assert_eq!(its_own.count(Interval::all(), None).await.unwrap(), 0, "it was written to");
+    let foreign_client = Client::connect([address.clone()]).await.unwrap();
+    assert_eq!(foreign_client.count(Interval::all(), None).await.unwrap(), 0, "the client wrote to the wrong cluster");
     let both = [cluster.node(NodeId(2)).grpc_address(), address];
     let refused = Client::connect(both).await.unwrap_err();
     assert_eq!(refused.reason, Reason::WrongCluster, "{refused}");
 }
 
-/// Waits until a node remembers another one by some data directory.
-async fn wait_known(node: &Node, other: NodeId, bound: Duration) -> Result<(), WaitError> {
+/// Waits until `node` has stored a data directory identity for `other`.
+async fn wait_known(node: &Node, other: NodeId, timeout: Duration) -> Result<(), WaitError> {
     let what = format!("node {} to know node {other}", node.id());
-    wait_until(&what, bound, async || {
+    wait_until(&what, timeout, async || {
         let peers = PeerIdentities::open(node.data_dir().join("peers")).map_err(|error| error.to_string())?;
-        peers.get(other).map(drop).ok_or("it does not".to_owned())
+        peers.get(other).map(drop).ok_or("not yet".to_owned())
     })
     .await
 }
 
-/// Those who know the node turn its empty directory away. One that joined while it was down must do so, too: if it took that for the
-/// node's, it would turn the real one away from then on, and end the node at each start.
+/// Peers that know the node reject its empty directory. A peer that joined while it was down must do so too. Otherwise
+/// that peer would store the wrong identity and make the real node exit at every start.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_whose_disk_was_not_mounted_serves_when_it_is_although_another_one_has_joined_meanwhile() {
+async fn a_node_rejoins_after_its_disk_is_remounted_despite_a_new_peer() {
     let mut cluster = Cluster::builder().data_groups(1).start().await.unwrap();
     let client = cluster.client().await.unwrap();
     client.put("k", "v").await.unwrap();
     all_live(&client, 3).await;
     let [first, away, third] = [1, 2, 3].map(NodeId);
-    assert!(cluster.node(away).terminate(PATIENCE).await.unwrap().success());
+    assert!(cluster.node(away).terminate(TIMEOUT).await.unwrap().success());
     let newcomer = cluster.join().await.unwrap();
 
-    // The newcomer hears of it from the catalog, in a moment. If it does not, what follows shows why it should.
+    // The newcomer should soon learn the identity from the catalog. If it does not, the rest of the test fails.
     let _ = wait_known(cluster.node(newcomer), away, Duration::from_secs(20)).await;
     let (data_dir, unmounted) = (cluster.node(away).data_dir().to_owned(), cluster.dir().join("unmounted"));
     std::fs::rename(&data_dir, &unmounted).unwrap();
-    // They would end it before the newcomer has met it.
+    // Pause the old peers, which would make the node exit before it contacts the newcomer.
     for node in [first, third] {
         cluster.node(node).stop().unwrap();
     }
     cluster.node(away).start().unwrap();
-    wait_known(cluster.node(newcomer), away, PATIENCE).await.unwrap();
+    wait_known(cluster.node(newcomer), away, TIMEOUT).await.unwrap();
     for node in [first, third] {
         cluster.node(node).resume().unwrap();
     }
-    assert!(!cluster.node(away).wait_exit(PATIENCE).await.unwrap().success());
+    assert!(!cluster.node(away).wait_exit(TIMEOUT).await.unwrap().success());
     assert!(cluster.node(away).log().contains("must join under a new id"));
 
     std::fs::remove_dir_all(&data_dir).unwrap();
     std::fs::rename(&unmounted, &data_dir).unwrap();
     cluster.node(away).start().unwrap();
-    cluster.node(away).wait_ready(PATIENCE).await.unwrap();
+    cluster.node(away).wait_ready(TIMEOUT).await.unwrap();
     let link = format!("drover_link_connected{{peer=\"{away}\"}} 1");
-    wait_until("the newcomer to be connected with the node", PATIENCE, async || {
-        let answer = http_get(&cluster.node(newcomer).admin_address(), "/metrics").await;
-        let metrics = answer.map_err(|error| error.to_string())?.body;
-        if metrics.lines().any(|line| line == link) { Ok(()) } else { Err("it is not".to_owned()) }
+    wait_until("the newcomer to be connected with the node", TIMEOUT, async || {
+        let response = http_get(&cluster.node(newcomer).admin_address(), "/metrics").await;
+        let metrics = response.map_err(|error| error.to_string())?.body;
+        if metrics.lines().any(|line| line == link) { Ok(()) } else { Err("not connected".to_owned()) }
     })
     .await
     .unwrap();
-    // Its vote counts.
+    // The node's vote counts again.
     cluster.node(third).kill().unwrap();
-    let client = cluster.client_of(away).await.unwrap().with_deadline(PATIENCE);
+    let client = cluster.client_of(away).await.unwrap().with_deadline(TIMEOUT);
     client.put("k", "w").await.unwrap();
     assert_eq!(client.get("k").await.unwrap().unwrap().value, "w");
 }
