@@ -1,8 +1,8 @@
-//! Requests for a range that is copied here, and not activated yet.
+//! Holds requests for a range that has been copied to this group but is not active yet.
 //!
-//! From the moment at which the catalog names this group until the entry that activates the range is applied, a request that was
-//! routed here finds nobody who owns it. That takes a commit or two, so the leader holds the request for as long: its coordinator
-//! could only ask again and again.
+//! After the catalog routes a range to this group, no group owns the range until the activation entry is applied here.
+//! The gap lasts a commit or two. The leader holds requests until it closes, because their coordinators could only
+//! retry in a loop.
 
 use std::time::Instant;
 
@@ -13,22 +13,23 @@ use drover_kv::{Error, ReadOp, ReadSet, Reason, WriteKind};
 
 use crate::group::Group;
 
-/// Whether all of `touched` that is not owned here will be as soon as a complete copy is activated, if anything. Routed by a map
-/// that is older than the last time at which it was given away, it is somebody else's.
-fn arrives(state: &GroupState, touched: &[Interval], observed: Option<CatalogVersion>) -> bool {
+/// Returns true if part of `touched` is not owned here and every such part is in a complete copy that awaits
+/// activation. If this group released the range earlier, the request must have been routed by a catalog version later
+/// than the release.
+fn awaits_activation(state: &GroupState, touched: &[Interval], observed: Option<CatalogVersion>) -> bool {
     let Some(observed) = observed else { return false };
     let moves = &state.moves;
     let mut arriving = touched.iter().filter(|interval| state.owner_of(interval).is_none()).peekable();
     arriving.peek().is_some()
         && arriving.all(|interval| {
-            let named_since = moves.gone(interval).is_none_or(|gone| observed > gone.version);
+            let routed_after_release = moves.gone(interval).is_none_or(|gone| observed > gone.version);
             let complete = |phase: ImportPhase| phase == ImportPhase::Closed;
             let mut imports = moves.arriving(interval);
-            named_since && imports.any(|import| complete(import.phase) && import.interval.covers(interval))
+            routed_after_release && imports.any(|import| complete(import.phase) && import.interval.covers(interval))
         })
 }
 
-/// What a write touches.
+/// Returns the intervals that a write touches.
 pub(crate) fn written(kind: &WriteKind) -> Vec<Interval> {
     match kind {
         WriteKind::Txn(step) => {
@@ -43,7 +44,7 @@ pub(crate) fn written(kind: &WriteKind) -> Vec<Interval> {
     }
 }
 
-/// What a read touches.
+/// Returns the intervals that a read touches.
 pub(crate) fn read(op: &ReadOp) -> Vec<Interval> {
     match op {
         ReadOp::Get { key, .. } | ReadOp::LatestCommitTs { key } => vec![Interval::point(key.clone())],
@@ -60,18 +61,19 @@ fn intervals(reads: &ReadSet) -> impl Iterator<Item = Interval> {
 }
 
 impl Group {
-    /// Whether a complete copy waits here to be activated.
-    pub(crate) fn takes_in(&self) -> bool {
+    /// Whether this group holds a complete copy that awaits activation.
+    pub(crate) fn has_pending_activation(&self) -> bool {
         self.fsm.state().moves.imports.iter().any(|import| import.phase == ImportPhase::Closed)
     }
 
-    /// Makes `attempt` when nothing of `touched` waits to be activated here any more, and again if it meets such a wait after all:
-    /// each begins with a new proof of leadership, and is judged anew. Not for longer than [`crate::GroupOptions::hold_arriving`]:
-    /// what was routed here by an old map would wait for something that is not meant for it.
+    /// Runs `attempt` once no part of `touched` awaits activation, and retries if the attempt still finds a pending
+    /// activation. Each attempt starts over, with a new proof of leadership. Waits at most
+    /// [`crate::GroupOptions::hold_arriving`], because a request with a stale route could be waiting for an activation
+    /// that does not concern it.
     ///
     /// # Errors
-    /// Those of `attempt`; [`Reason::NotLeader`] or [`Reason::Timeout`] if the wait ends for that, definite.
-    pub(crate) async fn once_arrived<T, F: Future<Output = Result<T, Error>>>(
+    /// The errors of `attempt`, or a definite [`Reason::NotLeader`] or [`Reason::Timeout`] if the wait is cut short.
+    pub(crate) async fn after_activation<T, F: Future<Output = Result<T, Error>>>(
         &self,
         touched: &[Interval],
         observed: Option<CatalogVersion>,
@@ -80,7 +82,7 @@ impl Group {
     ) -> Result<T, Error> {
         let until = deadline.min(Instant::now() + self.options.hold_arriving);
         loop {
-            let may_wait = match arrives(&self.fsm.state(), touched, observed) {
+            let may_wait = match awaits_activation(&self.fsm.state(), touched, observed) {
                 true => self.activated(touched, observed, until, deadline).await?,
                 false => true,
             };
@@ -89,14 +91,14 @@ impl Group {
                     if error.reason == Reason::CutoverPending
                         && !error.is_unknown()
                         && may_wait
-                        && arrives(&self.fsm.state(), touched, observed) => {}
-                answer => return answer,
+                        && awaits_activation(&self.fsm.state(), touched, observed) => {}
+                result => return result,
             }
         }
     }
 
-    /// Waits until nothing of `touched` waits to be activated here any more; whether that is so. If there is no room to wait, or
-    /// `until` comes first, it is not.
+    /// Waits until no part of `touched` awaits activation. Returns false if too many requests are already held or
+    /// `until` passes first.
     async fn activated(
         &self,
         touched: &[Interval],
@@ -104,14 +106,14 @@ impl Group {
         until: Instant,
         deadline: Instant,
     ) -> Result<bool, Error> {
-        let Ok(_room) = self.holding.try_acquire() else { return Ok(false) };
+        let Ok(_permit) = self.held_requests.try_acquire() else { return Ok(false) };
         let leadership = self.leadership()?;
         self.stats.request_held();
         let mut applied = self.fsm.applied_log_id();
         let activated = async {
             loop {
                 applied.borrow_and_update();
-                if !arrives(&self.fsm.state(), touched, observed) || applied.changed().await.is_err() {
+                if !awaits_activation(&self.fsm.state(), touched, observed) || applied.changed().await.is_err() {
                     return;
                 }
             }
@@ -157,33 +159,26 @@ mod tests {
     }
 
     #[test]
-    fn a_request_waits_for_what_is_complete_and_nothing_else_is_in_its_way() {
+    fn a_request_waits_only_for_a_complete_copy() {
         use ImportPhase::{Closed, Differs, Open};
         let gone =
             |version| Released { interval: interval("m", "x"), group: GroupId(9), version: CatalogVersion(version) };
-        // The copy, when the range was given away before, the map, what is touched; whether it waits.
+        // Name, import phase, version of an earlier release, observed version, touched intervals, expected wait.
         type Case = (&'static str, ImportPhase, Option<u64>, Option<u64>, Vec<Interval>, bool);
         let table: [Case; 13] = [
-            ("a key of it", Closed, None, Some(5), vec![interval("n", "o")], true),
-            ("all of it", Closed, None, Some(5), vec![interval("m", "x")], true),
-            ("more than it", Closed, None, Some(5), vec![interval("m", "y")], false),
+            ("one key of the range", Closed, None, Some(5), vec![interval("n", "o")], true),
+            ("the whole range", Closed, None, Some(5), vec![interval("m", "x")], true),
+            ("past its end", Closed, None, Some(5), vec![interval("m", "y")], false),
             ("across its start", Closed, None, Some(5), vec![interval("l", "n")], false),
-            ("beside it", Closed, None, Some(5), vec![interval("y", "z")], false),
+            ("outside the range", Closed, None, Some(5), vec![interval("y", "z")], false),
             ("owned", Closed, None, Some(5), vec![interval("a", "b")], false),
             ("owned and arriving", Closed, None, Some(5), vec![interval("a", "b"), interval("n", "o")], true),
             ("owned, arriving and foreign", Closed, None, Some(5), vec![interval("n", "o"), interval("y", "z")], false),
-            ("still copied", Open, None, Some(5), vec![interval("n", "o")], false),
-            ("copied in vain", Differs, None, Some(5), vec![interval("n", "o")], false),
-            ("routed by no map", Closed, None, None, vec![interval("n", "o")], false),
-            (
-                "routed by a map from before it was given away",
-                Closed,
-                Some(5),
-                Some(5),
-                vec![interval("n", "o")],
-                false,
-            ),
-            ("given away earlier", Closed, Some(4), Some(5), vec![interval("n", "o")], true),
+            ("copy in progress", Open, None, Some(5), vec![interval("n", "o")], false),
+            ("checksum mismatch", Differs, None, Some(5), vec![interval("n", "o")], false),
+            ("no catalog version", Closed, None, None, vec![interval("n", "o")], false),
+            ("routed before the release", Closed, Some(5), Some(5), vec![interval("n", "o")], false),
+            ("released earlier", Closed, Some(4), Some(5), vec![interval("n", "o")], true),
         ];
         for (case, phase, released, observed, touched, expect) in table {
             let moves = Moves {
@@ -192,7 +187,7 @@ mod tests {
                 ..Moves::default()
             };
             let state = GroupState { bootstrapped: true, owned: vec![owned("a", "m")], moves, ..GroupState::default() };
-            assert_eq!(arrives(&state, &touched, observed.map(CatalogVersion)), expect, "{case}");
+            assert_eq!(awaits_activation(&state, &touched, observed.map(CatalogVersion)), expect, "{case}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What a leader does for the catalog: commands of the default group, and facts about ranges.
+//! Catalog operations on a leader: commands and reads in the default group, and range descriptions in any group.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -15,11 +15,12 @@ use crate::group::Group;
 use crate::step::reached;
 
 impl Group {
-    /// Proposes a command of the catalog, an encoded `drover.storage.v1.CatalogCommand`, with the oracle's time, and waits
-    /// until it is applied; the encoded reply. A machine's clock could jump far ahead, and the catalog's never goes back.
+    /// Proposes an encoded `drover.storage.v1.CatalogCommand`, waits until it is applied, and returns the encoded
+    /// reply. The command carries the oracle's time, because a local clock could jump far ahead and catalog time never
+    /// goes back.
     ///
     /// # Errors
-    /// What the catalog refused, definite; otherwise as for writes.
+    /// A definite error if the catalog refuses the command; otherwise as for writes.
     pub async fn catalog(&self, command: Bytes, deadline: Instant) -> Result<Bytes, Error> {
         let leadership = self.leadership()?;
         let mut command = decode_catalog_command(command)?;
@@ -29,14 +30,15 @@ impl Group {
         reached(crash.point(Moment::Unproposed)).await;
         let reply = self.propose(&leadership, command, deadline).await?;
         reached(crash.point(Moment::Applied)).await;
-        answer_of(reply)
+        to_response(reply)
     }
 
-    /// What [`Group::catalog`] would answer now, and whether anything would change. Nothing is proposed.
+    /// Evaluates a command without proposing it. Returns the reply that [`Group::catalog`] would give now, and whether
+    /// the command would change anything.
     ///
     /// # Errors
-    /// What the catalog would refuse, definite; otherwise as for [`Group::prove_leadership`].
-    pub async fn judge_catalog(&self, command: Bytes, deadline: Instant) -> Result<(Bytes, bool), Error> {
+    /// A definite error if the catalog would refuse the command; otherwise as for [`Group::prove_leadership`].
+    pub async fn dry_run_catalog(&self, command: Bytes, deadline: Instant) -> Result<(Bytes, bool), Error> {
         let leadership = self.leadership()?;
         let mut command = decode_catalog_command(command)?;
         command.now = self.timestamps.timestamps(1, deadline).await?.physical();
@@ -48,7 +50,13 @@ impl Group {
         }
     }
 
-    /// Rows of the catalog as of now, at most `limit`, each as it stands in the store.
+    // Name in release 0.2.
+    #[doc(hidden)]
+    pub async fn judge_catalog(&self, command: Bytes, deadline: Instant) -> Result<(Bytes, bool), Error> {
+        self.dry_run_catalog(command, deadline).await
+    }
+
+    /// Returns up to `limit` current catalog rows in their stored encoding.
     ///
     /// # Errors
     /// As for [`Group::prove_leadership`].
@@ -64,7 +72,7 @@ impl Group {
         Ok(catalog_rows(&catalog, part, usize::try_from(limit).unwrap_or(usize::MAX)))
     }
 
-    /// What the group's log says of these ranges now, and how large they are.
+    /// Returns the current ownership and approximate size of each interval in this group.
     ///
     /// # Errors
     /// As for [`Group::prove_leadership`].
@@ -95,17 +103,17 @@ impl Group {
     }
 }
 
-/// What a caller is told of what apply made of a command.
-fn answer_of(reply: ControlReply) -> Result<Bytes, Error> {
+/// Converts the apply result of a catalog command into the caller's response.
+fn to_response(reply: ControlReply) -> Result<Bytes, Error> {
     match reply {
-        ControlReply::Catalog(answer) => match *answer {
+        ControlReply::Catalog(result) => match *result {
             Ok(reply) => Ok(encode_catalog_reply(&reply)),
             Err(refusal) => Err(catalog_refusal_to_error(&refusal)),
         },
-        // Appended in another term than it was admitted in: another attempt may succeed. It is no verdict of the catalog;
-        // a node that registers would take one for good and stop.
+        // The entry was admitted in one term and appended in another, so a retry may succeed. This must not look like a
+        // catalog refusal: a registering node would treat that as permanent and stop.
         ControlReply::Refused(why) => Err(Error::definite(Reason::NotLeader, why)),
-        other => Err(Error::unknown(Reason::Internal, format!("the catalog was answered with {other:?}"))),
+        other => Err(Error::unknown(Reason::Internal, format!("unexpected reply to a catalog command: {other:?}"))),
     }
 }
 
@@ -117,15 +125,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_refusal_of_the_catalog_is_a_verdict() {
-        let verdict = ControlReply::Catalog(Box::new(Err(CatalogRefusal::UnknownNode { node: NodeId(7) })));
+    fn only_a_catalog_refusal_is_final() {
+        let refusal = ControlReply::Catalog(Box::new(Err(CatalogRefusal::UnknownNode { node: NodeId(7) })));
         let table = [
-            (verdict, Reason::UnknownNode, false, false),
+            (refusal, Reason::UnknownNode, false, false),
             (ControlReply::Refused("the term is over".to_owned()), Reason::NotLeader, false, true),
             (ControlReply::AlreadyDone, Reason::Internal, true, false),
         ];
         for (reply, reason, unknown, transient) in table {
-            let error = answer_of(reply.clone()).unwrap_err();
+            let error = to_response(reply.clone()).unwrap_err();
             assert_eq!(
                 (error.reason, error.is_unknown(), error.is_transient()),
                 (reason, unknown, transient),

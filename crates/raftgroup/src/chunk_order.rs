@@ -1,8 +1,9 @@
-//! Puts chunks of a copy into the log in the order of their cursors, in whichever order they come.
+//! Proposes the chunks of a range copy in cursor order, regardless of arrival order.
 //!
-//! A copy in several streams has as many chunks under way, and one may overtake another. Apply takes only the one that continues what the
-//! target has, so a chunk that is early waits here until the one in front of it is *proposed*: both are then replicated at the same time.
-//! Nothing but speed depends on this. What comes into the log out of order all the same is refused there, and sent again.
+//! A copy has one chunk in flight per stream, so chunks can overtake each other. Apply accepts only the chunk that
+//! starts at the target's cursor. An early chunk therefore waits here until its predecessor is *proposed*, and the two
+//! then replicate concurrently. This is only an optimization: apply refuses a chunk that reaches the log out of order,
+//! and the sender resends it.
 
 use std::time::{Duration, Instant};
 
@@ -12,21 +13,21 @@ use drover_keys::JobId;
 use drover_mvcc::RowKind;
 use tokio::sync::watch;
 
-/// How long a chunk waits for the one in front of it, which may have been lost.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// How long a chunk waits for its predecessor, which may have been lost.
+const MAX_WAIT: Duration = Duration::from_secs(2);
 
-/// A place in a copy.
+/// A position in a copy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Cursor {
-    /// Behind this row of those that the range held.
+    /// After this row of the base copy.
     Copied(RowKind, Bytes),
-    /// In front of this entry of the source's list.
+    /// Before this entry of the source's write tracker.
     Tracked(u64),
 }
 
 impl Cursor {
-    /// Where a chunk begins, and where it ends.
-    fn around(rows: &ChunkRows) -> (Self, Self) {
+    /// Returns the start and end of a chunk.
+    fn bounds(rows: &ChunkRows) -> (Self, Self) {
         match rows {
             ChunkRows::Copied { kind, from, to, .. } => {
                 (Self::Copied(*kind, from.clone()), Self::Copied(*kind, to.clone()))
@@ -35,7 +36,7 @@ impl Cursor {
         }
     }
 
-    /// Whether an import has yet to come here.
+    /// Whether `import` has not reached this position yet.
     fn is_ahead_of(&self, import: &ImportJob) -> bool {
         match self {
             Self::Copied(RowKind::Version, row) => *row > import.versions.cursor,
@@ -45,13 +46,14 @@ impl Cursor {
     }
 }
 
-/// Where the chunks end that a leader has proposed and not answered.
+/// The end cursors of the chunks that the leader has proposed but not yet responded to.
 #[derive(Debug, Default)]
 pub(crate) struct ChunkOrder(watch::Sender<Vec<(JobId, Cursor)>>);
 
 impl ChunkOrder {
-    /// Waits until a chunk of `job` is not early any more, for half of the time until `deadline` at most. `applied` tells how far the
-    /// import is, if there is one, and `applies` when that may have changed: a new leader applies what it has not proposed.
+    /// Waits until a chunk of `job` is next in order, for at most half the time left until `deadline`. `applied`
+    /// returns the progress of the import, if one exists. `applies` signals that the progress may have changed, which
+    /// is needed because a new leader applies chunks that it did not propose.
     pub(crate) async fn turn<T>(
         &self,
         job: JobId,
@@ -60,10 +62,10 @@ impl ChunkOrder {
         mut applies: watch::Receiver<T>,
         deadline: Instant,
     ) -> Turn<'_> {
-        let (from, to) = Cursor::around(rows);
+        let (from, to) = Cursor::bounds(rows);
         let (from, mut proposed) = ((job, from), self.0.subscribe());
         let is_due = async {
-            // In this order: a chunk is applied before it leaves those that are proposed.
+            // The order of the checks matters: a chunk is applied before it is removed from `proposed`.
             while !proposed.borrow_and_update().contains(&from)
                 && applied().is_some_and(|import| from.1.is_ahead_of(&import))
             {
@@ -74,21 +76,21 @@ impl ChunkOrder {
                 }
             }
         };
-        let patience = PATIENCE.min(deadline.saturating_duration_since(Instant::now()) / 2);
-        // If it is still early, apply says so.
-        let _ = tokio::time::timeout(patience, is_due).await;
+        let max_wait = MAX_WAIT.min(deadline.saturating_duration_since(Instant::now()) / 2);
+        // If the chunk is still early after the timeout, apply refuses it.
+        let _ = tokio::time::timeout(max_wait, is_due).await;
         Turn { order: self, end: (job, to) }
     }
 }
 
-/// A chunk that may be proposed. To be kept until it is answered.
+/// Permission to propose a chunk. Keep it until the proposal completes.
 pub(crate) struct Turn<'a> {
     order: &'a ChunkOrder,
     end: (JobId, Cursor),
 }
 
 impl Turn<'_> {
-    /// Raft has it: the next one may follow.
+    /// Records that Raft has received the chunk, which releases the next one.
     pub(crate) fn proposed(&self) {
         self.order.0.send_modify(|ends| ends.push(self.end.clone()));
     }
@@ -126,7 +128,7 @@ mod tests {
         ChunkRows::Tracked { from, to, rows: Vec::new() }
     }
 
-    /// Of a replica that applies nothing.
+    /// The apply notifications of a replica that applies nothing.
     fn idle() -> watch::Receiver<()> {
         watch::channel(()).1
     }
@@ -136,7 +138,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_a_chunk_that_is_early_waits_and_not_for_ever() {
+    async fn only_an_early_chunk_waits_and_the_wait_is_bounded() {
         let table = [
             (copied(RowKind::Version, ""), false),
             (copied(RowKind::Version, "d"), false),
@@ -159,7 +161,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_chunk_follows_the_one_in_front_of_it_as_soon_as_that_is_proposed() {
+    async fn a_chunk_proceeds_once_its_predecessor_is_proposed() {
         let (order, first, second) = (ChunkOrder::default(), tracked(5, 7), tracked(7, 9));
         let mut second = pin!(order.turn(JOB, &second, applied, idle(), late()));
         let other = order.turn(JobId(2), &first, applied, idle(), late()).await;
@@ -173,7 +175,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_chunk_follows_one_that_the_leader_before_has_proposed_as_soon_as_that_is_applied() {
+    async fn a_chunk_proceeds_once_a_previous_leaders_chunk_is_applied() {
         let (order, rows, (applies, seen)) = (ChunkOrder::default(), tracked(7, 9), watch::channel(5));
         let applied = || applied().map(|import| ImportJob { tracked: *applies.borrow(), ..import });
         let mut turn = pin!(order.turn(JOB, &rows, applied, seen, late()));

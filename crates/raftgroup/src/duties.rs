@@ -1,6 +1,8 @@
-//! What a replica does without being asked: flush the state machine so that the log can be purged behind the flush, remove what
-//! was deleted or has expired, and, while it leads, give a new group its first intervals, move the safe point, and remove records that are past their
-//! time.
+//! Background tasks of a replica.
+//!
+//! Every replica flushes its state machine, purges the log up to the flush, and sweeps deleted and expired keys. The
+//! leader also grants a new group its initial intervals, advances the safe point, and removes expired idempotency and
+//! transaction records.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,14 +23,14 @@ use tokio_util::sync::CancellationToken;
 
 use crate::group::Group;
 use crate::leadership::Leadership;
-use crate::retention::{self, Distances, Follower};
+use crate::retention::{self, Follower, LagHistory};
 use crate::step::reached;
 
-/// Asks who is in charge what a new group owns from the start. `None`: nothing is known of the group, and nothing may be
-/// granted to it.
+/// Fetches the intervals that a new group initially owns. `None` means that the group is unknown and must not be
+/// granted anything.
 pub type GrantSource = Arc<dyn Fn() -> BoxFuture<'static, Result<Option<Vec<Grant>>, Error>> + Send + Sync>;
 
-/// A source that always answers with these.
+/// Returns a source that always yields `grants`.
 pub fn granted(grants: Vec<Grant>) -> GrantSource {
     Arc::new(move || {
         let grants = grants.clone();
@@ -36,57 +38,57 @@ pub fn granted(grants: Vec<Grant>) -> GrantSource {
     })
 }
 
-/// How long a duty may take before it is given up until the next round.
+/// How long a background task may take before it is deferred to the next round.
 const DUTY_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often it is looked how much was written since the last flush.
-const LOG_LOOK: Duration = Duration::from_secs(1);
-/// A replica that has not answered for longer is away.
-const LIVES: Duration = Duration::from_secs(5);
-/// Bytes of rows that are looked at in one go for what was deleted or has expired.
-const SWEPT_BYTES: usize = 1 << 20;
-/// Records looked at, and so removed, by one entry.
+/// How often the replica checks how much it has logged since the last flush.
+const LOG_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// A follower that has not responded for this long counts as down.
+const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);
+/// Bytes of rows that one sweep step scans for deleted and expired keys.
+const SWEEP_STEP_BYTES: usize = 1 << 20;
+/// Maximum number of records scanned, and therefore removed, per log entry.
 const RECORDS_PER_ENTRY: u64 = 2_000;
-/// Entries that one round spends on removing records. What is left is left to the next round.
+/// Maximum number of log entries that one round spends on removing records. The next round continues from there.
 const RECORD_ENTRIES_PER_ROUND: usize = 200;
 
-/// Where the removal of records goes on.
+/// The positions at which record removal resumes.
 #[derive(Default)]
 struct Sweeps {
     idempotency: Option<RecordPlace>,
     transactions: Option<RecordPlace>,
-    /// Whether the last round has removed any.
+    /// Whether the last round removed any record.
     removed: bool,
 }
 
 impl Sweeps {
-    /// How long a leader rests after a round that has taken so long. While there are records to be removed it is at work for half of the
-    /// time: at a fixed pace more might be written than it removes.
-    fn rest(&self, worked: Duration, interval: Duration) -> Duration {
-        let is_through = self.idempotency.is_none() && self.transactions.is_none();
-        if is_through || !self.removed { interval } else { worked.min(interval) }
+    /// Returns how long the leader pauses after a round that took `worked`. While records remain to be removed, the
+    /// leader works half the time, because clients could outpace a fixed removal rate.
+    fn pause(&self, worked: Duration, interval: Duration) -> Duration {
+        let is_finished = self.idempotency.is_none() && self.transactions.is_none();
+        if is_finished || !self.removed { interval } else { worked.min(interval) }
     }
 }
 
 impl Group {
-    /// Runs until `stop` is cancelled. `grants` tells what the group owns from the start; it is proposed once in the life
-    /// of the group.
+    /// Runs the background tasks until `stop` is cancelled. `grants` supplies the group's initial intervals, which are
+    /// proposed once in the group's lifetime.
     pub fn run_duties(self: Arc<Self>, grants: GrantSource, stop: CancellationToken) -> BoxFuture<'static, ()> {
         async move {
             tokio::select! {
                 () = stop.cancelled() => {}
                 () = self.housekeeping(&grants) => {}
-                () = self.flushing() => {}
-                () = self.making_way() => {}
-                () = self.sweeping() => {}
+                () = self.flush_loop() => {}
+                () = self.reclaim_loop() => {}
+                () = self.sweep_loop() => {}
             }
         }
         .boxed()
     }
 
-    async fn flushing(&self) {
+    async fn flush_loop(&self) {
         let mut applied = self.fsm.applied_log_id();
         let flushed = self.fsm.flushed_log_id();
-        let mut distances = Distances::default();
+        let mut lag_history = LagHistory::default();
         let mut timer = tokio::time::interval(self.options.flush_interval);
         timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
@@ -94,7 +96,7 @@ impl Group {
             let due = durable + self.options.flush_entries;
             tokio::select! {
                 _ = timer.tick() => {}
-                () = self.much_is_written(durable) => {}
+                () = self.wait_for_log_growth(durable) => {}
                 many = applied.wait_for(|applied| index(*applied) >= due) => {
                     if many.is_err() {
                         return;
@@ -107,65 +109,66 @@ impl Group {
             reached(Place::StoreFlush).await;
             let is_skipped = is_injected(InjectedBug::PurgeUnflushed);
             if !is_skipped && let Err(error) = self.fsm.flush().await {
-                tracing::warn!(group = %self.id, %error, "the state machine could not be flushed; the log is kept");
+                tracing::warn!(group = %self.id, %error, "failed to flush the state machine; keeping the log");
                 tokio::time::sleep(Duration::from_secs(1)).await;
                 continue;
             }
             let durable = index(if is_skipped { *applied.borrow() } else { *flushed.borrow() });
-            if self.purge(durable, &mut distances).await.is_err() {
+            if self.purge(durable, &mut lag_history).await.is_err() {
                 return;
             }
         }
     }
 
-    /// Waits until so much was written behind entry `durable` that it had better be flushed.
-    async fn much_is_written(&self, durable: u64) {
-        // Not sooner: more may have been logged than was applied.
-        tokio::time::sleep(LOG_LOOK).await;
+    /// Waits until the log after index `durable` is large enough to warrant a flush.
+    async fn wait_for_log_growth(&self, durable: u64) {
+        // Always sleep first: the log may be ahead of apply, in which case the last flush did not clear the condition.
+        tokio::time::sleep(LOG_POLL_INTERVAL).await;
         while self.log.followed_by(self.options.log_keep_bytes / 2) <= durable {
-            tokio::time::sleep(LOG_LOOK).await;
+            tokio::time::sleep(LOG_POLL_INTERVAL).await;
         }
     }
 
-    /// Removes what nobody needs any more of the log, of which the state machine has everything up to `flushed` on disk.
-    async fn purge(&self, flushed: u64, distances: &mut Distances) -> Result<(), Fatal<TypeConfig>> {
-        // Tells Raft what is durable: only that can be purged.
+    /// Purges log entries that are no longer needed. The state machine is durable up to index `flushed`.
+    async fn purge(&self, flushed: u64, lag_history: &mut LagHistory) -> Result<(), Fatal<TypeConfig>> {
+        // Report the durable index to Raft, which purges only up to its last snapshot.
         self.raft.trigger().snapshot().await?;
         let known = |metrics: &RaftMetrics<TypeConfig>| index(metrics.snapshot) >= flushed;
-        if self.raft.wait(Some(DUTY_TIMEOUT)).metrics(known, "the flush is known").await.is_err() {
+        if self.raft.wait(Some(DUTY_TIMEOUT)).metrics(known, "Raft has recorded the flush").await.is_err() {
             return Ok(());
         }
-        // Who gets a snapshot needs the entries behind it next, and would need another snapshot without them, and so on.
+        // A follower that is receiving a snapshot needs the entries after it. Purging them would force another
+        // snapshot, indefinitely.
         if self.sending.any() {
             return Ok(());
         }
         let metrics = self.raft.metrics().borrow_watched().clone();
-        let followers = followers(&metrics, distances, self.options.flush_interval, Instant::now());
+        let followers = followers(&metrics, lag_history, self.options.flush_interval, Instant::now());
         let too_long = self.log.followed_by(self.options.log_keep_bytes);
         self.log.forget(retention::read_by_all(flushed, &followers));
         let purge = retention::decide(flushed, self.options.log_keep_entries, too_long, &followers);
         let purged = index(metrics.purged);
-        // Where entries are large, a few of them are much.
+        // Do not wait for a full batch if the log is over its size limit: a few large entries take a lot of space.
         let batch = if too_long > purged { 1 } else { self.options.purge_batch_entries };
         if purge.through < purged + batch {
             return Ok(());
         }
         self.raft.trigger().purge_log(purge.through).await?;
         for node in purge.left_behind {
-            tracing::info!(group = %self.id, node, "this replica does not keep up with the log, which is too long; it gets a snapshot");
+            tracing::info!(group = %self.id, node, "log is over its size limit; the lagging follower will get a snapshot");
             self.streams.end(node);
         }
         Ok(())
     }
 
-    /// Purges old entries that the log of the node would otherwise write once more. Only behind the last flush: another one would
-    /// take the disk as well.
-    async fn making_way(&self) {
+    /// Purges old entries that the node's log would otherwise rewrite to reclaim its files. Purges only up to the last
+    /// flush, because an extra flush would also cost disk bandwidth.
+    async fn reclaim_loop(&self) {
         loop {
             let held = self.log.in_the_way().await;
-            let Some(kept) = retention::kept_when_in_the_way(held, self.options.log_keep_bytes) else { continue };
+            let Some(kept) = retention::bytes_kept_on_reclaim(held, self.options.log_keep_bytes) else { continue };
             let metrics = self.raft.metrics().borrow_watched().clone();
-            let followers = followers(&metrics, &mut Distances::default(), Duration::ZERO, Instant::now());
+            let followers = followers(&metrics, &mut LagHistory::default(), Duration::ZERO, Instant::now());
             let through = retention::read_by_all(index(metrics.snapshot), &followers).min(self.log.followed_by(kept));
             if through <= index(metrics.purged) || self.sending.any() {
                 continue;
@@ -176,14 +179,14 @@ impl Group {
         }
     }
 
-    async fn sweeping(&self) {
+    async fn sweep_loop(&self) {
         loop {
-            // A safe point acts behind a flush, so there is nothing new before.
+            // A safe point takes effect only after a flush, so sweeping more often would find nothing new.
             tokio::time::sleep(self.options.flush_interval).await;
             loop {
                 reached(Place::StoreSweep).await;
                 let _turn = self.options.sweeping.lock().await;
-                match self.fsm.sweep(SWEPT_BYTES).await {
+                match self.fsm.sweep(SWEEP_STEP_BYTES).await {
                     Ok(swept) => {
                         self.stats.versions_swept(swept.removed);
                         let takes = swept.bytes as f64 / self.options.sweep_bytes_per_second.max(1) as f64;
@@ -193,7 +196,7 @@ impl Group {
                         }
                     }
                     Err(error) => {
-                        tracing::warn!(group = %self.id, %error, "what was deleted could not be removed for good; it takes space");
+                        tracing::warn!(group = %self.id, %error, "failed to sweep deleted keys; they still use disk space");
                         break;
                     }
                 }
@@ -207,20 +210,20 @@ impl Group {
             let leadership = self.led().await;
             let began = Instant::now();
             let deadline = began + DUTY_TIMEOUT;
-            if let Err(error) = self.lead(&leadership, grants, &mut sweeps, deadline).await {
-                tracing::debug!(group = %self.id, %error, "a duty of the leader is put off");
+            if let Err(error) = self.housekeeping_round(&leadership, grants, &mut sweeps, deadline).await {
+                tracing::debug!(group = %self.id, %error, "leader housekeeping failed; retrying");
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;
             }
             tokio::select! {
-                () = tokio::time::sleep(sweeps.rest(began.elapsed(), self.options.housekeeping_interval)) => {}
+                () = tokio::time::sleep(sweeps.pause(began.elapsed(), self.options.housekeeping_interval)) => {}
                 () = leadership.over.cancelled() => {}
             }
         }
     }
 
-    /// One round of a leader's duties.
-    async fn lead(
+    /// Runs one round of the leader's background tasks.
+    async fn housekeeping_round(
         &self,
         leadership: &Leadership,
         grants: &GrantSource,
@@ -232,7 +235,7 @@ impl Group {
             let Some(grants) = grants().await? else {
                 return Err(Error::definite(
                     Reason::FailedPrecondition,
-                    "the catalog does not know this group; it owns nothing until it does",
+                    "the group is not in the catalog yet, so it owns no ranges",
                 ));
             };
             let grant = Command::GrantRange(grants);
@@ -245,23 +248,25 @@ impl Group {
         let retention_ms = u64::try_from(self.options.retention.as_millis()).unwrap_or(u64::MAX);
         let safe_point = Timestamp::new(now.physical().saturating_sub_ms(retention_ms), 0);
         let state = self.fsm.state();
-        // Ranges that were cut can be moved as a whole only when they are one again, with one safe point. That must not wait until a
-        // retention that was made longer has passed.
-        let mends_at = state.mends_at();
-        let safe_point = mends_at.map_or(safe_point, |at| at.max(safe_point));
-        if mends_at.is_some() || state.owned.iter().any(|owned| owned.safe_point < safe_point) {
+        // A range that was cut can move as a whole only after its parts coalesce, which requires equal safe points.
+        // Coalescing must not wait out a retention period that has since been increased.
+        let coalesce_at = state.mends_at();
+        let safe_point = coalesce_at.map_or(safe_point, |at| at.max(safe_point));
+        if coalesce_at.is_some() || state.owned.iter().any(|owned| owned.safe_point < safe_point) {
             self.command(leadership, &Command::AdvanceSafePoint(safe_point), deadline).await?;
         }
         sweeps.removed = false;
-        sweeps.removed |= self.forget_records(leadership, now, &mut sweeps.idempotency, deadline).await?;
-        sweeps.removed |= self.forget_transactions(leadership, now, &mut sweeps.transactions, deadline).await?;
+        sweeps.removed |= self.remove_idempotency_records(leadership, now, &mut sweeps.idempotency, deadline).await?;
+        sweeps.removed |= self.remove_txn_records(leadership, now, &mut sweeps.transactions, deadline).await?;
         Ok(())
     }
 
-    /// Refuses transactions that are too old from now on, and removes what is recorded of them, going on at `sweep`, where the last
-    /// round stopped. The horizon goes first, and rises whether there is anything to remove or not: the limit holds in a group
-    /// without transactions as well. Those whose locks elsewhere may not be resolved stay until that is settled. Whether any was removed.
-    async fn forget_transactions(
+    /// Advances the transaction horizon, below which transactions are refused, and then removes their records, resuming
+    /// at `sweep`. Returns whether any record was removed.
+    ///
+    /// The horizon advances even if there is nothing to remove, so the age limit also holds in a group without
+    /// transactions. A record stays for as long as its transaction may have unresolved locks elsewhere.
+    async fn remove_txn_records(
         &self,
         leadership: &Leadership,
         now: Timestamp,
@@ -275,8 +280,8 @@ impl Group {
         }
         let mut removed = false;
         for _ in 0..RECORD_ENTRIES_PER_ROUND {
-            let look = || self.fsm.expired_txn_records(sweep.as_ref(), horizon, RECORDS_PER_ENTRY);
-            let found = blocking::here(look).map_err(|error| self.judge(error))?;
+            let scan = || self.fsm.expired_txn_records(sweep.as_ref(), horizon, RECORDS_PER_ENTRY);
+            let found = blocking::here(scan).map_err(|error| self.read_error(error))?;
             if !found.names.is_empty() {
                 removed = true;
                 self.command(leadership, &Command::RemoveTxnRecords(found.names), deadline).await?;
@@ -289,9 +294,9 @@ impl Group {
         Ok(removed)
     }
 
-    /// Removes idempotency records whose time is over, going on at `sweep`, where the last round stopped. The horizon
-    /// goes first: from then on the operations they belong to are refused. Whether any was removed.
-    async fn forget_records(
+    /// Removes expired idempotency records, resuming at `sweep`. The record horizon advances first, so the operations
+    /// that the records belong to are refused from then on. Returns whether any record was removed.
+    async fn remove_idempotency_records(
         &self,
         leadership: &Leadership,
         now: Timestamp,
@@ -300,8 +305,8 @@ impl Group {
     ) -> Result<bool, Error> {
         let mut removed = false;
         for _ in 0..RECORD_ENTRIES_PER_ROUND {
-            let look = || self.fsm.expired_records(sweep.as_ref(), now, RECORDS_PER_ENTRY);
-            let found = blocking::here(look).map_err(|error| self.judge(error))?;
+            let scan = || self.fsm.expired_records(sweep.as_ref(), now, RECORDS_PER_ENTRY);
+            let found = blocking::here(scan).map_err(|error| self.read_error(error))?;
             if !found.names.is_empty() {
                 removed = true;
                 if self.fsm.state().record_horizon < now {
@@ -327,10 +332,10 @@ impl Group {
     }
 }
 
-/// What a leader knows of the others.
+/// Returns the leader's view of each follower.
 fn followers(
     metrics: &RaftMetrics<TypeConfig>,
-    distances: &mut Distances,
+    lag_history: &mut LagHistory,
     apart: Duration,
     now: Instant,
 ) -> BTreeMap<u64, Follower> {
@@ -338,11 +343,11 @@ fn followers(
     let last = metrics.last_log_index.unwrap_or(0);
     let others = || metrics.replication.iter().flatten().filter(|(node, _)| **node != metrics.id);
     let behind = others().map(|(node, matched)| (*node, last.saturating_sub(index(*matched)))).collect();
-    let nearer = distances.nearer(behind, apart, now);
-    let answered = |node: &u64| metrics.heartbeat.as_ref()?.get(node)?.map(|at| at.into_inner().elapsed());
+    let catching_up = lag_history.catching_up(behind, apart, now);
+    let since_response = |node: &u64| metrics.heartbeat.as_ref()?.get(node)?.map(|at| at.into_inner().elapsed());
     let follower = |(node, matched): (&u64, &Option<LogId>)| {
-        let lives = answered(node).is_some_and(|ago| ago < LIVES);
-        (*node, Follower { matched: index(*matched), lives, nears: nearer.contains(node) })
+        let is_live = since_response(node).is_some_and(|ago| ago < LIVENESS_TIMEOUT);
+        (*node, Follower { matched: index(*matched), is_live, is_catching_up: catching_up.contains(node) })
     };
     others().map(follower).collect()
 }
@@ -358,11 +363,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_leader_with_records_left_to_remove_rests_no_longer_than_it_works() {
+    fn record_removal_with_a_backlog_pauses_no_longer_than_it_works() {
         let ms = Duration::from_millis;
         let place = |kind| Some(RecordPlace { route_key: "k".into(), kind, name: "n".into() });
         let (names, outcomes) = (|| place(RecordKind::Idempotency), || place(RecordKind::TxnOutcome));
-        // Where each removal goes on, whether there was any, milliseconds of the last round, of the rest.
+        // Both resume positions, whether any record was removed, duration of the round (ms), expected pause (ms).
         let table = [
             (None, None, true, 40, 10_000),
             (names(), None, true, 40, 40),
@@ -372,7 +377,7 @@ mod tests {
         ];
         for (idempotency, transactions, removed, worked, expect) in table {
             let sweeps = Sweeps { idempotency, transactions, removed };
-            assert_eq!(sweeps.rest(ms(worked), ms(10_000)), ms(expect));
+            assert_eq!(sweeps.pause(ms(worked), ms(10_000)), ms(expect));
         }
     }
 }

@@ -26,7 +26,7 @@ use crate::leadership::Leadership;
 use crate::network::{AnyNetwork, Sending, Streams};
 use crate::options::GroupOptions;
 use crate::proposer::{self, Proposer, ProposerParts};
-use crate::read::look;
+use crate::read::read_store;
 use crate::stats::GroupStats;
 use crate::step::reached;
 use crate::suspend::{ClockLead, SuspendWatch};
@@ -37,9 +37,9 @@ pub type GroupRaft = Raft<TypeConfig, FsmStateMachine>;
 /// The leadership of this replica, while it leads.
 pub type LeadershipCell = Arc<ArcSwapOption<Leadership>>;
 
-/// What a replica is opened with.
+/// The components needed to open a replica.
 pub struct GroupParts {
-    /// Which group.
+    /// The group's id.
     pub group: GroupId,
     /// This node.
     pub node: NodeId,
@@ -49,11 +49,11 @@ pub struct GroupParts {
     pub state_machine: FsmStateMachine,
     /// The state machine, for readers.
     pub fsm: FsmHandle,
-    /// How to reach the other replicas.
+    /// The network to the other replicas.
     pub network: AnyNetwork,
-    /// Where timestamps come from.
+    /// The timestamp source.
     pub timestamps: SharedTimestamps,
-    /// Tells whether the machine was suspended; [`crate::clock_lead`], except in tests.
+    /// Detects machine suspension. This is [`crate::clock_lead`], except in tests.
     pub clock_lead: ClockLead,
     /// Settings.
     pub options: GroupOptions,
@@ -69,27 +69,27 @@ pub struct Group {
     pub(crate) timestamps: SharedTimestamps,
     pub(crate) options: Arc<GroupOptions>,
     pub(crate) stats: Arc<GroupStats>,
-    /// Snapshots on their way to other replicas.
+    /// Snapshots being sent to other replicas.
     pub(crate) sending: Sending,
-    /// Entries on their way to other replicas.
+    /// Replication streams to other replicas.
     pub(crate) streams: Streams,
     pub(crate) log: GroupLogReader,
-    /// Room for requests that wait for a range to be activated here.
-    pub(crate) holding: Semaphore,
+    /// Limits the number of requests that wait for a range to be activated here.
+    pub(crate) held_requests: Semaphore,
     proposer: Proposer,
     suspend: SuspendWatch,
     /// The term of the last vote before this start; `None` if the replica had neither voted nor logged anything.
     history: Option<u64>,
     /// Term that this replica leads in, set after `leadership`.
     led: watch::Sender<Option<u64>>,
-    /// Follows the leadership for as long as it is kept.
+    /// Tracks leadership changes until it is dropped.
     watch: Mutex<Option<WatchChangeHandle<TypeConfig>>>,
     /// When the last message of the group's leader arrived.
-    heard: Mutex<Option<Instant>>,
-    /// Cancelled when the replica is stopped: whoever waits for it to apply something would wait for ever.
+    last_leader_message: Mutex<Option<Instant>>,
+    /// Cancelled when the replica stops, to release callers that would otherwise wait forever for an entry to apply.
     pub(crate) closed: CancellationToken,
-    /// Sums of ranges that are being added up: the last one that was asked for, of each job.
-    pub(crate) summing: Mutex<BTreeMap<JobId, CancellationToken>>,
+    /// Cancels running range checksums. Holds the latest request for each job.
+    pub(crate) checksums: Mutex<BTreeMap<JobId, CancellationToken>>,
 }
 
 impl Group {
@@ -124,7 +124,7 @@ impl Group {
             options: Arc::clone(&options),
             stats: Arc::clone(&stats),
         });
-        let holding = Semaphore::new(options.max_held_requests);
+        let held_requests = Semaphore::new(options.max_held_requests);
         let suspend = SuspendWatch::new(options.silence_after_restart(), parts.clock_lead);
         Ok(Arc::new(Self {
             id: parts.group,
@@ -138,22 +138,22 @@ impl Group {
             sending,
             streams,
             log,
-            holding,
+            held_requests,
             proposer,
             suspend,
             history,
             led: watch::Sender::new(None),
             watch: Mutex::new(None),
-            heard: Mutex::new(None),
+            last_leader_message: Mutex::new(None),
             closed: CancellationToken::new(),
-            summing: Mutex::default(),
+            checksums: Mutex::default(),
         }))
     }
 
-    /// Lets the replica take part in its group, and returns when it does.
+    /// Starts participating in the group, and returns once the replica does.
     ///
-    /// A voter that restarts has forgotten the lease it may have given, so a replica with a history keeps silent for a
-    /// lease and a margin first. Its messages must not be delivered before this returns.
+    /// A restarted voter has forgotten any lease that it granted, so a replica with a history first stays silent for a
+    /// lease plus the margin. The caller must not deliver messages to the replica before this returns.
     pub async fn run(self: &Arc<Self>) {
         if self.has_history() && guards::on(Guard::SilentAfterRestart) {
             tokio::time::sleep(self.options.silence_after_restart()).await;
@@ -161,10 +161,11 @@ impl Group {
         let (began, ended) = (Arc::clone(&self.leadership), Arc::clone(&self.leadership));
         let (led, left) = (self.led.clone(), self.led.clone());
         let group = self.id;
-        // A leader that restarts finds its old vote, which says that it leads; it does not, until it wins a new term.
+        // A restarted leader's stored vote still names it as leader, but it must not lead until it wins a new term.
         let before_start = self.history;
         self.raft.run();
-        // Raft awaits the end of one leadership before the begin of the next, so neither does anything before it is awaited.
+        // Raft awaits the end of one leadership before the start of the next, so both callbacks must do all their work
+        // inside the futures that they return.
         let watch = self.raft.on_leader_change(
             move |leader| {
                 let (began, led) = (Arc::clone(&began), led.clone());
@@ -174,7 +175,7 @@ impl Group {
                         return;
                     }
                     tracing::info!(%group, term = leader.term, "this replica leads the group");
-                    // What was admitted before must find its leadership over before it can find another one.
+                    // A request admitted under the old leadership must see it end before it can see the new one.
                     if let Some(before) = began.swap(None) {
                         before.over.cancel();
                     }
@@ -197,7 +198,7 @@ impl Group {
         *self.watch.lock() = Some(watch);
     }
 
-    /// Makes the group exist, with these voters. Safe to repeat: a group that exists is left as it is.
+    /// Initializes the group with these voters. Idempotent: an initialized group is left unchanged.
     ///
     /// # Errors
     /// If the replica has stopped.
@@ -215,7 +216,7 @@ impl Group {
         self.history.is_some()
     }
 
-    /// Which group.
+    /// The group's id.
     pub fn id(&self) -> GroupId {
         self.id
     }
@@ -240,18 +241,19 @@ impl Group {
         &self.options
     }
 
-    /// Takes note of a message of the group's leader.
+    /// Records that a message from the group's leader arrived.
     pub fn heard_from_leader(&self) {
-        *self.heard.lock() = Some(Instant::now());
+        *self.last_leader_message.lock() = Some(Instant::now());
     }
 
-    /// How long ago this replica was last in touch with the group: as its leader with a quorum, otherwise with its leader.
-    /// `None`: not since this start. A stored vote names a leader that may be long gone.
+    /// Returns the time since this replica's last contact with a quorum (as leader) or with the leader (as follower),
+    /// or `None` if it has had none since startup. A stored vote does not count: the leader that it names may be long
+    /// gone.
     pub fn last_contact(&self) -> Option<Duration> {
         use openraft::Instant as _;
         let quorum = self.raft.metrics().borrow_watched().last_quorum_acked.map(|acked| acked.into_inner().elapsed());
-        let heard = self.heard.lock().map(|at| at.elapsed());
-        quorum.into_iter().chain(heard).min()
+        let last_leader_message = self.last_leader_message.lock().map(|at| at.elapsed());
+        quorum.into_iter().chain(last_leader_message).min()
     }
 
     /// The node that leads, as far as this replica knows.
@@ -292,16 +294,16 @@ impl Group {
     }
 
     /// Proves that this replica leads in the term of `leadership` at some moment after the call, and waits until it has
-    /// applied everything that was committed at that moment. By lease if it is fresh, otherwise by asking a quorum.
+    /// applied everything committed at that moment. Uses the lease if it is valid, and otherwise contacts a quorum.
     ///
     /// # Errors
-    /// [`Reason::NotLeader`] or [`Reason::Timeout`]; definite, a proof has no effect.
+    /// [`Reason::NotLeader`] or [`Reason::Timeout`]. Both are definite, because a proof has no effect.
     pub async fn prove_leadership(&self, leadership: &Leadership, deadline: Instant) -> Result<(), Error> {
         self.stats.proof();
         let (trusts_lease, noticed) = self.suspend.check();
         if noticed {
             self.stats.suspended();
-            tracing::warn!(group = %self.id, "the machine was suspended; reads ask a quorum until the lease is renewed");
+            tracing::warn!(group = %self.id, "the machine was suspended; reads contact a quorum until the lease is renewed");
         }
         let option = LinearizerOption::new(Some(self.options.lease(trusts_lease)), true);
         let proof = leadership
@@ -328,23 +330,24 @@ impl Group {
     /// Proposes one write on this leader and waits until it is applied.
     ///
     /// # Errors
-    /// Definite ones if nothing was or will be proposed, unknown ones otherwise.
+    /// The error is definite if the write was not and will not be proposed, and unknown otherwise.
     pub fn write(&self, op: WriteOp, deadline: Instant) -> BoxFuture<'_, Result<Outcome, Error>> {
         async move {
-            if !self.takes_in() {
+            if !self.has_pending_activation() {
                 return self.write_now(op, deadline).await;
             }
             let touched = arrival::written(&op.kind);
-            self.once_arrived(&touched, op.observed_version, deadline, || self.write_now(op.clone(), deadline)).await
+            self.after_activation(&touched, op.observed_version, deadline, || self.write_now(op.clone(), deadline))
+                .await
         }
         .boxed()
     }
 
     async fn write_now(&self, mut op: WriteOp, deadline: Instant) -> Result<Outcome, Error> {
         let leadership = self.leadership()?;
-        self.slowed_down(&leadership, &op.kind, deadline).await;
+        self.throttle_write(&leadership, &op.kind, deadline).await;
         if matches!(op.kind, WriteKind::DeleteRange { .. }) {
-            // The bound is only as good as what has been applied here.
+            // The batch boundary is computed from applied state, which must be current.
             self.prove_leadership(&leadership, deadline).await?;
         }
         self.fail_fast(&op)?;
@@ -352,11 +355,11 @@ impl Group {
             let bounded = blocking::here(|| {
                 self.fsm.bound_delete_range(interval, Timestamp::ZERO, self.options.delete_range, op.observed_version)
             })
-            .map_err(|error| self.judge(error))?;
+            .map_err(|error| self.read_error(error))?;
             let part = WriteKind::DeleteRange { interval: bounded.interval.clone(), resume: None };
-            self.fsm.unfenced(&part).map_err(|error| self.judge(error))?;
+            self.fsm.unfenced(&part).map_err(|error| self.read_error(error))?;
             let unlocked = || self.fsm.interval_unlocked(&bounded.interval, op.observed_version);
-            blocking::here(unlocked).map_err(|error| self.judge(error))?;
+            blocking::here(unlocked).map_err(|error| self.read_error(error))?;
             let resume = bounded.resume.or_else(|| resume.clone());
             op.kind = WriteKind::DeleteRange { interval: bounded.interval, resume };
         }
@@ -367,9 +370,9 @@ impl Group {
         })
     }
 
-    /// Refuses what apply would surely refuse for now, a write to a fenced range or to a locked key, and what would keep
-    /// apply busy for too long, a transaction that has read too many rows. So whoever waits for a lock has no timestamp, and
-    /// is nothing that others wait for. Nothing else rests on this: apply judges again.
+    /// Rejects a write that apply would currently refuse (a fenced range or a locked key) or that would occupy apply
+    /// for too long (a transaction that read too many rows). A write blocked by a lock thus gets no timestamp and does
+    /// not block other requests. Safety does not depend on this check: apply validates the write again.
     fn fail_fast(&self, op: &WriteOp) -> Result<(), Error> {
         let state = self.fsm.state();
         if state.locks == 0 && state.moves.sources.is_empty() && !matches!(op.kind, WriteKind::Txn(_)) {
@@ -377,15 +380,15 @@ impl Group {
         }
         let observed = op.observed_version;
         if !matches!(op.kind, WriteKind::DeleteRange { .. }) {
-            self.fsm.unfenced(&op.kind).map_err(|error| self.judge(error))?;
+            self.fsm.unfenced(&op.kind).map_err(|error| self.read_error(error))?;
         }
-        let judged = match &op.kind {
+        let checked = match &op.kind {
             WriteKind::Put { key, .. } | WriteKind::Delete { key } | WriteKind::CompareAndSet { key, .. } => {
                 self.fsm.key_unlocked(key, observed)
             }
             WriteKind::Txn(step) => match step.as_ref() {
                 TxnWrite::Commit(commit) if commit.reads.intervals.is_empty() && state.locks == 0 => Ok(()),
-                TxnWrite::Commit(commit) => look(commit.mutations.len(), commit.reads.intervals.len(), || {
+                TxnWrite::Commit(commit) => read_store(commit.mutations.len(), commit.reads.intervals.len(), || {
                     self.fsm.commit_unlocked(commit, observed)?;
                     self.fsm.bounded_reads(commit, self.options.validation, observed)
                 }),
@@ -393,13 +396,13 @@ impl Group {
             },
             WriteKind::DeleteRange { .. } | WriteKind::Settle { .. } => Ok(()),
         };
-        judged.map_err(|error| self.judge(error))
+        checked.map_err(|error| self.read_error(error))
     }
 
     /// Proposes a command that needs no timestamp, in the term of `leadership`, and waits until it is applied.
     ///
     /// # Errors
-    /// Definite ones if nothing was or will be proposed, unknown ones otherwise.
+    /// The error is definite if the command was not and will not be proposed, and unknown otherwise.
     pub async fn propose(
         &self,
         leadership: &Leadership,
@@ -409,8 +412,8 @@ impl Group {
         proposer::propose_control(&self.raft, leadership, command, deadline, || ()).await.map(|(_, reply)| reply)
     }
 
-    /// The digest of this replica at log index `index`, its rows included, waiting until it is taken. Index zero, on the
-    /// leader: lets every replica take one now.
+    /// Waits for this replica's digest at log index `index`, and returns the index, the hash and the row count. On the
+    /// leader, index zero makes every replica take a new digest.
     ///
     /// # Errors
     /// [`Reason::Timeout`] if the index is not applied in time; otherwise as for writes.
@@ -428,7 +431,7 @@ impl Group {
             })
         });
         let digest = taken.map_err(|_| {
-            let message = format!("the replica has not taken its digest at index {index} in time; nothing was changed");
+            let message = format!("timed out waiting for the replica's digest at index {index}; nothing was changed");
             Error::definite(Reason::Timeout, message)
         })??;
         Ok((index, digest.hash, digest.rows))
@@ -441,10 +444,11 @@ impl Group {
         Ok(index)
     }
 
-    /// Hands the leadership to `to`, and returns its term when it leads.
+    /// Transfers leadership to `to`, and returns the new term once `to` leads.
     ///
     /// # Errors
-    /// If this replica does not lead, `to` is not a voter or lags, or the deadline passes; the group goes on either way.
+    /// If this replica is not the leader, `to` is not a voter or lags, or the deadline passes. The group keeps running
+    /// in every case.
     pub async fn transfer_leader(&self, to: NodeId, deadline: Instant) -> Result<u64, Error> {
         let leadership = self.leadership()?;
         if !self.raft.voter_ids().any(|voter| voter == to.0) {
@@ -454,8 +458,8 @@ impl Group {
         if to == self.node {
             return Ok(leadership.term);
         }
-        // The target ignores a transfer while it lacks an entry, and the group would then wait for an election: no new
-        // entry is admitted until it has all of them.
+        // The target ignores a transfer while it lacks an entry, and the group would then wait for an election. Admit
+        // no new entries so that it can catch up.
         let _admission = leadership.hold_admission();
         self.wait_until_matched(to, deadline).await?;
         self.raft
@@ -482,22 +486,23 @@ impl Group {
             }
         };
         tokio::time::timeout_at(deadline.into(), led).await.unwrap_or_else(|_| {
-            let message = format!("node {to} did not take over group {} in time; it may still do", self.id);
+            let message =
+                format!("node {to} did not take over group {} in time; the transfer may still complete", self.id);
             Err(Error::unknown(Reason::Timeout, message))
         })
     }
 
-    /// Waits until `to` has every entry of this leader's log. Nothing is admitted meanwhile, so the wait is short or
-    /// not worth it.
+    /// Waits until `to` has every entry of this leader's log. The timeout is short because no entries are admitted
+    /// meanwhile.
     async fn wait_until_matched(&self, to: NodeId, deadline: Instant) -> Result<(), Error> {
-        // Asked of Raft's own task, behind everything that was sent to it: the metrics may not show the last entries.
-        // Not with `with_raft_state`, which logs an error when who asks has gone before the answer, as callers may.
-        let (answer, last) = tokio::sync::oneshot::channel();
-        let look = move |state: &openraft::RaftState<TypeConfig>| {
-            let _ = answer.send(state.log_ids.last().map_or(0, |id| id.index));
+        // Metrics may miss the latest entries, so query the Raft task, which handles earlier proposals first. Avoid
+        // `with_raft_state`: it logs an error if the caller is cancelled before the response, which is normal here.
+        let (sender, last) = tokio::sync::oneshot::channel();
+        let query = move |state: &openraft::RaftState<TypeConfig>| {
+            let _ = sender.send(state.log_ids.last().map_or(0, |id| id.index));
         };
         let stopped = || Error::definite(Reason::ReplicaStopped, "the replica stopped; nothing was changed");
-        self.raft.external_request(look).await.map_err(|_| stopped())?;
+        self.raft.external_request(query).await.map_err(|_| stopped())?;
         let last = last.await.map_err(|_| stopped())?;
         let mut metrics = self.raft.metrics();
         let until = deadline.min(Instant::now() + self.options.transfer_catch_up);
@@ -520,9 +525,10 @@ impl Group {
         })
     }
 
-    /// Stops the replica, or clears up behind one that has stopped by itself. Its log and state machine stay as they are.
+    /// Stops the replica, or cleans up after one that has failed. Leaves its log and state machine unchanged.
     pub async fn shutdown(&self) {
-        // A Raft task that has failed ends no leadership: whoever holds on to this replica would go on asking it.
+        // A failed Raft task does not end the leadership. End it here, or holders of this replica would keep sending it
+        // requests.
         let watch = self.watch.lock().take();
         if let Some(mut watch) = watch {
             watch.close().await;
@@ -533,7 +539,7 @@ impl Group {
         self.led.send_replace(None);
         self.closed.cancel();
         if let Err(error) = self.raft.shutdown().await {
-            tracing::warn!(group = %self.id, %error, "the Raft task did not end cleanly");
+            tracing::warn!(group = %self.id, %error, "the Raft task did not shut down cleanly");
         }
     }
 }
@@ -542,7 +548,7 @@ impl Group {
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// Settings contradict each other.
-    #[error("the Raft settings are not usable: {0}")]
+    #[error("invalid Raft settings: {0}")]
     Config(String),
     /// The log cannot be read.
     #[error("the log cannot be read: {0}")]
@@ -566,7 +572,7 @@ async fn history(log: &mut GroupLog) -> std::io::Result<Option<u64>> {
     Ok(vote.map(|vote| vote.leader_id.term).or_else(|| state.last_log_id.map(|log_id| *log_id.leader_id)))
 }
 
-/// How many notices of commits may wait to be applied.
+/// Maximum number of commit notifications waiting for apply.
 const APPLY_BACKLOG: u64 = 1 << 18;
 
 fn raft_config(group: GroupId, options: &GroupOptions) -> Result<openraft::Config, OpenError> {
@@ -579,13 +585,13 @@ fn raft_config(group: GroupId, options: &GroupOptions) -> Result<openraft::Confi
         election_timeout_min: options.election_min_ms,
         election_timeout_max: options.election_max_ms,
         enable_pre_vote: Some(true),
-        // A leader that restarts has lost what it knew of pending writes: it must win a new term.
+        // A restarted leader has lost its registry of pending writes, so it must win a new term.
         enable_leader_restore: Some(!guards::on(Guard::NoLeaderResume)),
         snapshot_policy: SnapshotPolicy::Never,
         // The log is purged by `Group::purge`.
         max_in_snapshot_log_to_keep: u64::MAX,
-        // Each notice of a commit takes a place until it is applied, and without one the replica answers nothing, not even heartbeats. So
-        // there is room for as long as RocksDB may hold writers up.
+        // Each commit notification occupies a channel slot until it is applied. With a full channel the replica stops
+        // responding, even to heartbeats, so the channel must be large enough to outlast a RocksDB write stall.
         state_machine_channel_size: Some(APPLY_BACKLOG),
         install_snapshot_timeout: options.snapshot_timeout.as_millis() as u64,
         ..Default::default()

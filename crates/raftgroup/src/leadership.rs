@@ -1,5 +1,4 @@
-//! What a replica holds while it leads: the term and the pending writes of that term. Nothing of it outlives the
-//! leadership.
+//! The in-memory state of a leader: its term and that term's pending writes. None of it outlives the leadership.
 
 use std::sync::Arc;
 
@@ -19,19 +18,19 @@ pub struct Leadership {
     pub term: u64,
     /// The leader id that proposals are bound to.
     pub leader_id: LeaderId<u64, u64>,
-    /// Writes that are on their way.
+    /// Writes in flight.
     pub pending: PendingRegistry,
-    /// Ranges whose writers are slowed down.
+    /// Ranges whose writes are throttled.
     pub(crate) throttle: Throttle,
-    /// Chunks of copies that are on their way.
+    /// Range copy chunks in flight.
     pub(crate) chunks: ChunkOrder,
-    /// Cancelled when the leadership is over; reads that wait fail then.
+    /// Cancelled when the leadership ends, which fails all waiting reads.
     pub over: CancellationToken,
-    /// How many hand-overs are under way; nothing is admitted while there is one.
+    /// The number of running leadership transfers. No entry is admitted while it is nonzero.
     holds: watch::Sender<u32>,
 }
 
-/// While it lives, the leader admits no new entry.
+/// Stops the leader from admitting new entries until it is dropped.
 #[derive(Debug)]
 pub struct AdmissionHold(watch::Sender<u32>);
 
@@ -42,7 +41,7 @@ impl Drop for AdmissionHold {
 }
 
 impl Leadership {
-    /// A leadership that begins with nothing pending.
+    /// Starts a leadership with no pending writes.
     pub fn begin(leader_id: LeaderId<u64, u64>) -> Arc<Self> {
         Arc::new(Self {
             term: leader_id.term,
@@ -55,7 +54,7 @@ impl Leadership {
         })
     }
 
-    /// Lets no new entry be admitted until the answer is dropped.
+    /// Blocks the admission of new entries until the returned hold is dropped.
     #[must_use]
     pub fn hold_admission(&self) -> AdmissionHold {
         self.holds.send_modify(|holds| *holds += 1);

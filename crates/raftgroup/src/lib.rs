@@ -1,27 +1,27 @@
-//! One replica of a Raft group: lifecycle, write pipeline, read door.
+//! One replica of a Raft group: its lifecycle, write pipeline and read path.
 //!
 //! # Model
 //!
-//! A [`Group`] joins openraft, the group's part of the node's log and its state machine. While the replica leads it
-//! holds a [`Leadership`]: the term and the registry of pending writes. Writes go through the proposer (register, ask
-//! the oracle, propose in timestamp order, answer when applied); reads go through one door (proof of leadership, wait
-//! for pending writes, judge gates and data from one snapshot).
+//! A [`Group`] combines openraft, the group's part of the node's log, and its state machine. While the replica leads,
+//! it holds a [`Leadership`]: the term and the registry of pending writes. The proposer registers each write, requests
+//! a timestamp from the oracle, proposes in timestamp order, and responds after apply. All reads share one path, which
+//! proves leadership, waits for pending writes, and then checks gates and reads data from one snapshot.
 //!
 //! # Invariants
 //!
-//! - A key is registered before the timestamp of its write is asked for, and stays registered until this replica has
-//!   applied the entry or it is certain that nothing was or will be proposed.
-//! - Entries whose timestamps this leader asked for stand in the log in timestamp order.
-//! - Nothing in memory outlives the leadership it was made in; a proof that names another term does not count.
-//! - A replica with a history takes no part in its group for a lease and a margin after it starts, and a leader does not
+//! - A write registers its keys before it requests a timestamp. They stay registered until this replica has applied the
+//!   entry, or it is certain that nothing was or will be proposed.
+//! - Entries whose timestamps this leader requested are in the log in timestamp order.
+//! - No in-memory state outlives the leadership that created it. A proof for another term is invalid.
+//! - A replica with a history stays silent for a lease plus the margin after it starts, and a restarted leader does not
 //!   resume its term.
-//! - The members of the group change only towards what the catalog says at that moment, and one voter at a time.
-//! - A request for a range that is about to be activated here waits for that before it proves anything: what it is told
-//!   then is judged from the start.
-//! - Writers are slowed down before they are admitted, never in apply, and only for as long as somebody says so again.
-//! - No lease is trusted that openraft's linearizer did not confirm after the request arrived.
+//! - Membership changes only towards the current catalog, one voter at a time.
+//! - A request for a range that is about to be activated here waits for the activation first, and only then proves
+//!   leadership and runs all checks.
+//! - Writes are throttled before admission, never in apply, and only while the move driver renews the throttle.
+//! - The leader trusts a lease only if openraft's linearizer confirmed it after the request arrived.
 //!
-//! Knows nothing of the wire, routes, other groups, or how a request reached it.
+//! This crate knows nothing of the wire, routes, other groups, or how a request reached it.
 
 mod arrival;
 mod catalog;

@@ -1,9 +1,10 @@
-//! The driver that leads the group from the members it has to the replicas that the catalog wants, while this replica
-//! leads. What to do is decided by [`next_membership_step`]; here it is done.
+//! The membership driver, which runs on the leader and reconciles the Raft membership with the replicas in the catalog.
+//! [`next_membership_step`] chooses each step; this module executes it.
 //!
-//! What the driver knows of the catalog may be old, so before each step it asks the catalog itself, and Raft takes the step
-//! only if its members are still those that the step was decided by. The catalog cannot check what it is told of them, so
-//! the driver proves that it leads, too. Nothing is remembered between steps: whoever leads next goes on.
+//! The cached catalog may be stale, so the driver reads the catalog itself before each step, and Raft takes the step
+//! only if the membership has not changed since the step was chosen. The catalog cannot verify the membership that the
+//! driver reports, so the driver also proves leadership. It keeps no state between steps, so the next leader can
+//! continue.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,25 +29,25 @@ use crate::group::Group;
 use crate::leadership::Leadership;
 use crate::step::reached;
 
-/// How the driver hears of the catalog, and tells it what was done.
+/// The driver's interface for reading the catalog and reporting progress to it.
 pub trait ReplicaPlan: Send + Sync + 'static {
-    /// What is known here. It may be old.
+    /// The locally cached topology, which may be stale.
     fn known(&self) -> watch::Receiver<Arc<Topology>>;
 
-    /// Which replicas the group shall have now, asked of the catalog. `None`: it does not know the group.
+    /// Reads the group's desired replicas from the catalog. Returns `None` if the group is not in the catalog.
     fn wanted(&self, deadline: Instant) -> BoxFuture<'_, Result<Option<GroupDescriptor>, Error>>;
 
-    /// Tells the catalog what Raft has done.
+    /// Reports a completed membership change to the catalog.
     fn tell(&self, kind: CatalogCommandKind, deadline: Instant) -> BoxFuture<'_, Result<(), Error>>;
 }
 
-/// How long one step may take. A change of voters goes on in Raft if it takes longer, and is found there.
-const STEP: Duration = Duration::from_secs(10);
-/// Pause after a step that could not be taken, and between two looks at a learner.
+/// Timeout for one step. A voter change that takes longer continues in Raft, where a later step observes it.
+const STEP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Pause after a failed step, and between two polls of a learner.
 const PAUSE: Duration = Duration::from_millis(200);
 
 impl Group {
-    /// Makes the members of the group those that `plan` wants, again and again while this replica leads, until `stop`.
+    /// Keeps the group's membership in line with `plan` whenever this replica leads. Runs until `stop` is cancelled.
     pub fn drive_membership(
         self: Arc<Self>,
         plan: Arc<dyn ReplicaPlan>,
@@ -72,7 +73,7 @@ impl Group {
         let mut known = plan.known();
         let mut members = self.raft.server_metrics();
         loop {
-            // Marked as seen before they are looked at, so that no later change is missed.
+            // Mark both watches as seen before reading them, so that no later change is missed.
             members.borrow_and_update();
             let step = known.borrow_and_update().groups.get(&self.id).map(|wanted| self.next_step(wanted).0);
             if matches!(step, None | Some(MembershipStep::None)) {
@@ -90,7 +91,7 @@ impl Group {
                 Ok(true) => {}
                 Ok(false) => tokio::time::sleep(PAUSE).await,
                 Err(error) => {
-                    tracing::debug!(group = %self.id, %error, "a change of the group's members has to wait");
+                    tracing::debug!(group = %self.id, %error, "membership change failed; retrying");
                     tokio::time::sleep(PAUSE).await;
                 }
             }
@@ -99,7 +100,7 @@ impl Group {
 
     fn next_step(&self, wanted: &GroupDescriptor) -> (MembershipStep, Option<LogId>) {
         let stored = Arc::clone(&self.raft.server_metrics().borrow_watched().membership_config);
-        // A replica that came before the one that is wanted on its node is a stray: it goes first.
+        // If the catalog wants a newer replica on a member's node, the old member is a stray and must be removed first.
         let mut wanted = wanted.clone();
         for (node, member) in stored.membership().nodes() {
             let is_another = |replica: &drover_catalog::Replica| replica.id != member.replica;
@@ -111,7 +112,7 @@ impl Group {
         (next_membership_step(&wanted, &observed, self.options.learner_max_lag), *stored.log_id())
     }
 
-    /// The members of a membership as this leader sees them.
+    /// Returns the voters and learners of `stored`, with each learner's lag behind this leader.
     fn members(&self, stored: &StoredMembership) -> RaftMembership {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let last = metrics.last_log_index.unwrap_or(0);
@@ -127,33 +128,33 @@ impl Group {
         }
     }
 
-    /// Takes one step towards what the catalog wants now. Whether something was done.
+    /// Takes one step towards the current catalog. Returns whether it made progress.
     async fn advance(&self, leadership: &Leadership, plan: &dyn ReplicaPlan) -> Result<bool, Error> {
-        let deadline = Instant::now() + STEP;
+        let deadline = Instant::now() + STEP_TIMEOUT;
         let wanted = match guards::on(Guard::MembersByTheCatalog) {
             true => plan.wanted(deadline).await?,
             false => plan.known().borrow().groups.get(&self.id).cloned(),
         };
         let Some(wanted) = wanted else { return Ok(false) };
-        // Who was deposed unnoticed still sees the members of that time, and would tell the catalog that a voter is gone. After
-        // the proof, all members are seen that the group had when the catalog was asked.
+        // A leader that was deposed without noticing has a stale membership and could report a current voter as
+        // removed. After the proof, it sees every member that the group had when it read the catalog.
         if guards::on(Guard::MembersProven) {
             self.prove_leadership(leadership, deadline).await?;
         }
         let (step, since) = self.next_step(&wanted);
         if !matches!(step, MembershipStep::None | MembershipStep::WaitForLearner { .. }) {
-            tracing::info!(group = %self.id, ?step, "the group's members change");
+            tracing::info!(group = %self.id, ?step, "changing group membership");
         }
         match step {
             MembershipStep::None => return Ok(false),
             MembershipStep::WaitForLearner { lag, .. } => {
                 if lag.is_none() {
-                    self.begin_with_snapshots(leadership, deadline).await?;
+                    self.force_snapshot_catch_up(leadership, deadline).await?;
                 }
                 return Ok(false);
             }
             MembershipStep::AddLearner(node) => {
-                self.begin_with_snapshots(leadership, deadline).await?;
+                self.force_snapshot_catch_up(leadership, deadline).await?;
                 let address = plan.known().borrow().nodes.get(&node).map(|addresses| addresses.address.clone());
                 let replica = wanted.replicas.get(&node).map(|replica| replica.id);
                 let (Some(address), Some(replica)) = (address, replica) else { return Ok(false) };
@@ -165,14 +166,15 @@ impl Group {
                 self.change_members(leadership, ChangeMembers::RemoveNodes(gone), since, deadline).await?;
             }
             MembershipStep::ChangeVoters(voters) if !voters.contains(&self.node) => {
-                // A leader does not vote itself out: another one, which stays, goes on.
-                let successor = self.most_recent(&voters).ok_or_else(|| {
-                    Error::definite(Reason::Unavailable, "no voter that stays can take the lead; nothing was changed")
+                // A leader never removes itself. It transfers leadership to a remaining voter, which continues the
+                // change.
+                let successor = self.most_up_to_date(&voters).ok_or_else(|| {
+                    Error::definite(Reason::Unavailable, "no remaining voter can become leader; nothing was changed")
                 })?;
                 self.transfer_leader(successor, deadline).await?;
             }
             MembershipStep::ChangeVoters(voters) => {
-                self.can_agree(&voters)?;
+                self.check_live_quorum(&voters)?;
                 let voters = voters.into_iter().map(|node| node.0).collect();
                 self.change_members(leadership, ChangeMembers::ReplaceAllVoters(voters), since, deadline).await?;
             }
@@ -186,30 +188,31 @@ impl Group {
         Ok(true)
     }
 
-    /// Refuses voters of whom no majority has answered this leader lately: they could agree on nothing, not even on other voters.
-    fn can_agree(&self, voters: &BTreeSet<NodeId>) -> Result<(), Error> {
+    /// Refuses a voter set unless a majority of it has responded to this leader recently. Such a set could commit
+    /// nothing, not even another membership change.
+    fn check_live_quorum(&self, voters: &BTreeSet<NodeId>) -> Result<(), Error> {
         use openraft::Instant as _;
-        let answered = self.raft.metrics().borrow_watched().heartbeat.clone().unwrap_or_default();
-        let lately = Duration::from_millis(self.options.election_max_ms);
-        let answers = |node: &&NodeId| {
-            let at = answered.get(&node.0).copied().flatten();
-            **node == self.node || at.is_some_and(|at| at.into_inner().elapsed() <= lately)
+        let last_responses = self.raft.metrics().borrow_watched().heartbeat.clone().unwrap_or_default();
+        let max_silence = Duration::from_millis(self.options.election_max_ms);
+        let is_responsive = |node: &&NodeId| {
+            let at = last_responses.get(&node.0).copied().flatten();
+            **node == self.node || at.is_some_and(|at| at.into_inner().elapsed() <= max_silence)
         };
-        let answering = voters.iter().filter(answers).count();
-        if answering > voters.len() / 2 || !guards::on(Guard::QuorumStays) {
+        let responsive = voters.iter().filter(is_responsive).count();
+        if responsive > voters.len() / 2 || !guards::on(Guard::QuorumStays) {
             return Ok(());
         }
         let message = format!(
-            "only {answering} of the {} voters that group {} would have answer its leader; nothing was changed",
+            "only {responsive} of the {} proposed voters of group {} are responding to its leader; nothing was changed",
             voters.len(),
             self.id
         );
         Err(Error::definite(Reason::Unavailable, message))
     }
 
-    /// Makes sure that a replica which has nothing gets a snapshot and not the log from its beginning: a snapshot holds each
-    /// row once, and is sent at a bounded rate. Cutting off the first entry of the log does it; nobody else needs that one.
-    async fn begin_with_snapshots(&self, leadership: &Leadership, deadline: Instant) -> Result<(), Error> {
+    /// Ensures that an empty replica receives a snapshot instead of replaying the whole log: a snapshot holds each row
+    /// once and is rate limited. Purging the first log entry is enough, and no other replica needs that entry.
+    async fn force_snapshot_catch_up(&self, leadership: &Leadership, deadline: Instant) -> Result<(), Error> {
         let mut metrics = self.raft.metrics();
         if metrics.borrow_watched().purged.is_some() {
             return Ok(());
@@ -232,8 +235,8 @@ impl Group {
         leadership.wait(deadline, cut).await?
     }
 
-    /// Changes the members, if they are still those of `since`. Voters that lose their vote stay as learners, so that they
-    /// hear of it.
+    /// Changes the membership if it is still the one logged at `since`. Removed voters remain as learners, so that they
+    /// learn of their removal.
     async fn change_members(
         &self,
         leadership: &Leadership,
@@ -244,17 +247,18 @@ impl Group {
         let unchanged = Precondition::<TypeConfig>::LastMembershipLogId { last_membership_log_id: since };
         let changed = leadership.wait(deadline, self.raft.change_membership_if(change, true, [unchanged])).await;
         let changed = changed.map_err(|error| {
-            let message = format!("the change of members of group {} is not known to be done; it may go on", self.id);
+            let message =
+                format!("the membership change in group {} was not confirmed; it may still complete", self.id);
             Error::unknown(error.reason, message)
         })?;
         changed.map(drop).map_err(|error| {
-            let message = format!("the members of group {} could not be changed: {error}", self.id);
+            let message = format!("failed to change the membership of group {}: {error}", self.id);
             Error::unknown(Reason::Unavailable, message)
         })
     }
 
-    /// The one of `voters` that has most of the log, except this one.
-    fn most_recent(&self, voters: &BTreeSet<NodeId>) -> Option<NodeId> {
+    /// Returns the member of `voters` with the longest matched log, excluding this replica.
+    fn most_up_to_date(&self, voters: &BTreeSet<NodeId>) -> Option<NodeId> {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let progress = metrics.replication?;
         let candidates =

@@ -1,4 +1,4 @@
-//! What a replica does for a range that moves: the leader takes the steps and says how far it is; any replica gives rows.
+//! A replica's part in a range move. The leader proposes the steps and reports progress; any replica can export rows.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -22,19 +22,19 @@ use crate::leadership::Leadership;
 use crate::proposer::propose_control;
 use crate::step::reached;
 
-/// Bytes of rows in one portion, whatever is asked for: a portion becomes one entry of the log.
-const MAX_PORTION_BYTES: usize = 4 << 20;
-/// Bytes of rows that are looked at for one portion, whatever is asked for.
+/// Cap on the row bytes in one chunk, regardless of the request. Each chunk becomes one log entry.
+const MAX_CHUNK_BYTES: usize = 4 << 20;
+/// Cap on the row bytes scanned for one chunk, regardless of the request.
 const MAX_SCANNED_BYTES: usize = 64 << 20;
-/// Bytes of rows that are added up at a time.
-const SUMMED_BYTES: usize = 4 << 20;
+/// Bytes of rows checksummed in one step.
+const CHECKSUM_STEP_BYTES: usize = 4 << 20;
 
 impl Group {
-    /// Proposes a step of a move and waits until it is applied. Whether it changed anything.
+    /// Proposes a step of a move and waits until it is applied. Returns whether it changed anything.
     ///
     /// # Errors
-    /// [`Reason::FailedPrecondition`], definite, if apply refused it: whoever drives the job looks again then. Otherwise as for
-    /// [`Group::propose`].
+    /// A definite [`Reason::FailedPrecondition`] if apply refused the step; the move driver then observes the job
+    /// again. Otherwise as for [`Group::propose`].
     pub async fn move_step(&self, command: MoveCommand, deadline: Instant) -> Result<bool, Error> {
         let leadership = self.leadership()?;
         let crash = MoveCrash::of(&command.step);
@@ -53,8 +53,8 @@ impl Group {
         Ok(changed)
     }
 
-    /// Lets the group forget that jobs below `below` were part of it: all of them are over everywhere. Whether that changed
-    /// anything.
+    /// Drops the group's state for all jobs below `below`, which must have finished in every group. Returns whether
+    /// anything changed.
     ///
     /// # Errors
     /// As for [`Group::propose`].
@@ -70,129 +70,141 @@ impl Group {
         turn: Option<Turn<'_>>,
         deadline: Instant,
     ) -> Result<bool, Error> {
-        let (command, in_line) = (command.encode(leadership.term)?, || turn.iter().for_each(Turn::proposed));
-        let (_, reply) = propose_control(self.raft(), leadership, command, deadline, in_line).await?;
+        let (command, on_queued) = (command.encode(leadership.term)?, || turn.iter().for_each(Turn::proposed));
+        let (_, reply) = propose_control(self.raft(), leadership, command, deadline, on_queued).await?;
         match reply {
             ControlReply::Done => Ok(true),
             ControlReply::AlreadyDone => Ok(false),
             ControlReply::Refused(why) => Err(Error::definite(Reason::FailedPrecondition, why)),
-            other => Err(Error::unknown(Reason::Internal, format!("a step of a move was answered with {other:?}"))),
+            other => Err(Error::unknown(Reason::Internal, format!("unexpected reply to a move step: {other:?}"))),
         }
     }
 
-    /// Proposes a step that brings rows, and says how far the copy is then.
+    /// Proposes a step that imports rows, and returns the import's progress after it.
     ///
     /// # Errors
     /// As for [`Group::move_step`].
     pub async fn import(&self, command: MoveCommand, deadline: Instant) -> Result<ImportJob, Error> {
         let job = command.job;
         self.move_step(command, deadline).await?;
-        // This replica has applied the step, since it has answered it.
+        // The response came from this replica, so it has applied the step.
         self.fsm.state().moves.import(job).cloned().ok_or_else(|| {
-            let message = format!("rows of job {job} were imported, and the copy was dropped since");
+            let message = format!("rows of job {job} were imported, but the copy has since been dropped");
             Error::unknown(Reason::FailedPrecondition, message)
         })
     }
 
-    /// What the group's log says of a job, as of now.
+    /// Returns this group's current state for a job.
     ///
     /// # Errors
     /// As for [`Group::prove_leadership`].
     pub async fn observe_move(&self, job: JobId, deadline: Instant) -> Result<MoveFacts, Error> {
         let leadership = self.leadership()?;
         self.prove_leadership(&leadership, deadline).await?;
-        let facts = self.moving(move |view| view.facts(job)).await?;
+        let facts = self.with_move_view(move |view| view.facts(job)).await?;
         Ok(MoveFacts { store_is_busy: facts.store_is_busy || self.log.is_reclaiming(), ..facts })
     }
 
-    /// The sum of a range that moves away, as of the entry at `armed_at`, on whatever replica has applied that. Reads all of the
-    /// range, as of one moment, and ends when it is dropped, when it is asked for again, and when the job no longer needs it.
+    /// Computes the checksum of an outgoing range as of log index `armed_at`, on any replica that has applied that
+    /// entry. Reads the whole range from one snapshot. Stops when the future is dropped, a newer request replaces it,
+    /// or the job no longer needs it.
     ///
     /// # Errors
-    /// [`Reason::FailedPrecondition`] if the range is not armed here, or otherwise.
-    pub async fn sum_range(&self, job: JobId, armed_at: u64) -> Result<BaseSum, Error> {
-        let wanted = CancellationToken::new();
-        if let Some(before) = self.summing.lock().insert(job, wanted.clone()) {
-            // Who asked for that one may have gone, without a word if he is on another node.
+    /// [`Reason::FailedPrecondition`] if the range is not armed here at `armed_at`, or a newer request replaced this
+    /// one.
+    pub async fn checksum_range(&self, job: JobId, armed_at: u64) -> Result<BaseSum, Error> {
+        let superseded = CancellationToken::new();
+        if let Some(before) = self.checksums.lock().insert(job, superseded.clone()) {
+            // The earlier caller may be gone; a caller on another node gives no notice.
             before.cancel();
         }
         let begin = move |view: MoveView| Ok((view.summing(job, armed_at)?, view));
-        let (mut summing, mut view) = self.moving(begin).await?;
+        let (mut summing, mut view) = self.with_move_view(begin).await?;
         loop {
             let is_armed = self.fsm.state().moves.source(job).is_some_and(|source| source.armed_at == armed_at);
-            if wanted.is_cancelled() || !is_armed {
-                let message = "the sum of the range was asked for anew, or is not needed any more";
+            if superseded.is_cancelled() || !is_armed {
+                let message = "the range checksum was superseded by a newer request or is no longer needed";
                 return Err(Error::definite(Reason::FailedPrecondition, message));
             }
             let began = Instant::now();
-            let look = move || {
-                let base = view.base_sum(job, armed_at, &mut summing, SUMMED_BYTES);
+            let read = move || {
+                let base = view.base_sum(job, armed_at, &mut summing, CHECKSUM_STEP_BYTES);
                 base.map(|base| (base, summing, view))
             };
             let base;
-            (base, summing, view) = self.aside(look).await?;
+            (base, summing, view) = self.read_blocking(read).await?;
             if let Some(base) = base {
-                let mut summing = self.summing.lock();
-                if !wanted.is_cancelled() {
-                    summing.remove(&job);
+                let mut checksums = self.checksums.lock();
+                if !superseded.is_cancelled() {
+                    checksums.remove(&job);
                 }
                 return Ok(base);
             }
-            // Half of the time is left to clients; and who asked may have gone.
+            // Leave half the time to clients. This is also a cancellation point.
             tokio::time::sleep(began.elapsed()).await;
         }
     }
 
-    /// What a range that moves away holds, portion by portion, on whatever replica has applied what is asked for. Ends with
-    /// the portion behind which nothing is, or with an error.
+    // Name in release 0.2.
+    #[doc(hidden)]
+    pub async fn sum_range(&self, job: JobId, armed_at: u64) -> Result<BaseSum, Error> {
+        self.checksum_range(job, armed_at).await
+    }
+
+    /// Streams an outgoing range in chunks, from any replica that has applied the requested state. The stream ends
+    /// after the last chunk or the first error.
     pub fn export(self: Arc<Self>, request: ExportRequest) -> impl Stream<Item = Result<Exported, Error>> + Send {
         let budget = ExportBudget {
-            bytes: request.budget.bytes.clamp(1, MAX_PORTION_BYTES),
+            bytes: request.budget.bytes.clamp(1, MAX_CHUNK_BYTES),
             scanned_bytes: request.budget.scanned_bytes.clamp(1, MAX_SCANNED_BYTES),
         };
         let first = Some((self, ExportRequest { budget, ..request }));
         stream::unfold(first, |state| async {
             let (group, request) = state?;
-            let asked = request.clone();
-            let portion = group.moving(move |view| view.exported(&asked)).await;
-            let rest = portion.as_ref().ok().filter(|portion| !portion.done).map(|portion| behind(&request, portion));
-            Some((portion, rest.map(|rest| (group, rest))))
+            let current = request.clone();
+            let exported = group.with_move_view(move |view| view.exported(&current)).await;
+            let rest = exported
+                .as_ref()
+                .ok()
+                .filter(|exported| !exported.done)
+                .map(|exported| next_request(&request, exported));
+            Some((exported, rest.map(|rest| (group, rest))))
         })
     }
 
-    async fn moving<T: Send + 'static>(
+    async fn with_move_view<T: Send + 'static>(
         &self,
-        look: impl FnOnce(drover_fsm::MoveView) -> Result<T, ReadError> + Send + 'static,
+        read: impl FnOnce(drover_fsm::MoveView) -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, Error> {
         let fsm = self.fsm.clone();
-        self.aside(move || fsm.move_view().and_then(look)).await
+        self.read_blocking(move || fsm.move_view().and_then(read)).await
     }
 
-    async fn aside<T: Send + 'static>(
+    async fn read_blocking<T: Send + 'static>(
         &self,
-        look: impl FnOnce() -> Result<T, ReadError> + Send + 'static,
+        read: impl FnOnce() -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, Error> {
-        // Whoever goes on reading keeps the store of a replica open that is to be removed.
+        // Further reads would keep the store open while the replica is being removed.
         if self.closed.is_cancelled() {
             return Err(Error::definite(
                 Reason::ReplicaStopped,
-                "the replica was stopped; ask another one for the range",
+                "the replica was stopped; read the range from another replica",
             ));
         }
-        match blocking::aside(look).await {
-            Ok(found) => found.map_err(|error| self.judge(error)),
-            Err(error) => Err(Error::definite(Reason::Internal, format!("a look at a moving range ended: {error}"))),
+        match blocking::aside(read).await {
+            Ok(found) => found.map_err(|error| self.read_error(error)),
+            Err(error) => Err(Error::definite(Reason::Internal, format!("failed to read a moving range: {error}"))),
         }
     }
 }
 
-/// What is asked for behind a portion.
-fn behind(request: &ExportRequest, portion: &Exported) -> ExportRequest {
+/// Returns the request for the chunk that follows `exported`.
+fn next_request(request: &ExportRequest, exported: &Exported) -> ExportRequest {
     let (sealed_at, marks) = match &request.rows {
         ExportRows::Tracked { sealed_at, marks, .. } => (*sealed_at, Arc::clone(marks)),
         ExportRows::Copied { .. } => Default::default(),
     };
-    let rows = match &portion.chunk.rows {
+    let rows = match &exported.chunk.rows {
         ChunkRows::Copied { kind, to, .. } => ExportRows::Copied { kind: *kind, after: to.clone() },
         ChunkRows::Tracked { to, .. } => ExportRows::Tracked { from: *to, sealed_at, marks },
     };

@@ -1,5 +1,5 @@
-//! The way to the other replicas, without its type: Raft is compiled once, with this crate, and not again with everybody who brings
-//! a network of his own.
+//! A type-erased Raft network. It lets openraft be compiled once, in this crate, instead of in every crate that
+//! supplies a network.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,31 +19,34 @@ use openraft::type_config::alias::SnapshotOf;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-type Called<'a, T> = BoxFuture<'a, Result<T, RPCError<TypeConfig>>>;
-type Appended<'a> = BoxStream<'a, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>;
+type RpcFuture<'a, T> = BoxFuture<'a, Result<T, RPCError<TypeConfig>>>;
+type AppendResponses<'a> = BoxStream<'a, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>;
 
-/// [`RaftNetworkFactory`], as an object.
+/// A dyn-compatible [`RaftNetworkFactory`].
 trait Network: Send + Sync {
     fn new_client<'a>(&'a mut self, target: u64, node: &'a Node) -> BoxFuture<'a, Box<dyn Link>>;
     fn new_heartbeat_client<'a>(&'a mut self, target: u64, node: &'a Node) -> BoxFuture<'a, Box<dyn Link>>;
     fn new_snapshot_client<'a>(&'a mut self, target: u64, node: &'a Node) -> BoxFuture<'a, Box<dyn Link>>;
 }
 
-/// [`RaftNetworkV2`], as an object.
+/// A dyn-compatible [`RaftNetworkV2`].
 trait Link: Send + Sync {
     fn append_entries(
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Called<'_, AppendEntriesResponse<TypeConfig>>;
+    ) -> RpcFuture<'_, AppendEntriesResponse<TypeConfig>>;
     fn stream_append(
         &mut self,
         input: BoxStream<'static, AppendEntriesRequest<TypeConfig>>,
         option: RPCOption,
-    ) -> Called<'_, Appended<'_>>;
-    fn vote(&mut self, request: VoteRequest<TypeConfig>, option: RPCOption) -> Called<'_, VoteResponse<TypeConfig>>;
-    fn pre_vote(&mut self, request: VoteRequest<TypeConfig>, option: RPCOption)
-    -> Called<'_, VoteResponse<TypeConfig>>;
+    ) -> RpcFuture<'_, AppendResponses<'_>>;
+    fn vote(&mut self, request: VoteRequest<TypeConfig>, option: RPCOption) -> RpcFuture<'_, VoteResponse<TypeConfig>>;
+    fn pre_vote(
+        &mut self,
+        request: VoteRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> RpcFuture<'_, VoteResponse<TypeConfig>>;
     fn full_snapshot(
         &mut self,
         vote: Vote,
@@ -55,7 +58,7 @@ trait Link: Send + Sync {
         &mut self,
         request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Called<'_, TransferLeaderResponse<TypeConfig>>;
+    ) -> RpcFuture<'_, TransferLeaderResponse<TypeConfig>>;
     fn backoff(&self) -> Option<Backoff>;
 }
 
@@ -86,7 +89,7 @@ impl<L: RaftNetworkV2<TypeConfig, SnapshotData = SnapshotDir>> Link for L {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Called<'_, AppendEntriesResponse<TypeConfig>> {
+    ) -> RpcFuture<'_, AppendEntriesResponse<TypeConfig>> {
         Box::pin(RaftNetworkV2::append_entries(self, request, option))
     }
 
@@ -94,11 +97,11 @@ impl<L: RaftNetworkV2<TypeConfig, SnapshotData = SnapshotDir>> Link for L {
         &mut self,
         input: BoxStream<'static, AppendEntriesRequest<TypeConfig>>,
         option: RPCOption,
-    ) -> Called<'_, Appended<'_>> {
+    ) -> RpcFuture<'_, AppendResponses<'_>> {
         RaftNetworkV2::stream_append(self, input, option)
     }
 
-    fn vote(&mut self, request: VoteRequest<TypeConfig>, option: RPCOption) -> Called<'_, VoteResponse<TypeConfig>> {
+    fn vote(&mut self, request: VoteRequest<TypeConfig>, option: RPCOption) -> RpcFuture<'_, VoteResponse<TypeConfig>> {
         Box::pin(RaftNetworkV2::vote(self, request, option))
     }
 
@@ -106,7 +109,7 @@ impl<L: RaftNetworkV2<TypeConfig, SnapshotData = SnapshotDir>> Link for L {
         &mut self,
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Called<'_, VoteResponse<TypeConfig>> {
+    ) -> RpcFuture<'_, VoteResponse<TypeConfig>> {
         Box::pin(RaftNetworkV2::pre_vote(self, request, option))
     }
 
@@ -124,7 +127,7 @@ impl<L: RaftNetworkV2<TypeConfig, SnapshotData = SnapshotDir>> Link for L {
         &mut self,
         request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Called<'_, TransferLeaderResponse<TypeConfig>> {
+    ) -> RpcFuture<'_, TransferLeaderResponse<TypeConfig>> {
         Box::pin(RaftNetworkV2::transfer_leader(self, request, option))
     }
 
@@ -133,53 +136,53 @@ impl<L: RaftNetworkV2<TypeConfig, SnapshotData = SnapshotDir>> Link for L {
     }
 }
 
-/// Any network.
+/// A type-erased network.
 pub struct AnyNetwork {
     network: Box<dyn Network>,
     sending: Sending,
     streams: Streams,
 }
 
-/// The way to one replica through [`AnyNetwork`].
+/// The client for one replica, created by [`AnyNetwork`].
 pub struct AnyLink {
     link: Box<dyn Link>,
     sending: Sending,
-    /// Told when the stream of entries to this replica is to end.
+    /// Notified to end the replication stream to this replica.
     left_behind: Arc<Notify>,
 }
 
-/// How many snapshots are being sent.
+/// Counts the snapshots being sent.
 #[derive(Clone, Default)]
 pub(crate) struct Sending(Arc<AtomicUsize>);
 
 impl Sending {
-    /// Whether there is one.
+    /// Whether any snapshot is being sent.
     pub fn any(&self) -> bool {
         self.0.load(Ordering::Acquire) > 0
     }
 
-    /// Counts one until what is returned is dropped.
-    fn one(&self) -> Sent {
+    /// Counts one snapshot until the returned guard is dropped.
+    fn track(&self) -> SendingGuard {
         self.0.fetch_add(1, Ordering::AcqRel);
-        Sent(self.clone())
+        SendingGuard(self.clone())
     }
 }
 
-struct Sent(Sending);
+struct SendingGuard(Sending);
 
-impl Drop for Sent {
+impl Drop for SendingGuard {
     fn drop(&mut self) {
         self.0.0.fetch_sub(1, Ordering::AcqRel);
     }
 }
 
-/// The streams of entries to the other replicas.
+/// The replication streams to the other replicas.
 #[derive(Clone, Default)]
 pub(crate) struct Streams(Arc<Mutex<BTreeMap<u64, Arc<Notify>>>>);
 
 impl Streams {
-    /// Ends the stream to `target`: Raft keeps the log for as long as there is one that still needs it, and looks anew for what to send
-    /// when it has ended.
+    /// Ends the stream to `target`. Raft keeps log entries while a stream needs them, and decides again what to send
+    /// once the stream has ended.
     pub fn end(&self, target: u64) {
         self.to(target).notify_waiters();
     }
@@ -189,20 +192,20 @@ impl Streams {
     }
 }
 
-/// These answers until somebody is left behind, and then an error.
-fn until_left_behind<'a>(mut answers: Appended<'a>, left_behind: Arc<Notify>) -> Appended<'a> {
+/// Forwards `responses` until `left_behind` is notified, and then yields an error.
+fn until_left_behind<'a>(mut responses: AppendResponses<'a>, left_behind: Arc<Notify>) -> AppendResponses<'a> {
     let mut left_behind = Box::pin(async move { left_behind.notified().await }.fuse());
     Box::pin(stream::poll_fn(move |context| match left_behind.poll_unpin(context) {
         Poll::Ready(()) => {
-            let message = "it is too far behind for the log, and gets a snapshot";
+            let message = "the follower is too far behind and needs a snapshot";
             Poll::Ready(Some(Err(RPCError::Unreachable(Unreachable::from_string(message)))))
         }
-        Poll::Pending => answers.poll_next_unpin(context),
+        Poll::Pending => responses.poll_next_unpin(context),
     }))
 }
 
 impl AnyNetwork {
-    /// Forgets what it is.
+    /// Erases the type of `network`.
     pub fn new<N>(network: N) -> Self
     where
         N: RaftNetworkFactory<TypeConfig>,
@@ -254,13 +257,13 @@ impl RaftNetworkV2<TypeConfig> for AnyLink {
         self.link.append_entries(request, option).await
     }
 
-    fn stream_append<'s, S>(&'s mut self, input: S, option: RPCOption) -> Called<'s, Appended<'s>>
+    fn stream_append<'s, S>(&'s mut self, input: S, option: RPCOption) -> RpcFuture<'s, AppendResponses<'s>>
     where
         S: futures::Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
         let left_behind = Arc::clone(&self.left_behind);
-        let answers = self.link.stream_append(Box::pin(input), option);
-        Box::pin(async move { Ok(until_left_behind(answers.await?, left_behind)) })
+        let responses = self.link.stream_append(Box::pin(input), option);
+        Box::pin(async move { Ok(until_left_behind(responses.await?, left_behind)) })
     }
 
     async fn vote(
@@ -286,7 +289,7 @@ impl RaftNetworkV2<TypeConfig> for AnyLink {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let _sent = self.sending.one();
+        let _sent = self.sending.track();
         self.link.full_snapshot(vote, snapshot, Box::pin(cancel), option).await
     }
 

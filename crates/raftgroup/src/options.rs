@@ -8,52 +8,55 @@ use drover_kv::Limits;
 /// Settings of a Raft group.
 #[derive(Debug, Clone)]
 pub struct GroupOptions {
-    /// How often a leader tells its followers that it is there, in milliseconds.
+    /// Interval between the leader's heartbeats, in milliseconds.
     pub heartbeat_ms: u64,
-    /// A follower that hears nothing for a random time between these two stands for election. The upper one is also the
-    /// lease: how long a voter refuses other candidates.
+    /// A follower starts an election after a random time without messages, between this and `election_max_ms`. The
+    /// maximum is also the lease: how long a voter refuses other candidates.
     pub election_min_ms: u64,
     /// See `election_min_ms`.
     pub election_max_ms: u64,
-    /// By how much the leader's own view of its lease is shorter than what the voters promised, and by how much a
-    /// restarted voter waits longer, in milliseconds. Covers the drift of clock rates.
+    /// Margin for clock rate drift, in milliseconds. The leader's lease is this much shorter than the voters' promise,
+    /// and a restarted voter stays silent this much longer.
     pub lease_margin_ms: u64,
-    /// The longest `election_max_ms` by which this replica may have promised before it was started, if that was longer.
+    /// The largest `election_max_ms` under which this replica may have granted a lease before this start. Matters only
+    /// if it exceeds the current value.
     pub promised_ms: u64,
-    /// Sizes above which answers are refused.
+    /// Size limits for responses.
     pub limits: Limits,
-    /// Bytes of writes under way before further ones wait.
+    /// Maximum bytes of writes in flight. Further writes wait.
     pub max_inflight_bytes: u32,
     /// Bytes after which an entry is closed.
     pub max_entry_bytes: u32,
     /// Operations after which an entry is closed.
     pub max_entry_ops: usize,
-    /// Entries under way, from the request for their timestamps until they are applied. Each has to be at least as large as
-    /// those before it together, so that a write under light load does not wait, and entries are large under heavy load.
+    /// Maximum entries in flight, from their timestamp request until apply. A new entry must be full or at least as
+    /// large as those in flight combined, so writes do not wait under light load and entries are large under heavy
+    /// load.
     pub max_entries_inflight: usize,
-    /// Timestamp requests under way.
+    /// Maximum timestamp requests in flight.
     pub max_timestamp_requests: usize,
     /// How long a batch waits for its timestamps.
     pub timestamp_timeout: Duration,
-    /// What one entry of a range delete covers.
+    /// Limits for one entry of a range delete.
     pub delete_range: DeleteBounds,
-    /// What the ranges that one transaction has read in this group may hold: apply, or a refresh, looks at each key of them.
+    /// Size limits for the ranges that one transaction reads in this group. Apply or a refresh scans every key in them.
     pub validation: ValidationLimits,
-    /// For how long the outcome of a transaction is remembered, counted from the snapshot that it reads. One that is older is
-    /// refused.
+    /// How long the group keeps a transaction's outcome, counted from the transaction's read snapshot. Older
+    /// transactions are refused.
     pub txn_max_age: Duration,
     /// How often the state machine is flushed if something was applied.
     pub flush_interval: Duration,
-    /// Applied entries after which it is flushed early.
+    /// Number of applied entries that triggers an early flush.
     pub flush_entries: u64,
-    /// Bytes of rows that are looked at per second for what was deleted or has expired, over all replicas that share `sweeping`.
+    /// Bytes of rows scanned per second for deleted and expired keys, across all replicas that share `sweeping`.
     pub sweep_bytes_per_second: u64,
-    /// Held by the replica that does so.
+    /// Held by the replica that is currently sweeping.
     pub sweeping: Arc<tokio::sync::Mutex<()>>,
-    /// Log entries kept behind the flush for followers that were away, unless they are large and in the way of the node's log.
+    /// Flushed log entries kept for followers that are down, unless they are large and stop the node's log from
+    /// reclaiming files.
     pub log_keep_entries: u64,
-    /// Bytes of the log above which nothing more is kept for followers that are slower than the writers; the state machine is flushed
-    /// after half as many.
+    /// Log size in bytes above which entries are no longer kept for slow followers. The state machine is flushed after
+    /// half this many bytes.
     pub log_keep_bytes: u64,
     /// Log entries removed at a time.
     pub purge_batch_entries: u64,
@@ -63,18 +66,19 @@ pub struct GroupOptions {
     pub housekeeping_interval: Duration,
     /// How long a leader holds a request for a range whose copy is complete here and waits to be activated.
     pub hold_arriving: Duration,
-    /// How many requests it holds for that at once. The others are refused, and come again.
+    /// Maximum number of requests held for an activation. Further requests are refused, and their coordinators retry.
     pub max_held_requests: usize,
     /// Longest time that a snapshot may take to send.
     pub snapshot_timeout: Duration,
     /// A learner may vote when it is at most this many entries behind.
     pub learner_max_lag: u64,
-    /// For how long a leader that hands over admits nothing while its successor gets the last entries.
+    /// How long a leadership transfer may block admission while the target catches up.
     pub transfer_catch_up: Duration,
 }
 
 impl GroupOptions {
-    /// For how long a replica that starts with a history keeps silent: it has forgotten the lease it may have given.
+    /// How long a replica with a history stays silent after it starts, because it has forgotten any lease that it
+    /// granted.
     pub fn silence_after_restart(&self) -> Duration {
         Duration::from_millis(self.election_max_ms.max(self.promised_ms).saturating_add(self.lease_margin_ms))
     }
@@ -117,8 +121,8 @@ impl Default for GroupOptions {
 }
 
 impl GroupOptions {
-    /// How old the last answer of a quorum may be for a leader to trust its lease. Zero, so that it asks a quorum, if the
-    /// lease was measured by a clock that stood still.
+    /// The maximum age of a quorum acknowledgement for which the leader trusts its lease. Returns zero, which forces a
+    /// quorum round trip, if the lease clock was suspended.
     pub(crate) fn lease(&self, trusts_clock: bool) -> Duration {
         if !trusts_clock && guards::on(Guard::SuspendWatch) {
             return Duration::ZERO;
@@ -133,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_leader_trusts_less_than_the_voters_promised_and_nothing_after_a_suspension() {
+    fn the_lease_is_shorter_than_the_promise_and_zero_after_a_suspension() {
         let options = GroupOptions { election_max_ms: 600, lease_margin_ms: 100, ..GroupOptions::default() };
         assert_eq!(options.lease(true), Duration::from_millis(500));
         let silence = |promised_ms| GroupOptions { promised_ms, ..options.clone() }.silence_after_restart();
@@ -142,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restarted_voter_speaks_only_when_every_lease_that_it_gave_is_over() {
+    fn a_restarted_voter_stays_silent_until_its_leases_expire() {
         for (election_max_ms, lease_margin_ms) in [(600, 100), (2_000, 1), (300, 299)] {
             let options = GroupOptions { election_max_ms, lease_margin_ms, ..GroupOptions::default() };
             assert!(options.silence_after_restart() > Duration::from_millis(election_max_ms));

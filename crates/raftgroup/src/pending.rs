@@ -1,8 +1,8 @@
-//! The registry of writes that are on their way: registered before their timestamp is asked for, removed when this
-//! replica has applied their entry, or when it is certain that nothing was or will be proposed.
+//! The registry of writes in flight. A write is registered before its timestamp is requested. It is removed when this
+//! replica has applied its entry, or when it is certain that nothing was or will be proposed.
 //!
-//! A registry belongs to one leadership. A new one starts empty: the entries of earlier terms are applied before the
-//! new leader proves its first read.
+//! A registry belongs to one leadership and starts empty: a new leader applies the entries of earlier terms before it
+//! serves its first read.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -25,7 +25,7 @@ pub struct Slot {
 }
 
 impl Slot {
-    /// Makes the timestamps known: operation `i` of the entry has `first` plus `i`.
+    /// Publishes the timestamps: operation `i` of the entry commits at `first + i`.
     fn assign(&self, first: Timestamp) {
         self.first_ts.store(first.raw(), Ordering::SeqCst);
         self.changed.notify_waiters();
@@ -41,7 +41,7 @@ impl Slot {
 #[derive(Debug, Clone)]
 pub struct PendingWrite {
     slot: Arc<Slot>,
-    /// Place of the operation in its entry.
+    /// Position of the operation in its entry.
     offset: u64,
 }
 
@@ -74,7 +74,7 @@ impl PendingWrite {
     }
 }
 
-/// What one operation writes, as far as readers are concerned.
+/// The keys that one operation writes, as seen by readers.
 #[derive(Debug, Clone)]
 pub enum Footprint {
     /// One route key.
@@ -108,8 +108,8 @@ pub struct PendingRegistry {
     inner: Mutex<Inner>,
 }
 
-/// Registered writes of one entry. They stay registered until [`PendingRegistry::remove`]; a ticket that is dropped
-/// leaves them where they are, because a dropped future proves nothing about the log.
+/// The registered writes of one entry. They stay registered until [`PendingRegistry::remove`]. Dropping the ticket does
+/// not remove them, because a dropped future proves nothing about the log.
 #[derive(Debug)]
 #[must_use = "pending keys block readers until they are removed"]
 pub struct Ticket {
@@ -118,8 +118,7 @@ pub struct Ticket {
 }
 
 impl PendingRegistry {
-    /// Enters the writes of one entry, in the order in which they will stand in it. Their timestamps must be asked for
-    /// after this call.
+    /// Registers the writes of one entry, in entry order. The caller must request their timestamps after this call.
     pub fn register(&self, footprints: Vec<Footprint>) -> Ticket {
         let slot = Arc::new(Slot { first_ts: AtomicU64::new(0), gone: AtomicBool::new(false), changed: Notify::new() });
         let mut inner = self.inner.lock();
@@ -139,7 +138,7 @@ impl PendingRegistry {
         Ticket { slot, footprints }
     }
 
-    /// Makes the timestamps of a ticket's writes known.
+    /// Publishes the timestamps of a ticket's writes.
     pub fn assign(&self, ticket: &Ticket, first: Timestamp) {
         ticket.slot.assign(first);
     }
@@ -173,7 +172,7 @@ impl PendingRegistry {
         ranges.chain(keys).filter(|write| !write.is_settled(at)).cloned().collect()
     }
 
-    /// As [`PendingRegistry::blocking`], for one key: a look-up instead of a walk.
+    /// Like [`PendingRegistry::blocking`] for one key, with a lookup instead of a range scan.
     pub fn blocking_key(&self, key: &[u8], at: Option<Timestamp>) -> Vec<PendingWrite> {
         let inner = self.inner.lock();
         let ranges = inner.ranges.iter().filter(|(pending, _)| pending.contains(key)).map(|(_, write)| write);
@@ -249,7 +248,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn waiting_ends_when_the_write_is_removed_or_turns_out_to_be_younger() {
+    async fn a_wait_ends_when_the_write_is_removed_or_gets_a_higher_timestamp() {
         let registry = PendingRegistry::default();
         let ticket = registry.register(vec![key("a")]);
         let snapshot = registry.blocking_key(b"a", Some(ts(5))).remove(0);

@@ -1,10 +1,12 @@
-//! The write pipeline of a leader: register, ask for timestamps, propose in timestamp order, answer when applied.
+//! The leader's write pipeline: register keys, request timestamps, propose in timestamp order, respond after apply.
 //!
-//! One task per group. Writes that arrive while earlier ones are under way are gathered into one log entry. A further entry
-//! is begun when it is at least as large as those under way together, so that few writes do not wait for each other's
-//! fsync, and many share an entry. Several timestamp requests may be in flight, which overlaps them with the fsync of the
-//! entries before; answers are taken in the order of the requests, and a batch whose timestamps came out below those of an
-//! entry that is already in the log asks again.
+//! Each group runs one pipeline task. Writes that arrive while others are in flight are batched into one log entry. The
+//! task starts a new entry when the queue is at least as large as the entries in flight combined. Under light load
+//! writes thus do not wait for each other's fsync, and under heavy load they share entries.
+//!
+//! Several timestamp requests may be in flight, overlapping the fsync of earlier entries. The task handles their
+//! responses in request order. If a batch gets timestamps below those of an entry already in the log, it requests new
+//! ones.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -35,28 +37,28 @@ const QUEUED: u8 = 0;
 const PROPOSED: u8 = 1;
 const CANCELLED: u8 = 2;
 
-/// How long the answer of an entry is waited for after the leadership it was proposed in ended.
+/// How long to keep waiting for an entry's result after the leadership that proposed it has ended.
 const GRACE_AFTER_LEADERSHIP: Duration = Duration::from_secs(1);
 
-/// A write on its way through the pipeline.
+/// A write in the pipeline.
 struct Queued {
     op: WriteOp,
     stage: Arc<AtomicU8>,
     reply: oneshot::Sender<Result<Outcome, Error>>,
-    /// Room in the pipeline, given back when the write is answered.
-    _room: OwnedSemaphorePermit,
+    /// The write's share of the pipeline's capacity, released when the write completes.
+    _permit: OwnedSemaphorePermit,
 }
 
-/// Takes writes into the pipeline.
+/// Submits writes to the pipeline.
 #[derive(Clone)]
 pub struct Proposer {
     queue: mpsc::UnboundedSender<Queued>,
-    room: Arc<Semaphore>,
-    /// The whole of it.
-    most: u32,
+    capacity: Arc<Semaphore>,
+    /// Total capacity, in bytes.
+    max_bytes: u32,
 }
 
-/// What the pipeline works with.
+/// The pipeline's dependencies.
 pub struct ProposerParts {
     pub raft: GroupRaft,
     pub leadership: LeadershipCell,
@@ -69,32 +71,32 @@ impl Proposer {
     /// Starts the pipeline's task. It ends when the last `Proposer` is dropped.
     pub fn start(parts: ProposerParts) -> Self {
         let (queue, incoming) = mpsc::unbounded_channel();
-        let most = parts.options.max_inflight_bytes;
-        let room = Arc::new(Semaphore::new(most as usize));
+        let max_bytes = parts.options.max_inflight_bytes;
+        let capacity = Arc::new(Semaphore::new(max_bytes as usize));
         tokio::spawn(Pipeline { parts, last_ts: Timestamp::ZERO, last_term: 0 }.run(incoming));
-        Self { queue, room, most }
+        Self { queue, capacity, max_bytes }
     }
 
     /// Proposes one write and waits until it is applied.
     ///
     /// # Errors
-    /// Definite ones if nothing was or will be proposed, unknown ones otherwise.
+    /// The error is definite if the write was not and will not be proposed, and unknown otherwise.
     pub async fn write(&self, op: WriteOp, deadline: Instant) -> Result<Outcome, Error> {
-        // One that is larger than all the room has it for itself.
-        let size = u32::try_from(op.kind.payload_bytes() + 256).unwrap_or(u32::MAX).min(self.most);
-        let room = tokio::time::timeout_at(deadline.into(), Arc::clone(&self.room).acquire_many_owned(size))
+        // A write that exceeds the total capacity takes all of it and runs alone.
+        let size = u32::try_from(op.kind.payload_bytes() + 256).unwrap_or(u32::MAX).min(self.max_bytes);
+        let capacity = tokio::time::timeout_at(deadline.into(), Arc::clone(&self.capacity).acquire_many_owned(size))
             .await
             .map_err(|_| {
-                let message = "too many writes are under way in the group; nothing happened, try again later";
+                let message = "the group has too many writes in flight; nothing happened, try again later";
                 Error::definite(Reason::Overloaded, message).retry_after_ms(50)
             })?
             .map_err(|_| stopped())?;
         let stage = Arc::new(AtomicU8::new(QUEUED));
-        let (reply, answer) = oneshot::channel();
-        self.queue.send(Queued { op, stage: Arc::clone(&stage), reply, _room: room }).map_err(|_| stopped())?;
-        match tokio::time::timeout_at(deadline.into(), answer).await {
+        let (reply, outcome) = oneshot::channel();
+        self.queue.send(Queued { op, stage: Arc::clone(&stage), reply, _permit: capacity }).map_err(|_| stopped())?;
+        match tokio::time::timeout_at(deadline.into(), outcome).await {
             Ok(Ok(result)) => result,
-            Ok(Err(_)) => Err(unknown("the replica stopped before the write was answered")),
+            Ok(Err(_)) => Err(unknown("the replica stopped before the write completed")),
             Err(_) if stage.compare_exchange(QUEUED, CANCELLED, Ordering::SeqCst, Ordering::SeqCst).is_ok() => Err(
                 Error::definite(Reason::Timeout, "the deadline passed before the write was proposed; nothing happened"),
             ),
@@ -104,36 +106,37 @@ impl Proposer {
 }
 
 fn stopped() -> Error {
-    Error::definite(Reason::ReplicaStopped, "this replica has stopped; nothing happened, ask another node")
+    Error::definite(Reason::ReplicaStopped, "this replica has stopped; nothing happened, try another node")
 }
 
 fn unknown(what: &str) -> Error {
-    let message =
-        format!("{what}; it may have happened or may still happen: settle it by its idempotency key, or read");
+    let message = format!(
+        "{what}; it may have happened or may still happen: settle it by its idempotency key, or read the key to check"
+    );
     Error::unknown(Reason::TimeoutIndefinite, message)
 }
 
 /// Writes that go into one log entry.
 struct Batch {
     leadership: Arc<Leadership>,
-    /// How many there were when they were gathered.
+    /// The number of writes when the batch was formed.
     operations: usize,
     writes: Vec<Queued>,
     ticket: Ticket,
 }
 
 impl Batch {
-    /// Nothing of it was or will be proposed.
+    /// Fails a batch that was not and will not be proposed.
     fn fail(self, error: &Error) {
         unblock(&self.leadership, self.ticket);
         for write in self.writes {
-            // Whoever gave up waiting has been told already.
+            // A caller that timed out has already received its error.
             let _ = write.reply.send(Err(error.clone()));
         }
     }
 }
 
-/// Nothing of a batch was or will be proposed: no reader waits for it any more.
+/// Releases the readers that wait for a batch that was not and will not be proposed.
 fn unblock(leadership: &Leadership, ticket: Ticket) {
     if guards::on(Guard::UnproposedIsRemoved) {
         leadership.pending.remove(ticket);
@@ -143,23 +146,23 @@ fn unblock(leadership: &Leadership, ticket: Ticket) {
 /// Writes that are not part of an entry yet.
 #[derive(Default)]
 struct Queue {
-    /// As they were received, still to be counted.
+    /// Writes received from the channel and not yet counted in `bytes`.
     arrived: Vec<Queued>,
     waiting: VecDeque<Queued>,
-    /// Payload of `waiting`.
+    /// Payload bytes in `waiting`.
     bytes: usize,
-    /// Operations of the entries under way.
-    under_way: usize,
+    /// The number of operations in the entries in flight.
+    in_flight: usize,
 }
 
 impl Queue {
-    fn take_in(&mut self) {
+    fn enqueue_arrived(&mut self) {
         self.bytes += self.arrived.iter().map(|write| write.op.kind.payload_bytes()).sum::<usize>();
         self.waiting.extend(self.arrived.drain(..));
     }
 
     /// Whether less than an entry's worth is waiting. The channel holds the rest.
-    fn has_room(&self, options: &GroupOptions) -> bool {
+    fn has_capacity(&self, options: &GroupOptions) -> bool {
         !self.fills_entry(options)
     }
 
@@ -167,14 +170,14 @@ impl Queue {
         self.waiting.len() >= options.max_entry_ops || self.bytes >= options.max_entry_bytes as usize
     }
 
-    /// Whether an entry is to be begun now, while `asked` of the `entries` under way wait for their timestamps.
-    fn may_begin(&self, asked: usize, entries: usize, options: &GroupOptions) -> bool {
-        let free = asked < options.max_timestamp_requests && entries < options.max_entries_inflight;
-        let large = self.waiting.len() >= self.under_way || self.fills_entry(options);
+    /// Whether to start an entry now, given `entries` in flight, of which `requested` still wait for timestamps.
+    fn may_begin(&self, requested: usize, entries: usize, options: &GroupOptions) -> bool {
+        let free = requested < options.max_timestamp_requests && entries < options.max_entries_inflight;
+        let large = self.waiting.len() >= self.in_flight || self.fills_entry(options);
         free && large && !self.waiting.is_empty()
     }
 
-    /// Takes one entry's worth, without those that gave up waiting.
+    /// Takes one entry's worth of writes, skipping cancelled ones.
     fn entry(&mut self, options: &GroupOptions) -> Vec<Queued> {
         let (mut writes, mut bytes) = (Vec::new(), 0);
         while bytes < options.max_entry_bytes as usize
@@ -192,8 +195,8 @@ impl Queue {
     }
 }
 
-/// What came back for a proposed entry.
-enum Answer {
+/// The outcome of a proposal.
+enum ProposalOutcome {
     /// Applied, at this log index.
     Applied(u64, ApplyReply),
     /// The entry was not and will not be appended.
@@ -209,56 +212,58 @@ struct Pipeline {
     last_term: u64,
 }
 
-type Asked = BoxFuture<'static, (Batch, Result<Timestamp, Error>)>;
-type Proposed = BoxFuture<'static, (Batch, Answer)>;
+type TimestampRequest = BoxFuture<'static, (Batch, Result<Timestamp, Error>)>;
+type Proposed = BoxFuture<'static, (Batch, ProposalOutcome)>;
 
 impl Pipeline {
     async fn run(mut self, mut incoming: mpsc::UnboundedReceiver<Queued>) {
-        let mut asked: FuturesOrdered<Asked> = FuturesOrdered::new();
+        let mut requested: FuturesOrdered<TimestampRequest> = FuturesOrdered::new();
         let mut proposed: FuturesUnordered<Proposed> = FuturesUnordered::new();
         let mut queue = Queue::default();
         loop {
-            while queue.may_begin(asked.len(), asked.len() + proposed.len(), &self.parts.options) {
+            while queue.may_begin(requested.len(), requested.len() + proposed.len(), &self.parts.options) {
                 if let Some(batch) = self.gather(&mut queue) {
-                    asked.push_back(self.ask(batch));
+                    requested.push_back(self.request_timestamps(batch));
                 }
             }
-            let room = self.parts.options.max_entry_ops;
+            let limit = self.parts.options.max_entry_ops;
             tokio::select! {
                 biased;
-                Some((batch, answer)) = proposed.next() => {
-                    queue.under_way -= batch.operations;
-                    self.finish(batch, answer);
+                Some((batch, outcome)) = proposed.next() => {
+                    queue.in_flight -= batch.operations;
+                    self.finish(batch, outcome);
                 }
-                Some((batch, first)) = asked.next() => match first {
+                Some((batch, first)) = requested.next() => match first {
                     Err(error) => {
-                        queue.under_way -= batch.operations;
+                        queue.in_flight -= batch.operations;
                         batch.fail(&error);
                     }
-                    Ok(first) if self.is_out_of_order(&batch, first) => asked.push_front(self.ask(batch)),
+                    Ok(first) if self.is_out_of_order(&batch, first) => {
+                        requested.push_front(self.request_timestamps(batch));
+                    }
                     Ok(first) => {
                         let operations = batch.operations;
                         match self.propose(batch, first).await {
-                            Some(answer) => proposed.push(answer),
-                            None => queue.under_way -= operations,
+                            Some(outcome) => proposed.push(outcome),
+                            None => queue.in_flight -= operations,
                         }
                     }
                 },
-                received = incoming.recv_many(&mut queue.arrived, room), if queue.has_room(&self.parts.options) => {
+                received = incoming.recv_many(&mut queue.arrived, limit), if queue.has_capacity(&self.parts.options) => {
                     if received == 0 {
-                        // Nobody can send any more; finish what is under way.
-                        while let Some((batch, answer)) = proposed.next().await {
-                            self.finish(batch, answer);
+                        // All senders are gone. Finish the proposed entries.
+                        while let Some((batch, outcome)) = proposed.next().await {
+                            self.finish(batch, outcome);
                         }
                         return;
                     }
-                    queue.take_in();
+                    queue.enqueue_arrived();
                 }
             }
         }
     }
 
-    /// Takes what is queued, up to one entry's worth, and registers it.
+    /// Takes up to one entry's worth of queued writes and registers them.
     fn gather(&self, queue: &mut Queue) -> Option<Batch> {
         let writes = queue.entry(&self.parts.options);
         let Some(leadership) = self.parts.leadership.load_full() else {
@@ -273,12 +278,12 @@ impl Pipeline {
         }
         let early = if guards::on(Guard::RegisterFirst) { footprints(&writes) } else { Vec::new() };
         let ticket = leadership.pending.register(early);
-        queue.under_way += writes.len();
+        queue.in_flight += writes.len();
         Some(Batch { leadership, operations: writes.len(), writes, ticket })
     }
 
-    /// Asks for a batch's timestamps, after its keys were registered.
-    fn ask(&self, batch: Batch) -> Asked {
+    /// Requests a batch's timestamps. Its keys must already be registered.
+    fn request_timestamps(&self, batch: Batch) -> TimestampRequest {
         let deadline = Instant::now() + self.parts.options.timestamp_timeout;
         let count = u32::try_from(batch.writes.len()).expect("an entry has at most max_entry_ops operations");
         let timestamps = Arc::clone(&self.parts.timestamps);
@@ -300,7 +305,7 @@ impl Pipeline {
         batch.leadership.term == self.last_term && first <= self.last_ts && guards::on(Guard::LogInTimestampOrder)
     }
 
-    /// Hands a batch to Raft as one entry, bound to the leadership it was registered in.
+    /// Proposes a batch as one entry, bound to the leadership that registered it.
     async fn propose(&mut self, mut batch: Batch, first: Timestamp) -> Option<Proposed> {
         reached(Place::WriteTimestamped).await;
         if !guards::on(Guard::RegisterFirst) {
@@ -312,7 +317,7 @@ impl Pipeline {
         let mut kept = Vec::with_capacity(batch.writes.len());
         for (offset, write) in (0..).zip(std::mem::take(&mut batch.writes)) {
             if write.stage.compare_exchange(QUEUED, PROPOSED, Ordering::SeqCst, Ordering::SeqCst).is_ok() {
-                let commit_ts = first.checked_add(offset).expect("the oracle keeps far from the end of time");
+                let commit_ts = first.checked_add(offset).expect("oracle timestamps are far from overflow");
                 self.last_ts = commit_ts;
                 operations.push(TimedWrite { op: write.op.clone(), commit_ts });
                 kept.push(write);
@@ -333,10 +338,10 @@ impl Pipeline {
             }
         };
         batch.writes.iter().for_each(|write| TxnCrash::in_write(&write.op.kind, Moment::Unproposed));
-        let (responder, answer) = ProgressResponder::complete_only();
-        let sent = bound(self.parts.raft.write(command), &batch.leadership).responder(responder).await;
+        let (responder, outcome) = ProgressResponder::complete_only();
+        let sent = bind_to_term(self.parts.raft.write(command), &batch.leadership).responder(responder).await;
         if sent.is_err() {
-            // The core is gone: it cannot append what it did not receive.
+            // The Raft task has stopped without receiving the entry, so it cannot append it.
             batch.fail(&stopped());
             return None;
         }
@@ -347,21 +352,24 @@ impl Pipeline {
                     over.cancelled().await;
                     tokio::time::sleep(GRACE_AFTER_LEADERSHIP).await;
                 };
-                let answer = tokio::select! {
-                    answer = answer => interpret(answer.ok()),
-                    () = late => Answer::Unknown(unknown("the leadership of the group ended while the write was being replicated")),
+                let outcome = tokio::select! {
+                    outcome = outcome => interpret(outcome.ok()),
+                    () = late => ProposalOutcome::Unknown(unknown(
+                        "the leadership of the group ended while the write was being replicated",
+                    )),
                 };
-                (batch, answer)
+                (batch, outcome)
             }
             .boxed(),
         )
     }
 
-    /// Answers the writes of an entry. Its keys stay pending if it may still be applied in this leadership.
-    fn finish(&self, batch: Batch, answer: Answer) {
-        match answer {
-            Answer::Refused(error) => batch.fail(&error),
-            Answer::Unknown(error) => {
+    /// Responds to the writes of an entry. Their keys stay pending if the entry may still be applied in this
+    /// leadership.
+    fn finish(&self, batch: Batch, outcome: ProposalOutcome) {
+        match outcome {
+            ProposalOutcome::Refused(error) => batch.fail(&error),
+            ProposalOutcome::Unknown(error) => {
                 if !guards::on(Guard::PendingWhileUnknown) {
                     batch.leadership.pending.remove(batch.ticket);
                 }
@@ -369,29 +377,29 @@ impl Pipeline {
                     let _ = write.reply.send(Err(error.clone()));
                 }
             }
-            Answer::Applied(_, ApplyReply::Writes(results)) if results.len() == batch.writes.len() => {
+            ProposalOutcome::Applied(_, ApplyReply::Writes(results)) if results.len() == batch.writes.len() => {
                 batch.writes.iter().for_each(|write| TxnCrash::in_write(&write.op.kind, Moment::Applied));
                 batch.leadership.pending.remove(batch.ticket);
                 for (write, result) in batch.writes.into_iter().zip(results) {
-                    let _ = write.reply.send(to_answer(result));
+                    let _ = write.reply.send(to_response(result));
                 }
             }
-            Answer::Applied(_, other) => {
+            ProposalOutcome::Applied(_, other) => {
                 batch.leadership.pending.remove(batch.ticket);
-                tracing::error!(reply = ?other, "apply answered a batch of writes with something else");
+                tracing::error!(reply = ?other, "unexpected apply reply to a write batch");
                 for write in batch.writes {
-                    let _ = write.reply.send(Err(unknown("the replica gave an answer that does not fit the request")));
+                    let _ = write.reply.send(Err(unknown("the replica's reply does not match the request")));
                 }
             }
         }
     }
 }
 
-fn to_answer(result: OpResult) -> Result<Outcome, Error> {
+fn to_response(result: OpResult) -> Result<Outcome, Error> {
     result.map_err(|refusal| drover_wire::refusal_to_error(&refusal))
 }
 
-/// What the writes of an entry touch, in their order.
+/// Returns the footprint of each write, in entry order.
 fn footprints(writes: &[Queued]) -> Vec<Footprint> {
     writes.iter().map(|write| footprint(&write.op.kind)).collect()
 }
@@ -402,7 +410,7 @@ fn footprint(kind: &WriteKind) -> Footprint {
             TxnWrite::Commit(commit) => {
                 Footprint::Keys(commit.mutations.iter().map(|mutation| mutation.key.clone()).collect())
             }
-            // What these make visible is locked until they are applied.
+            // Any key that these steps make visible stays locked until they are applied.
             TxnWrite::Prepare(_)
             | TxnWrite::Decide(_)
             | TxnWrite::Resolve(_)
@@ -426,39 +434,39 @@ pub(crate) fn committed(
     leader.to_committed()
 }
 
-/// Lets a proposal into the log in this leadership only.
-fn bound<'a>(proposal: WriteRequest<'a, TypeConfig>, leadership: &Leadership) -> WriteRequest<'a, TypeConfig> {
+/// Binds a proposal to `leadership`, so that Raft appends it only in that term.
+fn bind_to_term<'a>(proposal: WriteRequest<'a, TypeConfig>, leadership: &Leadership) -> WriteRequest<'a, TypeConfig> {
     match guards::on(Guard::BoundToLeadership) {
         true => proposal.with_leader(committed(leadership.leader_id)),
         false => proposal,
     }
 }
 
-/// What openraft's answer says about the entry. Only refusals from before the append are definite.
-fn interpret(answer: Option<openraft::raft::ClientWriteResult<TypeConfig>>) -> Answer {
-    match answer {
-        Some(Ok(response)) => Answer::Applied(response.log_id.index, response.data),
-        Some(Err(ClientWriteError::ForwardToLeader(forward))) => Answer::Refused(
+/// Classifies openraft's response to a proposal. Only a refusal before the append is definite.
+fn interpret(outcome: Option<openraft::raft::ClientWriteResult<TypeConfig>>) -> ProposalOutcome {
+    match outcome {
+        Some(Ok(response)) => ProposalOutcome::Applied(response.log_id.index, response.data),
+        Some(Err(ClientWriteError::ForwardToLeader(forward))) => ProposalOutcome::Refused(
             Error::definite(Reason::NotLeader, "this replica does not lead the group; nothing happened")
                 .leader_hint(forward.leader_id.map(drover_keys::NodeId)),
         ),
-        Some(Err(ClientWriteError::PreconditionFailed(_))) => Answer::Refused(Error::definite(
+        Some(Err(ClientWriteError::PreconditionFailed(_))) => ProposalOutcome::Refused(Error::definite(
             Reason::NotLeader,
             "the leadership of the group changed before the write was appended; nothing happened",
         )),
-        Some(Err(ClientWriteError::LogEntryDiscarded(_))) => {
-            Answer::Unknown(unknown("the leadership of the group changed while the write was being replicated"))
-        }
-        Some(Err(ClientWriteError::ChangeMembershipError(error))) => Answer::Refused(Error::definite(
-            Reason::FailedPrecondition,
-            format!("the change of membership was refused and nothing happened: {error}"),
+        Some(Err(ClientWriteError::LogEntryDiscarded(_))) => ProposalOutcome::Unknown(unknown(
+            "the leadership of the group changed while the write was being replicated",
         )),
-        None => Answer::Unknown(unknown("the replica stopped while the write was being replicated")),
+        Some(Err(ClientWriteError::ChangeMembershipError(error))) => ProposalOutcome::Refused(Error::definite(
+            Reason::FailedPrecondition,
+            format!("the membership change was refused and nothing happened: {error}"),
+        )),
+        None => ProposalOutcome::Unknown(unknown("the replica stopped while the write was being replicated")),
     }
 }
 
-/// Proposes a command that needs no timestamp, and waits until it is applied; its log index and its answer. What is proposed
-/// after `in_line` was called comes behind it in the log.
+/// Proposes a command that needs no timestamp, waits until it is applied, and returns its log index and reply. Anything
+/// proposed after `on_queued` is called follows this command in the log.
 ///
 /// # Errors
 /// As for writes.
@@ -467,29 +475,33 @@ pub(crate) async fn propose_control(
     leadership: &Leadership,
     command: CommandBytes,
     deadline: Instant,
-    in_line: impl FnOnce(),
+    on_queued: impl FnOnce(),
 ) -> Result<(u64, ControlReply), Error> {
-    let (responder, answer) = ProgressResponder::complete_only();
+    let (responder, outcome) = ProgressResponder::complete_only();
     leadership.admission().await;
-    // What is not proposed needs no answer, and so cannot end unknown.
+    // Fail before proposing, while the error is still definite.
     if leadership.over.is_cancelled() {
         let message = "the leadership of the group ended before the command was proposed; nothing happened";
         return Err(Error::definite(Reason::NotLeader, message));
     }
-    bound(raft.write(command), leadership).responder(responder).await.map_err(|_| stopped())?;
-    in_line();
-    let answer = tokio::select! {
+    bind_to_term(raft.write(command), leadership).responder(responder).await.map_err(|_| stopped())?;
+    on_queued();
+    let outcome = tokio::select! {
         biased;
-        answer = answer => interpret(answer.ok()),
-        () = tokio::time::sleep_until(deadline.into()) => Answer::Unknown(unknown("the deadline passed while a command was being replicated")),
-        () = leadership.over.cancelled() => Answer::Unknown(unknown("the leadership of the group ended while a command was being replicated")),
+        outcome = outcome => interpret(outcome.ok()),
+        () = tokio::time::sleep_until(deadline.into()) => ProposalOutcome::Unknown(unknown(
+            "the deadline passed while a command was being replicated",
+        )),
+        () = leadership.over.cancelled() => ProposalOutcome::Unknown(unknown(
+            "the leadership of the group ended while a command was being replicated",
+        )),
     };
-    match answer {
-        Answer::Applied(index, ApplyReply::Control(reply)) => Ok((index, reply)),
-        Answer::Applied(_, other) => {
-            Err(Error::definite(Reason::Internal, format!("apply answered a command with {other:?}")))
+    match outcome {
+        ProposalOutcome::Applied(index, ApplyReply::Control(reply)) => Ok((index, reply)),
+        ProposalOutcome::Applied(_, other) => {
+            Err(Error::definite(Reason::Internal, format!("unexpected apply reply to a command: {other:?}")))
         }
-        Answer::Refused(error) | Answer::Unknown(error) => Err(error),
+        ProposalOutcome::Refused(error) | ProposalOutcome::Unknown(error) => Err(error),
     }
 }
 
@@ -499,22 +511,22 @@ mod tests {
 
     use super::*;
 
-    fn queue(waiting: usize, under_way: usize) -> Queue {
-        let room = Arc::new(Semaphore::new(waiting));
+    fn queue(waiting: usize, in_flight: usize) -> Queue {
+        let capacity = Arc::new(Semaphore::new(waiting));
         let write = || {
             let kind = WriteKind::Put { key: "k".into(), value: "value".into(), ttl_ms: None };
             let op = WriteOp { kind, observed_version: Some(CatalogVersion(1)), idempotency: None };
             let stage = Arc::new(AtomicU8::new(QUEUED));
-            let room = Arc::clone(&room).try_acquire_owned().unwrap();
-            Queued { op, stage, reply: oneshot::channel().0, _room: room }
+            let capacity = Arc::clone(&capacity).try_acquire_owned().unwrap();
+            Queued { op, stage, reply: oneshot::channel().0, _permit: capacity }
         };
-        let mut queue = Queue { arrived: (0..waiting).map(|_| write()).collect(), under_way, ..Queue::default() };
-        queue.take_in();
+        let mut queue = Queue { arrived: (0..waiting).map(|_| write()).collect(), in_flight, ..Queue::default() };
+        queue.enqueue_arrived();
         queue
     }
 
     #[test]
-    fn an_entry_is_begun_when_it_is_as_large_as_those_under_way_or_full() {
+    fn an_entry_starts_when_full_or_as_large_as_those_in_flight() {
         let options = GroupOptions {
             max_entry_ops: 8,
             max_entries_inflight: 3,
@@ -522,7 +534,7 @@ mod tests {
             ..GroupOptions::default()
         };
         let table = [
-            // waiting, operations under way, entries that wait for timestamps, entries under way, begun
+            // Queued writes, operations in flight, timestamp requests, entries in flight, expected result.
             (0, 0, 0, 0, false),
             (1, 0, 0, 0, true),
             (1, 1, 1, 1, true),
@@ -533,9 +545,9 @@ mod tests {
             (8, 16, 0, 3, false),
             (8, 16, 2, 2, false),
         ];
-        for (waiting, under_way, asked, entries, begun) in table {
-            let row = format!("{waiting} waiting, {under_way} in {entries} entries under way, {asked} asked");
-            assert_eq!(queue(waiting, under_way).may_begin(asked, entries, &options), begun, "{row}");
+        for (waiting, in_flight, requested, entries, begun) in table {
+            let row = format!("{waiting} waiting, {in_flight} in {entries} entries in flight, {requested} requested");
+            assert_eq!(queue(waiting, in_flight).may_begin(requested, entries, &options), begun, "{row}");
         }
         let few_bytes = GroupOptions { max_entry_bytes: 12, ..options };
         assert!(queue(2, 9).may_begin(0, 1, &few_bytes), "two payloads of six bytes fill an entry");
@@ -543,14 +555,14 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_takes_what_fits_in_its_order_and_leaves_out_who_gave_up() {
+    fn an_entry_respects_its_limit_and_skips_cancelled_writes() {
         let options = GroupOptions { max_entry_ops: 3, ..GroupOptions::default() };
         let mut queue = queue(5, 0);
         queue.waiting[1].stage.store(CANCELLED, Ordering::SeqCst);
-        assert!(!queue.has_room(&options));
+        assert!(!queue.has_capacity(&options));
         assert_eq!(queue.entry(&options).len(), 3);
         assert_eq!((queue.waiting.len(), queue.bytes), (1, 6));
-        assert!(queue.has_room(&options));
+        assert!(queue.has_capacity(&options));
         assert_eq!(queue.entry(&options).len(), 1);
         assert_eq!((queue.waiting.len(), queue.bytes), (0, 0));
     }

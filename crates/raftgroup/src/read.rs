@@ -1,10 +1,10 @@
-//! The one door for reads: proof of leadership, then the pending registry, then one snapshot of gates and data.
+//! The single read path: prove leadership, wait for pending writes, then read gates and data from one snapshot.
 //!
-//! A read of the latest value of one key needs no timestamp while nothing stands in its way. A read that had to wait,
-//! that concerns several keys, or that meets a version with an expiry goes on as a snapshot read: at a fresh timestamp,
-//! from the start, with a new proof. The proof comes after the timestamp was issued, so whoever leads after the proof
-//! gives its writes younger timestamps; and what registers after the timestamp was issued is younger too, so a read
-//! waits once, for the writes that were pending when it arrived.
+//! A latest read of one key needs no timestamp unless something blocks it. A read that had to wait, covers several
+//! keys, or finds a version with an expiry runs as a snapshot read: it starts over at a fresh timestamp, with a new
+//! proof. The proof follows the timestamp, so any later leader gives its writes higher timestamps. So does this leader
+//! for writes that register after the timestamp was issued. A read therefore waits only once, for the writes that were
+//! pending when it arrived.
 
 use std::time::Instant;
 
@@ -25,25 +25,26 @@ use crate::leadership::Leadership;
 use crate::pending::PendingWrite;
 use crate::step::reached;
 
-/// So many keys are read where the caller runs, as a single one is. To give the thread up to others first, and get one back, costs
-/// more than to read them.
-const AT_ONCE: usize = 16;
+/// Reads of up to this many keys run inline, like a single-key read. Handing off the worker thread would cost more than
+/// the read.
+const MAX_INLINE_KEYS: usize = 16;
 
-/// Looks at the store for some keys and intervals, which may take a while unless there are few keys and no interval.
-pub(crate) fn look<T>(keys: usize, intervals: usize, look: impl FnOnce() -> T) -> T {
+/// Runs a store read of `keys` keys and `intervals` intervals. Treats it as blocking work unless it has few keys and no
+/// interval.
+pub(crate) fn read_store<T>(keys: usize, intervals: usize, read: impl FnOnce() -> T) -> T {
     match (keys, intervals) {
-        (..=AT_ONCE, 0) => look(),
-        _ => blocking::here(look),
+        (..=MAX_INLINE_KEYS, 0) => read(),
+        _ => blocking::here(read),
     }
 }
 
-/// What a read looks at.
+/// The keys that a read covers.
 enum Scope<'a> {
     Key(&'a Bytes),
     Keys(&'a [Bytes]),
     Interval(&'a Interval),
     Reads(&'a ReadSet),
-    /// Nothing that a write makes visible: proof of leadership is enough.
+    /// No data that a pending write makes visible, so a proof of leadership is enough.
     Nothing,
 }
 
@@ -59,11 +60,11 @@ impl Group {
         deadline: Instant,
     ) -> BoxFuture<'_, Result<ReadAnswer, Error>> {
         async move {
-            if !self.takes_in() {
+            if !self.has_pending_activation() {
                 return self.read_now(op, observed, deadline).await;
             }
             let touched = arrival::read(&op);
-            self.once_arrived(&touched, observed, deadline, || self.read_now(op.clone(), observed, deadline)).await
+            self.after_activation(&touched, observed, deadline, || self.read_now(op.clone(), observed, deadline)).await
         }
         .boxed()
     }
@@ -77,39 +78,39 @@ impl Group {
         match op {
             ReadOp::Get { key, read_ts } => self.get(&key, read_ts, observed, deadline).await,
             ReadOp::LatestCommitTs { key } => {
-                self.enter(&Scope::Key(&key), None, deadline).await?;
+                self.admit_read(&Scope::Key(&key), None, deadline).await?;
                 Ok(ReadAnswer::LatestCommitTs(
-                    self.fsm.latest_commit_ts(&key, observed).map_err(|error| self.judge(error))?,
+                    self.fsm.latest_commit_ts(&key, observed).map_err(|error| self.read_error(error))?,
                 ))
             }
             ReadOp::BatchGet { keys, read_ts } => {
-                self.enter(&Scope::Keys(&keys), Some(read_ts), deadline).await?;
+                self.admit_read(&Scope::Keys(&keys), Some(read_ts), deadline).await?;
                 let limits = &self.options.limits;
-                let versions = look(keys.len(), 0, || self.fsm.batch_get(&keys, read_ts, observed, limits));
-                Ok(ReadAnswer::BatchGet { versions: versions.map_err(|error| self.judge(error))? })
+                let versions = read_store(keys.len(), 0, || self.fsm.batch_get(&keys, read_ts, observed, limits));
+                Ok(ReadAnswer::BatchGet { versions: versions.map_err(|error| self.read_error(error))? })
             }
             ReadOp::Scan(request) => {
-                self.enter(&Scope::Interval(&request.interval), Some(request.read_ts), deadline).await?;
+                self.admit_read(&Scope::Interval(&request.interval), Some(request.read_ts), deadline).await?;
                 let page = blocking::here(|| self.fsm.scan(&request, observed));
-                Ok(ReadAnswer::Scan(page.map_err(|error| self.judge(error))?))
+                Ok(ReadAnswer::Scan(page.map_err(|error| self.read_error(error))?))
             }
             ReadOp::Refresh(request) => {
-                self.enter(&Scope::Reads(&request.reads), Some(request.commit_ts), deadline).await?;
+                self.admit_read(&Scope::Reads(&request.reads), Some(request.commit_ts), deadline).await?;
                 let (keys, intervals) = (request.reads.keys.len(), request.reads.intervals.len());
                 let refresh = || self.fsm.refresh(&request, self.options.validation, observed);
-                let unchanged = look(keys, intervals, refresh);
-                unchanged.map_err(|error| self.judge(error))?;
+                let unchanged = read_store(keys, intervals, refresh);
+                unchanged.map_err(|error| self.read_error(error))?;
                 Ok(ReadAnswer::Refreshed)
             }
             ReadOp::TxnStatus { id, primary } => {
-                self.enter(&Scope::Nothing, None, deadline).await?;
+                self.admit_read(&Scope::Nothing, None, deadline).await?;
                 let status = self.fsm.txn_status(id, &primary, observed);
-                Ok(ReadAnswer::TxnStatus(status.map_err(|error| self.judge(error))?))
+                Ok(ReadAnswer::TxnStatus(status.map_err(|error| self.read_error(error))?))
             }
             ReadOp::Locks { interval, limit } => {
-                self.enter(&Scope::Nothing, None, deadline).await?;
+                self.admit_read(&Scope::Nothing, None, deadline).await?;
                 let found = blocking::here(|| self.fsm.locks(&interval, limit, observed));
-                let (locks, resume) = found.map_err(|error| self.judge(error))?;
+                let (locks, resume) = found.map_err(|error| self.read_error(error))?;
                 Ok(ReadAnswer::Locks { locks, resume })
             }
         }
@@ -125,10 +126,10 @@ impl Group {
         if let Some(at) = read_ts {
             return self.get_at(key, at, observed, deadline).await;
         }
-        let waited = self.enter(&Scope::Key(key), None, deadline).await?;
+        let waited = self.admit_read(&Scope::Key(key), None, deadline).await?;
         if !(waited && guards::on(Guard::FreshAfterWait))
             && let ReadOutcome::Version(version) =
-                self.fsm.get(key, At::Latest, observed).map_err(|error| self.judge(error))?
+                self.fsm.get(key, At::Latest, observed).map_err(|error| self.read_error(error))?
         {
             return Ok(ReadAnswer::Get { version, read_ts: None });
         }
@@ -143,7 +144,7 @@ impl Group {
         observed: Option<CatalogVersion>,
         deadline: Instant,
     ) -> Result<ReadAnswer, Error> {
-        self.enter(&Scope::Key(key), Some(at), deadline).await?;
+        self.admit_read(&Scope::Key(key), Some(at), deadline).await?;
         let version = self.snapshot_get(key, at, observed)?;
         Ok(ReadAnswer::Get { version, read_ts: Some(at) })
     }
@@ -154,17 +155,18 @@ impl Group {
         at: Timestamp,
         observed: Option<CatalogVersion>,
     ) -> Result<Option<Versioned>, Error> {
-        match self.fsm.get(key, At::Ts(at), observed).map_err(|error| self.judge(error))? {
+        match self.fsm.get(key, At::Ts(at), observed).map_err(|error| self.read_error(error))? {
             ReadOutcome::Version(version) => Ok(version),
-            ReadOutcome::NeedTimestamp => {
-                Err(Error::definite(Reason::Internal, "a snapshot read asked for a timestamp; nothing happened"))
-            }
+            ReadOutcome::NeedTimestamp => Err(Error::definite(
+                Reason::Internal,
+                "a snapshot read unexpectedly required a timestamp; nothing happened",
+            )),
         }
     }
 
-    /// What the state machine's side of the door says, as a caller is told. A store that cannot be read is reported, so
-    /// that the replica is stopped.
-    pub(crate) fn judge(&self, error: ReadError) -> Error {
+    /// Converts a state machine read error into the caller's error. Also reports an unreadable store, which stops the
+    /// replica.
+    pub(crate) fn read_error(&self, error: ReadError) -> Error {
         match error {
             ReadError::Refused(refusal) => drover_wire::refusal_to_error(&refusal),
             ReadError::Failed(error) => {
@@ -176,9 +178,9 @@ impl Group {
         }
     }
 
-    /// Passes the door: proves leadership and waits for the writes that were pending on arrival and may be visible at
-    /// `at` (`None`: latest). If it had to wait, it proves leadership again, and says so.
-    async fn enter(&self, scope: &Scope<'_>, at: Option<Timestamp>, deadline: Instant) -> Result<bool, Error> {
+    /// Admits a read: proves leadership and waits for the writes that were pending on arrival and may be visible at
+    /// `at` (`None`: latest). If it had to wait, it proves leadership again and returns true.
+    async fn admit_read(&self, scope: &Scope<'_>, at: Option<Timestamp>, deadline: Instant) -> Result<bool, Error> {
         let leadership = self.leadership()?;
         self.prove_leadership(&leadership, deadline).await?;
         reached(Place::ReadProven).await;

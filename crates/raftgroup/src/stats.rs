@@ -28,13 +28,13 @@ pub struct GroupStatsSnapshot {
     pub waited_reads: u64,
     /// Requests that were held until a range was activated here.
     pub held_requests: u64,
-    /// Writes that were slowed down because the copy of their range did not keep up.
+    /// Writes that were throttled because the copy of their range could not keep up.
     pub slowed_writes: u64,
-    /// How long they were held back, together, in microseconds.
+    /// Total delay of throttled writes, in microseconds.
     pub slowed_us: u64,
-    /// Versions that were removed for good as their keys were deleted or had expired.
+    /// Versions removed permanently because their keys were deleted or had expired.
     pub swept_versions: u64,
-    /// Times that the machine was found to have been suspended.
+    /// Machine suspensions detected.
     pub suspensions: u64,
 }
 
@@ -69,7 +69,7 @@ impl GroupStats {
         self.suspensions.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// The counters now.
+    /// Returns the current counter values.
     pub fn snapshot(&self) -> GroupStatsSnapshot {
         GroupStatsSnapshot {
             entries: self.entries.load(Ordering::Relaxed),

@@ -1,5 +1,5 @@
-//! Notices that the machine was suspended. Raft's lease is measured on a clock that stands still meanwhile, so a leader
-//! that was suspended would trust a lease that the voters have long forgotten.
+//! Detects machine suspension. The clock that measures Raft's lease stops during a suspension, so a resumed leader
+//! would otherwise trust a lease that expired long ago on the voters.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -7,20 +7,20 @@ use std::time::{Duration, Instant};
 use nix::time::ClockId;
 use parking_lot::Mutex;
 
-/// Difference between two readings that is taken for a suspension. Reading two clocks takes far less.
+/// An increase in the clock lead above this counts as a suspension. Reading two clocks takes far less time.
 const TOLERANCE: Duration = Duration::from_millis(5);
 
-/// Pure part: what is known of suspensions so far.
+/// The state of the detector, which reads no clock itself.
 #[derive(Debug)]
 struct Observation {
     /// Largest lead of the suspend-counting clock over the monotonic clock.
     lead: Duration,
-    /// Until when no lease may be used.
+    /// No lease may be used before this instant.
     distrust_until: Option<Instant>,
 }
 
 impl Observation {
-    /// Takes note of one reading. Returns whether it shows a new suspension.
+    /// Records one reading. Returns whether it shows a new suspension.
     fn note(&mut self, lead: Duration, now: Instant, lease: Duration) -> bool {
         let suspended = lead > self.lead + TOLERANCE;
         if lead > self.lead {
@@ -37,7 +37,8 @@ impl Observation {
     }
 }
 
-/// By how much a clock that counts suspended time is ahead of the monotonic one. Only differences of it mean anything.
+/// Returns how far a clock that counts suspended time is ahead of the monotonic clock. Only changes in the value are
+/// meaningful.
 pub type ClockLead = Arc<dyn Fn() -> Duration + Send + Sync>;
 
 /// The lead of this machine's clocks.
@@ -45,7 +46,7 @@ pub fn clock_lead() -> ClockLead {
     Arc::new(lead)
 }
 
-/// Tells whether a lease measured on the monotonic clock can be trusted.
+/// Decides whether a lease measured on the monotonic clock can be trusted.
 pub struct SuspendWatch {
     seen: Mutex<Observation>,
     lease: Duration,
@@ -58,7 +59,8 @@ impl SuspendWatch {
         Self { seen: Mutex::new(Observation { lead: lead(), distrust_until: None }), lease, lead }
     }
 
-    /// Whether no suspension happened within the last lease; also, whether one was noticed just now.
+    /// Returns whether the lease can be trusted (no suspension within the last lease period), and whether this call
+    /// detected a new suspension.
     pub fn check(&self) -> (bool, bool) {
         let (lead, now) = ((self.lead)(), Instant::now());
         let mut seen = self.seen.lock();
@@ -68,14 +70,15 @@ impl SuspendWatch {
 }
 
 fn lead() -> Duration {
-    // In this order a pause between the two readings makes the lead too small, which the next reading mends; the other
-    // way round it would be too large for good, and hide a suspension.
+    // In this order, a pause between the two readings underestimates the lead, which the next reading corrects. The
+    // opposite order would overestimate it permanently and could hide a suspension.
     let boottime = read(ClockId::CLOCK_BOOTTIME);
     let monotonic = read(ClockId::CLOCK_MONOTONIC);
     boottime.saturating_sub(monotonic)
 }
 
-/// Through the C library, as [`Instant`] does: whatever stands in for the clock of leases there stands in for these as well.
+/// Reads a clock through libc, like [`Instant`], so that anything that replaces the lease clock there also replaces
+/// these clocks.
 fn read(clock: ClockId) -> Duration {
     clock.now().expect("Linux has had both clocks since 2.6.39").into()
 }
@@ -89,7 +92,7 @@ mod tests {
         let (start, ms) = (Instant::now(), Duration::from_millis);
         let mut seen = Observation { lead: ms(100), distrust_until: None };
         let lease = ms(600);
-        assert!(!seen.note(ms(101), start, lease), "jitter of reading two clocks is no suspension");
+        assert!(!seen.note(ms(101), start, lease), "clock read jitter is not a suspension");
         assert!(seen.trusts_lease(start));
         assert!(seen.note(ms(30_000), start, lease));
         assert!(!seen.trusts_lease(start + ms(599)));

@@ -1,11 +1,13 @@
-//! Slows down the writers of a range that moves away, while its copy does not keep up with them.
+//! Throttles writes to an outgoing range while its copy cannot keep up with them.
 //!
-//! Whoever moves the range lends the leader a rate, for a moment, and says it again for as long as it is needed. The leader keeps
-//! that in memory, with its leadership: no log knows of it, apply does not, and it ends by itself when the one who lent it is
-//! gone. New writes and prepares take turns at that rate before anything else is done for them. Nobody is refused: a turn comes
-//! within [`LONGEST`], and within half of the time that the request has left, and no more than [`MOST_WAITING`] wait for one. Who may
-//! hold locks does not wait, because others wait for those: what ends a transaction takes no turn, and a prepare that does not set
-//! the first lock takes one and goes at once.
+//! The move driver sets a rate limit on the leader as a short lease, and renews it while it is needed. The limit lives
+//! in memory with the leadership. It is never logged, apply does not know of it, and it expires if the driver
+//! disappears.
+//!
+//! New writes and prepares take turns at that rate before any other processing. The throttle never refuses a write: the
+//! delay is at most [`MAX_DELAY`] and at most half the request's remaining time, and at most [`MAX_WAITING`] writes
+//! wait. A transaction that may hold locks never waits, because other requests wait for those locks. Steps that finish
+//! a transaction are exempt, and a prepare without the primary lock counts against the rate but proceeds immediately.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -21,14 +23,15 @@ use tokio_util::sync::CancellationToken;
 use crate::group::Group;
 use crate::leadership::Leadership;
 
-/// No write is held back for longer.
-const LONGEST: Duration = Duration::from_millis(500);
-/// More do not wait for their turns at once, but go: they would take up the room of requests for other ranges.
-const MOST_WAITING: usize = 1_024;
-/// No rate is lent for longer at once.
-const LONGEST_LEASE: Duration = Duration::from_secs(30);
+/// Maximum delay of one write.
+const MAX_DELAY: Duration = Duration::from_millis(500);
+/// Maximum number of waiting writes. Further writes proceed immediately, so as not to use up capacity that other ranges
+/// need.
+const MAX_WAITING: usize = 1_024;
+/// Maximum duration of a rate limit without renewal.
+const MAX_LEASE: Duration = Duration::from_secs(30);
 
-/// A rate that was lent.
+/// A rate limit with an expiry.
 #[derive(Debug)]
 struct Lease {
     job: JobId,
@@ -36,39 +39,39 @@ struct Lease {
     interval: Interval,
     bytes_per_second: u64,
     until: Instant,
-    /// When the next write may go.
+    /// When the next write may proceed.
     next: Instant,
-    /// Cancelled when it is lifted: who waits for a turn need not.
+    /// Cancelled when the limit is lifted, which releases the waiting writes.
     lifted: CancellationToken,
 }
 
-/// When a write may go.
+/// The time at which a write may proceed.
 #[derive(Debug)]
 struct Turn {
     at: Instant,
     lifted: CancellationToken,
 }
 
-/// The ranges whose writers are slowed down, in one leadership.
+/// The throttled ranges of one leadership.
 #[derive(Debug)]
 pub(crate) struct Throttle {
     leases: Mutex<Vec<Lease>>,
-    /// For those who wait.
-    places: Semaphore,
-    /// Whether there is a lease: writes look no further if there is none.
+    /// Limits the number of waiting writes.
+    waiters: Semaphore,
+    /// Whether any lease exists. If not, writes skip the lock.
     any: AtomicBool,
 }
 
 impl Default for Throttle {
     fn default() -> Self {
-        Self { leases: Mutex::default(), places: Semaphore::new(MOST_WAITING), any: AtomicBool::new(false) }
+        Self { leases: Mutex::default(), waiters: Semaphore::new(MAX_WAITING), any: AtomicBool::new(false) }
     }
 }
 
 impl Throttle {
-    /// Lends a rate in bytes of keys and values a second, in place of the one that the job had before. Whether that was done: a
-    /// later course of the job is not disturbed.
-    fn lend(
+    /// Sets or replaces a job's rate limit, in key and value bytes per second. Returns false, and keeps the existing
+    /// limit, if that belongs to a later epoch.
+    fn set_limit(
         &self,
         (job, epoch): (JobId, JobEpoch),
         interval: &Interval,
@@ -78,7 +81,7 @@ impl Throttle {
     ) -> bool {
         let mut leases = self.leases.lock();
         leases.retain(|lease| lease.until > now);
-        let until = now + duration.min(LONGEST_LEASE);
+        let until = now + duration.min(MAX_LEASE);
         self.any.store(true, Ordering::Release);
         match leases.iter_mut().find(|lease| lease.job == job) {
             Some(lease) if lease.epoch > epoch => return false,
@@ -94,7 +97,7 @@ impl Throttle {
         true
     }
 
-    /// Takes back what was lent to a job in this course of it or an older one. Whether there was anything.
+    /// Removes a job's limit if it was set in `epoch` or earlier. Returns whether one was removed.
     fn lift(&self, job: JobId, epoch: JobEpoch) -> bool {
         let mut leases = self.leases.lock();
         let before = leases.len();
@@ -109,9 +112,9 @@ impl Throttle {
         leases.len() < before
     }
 
-    /// When a write that has time until `deadline` may go; `None`: now.
+    /// Returns when a write with this `deadline` may proceed, or `None` for immediately.
     fn turn(&self, kind: &WriteKind, now: Instant, deadline: Instant) -> Option<Turn> {
-        if !self.any.load(Ordering::Acquire) || !takes_turns(kind) || !guards::on(Guard::WritersTakeTurns) {
+        if !self.any.load(Ordering::Acquire) || !is_throttled(kind) || !guards::on(Guard::WritersTakeTurns) {
             return None;
         }
         let mut leases = self.leases.lock();
@@ -120,9 +123,9 @@ impl Throttle {
         let lease = leases.iter_mut().find(|lease| writes_into(kind, &lease.interval))?;
         let cost = Duration::from_secs_f64(kind.payload_bytes() as f64 / lease.bytes_per_second.max(1) as f64);
         let turn = lease.next.max(now);
-        // What is owed is bounded by what anybody waits: it is a brake, and no queue.
-        lease.next = turn.checked_add(cost).map_or(now + LONGEST, |next| next.min(now + LONGEST));
-        if locks_already(kind) {
+        // Cap the debt at the maximum delay, so that the throttle does not build a queue.
+        lease.next = turn.checked_add(cost).map_or(now + MAX_DELAY, |next| next.min(now + MAX_DELAY));
+        if may_hold_locks(kind) {
             return None;
         }
         let at = turn.min(lease.until).min(now + deadline.saturating_duration_since(now) / 2);
@@ -130,8 +133,8 @@ impl Throttle {
     }
 }
 
-/// Whether a write is a new one, and not what a transaction that holds locks does to get rid of them.
-fn takes_turns(kind: &WriteKind) -> bool {
+/// Whether a write is new work, as opposed to a step that settles earlier work or helps release its locks.
+fn is_throttled(kind: &WriteKind) -> bool {
     match kind {
         WriteKind::Put { .. }
         | WriteKind::Delete { .. }
@@ -149,9 +152,9 @@ fn takes_turns(kind: &WriteKind) -> bool {
     }
 }
 
-/// Whether a transaction may hold locks elsewhere when it sends this: others would wait for whoever waits here. It counts for the
-/// turns of those who come later.
-fn locks_already(kind: &WriteKind) -> bool {
+/// Whether the transaction may already hold locks elsewhere, so that delaying it would block other requests. Such a
+/// write still counts against the rate for later writes.
+fn may_hold_locks(kind: &WriteKind) -> bool {
     match kind {
         WriteKind::Txn(step) => match step.as_ref() {
             TxnWrite::Prepare(prepare) => !prepare.mutations.iter().any(|mutation| mutation.key == prepare.primary),
@@ -178,13 +181,13 @@ fn writes_into(kind: &WriteKind, interval: &Interval) -> bool {
 }
 
 impl Group {
-    /// Lets new writes into the range that a job moves away in no faster than this from now on, in bytes of keys and values a
-    /// second; zero: as fast as they come. That holds for `duration`, unless it is said again, and no longer than this
-    /// leadership. Whether it holds, or was taken back.
+    /// Limits new writes to a job's outgoing range to `bytes_per_second` of keys and values. Zero removes the limit.
+    /// The limit lasts for `duration` unless renewed, and ends with this leadership. Returns whether a limit was set or
+    /// removed.
     ///
     /// # Errors
-    /// [`Reason::NotLeader`]; [`Reason::FailedPrecondition`] if no range of that job moves away from here in this course, or if
-    /// its writes are held back anyway. Both definite.
+    /// [`Reason::NotLeader`], or [`Reason::FailedPrecondition`] if the job has no outgoing range here in this epoch or
+    /// the range is already fenced. Both are definite.
     pub fn slow_writers(
         &self,
         job: JobId,
@@ -199,22 +202,22 @@ impl Group {
         let state = self.fsm.state();
         let source = state.moves.source(job).filter(|source| source.fence == Fence::Open && source.epoch <= epoch);
         let Some(source) = source else {
-            let message = format!("no open range of job {job} moves away from group {} in epoch {epoch}", self.id);
+            let message = format!("job {job} has no unfenced outgoing range in group {} in epoch {epoch}", self.id);
             return Err(Error::definite(Reason::FailedPrecondition, message));
         };
-        Ok(leadership.throttle.lend((job, epoch), &source.interval, bytes_per_second, Instant::now(), duration))
+        Ok(leadership.throttle.set_limit((job, epoch), &source.interval, bytes_per_second, Instant::now(), duration))
     }
 
-    /// Waits for the turn of a write, if it writes into a range whose writers are slowed down.
-    pub(crate) async fn slowed_down(&self, leadership: &Leadership, kind: &WriteKind, deadline: Instant) {
+    /// Delays a write until its turn if it targets a throttled range.
+    pub(crate) async fn throttle_write(&self, leadership: &Leadership, kind: &WriteKind, deadline: Instant) {
         let now = Instant::now();
         let Some(turn) = leadership.throttle.turn(kind, now, deadline) else { return };
-        // Whoever waits takes room that requests for other ranges need as well.
-        let Ok(_place) = leadership.throttle.places.try_acquire() else { return };
+        // A waiting write uses capacity that requests for other ranges also need.
+        let Ok(_permit) = leadership.throttle.waiters.try_acquire() else { return };
         tokio::select! {
             () = tokio::time::sleep_until(turn.at.into()) => {}
             () = turn.lifted.cancelled() => {}
-            // Whoever proposes is told so.
+            // The proposer reports the lost leadership.
             () = leadership.over.cancelled() => {}
         }
         self.stats.write_slowed(now.elapsed());
@@ -240,7 +243,7 @@ mod tests {
         Interval::new("m", End::Key("x".into())).unwrap()
     }
 
-    /// Of 100 bytes.
+    /// A put with a 100-byte payload.
     fn put(key: &'static str) -> WriteKind {
         WriteKind::Put { key: key.into(), value: vec![b'v'; 100 - key.len()].into(), ttl_ms: None }
     }
@@ -264,11 +267,11 @@ mod tests {
         })))
     }
 
-    /// A range into which 1,000 bytes a second may be written, at a moment at which one write was let in.
+    /// A throttle of 1,000 bytes per second that has just admitted one write.
     fn busy(now: Instant, duration: Duration) -> Throttle {
         let throttle = Throttle::default();
-        assert!(throttle.lend(JOB, &range(), 1_000, now, duration));
-        assert!(throttle.turn(&put("n"), now, now + LONG).is_none(), "the first one goes at once");
+        assert!(throttle.set_limit(JOB, &range(), 1_000, now, duration));
+        assert!(throttle.turn(&put("n"), now, now + LONG).is_none(), "the first write is not delayed");
         throttle
     }
 
@@ -277,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn new_writes_and_prepares_of_the_range_take_turns_and_nothing_else_does() {
+    fn only_new_writes_and_prepares_in_the_range_are_throttled() {
         let now = Instant::now();
         let delete = |start: &'static str, end: &'static str| WriteKind::DeleteRange {
             interval: Interval::new(start, End::Key(end.into())).unwrap(),
@@ -302,7 +305,7 @@ mod tests {
             let waited = wait(&busy(now, LONG), &kind, now, LONG);
             assert_eq!(waited, waits.then_some(ms(100)), "{kind:?}");
         }
-        // Who may hold a lock goes at once, at the cost of those who come later.
+        // A transaction that may hold a lock proceeds immediately, at the expense of later writes.
         let throttle = busy(now, LONG);
         let second = prepare("a", "n");
         assert_eq!(wait(&throttle, &second, now, LONG), None);
@@ -310,42 +313,42 @@ mod tests {
     }
 
     #[test]
-    fn turns_come_at_the_rate_that_was_lent_within_half_a_second_and_half_of_the_time_that_is_left() {
+    fn delays_follow_the_rate_and_are_capped() {
         let now = Instant::now();
         let throttle = busy(now, LONG);
         for expect in [100, 200, 300, 400, 500, 500, 500] {
             assert_eq!(wait(&throttle, &put("n"), now, LONG), Some(ms(expect)));
         }
-        assert_eq!(wait(&throttle, &put("n"), now, ms(60)), Some(ms(30)), "its deadline is kept");
+        assert_eq!(wait(&throttle, &put("n"), now, ms(60)), Some(ms(30)), "the deadline bounds the delay");
         assert_eq!(wait(&throttle, &put("n"), now, ms(0)), None);
-        // What was not used is not saved up.
+        // Idle time earns no credit.
         assert_eq!(wait(&throttle, &put("n"), now + ms(5_000), LONG), None);
         assert_eq!(wait(&throttle, &put("n"), now + ms(5_000), LONG), Some(ms(100)));
-        assert!(throttle.lend(JOB, &range(), 2_000, now + ms(5_000), LONG), "another rate, from the next turn on");
+        assert!(throttle.set_limit(JOB, &range(), 2_000, now + ms(5_000), LONG), "the rate changes from the next turn");
         assert_eq!(wait(&throttle, &put("n"), now + ms(5_000), LONG), Some(ms(200)));
         assert_eq!(wait(&throttle, &put("n"), now + ms(5_000), LONG), Some(ms(250)));
     }
 
     #[test]
-    fn what_was_lent_ends_by_itself_and_nobody_waits_longer_than_that() {
+    fn a_limit_expires_and_no_write_waits_beyond_it() {
         let now = Instant::now();
         let throttle = busy(now, ms(40));
         assert_eq!(wait(&throttle, &put("n"), now, LONG), Some(ms(40)));
         assert_eq!(wait(&throttle, &put("n"), now + ms(40), LONG), None);
         assert_eq!(wait(&throttle, &put("n"), now + ms(40), LONG), None);
-        assert!(!throttle.any.load(Ordering::Acquire), "writes look no further");
+        assert!(!throttle.any.load(Ordering::Acquire), "writes skip the throttle");
         let throttle = busy(now, Duration::from_secs(3_600));
-        assert!(wait(&throttle, &put("n"), now + LONGEST_LEASE, LONG).is_none(), "nobody lends for ever");
+        assert!(wait(&throttle, &put("n"), now + MAX_LEASE, LONG).is_none(), "every limit expires");
     }
 
     #[test]
-    fn what_was_lent_is_taken_back_by_its_own_course_or_a_later_one_and_who_waits_goes_at_once() {
+    fn only_the_same_or_a_later_epoch_lifts_a_limit() {
         let now = Instant::now();
         let (job, epoch) = JOB;
         let throttle = busy(now, LONG);
         let turn = throttle.turn(&put("n"), now, now + LONG).unwrap();
         assert!(!throttle.lift(JobId(6), epoch) && !throttle.lift(job, JobEpoch(1)));
-        assert!(!throttle.lend((job, JobEpoch(1)), &range(), 1, now, LONG), "of an older course");
+        assert!(!throttle.set_limit((job, JobEpoch(1)), &range(), 1, now, LONG), "an older epoch");
         assert!(!turn.lifted.is_cancelled());
         assert!(throttle.lift(job, JobEpoch(3)));
         assert!(turn.lifted.is_cancelled());

@@ -5,12 +5,12 @@ use drover_hlc::Timestamp;
 use drover_kv::Error;
 use futures::future::BoxFuture;
 
-/// Where a group gets timestamps from. The only implementation outside tests asks the cluster's oracle.
+/// A group's source of timestamps. The only implementation outside tests calls the cluster's oracle.
 pub trait TimestampSource: Send + Sync + 'static {
-    /// `count` consecutive timestamps, given by their first, from a request that is sent after this call.
+    /// Returns the first of `count` consecutive timestamps, from a request sent after this call.
     ///
     /// # Errors
-    /// Definite: no timestamp was used. Transient ones are retried inside, until `deadline`.
+    /// All errors are definite: no timestamp was used. The source retries transient errors until `deadline`.
     fn timestamps(&self, count: u32, deadline: Instant) -> BoxFuture<'static, Result<Timestamp, Error>>;
 }
 

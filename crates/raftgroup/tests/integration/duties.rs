@@ -1,4 +1,4 @@
-//! What a leader does without being asked.
+//! Background tasks of a replica.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -15,25 +15,25 @@ use drover_rafttypes::{CommandBytes, Entry, LogId, Payload};
 use openraft::async_runtime::WatchReceiver;
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
 
-use crate::support::cluster::{Cluster, patient};
+use crate::support::cluster::{Cluster, long_timeouts};
 use crate::support::{Fixture, soon};
 
-/// A replica that looks after its duties all the time.
+/// Opens a replica that runs housekeeping almost continuously.
 async fn busy(dir: &Path, retention: Duration) -> Fixture {
     let housekeeping_interval = Duration::from_millis(5);
     let options = GroupOptions { retention, housekeeping_interval, ..GroupOptions::default() };
     Fixture::with(dir, options).await
 }
 
-/// The last entry that is gone from the log of a replica.
+/// Returns the last purged log index of a replica.
 fn purged(group: &Group) -> u64 {
     group.raft().metrics().borrow_watched().purged.map_or(0, |log_id| log_id.index)
 }
 
 impl Fixture {
-    /// It is this second from now on.
-    fn go_on_at(&self, second: u64) {
-        self.script.go_on_at(Timestamp::new(PhysicalMs::new(second * 1_000).unwrap(), 0).raw());
+    /// Advances the timestamp source to `second`.
+    fn advance_to(&self, second: u64) {
+        self.script.advance_to(Timestamp::new(PhysicalMs::new(second * 1_000).unwrap(), 0).raw());
     }
 
     async fn step(&self, job: u64, step: MoveStep) {
@@ -46,23 +46,23 @@ impl Fixture {
         self.step(job, MoveStep::ArmMigration { interval, target: GroupId(9) }).await;
     }
 
-    /// Waits until the group's state is as it is wanted.
+    /// Waits until the group's state satisfies the predicate.
     async fn state(&self, is: impl Fn(&GroupState) -> bool) {
         let mut applied = self.group.fsm().applied_log_id();
         while !is(&self.group.fsm().state()) {
-            tokio::time::timeout_at(soon().into(), applied.changed()).await.expect("it does not come to that").unwrap();
+            tokio::time::timeout_at(soon().into(), applied.changed()).await.expect("state not reached").unwrap();
         }
     }
 
-    /// Waits until Raft knows that the last applied entry is durable, and returns that.
-    async fn all_is_flushed(&self) -> LogId {
+    /// Waits until Raft knows that the last applied entry is durable, and returns its log id.
+    async fn wait_for_flush(&self) -> LogId {
         let last = self.group.fsm().applied_log_id().borrow().unwrap();
         let flushed = self.group.raft().wait(Some(Duration::from_secs(30)));
         flushed.metrics(|metrics| metrics.snapshot >= Some(last), "all is flushed").await.unwrap();
         last
     }
 
-    /// Waits for a sweep that removes something; how many versions. They are counted when all of a round are gone.
+    /// Waits for a sweep to remove versions, and returns their number. The counter is updated at the end of each round.
     async fn swept(&self) -> u64 {
         let deadline = soon();
         loop {
@@ -70,12 +70,12 @@ impl Fixture {
             if swept > 0 {
                 return swept;
             }
-            assert!(Instant::now() < deadline, "nothing is swept of {:?}", self.group.fsm().state().owned);
+            assert!(Instant::now() < deadline, "nothing was swept in {:?}", self.group.fsm().state().owned);
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
 
-    /// Tombstones count.
+    /// Whether the key has any version, including a tombstone.
     fn has_versions(&self, key: &'static str) -> bool {
         let (fsm, key) = (self.group.fsm(), LogicalKey::plain(key));
         fsm.store().snapshot().newest(fsm.state().owned[0].shard, &key).unwrap().is_some()
@@ -83,16 +83,16 @@ impl Fixture {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_range_that_was_cut_for_a_move_that_was_called_off_is_one_again_although_the_retention_is_longer_by_now() {
+async fn a_range_coalesces_after_a_cancelled_move_despite_a_longer_retention() {
     let dir = tempfile::tempdir().unwrap();
     let fixture = busy(dir.path(), Duration::from_secs(1)).await;
     fixture.arm(1, "m", "x").await;
-    // What moves away keeps its safe point, and those of the others rise.
-    fixture.go_on_at(30);
+    // The outgoing range keeps its safe point while the other safe points advance.
+    fixture.advance_to(30);
     fixture.state(|state| state.owned[0].safe_point > state.owned[1].safe_point).await;
     fixture.close().await;
     let fixture = busy(dir.path(), Duration::from_secs(3_600)).await;
-    fixture.go_on_at(31);
+    fixture.advance_to(31);
     fixture.step(1, MoveStep::Retire).await;
     fixture.state(|state| state.owned.len() == 1).await;
     fixture.arm(2, "k", "z").await;
@@ -100,7 +100,7 @@ async fn a_range_that_was_cut_for_a_move_that_was_called_off_is_one_again_althou
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_deleted_is_removed_for_good_without_being_asked() {
+async fn deleted_keys_are_swept_in_the_background() {
     let dir = tempfile::tempdir().unwrap();
     let options = GroupOptions {
         retention: Duration::from_secs(1),
@@ -114,18 +114,19 @@ async fn what_was_deleted_is_removed_for_good_without_being_asked() {
         fixture.put(key, "1").await.unwrap();
         fixture.write(WriteKind::Delete { key: key.into() }, None).await.unwrap();
     }
-    fixture.go_on_at(30);
-    // Only a sweep removes the tombstones. A compaction may take the values below them first, however few files there are: RocksDB
-    // writes one that has nothing below it anew as soon as a reader has come and gone.
+    fixture.advance_to(30);
+    // Only a sweep removes the tombstones, but a compaction may drop the values below them first. Even with few files,
+    // RocksDB rewrites a bottommost file once a reader releases its snapshot.
     let swept = fixture.swept().await;
     assert!((2..=4).contains(&swept), "{swept}");
     assert_eq!(["alive", "dead", "gone"].map(|key| fixture.has_versions(key)), [true, false, false]);
     fixture.close().await;
 }
 
-/// Rules of collection are set behind the batch that they follow from. A flush that begins in between has the entry and not them.
+/// Apply sets GC rules after it commits the batch that they derive from. A flush that starts in between covers the
+/// entry but not the rules.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_safe_point_that_the_flush_of_its_entry_has_missed_acts_although_nothing_more_is_applied() {
+async fn a_safe_point_missed_by_a_flush_takes_effect_on_an_idle_replica() {
     let dir = tempfile::tempdir().unwrap();
     let options = GroupOptions {
         housekeeping_interval: Duration::from_secs(3_600),
@@ -135,8 +136,9 @@ async fn a_safe_point_that_the_flush_of_its_entry_has_missed_acts_although_nothi
     let fixture = Fixture::with(dir.path(), options).await;
     fixture.put("dead", "1").await.unwrap();
     fixture.write(WriteKind::Delete { key: "dead".into() }, None).await.unwrap();
-    fixture.all_is_flushed().await;
-    // As such a flush leaves the store: all entries are durable, and the rules came when a batch was not known to be.
+    fixture.wait_for_flush().await;
+    // Reproduce the state after such a flush: all entries are durable, but the rules were set while a batch was not
+    // known to be durable.
     let store = fixture.group.fsm().store();
     store.batch().commit().unwrap();
     let shard = fixture.group.fsm().state().owned[0].shard;
@@ -149,13 +151,13 @@ async fn a_safe_point_that_the_flush_of_its_entry_has_missed_acts_although_nothi
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_log_is_bounded_although_a_replica_does_not_keep_up_and_that_one_gets_a_snapshot() {
+async fn the_log_stays_bounded_and_a_slow_follower_gets_a_snapshot() {
     let dir = tempfile::tempdir().unwrap();
     let options = GroupOptions {
         flush_interval: Duration::from_millis(50),
         log_keep_entries: 1,
         log_keep_bytes: 4 << 20,
-        ..patient()
+        ..long_timeouts()
     };
     let cluster = Cluster::found(dir.path(), 3, options).await;
     let [leader, slow, _] = cluster.roles();
@@ -165,11 +167,11 @@ async fn the_log_is_bounded_although_a_replica_does_not_keep_up_and_that_one_get
     let (large, deadline) = ("x".repeat(256 << 10), soon());
     let mut written = 0;
     while purged() <= had + 1 {
-        assert!(Instant::now() < deadline, "the log is kept from {} on after {written} puts behind {had}", purged());
+        assert!(Instant::now() < deadline, "purged only to {} after {written} puts past index {had}", purged());
         cluster.put(leader, "k", &large).await.unwrap();
         written += 1;
     }
-    // It is not as if nothing were kept for somebody who lags.
+    // The leader did keep entries for the lagging follower, up to the size limit.
     assert!(written > 16, "{written}");
     drop(held);
     cluster.caught_up(leader).await;
@@ -178,7 +180,7 @@ async fn the_log_is_bounded_although_a_replica_does_not_keep_up_and_that_one_get
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_idle_replica_gives_up_the_older_part_of_a_large_log_when_that_keeps_files_that_another_group_has_filled() {
+async fn an_idle_replica_purges_entries_that_block_file_reclamation() {
     let dir = tempfile::tempdir().unwrap();
     let log = LogOptions { file_bytes: 64 << 10, reclaim_bytes: 512 << 10, ..LogOptions::default() };
     let log = NodeLog::open(&dir.path().join("log"), log).unwrap();
@@ -190,18 +192,18 @@ async fn an_idle_replica_gives_up_the_older_part_of_a_large_log_when_that_keeps_
         ..GroupOptions::default()
     };
     let fixture = Fixture::over(dir.path(), log, options).await.unwrap();
-    // Eight mebibytes, which are compressed to next to nothing in the files.
+    // Write 8 MiB, which compresses to almost nothing in the log files.
     let large = "x".repeat(64 << 10);
     for _ in 0..128 {
         fixture.put("k", &large).await.unwrap();
     }
-    let last = fixture.all_is_flushed().await;
+    let last = fixture.wait_for_flush().await;
     assert_eq!(purged(&fixture.group), 0);
     let (mut index, deadline) = (0, soon());
-    // Twenty files, in which it is named again and again.
+    // Fill twenty more files, so that the log repeatedly reports this group as blocking reclamation.
     let mut more = 320;
     while more > 0 {
-        assert!(Instant::now() < deadline, "{} is purged behind {index} entries of the other", purged(&fixture.group));
+        assert!(Instant::now() < deadline, "purged to {} after {index} entries of group 9", purged(&fixture.group));
         let log_id = LogId { index, ..last };
         let payload = Payload::Normal(CommandBytes(vec![0; 4 << 10].into()));
         other.blocking_append([Entry { log_id, payload }]).await.unwrap();
@@ -209,7 +211,7 @@ async fn an_idle_replica_gives_up_the_older_part_of_a_large_log_when_that_keeps_
         index += 1;
         more -= u64::from(purged(&fixture.group) > 0);
     }
-    // Half of it; half of that again would be too near to a sixteenth of what it may hold.
+    // Half of the log remains. Halving it again would come too close to a sixteenth of its size limit.
     let left = last.index - purged(&fixture.group);
     assert!((56..=72).contains(&left), "{left}");
     fixture.close().await;

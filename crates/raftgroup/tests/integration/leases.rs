@@ -1,4 +1,4 @@
-//! Leases and leaderships of three replicas, over links that are cut where it hurts.
+//! Leases and leadership changes among three replicas under network partitions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,25 +10,25 @@ use drover_kv::{Error, Reason};
 use drover_raftgroup::{Group, GroupOptions};
 use openraft::async_runtime::WatchReceiver;
 
-use crate::support::cluster::{Cluster, patient};
+use crate::support::cluster::{Cluster, long_timeouts};
 use crate::support::{reason, soon};
 
 fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
 }
 
-/// The lease of the leader rests on one voter alone, since the promise of the other has run out. That one restarts, fast
-/// enough to be back before the lease is over, and the leader is cut off: if it votes now, there are two servers.
+/// The leader's lease depends on one voter, because the other's promise has expired. That voter restarts before the
+/// lease ends, and the leader is partitioned. If the voter voted now, two leaders would serve reads.
 #[tokio::test(flavor = "multi_thread")]
 async fn h43_a_voter_that_restarts_does_not_break_the_lease_it_gave() {
     let dir = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::found(dir.path(), 3, patient()).await;
+    let mut cluster = Cluster::found(dir.path(), 3, long_timeouts()).await;
     let [old, voter, other] = cluster.roles();
     cluster.put(old, "k", "old").await.unwrap();
     cluster.caught_up(old).await;
     cluster.cut(old, other);
-    tokio::time::sleep(ms(patient().election_max_ms + 50)).await;
-    assert_eq!(cluster.get(old, "k", ms(500)).await.unwrap().as_deref(), Some("old"), "one voter is a quorum with it");
+    tokio::time::sleep(ms(long_timeouts().election_max_ms + 50)).await;
+    assert_eq!(cluster.get(old, "k", ms(500)).await.unwrap().as_deref(), Some("old"), "one follower makes a quorum");
 
     cluster.stop(voter).await;
     cluster.cut(old, voter);
@@ -45,20 +45,20 @@ async fn h43_a_voter_that_restarts_does_not_break_the_lease_it_gave() {
 #[tokio::test(flavor = "multi_thread")]
 async fn h43_an_isolated_leader_stops_serving_before_its_voters_are_free() {
     let dir = tempfile::tempdir().unwrap();
-    let options = GroupOptions { election_max_ms: 3_000, lease_margin_ms: 2_000, ..patient() };
+    let options = GroupOptions { election_max_ms: 3_000, lease_margin_ms: 2_000, ..long_timeouts() };
     let cluster = Cluster::found(dir.path(), 3, options).await;
     let [leader, a, b] = cluster.roles();
     cluster.put(leader, "k", "v").await.unwrap();
     assert_eq!(cluster.get(leader, "k", ms(500)).await.unwrap().as_deref(), Some("v"));
     cluster.cut(leader, a);
     cluster.cut(leader, b);
-    // 3,000 ms for the voters, 1,000 for the leader.
+    // The lease lasts 3,000 ms on the voters and 1,000 ms on the leader.
     tokio::time::sleep(ms(1_100)).await;
     cluster.get(leader, "k", ms(50)).await.unwrap_err();
     cluster.close().await;
 }
 
-/// The term in which a replica leads for the first time since it started. Meanwhile its Raft must not go on in the term of
+/// Returns the first term in which a replica leads after startup. Asserts that Raft does not resume leading in term
 /// `before`.
 async fn first_term(group: &Group, before: u64) -> u64 {
     let first = group.led();
@@ -69,7 +69,7 @@ async fn first_term(group: &Group, before: u64) -> u64 {
             let metrics = metrics.borrow_watched();
             (metrics.vote.leader_id.term, metrics.state.is_leader())
         };
-        assert!(!leads || term > before, "it goes on in term {term}");
+        assert!(!leads || term > before, "Raft resumed leading in term {term}");
         if let Ok(leadership) = tokio::time::timeout(ms(2), &mut first).await {
             return leadership.term;
         }
@@ -84,16 +84,16 @@ async fn h43_a_leader_that_restarts_wins_a_new_term_before_it_leads() {
     cluster.stop(1).await;
     cluster.start(1).await;
     let term = first_term(cluster.group(1), before).await;
-    assert!(term > before, "it takes itself for the leader of term {term}");
+    assert!(term > before, "the replica claims to lead in term {term}");
     cluster.close().await;
 }
 
-/// A new leader starts with nothing pending, so nobody waits for the keys any more; in the leadership that they were
-/// registered in they are never let go.
+/// The keys are never released in the leadership that registered them. A new leader starts with an empty registry, so
+/// they block no reads there.
 #[tokio::test(flavor = "multi_thread")]
 async fn h52_the_keys_of_a_write_whose_outcome_is_unknown_stay_pending() {
     let dir = tempfile::tempdir().unwrap();
-    let cluster = Arc::new(Cluster::found(dir.path(), 3, patient()).await);
+    let cluster = Arc::new(Cluster::found(dir.path(), 3, long_timeouts()).await);
     let [leader, a, b] = cluster.roles();
     let leadership = cluster.group(leader).leadership().unwrap();
     cluster.cut(leader, a);
@@ -113,14 +113,14 @@ async fn h52_the_keys_of_a_write_whose_outcome_is_unknown_stay_pending() {
     Arc::into_inner(cluster).unwrap().close().await;
 }
 
-/// Nobody sends heartbeats, so a lease that is over stays over.
+/// No heartbeat is sent during the test, so an expired lease stays expired.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_read_after_the_lease_asks_a_quorum_and_is_served() {
+async fn a_read_after_lease_expiry_contacts_a_quorum() {
     let dir = tempfile::tempdir().unwrap();
     let (heartbeat_ms, election_min_ms, election_max_ms) = (20_000, 60_000, 61_000);
     let lease = ms(300);
     let lease_margin_ms = election_max_ms - 300;
-    let options = GroupOptions { heartbeat_ms, election_min_ms, election_max_ms, lease_margin_ms, ..patient() };
+    let options = GroupOptions { heartbeat_ms, election_min_ms, election_max_ms, lease_margin_ms, ..long_timeouts() };
     let cluster = Cluster::found(dir.path(), 3, options).await;
     let [leader, ..] = cluster.roles();
     cluster.put(leader, "k", "v").await.unwrap();
@@ -128,27 +128,28 @@ async fn a_read_after_the_lease_asks_a_quorum_and_is_served() {
     tokio::time::sleep(lease + ms(50)).await;
     let before = cluster.delivered();
     assert_eq!(cluster.get(leader, "k", ms(5_000)).await.unwrap().as_deref(), Some("v"));
-    assert!(cluster.delivered() > before, "it was served without asking anybody");
+    assert!(cluster.delivered() > before, "the read did not contact a quorum");
     cluster.close().await;
 }
 
-/// The lease is fresh by the clock that stood still, and the voters' promises may be long over.
+/// The lease is valid by the suspended clock, but the voters' promises may have expired long ago.
 #[tokio::test(flavor = "multi_thread")]
-async fn h43_a_read_after_a_suspension_asks_a_quorum_although_the_lease_is_fresh() {
+async fn h43_a_read_after_a_suspension_contacts_a_quorum() {
     let dir = tempfile::tempdir().unwrap();
     let (heartbeat_ms, election_min_ms, election_max_ms) = (20_000, 60_000, 61_000);
-    let options = GroupOptions { heartbeat_ms, election_min_ms, election_max_ms, lease_margin_ms: 1_000, ..patient() };
+    let options =
+        GroupOptions { heartbeat_ms, election_min_ms, election_max_ms, lease_margin_ms: 1_000, ..long_timeouts() };
     let cluster = Cluster::found(dir.path(), 3, options).await;
     let [leader, a, b] = cluster.roles();
     cluster.put(leader, "k", "v").await.unwrap();
     cluster.caught_up(leader).await;
     let before = cluster.delivered();
     assert_eq!(cluster.get(leader, "k", ms(5_000)).await.unwrap().as_deref(), Some("v"));
-    assert_eq!(cluster.delivered(), before, "the lease is fresh, so nobody is asked");
+    assert_eq!(cluster.delivered(), before, "a lease read sends no messages");
 
     cluster.suspend(ms(30_000));
     assert_eq!(cluster.get(leader, "k", ms(5_000)).await.unwrap().as_deref(), Some("v"));
-    assert!(cluster.delivered() > before, "it was served without asking anybody");
+    assert!(cluster.delivered() > before, "the read did not contact a quorum");
     assert_eq!(cluster.group(leader).stats().snapshot().suspensions, 1);
     cluster.cut(leader, a);
     cluster.cut(leader, b);
@@ -156,27 +157,27 @@ async fn h43_a_read_after_a_suspension_asks_a_quorum_although_the_lease_is_fresh
     cluster.close().await;
 }
 
-/// RocksDB holds writers up for many seconds when compactions are behind. Whoever waits for that has a log that takes entries, and is a
-/// part of every majority.
+/// RocksDB stalls writes for many seconds when compaction falls behind. A stalled replica must still append entries and
+/// count towards the quorum.
 #[tokio::test(flavor = "multi_thread", worker_threads = 8)]
-async fn a_replica_that_cannot_apply_takes_entries_all_the_same() {
+async fn a_replica_with_stalled_apply_still_appends_entries() {
     const ENTRIES: u64 = 1_500;
     let dir = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::found(dir.path(), 3, patient()).await;
+    let mut cluster = Cluster::found(dir.path(), 3, long_timeouts()).await;
     let [leader, follower, away] = cluster.roles();
     cluster.stop(away).await;
-    // Apply cannot tell how far it is while somebody looks there.
-    let (applied, (let_go, held)) = (cluster.group(follower).fsm().applied_log_id(), std::sync::mpsc::channel::<()>());
+    // Block apply: it cannot publish its progress while another thread borrows the watch.
+    let (applied, (release, held)) = (cluster.group(follower).fsm().applied_log_id(), std::sync::mpsc::channel::<()>());
     let holding = std::thread::spawn(move || {
-        let looking = applied.borrow();
+        let borrowed = applied.borrow();
         let _ = held.recv();
-        drop(looking);
+        drop(borrowed);
     });
     for n in 0..ENTRIES {
         cluster.put(leader, "k", &n.to_string()).await.unwrap();
     }
     assert_eq!(cluster.get(leader, "k", ms(5_000)).await.unwrap(), Some((ENTRIES - 1).to_string()));
-    drop(let_go);
+    drop(release);
     holding.join().unwrap();
     cluster.caught_up(leader).await;
     cluster.close().await;
@@ -190,13 +191,13 @@ fn assert_not_leader(error: &Error) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_read_that_waits_for_a_write_fails_definitely_when_the_leadership_is_lost() {
     let dir = tempfile::tempdir().unwrap();
-    let cluster = Arc::new(Cluster::found(dir.path(), 3, patient()).await);
+    let cluster = Arc::new(Cluster::found(dir.path(), 3, long_timeouts()).await);
     let [old, a, b] = cluster.roles();
     cluster.script.hold();
-    let asked = cluster.script.asked();
+    let requests = cluster.script.requests();
     let writer = Arc::clone(&cluster);
     let write = tokio::spawn(async move { writer.put(old, "k", "late").await });
-    cluster.script.asked_since(asked).await;
+    cluster.script.wait_for_request(requests).await;
     let waited = cluster.group(old).stats().snapshot().waited_reads;
     let reader = Arc::clone(&cluster);
     let read = tokio::spawn(async move { reader.get(old, "k", ms(60_000)).await });
@@ -206,7 +207,7 @@ async fn a_read_that_waits_for_a_write_fails_definitely_when_the_leadership_is_l
     cluster.cut(old, a);
     cluster.cut(old, b);
     cluster.leads(a).await;
-    assert!(!read.is_finished(), "nobody has told it yet that another one leads");
+    assert!(!read.is_finished(), "the old leader does not know of its successor yet");
     cluster.heal();
     assert_not_leader(&read.await.unwrap().unwrap_err());
     assert_not_leader(&write.await.unwrap().unwrap_err());
@@ -217,12 +218,12 @@ async fn a_read_that_waits_for_a_write_fails_definitely_when_the_leadership_is_l
 #[tokio::test(flavor = "multi_thread")]
 async fn a_read_that_waits_for_a_quorum_fails_definitely_when_the_leadership_is_lost() {
     let dir = tempfile::tempdir().unwrap();
-    let cluster = Arc::new(Cluster::found(dir.path(), 3, patient()).await);
+    let cluster = Arc::new(Cluster::found(dir.path(), 3, long_timeouts()).await);
     let [old, a, b] = cluster.roles();
     cluster.put(old, "k", "v").await.unwrap();
     cluster.cut(old, a);
     cluster.cut(old, b);
-    tokio::time::sleep(ms(patient().election_max_ms)).await;
+    tokio::time::sleep(ms(long_timeouts().election_max_ms)).await;
     let proofs = cluster.group(old).stats().snapshot().proofs;
     let reader = Arc::clone(&cluster);
     let read = tokio::spawn(async move { reader.get(old, "k", ms(60_000)).await });
@@ -235,16 +236,16 @@ async fn a_read_that_waits_for_a_quorum_fails_definitely_when_the_leadership_is_
     Arc::into_inner(cluster).unwrap().close().await;
 }
 
-/// The command is stamped with the term it was admitted in, and the same replica leads again by the time it is proposed.
+/// The command carries the term it was admitted in, and the same replica leads again by the time it is proposed.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_catalog_command_of_an_earlier_leadership_is_refused_definitely_and_may_be_sent_again() {
     let dir = tempfile::tempdir().unwrap();
-    let cluster = Arc::new(Cluster::found(dir.path(), 3, patient()).await);
+    let cluster = Arc::new(Cluster::found(dir.path(), 3, long_timeouts()).await);
     let [old, a, b] = cluster.roles();
     let first = cluster.group(old).leadership().unwrap();
     let term = first.term;
     cluster.script.hold();
-    let asked = cluster.script.asked();
+    let requests = cluster.script.requests();
     let group = Arc::clone(cluster.group(old));
     let command = CatalogCommand {
         request_id: RequestId([1; 16]),
@@ -253,21 +254,22 @@ async fn a_catalog_command_of_an_earlier_leadership_is_refused_definitely_and_ma
         kind: CatalogCommandKind::Freeze,
     };
     let command = encode_catalog_command(&command).unwrap();
-    let answer = tokio::spawn(async move { group.catalog(command, soon()).await });
-    cluster.script.asked_since(asked).await;
+    let response = tokio::spawn(async move { group.catalog(command, soon()).await });
+    cluster.script.wait_for_request(requests).await;
     cluster.cut(old, a);
     cluster.cut(old, b);
     cluster.leads(a).await;
     cluster.heal();
     let mut applied = cluster.group(old).fsm().applied_log_id();
     applied.wait_for(|applied| applied.is_some_and(|log_id| *log_id.leader_id > term)).await.unwrap();
-    // A task of its own ends it, maybe after entries of the next term were applied. Until then the replica seems to lead "again".
+    // A separate task ends the leadership, possibly after entries of the next term are applied. Until then the replica
+    // would appear to have been re-elected.
     first.over.cancelled().await;
     cluster.cut(a, old);
     cluster.cut(a, b);
     cluster.leads(old).await;
     cluster.script.release();
-    assert_not_leader(&answer.await.unwrap().unwrap_err());
+    assert_not_leader(&response.await.unwrap().unwrap_err());
     assert!(cluster.group(old).leadership().unwrap().term > term);
     Arc::into_inner(cluster).unwrap().close().await;
 }

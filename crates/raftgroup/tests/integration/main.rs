@@ -2,12 +2,12 @@
 
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "test helpers may panic and print")]
 
+mod checksums;
 mod duties;
-mod hand_over;
+mod leader_transfer;
 mod leases;
 mod members;
 mod reads_and_writes;
 mod slow_writers;
-mod sums;
 mod support;
 mod transactions;

@@ -1,4 +1,4 @@
-//! The driver of a group's members: it does what the catalog says now, and whoever leads goes on.
+//! The membership driver follows the current catalog, and a new leader continues an unfinished change.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,23 +18,23 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::support::cluster::{Cluster, patient};
+use crate::support::cluster::{Cluster, long_timeouts};
 
 const GROUP: GroupId = GroupId(2);
 
-/// A catalog of one group, and what this node knows of it.
+/// A catalog with one group, and this node's cached copy of it.
 struct Plan {
     known: watch::Sender<Arc<Topology>>,
     wanted: watch::Sender<GroupDescriptor>,
-    /// Whether what is known follows what is wanted.
+    /// Whether `known` tracks `wanted`.
     fresh: bool,
-    asked: AtomicUsize,
+    requests: AtomicUsize,
 }
 
 impl Plan {
     fn new(wanted: GroupDescriptor, known: &GroupDescriptor, fresh: bool) -> Arc<Self> {
         let known = watch::Sender::new(Arc::new(topology(known)));
-        Arc::new(Self { known, wanted: watch::Sender::new(wanted), fresh, asked: AtomicUsize::new(0) })
+        Arc::new(Self { known, wanted: watch::Sender::new(wanted), fresh, requests: AtomicUsize::new(0) })
     }
 
     fn change(&self, change: impl FnOnce(&mut GroupDescriptor)) {
@@ -47,8 +47,8 @@ impl Plan {
     /// Waits until the group has these replicas, all of them active.
     async fn settled(&self, nodes: &[u64]) {
         let nodes: BTreeSet<NodeId> = nodes.iter().copied().map(NodeId).collect();
-        let is_so = |wanted: &GroupDescriptor| wanted.active() == nodes && wanted.replicas.len() == nodes.len();
-        self.wanted.subscribe().wait_for(is_so).await.unwrap();
+        let is_settled = |wanted: &GroupDescriptor| wanted.active() == nodes && wanted.replicas.len() == nodes.len();
+        self.wanted.subscribe().wait_for(is_settled).await.unwrap();
     }
 
     fn add(&self, node: u64) {
@@ -71,7 +71,7 @@ impl ReplicaPlan for Plan {
     }
 
     fn wanted(&self, _deadline: Instant) -> BoxFuture<'_, Result<Option<GroupDescriptor>, Error>> {
-        self.asked.fetch_add(1, Ordering::Relaxed);
+        self.requests.fetch_add(1, Ordering::Relaxed);
         let wanted = self.wanted.borrow().clone();
         async move { Ok(Some(wanted)) }.boxed()
     }
@@ -87,7 +87,7 @@ impl ReplicaPlan for Plan {
                     wanted.replicas.remove(&node);
                 });
             }
-            other => panic!("the driver said {other:?}"),
+            other => panic!("unexpected command from the driver: {other:?}"),
         }
         async { Ok(()) }.boxed()
     }
@@ -124,9 +124,9 @@ fn voters(cluster: &Cluster, id: u64) -> Vec<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn members_become_what_the_catalog_wants_and_a_leader_that_leaves_hands_over_first() {
+async fn membership_follows_the_catalog_and_a_removed_leader_transfers_first() {
     let dir = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::found(dir.path(), 3, patient()).await;
+    let mut cluster = Cluster::found(dir.path(), 3, long_timeouts()).await;
     let [leader, other, third] = cluster.roles();
     cluster.put(leader, "k", "v").await.unwrap();
     let mut ids = vec![leader, other, third];
@@ -152,7 +152,7 @@ async fn members_become_what_the_catalog_wants_and_a_leader_that_leaves_hands_ov
     let next = cluster.written_by_leader(&left, "k", "w").await;
     assert_eq!(voters(&cluster, next), left);
     assert_eq!(cluster.get(next, "k", Duration::from_secs(5)).await.unwrap().as_deref(), Some("w"));
-    // One that was dropped takes no part: it neither leads nor disturbs those that go on.
+    // The removed replica neither leads nor disrupts the remaining ones.
     assert!(!cluster.group(leader).is_leader());
     stop.cancel();
     futures::future::join_all(drivers).await;
@@ -160,15 +160,15 @@ async fn members_become_what_the_catalog_wants_and_a_leader_that_leaves_hands_ov
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn h25_a_leader_that_knows_an_old_catalog_does_what_the_present_one_says() {
+async fn h25_a_leader_with_a_stale_cache_follows_the_current_catalog() {
     let dir = tempfile::tempdir().unwrap();
-    let cluster = Cluster::found(dir.path(), 3, patient()).await;
+    let cluster = Cluster::found(dir.path(), 3, long_timeouts()).await;
     let [leader, ..] = cluster.roles();
-    // From before replica 3 came: to whoever believes it, that is a stray.
+    // The cached catalog predates replica 3, which therefore looks like a stray.
     let plan = Plan::new(descriptor([1, 2, 3]), &descriptor([1, 2]), false);
     let stop = CancellationToken::new();
     let drivers = drive(&cluster, &[1, 2, 3], &plan, &stop);
-    while plan.asked.load(Ordering::Relaxed) < 3 && voters(&cluster, leader).len() == 3 {
+    while plan.requests.load(Ordering::Relaxed) < 3 && voters(&cluster, leader).len() == 3 {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     assert_eq!(voters(&cluster, leader), [1, 2, 3]);
@@ -177,11 +177,11 @@ async fn h25_a_leader_that_knows_an_old_catalog_does_what_the_present_one_says()
     cluster.close().await;
 }
 
-/// It still reaches the catalog, and does not know the replica that came after it was cut off from the others.
+/// The deposed leader can still reach the catalog, but does not know the replica that was added during the partition.
 #[tokio::test(flavor = "multi_thread")]
-async fn h25_a_leader_that_was_deposed_unnoticed_does_not_tell_the_catalog_that_a_voter_is_gone() {
+async fn h25_a_deposed_leader_does_not_report_a_voter_as_removed() {
     let dir = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::found(dir.path(), 3, patient()).await;
+    let mut cluster = Cluster::found(dir.path(), 3, long_timeouts()).await;
     cluster.start(4).await;
     let [old, a, b] = cluster.roles();
     for other in [a, b, 4] {
@@ -195,15 +195,15 @@ async fn h25_a_leader_that_was_deposed_unnoticed_does_not_tell_the_catalog_that_
     stop.cancel();
     futures::future::join_all(drivers).await;
 
-    // From here on only the old leader could do anything about it.
+    // From here on, only the old leader runs a driver.
     plan.remove(4);
-    assert!(cluster.group(old).is_leader(), "it has noticed");
-    let asked = plan.asked.load(Ordering::Relaxed);
+    assert!(cluster.group(old).is_leader(), "the old leader stepped down too early");
+    let requests = plan.requests.load(Ordering::Relaxed);
     let stop = CancellationToken::new();
     let drivers = drive(&cluster, &[old], &plan, &stop);
     let is_listed = || plan.wanted.borrow().replicas.contains_key(&NodeId(4));
-    // When it asks for the second time, its first attempt is over.
-    while plan.asked.load(Ordering::Relaxed) < asked + 2 && is_listed() {
+    // The second catalog read shows that the first attempt has finished.
+    while plan.requests.load(Ordering::Relaxed) < requests + 2 && is_listed() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     assert!(is_listed(), "node 4 would destroy a replica that votes");
@@ -215,14 +215,14 @@ async fn h25_a_leader_that_was_deposed_unnoticed_does_not_tell_the_catalog_that_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_learner_that_hears_nothing_does_not_vote_and_one_that_is_called_off_goes() {
+async fn an_unreachable_learner_is_not_promoted_and_can_be_removed() {
     let dir = tempfile::tempdir().unwrap();
-    let cluster = Cluster::found(dir.path(), 3, patient()).await;
+    let cluster = Cluster::found(dir.path(), 3, long_timeouts()).await;
     let [leader, ..] = cluster.roles();
     let plan = Plan::new(descriptor([1, 2, 3]), &descriptor([1, 2, 3]), true);
     let stop = CancellationToken::new();
     let drivers = drive(&cluster, &[1, 2, 3], &plan, &stop);
-    // There is nobody at node 4.
+    // Node 4 is not running.
     plan.add(4);
     let learners = |cluster: &Cluster| -> Vec<u64> {
         let metrics = cluster.group(leader).raft().metrics().borrow_watched().clone();
@@ -231,9 +231,9 @@ async fn a_learner_that_hears_nothing_does_not_vote_and_one_that_is_called_off_g
     while learners(&cluster) != [4] {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    // It has looked at the learner a few times, and the group goes on.
-    let asked = plan.asked.load(Ordering::Relaxed);
-    while plan.asked.load(Ordering::Relaxed) < asked + 3 {
+    // Let the driver poll the learner a few times. The group must stay available.
+    let requests = plan.requests.load(Ordering::Relaxed);
+    while plan.requests.load(Ordering::Relaxed) < requests + 3 {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     cluster.put(leader, "k", "v").await.unwrap();
@@ -247,25 +247,25 @@ async fn a_learner_that_hears_nothing_does_not_vote_and_one_that_is_called_off_g
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn h25_voters_who_could_not_agree_are_not_chosen_and_the_group_goes_on() {
+async fn h25_a_voter_set_without_a_live_quorum_is_refused() {
     let dir = tempfile::tempdir().unwrap();
-    let cluster = Cluster::found(dir.path(), 3, patient()).await;
+    let cluster = Cluster::found(dir.path(), 3, long_timeouts()).await;
     let [leader, away, leaves] = cluster.roles();
     cluster.cut(leader, away);
     cluster.cut(leaves, away);
     let silent_for = || {
-        let heard = cluster.group(leader).raft().metrics().borrow_watched().heartbeat.clone().unwrap();
-        heard[&away].map_or(Duration::MAX, |at| at.into_inner().elapsed())
+        let last_responses = cluster.group(leader).raft().metrics().borrow_watched().heartbeat.clone().unwrap();
+        last_responses[&away].map_or(Duration::MAX, |at| at.into_inner().elapsed())
     };
-    while silent_for() <= Duration::from_millis(patient().election_max_ms) {
+    while silent_for() <= Duration::from_millis(long_timeouts().election_max_ms) {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     let plan = Plan::new(descriptor([1, 2, 3]), &descriptor([1, 2, 3]), true);
     let stop = CancellationToken::new();
     let drivers = drive(&cluster, &[leader], &plan, &stop);
     plan.remove(leaves);
-    // When it asks again, its first attempt is over.
-    while plan.asked.load(Ordering::Relaxed) < 2 {
+    // The second catalog read shows that the first attempt has finished.
+    while plan.requests.load(Ordering::Relaxed) < 2 {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     cluster.put(leader, "k", "v").await.unwrap();

@@ -1,4 +1,4 @@
-//! The write pipeline and the read door over the real log and state machine.
+//! The write pipeline and the read path, on the real log and state machine.
 
 use std::time::{Duration, Instant};
 
@@ -21,10 +21,10 @@ async fn a_key_without_pending_writes_is_read_without_a_timestamp() {
     let dir = tempfile::tempdir().unwrap();
     let fixture = Fixture::open(dir.path()).await;
     fixture.put("a", "1").await.unwrap();
-    let asked = fixture.script.asked();
+    let requests = fixture.script.requests();
     assert_eq!(fixture.get("a", None).await.unwrap(), (Some("1".to_owned()), None));
     assert_eq!(fixture.get("b", None).await.unwrap(), (None, None));
-    assert_eq!(fixture.script.asked(), asked);
+    assert_eq!(fixture.script.requests(), requests);
     fixture.close().await;
 }
 
@@ -34,10 +34,10 @@ async fn h40_a_latest_read_waits_for_the_write_that_was_pending_when_it_arrived(
     let fixture = Fixture::open(dir.path()).await;
     fixture.put("a", "old").await.unwrap();
     fixture.script.hold();
-    let asked = fixture.script.asked();
+    let requests = fixture.script.requests();
     let mut write = Box::pin(fixture.put("a", "new"));
     assert!(write.as_mut().now_or_never().is_none());
-    fixture.script.asked_since(asked).await;
+    fixture.script.wait_for_request(requests).await;
     // The write is registered and has no timestamp yet. A read of its key waits; a read of another key does not.
     let mut read = Box::pin(fixture.get("a", None));
     assert!(waits(&fixture, &mut read, "b").await);
@@ -48,18 +48,19 @@ async fn h40_a_latest_read_waits_for_the_write_that_was_pending_when_it_arrived(
     fixture.close().await;
 }
 
-/// What is written while it waits may be younger than what it waits for. At the timestamp of its own it sees all below it.
+/// Newer writes may arrive while the read waits. With its own timestamp, the read sees every write below that
+/// timestamp.
 #[tokio::test(flavor = "multi_thread")]
 async fn h50_a_latest_read_that_waited_is_made_at_a_fresh_timestamp() {
     let dir = tempfile::tempdir().unwrap();
     let fixture = Fixture::open(dir.path()).await;
     fixture.put("a", "old").await.unwrap();
-    assert_eq!(fixture.get("a", None).await.unwrap().1, None, "one that does not wait needs none");
+    assert_eq!(fixture.get("a", None).await.unwrap().1, None, "an unblocked read needs no timestamp");
     fixture.script.hold();
-    let asked = fixture.script.asked();
+    let requests = fixture.script.requests();
     let mut write = Box::pin(fixture.put("a", "new"));
     assert!(write.as_mut().now_or_never().is_none());
-    fixture.script.asked_since(asked).await;
+    fixture.script.wait_for_request(requests).await;
     let mut read = Box::pin(fixture.get("a", None));
     assert!(waits(&fixture, &mut read, "b").await);
     fixture.script.release();
@@ -76,10 +77,10 @@ async fn h28_a_snapshot_read_waits_while_a_pending_write_may_come_below_it() {
     let fixture = Fixture::open(dir.path()).await;
     let first = fixture.put("a", "old").await.unwrap();
     fixture.script.hold();
-    let asked = fixture.script.asked();
+    let requests = fixture.script.requests();
     let mut write = Box::pin(fixture.put("a", "new"));
     assert!(write.as_mut().now_or_never().is_none());
-    fixture.script.asked_since(asked).await;
+    fixture.script.wait_for_request(requests).await;
     let at = first.raw() + 100;
     let mut read = Box::pin(fixture.get("a", Some(at)));
     assert!(waits(&fixture, &mut read, "b").await);
@@ -106,10 +107,10 @@ async fn a_scan_waits_for_pending_writes_of_its_interval_only() {
         })
     };
     fixture.script.hold();
-    let asked = fixture.script.asked();
+    let requests = fixture.script.requests();
     let mut write = Box::pin(fixture.put("m", "2"));
     assert!(write.as_mut().now_or_never().is_none());
-    fixture.script.asked_since(asked).await;
+    fixture.script.wait_for_request(requests).await;
     let left = Interval::new("a", drover_keys::End::Key("m".into())).unwrap();
     let ReadAnswer::Scan(page) = fixture.group.read(scan(left), observed(), soon()).await.unwrap() else { panic!() };
     assert_eq!(page.count, 1);
@@ -124,10 +125,10 @@ async fn a_scan_waits_for_pending_writes_of_its_interval_only() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn h39_entries_stand_in_the_log_in_timestamp_order_even_if_the_answers_do_not_come_so() {
+async fn h39_entries_are_logged_in_timestamp_order() {
     let dir = tempfile::tempdir().unwrap();
     let fixture = Fixture::open(dir.path()).await;
-    // The second entry is offered a timestamp below that of the first and has to ask again.
+    // The second entry gets a timestamp below that of the first and must request another.
     fixture.script.list([1_000, 500, 2_000]);
     let first = fixture.put("a", "1").await.unwrap();
     let second = fixture.put("a", "2").await.unwrap();
@@ -163,7 +164,7 @@ async fn h28_a_proof_of_another_leadership_does_not_count() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn h52_a_write_that_times_out_before_it_is_proposed_never_applies_and_blocks_nobody() {
+async fn h52_a_write_that_times_out_unproposed_never_applies_or_blocks_reads() {
     let dir = tempfile::tempdir().unwrap();
     let fixture = Fixture::open(dir.path()).await;
     fixture.put("a", "old").await.unwrap();
@@ -182,22 +183,22 @@ async fn h52_a_caller_that_goes_away_leaves_its_key_pending_until_the_write_is_a
     let dir = tempfile::tempdir().unwrap();
     let fixture = Fixture::open(dir.path()).await;
     fixture.script.hold();
-    let asked = fixture.script.asked();
+    let requests = fixture.script.requests();
     let mut write = Box::pin(fixture.put("a", "new"));
     assert!(write.as_mut().now_or_never().is_none());
-    fixture.script.asked_since(asked).await;
+    fixture.script.wait_for_request(requests).await;
     drop(write);
     assert_eq!(fixture.group.leadership().unwrap().pending.len(), 1);
     let mut read = Box::pin(fixture.get("a", None));
     assert!(futures::poll!(&mut read).is_pending());
     fixture.script.release();
-    assert_eq!(read.await.unwrap().0.as_deref(), Some("new"), "it was queued, so it is carried out");
+    assert_eq!(read.await.unwrap().0.as_deref(), Some("new"), "a queued write is still applied");
     assert_eq!(fixture.group.leadership().unwrap().pending.len(), 0);
     fixture.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn many_writes_at_once_share_entries_and_each_gets_its_own_answer() {
+async fn concurrent_writes_share_entries_and_get_their_own_responses() {
     let dir = tempfile::tempdir().unwrap();
     let fixture = Fixture::open(dir.path()).await;
     let before = fixture.group.stats().snapshot();
@@ -231,14 +232,14 @@ async fn a_version_with_an_expiry_is_read_at_a_fresh_timestamp() {
     let (value, at) = fixture.get("a", None).await.unwrap();
     assert_eq!(value.as_deref(), Some("1"));
     assert!(at.is_some());
-    // Timestamps of this source count in steps of the logical half: a millisecond is 65,536 of them.
+    // This source increments the logical part, so one millisecond is 65,536 timestamps.
     fixture.script.list([5 << 16]);
     assert_eq!(fixture.get("a", None).await.unwrap(), (None, Some(Timestamp::from_raw(5 << 16))));
     fixture.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn h44_a_retry_gets_the_first_answer_also_after_a_restart_and_a_settled_key_never_applies() {
+async fn h44_a_retry_gets_the_first_result_after_a_restart_and_a_settled_key_never_applies() {
     let dir = tempfile::tempdir().unwrap();
     let fixture = Fixture::open(dir.path()).await;
     let cas = || WriteKind::CompareAndSet {
@@ -264,7 +265,7 @@ async fn h44_a_retry_gets_the_first_answer_also_after_a_restart_and_a_settled_ke
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn h6_a_request_that_was_routed_by_no_map_is_refused() {
+async fn h6_a_request_without_a_catalog_version_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let fixture = Fixture::open(dir.path()).await;
     let op = WriteOp { kind: put("a", "1"), observed_version: None, idempotency: None };
@@ -314,9 +315,9 @@ async fn a_replica_that_lost_its_log_and_votes_does_not_open() {
     assert!(error.to_string().contains("Raft log of this replica is missing"), "{error}");
 }
 
-/// Whoever still holds on to it must not go on asking a Raft task that is gone.
+/// Holders of the replica must not keep sending requests to a Raft task that has stopped.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replica_that_has_stopped_leads_nothing() {
+async fn a_stopped_replica_is_not_a_leader() {
     let dir = tempfile::tempdir().unwrap();
     let fixture = Fixture::open(dir.path()).await;
     fixture.put("k", "v").await.unwrap();
@@ -327,9 +328,9 @@ async fn a_replica_that_has_stopped_leads_nothing() {
     fixture.close().await;
 }
 
-/// Whoever waits holds on to the store, which could not be removed.
+/// A waiting caller keeps the store open, which would prevent its removal.
 #[tokio::test(flavor = "multi_thread")]
-async fn who_waits_for_a_digest_that_is_never_taken_is_told_when_the_replica_stops() {
+async fn a_digest_wait_fails_when_the_replica_stops() {
     let dir = tempfile::tempdir().unwrap();
     let fixture = Fixture::open(dir.path()).await;
     let mut digest = Box::pin(fixture.group.digest(1_000_000, Instant::now() + Duration::from_secs(3_600)));

@@ -1,4 +1,4 @@
-//! Steps of transactions in the write pipeline, and their reads through the door, over the real log and state machine.
+//! Transaction steps in the write pipeline and the read path, on the real log and state machine.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ use futures::FutureExt;
 
 use crate::support::{Fixture, observed, reason, soon, waits};
 
-/// Writes `keys` in one entry, if `read` are as they were at `start_ts`.
+/// A one-entry commit that writes `keys` if the keys in `read` are unchanged since `start_ts`.
 fn commit(id: u8, start_ts: Timestamp, keys: &[&str], read: &[&str]) -> WriteKind {
     let set = |key: &&str| Mutation {
         key: (*key).to_owned().into(),
@@ -35,7 +35,7 @@ fn reads(keys: &[&str]) -> ReadSet {
 async fn committed(fixture: &Fixture, kind: WriteKind) -> Result<Timestamp, Error> {
     fixture.write(kind, None).await.map(|outcome| match outcome {
         Outcome::TxnCommitted { commit_ts } => commit_ts,
-        other => panic!("a commit was answered with {other:?}"),
+        other => panic!("a commit returned {other:?}"),
     })
 }
 
@@ -45,10 +45,10 @@ async fn h28_a_refresh_waits_for_a_write_that_may_come_below_the_commit_timestam
     let fixture = Fixture::open(dir.path()).await;
     let start_ts = fixture.put("a", "read").await.unwrap();
     fixture.script.hold();
-    let asked = fixture.script.asked();
+    let requests = fixture.script.requests();
     let mut write = Box::pin(fixture.put("a", "changed"));
     assert!(write.as_mut().now_or_never().is_none());
-    fixture.script.asked_since(asked).await;
+    fixture.script.wait_for_request(requests).await;
     // The write is registered and has no timestamp yet: it may get one below that of the transaction.
     let commit_ts = Timestamp::from_raw(start_ts.raw() + 100);
     let refresh = RefreshRequest { id: TxnId([1; 16]), start_ts, commit_ts, reads: reads(&["a"]) };
@@ -67,11 +67,11 @@ async fn h40_a_latest_read_waits_for_the_transaction_that_was_pending_when_it_ar
     let fixture = Fixture::open(dir.path()).await;
     let start_ts = fixture.put("a", "old").await.unwrap();
     fixture.script.hold();
-    let asked = fixture.script.asked();
+    let requests = fixture.script.requests();
     let mut write = Box::pin(committed(&fixture, commit(1, start_ts, &["z", "a"], &["c"])));
     assert!(write.as_mut().now_or_never().is_none());
-    fixture.script.asked_since(asked).await;
-    // Each of its keys is pending, the primary and the others; what it has read is not.
+    fixture.script.wait_for_request(requests).await;
+    // All written keys are pending, both primary and secondary. Keys that were only read are not.
     let (mut a, mut z) = (Box::pin(fixture.get("a", None)), Box::pin(fixture.get("z", None)));
     assert!(waits(&fixture, &mut a, "c").await);
     assert!(waits(&fixture, &mut z, "c").await);
@@ -80,23 +80,23 @@ async fn h40_a_latest_read_waits_for_the_transaction_that_was_pending_when_it_ar
     for seen in [a, z] {
         let (value, at) = seen.unwrap();
         assert_eq!(value.as_deref(), Some("committed"));
-        assert!(at.unwrap() > *written.as_ref().unwrap(), "a read that waited goes on at a fresh timestamp");
+        assert!(at.unwrap() > *written.as_ref().unwrap(), "a read that waited restarts at a fresh timestamp");
     }
     fixture.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn h39_what_a_transaction_has_read_is_not_written_below_it_in_front_of_it_or_behind() {
+async fn h39_a_transaction_and_writes_to_its_read_set_commit_in_log_order() {
     let dir = tempfile::tempdir().unwrap();
     let fixture = Fixture::open(dir.path()).await;
     let start_ts = fixture.put("a", "read").await.unwrap();
-    // The write behind it is offered a timestamp below that of the transaction which has read its key, and has to ask again.
+    // The later write gets a timestamp below that of the transaction that read its key, and must request another.
     fixture.script.list([1_000, 500, 2_000]);
     let commit_ts = committed(&fixture, commit(1, start_ts, &["b"], &["a"])).await.unwrap();
     let changed = fixture.put("a", "changed").await.unwrap();
     assert_eq!((commit_ts.raw(), changed.raw()), (1_000, 2_000));
     assert_eq!(fixture.get("a", Some(1_000)).await.unwrap().0.as_deref(), Some("read"));
-    // The write in front of a transaction is seen by it, although the transaction was offered a timestamp below.
+    // A transaction sees the write that precedes it in the log, even if its first timestamp was lower.
     fixture.script.list([3_000, 2_500, 4_000, 5_000]);
     fixture.put("c", "changed").await.unwrap();
     let blind = committed(&fixture, commit(2, changed, &["d"], &[])).await.unwrap();
@@ -108,8 +108,8 @@ async fn h39_what_a_transaction_has_read_is_not_written_below_it_in_front_of_it_
 
 /// Waits until the log of the only replica ends at `index`.
 async fn logged_up_to(fixture: &Fixture, index: u64) {
-    let patience = soon().saturating_duration_since(Instant::now());
-    let logged = fixture.group.raft().wait(Some(patience));
+    let timeout = soon().saturating_duration_since(Instant::now());
+    let logged = fixture.group.raft().wait(Some(timeout));
     logged.metrics(|metrics| metrics.last_log_index >= Some(index), "an entry in the log").await.unwrap();
 }
 
@@ -135,20 +135,20 @@ async fn consecutive_commits_of_one_group_do_not_wait_for_each_others_fsync() {
     let mut first = Box::pin(committed(&fixture, commit(1, start_ts, &["a"], &["a"])));
     assert!(first.as_mut().now_or_never().is_none());
     logged_up_to(&fixture, last + 1).await;
-    // The first entry stands in front of its fsync.
+    // The first entry is blocked before its fsync.
     let passed = gate.stands().await;
-    let asked = fixture.script.asked();
+    let requests = fixture.script.requests();
     let mut second = Box::pin(committed(&fixture, commit(2, start_ts, &["b"], &["c"])));
     assert!(second.as_mut().now_or_never().is_none());
-    let asks = tokio::time::timeout_at(soon().into(), fixture.script.asked_since(asked));
-    asks.await.expect("a commit waits for the fsync of another one before it asks for its timestamp");
+    let requested = tokio::time::timeout_at(soon().into(), fixture.script.wait_for_request(requests));
+    requested.await.expect("a commit must request its timestamp without waiting for an earlier fsync");
     logged_up_to(&fixture, last + 2).await;
-    // The second one is in the log, with its timestamp, and nothing has been written since.
+    // The second entry is in the log with its timestamp, although no fsync has completed.
     let logged: Vec<_> = fixture.logged_from(last + 1).await.into_iter().map(txn_writes).collect();
     let [first_logged, second_logged] = [1, 2].map(|id| TxnId([id; 16]));
     let timestamps: Vec<Timestamp> = logged.iter().map(|entry| entry[0].1).collect();
     assert_eq!(logged, [vec![(first_logged, timestamps[0])], vec![(second_logged, timestamps[1])]]);
-    // Nor do many: each entry is as large as those before it together.
+    // Later commits do not wait either, as long as each entry is as large as the earlier ones combined.
     let mut later = Vec::new();
     for entry in 2..4u32 {
         let size = 1 << (entry - 1);
@@ -173,7 +173,7 @@ async fn consecutive_commits_of_one_group_do_not_wait_for_each_others_fsync() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_transaction_older_than_the_limit_is_refused_also_where_there_were_none_before() {
+async fn the_age_limit_applies_in_a_group_without_earlier_transactions() {
     let dir = tempfile::tempdir().unwrap();
     let options = GroupOptions {
         txn_max_age: Duration::from_secs(7),
@@ -182,7 +182,7 @@ async fn a_transaction_older_than_the_limit_is_refused_also_where_there_were_non
     };
     let fixture = Fixture::with(dir.path(), options).await;
     let second = |second: u64, logical| Timestamp::new(PhysicalMs::new(second * 1_000).unwrap(), logical);
-    fixture.script.go_on_at(second(20, 0).raw());
+    fixture.script.advance_to(second(20, 0).raw());
     let mut applied = fixture.group.fsm().applied_log_id();
     while fixture.group.fsm().state().owned[0].txn_horizon < second(13, 0) {
         tokio::time::timeout_at(soon().into(), applied.changed()).await.expect("the horizon rises").unwrap();
@@ -190,7 +190,7 @@ async fn a_transaction_older_than_the_limit_is_refused_also_where_there_were_non
     let old = committed(&fixture, commit(1, second(13, 0), &["a"], &[])).await.unwrap_err();
     assert_eq!(reason(&old), (Reason::TxnTooOld, false), "{old}");
     assert_eq!(fixture.get("a", None).await.unwrap().0, None);
-    // Of the same moment, but a little younger.
+    // Same physical time, next logical tick.
     committed(&fixture, commit(2, second(13, 1), &["a"], &[])).await.unwrap();
     fixture.close().await;
 }
@@ -198,7 +198,7 @@ async fn a_transaction_older_than_the_limit_is_refused_also_where_there_were_non
 async fn deleted(fixture: &Fixture, key: String) -> Timestamp {
     match fixture.write(WriteKind::Delete { key: key.into() }, None).await.unwrap() {
         Outcome::Written { commit_ts } => commit_ts,
-        other => panic!("a delete was answered with {other:?}"),
+        other => panic!("a delete returned {other:?}"),
     }
 }
 
@@ -209,7 +209,7 @@ async fn deleted_keys_in_a_range_that_was_read_do_not_count_as_rows() {
     let fixture = Fixture::with(dir.path(), GroupOptions { validation, ..GroupOptions::default() }).await;
     let queue = Interval::new("q", End::Key("r".into())).unwrap();
     let mut last = Timestamp::ZERO;
-    // What the first step would be of a transaction that writes here only, and the last one of any other.
+    // Validate the range both ways: in a one-entry commit, and in the refresh that other transactions use.
     let both = |id: u8, start_ts: Timestamp| {
         let (fixture, queue) = (&fixture, queue.clone());
         async move {
@@ -239,7 +239,7 @@ async fn deleted_keys_in_a_range_that_was_read_do_not_count_as_rows() {
         assert_eq!(reason(&error), (Reason::BatchTooLarge, false));
         assert!(error.message.contains("more than 3 rows in one group"), "{error}");
     }
-    // What has to be looked at has its own limit.
+    // Scanned keys, including deleted ones, have a separate limit.
     for n in 3..11 {
         fixture.put(&format!("q{n:02}"), "job").await.unwrap();
         deleted(&fixture, format!("q{n:02}")).await;

@@ -1,5 +1,5 @@
-//! Several replicas of one group in one process. Messages go straight from one Raft to the other, if the link between
-//! them is not cut and both take part.
+//! Several replicas of one group in one process. Messages pass directly between their Raft nodes if both are running
+//! and their link is not cut.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -15,7 +15,6 @@ use drover_raftgroup::{AnyNetwork, ClockLead, Group, GroupOptions, GroupParts, G
 use drover_raftlog::gate::FsyncGate;
 use drover_raftlog::{LogOptions, NodeLog};
 use drover_rafttypes::{Node, SnapshotDir, TypeConfig, Vote};
-use futures::StreamExt;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
@@ -31,12 +30,12 @@ use super::{Script, Source, observed, open_state, put};
 
 const GROUP: GroupId = GroupId(2);
 
-/// Settings under which nobody stands for election by himself while a test is busy.
-pub fn patient() -> GroupOptions {
+/// Options with election timeouts long enough to avoid spurious elections during a test.
+pub fn long_timeouts() -> GroupOptions {
     GroupOptions { election_min_ms: 1_000, election_max_ms: 2_500, lease_margin_ms: 200, ..GroupOptions::default() }
 }
 
-/// Who takes part, and which links are cut.
+/// The running replicas and the cut links.
 #[derive(Default)]
 struct Links {
     rafts: Mutex<BTreeMap<u64, GroupRaft>>,
@@ -75,7 +74,7 @@ impl RaftNetworkFactory<TypeConfig> for Factory {
 }
 
 impl Link {
-    /// Delivers a message and brings the answer back. A cut in between loses the answer.
+    /// Delivers a message and returns the response. The response is lost if the link is cut in between.
     async fn call<T, E: std::error::Error + 'static>(
         &self,
         option: &RPCOption,
@@ -83,9 +82,9 @@ impl Link {
     ) -> Result<T, Unreachable<TypeConfig>> {
         let raft = self.links.reach(self.from, self.to)?;
         self.links.delivered.fetch_add(1, Ordering::SeqCst);
-        let answer = tokio::time::timeout(option.soft_ttl(), deliver(raft)).await;
+        let response = tokio::time::timeout(option.soft_ttl(), deliver(raft)).await;
         self.links.reach(self.from, self.to)?;
-        answer.map_err(|error| Unreachable::new(&error))?.map_err(|error| Unreachable::new(&error))
+        response.map_err(|error| Unreachable::new(&error))?.map_err(|error| Unreachable::new(&error))
     }
 }
 
@@ -158,12 +157,12 @@ pub struct Cluster {
     options: GroupOptions,
     links: Arc<Links>,
     replicas: BTreeMap<u64, Replica>,
-    /// For how long the machine was suspended, in milliseconds.
+    /// Total simulated suspension time, in milliseconds.
     suspended_ms: Arc<AtomicU64>,
 }
 
 impl Cluster {
-    /// Founds a group of `size` replicas in `dir`, and waits until all of them have applied what its first leader did.
+    /// Founds a group of `size` replicas in `dir`, and waits until all have applied the first leader's entries.
     pub async fn found(dir: &std::path::Path, size: u64, options: GroupOptions) -> Self {
         let options = GroupOptions { housekeeping_interval: Duration::from_secs(3_600), ..options };
         let (script, links, replicas) = (Script::new(), Arc::default(), BTreeMap::new());
@@ -179,10 +178,10 @@ impl Cluster {
         cluster
     }
 
-    /// Starts a replica, which takes part when this returns.
+    /// Starts a replica and waits until it participates in the group.
     pub async fn start(&mut self, id: u64) {
         let dir = self.dir.join(id.to_string());
-        let (log, disk) = drover_raftlog::gate::open(&made(&dir).join("log"), LogOptions::default()).unwrap();
+        let (log, disk) = drover_raftlog::gate::open(&create_dir(&dir).join("log"), LogOptions::default()).unwrap();
         let (state_machine, fsm) = open_state(&dir, GROUP).await;
         let group = Group::open(GroupParts {
             group: GROUP,
@@ -215,13 +214,13 @@ impl Cluster {
         Arc::new(move || Duration::from_millis(suspended_ms.load(Ordering::SeqCst)))
     }
 
-    /// Lets the machine have been suspended: clocks that count that are ahead by so much more.
-    #[allow(dead_code, reason = "only some of the tests that share this file do so")]
+    /// Simulates a machine suspension by increasing the clock lead by `time`.
+    #[allow(dead_code, reason = "only some of the tests that share this file use it")]
     pub fn suspend(&self, time: Duration) {
         self.suspended_ms.fetch_add(u64::try_from(time.as_millis()).unwrap(), Ordering::SeqCst);
     }
 
-    /// Stops a replica. What it has on disk stays.
+    /// Stops a replica and keeps its files.
     pub async fn stop(&mut self, id: u64) {
         self.links.rafts.lock().remove(&id);
         let Replica { group, log, duties, stop, .. } = self.replicas.remove(&id).unwrap();
@@ -252,12 +251,12 @@ impl Cluster {
     }
 
     /// How many snapshots were sent.
-    #[allow(dead_code, reason = "only some of the tests that share this file ask")]
+    #[allow(dead_code, reason = "only some of the tests that share this file use it")]
     pub fn snapshots(&self) -> usize {
         self.links.snapshots.load(Ordering::Relaxed)
     }
 
-    /// What stands in front of the disk of a replica's log.
+    /// The gate that can block the fsyncs of a replica's log.
     pub fn disk(&self, id: u64) -> &Arc<FsyncGate> {
         &self.replicas[&id].disk
     }
@@ -266,7 +265,7 @@ impl Cluster {
         &self.replicas[&id].group
     }
 
-    /// The leader, and the two others.
+    /// Returns the leader, followed by two followers.
     pub fn roles(&self) -> [u64; 3] {
         let leader = self.replicas.keys().copied().find(|id| self.group(*id).is_leader()).unwrap();
         let mut others = self.replicas.keys().copied().filter(|id| *id != leader);
@@ -281,7 +280,7 @@ impl Cluster {
                 None => tokio::time::sleep(Duration::from_millis(10)).await,
                 Some(leader) => match self.put(leader, key, value).await {
                     Ok(_) => return leader,
-                    // Elections may follow upon each other, and a new group owns nothing yet.
+                    // Another election may have followed, and a new group owns no range yet.
                     Err(error) if matches!(error.reason, Reason::NotLeader | Reason::RouteMoved) => {
                         tokio::time::sleep(Duration::from_millis(10)).await;
                     }
@@ -291,26 +290,26 @@ impl Cluster {
         }
     }
 
-    /// Lets `candidate` stand for election as soon as its own promises permit, and again until it or another one of
-    /// `ids` leads and has written `key`; returns that one.
+    /// Makes `candidate` campaign as soon as its own lease promise allows, until one of `ids` leads and has written
+    /// `key`. Returns that leader.
     pub async fn elected(&self, candidate: u64, ids: &[u64], key: &str, value: &str) -> u64 {
         tokio::select! {
             leader = self.written_by_leader(ids, key, value) => leader,
-            () = self.stand(candidate, ids) => unreachable!("it goes on for ever"),
+            () = self.campaign(candidate, ids) => unreachable!("`campaign` never returns"),
         }
     }
 
-    /// As [`Cluster::elected`], without a write: until `candidate` leads.
+    /// Like [`Cluster::elected`], but waits until `candidate` itself leads, and writes nothing.
     pub async fn leads(&self, candidate: u64) {
         let only = [candidate];
         tokio::select! {
             _ = self.group(candidate).led() => {}
-            () = self.stand(candidate, &only) => unreachable!("it goes on for ever"),
+            () = self.campaign(candidate, &only) => unreachable!("`campaign` never returns"),
         }
     }
 
-    /// Lets `candidate` stand for election whenever none of `ids` leads.
-    async fn stand(&self, candidate: u64, ids: &[u64]) {
+    /// Makes `candidate` campaign whenever none of `ids` leads.
+    async fn campaign(&self, candidate: u64, ids: &[u64]) {
         loop {
             if !ids.iter().any(|id| self.group(*id).is_leader()) {
                 self.group(candidate).raft().trigger().elect(true).await.unwrap();
@@ -319,7 +318,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until every replica has applied what `leader` has.
+    /// Waits until every replica has reached the applied index of `leader`.
     pub async fn caught_up(&self, leader: u64) {
         let reached = *self.group(leader).fsm().applied_log_id().borrow();
         for replica in self.replicas.values() {
@@ -331,21 +330,21 @@ impl Cluster {
         let op = WriteOp { kind: put(key, value), observed_version: observed(), idempotency: None };
         match self.group(id).write(op, super::soon()).await? {
             Outcome::Written { commit_ts } => Ok(commit_ts),
-            other => panic!("a put was answered with {other:?}"),
+            other => panic!("a put returned {other:?}"),
         }
     }
 
-    /// What a replica serves as the latest value of a key within `patience`.
-    pub async fn get(&self, id: u64, key: &str, patience: Duration) -> Result<Option<String>, Error> {
+    /// Reads the latest value of a key from a replica, within `timeout`.
+    pub async fn get(&self, id: u64, key: &str, timeout: Duration) -> Result<Option<String>, Error> {
         let op = ReadOp::Get { key: key.to_owned().into(), read_ts: None };
-        match self.group(id).read(op, observed(), Instant::now() + patience).await? {
+        match self.group(id).read(op, observed(), Instant::now() + timeout).await? {
             ReadAnswer::Get { version, .. } => Ok(version.map(|v| String::from_utf8(v.value.to_vec()).unwrap())),
-            other => panic!("a get was answered with {other:?}"),
+            other => panic!("a get returned {other:?}"),
         }
     }
 }
 
-/// The files of a checkpoint lie next to each other.
+/// Copies a checkpoint, which has no subdirectories.
 fn copy_files(from: &std::path::Path, to: &std::path::Path) -> std::io::Result<()> {
     std::fs::create_dir_all(to)?;
     for entry in std::fs::read_dir(from)? {
@@ -355,7 +354,7 @@ fn copy_files(from: &std::path::Path, to: &std::path::Path) -> std::io::Result<(
     Ok(())
 }
 
-fn made(dir: &std::path::Path) -> &std::path::Path {
+fn create_dir(dir: &std::path::Path) -> &std::path::Path {
     std::fs::create_dir_all(dir).unwrap();
     dir
 }

@@ -1,5 +1,5 @@
-//! Replicas over the real log and state machine, with a source of timestamps that a test holds back and lets go: one over
-//! the real network, or several in this process over links that a test cuts ([`cluster`]).
+//! Test replicas on the real log and state machine, with a timestamp source that a test can pause. [`Fixture`] runs one
+//! replica on the real transport; [`cluster`] runs several in one process, over links that a test can cut.
 
 pub mod cluster;
 
@@ -25,12 +25,12 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// Timestamps as a test wants them: `1, 2, 3, …`, each held back while `held` is set, or taken from a list.
+/// Scripted timestamps: `1, 2, 3, …` or values from a list. Requests block while `held` is set.
 pub struct Script {
     next: Mutex<u64>,
     listed: Mutex<VecDeque<u64>>,
     held: watch::Sender<bool>,
-    asked: watch::Sender<usize>,
+    requests: watch::Sender<usize>,
 }
 
 impl Script {
@@ -39,11 +39,11 @@ impl Script {
             next: Mutex::new(1),
             listed: Mutex::default(),
             held: watch::Sender::new(false),
-            asked: watch::Sender::new(0),
+            requests: watch::Sender::new(0),
         })
     }
 
-    /// Requests that are sent from now on are answered only after [`Script::release`].
+    /// Blocks new requests until [`Script::release`].
     pub fn hold(&self) {
         self.held.send_replace(true);
     }
@@ -52,23 +52,23 @@ impl Script {
         self.held.send_replace(false);
     }
 
-    /// Timestamps go on at this one.
-    pub fn go_on_at(&self, next: u64) {
+    /// Continues the sequence at `next`.
+    pub fn advance_to(&self, next: u64) {
         *self.next.lock() = next;
     }
 
-    /// The next requests get these, whatever was issued before.
+    /// Returns these timestamps to the next requests, regardless of earlier ones.
     pub fn list(&self, timestamps: impl IntoIterator<Item = u64>) {
         self.listed.lock().extend(timestamps);
     }
 
-    /// Waits until one more request has arrived than at the time of `seen`.
-    pub async fn asked_since(&self, seen: usize) {
-        self.asked.subscribe().wait_for(|asked| *asked > seen).await.unwrap();
+    /// Waits until more than `seen` requests have arrived.
+    pub async fn wait_for_request(&self, seen: usize) {
+        self.requests.subscribe().wait_for(|requests| *requests > seen).await.unwrap();
     }
 
-    pub fn asked(&self) -> usize {
-        *self.asked.borrow()
+    pub fn requests(&self) -> usize {
+        *self.requests.borrow()
     }
 }
 
@@ -77,7 +77,7 @@ pub struct Source(pub Arc<Script>);
 impl TimestampSource for Source {
     fn timestamps(&self, count: u32, _deadline: Instant) -> BoxFuture<'static, Result<Timestamp, Error>> {
         let script = Arc::clone(&self.0);
-        script.asked.send_modify(|asked| *asked += 1);
+        script.requests.send_modify(|requests| *requests += 1);
         let mut held = script.held.subscribe();
         async move {
             held.wait_for(|held| !*held).await.unwrap();
@@ -97,7 +97,7 @@ pub struct Fixture {
     pub group: Arc<Group>,
     pub script: Arc<Script>,
     stop: CancellationToken,
-    /// Holds the group for a moment when it is to stop.
+    /// The background task, which still holds the group briefly after it is told to stop.
     duties: tokio::task::JoinHandle<()>,
     log: NodeLog,
 }
@@ -106,8 +106,8 @@ pub fn soon() -> Instant {
     Instant::now() + Duration::from_secs(30)
 }
 
-/// Opens the state machine of the replica in `dir` as soon as one that was stopped there has let go of it: openraft does not wait for
-/// the task that applies entries when it shuts down.
+/// Opens the state machine in `dir`, retrying until a stopped replica has released it. openraft's shutdown does not
+/// wait for the apply task.
 async fn open_state(dir: &Path, group: GroupId) -> (FsmStateMachine, FsmHandle) {
     let (env, deadline) = (StoreEnv::new(StoreEnvOptions::default()).unwrap(), soon());
     loop {
@@ -203,7 +203,7 @@ impl Fixture {
         self.log.close().unwrap();
     }
 
-    /// The commands at the end of the log, from `first` on, whether they are on disk or not.
+    /// Returns the logged commands from index `first` on, whether or not they are durable.
     pub async fn logged_from(&self, first: u64) -> Vec<Command> {
         let mut log = self.log.group(GroupId(2));
         let last = log.get_log_state().await.unwrap().last_log_id.map_or(0, |id| id.index);
@@ -218,7 +218,7 @@ impl Fixture {
     pub async fn put(&self, key: &str, value: &str) -> Result<Timestamp, Error> {
         self.write(put(key, value), None).await.map(|outcome| match outcome {
             Outcome::Written { commit_ts } => commit_ts,
-            other => panic!("a put was answered with {other:?}"),
+            other => panic!("a put returned {other:?}"),
         })
     }
 
@@ -233,13 +233,13 @@ impl Fixture {
             ReadAnswer::Get { version, read_ts } => {
                 Ok((version.map(|version| String::from_utf8(version.value.to_vec()).unwrap()), read_ts))
             }
-            other => panic!("a get was answered with {other:?}"),
+            other => panic!("a get returned {other:?}"),
         }
     }
 }
 
-/// Whether a read goes on waiting while others of `key`, which nobody writes, come and go. They take the same way, so a
-/// read that waited for its proof only is through after the first of them.
+/// Whether `read` stays pending while several reads of the unwritten `key` complete. They use the same path, so a read
+/// that waited only for its proof would finish after the first of them.
 pub async fn waits<T>(fixture: &Fixture, read: &mut (impl Future<Output = T> + Unpin), key: &str) -> bool {
     for _ in 0..5 {
         if !futures::poll!(&mut *read).is_pending() {

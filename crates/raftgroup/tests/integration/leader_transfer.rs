@@ -1,4 +1,4 @@
-//! Whoever hands a leadership over may give up at any moment, and nothing loud comes of it.
+//! A caller can cancel a leadership transfer at any point without causing an error log.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use drover_keys::NodeId;
 use futures::FutureExt;
 use parking_lot::Mutex;
 
-use crate::support::cluster::{Cluster, patient};
+use crate::support::cluster::{Cluster, long_timeouts};
 use crate::support::soon;
 
 #[derive(Clone, Default)]
@@ -23,22 +23,22 @@ impl std::io::Write for Log {
     }
 }
 
-// On one thread: what is polled once has asked Raft's task, which has not answered.
+// Single-threaded, so after one poll the transfer has queried the Raft task but has no response yet.
 #[tokio::test]
-async fn a_hand_over_that_is_given_up_before_raft_has_answered_logs_no_error() {
+async fn a_cancelled_leadership_transfer_logs_no_error() {
     let log = Log::default();
     let writer = log.clone();
     let subscriber =
         tracing_subscriber::fmt().with_max_level(tracing::Level::ERROR).with_writer(move || writer.clone());
     let _captured = tracing::subscriber::set_default(subscriber.finish());
     let dir = tempfile::tempdir().unwrap();
-    let cluster = Cluster::found(dir.path(), 3, patient()).await;
+    let cluster = Cluster::found(dir.path(), 3, long_timeouts()).await;
     let [leader, other, _] = cluster.roles();
     assert!(cluster.group(leader).transfer_leader(NodeId(other), soon()).now_or_never().is_none());
-    // Raft's task takes what it is asked in turn.
+    // The Raft task handles requests in order.
     cluster.group(leader).raft().with_raft_state(|_| ()).await.unwrap();
-    let loud = String::from_utf8(log.0.lock().clone()).unwrap();
-    assert!(loud.is_empty(), "{loud}");
+    let errors = String::from_utf8(log.0.lock().clone()).unwrap();
+    assert!(errors.is_empty(), "{errors}");
     assert_eq!(cluster.roles()[0], leader);
     tracing::error!("captured");
     assert!(!log.0.lock().is_empty());
