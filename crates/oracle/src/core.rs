@@ -9,61 +9,61 @@ pub enum CoreError {
     /// The ceiling is used up; a higher one has to be committed first.
     #[error("all timestamps up to the ceiling are issued")]
     CeilingReached,
-    /// More than can be issued at once.
-    #[error("{count} timestamps at once are more than the {max} allowed")]
+    /// The count is zero or above the limit for one request.
+    #[error("cannot issue {count} timestamps in one request; the limit is {max}")]
     TooMany { count: u32, max: u32 },
 }
 
-/// The decisions of the oracle during one leadership.
+/// The oracle's state and logic for one leadership.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OracleCore {
     /// Highest timestamp that is or may have been issued.
     last: Timestamp,
-    /// Physical halves at or below this may be issued; zero until a ceiling of this term is applied.
+    /// The highest physical time that may be issued. Zero until a ceiling of this term is applied.
     ceiling: PhysicalMs,
-    /// What time has come to without the wall clock.
+    /// A lower bound on the physical time, which advances independently of the wall clock.
     floor: PhysicalMs,
 }
 
 impl OracleCore {
-    /// Most timestamps in one answer.
+    /// Maximum number of timestamps in one response.
     pub const MAX_COUNT: u32 = 1 << 16;
 
-    /// The state of a new leader that found `previous` as the last ceiling in the replicated state: everything up to
-    /// it may have been issued.
+    /// Creates the state of a new leader. `previous` is the last replicated ceiling; any timestamp up to it may have
+    /// been issued.
     pub fn new(previous: PhysicalMs) -> Self {
         let issued = if guards::on(Guard::AboveFormerOracle) { previous } else { PhysicalMs::default() };
         Self { last: Timestamp::new(issued, u16::MAX), ceiling: PhysicalMs::default(), floor: issued }
     }
 
-    /// Takes note of a ceiling that is applied in this leader's term.
+    /// Records a ceiling that was applied in this leader's term.
     pub fn raise_ceiling(&mut self, ceiling: PhysicalMs) {
         self.ceiling = self.ceiling.max(ceiling);
     }
 
-    /// Takes note that `elapsed` has passed since the last call, or since this leader began, by a clock that never
-    /// jumps.
+    /// Records that `elapsed` has passed on the monotonic clock since the last call, or since the leadership began.
     ///
-    /// While the wall clock is behind what was issued, time goes on at half this speed: locks and values expire, and
-    /// the wall clock still catches up. It goes on from what had been issued at the last call, and so never overtakes
-    /// a wall clock that is right.
+    /// While the wall clock is behind the issued timestamps, physical time advances at half speed: locks and values
+    /// still expire, and the wall clock still catches up. It advances from the time issued as of the last call, so it
+    /// never overtakes a correct wall clock.
     pub fn pass(&mut self, elapsed: Duration) {
         let half_ms = u64::try_from(elapsed.as_millis() / 2).unwrap_or(u64::MAX);
         self.floor = self.floor.saturating_add_ms(half_ms).max(self.last.physical());
     }
 
-    /// The ceiling to commit next, when the wall clock stands at `now`: `ahead_ms` ahead of it, above the present one,
-    /// and at most `max_step_ms` above everything issued so far. The flag tells that the step was cut short.
+    /// Returns the next ceiling to commit at wall clock time `now`, and whether the step was capped. The ceiling is
+    /// `ahead_ms` ahead of `now`, above the current ceiling, and at most `max_step_ms` above anything that may have
+    /// been issued.
     ///
-    /// Where what was issued is ahead of the clock, as behind each change of leaders, only the counter and
-    /// [`OracleCore::pass`] take time on until the clock has caught up, and need little room. With `ahead_ms` there as
-    /// well, time would run away by that with each change.
+    /// If the issued timestamps are ahead of the clock, as after every leader change, only the logical counter and
+    /// [`OracleCore::pass`] advance them until the clock catches up. They need little headroom. Adding `ahead_ms` here
+    /// too would push time ahead by that much on every leader change.
     pub fn next_ceiling(&self, now: PhysicalMs, ahead_ms: u64, max_step_ms: u64) -> (PhysicalMs, bool) {
         let issued = self.last.physical();
         let base = issued.max(self.ceiling);
-        let least = issued.max(self.floor).saturating_add_ms(room_ms(ahead_ms));
+        let least = issued.max(self.floor).saturating_add_ms(headroom_ms(ahead_ms));
         let wanted = now.saturating_add_ms(ahead_ms).max(least);
-        // The first ceiling in the life of a cluster starts from nothing.
+        // A cluster's first ceiling has no predecessor to bound the step.
         let bound = match base.unix_ms() {
             0 => PhysicalMs::MAX,
             _ => base.saturating_add_ms(max_step_ms.max(ahead_ms)),
@@ -71,13 +71,13 @@ impl OracleCore {
         (wanted.min(bound).max(base.saturating_add_ms(1)), wanted > bound)
     }
 
-    /// Whether less than half of what [`OracleCore::next_ceiling`] leaves is left below the ceiling.
+    /// Whether less than half of the headroom that [`OracleCore::next_ceiling`] provides is left.
     pub fn wants_ceiling(&self, now: PhysicalMs, ahead_ms: u64) -> bool {
-        let least = self.last.physical().max(self.floor).saturating_add_ms(room_ms(ahead_ms) / 2);
+        let least = self.last.physical().max(self.floor).saturating_add_ms(headroom_ms(ahead_ms) / 2);
         now.saturating_add_ms(ahead_ms / 2).max(least) > self.ceiling
     }
 
-    /// `count` consecutive timestamps above all issued so far, given by the lowest.
+    /// Issues `count` consecutive timestamps above all earlier ones, and returns the first.
     ///
     /// # Errors
     /// If they do not fit below the ceiling.
@@ -102,14 +102,15 @@ impl OracleCore {
         self.last
     }
 
-    /// The ceiling that is in force.
+    /// The current ceiling.
     pub fn ceiling(&self) -> PhysicalMs {
         self.ceiling
     }
 }
 
-/// Above timestamps that are ahead of the clock: 65,536 of them for each millisecond, and so never less than one answer takes.
-fn room_ms(ahead_ms: u64) -> u64 {
+/// The headroom above timestamps that are ahead of the clock. One millisecond holds 65,536 timestamps, so any one
+/// request fits.
+fn headroom_ms(ahead_ms: u64) -> u64 {
     (ahead_ms / 32).max(2)
 }
 
@@ -145,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn time_does_not_run_away_when_leaders_change_all_the_time() {
+    fn frequent_leader_changes_do_not_push_time_ahead() {
         let (mut now, mut committed) = (ms(10_000), ms(0));
         for _ in 0..100 {
             let mut core = OracleCore::new(committed);
@@ -159,10 +160,10 @@ mod tests {
     }
 
     #[test]
-    fn time_goes_on_at_half_speed_until_a_clock_that_is_behind_has_caught_up() {
+    fn time_advances_at_half_speed_until_the_clock_catches_up() {
         let found = ms(7_200_000);
-        // By how much the clock is behind at first, and how far timestamps come in 20 s.
-        for (behind_ms, come_ms) in [(3_600_000, 10_000), (15_000, 10_000), (5_000, 15_000), (0, 20_000)] {
+        // Initial lag of the clock, and expected advance of the timestamps in 20 s.
+        for (behind_ms, advance_ms) in [(3_600_000, 10_000), (15_000, 10_000), (5_000, 15_000), (0, 20_000)] {
             let mut now = found.saturating_sub_ms(behind_ms);
             let mut core = OracleCore::new(found);
             core.raise_ceiling(core.next_ceiling(now, AHEAD_MS, STEP_MS).0);
@@ -175,12 +176,12 @@ mod tests {
                 }
             }
             let issued = core.issue(now, 1).unwrap().physical();
-            assert_eq!(issued, found.saturating_add_ms(come_ms), "{behind_ms} ms behind");
+            assert_eq!(issued, found.saturating_add_ms(advance_ms), "{behind_ms} ms behind");
         }
     }
 
     #[test]
-    fn a_clock_that_is_behind_catches_up_although_leaders_change_all_the_time() {
+    fn a_lagging_clock_catches_up_despite_frequent_leader_changes() {
         let (mut now, mut committed) = (ms(10_000), ms(3_610_000));
         for _ in 0..100 {
             let mut core = OracleCore::new(committed);
@@ -193,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn who_reaches_the_ceiling_wants_one_below_which_any_answer_fits() {
+    fn a_renewed_ceiling_fits_the_largest_request() {
         for ahead_ms in [1, 100, AHEAD_MS] {
             let mut core = OracleCore::new(ms(9_000));
             for _ in 0..300 {
@@ -239,7 +240,7 @@ mod tests {
         Pass(u64),
         Issue(u32),
         Renew,
-        /// The leader is lost with all it had in memory; a ceiling it proposed may or may not have been committed.
+        /// The leader crashes and loses its memory. A ceiling that it proposed may or may not have been committed.
         NewLeader {
             proposal_survives: bool,
         },

@@ -1,23 +1,23 @@
-//! The timestamp oracle: one source of strictly increasing timestamps, on the leader of the default group.
+//! The timestamp oracle: the single source of strictly increasing timestamps, on the leader of the default group.
 //!
 //! # Model
 //!
-//! The leader issues timestamps from memory, up to a *ceiling*: a physical time that is committed through the default
-//! group's log and renewed about once a second, up to three seconds ahead. A new leader first commits a ceiling of its
-//! own term, above the last one, and issues strictly above the last one: so no timestamp is issued twice whatever was
-//! lost with the old leader. (The scheme of Google Percolator's and TiKV's oracles, with Raft in the place of the
-//! store that keeps the ceiling.)
+//! The leader issues timestamps from memory, up to a *ceiling*: a physical time that it commits through the default
+//! group's log and renews about once a second, up to three seconds ahead. A new leader first commits a higher ceiling
+//! in its own term, and issues strictly above the previous ceiling. No timestamp is therefore issued twice, whatever
+//! state the old leader lost. (This is the scheme of Google Percolator's and TiKV's oracles, with the ceiling stored in
+//! Raft.)
 //!
 //! # Invariants
 //!
-//! - A timestamp is issued only after a proof of leadership that was begun after the request arrived.
-//! - The physical half of an issued timestamp is at or below a ceiling that is applied in the issuer's own term.
-//! - A wall clock that jumps back is ignored, and time goes on at half speed until it has caught up; one that jumps
-//!   ahead moves the ceiling by at most a configured step.
-//! - A caller gets timestamps only from a request that was sent after it asked.
+//! - The oracle issues a timestamp only after a proof of leadership that started after the request arrived.
+//! - The physical part of an issued timestamp is at or below a ceiling applied in the issuer's own term.
+//! - If the wall clock jumps back, timestamps advance at half speed until it catches up. If it jumps ahead, each
+//!   renewal raises the ceiling by at most a configured step.
+//! - A caller gets timestamps only from a request that was sent after its call.
 //!
-//! [`OracleCore`] decides and knows no clock, log or network; [`Oracle`] drives it; [`OracleClient`] is how the rest of
-//! a node asks.
+//! [`OracleCore`] holds the logic and has no access to a clock, log or network. [`Oracle`] drives it. The rest of the
+//! node requests timestamps through [`OracleClient`].
 
 mod client;
 mod core;

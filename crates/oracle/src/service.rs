@@ -21,9 +21,9 @@ use crate::core::{CoreError, OracleCore};
 pub struct OracleOptions {
     /// How far ahead of the clock the ceiling is committed, in milliseconds.
     pub ceiling_ahead_ms: u64,
-    /// By how much one renewal may raise the ceiling when the clock has jumped ahead, in milliseconds.
+    /// Maximum increase of the ceiling in one renewal after the clock has jumped ahead, in milliseconds.
     pub max_clock_step_ms: u64,
-    /// How often the ceiling is looked after.
+    /// How often the oracle checks whether the ceiling needs renewal.
     pub renew_interval: Duration,
 }
 
@@ -38,39 +38,39 @@ impl Default for OracleOptions {
 pub struct OracleStats {
     /// Timestamps issued.
     pub issued: AtomicU64,
-    /// Requests answered.
+    /// Requests served.
     pub requests: AtomicU64,
     /// Renewals in which the clock was ahead by more than the step.
     pub clock_jumps: AtomicU64,
 }
 
-/// What a leadership of the default group issues from.
-struct Reign {
+/// The oracle's state for one term as leader of the default group.
+struct TermState {
     leadership: Arc<Leadership>,
     core: OracleCore,
-    /// Until when `core` knows that time has passed.
+    /// The instant up to which elapsed time has been reported to `core`.
     passed: Instant,
 }
 
-/// The oracle's part on one replica of the default group. It issues only while that replica leads.
+/// The oracle on one replica of the default group. It issues timestamps only while that replica leads.
 pub struct Oracle {
     group: Arc<Group>,
     clock: Arc<dyn WallClock>,
     options: OracleOptions,
-    reign: Mutex<Option<Reign>>,
+    term_state: Mutex<Option<TermState>>,
     raised: Notify,
     wanted: Notify,
     stats: OracleStats,
 }
 
 impl Oracle {
-    /// The oracle on this replica of the default group. [`Oracle::run`] has to run beside it.
+    /// Creates the oracle for this replica of the default group. The caller must also run [`Oracle::run`].
     pub fn new(group: Arc<Group>, clock: Arc<dyn WallClock>, options: OracleOptions) -> Arc<Self> {
         Arc::new(Self {
             group,
             clock,
             options,
-            reign: Mutex::new(None),
+            term_state: Mutex::new(None),
             raised: Notify::new(),
             wanted: Notify::new(),
             stats: OracleStats::default(),
@@ -84,7 +84,7 @@ impl Oracle {
 
     /// Highest timestamp that this leadership has or may have issued; `None` if this replica does not lead.
     pub fn last_issued(&self) -> Option<Timestamp> {
-        self.reign.lock().as_ref().map(|reign| reign.core.last())
+        self.term_state.lock().as_ref().map(|term_state| term_state.core.last())
     }
 
     /// Whether this replica leads and can issue.
@@ -92,7 +92,7 @@ impl Oracle {
         self.group.is_leader()
     }
 
-    /// Issues `count` consecutive timestamps, given by the lowest.
+    /// Issues `count` consecutive timestamps and returns the first.
     ///
     /// # Errors
     /// [`Reason::NotLeader`] with a hint, [`Reason::Timeout`] if no ceiling can be committed in time,
@@ -123,11 +123,11 @@ impl Oracle {
         }
     }
 
-    /// `None` if no ceiling of this leadership is in force yet.
+    /// Issues timestamps from memory. Returns `None` if this leadership has not initialized its state yet.
     fn issue(&self, leadership: &Leadership, count: u32) -> Option<Result<Timestamp, CoreError>> {
-        let mut reign = self.reign.lock();
-        let reign = reign.as_mut().filter(|reign| reign.leadership.term == leadership.term)?;
-        Some(reign.core.issue(self.clock.now(), count))
+        let mut term_state = self.term_state.lock();
+        let term_state = term_state.as_mut().filter(|term_state| term_state.leadership.term == leadership.term)?;
+        Some(term_state.core.issue(self.clock.now(), count))
     }
 
     /// Keeps the ceiling ahead of the clock while this replica leads. Runs until `stop` is cancelled.
@@ -146,14 +146,14 @@ impl Oracle {
             let leadership = self.group.led().await;
             let deadline = Instant::now() + Duration::from_secs(5);
             if let Err(error) = self.renew(&leadership, deadline).await {
-                tracing::debug!(%error, "the oracle's ceiling was not raised; trying again");
+                tracing::debug!(%error, "failed to raise the oracle's ceiling; retrying");
                 tokio::time::sleep(Duration::from_millis(20)).await;
                 continue;
             }
             tokio::select! {
                 () = tokio::time::sleep(self.options.renew_interval) => {}
                 () = self.wanted.notified() => {}
-                () = leadership.over.cancelled() => *self.reign.lock() = None,
+                () = leadership.over.cancelled() => *self.term_state.lock() = None,
             }
         }
     }
@@ -163,24 +163,26 @@ impl Oracle {
         self.begin(leadership, deadline).await?;
         let now = self.clock.now();
         let (ceiling, cut) = {
-            let mut reign = self.reign.lock();
-            let Some(reign) = reign.as_mut().filter(|reign| reign.leadership.term == leadership.term) else {
+            let mut term_state = self.term_state.lock();
+            let Some(term_state) =
+                term_state.as_mut().filter(|term_state| term_state.leadership.term == leadership.term)
+            else {
                 return Ok(());
             };
-            let elapsed = reign.passed.elapsed();
-            reign.passed += elapsed;
-            reign.core.pass(elapsed);
-            if !reign.core.wants_ceiling(now, self.options.ceiling_ahead_ms) {
+            let elapsed = term_state.passed.elapsed();
+            term_state.passed += elapsed;
+            term_state.core.pass(elapsed);
+            if !term_state.core.wants_ceiling(now, self.options.ceiling_ahead_ms) {
                 return Ok(());
             }
-            reign.core.next_ceiling(now, self.options.ceiling_ahead_ms, self.options.max_clock_step_ms)
+            term_state.core.next_ceiling(now, self.options.ceiling_ahead_ms, self.options.max_clock_step_ms)
         };
         if cut {
             self.stats.clock_jumps.fetch_add(1, Ordering::Relaxed);
             tracing::warn!(
                 now_ms = now.unix_ms(),
                 ceiling_ms = ceiling.unix_ms(),
-                "this node's clock is far ahead of the timestamps issued so far; they follow in steps"
+                "this node's clock is far ahead of the timestamps issued so far; timestamps will catch up in steps"
             );
         }
         if !guards::on(Guard::CeilingCommitted) {
@@ -190,7 +192,7 @@ impl Oracle {
         let command = Command::SetCeiling(ceiling).encode(leadership.term)?;
         match self.group.propose(leadership, command, deadline).await? {
             ControlReply::Done => {}
-            // A ceiling that did not rise licenses nobody, unless this term raised it before.
+            // An unchanged ceiling is valid only if it was set in this term.
             ControlReply::AlreadyDone if self.group.fsm().state().oracle_ceiling.term == leadership.term => {}
             reply @ (ControlReply::AlreadyDone | ControlReply::Refused(_) | ControlReply::Catalog(_)) => {
                 let message = format!("the ceiling was not raised: {reply:?}; nothing was issued");
@@ -201,25 +203,28 @@ impl Oracle {
         Ok(())
     }
 
-    /// Takes note of a ceiling that is applied in the term of `leadership`.
+    /// Records a ceiling that was applied in the term of `leadership`.
     fn raise(&self, leadership: &Leadership, ceiling: PhysicalMs) {
-        if let Some(reign) = self.reign.lock().as_mut().filter(|reign| reign.leadership.term == leadership.term) {
-            reign.core.raise_ceiling(ceiling);
+        if let Some(term_state) =
+            self.term_state.lock().as_mut().filter(|term_state| term_state.leadership.term == leadership.term)
+        {
+            term_state.core.raise_ceiling(ceiling);
         }
         self.raised.notify_waiters();
     }
 
-    /// Starts from the replicated ceiling when a leadership begins: after the proof, everything that earlier leaders
+    /// Initializes a new leadership from the replicated ceiling. The proof ensures that everything earlier leaders
     /// committed is applied here.
     async fn begin(&self, leadership: &Arc<Leadership>, deadline: Instant) -> Result<(), Error> {
-        let known = self.reign.lock().as_ref().is_some_and(|reign| reign.leadership.term == leadership.term);
+        let known =
+            self.term_state.lock().as_ref().is_some_and(|term_state| term_state.leadership.term == leadership.term);
         if known {
             return Ok(());
         }
         self.group.prove_leadership(leadership, deadline).await?;
         let previous = self.group.fsm().state().oracle_ceiling.physical;
         let core = OracleCore::new(previous);
-        *self.reign.lock() = Some(Reign { leadership: Arc::clone(leadership), core, passed: Instant::now() });
+        *self.term_state.lock() = Some(TermState { leadership: Arc::clone(leadership), core, passed: Instant::now() });
         Ok(())
     }
 }

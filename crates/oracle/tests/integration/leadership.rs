@@ -1,4 +1,4 @@
-//! The oracle on a leader that is cut off from its group.
+//! The oracle on a leader that is partitioned from its group.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -8,7 +8,7 @@ use drover_oracle::{Oracle, OracleCore, OracleOptions};
 use drover_raftgroup::GroupOptions;
 use tokio_util::sync::CancellationToken;
 
-use crate::support::cluster::{Cluster, patient};
+use crate::support::cluster::{Cluster, long_timeouts};
 use crate::support::soon;
 
 fn ms(ms: u64) -> PhysicalMs {
@@ -19,7 +19,7 @@ fn within(ms: u64) -> Instant {
     Instant::now() + Duration::from_millis(ms)
 }
 
-/// An oracle that has issued, on the leader; it runs until the token is cancelled.
+/// Starts an oracle on the leader and issues one timestamp. The oracle runs until the token is cancelled.
 async fn oracle(cluster: &Cluster, leader: u64) -> (Arc<Oracle>, Arc<ManualClock>, CancellationToken) {
     let clock = Arc::new(ManualClock::new(ms(10_000)));
     let oracle = Oracle::new(Arc::clone(cluster.group(leader)), clock.clone(), OracleOptions::default());
@@ -32,28 +32,28 @@ async fn oracle(cluster: &Cluster, leader: u64) -> (Arc<Oracle>, Arc<ManualClock
 #[tokio::test(flavor = "multi_thread")]
 async fn h29_a_deposed_oracle_issues_nothing() {
     let dir = tempfile::tempdir().unwrap();
-    let cluster = Cluster::found(dir.path(), 3, patient()).await;
+    let cluster = Cluster::found(dir.path(), 3, long_timeouts()).await;
     let [leader, a, b] = cluster.roles();
     let (oracle, _clock, stop) = oracle(&cluster, leader).await;
     cluster.cut(leader, a);
     cluster.cut(leader, b);
     cluster.elected(a, &[a, b], "k", "v").await;
-    assert!(oracle.is_leader(), "it does not know yet");
+    assert!(oracle.is_leader(), "the old leader does not know of its successor yet");
     let issued = oracle.timestamps(1, within(100)).await;
     assert!(issued.is_err(), "{issued:?}");
     stop.cancel();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn time_goes_on_while_the_clock_is_behind() {
+async fn time_advances_while_the_clock_is_behind() {
     let dir = tempfile::tempdir().unwrap();
-    let cluster = Cluster::found(dir.path(), 3, patient()).await;
+    let cluster = Cluster::found(dir.path(), 3, long_timeouts()).await;
     let [leader, ..] = cluster.roles();
     let (oracle, clock, stop) = oracle(&cluster, leader).await;
     clock.set(ms(0));
     let until = soon();
     while oracle.timestamps(1, until).await.unwrap().physical() < ms(10_500) {
-        assert!(Instant::now() < until, "time stands still");
+        assert!(Instant::now() < until, "timestamps do not advance");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     stop.cancel();
@@ -62,11 +62,11 @@ async fn time_goes_on_while_the_clock_is_behind() {
 #[tokio::test(flavor = "multi_thread")]
 async fn h29_a_ceiling_counts_once_it_is_committed() {
     let dir = tempfile::tempdir().unwrap();
-    let options = GroupOptions { election_max_ms: 4_000, ..patient() };
+    let options = GroupOptions { election_max_ms: 4_000, ..long_timeouts() };
     let cluster = Cluster::found(dir.path(), 3, options).await;
     let [leader, a, b] = cluster.roles();
     let (oracle, clock, stop) = oracle(&cluster, leader).await;
-    // It still has its lease, and cannot commit any more.
+    // The leader still has its lease but can no longer commit.
     cluster.cut(leader, a);
     cluster.cut(leader, b);
     clock.set(ms(20_000));
