@@ -1,8 +1,8 @@
 //! The sending side of one replication stream.
 //!
-//! Requests go out while earlier ones wait for their answers, bounded in number for each stream and in bytes for each
-//! peer. The first request is polled before the connection is asked for: openraft's back-off sleeps inside the stream
-//! of requests, and a stream that fails without polling it would be called again at once, for ever.
+//! Requests are pipelined, with a limit on their number per stream and on their bytes per peer. The stream polls its
+//! first request before it gets a connection: openraft's backoff sleeps inside the request stream, so a stream that
+//! failed without polling it would be retried in a tight loop.
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
@@ -28,40 +28,40 @@ use crate::link::LinkStream;
 use crate::options::Tuning;
 use crate::outbox::Slot;
 use crate::peer::Peer;
-use crate::pending::Answer;
+use crate::pending::LinkBody;
 
-/// Requests of one stream that the receiving side keeps for its Raft. The sender's window is never larger.
+/// Maximum number of requests that the receiver buffers per stream. The sender's window is never larger.
 pub(crate) const MAX_WINDOW: usize = 1_024;
 
-/// An answer, or why there are no more.
+/// A response, or the error that ends the stream.
 pub(crate) type Item = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
-/// A request on its way out.
+/// A request that has not been sent yet.
 struct Outgoing {
     message: v1::LinkMessage,
     span: AppendSpan,
 }
 
-/// Room for a request: in the peer's window and in the queue of the link.
-type Room = Result<(OwnedSemaphorePermit, Slot), crate::outbox::Closed>;
+/// Capacity for one request, in both the peer's window and the link's queue.
+type Reservation = Result<(OwnedSemaphorePermit, Slot), crate::outbox::Closed>;
 
-/// A request that waits for its answer.
-struct Unanswered {
+/// A request that awaits its response.
+struct InFlight {
     span: AppendSpan,
     since: Instant,
-    _room: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 struct Flow<S> {
     peer: Arc<Peer>,
     tuning: Tuning,
-    /// `None` when it has ended.
+    /// The input stream, or `None` once it has ended.
     requests: Option<S>,
     stream: LinkStream,
     outgoing: VecDeque<Outgoing>,
-    /// Waits for room for the first of `outgoing`.
-    reserving: Option<BoxFuture<'static, Room>>,
-    unanswered: VecDeque<Unanswered>,
+    /// Reserves capacity for the first request in `outgoing`.
+    reserving: Option<BoxFuture<'static, Reservation>>,
+    in_flight: VecDeque<InFlight>,
 }
 
 /// Runs a replication stream to a peer, if it is known. `connect` bounds the wait for a connection.
@@ -102,47 +102,48 @@ where
         let peer = peer.map_err(unreachable)?;
         let connection = peer.connection(Instant::now() + connect).await.map_err(unreachable)?;
         let stream = connection.bulk.open_stream().ok_or_else(lost)?;
-        let open = stream.message(Answer::AppendOpen(v1::AppendOpen { group_id: group.0, replica_id: replica.0 }));
+        let open = stream.message(LinkBody::AppendOpen(v1::AppendOpen { group_id: group.0, replica_id: replica.0 }));
         let queued = tokio::time::timeout(stall(&tuning), stream.outbox().send(open)).await;
         match queued {
             Ok(Ok(())) => {}
             Ok(Err(_)) => return Err(lost()),
-            Err(_) => return Err(unreachable("the link does not move")),
+            Err(_) => return Err(unreachable("the link is stalled")),
         }
-        let (outgoing, unanswered) = (VecDeque::new(), VecDeque::new());
-        Ok(Self { peer, tuning, requests: Some(requests), stream, outgoing, reserving: None, unanswered })
+        let (outgoing, in_flight) = (VecDeque::new(), VecDeque::new());
+        Ok(Self { peer, tuning, requests: Some(requests), stream, outgoing, reserving: None, in_flight })
     }
 
     fn enqueue(&mut self, request: AppendEntriesRequest<TypeConfig>) {
         for part in split_append(request, self.tuning.append_bytes) {
-            let message = self.stream.message(Answer::AppendRequest(encode_append(&part)));
+            let message = self.stream.message(LinkBody::AppendRequest(encode_append(&part)));
             self.outgoing.push_back(Outgoing { message, span: AppendSpan::of(&part) });
         }
     }
 
-    /// The next answer, sending requests meanwhile. Ends after an answer that ends the stream.
+    /// Returns the next response, sending requests while it waits. Gives `self` back unless the response ends the
+    /// stream.
     async fn next(mut self) -> Option<(Item, Option<Self>)> {
         loop {
             if let Err(error) = self.start_reserving() {
                 return Some((Err(error), None));
             }
-            if self.requests.is_none() && self.outgoing.is_empty() && self.unanswered.is_empty() {
+            if self.requests.is_none() && self.outgoing.is_empty() && self.in_flight.is_empty() {
                 return None;
             }
-            let oldest = self.unanswered.front().map(|request| request.since);
+            let oldest = self.in_flight.front().map(|request| request.since);
             tokio::select! {
                 biased;
-                answer = self.stream.answer() => match self.answered(answer) {
+                response = self.stream.response() => match self.handle_response(response) {
                     ControlFlow::Continue(Some(acknowledged)) => return Some((Ok(Ok(acknowledged)), Some(self))),
                     ControlFlow::Continue(None) => {}
                     ControlFlow::Break(last) => return Some((last, None)),
                 },
                 () = tokio::time::sleep_until(oldest.unwrap_or_else(Instant::now) + stall(&self.tuning)),
-                    if oldest.is_some() => return Some((Err(unreachable("no answer to appends")), None)),
-                room = wait(&mut self.reserving), if self.reserving.is_some() => {
+                    if oldest.is_some() => return Some((Err(unreachable("an append timed out")), None)),
+                capacity = wait(&mut self.reserving), if self.reserving.is_some() => {
                     self.reserving = None;
-                    match room {
-                        Ok((room, slot)) => self.send(room, slot),
+                    match capacity {
+                        Ok((capacity, slot)) => self.send(capacity, slot),
                         Err(_) => return Some((Err(lost()), None)),
                     }
                 }
@@ -156,41 +157,41 @@ where
         }
     }
 
-    /// Starts to wait for room for the next request, if the window of the stream is open.
+    /// Starts reserving capacity for the next request if the stream's window is open.
     fn start_reserving(&mut self) -> Result<(), RPCError<TypeConfig>> {
         let window = self.tuning.append_window.clamp(1, MAX_WINDOW);
         let Some(next) = self.outgoing.front() else { return Ok(()) };
-        if self.reserving.is_some() || self.unanswered.len() >= window {
+        if self.reserving.is_some() || self.in_flight.len() >= window {
             return Ok(());
         }
         self.stream.check_size(&next.message).map_err(unreachable)?;
         let bytes = next.message.encoded_len();
         let permits = u32::try_from(bytes.clamp(1, self.tuning.append_window_bytes.max(1))).unwrap_or(u32::MAX);
-        let (room, outbox) = (Arc::clone(&self.peer.append_room), self.stream.outbox());
+        let (capacity, outbox) = (Arc::clone(&self.peer.append_capacity), self.stream.outbox());
         self.reserving = Some(Box::pin(async move {
-            let room = room.acquire_many_owned(permits).await.map_err(|_| crate::outbox::Closed)?;
-            Ok((room, outbox.reserve(bytes).await?))
+            let capacity = capacity.acquire_many_owned(permits).await.map_err(|_| crate::outbox::Closed)?;
+            Ok((capacity, outbox.reserve(bytes).await?))
         }));
         Ok(())
     }
 
-    fn send(&mut self, room: OwnedSemaphorePermit, slot: Slot) {
+    fn send(&mut self, capacity: OwnedSemaphorePermit, slot: Slot) {
         if let Some(Outgoing { message, span }) = self.outgoing.pop_front() {
-            self.stream.expect_answer();
-            self.unanswered.push_back(Unanswered { span, since: Instant::now(), _room: room });
+            self.stream.expect_response();
+            self.in_flight.push_back(InFlight { span, since: Instant::now(), _permit: capacity });
             slot.send(message);
         }
     }
 
-    /// What the oldest request was answered with: up to where the peer has the log, if the stream goes on. `None`: the answer to the
-    /// next request will say the same.
-    fn answered(&mut self, answer: Option<v1::AppendResponse>) -> ControlFlow<Item, Option<Option<LogId>>> {
-        let Some(answer) = answer else { return ControlFlow::Break(Err(lost())) };
-        let Some(request) = self.unanswered.pop_front() else {
-            return ControlFlow::Break(Err(refused(&MessageError::Remote(answer.error))));
+    /// Handles the response to the oldest request. If the stream continues, returns the peer's matched log id, or
+    /// `None` if the next response will acknowledge the same id.
+    fn handle_response(&mut self, response: Option<v1::AppendResponse>) -> ControlFlow<Item, Option<Option<LogId>>> {
+        let Some(response) = response else { return ControlFlow::Break(Err(lost())) };
+        let Some(request) = self.in_flight.pop_front() else {
+            return ControlFlow::Break(Err(refused(&MessageError::Remote(response.error))));
         };
-        match decode_stream_result(&answer, request.span) {
-            Ok(Ok(acknowledged)) if self.is_said_again(acknowledged) && guards::on(Guard::LateAnswersAreOld) => {
+        match decode_stream_result(&response, request.span) {
+            Ok(Ok(acknowledged)) if self.next_request_ends_at(acknowledged) && guards::on(Guard::LateAnswersAreOld) => {
                 ControlFlow::Continue(None)
             }
             Ok(Ok(acknowledged)) => ControlFlow::Continue(Some(acknowledged)),
@@ -199,18 +200,20 @@ where
         }
     }
 
-    /// Whether the next request ends where this answer does, as one that only tells what is committed does.
+    /// Whether the next request ends at the log id that this response acknowledges, as a request that only carries the
+    /// commit index does.
     ///
-    /// openraft goes by log ids alone: it takes the answer for one to that request as well, and counts the lease from when that was
-    /// made. After a cut, the old answers of two followers would so make a leader trust its lease that others have replaced.
-    fn is_said_again(&self, acknowledged: Option<LogId>) -> bool {
-        let unanswered = self.unanswered.front().map(|request| request.span);
-        let next = unanswered.or_else(|| self.outgoing.front().map(|request| request.span));
+    /// openraft matches responses by log id alone. It would count this response for the next request too, and start the
+    /// lease when that request was created. After a partition, delayed responses from two followers could then renew
+    /// the lease of a deposed leader.
+    fn next_request_ends_at(&self, acknowledged: Option<LogId>) -> bool {
+        let in_flight = self.in_flight.front().map(|request| request.span);
+        let next = in_flight.or_else(|| self.outgoing.front().map(|request| request.span));
         next.is_some_and(|next| next.last <= acknowledged)
     }
 }
 
-async fn wait(reserving: &mut Option<BoxFuture<'static, Room>>) -> Room {
+async fn wait(reserving: &mut Option<BoxFuture<'static, Reservation>>) -> Reservation {
     match reserving {
         Some(reserving) => reserving.await,
         None => std::future::pending().await,
@@ -236,7 +239,7 @@ fn unreachable(error: impl ToString) -> RPCError<TypeConfig> {
     RPCError::Unreachable(Unreachable::from_string(error))
 }
 
-/// An answer that makes no sense, or says that the peer's replica is not there: not to be repeated at once.
+/// Maps an invalid response or a missing replica to an error that makes openraft back off.
 fn refused(error: &MessageError) -> RPCError<TypeConfig> {
     unreachable(error)
 }

@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-/// Waits between attempts to connect: they double up to a bound, and each is a random part of that.
+/// Capped exponential backoff with jitter, for connection attempts.
 #[derive(Debug, Clone)]
 pub(crate) struct Backoff {
     min_ms: u64,
@@ -13,7 +13,7 @@ impl Backoff {
         Self { min_ms: min_ms.max(1), max_ms: max_ms.max(min_ms).max(1), failures: 0 }
     }
 
-    /// The next wait. `random` is uniform over all numbers.
+    /// Returns the next delay. `random` must be uniform over all of `u64`.
     pub(crate) fn next(&mut self, random: u64) -> Duration {
         let ceiling = self.min_ms.saturating_mul(1 << self.failures.min(20)).min(self.max_ms);
         self.failures = self.failures.saturating_add(1);
@@ -21,7 +21,7 @@ impl Backoff {
         Duration::from_millis(half + random % (ceiling - half + 1))
     }
 
-    /// After a success, or when the peer has moved.
+    /// Resets the delay, after a success or an address change.
     pub(crate) fn reset(&mut self) {
         self.failures = 0;
     }

@@ -1,5 +1,5 @@
-//! Raft's messages to prost and back. What arrives is checked for what openraft takes for granted, so that a confused
-//! peer gets an error instead of tripping an assertion.
+//! Converts Raft messages to and from protobuf. Decoding validates openraft's assumptions, so a malformed message from
+//! a peer yields an error instead of tripping an assertion.
 
 use bytes::Bytes;
 use drover_rafttypes::{
@@ -13,23 +13,23 @@ use openraft::raft::{
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 
-/// Why a message is not one that a peer of this version sends. Nothing was changed.
+/// Why a peer's message cannot be used. Nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum MessageError {
-    /// A part cannot be decoded.
+    /// A field cannot be decoded.
     #[error(transparent)]
     Codec(#[from] CodecError),
-    /// The parts do not fit each other.
+    /// The fields contradict each other.
     #[error("{0}")]
     Inconsistent(&'static str),
-    /// The peer answered with an error.
-    #[error("the peer answers: {0}")]
+    /// The peer returned an error.
+    #[error("the peer returned an error: {0}")]
     Remote(String),
 }
 
 use MessageError::Inconsistent;
 
-/// What an append request covers: its answer is judged by it.
+/// The log range of an append request, used to validate its response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct AppendSpan {
     pub(crate) prev: Option<LogId>,
@@ -51,13 +51,13 @@ fn vote_of(vote: Option<&pb::Vote>) -> Result<Vote, CodecError> {
     Ok(decode_vote(missing(vote, "vote")?))
 }
 
-/// The vote of a leader from a message.
+/// Decodes a vote that must belong to an elected leader.
 pub(crate) fn leader_vote(vote: Option<&pb::Vote>) -> Result<Vote, MessageError> {
     let vote = vote_of(vote)?;
-    if vote.committed { Ok(vote) } else { Err(Inconsistent("the vote is not that of an elected leader")) }
+    if vote.committed { Ok(vote) } else { Err(Inconsistent("the vote does not belong to an elected leader")) }
 }
 
-/// Splits a request so that the entries of each part have at most about `bytes`, or are one entry.
+/// Splits a request into parts that each hold at most about `bytes` of entries, or a single entry.
 pub(crate) fn split_append(
     mut request: AppendEntriesRequest<TypeConfig>,
     bytes: usize,
@@ -100,9 +100,9 @@ pub(crate) fn encode_append(request: &AppendEntriesRequest<TypeConfig>) -> v1::A
     }
 }
 
-/// An entry from a message, with a command of its own. As it comes, that is a part of what its connection has read in one go, all of
-/// which would stay in memory for as long as the log keeps the entry there.
-fn decode_own_entry(message: pb::RaftEntry) -> Result<Entry, CodecError> {
+/// Decodes an entry and copies its command. The original is a slice of the connection's read buffer, and would keep the
+/// whole buffer alive while the log caches the entry.
+fn decode_owned_entry(message: pb::RaftEntry) -> Result<Entry, CodecError> {
     let mut entry = decode_entry(message)?;
     if let openraft::EntryPayload::Normal(command) = &mut entry.payload {
         command.0 = Bytes::copy_from_slice(&command.0);
@@ -113,16 +113,16 @@ fn decode_own_entry(message: pb::RaftEntry) -> Result<Entry, CodecError> {
 pub(crate) fn decode_append(request: v1::AppendRequest) -> Result<AppendEntriesRequest<TypeConfig>, MessageError> {
     let vote = leader_vote(request.vote.as_ref())?;
     let prev_log_id = request.prev_log_id.as_ref().map(decode_log_id);
-    let entries: Vec<_> = request.entries.into_iter().map(decode_own_entry).collect::<Result<_, _>>()?;
+    let entries: Vec<_> = request.entries.into_iter().map(decode_owned_entry).collect::<Result<_, _>>()?;
     let mut before = prev_log_id;
     for entry in &entries {
         let id = entry.log_id;
         let index = before.map_or(Some(0), |b| b.index.checked_add(1));
         if index != Some(id.index) {
-            return Err(Inconsistent("the entries do not follow each other"));
+            return Err(Inconsistent("the entries are not consecutive"));
         }
         if before.is_some_and(|b| b.leader_id > id.leader_id) || *id.leader_id > vote.leader_id.term {
-            return Err(Inconsistent("the terms of the entries fall, or exceed the leader's"));
+            return Err(Inconsistent("the entry terms decrease or exceed the leader's term"));
         }
         before = Some(id);
     }
@@ -167,7 +167,7 @@ pub(crate) fn encode_append_response(response: &AppendEntriesResponse<TypeConfig
     }
 }
 
-/// The answer to a request of a stream.
+/// Decodes and validates the response to a streamed append.
 pub(crate) fn decode_stream_result(
     response: &v1::AppendResponse,
     span: AppendSpan,
@@ -183,15 +183,15 @@ pub(crate) fn decode_stream_result(
         }
         Kind::Conflict => match span.prev {
             Some(prev) => Ok(Err(StreamAppendError::Conflict(prev))),
-            None => Err(Inconsistent("the peer refuses a request that fits every log")),
+            None => Err(Inconsistent("the peer reported a conflict at the start of the log")),
         },
         Kind::HigherVote => Ok(Err(StreamAppendError::HigherVote(vote_of(response.vote.as_ref())?))),
         Kind::Failed => Err(MessageError::Remote(response.error.clone())),
-        Kind::Unspecified => Err(Inconsistent("the answer has no kind")),
+        Kind::Unspecified => Err(Inconsistent("the response has no kind")),
     }
 }
 
-/// The answer to a single append.
+/// Decodes and validates the response to a single append.
 pub(crate) fn decode_append_response(
     response: &v1::AppendResponse,
     span: AppendSpan,
@@ -213,7 +213,7 @@ pub(crate) fn encode_vote_request(request: &VoteRequest<TypeConfig>) -> v1::Vote
 pub(crate) fn decode_vote_request(request: &v1::VoteRequest) -> Result<VoteRequest<TypeConfig>, MessageError> {
     let vote = vote_of(request.vote.as_ref())?;
     if vote.committed {
-        return Err(Inconsistent("a candidate's vote cannot be that of an elected leader"));
+        return Err(Inconsistent("a candidate's vote must not be committed"));
     }
     let mut decoded = VoteRequest::new(vote, request.last_log_id.as_ref().map(decode_log_id));
     decoded.leadership_transfer = request.leadership_transfer;
@@ -273,7 +273,7 @@ pub(crate) fn decode_transfer_response(
             expected: request.last_log_id().copied(),
             actual: response.log_id.as_ref().map(decode_log_id),
         }),
-        Kind::Unspecified => return Err(Inconsistent("the answer has no kind")),
+        Kind::Unspecified => return Err(Inconsistent("the response has no kind")),
     })
 }
 
@@ -308,18 +308,18 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_does_not_keep_what_came_with_it_in_memory() {
+    fn an_entry_does_not_retain_the_receive_buffer() {
         let message = Bytes::from(encode_append(&request(None, &[(1, 0, 9)])).encode_to_vec());
         let decoded = v1::AppendRequest::decode(message.clone()).unwrap();
         let Some(pb::raft_entry::Payload::Command(shared)) = &decoded.entries[0].payload else { panic!("{decoded:?}") };
-        assert!(message.as_ptr_range().contains(&shared.as_ptr()), "commands are not taken over as they came");
+        assert!(message.as_ptr_range().contains(&shared.as_ptr()), "prost no longer shares the buffer");
         let appended = decode_append(decoded).unwrap();
         let Payload::Normal(CommandBytes(own)) = &appended.entries[0].payload else { panic!("{appended}") };
         assert!(own.len() == 9 && !message.as_ptr_range().contains(&own.as_ptr()));
     }
 
     #[test]
-    fn an_append_that_raft_would_choke_on_is_refused() {
+    fn an_inconsistent_append_is_refused() {
         let good = request(Some((2, 4)), &[(2, 5, 1), (3, 6, 1)]);
         assert!(decode_append(encode_append(&good)).is_ok());
         let mut candidate = good.clone();
@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_does_not_fit_its_request_is_not_believed() {
+    fn a_response_that_contradicts_its_request_is_rejected() {
         let span = AppendSpan { prev: Some(log_id(1, 4)), last: Some(log_id(1, 6)) };
         let first = AppendSpan { prev: None, last: None };
         let success = |log_id| encode_stream_result(&Ok(log_id));
@@ -350,7 +350,7 @@ mod tests {
         assert_eq!(
             decode_stream_result(&conflict, span),
             Ok(Err(StreamAppendError::Conflict(log_id(1, 4)))),
-            "the conflict is where this node asked, whatever the peer says"
+            "the conflict position comes from the request, not from the peer"
         );
         assert!(decode_stream_result(&conflict, first).is_err());
         assert!(decode_stream_result(&v1::AppendResponse::default(), span).is_err());
@@ -360,22 +360,22 @@ mod tests {
 
     #[test]
     fn votes_and_transfers_round_trip() {
-        let mut ask = VoteRequest::new(vote(4, false), Some(log_id(3, 8)));
-        ask.leadership_transfer = true;
-        assert_eq!(decode_vote_request(&encode_vote_request(&ask)), Ok(ask));
+        let mut vote_request = VoteRequest::new(vote(4, false), Some(log_id(3, 8)));
+        vote_request.leadership_transfer = true;
+        assert_eq!(decode_vote_request(&encode_vote_request(&vote_request)), Ok(vote_request));
         let elected = VoteRequest::new(vote(4, true), None);
         assert!(decode_vote_request(&encode_vote_request(&elected)).is_err());
-        let answer = VoteResponse::new(vote(4, true), Some(log_id(1, 1)), true);
-        assert_eq!(decode_vote_response(&encode_vote_response(&answer)), Ok(answer));
+        let response = VoteResponse::new(vote(4, true), Some(log_id(1, 1)), true);
+        assert_eq!(decode_vote_response(&encode_vote_response(&response)), Ok(response));
         let transfer = TransferLeaderRequest::new(vote(4, true), 3, Some(log_id(4, 4)));
         assert_eq!(decode_transfer(&encode_transfer(&transfer)), Ok(transfer.clone()));
-        let answers: [TransferLeaderResponse<TypeConfig>; 3] = [
+        let responses: [TransferLeaderResponse<TypeConfig>; 3] = [
             Ok(()),
             Err(TransferLeaderError::VoteChanged { expected: vote(4, true), actual: vote(5, false) }),
             Err(TransferLeaderError::LogNotFlushed { expected: Some(log_id(4, 4)), actual: None }),
         ];
-        for answer in answers {
-            assert_eq!(decode_transfer_response(&encode_transfer_response(&answer), &transfer), Ok(answer));
+        for response in responses {
+            assert_eq!(decode_transfer_response(&encode_transfer_response(&response), &transfer), Ok(response));
         }
         assert!(decode_transfer_response(&v1::TransferResponse::default(), &transfer).is_err());
     }
@@ -427,13 +427,13 @@ mod tests {
         ) {
             let last = last.map(|(term, index)| log_id(term, index));
             let vote = |committed| Vote { leader_id: LeaderId { term, voted_for: node }, committed };
-            let mut ask = VoteRequest::new(vote(false), last);
-            ask.leadership_transfer = leadership_transfer;
-            let bytes = encode_vote_request(&ask).encode_to_vec();
-            prop_assert_eq!(decode_vote_request(&v1::VoteRequest::decode(&bytes[..]).unwrap()), Ok(ask));
-            let answer = VoteResponse::new(vote(granted), last, granted);
-            let bytes = encode_vote_response(&answer).encode_to_vec();
-            prop_assert_eq!(decode_vote_response(&v1::VoteResponse::decode(&bytes[..]).unwrap()), Ok(answer));
+            let mut vote_request = VoteRequest::new(vote(false), last);
+            vote_request.leadership_transfer = leadership_transfer;
+            let bytes = encode_vote_request(&vote_request).encode_to_vec();
+            prop_assert_eq!(decode_vote_request(&v1::VoteRequest::decode(&bytes[..]).unwrap()), Ok(vote_request));
+            let response = VoteResponse::new(vote(granted), last, granted);
+            let bytes = encode_vote_response(&response).encode_to_vec();
+            prop_assert_eq!(decode_vote_response(&v1::VoteResponse::decode(&bytes[..]).unwrap()), Ok(response));
             let transfer = TransferLeaderRequest::new(vote(true), to, last);
             let bytes = encode_transfer(&transfer).encode_to_vec();
             prop_assert_eq!(decode_transfer(&v1::TransferRequest::decode(&bytes[..]).unwrap()), Ok(transfer));

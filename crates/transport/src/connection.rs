@@ -24,8 +24,8 @@ use crate::outbox::Frames;
 use crate::sessions;
 use crate::stats::PeerStats;
 
-/// One connection to one peer, with its handshake behind it and its links open. It is never mended: a lost one is
-/// replaced.
+/// A connection to one peer, with the handshake completed and the links open. A lost connection is replaced, never
+/// repaired.
 pub(crate) struct Connection {
     client: InternalClient<Channel>,
     session: Bytes,
@@ -36,13 +36,13 @@ pub(crate) struct Connection {
     /// Streamed appends.
     pub(crate) bulk: Link,
     lost: CancellationToken,
-    /// Why it was lost.
+    /// Why the connection was lost.
     cause: Arc<Mutex<String>>,
     _readers: [AbortOnDropHandle<()>; 3],
 }
 
 impl Connection {
-    /// Connects, shakes hands and opens the links. The caller bounds the time.
+    /// Connects, performs the handshake and opens the links. The caller must apply a timeout.
     pub(crate) async fn open(
         address: &str,
         to: NodeId,
@@ -57,9 +57,9 @@ impl Connection {
         let response =
             client.handshake(handshake::request(me, to, identities.get(to))).await.map_err(|s| status_to_error(&s))?;
         let response = response.into_inner();
-        let peer = handshake::judge_response(me, to, &response)?;
+        let peer = handshake::validate_response(me, to, &response)?;
         let identities = Arc::clone(identities);
-        blocking::aside(move || handshake::judge_store(&identities, peer))
+        blocking::aside(move || handshake::validate_store(&identities, peer))
             .await
             .map_err(|error| Error::definite(Reason::Internal, error.to_string()))??;
 
@@ -80,17 +80,17 @@ impl Connection {
         Ok(Self { client, session, control, operations, bulk, lost, cause, _readers: readers })
     }
 
-    /// For calls beside the links.
+    /// Returns a client for calls that do not use a link.
     pub(crate) fn client(&self) -> InternalClient<Channel> {
         self.client.clone()
     }
 
-    /// A call that carries the session.
+    /// Builds a request that carries the session.
     pub(crate) fn request<T>(&self, message: T) -> tonic::Request<T> {
         with_session(message, &self.session)
     }
 
-    /// Returns when the connection is lost, and why.
+    /// Waits until the connection is lost, and returns the cause.
     pub(crate) async fn lost(&self) -> String {
         self.lost.cancelled().await;
         self.cause.lock().clone()
@@ -150,7 +150,10 @@ async fn connect(address: &str, tuning: &Tuning) -> Result<Channel, Error> {
         Error::definite(Reason::Unavailable, format!("no connection to {address}: {error}; nothing was changed"))
     };
     let endpoint = endpoint(address, tuning).map_err(|error| {
-        Error::definite(Reason::InvalidArgument, format!("{address:?} is not an address: {error}; nothing was changed"))
+        Error::definite(
+            Reason::InvalidArgument,
+            format!("{address:?} is not a valid address: {error}; nothing was changed"),
+        )
     })?;
     if is_simulated() {
         return net::connect(endpoint).await.map_err(|error| unavailable(&error));

@@ -3,32 +3,32 @@ use std::fmt;
 use drover_keys::NodeId;
 use drover_kv::{Error, Reason};
 
-/// Whether a failed call can have reached the peer.
+/// Whether a failed call may have reached the peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Sent {
-    /// It has not and will not.
+    /// The call has not reached the peer and never will.
     NotSent,
-    /// It may have.
+    /// The call may have reached the peer.
     Unknown,
 }
 
-/// Why a call to a peer has no answer.
+/// Why a call to a peer got no response.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("call to node {node} failed: {message}")]
 pub struct CallError {
     /// The peer.
     pub node: NodeId,
-    /// Whether the peer can have seen it.
+    /// Whether the peer may have received the request.
     pub sent: Sent,
-    /// What to tell a caller.
+    /// The reason code to report to the caller.
     pub reason: Reason,
-    /// A sentence for people.
+    /// A human-readable description.
     pub message: String,
 }
 
 impl CallError {
     pub(crate) fn not_sent(node: NodeId, reason: Reason, message: impl fmt::Display) -> Self {
-        // Why there is no connection may be unknown; that nothing was sent is not.
+        // The connection attempt may have had an unknown outcome, but this call was definitely not sent.
         let reason = if reason == Reason::TimeoutIndefinite { Reason::Unavailable } else { reason };
         Self { node, sent: Sent::NotSent, reason, message: message.to_string() }
     }
@@ -47,7 +47,7 @@ impl From<CallError> for Error {
     }
 }
 
-/// Why a group's Raft could not answer: it has stopped. The sentence goes to the peer.
+/// A group's Raft has stopped and cannot respond. The message is sent to the peer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct EndpointError(pub String);

@@ -1,4 +1,4 @@
-//! What the fuzz targets run of this crate's private decoders. No part of the API.
+//! Entry points that let the fuzz targets run this crate's private decoders. Not part of the API.
 
 use drover_keys::{ClusterId, NodeId, StoreId};
 use drover_rafttypes::{decode_snapshot_meta, encode_snapshot_meta};
@@ -12,17 +12,17 @@ use crate::codec::{self, AppendSpan};
 use crate::options::{LeaseTerms, PeerOptions, Tuning};
 use crate::{handshake, identities, snapshot};
 
-/// Whether the bytes are the file of the peers' identities.
+/// Whether the bytes are a valid peer identity file.
 ///
 /// # Panics
-/// If what was read is written in another way.
+/// If re-encoding yields different bytes.
 pub fn peers(bytes: &[u8]) -> bool {
     let Ok(known) = identities::decode(bytes) else { return false };
     assert_eq!(identities::encode(&known), bytes);
     true
 }
 
-/// Files of peers' identities.
+/// Seed inputs: peer identity files.
 pub fn peer_files() -> Vec<Vec<u8>> {
     let two = [(NodeId(1), StoreId([1; 16])), (NodeId(7), StoreId([0xfe; 16]))].into();
     vec![identities::encode(&two), identities::encode(&Default::default())]
@@ -41,67 +41,67 @@ fn node(id: u64) -> PeerOptions {
     }
 }
 
-/// Whether the bytes are either half of a handshake between node 2 and node 1.
+/// Whether the bytes are a valid handshake request or response to node 1.
 ///
 /// # Panics
-/// If somebody else is taken for node 2.
+/// If a handshake with the wrong node or cluster id is accepted.
 pub fn handshake(bytes: &[u8]) -> bool {
     let me = node(1);
     let request = v1::HandshakeRequest::decode(bytes).ok();
-    let asks = request.is_some_and(|request| {
-        handshake::judge_request(&me, &request).is_ok_and(|peer| {
+    let valid_request = request.is_some_and(|request| {
+        handshake::validate_request(&me, &request).is_ok_and(|peer| {
             assert_eq!((peer.node.0, request.to_node, &request.cluster_id[..]), (request.node_id, 1, &[9; 16][..]));
             true
         })
     });
     let response = v1::HandshakeResponse::decode(bytes).ok();
-    let answers = response.is_some_and(|response| {
-        handshake::judge_response(&me, NodeId(2), &response).is_ok_and(|peer| {
+    let valid_response = response.is_some_and(|response| {
+        handshake::validate_response(&me, NodeId(2), &response).is_ok_and(|peer| {
             assert_eq!((peer.node.0, response.node_id, &response.cluster_id[..]), (2, 2, &[9; 16][..]));
             true
         })
     });
-    asks || answers
+    valid_request || valid_response
 }
 
-/// Both halves of a handshake.
+/// Seed inputs: a handshake request and response.
 pub fn handshakes() -> Vec<Vec<u8>> {
     let request = handshake::request(&node(2), NodeId(1), Some(StoreId([1; 16])));
     let response = handshake::response(&node(2), vec![5; 16].into());
     vec![request.encode_to_vec(), response.encode_to_vec()]
 }
 
-/// Whether the bytes are an offer of a snapshot.
+/// Whether the bytes are a valid snapshot offer.
 ///
 /// # Panics
-/// If what was read does not survive being written and read again.
+/// If the decoded offer does not round-trip.
 pub fn snapshot_offer(bytes: &[u8]) -> bool {
     let Ok(offer) = v1::OfferSnapshotRequest::decode(bytes) else { return false };
     let meta = offer.meta.as_ref().and_then(|meta| decode_snapshot_meta(meta).ok());
     let (Some(meta), Ok(_)) = (meta, codec::leader_vote(offer.vote.as_ref())) else { return false };
     assert_eq!(decode_snapshot_meta(&encode_snapshot_meta(&meta)).as_ref(), Ok(&meta));
-    snapshot::survives(offer.files)
+    snapshot::round_trips(offer.files)
 }
 
-/// Offers of snapshots.
+/// Seed inputs: snapshot offers.
 pub fn snapshot_offers() -> Vec<Vec<u8>> {
     vec![offer().encode_to_vec()]
 }
 
-/// Whether the bytes are a chunk of a file of the offered snapshot. It is also judged with the right checksum.
+/// Whether the bytes are a valid chunk of the offered snapshot. Also validates the chunk with a corrected checksum.
 ///
 /// # Panics
-/// If a chunk is taken that reaches beyond the end of its file.
+/// If an accepted chunk extends past the end of its file.
 pub fn snapshot_chunk(bytes: &[u8]) -> bool {
     let Ok(chunk) = v1::SnapshotChunk::decode(bytes) else { return false };
-    let mended = v1::SnapshotChunk { crc: crc32c::crc32c(&chunk.data), ..chunk.clone() };
-    let fits = snapshot::takes_chunk(offer().files, &mended);
-    let taken = snapshot::takes_chunk(offer().files, &chunk);
+    let corrected = v1::SnapshotChunk { crc: crc32c::crc32c(&chunk.data), ..chunk.clone() };
+    let fits = snapshot::accepts_chunk(offer().files, &corrected);
+    let taken = snapshot::accepts_chunk(offer().files, &chunk);
     assert!(fits || !taken);
     taken
 }
 
-/// Chunks of files of the offered snapshot.
+/// Seed inputs: chunks of the offered snapshot.
 pub fn snapshot_chunks() -> Vec<Vec<u8>> {
     let chunk = |file, offset, data: &'static [u8]| {
         let crc = crc32c::crc32c(data);
@@ -110,10 +110,10 @@ pub fn snapshot_chunks() -> Vec<Vec<u8>> {
     [chunk(0, 0, b"first"), chunk(1, 297, b"end")].iter().map(Message::encode_to_vec).collect()
 }
 
-/// Whether the bytes ask, as a leader may, to install the offered snapshot.
+/// Whether the bytes are a valid request from a leader to install the offered snapshot.
 ///
 /// # Panics
-/// If a leader of an earlier term than the snapshot's is let.
+/// If a request is accepted from a leader whose term is below the snapshot's.
 pub fn snapshot_install(bytes: &[u8]) -> bool {
     let Ok(request) = v1::InstallSnapshotRequest::decode(bytes) else { return false };
     let meta = offer().meta.expect("an offer has it");
@@ -123,7 +123,7 @@ pub fn snapshot_install(bytes: &[u8]) -> bool {
     installs
 }
 
-/// Requests to install the offered snapshot.
+/// Seed inputs: requests to install the offered snapshot.
 pub fn snapshot_installs() -> Vec<Vec<u8>> {
     let vote = |term| Some(pb::Vote { term, node_id: 1, committed: true });
     let request = |term| {
@@ -150,10 +150,10 @@ fn offer() -> v1::OfferSnapshotRequest {
     }
 }
 
-/// Whether a body of a link's message that is about Raft is one that a peer sends. The other bodies are.
+/// Whether the body of a link message is a valid Raft message. Returns true for bodies without Raft content.
 ///
 /// # Panics
-/// If what was read does not survive being written and read again.
+/// If the decoded message does not round-trip.
 pub fn raft_body(body: &Body) -> bool {
     match body {
         Body::AppendRequest(request) => append(request),
@@ -194,15 +194,15 @@ pub fn raft_body(body: &Body) -> bool {
 fn append(request: &v1::AppendRequest) -> bool {
     let Ok(append) = codec::decode_append(request.clone()) else { return false };
     let written = codec::encode_append(&append);
-    let again = codec::decode_append(written.clone()).expect("what was written is accepted");
+    let again = codec::decode_append(written.clone()).expect("an encoded request decodes");
     assert_eq!(codec::encode_append(&again), written);
     for part in codec::split_append(append, 100) {
-        codec::decode_append(codec::encode_append(&part)).expect("a part of a request is a request");
+        codec::decode_append(codec::encode_append(&part)).expect("each part is a valid request");
     }
     true
 }
 
-/// The answer to a request that ended at index 9.
+/// Whether `response` is valid for a request that ended at index 9.
 fn appended(response: &v1::AppendResponse) -> bool {
     let log_id = |index| Some(drover_rafttypes::decode_log_id(&pb::LogId { term: 2, index }));
     let span = AppendSpan { prev: log_id(8), last: log_id(9) };
@@ -213,9 +213,9 @@ fn appended(response: &v1::AppendResponse) -> bool {
 fn transferred(response: &v1::TransferResponse) -> bool {
     let vote = drover_rafttypes::decode_vote(&pb::Vote { term: 3, node_id: 1, committed: true });
     let request = TransferLeaderRequest::new(vote, 2, None);
-    codec::decode_transfer_response(response, &request).is_ok_and(|answer| {
-        let again = codec::decode_transfer_response(&codec::encode_transfer_response(&answer), &request);
-        assert_eq!(again, Ok(answer));
+    codec::decode_transfer_response(response, &request).is_ok_and(|decoded| {
+        let again = codec::decode_transfer_response(&codec::encode_transfer_response(&decoded), &request);
+        assert_eq!(again, Ok(decoded));
         true
     })
 }

@@ -1,4 +1,4 @@
-//! Who is who: pure checks of both halves of a handshake.
+//! Builds and validates the handshake messages with which two nodes identify each other.
 
 use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
@@ -9,14 +9,14 @@ use drover_wire::proto::v1;
 use crate::identities::{Identity, PeerIdentities};
 use crate::options::{LeaseTerms, PeerOptions};
 
-/// A peer that has proved to be the one it was taken for.
+/// The identity of a peer whose handshake passed validation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct PeerName {
     pub(crate) node: NodeId,
     pub(crate) store: StoreId,
 }
 
-pub(crate) fn request(me: &PeerOptions, to: NodeId, remembered: Option<StoreId>) -> v1::HandshakeRequest {
+pub(crate) fn request(me: &PeerOptions, to: NodeId, recorded: Option<StoreId>) -> v1::HandshakeRequest {
     v1::HandshakeRequest {
         cluster_id: Bytes::copy_from_slice(&me.cluster_id.0),
         node_id: me.node_id.0,
@@ -27,19 +27,23 @@ pub(crate) fn request(me: &PeerOptions, to: NodeId, remembered: Option<StoreId>)
         admin_address: me.admin_address.clone(),
         lease_promise_ms: me.lease.promise_ms,
         lease_trust_ms: me.lease.trust_ms,
-        to_store_id: remembered.map(|store| Bytes::copy_from_slice(&store.0)).unwrap_or_default(),
+        to_store_id: recorded.map(|store| Bytes::copy_from_slice(&store.0)).unwrap_or_default(),
     }
 }
 
-/// Why this node must not go on, if a peer of its own cluster knows another data directory under its number.
+/// Returns a fatal error for this node if a peer in the same cluster has recorded a different store id for its node id.
 pub(crate) fn replaced(me: &PeerOptions, request: &v1::HandshakeRequest) -> Option<Error> {
-    let remembered: [u8; 16] = request.to_store_id.as_ref().try_into().ok()?;
+    let recorded: [u8; 16] = request.to_store_id.as_ref().try_into().ok()?;
     let meant = request.cluster_id == me.cluster_id.0.as_slice() && request.to_node == me.node_id.0;
-    (meant && remembered != me.store_id.0).then(|| {
+    (meant && recorded != me.store_id.0).then(|| {
         wrong_node(format!(
-            "node {} knows another data directory of node {} ({}, this one is {}): the disk of this node was wiped or replaced, \
-             and it must join under a new id, after node {} was removed",
-            request.node_id, me.node_id, StoreId(remembered), me.store_id, me.node_id
+            "node {} has recorded a different data directory for node {} ({}, this one is {}): the disk of this \
+             node was wiped or replaced, and it must join under a new id after node {} is removed",
+            request.node_id,
+            me.node_id,
+            StoreId(recorded),
+            me.store_id,
+            me.node_id
         ))
     })
 }
@@ -57,31 +61,31 @@ pub(crate) fn response(me: &PeerOptions, session: Bytes) -> v1::HandshakeRespons
     }
 }
 
-/// Judges who calls, before the peer's data directory is compared with what is remembered.
+/// Validates a handshake request. [`validate_store`] checks the peer's store id afterwards.
 ///
 /// # Errors
 /// `WRONG_CLUSTER`, `WRONG_NODE`, `INVALID_ARGUMENT`; definite.
-pub(crate) fn judge_request(me: &PeerOptions, request: &v1::HandshakeRequest) -> Result<PeerName, Error> {
+pub(crate) fn validate_request(me: &PeerOptions, request: &v1::HandshakeRequest) -> Result<PeerName, Error> {
     same_cluster(me, &request.cluster_id)?;
     if request.to_node != me.node_id.0 {
         return Err(wrong_node(format!(
-            "node {} was looked for here, this is node {}; correct the address book of node {}",
+            "the handshake was for node {} but reached node {}; correct the address book of node {}",
             request.to_node, me.node_id, request.node_id
         )));
     }
     if request.node_id == me.node_id.0 {
-        return Err(wrong_node(format!("two nodes call themselves node {}; give one of them another id", me.node_id)));
+        return Err(wrong_node(format!("two nodes have the id {}; give one of them another id", me.node_id)));
     }
     let store = store_id(&request.store_id)?;
     lease_terms(me, request.node_id, request.lease_promise_ms, request.lease_trust_ms)?;
     Ok(PeerName { node: NodeId(request.node_id), store })
 }
 
-/// Judges who answered.
+/// Validates a handshake response.
 ///
 /// # Errors
 /// `WRONG_CLUSTER`, `WRONG_NODE`, `INVALID_ARGUMENT`; definite.
-pub(crate) fn judge_response(
+pub(crate) fn validate_response(
     me: &PeerOptions,
     to: NodeId,
     response: &v1::HandshakeResponse,
@@ -89,7 +93,7 @@ pub(crate) fn judge_response(
     same_cluster(me, &response.cluster_id)?;
     if response.node_id != to.0 {
         return Err(wrong_node(format!(
-            "node {to} was called, node {} answered; correct its address",
+            "expected node {to} but reached node {}; correct the address of node {to}",
             response.node_id
         )));
     }
@@ -98,21 +102,21 @@ pub(crate) fn judge_response(
     Ok(PeerName { node: to, store })
 }
 
-/// Compares the peer's data directory with what is remembered. Blocks on the disk for a new peer.
+/// Compares the peer's store id with the recorded one. Blocks on disk I/O for a new peer.
 ///
 /// # Errors
-/// `WRONG_NODE` if it was replaced, `INTERNAL` if it cannot be remembered; definite.
-pub(crate) fn judge_store(identities: &PeerIdentities, peer: PeerName) -> Result<(), Error> {
-    match identities.meet(peer.node, peer.store) {
+/// `WRONG_NODE` if the peer's data directory was replaced, `INTERNAL` if the id cannot be persisted; definite.
+pub(crate) fn validate_store(identities: &PeerIdentities, peer: PeerName) -> Result<(), Error> {
+    match identities.check_or_record(peer.node, peer.store) {
         Ok(Identity::Same) => Ok(()),
         Ok(Identity::Replaced { known }) => Err(wrong_node(format!(
-            "the data directory of node {} was replaced: it is {}, {known} is remembered; a node that lost its data \
-             comes back under a new id",
+            "the data directory of node {} was replaced: its store id is {}, expected {known}; a node that lost its \
+             data must join under a new id",
             peer.node, peer.store
         ))),
         Err(error) => Err(Error::definite(
             Reason::Internal,
-            format!("the identity of node {} cannot be remembered: {error}; nothing was changed", peer.node),
+            format!("failed to persist the identity of node {}: {error}; nothing was changed", peer.node),
         )),
     }
 }
@@ -124,8 +128,11 @@ fn same_cluster(me: &PeerOptions, theirs: &[u8]) -> Result<(), Error> {
     let theirs = <[u8; 16]>::try_from(theirs).map_or_else(|_| "none".to_owned(), |id| ClusterId(id).to_string());
     Err(Error::definite(
         Reason::WrongCluster,
-        // The peer reads this as well.
-        format!("node {} belongs to cluster {}, its peer to {theirs}; nothing was changed", me.node_id, me.cluster_id),
+        // Both nodes log this message, so it avoids "this node".
+        format!(
+            "node {} belongs to cluster {}, but its peer to {theirs}; nothing was changed",
+            me.node_id, me.cluster_id
+        ),
     ))
 }
 
@@ -135,19 +142,19 @@ fn lease_terms(me: &PeerOptions, node: u64, promise_ms: u64, trust_ms: u64) -> R
         return Ok(());
     }
     let message = format!(
-        "leaders on one of the nodes {} and {node} would trust a lease for as long as voters on the other keep their promise, or \
-         longer ({} and {trust_ms} ms, {} and {promise_ms} ms); nothing was changed. A leader trusts for \
-         raft.election_max_ms less raft.lease_margin_ms, a voter promises raft.election_max_ms: change them node by node so \
-         that every trust stays below every promise",
+        "nodes {} and {node} have incompatible lease settings: leaders trust a lease for {} and {trust_ms} ms, and \
+         voters promise {} and {promise_ms} ms; nothing was changed. The lease is raft.election_max_ms minus \
+         raft.lease_margin_ms, and the promise is raft.election_max_ms. Change them one node at a time so \
+         that every lease stays shorter than every promise",
         me.node_id, ours.trust_ms, ours.promise_ms
     );
     Err(Error::definite(Reason::FailedPrecondition, message))
 }
 
 fn store_id(bytes: &[u8]) -> Result<StoreId, Error> {
-    let bytes = bytes.try_into().map_err(|_| {
-        Error::definite(Reason::InvalidArgument, "store_id does not have 16 bytes; nothing was changed")
-    })?;
+    let bytes = bytes
+        .try_into()
+        .map_err(|_| Error::definite(Reason::InvalidArgument, "store_id must be 16 bytes long; nothing was changed"))?;
     Ok(StoreId(bytes))
 }
 
@@ -169,31 +176,32 @@ mod tests {
     const LEASE: LeaseTerms = LeaseTerms { promise_ms: 600, trust_ms: 500 };
 
     #[test]
-    fn a_leader_on_either_node_trusts_for_less_time_than_voters_on_the_other_promise() {
+    fn each_nodes_lease_must_be_shorter_than_the_others_promise() {
         let table = [
             ((600, 500), true),
-            // Both raised by one node first, then by the other; then the trust.
+            // A rolling change raises the promise on each node first, and then the lease.
             ((1_200, 500), true),
             ((1_200, 599), true),
             ((1_200, 600), false),
             ((501, 400), true),
             ((500, 400), false),
-            // A peer that says nothing.
+            // A peer that sends no lease terms.
             ((0, 0), false),
         ];
         for ((promise_ms, trust_ms), fits) in table {
             let lease = LeaseTerms { promise_ms, trust_ms };
             let peer = PeerOptions { lease, ..me(2, 9) };
-            let asked = judge_request(&me(1, 9), &request(&peer, NodeId(1), None)).map_err(|e| e.reason);
-            let answered = judge_response(&me(1, 9), NodeId(2), &response(&peer, Bytes::new())).map_err(|e| e.reason);
-            assert_eq!((asked.is_ok(), answered.is_ok()), (fits, fits), "{lease:?}");
-            assert!(fits || asked == Err(Reason::FailedPrecondition), "{asked:?}");
+            let request_result = validate_request(&me(1, 9), &request(&peer, NodeId(1), None)).map_err(|e| e.reason);
+            let response_result =
+                validate_response(&me(1, 9), NodeId(2), &response(&peer, Bytes::new())).map_err(|e| e.reason);
+            assert_eq!((request_result.is_ok(), response_result.is_ok()), (fits, fits), "{lease:?}");
+            assert!(fits || request_result == Err(Reason::FailedPrecondition), "{request_result:?}");
             assert!(LEASE.fit(lease) == lease.fit(LEASE));
         }
     }
 
     #[test]
-    fn a_caller_must_belong_to_the_cluster_and_mean_this_node() {
+    fn a_handshake_must_name_this_cluster_and_node() {
         let good = request(&me(2, 9), NodeId(1), None);
         let table = [
             (good.clone(), Ok(PeerName { node: NodeId(2), store: StoreId([2; 16]) })),
@@ -204,7 +212,7 @@ mod tests {
             (v1::HandshakeRequest { store_id: Bytes::new(), ..good }, Err(Reason::InvalidArgument)),
         ];
         for (request, expect) in table {
-            assert_eq!(judge_request(&me(1, 9), &request).map_err(|e| e.reason), expect, "{request:?}");
+            assert_eq!(validate_request(&me(1, 9), &request).map_err(|e| e.reason), expect, "{request:?}");
         }
     }
 
@@ -215,7 +223,7 @@ mod tests {
             (request(&me(2, 9), NodeId(1), None), false),
             (request(&me(2, 9), NodeId(1), store(1)), false),
             (request(&me(2, 9), NodeId(1), store(7)), true),
-            // Somebody else was meant.
+            // The request is for another node or cluster.
             (request(&me(2, 9), NodeId(3), store(7)), false),
             (request(&me(2, 8), NodeId(1), store(7)), false),
         ];
@@ -225,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn who_answers_must_be_who_was_called() {
+    fn the_responder_must_be_the_node_that_was_called() {
         let good = response(&me(2, 9), Bytes::new());
         let table = [
             (good.clone(), Ok(PeerName { node: NodeId(2), store: StoreId([2; 16]) })),
@@ -234,7 +242,7 @@ mod tests {
             (v1::HandshakeResponse { store_id: "short".into(), ..good }, Err(Reason::InvalidArgument)),
         ];
         for (response, expect) in table {
-            assert_eq!(judge_response(&me(1, 9), NodeId(2), &response).map_err(|e| e.reason), expect);
+            assert_eq!(validate_response(&me(1, 9), NodeId(2), &response).map_err(|e| e.reason), expect);
         }
     }
 }

@@ -1,11 +1,13 @@
-//! The identities of the peers' data directories, kept in a file.
+//! Persists the store id, which identifies a data directory, of each peer.
 //!
-//! A node whose disk was replaced under its old id has forgotten its votes and its log; taking it for the old one could
-//! lose committed entries. So every node remembers the store id of each peer it has met, before the first message, and of those that
-//! it has not met as the catalog knows them: the first one to come may be a node whose disk is not mounted.
+//! A node that returns under its old id with a new disk has lost its votes and its log. Accepting it could lose
+//! committed entries. Every node therefore records a peer's store id before it exchanges any message with that peer. It
+//! also records the catalog's store ids for peers that have never connected, because the first connection could come
+//! from a node whose disk is not mounted.
 //!
-//! Format: `b"DRPI"`, a version byte (1), the number of peers (4 bytes), for each peer in ascending order its node id
-//! (8) and store id (16), then the CRC-32C of all that (4). Numbers are big-endian. The file is replaced by renaming.
+//! Format: `b"DRPI"`, a version byte (1), the number of peers (4 bytes), each peer's node id (8) and store id (16) in
+//! ascending order, then the CRC-32C of all preceding bytes (4). Numbers are big-endian. The file is replaced by an
+//! atomic rename.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -25,34 +27,34 @@ const CRC: usize = 4;
 /// Why the file of peer identities cannot be used. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
-    /// It could not be read or written.
+    /// The file could not be read or written.
     #[error("{path}: {source}")]
     Io {
         /// The file.
         path: PathBuf,
-        /// What went wrong.
+        /// The I/O error.
         source: io::Error,
     },
-    /// It is not what this build writes.
-    #[error("{path} is damaged or from a newer version: {what}; restore it, or remove it to learn the peers anew")]
+    /// The file is corrupt or has an unknown format.
+    #[error("{path} is damaged or from a newer version: {what}; restore it, or remove it to relearn the peers")]
     Damaged {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The check that failed.
         what: &'static str,
     },
 }
 
-/// What is known of a peer's data directory.
+/// The result of checking a peer's store id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Identity {
-    /// It is the one that is remembered (perhaps as of now).
+    /// The id matches the recorded one, or has just been recorded.
     Same,
-    /// It is another one.
+    /// The id differs from the recorded one.
     Replaced { known: StoreId },
 }
 
-/// The store ids of the peers, durably.
+/// The durable map from peers to their store ids.
 #[derive(Debug)]
 pub struct PeerIdentities {
     path: PathBuf,
@@ -74,13 +76,13 @@ impl PeerIdentities {
         Ok(Self { path, known: Mutex::new(known) })
     }
 
-    /// The store id that is remembered for a peer.
+    /// Returns the recorded store id of a peer.
     pub fn get(&self, node: NodeId) -> Option<StoreId> {
         self.known.lock().get(&node).copied()
     }
 
-    /// Forgets a peer, so that it may come back with another data directory. For an operator who has made sure that
-    /// the old one's votes are no longer needed.
+    /// Forgets a peer, so that it may return with another data directory. The operator must first make sure that the
+    /// old directory's votes are no longer needed.
     ///
     /// # Errors
     /// If the file cannot be written; then nothing has changed.
@@ -94,8 +96,8 @@ impl PeerIdentities {
         Ok(())
     }
 
-    /// Remembers peers that were not met yet by the store ids that the catalog has taken for theirs. What is remembered already stays:
-    /// a directory may have promised something here before the catalog heard of any. Blocks on the disk.
+    /// Records the catalog's store ids for unknown peers. Existing records take precedence, because a peer may have
+    /// made promises to this node before the catalog registered any store id. Blocks on disk I/O.
     ///
     /// # Errors
     /// If the file cannot be written; then nothing has changed.
@@ -110,9 +112,9 @@ impl PeerIdentities {
         Ok(())
     }
 
-    /// Compares a peer's store id with the remembered one; remembers it durably if there is none. Blocks on the disk
-    /// the first time.
-    pub(crate) fn meet(&self, node: NodeId, store: StoreId) -> Result<Identity, IdentityError> {
+    /// Compares a peer's store id with the recorded one. For a new peer, records the id durably, which blocks on disk
+    /// I/O.
+    pub(crate) fn check_or_record(&self, node: NodeId, store: StoreId) -> Result<Identity, IdentityError> {
         let mut known = self.known.lock();
         match known.get(&node) {
             Some(same) if *same == store || !guards::on(Guard::WipedPeerRefused) => Ok(Identity::Same),
@@ -199,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_keeps_its_bytes() {
+    fn the_file_matches_its_golden_bytes() {
         let known = BTreeMap::from([(NodeId(2), store(0xaa)), (NodeId(258), store(0xbb))]);
         let mut golden = b"DRPI\x01\0\0\0\x02".to_vec();
         golden.extend_from_slice(&[0, 0, 0, 0, 0, 0, 0, 2]);
@@ -213,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn peers_that_do_not_ascend_are_refused() {
+    fn unsorted_peers_are_refused() {
         let good = encode(&BTreeMap::from([(NodeId(1), store(1)), (NodeId(3), store(3))]));
         for (second, ascends) in [(0, false), (1, false), (2, true)] {
             let mut file = good[..good.len() - CRC].to_vec();
@@ -228,37 +230,37 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("peers");
         let peers = PeerIdentities::open(&path).unwrap();
-        assert_eq!(peers.meet(NodeId(2), store(1)).unwrap(), Identity::Same);
+        assert_eq!(peers.check_or_record(NodeId(2), store(1)).unwrap(), Identity::Same);
         drop(peers);
         let peers = PeerIdentities::open(&path).unwrap();
         assert_eq!(peers.get(NodeId(2)), Some(store(1)));
-        assert_eq!(peers.meet(NodeId(2), store(1)).unwrap(), Identity::Same);
-        assert_eq!(peers.meet(NodeId(2), store(9)).unwrap(), Identity::Replaced { known: store(1) });
+        assert_eq!(peers.check_or_record(NodeId(2), store(1)).unwrap(), Identity::Same);
+        assert_eq!(peers.check_or_record(NodeId(2), store(9)).unwrap(), Identity::Replaced { known: store(1) });
         peers.forget(NodeId(2)).unwrap();
         drop(peers);
         let peers = PeerIdentities::open(&path).unwrap();
-        assert_eq!(peers.meet(NodeId(2), store(9)).unwrap(), Identity::Same);
+        assert_eq!(peers.check_or_record(NodeId(2), store(9)).unwrap(), Identity::Same);
     }
 
     #[test]
-    fn a_peer_that_was_introduced_is_known_before_it_is_met_and_one_that_was_met_stays_as_it_is() {
+    fn catalog_store_ids_add_peers_but_never_replace_recorded_ones() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("peers");
         let peers = PeerIdentities::open(&path).unwrap();
-        assert_eq!(peers.meet(NodeId(2), store(1)).unwrap(), Identity::Same);
+        assert_eq!(peers.check_or_record(NodeId(2), store(1)).unwrap(), Identity::Same);
         peers.introduce([(NodeId(2), store(8)), (NodeId(3), store(3))].into()).unwrap();
         drop(peers);
         let peers = PeerIdentities::open(&path).unwrap();
-        assert_eq!(peers.meet(NodeId(2), store(8)).unwrap(), Identity::Replaced { known: store(1) });
-        assert_eq!(peers.meet(NodeId(3), store(9)).unwrap(), Identity::Replaced { known: store(3) });
-        assert_eq!(peers.meet(NodeId(3), store(3)).unwrap(), Identity::Same);
+        assert_eq!(peers.check_or_record(NodeId(2), store(8)).unwrap(), Identity::Replaced { known: store(1) });
+        assert_eq!(peers.check_or_record(NodeId(3), store(9)).unwrap(), Identity::Replaced { known: store(3) });
+        assert_eq!(peers.check_or_record(NodeId(3), store(3)).unwrap(), Identity::Same);
     }
 
     #[test]
     fn a_damaged_file_is_refused_and_not_overwritten() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("peers");
-        PeerIdentities::open(&path).unwrap().meet(NodeId(2), store(1)).unwrap();
+        PeerIdentities::open(&path).unwrap().check_or_record(NodeId(2), store(1)).unwrap();
         let good = fs::read(&path).unwrap();
         for at in 0..good.len() {
             let mut bad = good.clone();

@@ -1,8 +1,8 @@
-//! The answering side of one link: takes messages apart and hands each to whom it concerns.
+//! The server side of one link: unpacks frames and dispatches their messages.
 //!
-//! The reader never waits for a group. Calls run in tasks of their own, bounded in number; appends go into inboxes. It
-//! waits only for room in its own queue of answers, which the peer always empties. An answer that no frame can carry would
-//! end the link for all that is on it: its call is told so instead.
+//! The reader never waits for a group. Calls run in a bounded number of tasks, and appends go into inboxes. The reader
+//! waits only for capacity in its response queue, which the peer always drains. A response too large for a frame would
+//! close the link for all calls, so it is replaced with an error.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,11 +22,12 @@ use crate::codec::{self, MessageError};
 use crate::inbound_append::Appends;
 use crate::options::Tuning;
 use crate::outbox::Outbox;
-use crate::pending::Answer;
+use crate::pending::LinkBody;
 use crate::service::{NodeService, RaftEndpoint};
 use crate::stats::PeerStats;
 
-/// What stands around an answer in a frame: its tag, its length and its id, and those of its message.
+/// Upper bound on a response's overhead in a frame: the message id, and the tags and lengths of the response and its
+/// message.
 const FRAMING_BYTES: usize = 32;
 
 /// One link that a peer has opened.
@@ -36,9 +37,9 @@ pub(crate) struct Inbound {
     outbox: Outbox,
     stats: Arc<PeerStats>,
     appends: Appends,
-    /// Group operations and timestamps at work.
+    /// Limits concurrent group operations and timestamp requests.
     calls: Arc<Semaphore>,
-    /// Votes and heartbeats at work: they never stand behind operations.
+    /// Limits concurrent votes and heartbeats separately, so that they never queue behind operations.
     raft_calls: Arc<Semaphore>,
     raft_call: Duration,
     max_message_bytes: usize,
@@ -66,7 +67,8 @@ impl Inbound {
         }
     }
 
-    /// Serves the link until the peer ends it or sends what is no frame. Returns what to tell the peer.
+    /// Serves the link until the peer closes it or sends an invalid frame. Returns the error status to send to the
+    /// peer, if any.
     pub(crate) async fn serve(mut self, mut frames: tonic::Streaming<v1::LinkFrame>) -> Option<Status> {
         loop {
             match frames.next().await {
@@ -80,57 +82,57 @@ impl Inbound {
                     PeerStats::add(&self.stats.messages_received, frame.messages.len() as u64);
                     PeerStats::add(&self.stats.bytes_received, frame.encoded_len() as u64);
                     for message in frame.messages {
-                        self.take(message).await;
+                        self.dispatch(message).await;
                     }
                 }
             }
         }
     }
 
-    async fn take(&mut self, message: v1::LinkMessage) {
+    async fn dispatch(&mut self, message: v1::LinkMessage) {
         let id = message.id;
         match message.body {
-            Some(Answer::GroupRequest(request)) => self.group_request(id, request).await,
-            Some(Answer::TimestampRequest(request)) => self.timestamp_request(id, request).await,
-            Some(Answer::RaftRequest(request)) => self.raft_request(id, request).await,
-            Some(Answer::AppendOpen(open)) => {
+            Some(LinkBody::GroupRequest(request)) => self.group_request(id, request).await,
+            Some(LinkBody::TimestampRequest(request)) => self.timestamp_request(id, request).await,
+            Some(LinkBody::RaftRequest(request)) => self.raft_request(id, request).await,
+            Some(LinkBody::AppendOpen(open)) => {
                 let opened = self.appends.open(id, GroupId(open.group_id), ReplicaId(open.replica_id));
                 self.refuse(id, opened).await;
             }
-            Some(Answer::AppendRequest(request)) => {
-                let taken = self.appends.append(id, request);
-                self.refuse(id, taken).await;
+            Some(LinkBody::AppendRequest(request)) => {
+                let result = self.appends.append(id, request);
+                self.refuse(id, result).await;
             }
-            Some(Answer::AppendClose(v1::AppendClose {})) => self.appends.close(id),
-            // Answers belong onto links that this node opened; what has no body is of a kind that this build does not
-            // know.
+            Some(LinkBody::AppendClose(v1::AppendClose {})) => self.appends.close(id),
+            // Responses are valid only on links that this node opened. A message without a body has a kind that this
+            // build does not know.
             Some(
-                Answer::GroupResponse(_)
-                | Answer::TimestampResponse(_)
-                | Answer::RaftResponse(_)
-                | Answer::AppendResponse(_),
+                LinkBody::GroupResponse(_)
+                | LinkBody::TimestampResponse(_)
+                | LinkBody::RaftResponse(_)
+                | LinkBody::AppendResponse(_),
             )
             | None => PeerStats::inc(&self.stats.protocol_errors),
         }
     }
 
-    /// Sends the refusal of an append, if it was refused.
-    async fn refuse(&self, id: u64, taken: Result<(), String>) {
-        if let Err(error) = taken {
+    /// Sends a failed append response if `result` is an error.
+    async fn refuse(&self, id: u64, result: Result<(), String>) {
+        if let Err(error) = result {
             PeerStats::inc(&self.stats.protocol_errors);
-            self.answer(id, Answer::AppendResponse(codec::append_failed(error))).await;
+            self.respond(id, LinkBody::AppendResponse(codec::append_failed(error))).await;
         }
     }
 
-    async fn answer(&self, id: u64, body: Answer) {
-        // A peer that is gone does not miss its answer.
+    async fn respond(&self, id: u64, body: LinkBody) {
+        // Sending fails only if the peer has disconnected.
         let _ = self.outbox.send(v1::LinkMessage { id, body: Some(body) }).await;
     }
 
-    /// Runs a call in a task of its own, which holds its permit and answers.
+    /// Runs a call in its own task, which holds the permit until it has queued the response.
     fn spawn<F>(&self, id: u64, permit: OwnedSemaphorePermit, call: F)
     where
-        F: Future<Output = Answer> + Send + 'static,
+        F: Future<Output = LinkBody> + Send + 'static,
     {
         let outbox = self.outbox.clone();
         tokio::spawn(async move {
@@ -147,10 +149,10 @@ impl Inbound {
                 self.spawn(id, permit, async move {
                     let changes = may_change(&request);
                     let response = service.group_call(request).await;
-                    Answer::GroupResponse(carried(response, changes, limit))
+                    LinkBody::GroupResponse(enforce_size_limit(response, changes, limit))
                 });
             }
-            Err(_) => self.answer(id, Answer::GroupResponse(encode_group_response(Err(overloaded())))).await,
+            Err(_) => self.respond(id, LinkBody::GroupResponse(encode_group_response(Err(overloaded())))).await,
         }
     }
 
@@ -163,7 +165,7 @@ impl Inbound {
                     async move { timestamps(service.timestamps(count, pass_on).await.map(|first| first.raw())) };
                 self.spawn(id, permit, issued);
             }
-            Err(_) => self.answer(id, timestamps(Err(overloaded()))).await,
+            Err(_) => self.respond(id, timestamps(Err(overloaded()))).await,
         }
     }
 
@@ -171,11 +173,11 @@ impl Inbound {
         let (group, replica) = (GroupId(request.group_id), ReplicaId(request.replica_id));
         let Some(raft) = self.service.raft(group, replica) else {
             let why = format!("this node does not hold replica {replica} of group {group}");
-            return self.answer(id, raft_error(why)).await;
+            return self.respond(id, raft_error(why)).await;
         };
         match Arc::clone(&self.raft_calls).try_acquire_owned() {
             Ok(permit) => self.spawn(id, permit, raft_call(raft, request, self.raft_call)),
-            Err(_) => self.answer(id, raft_error("too many Raft calls at a time")).await,
+            Err(_) => self.respond(id, raft_error("too many concurrent Raft calls")).await,
         }
     }
 }
@@ -200,76 +202,76 @@ fn may_change(request: &v1::GroupRequest) -> bool {
             | Body::Locks(_)
             | Body::ObserveMove(_)
             | Body::SumRange(_)
-            // Nothing is lost or done twice with it.
+            // Setting a throttle is safe to lose or repeat.
             | Body::SlowWriters(_),
         )
         | None => false,
     }
 }
 
-/// An answer as the link can carry it: one that is too large for a frame is replaced by an error that says so, definite if
-/// the request changes nothing.
-fn carried(response: v1::GroupResponse, changes: bool, max_message_bytes: usize) -> v1::GroupResponse {
+/// Replaces a response that is too large for a frame with an error. The error is definite if the request cannot change
+/// anything.
+fn enforce_size_limit(response: v1::GroupResponse, changes: bool, max_message_bytes: usize) -> v1::GroupResponse {
     let bytes = response.encoded_len();
     if bytes.saturating_add(FRAMING_BYTES) <= max_message_bytes {
         return response;
     }
-    let size = format!("the answer has {bytes} bytes, a message between nodes at most {max_message_bytes} bytes");
+    let size = format!("the response is {bytes} bytes, but the limit between nodes is {max_message_bytes} bytes");
     encode_group_response(Err(match changes {
-        false => Error::definite(Reason::BatchTooLarge, format!("{size}; nothing was changed; ask for less at a time")),
-        true => Error::unknown(Reason::BatchTooLarge, format!("{size}; it may have happened: read what was written")),
+        false => Error::definite(Reason::BatchTooLarge, format!("{size}; nothing was changed; request less data")),
+        true => Error::unknown(Reason::BatchTooLarge, format!("{size}; it may have happened: read the data to check")),
     }))
 }
 
 fn overloaded() -> Error {
-    Error::definite(Reason::Overloaded, "too many requests of one node are in flight; nothing was changed; retry")
+    Error::definite(Reason::Overloaded, "too many requests from one node are in flight; nothing was changed; retry")
 }
 
-fn timestamps(result: Result<u64, Error>) -> Answer {
+fn timestamps(result: Result<u64, Error>) -> LinkBody {
     let body = match result {
         Ok(first) => v1::timestamp_response::Body::First(first),
         Err(error) => v1::timestamp_response::Body::Error(error_to_status_bytes(&error)),
     };
-    Answer::TimestampResponse(v1::TimestampResponse { body: Some(body) })
+    LinkBody::TimestampResponse(v1::TimestampResponse { body: Some(body) })
 }
 
-fn raft_error(error: impl ToString) -> Answer {
-    Answer::RaftResponse(v1::RaftResponse { body: Some(v1::raft_response::Body::Error(error.to_string())) })
+fn raft_error(error: impl ToString) -> LinkBody {
+    LinkBody::RaftResponse(v1::RaftResponse { body: Some(v1::raft_response::Body::Error(error.to_string())) })
 }
 
-async fn raft_call(raft: Arc<dyn RaftEndpoint>, request: v1::RaftRequest, limit: Duration) -> Answer {
+async fn raft_call(raft: Arc<dyn RaftEndpoint>, request: v1::RaftRequest, limit: Duration) -> LinkBody {
     match tokio::time::timeout(limit, try_raft_call(&*raft, request)).await {
-        Ok(Ok(body)) => Answer::RaftResponse(v1::RaftResponse { body: Some(body) }),
+        Ok(Ok(body)) => LinkBody::RaftResponse(v1::RaftResponse { body: Some(body) }),
         Ok(Err(error)) => raft_error(error),
-        Err(_) => raft_error("the replica has not answered in time"),
+        Err(_) => raft_error("the replica did not respond in time"),
     }
 }
 
 async fn try_raft_call(raft: &dyn RaftEndpoint, request: v1::RaftRequest) -> Result<v1::raft_response::Body, String> {
-    use v1::raft_request::Body as Ask;
-    use v1::raft_response::Body as Tell;
+    use v1::raft_request::Body as RequestBody;
+    use v1::raft_response::Body as ResponseBody;
     let text = |error: &dyn std::fmt::Display| error.to_string();
     let decode_vote = |request: &v1::VoteRequest| -> Result<VoteRequest<TypeConfig>, String> {
         codec::decode_vote_request(request).map_err(|e| e.to_string())
     };
     match request.body.ok_or_else(|| text(&MessageError::Inconsistent("the request has no body")))? {
-        Ask::Append(request) => {
+        RequestBody::Append(request) => {
             let request = codec::decode_append(request).map_err(|e| text(&e))?;
             let response = raft.append(request).await.map_err(|e| text(&e))?;
-            Ok(Tell::Append(codec::encode_append_response(&response)))
+            Ok(ResponseBody::Append(codec::encode_append_response(&response)))
         }
-        Ask::Vote(request) => {
+        RequestBody::Vote(request) => {
             let response = raft.vote(decode_vote(&request)?).await.map_err(|e| text(&e))?;
-            Ok(Tell::Vote(codec::encode_vote_response(&response)))
+            Ok(ResponseBody::Vote(codec::encode_vote_response(&response)))
         }
-        Ask::PreVote(request) => {
+        RequestBody::PreVote(request) => {
             let response = raft.pre_vote(decode_vote(&request)?).await.map_err(|e| text(&e))?;
-            Ok(Tell::Vote(codec::encode_vote_response(&response)))
+            Ok(ResponseBody::Vote(codec::encode_vote_response(&response)))
         }
-        Ask::Transfer(request) => {
+        RequestBody::Transfer(request) => {
             let request = codec::decode_transfer(&request).map_err(|e| text(&e))?;
             let response = raft.transfer_leader(request).await.map_err(|e| text(&e))?;
-            Ok(Tell::Transfer(codec::encode_transfer_response(&response)))
+            Ok(ResponseBody::Transfer(codec::encode_transfer_response(&response)))
         }
     }
 }
@@ -284,12 +286,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_that_no_frame_can_carry_becomes_an_error_that_says_whether_anything_happened() {
-        let answer = |bytes: usize| v1::GroupResponse {
+    fn an_oversized_response_becomes_a_definite_or_unknown_error() {
+        let response = |bytes: usize| v1::GroupResponse {
             body: Some(v1::group_response::Body::Catalog(vec![7; bytes].into())),
             ..Default::default()
         };
-        let around = answer(1_000).encoded_len() - 1_000;
+        let around = response(1_000).encoded_len() - 1_000;
         let fits = 1_000 + around + FRAMING_BYTES;
         for (body, certainty) in [
             (Body::BatchGet(v1::GroupBatchGet::default()), Certainty::Definite),
@@ -300,18 +302,18 @@ mod tests {
             (Body::Catalog(Bytes::new()), Certainty::Unknown),
         ] {
             let changes = may_change(&v1::GroupRequest { body: Some(body), ..Default::default() });
-            assert_eq!(carried(answer(1_000), changes, fits), answer(1_000));
-            let error = decode_group_response(carried(answer(1_001), changes, fits)).unwrap_err();
+            assert_eq!(enforce_size_limit(response(1_000), changes, fits), response(1_000));
+            let error = decode_group_response(enforce_size_limit(response(1_001), changes, fits)).unwrap_err();
             assert_eq!((error.reason, error.certainty), (Reason::BatchTooLarge, certainty));
         }
     }
 
     #[test]
-    fn a_frame_of_the_largest_answer_is_no_larger_than_a_message_may_be() {
+    fn framing_overhead_stays_within_its_bound() {
         let body = v1::group_response::Body::Catalog(vec![7; 70 << 20].into());
         let response = v1::GroupResponse { body: Some(body), ..Default::default() };
         let bytes = response.encoded_len();
-        let message = v1::LinkMessage { id: u64::MAX, body: Some(Answer::GroupResponse(response)) };
+        let message = v1::LinkMessage { id: u64::MAX, body: Some(LinkBody::GroupResponse(response)) };
         assert!(v1::LinkFrame { messages: vec![message] }.encoded_len() <= bytes + FRAMING_BYTES);
     }
 }

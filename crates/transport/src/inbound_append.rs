@@ -14,7 +14,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use crate::append_stream::MAX_WINDOW;
 use crate::codec;
 use crate::outbox::Outbox;
-use crate::pending::Answer;
+use crate::pending::LinkBody;
 use crate::service::{NodeService, RaftEndpoint};
 
 /// The replication streams that a peer has open on one link.
@@ -22,8 +22,8 @@ pub(crate) struct Appends {
     service: Arc<dyn NodeService>,
     outbox: Outbox,
     max_streams: usize,
-    /// A stream that has failed stays here, without its inbox, until the peer closes it: requests that were under way
-    /// are no offence.
+    /// A failed stream stays here without its inbox until the peer closes it, so that requests already in flight do not
+    /// count as protocol errors.
     inboxes: HashMap<u64, Option<Inbox>>,
 }
 
@@ -34,13 +34,13 @@ impl Appends {
         Self { service, outbox, max_streams, inboxes: HashMap::new() }
     }
 
-    /// Opens a stream. The error is what to tell the peer.
+    /// Opens a stream. The caller sends any error to the peer.
     pub(crate) fn open(&mut self, id: u64, group: GroupId, replica: ReplicaId) -> Result<(), String> {
         if self.inboxes.len() >= self.max_streams {
             return Err("too many replication streams on one link".to_owned());
         }
         let Entry::Vacant(vacant) = self.inboxes.entry(id) else {
-            return Err("the replication stream is open already".to_owned());
+            return Err("the replication stream is already open".to_owned());
         };
         let Some(raft) = self.service.raft(group, replica) else {
             vacant.insert(None);
@@ -52,7 +52,7 @@ impl Appends {
         Ok(())
     }
 
-    /// Takes a request of a stream. The error is what to tell the peer.
+    /// Queues a request on its stream. The caller sends any error to the peer.
     pub(crate) fn append(&mut self, id: u64, request: v1::AppendRequest) -> Result<(), String> {
         let Some(slot) = self.inboxes.get_mut(&id) else {
             return Err("there is no such replication stream".to_owned());
@@ -61,35 +61,35 @@ impl Appends {
         let refusal = match codec::decode_append(request) {
             Err(error) => error.to_string(),
             Ok(request) => match inbox.try_send(request) {
-                // The stream has ended by an answer of its own.
+                // A closed inbox means that the stream has already sent its final response.
                 Ok(()) | Err(TrySendError::Closed(_)) => return Ok(()),
-                Err(TrySendError::Full(_)) => "more requests are under way than a stream may have".to_owned(),
+                Err(TrySendError::Full(_)) => "too many requests in flight on the stream".to_owned(),
             },
         };
         *slot = None;
         Err(refusal)
     }
 
-    /// The peer has ended a stream.
+    /// Removes a stream that the peer has closed.
     pub(crate) fn close(&mut self, id: u64) {
         self.inboxes.remove(&id);
     }
 }
 
-/// Feeds the requests of one stream to its Raft, and sends the answers back in their order.
+/// Feeds one stream's requests to Raft and sends the responses back in order.
 async fn run(
     id: u64,
     raft: Arc<dyn RaftEndpoint>,
     requests: mpsc::Receiver<AppendEntriesRequest<TypeConfig>>,
     outbox: Outbox,
 ) {
-    let mut answers = raft.stream_append(ReceiverStream::new(requests).boxed());
-    while let Some(answer) = answers.next().await {
-        let (response, last) = match answer {
+    let mut replies = raft.stream_append(ReceiverStream::new(requests).boxed());
+    while let Some(reply) = replies.next().await {
+        let (response, last) = match reply {
             Ok(result) => (codec::encode_stream_result(&result), result.is_err()),
             Err(error) => (codec::append_failed(error), true),
         };
-        let message = v1::LinkMessage { id, body: Some(Answer::AppendResponse(response)) };
+        let message = v1::LinkMessage { id, body: Some(LinkBody::AppendResponse(response)) };
         if outbox.send(message).await.is_err() || last {
             return;
         }

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use drover_keys::NodeId;
 use tokio::sync::watch;
 
-/// Which nodes are being stopped, as far as this one was told.
+/// Tracks the nodes that are known to be shutting down.
 #[derive(Debug, Default)]
 pub(crate) struct Leaving {
     here: AtomicBool,
@@ -12,27 +12,27 @@ pub(crate) struct Leaving {
 }
 
 impl Leaving {
-    /// This node is being stopped, for good.
+    /// Marks this node as shutting down. This cannot be undone.
     pub(crate) fn leave(&self) {
         self.here.store(true, Ordering::SeqCst);
     }
 
-    /// Whether this node is being stopped.
+    /// Whether this node is shutting down.
     pub(crate) fn here(&self) -> bool {
         self.here.load(Ordering::SeqCst)
     }
 
-    /// A peer has said that it is being stopped.
+    /// Records that a peer has announced its shutdown.
     pub(crate) fn left(&self, node: NodeId) {
         self.peers.send_if_modified(|peers| peers.insert(node));
     }
 
-    /// A peer is there, perhaps as another process than before.
+    /// Records that a peer has connected again, possibly after a restart.
     pub(crate) fn returned(&self, node: NodeId) {
         self.peers.send_if_modified(|peers| peers.remove(&node));
     }
 
-    /// The peers that are being stopped, as that changes.
+    /// Watches the set of peers that are shutting down.
     pub(crate) fn peers(&self) -> watch::Receiver<BTreeSet<NodeId>> {
         self.peers.subscribe()
     }

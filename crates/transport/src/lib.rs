@@ -1,44 +1,43 @@
-//! Everything that goes over the network between nodes.
+//! Network communication between nodes.
 //!
 //! # Model
 //!
-//! A node has one [`PeerPool`]: an address book, and for each peer one HTTP/2 connection that it keeps up by itself. The
-//! first call on every new connection is a *handshake*: both sides name their cluster, their node and the identity of
-//! their data directory, and remember the peer's in [`PeerIdentities`]; whoever is not what it was taken for is refused.
-//! So a peer that is not at its address can be looked for wherever else it may be.
-//! The answer carries a *session*, without which the server takes no further call on that connection.
+//! A node has one [`PeerPool`], which holds an address book and maintains one HTTP/2 connection per peer. The first
+//! call on a connection is a *handshake*. Both sides send their cluster id, node id and store id, record the peer's
+//! store id in [`PeerIdentities`], and refuse a peer whose identity does not match. This makes it safe to try fallback
+//! addresses for an unreachable peer. The handshake response carries a *session*, which the server requires on every
+//! further call.
 //!
-//! Each connection carries three long-lived *links* (`Internal.Link`): *control* for what is small and urgent (votes,
-//! heartbeats, timestamps), *operations* for what is forwarded to groups, and *bulk* for streamed appends, so that the
-//! first never stands in line behind megabytes of the others. A link carries the messages of all groups: whatever waits
-//! in its bounded queue goes out packed into as few frames as possible. Snapshots go through calls of their own, file by
-//! file.
+//! Each connection carries three long-lived *links* (`Internal.Link`): *control* for small, urgent messages (votes,
+//! heartbeats, timestamps), *operations* for requests forwarded to groups, and *bulk* for streamed appends. Control
+//! messages thus never queue behind megabytes of other traffic. A link multiplexes all groups, and packs its bounded
+//! queue into as few frames as possible. Snapshots use separate calls and are sent file by file.
 //!
-//! The node that opened a connection asks, the other one answers; so between two nodes there are two connections.
+//! Only the node that opened a connection sends requests on it, so each pair of nodes has two connections.
 //!
-//! On the receiving side [`InternalServer`] calls the node back through [`NodeService`], and a group's Raft through
-//! [`RaftEndpoint`].
+//! On the receiving side, [`InternalServer`] calls into the node through [`NodeService`], and into a group's Raft
+//! through [`RaftEndpoint`].
 //!
-//! # What an error of a call means
+//! # Failed calls
 //!
-//! A call that never left this node fails with [`Sent::NotSent`]: nothing happened. Once a message is in a frame, a
-//! lost connection or a deadline gives [`Sent::Unknown`]. A call that times out while it still stands in the queue is
-//! taken out of it, so `NotSent` stays true.
+//! A call that never left this node fails with [`Sent::NotSent`] and had no effect. Once its message is in a frame, a
+//! lost connection or a timeout yields [`Sent::Unknown`]. A call that times out in the queue is dropped from it, so
+//! `NotSent` stays true.
 //!
 //! # Formats
 //!
-//! Messages are those of `proto/drover/v1/internal.proto`. `PeerIdentities` is a small file of its own (see there).
-//! Staged snapshot files are named by their content.
+//! `proto/drover/v1/internal.proto` defines the messages. `identities.rs` describes the peer identity file. Staged
+//! snapshot files are named by their content.
 //!
 //! # Invariants
 //!
-//! - Nothing that a peer sends panics. What does not decode, names unknown things or comes in the wrong order gets an
-//!   error or ends the stream or connection it came on; other groups and peers go on.
+//! - No input from a peer causes a panic. A message that is malformed, names something unknown or arrives out of order
+//!   gets an error or closes its stream or connection. Other groups and peers are unaffected.
 //! - Every queue is bounded, in messages or in bytes. Every wait has a deadline.
-//! - A streamed append is answered in the order of its requests, and a response is believed only if it fits a request.
-//! - No path a peer names leaves the staging folder.
+//! - Streamed appends get their responses in request order, and a response is accepted only if it matches a request.
+//! - No path from a peer escapes the staging directory.
 //!
-//! Knows nothing of routes, of what commands mean, or of who should lead.
+//! This crate knows nothing of routes, the meaning of commands, or which node should lead.
 
 mod append_stream;
 mod backoff;

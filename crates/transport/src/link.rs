@@ -10,11 +10,11 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::options::Tuning;
 use crate::outbox::{Closed, Frames, Outbox, outbox};
-use crate::pending::{Answer, Pending};
+use crate::pending::{LinkBody, Pending};
 use crate::stats::PeerStats;
 use crate::{CallError, Sent};
 
-/// The asking side of one link.
+/// The client side of one link.
 #[derive(Clone)]
 pub(crate) struct Link {
     node: NodeId,
@@ -24,7 +24,7 @@ pub(crate) struct Link {
     max_message_bytes: usize,
 }
 
-/// Gives a call up when it is dropped.
+/// Cancels a call when dropped.
 struct Waiting<'a> {
     pending: &'a Pending,
     id: u64,
@@ -48,8 +48,8 @@ impl Link {
         (Self { node, outbox, pending, stats, max_message_bytes }, frames)
     }
 
-    /// Sends a request and waits for its answer.
-    pub(crate) async fn call(&self, body: Answer, deadline: Instant) -> Result<Answer, CallError> {
+    /// Sends a request and waits for its response.
+    pub(crate) async fn call(&self, body: LinkBody, deadline: Instant) -> Result<LinkBody, CallError> {
         let result = self.try_call(body, deadline).await;
         match result.as_ref().err().map(|error| error.sent) {
             None => {}
@@ -59,8 +59,8 @@ impl Link {
         result
     }
 
-    async fn try_call(&self, body: Answer, deadline: Instant) -> Result<Answer, CallError> {
-        let Some((id, answer)) = self.pending.open_call() else { return Err(self.lost(Sent::NotSent)) };
+    async fn try_call(&self, body: LinkBody, deadline: Instant) -> Result<LinkBody, CallError> {
+        let Some((id, response)) = self.pending.open_call() else { return Err(self.lost(Sent::NotSent)) };
         let waiting = Waiting { pending: &self.pending, id };
         let message = v1::LinkMessage { id, body: Some(body) };
         self.check_size(&message)?;
@@ -68,17 +68,19 @@ impl Link {
             if let Err(Closed) = self.outbox.send(message).await {
                 return Err(Sent::NotSent);
             }
-            answer.await.unwrap_or(Err(Sent::Unknown))
+            response.await.unwrap_or(Err(Sent::Unknown))
         };
         match timeout_at(deadline, exchange).await {
             Ok(result) => result.map_err(|sent| self.lost(sent)),
             Err(_) => Err(match waiting.pending.forget(id) {
                 Sent::NotSent => {
-                    CallError::not_sent(self.node, Reason::Timeout, "the deadline passed before it was sent")
+                    CallError::not_sent(self.node, Reason::Timeout, "the deadline passed before the request was sent")
                 }
-                Sent::Unknown => {
-                    CallError::unknown(self.node, Reason::TimeoutIndefinite, "the deadline passed before its answer")
-                }
+                Sent::Unknown => CallError::unknown(
+                    self.node,
+                    Reason::TimeoutIndefinite,
+                    "the deadline passed before a response arrived",
+                ),
             }),
         }
     }
@@ -105,22 +107,22 @@ impl Link {
 
     /// Opens a replication stream; `None` if the link is gone.
     pub(crate) fn open_stream(&self) -> Option<LinkStream> {
-        let (id, answers) = self.pending.open_stream()?;
-        Some(LinkStream { id, answers, link: self.clone() })
+        let (id, responses) = self.pending.open_stream()?;
+        Some(LinkStream { id, responses, link: self.clone() })
     }
 
-    /// Hands what the peer sends to whoever waits for it, until the stream ends. Returns why it ended.
+    /// Dispatches the peer's responses to their callers until the stream ends. Returns why it ended.
     pub(crate) async fn read(&self, mut frames: tonic::Streaming<v1::LinkFrame>) -> String {
         loop {
             match frames.next().await {
                 None => return "the peer closed the link".to_owned(),
                 Some(Err(status)) => return format!("{:?}: {}", status.code(), status.message()),
-                Some(Ok(frame)) => self.take(frame),
+                Some(Ok(frame)) => self.dispatch(frame),
             }
         }
     }
 
-    fn take(&self, frame: v1::LinkFrame) {
+    fn dispatch(&self, frame: v1::LinkFrame) {
         PeerStats::inc(&self.stats.frames_received);
         PeerStats::add(&self.stats.messages_received, frame.messages.len() as u64);
         PeerStats::add(&self.stats.bytes_received, frame.encoded_len() as u64);
@@ -131,16 +133,16 @@ impl Link {
         }
     }
 
-    /// Ends all calls. Those that were sent end as unknown.
+    /// Fails all calls. Those already sent have an unknown outcome.
     pub(crate) fn close(&self) {
         self.pending.close();
     }
 }
 
-/// One replication stream on a link. Dropping it tells the peer.
+/// One replication stream on a link. Dropping it notifies the peer.
 pub(crate) struct LinkStream {
     id: u64,
-    answers: mpsc::UnboundedReceiver<v1::AppendResponse>,
+    responses: mpsc::UnboundedReceiver<v1::AppendResponse>,
     link: Link,
 }
 
@@ -149,37 +151,37 @@ impl LinkStream {
         self.link.outbox.clone()
     }
 
-    pub(crate) fn message(&self, body: Answer) -> v1::LinkMessage {
+    pub(crate) fn message(&self, body: LinkBody) -> v1::LinkMessage {
         v1::LinkMessage { id: self.id, body: Some(body) }
     }
 
-    /// Refuses a message that no frame can carry.
+    /// Refuses a message that is too large for a frame.
     pub(crate) fn check_size(&self, message: &v1::LinkMessage) -> Result<(), CallError> {
         self.link.check_size(message)
     }
 
-    /// Counts a request whose answer is to come. Called before it is queued.
-    pub(crate) fn expect_answer(&self) {
-        self.link.pending.expect_answer(self.id);
+    /// Records that one more response is expected. Call this before queuing the request.
+    pub(crate) fn expect_response(&self) {
+        self.link.pending.expect_response(self.id);
     }
 
-    /// The next answer; `None` if the link is gone.
-    pub(crate) async fn answer(&mut self) -> Option<v1::AppendResponse> {
-        self.answers.recv().await
+    /// Returns the next response, or `None` if the link is closed.
+    pub(crate) async fn response(&mut self) -> Option<v1::AppendResponse> {
+        self.responses.recv().await
     }
 }
 
 impl Drop for LinkStream {
     fn drop(&mut self) {
         self.link.pending.forget(self.id);
-        let close = self.message(Answer::AppendClose(v1::AppendClose {}));
+        let close = self.message(LinkBody::AppendClose(v1::AppendClose {}));
         let bytes = close.encoded_len();
         if let Some(slot) = self.link.outbox.try_reserve(bytes) {
             slot.send(close);
         } else if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             let outbox = self.outbox();
             runtime.spawn(async move {
-                // A link that is gone has taken its streams along.
+                // If the link is closed, so are its streams.
                 let _ = outbox.send(close).await;
             });
         }

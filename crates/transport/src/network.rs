@@ -16,35 +16,35 @@ use tokio::time::Instant;
 
 use crate::append_stream;
 use crate::codec::{self, AppendSpan, MessageError};
-use crate::pending::Answer;
+use crate::pending::LinkBody;
 use crate::pool::PeerPool;
 use crate::service::Snapshot;
 use crate::{CallError, snapshot};
 
-/// Makes the clients through which the Raft of one group reaches its other replicas.
+/// Creates the clients through which a group's Raft reaches the other replicas.
 #[derive(Clone)]
 pub struct GroupNetworkFactory {
     pool: Arc<PeerPool>,
     group: GroupId,
 }
 
-/// Reaches one replica of one group.
+/// The client for one replica of one group.
 pub struct GroupNetwork {
     pool: Arc<PeerPool>,
     node: NodeId,
     group: GroupId,
-    /// The replica there that is meant.
+    /// The target replica on that node.
     replica: ReplicaId,
     what: Purpose,
 }
 
-/// What a client is for.
+/// The kind of traffic that a client carries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Purpose {
     Entries,
-    /// Its appends go one by one over the control link, past what the bulk link has to carry.
+    /// Sends appends one at a time over the control link, bypassing the bulk link's queue.
     Heartbeats,
-    /// Each attempt costs the group a flush and a checkpoint, so they become rare while the node is away.
+    /// Backs off longer while the node is down, because each attempt costs the group a flush and a checkpoint.
     Snapshots,
 }
 
@@ -85,20 +85,20 @@ impl GroupNetwork {
     ) -> Result<v1::raft_response::Body, RPCError<TypeConfig>> {
         let limit = option.soft_ttl();
         let deadline = Instant::now() + limit;
-        let request = Answer::RaftRequest(v1::RaftRequest {
+        let request = LinkBody::RaftRequest(v1::RaftRequest {
             group_id: self.group.0,
             replica_id: self.replica.0,
             body: Some(body),
         });
-        let answer =
+        let result =
             async { self.pool.peer(self.node)?.connection(deadline).await?.control.call(request, deadline).await }
                 .await;
-        match answer {
-            Ok(Answer::RaftResponse(v1::RaftResponse { body: Some(body) })) => match body {
+        match result {
+            Ok(LinkBody::RaftResponse(v1::RaftResponse { body: Some(body) })) => match body {
                 v1::raft_response::Body::Error(error) => Err(unreachable(&MessageError::Remote(error))),
                 body => Ok(body),
             },
-            Ok(_) => Err(unreachable(&MessageError::Inconsistent("the peer answered something else than was asked"))),
+            Ok(_) => Err(unreachable(&MessageError::Inconsistent("the peer's response does not match the request"))),
             Err(error) => Err(self.failed(error, what, limit)),
         }
     }
@@ -112,7 +112,7 @@ impl GroupNetwork {
         }
     }
 
-    async fn ask_vote(
+    async fn request_vote(
         &self,
         body: v1::raft_request::Body,
         option: &RPCOption,
@@ -131,7 +131,7 @@ fn unreachable<E: std::error::Error + 'static>(error: &E) -> RPCError<TypeConfig
 }
 
 fn wrong_body() -> RPCError<TypeConfig> {
-    unreachable(&MessageError::Inconsistent("the peer answered something else than was asked"))
+    unreachable(&MessageError::Inconsistent("the peer's response does not match the request"))
 }
 
 impl RaftNetworkV2<TypeConfig> for GroupNetwork {
@@ -168,11 +168,11 @@ impl RaftNetworkV2<TypeConfig> for GroupNetwork {
         }
         let tuning = self.pool.options().tuning.clone();
         let connect = Duration::from_millis(tuning.connect_timeout_ms);
-        let answers =
+        let responses =
             append_stream::stream_append(self.pool.peer(self.node), (self.group, self.replica), tuning, input, connect);
         Box::pin(async move {
-            let answers: BoxStream<'s, _> = answers;
-            Ok(answers)
+            let responses: BoxStream<'s, _> = responses;
+            Ok(responses)
         })
     }
 
@@ -181,7 +181,7 @@ impl RaftNetworkV2<TypeConfig> for GroupNetwork {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask_vote(v1::raft_request::Body::Vote(codec::encode_vote_request(&request)), &option).await
+        self.request_vote(v1::raft_request::Body::Vote(codec::encode_vote_request(&request)), &option).await
     }
 
     async fn pre_vote(
@@ -189,7 +189,7 @@ impl RaftNetworkV2<TypeConfig> for GroupNetwork {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask_vote(v1::raft_request::Body::PreVote(codec::encode_vote_request(&request)), &option).await
+        self.request_vote(v1::raft_request::Body::PreVote(codec::encode_vote_request(&request)), &option).await
     }
 
     async fn transfer_leader(

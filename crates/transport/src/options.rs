@@ -1,6 +1,6 @@
 use drover_keys::{ClusterId, NodeId, StoreId};
 
-/// Who this node is, and how it talks to its peers.
+/// This node's identity and transport settings.
 #[derive(Debug, Clone)]
 pub struct PeerOptions {
     /// The cluster. Peers of other clusters are refused.
@@ -11,18 +11,18 @@ pub struct PeerOptions {
     pub store_id: StoreId,
     /// Version of this binary, for the peer's logs.
     pub version: String,
-    /// Where this node serves gRPC: peers look for it there when it is not where they know it.
+    /// This node's gRPC address. Peers fall back to it if the address that they have fails.
     pub grpc_address: String,
     /// Where this node serves its admin interface.
     pub admin_address: String,
-    /// What leases rest on here.
+    /// This node's lease durations.
     pub lease: LeaseTerms,
-    /// Sizes and times.
+    /// Size limits and timeouts.
     pub tuning: Tuning,
 }
 
 impl PeerOptions {
-    /// Of a node that tells its peers nothing but who it is, trusts no lease, and talks to them as usual.
+    /// Creates options with only an identity: no version or addresses, zero lease terms, and default tuning.
     pub fn new(cluster_id: ClusterId, node_id: NodeId, store_id: StoreId) -> Self {
         Self {
             cluster_id,
@@ -37,13 +37,13 @@ impl PeerOptions {
     }
 }
 
-/// What the leases of a node rest on. Two nodes must agree: a leader that trusts a lease for longer than a voter keeps its
-/// promise would serve stale reads beside its successor.
+/// A node's lease durations, which must be compatible with those of its peers. A leader whose lease outlasts a voter's
+/// promise could serve stale reads after a successor is elected.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LeaseTerms {
-    /// For how long a voter here refuses other candidates after it heard from a leader, in milliseconds.
+    /// How long a voter on this node refuses other candidates after a message from the leader, in milliseconds.
     pub promise_ms: u64,
-    /// For how long a leader here trusts the answer of a quorum, in milliseconds.
+    /// How long a leader on this node trusts a quorum acknowledgement, in milliseconds.
     pub trust_ms: u64,
 }
 
@@ -54,18 +54,18 @@ impl LeaseTerms {
     }
 }
 
-/// Sizes and times of the connections. The defaults suit a local network.
+/// Size limits and timeouts of the connections. The defaults suit a local network.
 #[derive(Debug, Clone)]
 pub struct Tuning {
-    /// Longest wait for a TCP connection and its handshake.
+    /// Timeout for the TCP connection and the handshake together.
     pub connect_timeout_ms: u64,
-    /// First wait after a failed connection. Doubles up to `reconnect_max_ms`; each wait is a random part of that.
+    /// Initial backoff after a failed connection attempt. Doubles up to `reconnect_max_ms`, with jitter.
     pub reconnect_min_ms: u64,
-    /// Longest wait between two attempts to connect.
+    /// Maximum backoff between connection attempts.
     pub reconnect_max_ms: u64,
     /// How often a connection is probed with an HTTP/2 ping.
     pub keep_alive_interval_ms: u64,
-    /// How long the answer to a ping may take before the connection is given up.
+    /// How long to wait for a ping response before closing the connection.
     pub keep_alive_timeout_ms: u64,
     /// Largest message that is sent or accepted.
     pub max_message_bytes: usize,
@@ -79,17 +79,16 @@ pub struct Tuning {
     pub queue_bytes: usize,
     /// An append request is split when its entries exceed this.
     pub append_bytes: usize,
-    /// Append requests of one stream that may wait for their answers.
+    /// Maximum append requests in flight per stream.
     pub append_window: usize,
-    /// Bytes of append requests to one peer, of all groups, that may wait for their answers.
+    /// Maximum bytes of append requests in flight per peer, across all groups.
     pub append_window_bytes: usize,
-    /// A replication stream fails if requests are out and no answer comes for this long.
+    /// A replication stream fails if a request gets no response for this long.
     pub append_stall_ms: u64,
-    /// Group operations and timestamp requests of one link that a server works on at a time; above it, it answers
-    /// `OVERLOADED`.
+    /// Maximum concurrent group operations and timestamp requests per inbound link. Further requests get `OVERLOADED`.
     pub inbound_calls: usize,
-    /// How long a replica may take to answer a call of another one, which has long given up by then. A replica that installs a snapshot
-    /// answers nothing, and must not take the places of those of all other groups.
+    /// Server-side timeout for a Raft call; the caller has given up long before. A replica does not respond while it
+    /// installs a snapshot, and calls to it must not use up the permits that all groups share.
     pub raft_call_ms: u64,
     /// Replication streams that one link may have open.
     pub inbound_streams: usize,
@@ -97,9 +96,9 @@ pub struct Tuning {
     pub snapshot_chunk_bytes: usize,
     /// Snapshot bytes that this node sends per second, over all transfers. `None`: no limit.
     pub snapshot_bytes_per_second: Option<u64>,
-    /// A snapshot transfer fails if nothing moves for this long.
+    /// A snapshot transfer fails if it makes no progress for this long.
     pub snapshot_stall_ms: u64,
-    /// What has arrived of a snapshot is removed when nothing more comes for this long.
+    /// A partly received snapshot is removed after this long without new data.
     pub snapshot_keep_ms: u64,
 }
 

@@ -1,7 +1,7 @@
-//! The queue of what goes out on one link, and how it is packed into frames.
+//! A link's send queue, which packs messages into frames.
 //!
-//! Senders wait for room, in messages and in bytes. The other end is a stream of frames that HTTP/2 polls whenever it
-//! can send: each frame takes all that waits, up to a size, so the busier the link, the fuller the frames.
+//! Senders wait for capacity, in both messages and bytes. The other end is a stream of frames that HTTP/2 polls
+//! whenever it can send. Each frame takes all queued messages up to a size limit, so a busier link sends fuller frames.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -22,56 +22,56 @@ pub(crate) struct Closed;
 struct Queued {
     message: v1::LinkMessage,
     bytes: usize,
-    /// Room in the queue, given back when the message is taken out.
-    _room: OwnedSemaphorePermit,
+    /// The message's share of the queue's capacity, released when the message is dequeued.
+    _permit: OwnedSemaphorePermit,
 }
 
 /// The sending end. Clones share the queue.
 #[derive(Clone)]
 pub(crate) struct Outbox {
     queue: mpsc::Sender<Queued>,
-    room: Arc<Semaphore>,
-    room_bytes: usize,
+    capacity: Arc<Semaphore>,
+    capacity_bytes: usize,
 }
 
-/// Room for one message in the queue.
+/// Reserved capacity for one message in the queue.
 pub(crate) struct Slot {
     queue: mpsc::OwnedPermit<Queued>,
-    room: OwnedSemaphorePermit,
+    capacity: OwnedSemaphorePermit,
 }
 
 impl Slot {
-    /// Queues the message. It should not be larger than the room was made for.
+    /// Queues the message, which should not exceed the reserved size.
     pub(crate) fn send(self, message: v1::LinkMessage) {
         let bytes = message.encoded_len();
-        self.queue.send(Queued { message, bytes, _room: self.room });
+        self.queue.send(Queued { message, bytes, _permit: self.capacity });
     }
 }
 
 impl Outbox {
     fn permits(&self, bytes: usize) -> u32 {
-        u32::try_from(bytes.clamp(1, self.room_bytes)).unwrap_or(u32::MAX)
+        u32::try_from(bytes.clamp(1, self.capacity_bytes)).unwrap_or(u32::MAX)
     }
 
-    /// Waits for room for `bytes`. Consumes the handle, so that the wait can outlive its caller.
+    /// Waits for capacity for `bytes`. Consumes the handle, so that the future can outlive its caller.
     ///
     /// # Errors
     /// If the link is gone.
     pub(crate) async fn reserve(self, bytes: usize) -> Result<Slot, Closed> {
         let permits = self.permits(bytes);
-        let room = self.room.acquire_many_owned(permits).await.map_err(|_| Closed)?;
+        let capacity = self.capacity.acquire_many_owned(permits).await.map_err(|_| Closed)?;
         let queue = self.queue.reserve_owned().await.map_err(|_| Closed)?;
-        Ok(Slot { queue, room })
+        Ok(Slot { queue, capacity })
     }
 
-    /// Room for `bytes` if there is some now.
+    /// Reserves capacity for `bytes` if it is available now.
     pub(crate) fn try_reserve(&self, bytes: usize) -> Option<Slot> {
-        let room = Arc::clone(&self.room).try_acquire_many_owned(self.permits(bytes)).ok()?;
+        let capacity = Arc::clone(&self.capacity).try_acquire_many_owned(self.permits(bytes)).ok()?;
         let queue = self.queue.clone().try_reserve_owned().ok()?;
-        Some(Slot { queue, room })
+        Some(Slot { queue, capacity })
     }
 
-    /// Waits for room, then queues the message.
+    /// Waits for capacity, then queues the message.
     ///
     /// # Errors
     /// If the link is gone.
@@ -85,27 +85,27 @@ impl Outbox {
     }
 }
 
-/// Says, at the moment a message is taken out of the queue, whether it shall still be sent.
+/// Decides, as a message is dequeued, whether it should still be sent.
 pub(crate) type Admit = Box<dyn Fn(&v1::LinkMessage) -> bool + Send + Sync>;
 
 /// The frames that go out on one link.
 pub(crate) struct Frames {
     queue: mpsc::Receiver<Queued>,
-    room: Arc<Semaphore>,
-    /// Taken out of the queue, but too large for the frame that was being packed.
+    capacity: Arc<Semaphore>,
+    /// A dequeued message that did not fit into the previous frame.
     carried: Option<Queued>,
     frame_bytes: usize,
     admit: Admit,
     stats: Arc<PeerStats>,
 }
 
-/// A queue and its frames.
+/// Creates a queue and its stream of frames.
 pub(crate) fn outbox(tuning: &Tuning, stats: Arc<PeerStats>, admit: Admit) -> (Outbox, Frames) {
     let (sender, queue) = mpsc::channel(tuning.queue_messages.max(1));
-    let room_bytes = tuning.queue_bytes.clamp(1, (u32::MAX as usize).min(Semaphore::MAX_PERMITS));
-    let room = Arc::new(Semaphore::new(room_bytes));
-    let outbox = Outbox { queue: sender, room: Arc::clone(&room), room_bytes };
-    (outbox, Frames { queue, room, carried: None, frame_bytes: tuning.frame_bytes, admit, stats })
+    let capacity_bytes = tuning.queue_bytes.clamp(1, (u32::MAX as usize).min(Semaphore::MAX_PERMITS));
+    let capacity = Arc::new(Semaphore::new(capacity_bytes));
+    let outbox = Outbox { queue: sender, capacity: Arc::clone(&capacity), capacity_bytes };
+    (outbox, Frames { queue, capacity, carried: None, frame_bytes: tuning.frame_bytes, admit, stats })
 }
 
 impl Frames {
@@ -153,8 +153,8 @@ impl Stream for Frames {
 
 impl Drop for Frames {
     fn drop(&mut self) {
-        // Wakes whoever waits for room: nothing is taken out any more.
-        self.room.close();
+        // Wake the senders that wait for capacity: the queue will never drain.
+        self.capacity.close();
     }
 }
 
@@ -203,7 +203,7 @@ mod tests {
         }
 
         #[test]
-        fn arbitrary_bytes_are_no_frame_or_one_without_panic(bytes: Vec<u8>) {
+        fn decoding_arbitrary_bytes_as_a_frame_never_panics(bytes: Vec<u8>) {
             let _ = v1::LinkFrame::decode(&bytes[..]);
         }
     }
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_waits_for_room_on_a_lost_link_is_told() {
+    async fn a_blocked_sender_fails_when_the_link_closes() {
         let (outbox, frames) = pair(10, 100, Box::new(|_| true));
         outbox.send(message(1, 80)).await.unwrap();
         let waiting = tokio::spawn({
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_message_that_is_not_wanted_any_more_is_left_out() {
+    async fn a_cancelled_message_is_not_sent() {
         let (outbox, mut frames) = pair(1_000, 1_000, Box::new(|m| m.id != 2));
         for id in 1..4 {
             outbox.send(message(id, 1)).await.unwrap();

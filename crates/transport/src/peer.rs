@@ -16,71 +16,71 @@ use crate::identities::PeerIdentities;
 use crate::options::PeerOptions;
 use crate::stats::PeerStats;
 
-/// How things stand with the connection.
+/// The state of the connection.
 #[derive(Clone)]
 enum State {
-    /// An attempt is under way and no verdict is there: callers wait.
+    /// An attempt is in progress. Callers wait for its result.
     Connecting,
     Up(Arc<Connection>),
-    /// The last attempt failed: callers fail at once, while attempts go on.
+    /// The last attempt failed. Callers fail immediately while the reconnect task keeps trying.
     Down(Error),
 }
 
-/// Where else a peer may be, what was heard last first.
-pub(crate) type Others = Arc<Mutex<Vec<String>>>;
+/// A peer's fallback addresses, most recent first.
+pub(crate) type FallbackAddresses = Arc<Mutex<Vec<String>>>;
 
-/// One peer: its address, its connection, and the task that keeps it up.
+/// One peer: its address, its connection, and the task that maintains the connection.
 pub(crate) struct Peer {
     pub(crate) node: NodeId,
     pub(crate) stats: Arc<PeerStats>,
-    /// Bytes of append requests without answer.
-    pub(crate) append_room: Arc<Semaphore>,
+    /// Limits the bytes of append requests in flight.
+    pub(crate) append_capacity: Arc<Semaphore>,
     shared: Arc<Shared>,
-    _keeper: AbortOnDropHandle<()>,
+    _connector: AbortOnDropHandle<()>,
 }
 
 struct Shared {
     address: watch::Sender<String>,
-    others: Others,
+    fallbacks: FallbackAddresses,
     state: watch::Sender<State>,
     nudge: Notify,
     stop: CancellationToken,
 }
 
 impl Shared {
-    /// Whether the peer may be there.
-    fn names(&self, address: &str) -> bool {
-        *self.address.borrow() == address || self.others.lock().iter().any(|other| other == address)
+    /// Whether `address` is the peer's primary address or one of its fallbacks.
+    fn has_address(&self, address: &str) -> bool {
+        *self.address.borrow() == address || self.fallbacks.lock().iter().any(|other| other == address)
     }
 }
 
 impl Peer {
-    /// Starts to connect. Must be called inside a tokio runtime.
+    /// Starts connecting. Must be called inside a tokio runtime.
     pub(crate) fn start(
         node: NodeId,
         address: String,
-        others: Others,
+        fallbacks: FallbackAddresses,
         me: Arc<PeerOptions>,
         identities: Arc<PeerIdentities>,
         stats: Arc<PeerStats>,
     ) -> Self {
-        let append_room = Arc::new(Semaphore::new(me.tuning.append_window_bytes.clamp(1, Semaphore::MAX_PERMITS)));
+        let append_capacity = Arc::new(Semaphore::new(me.tuning.append_window_bytes.clamp(1, Semaphore::MAX_PERMITS)));
         let shared = Arc::new(Shared {
             address: watch::Sender::new(address),
-            others,
+            fallbacks,
             state: watch::Sender::new(State::Connecting),
             nudge: Notify::new(),
             stop: CancellationToken::new(),
         });
-        let keeper = Keeper { node, me, identities, stats: Arc::clone(&stats), shared: Arc::clone(&shared) };
-        let keeper = AbortOnDropHandle::new(tokio::spawn(keeper.run()));
-        Self { node, stats, append_room, shared, _keeper: keeper }
+        let connector = Connector { node, me, identities, stats: Arc::clone(&stats), shared: Arc::clone(&shared) };
+        let connector = AbortOnDropHandle::new(tokio::spawn(connector.run()));
+        Self { node, stats, append_capacity, shared, _connector: connector }
     }
 
     pub(crate) fn set_address(&self, address: String) {
-        self.shared.address.send_if_modified(|present| {
-            let changed = *present != address;
-            *present = address;
+        self.shared.address.send_if_modified(|current| {
+            let changed = *current != address;
+            *current = address;
             changed
         });
     }
@@ -89,12 +89,12 @@ impl Peer {
         self.shared.address.borrow().clone()
     }
 
-    /// The peer has shown that it is alive: do not wait for the next attempt.
+    /// Cuts the reconnect backoff short, because the peer is known to be alive.
     pub(crate) fn nudge(&self) {
         self.shared.nudge.notify_one();
     }
 
-    /// Ends the connection, for good.
+    /// Closes the connection permanently.
     pub(crate) fn stop(&self) {
         self.shared.stop.cancel();
     }
@@ -105,11 +105,11 @@ impl Peer {
 
     /// Completes when there is no connection.
     pub(crate) async fn down(&self) {
-        // A keeper that has ended has left no connection behind.
+        // If the reconnect task has ended, there is no connection either.
         let _ = self.shared.state.subscribe().wait_for(|state| !matches!(state, State::Up(_))).await;
     }
 
-    /// The connection, waiting for an attempt that is under way.
+    /// Returns the connection, waiting for any attempt in progress.
     ///
     /// # Errors
     /// If the last attempt failed, or the deadline passes. Nothing was sent.
@@ -137,8 +137,8 @@ impl Peer {
     }
 }
 
-/// Keeps the connection up.
-struct Keeper {
+/// The task that connects to the peer and reconnects after a failure.
+struct Connector {
     node: NodeId,
     me: Arc<PeerOptions>,
     identities: Arc<PeerIdentities>,
@@ -146,10 +146,10 @@ struct Keeper {
     shared: Arc<Shared>,
 }
 
-impl Keeper {
+impl Connector {
     async fn run(self) {
         tokio::select! {
-            () = self.keep_up() => {}
+            () = self.maintain() => {}
             () = self.shared.stop.cancelled() => {}
         }
         let removed = Error::definite(Reason::UnknownNode, "the peer was removed; nothing was changed");
@@ -158,20 +158,21 @@ impl Keeper {
         }
     }
 
-    async fn keep_up(&self) {
+    async fn maintain(&self) {
         let tuning = &self.me.tuning;
         let mut backoff = Backoff::new(tuning.reconnect_min_ms, tuning.reconnect_max_ms);
         let mut address = self.shared.address.subscribe();
         loop {
-            let (present, connection) = tokio::select! {
-                found = self.find(&mut address, &mut backoff) => found,
-                found = self.find_elsewhere() => found,
+            let (current, connection) = tokio::select! {
+                found = self.connect_primary(&mut address, &mut backoff) => found,
+                found = self.connect_fallback() => found,
             };
             let since = Instant::now();
-            match self.hold(Arc::new(connection), &present, &mut address).await {
-                // A peer that takes connections and drops them at once is not asked in a tight loop.
+            match self.hold(Arc::new(connection), &current, &mut address).await {
+                // Back off if the peer accepts connections and drops them immediately.
                 Some(cause) if since.elapsed() <= Duration::from_millis(tuning.reconnect_max_ms) => {
-                    let error = format!("the connection to {present} was lost at once: {cause}; nothing was changed");
+                    let error =
+                        format!("the connection to {current} was lost immediately: {cause}; nothing was changed");
                     self.shared.state.send_replace(State::Down(Error::definite(Reason::Unavailable, error)));
                     self.pause(&mut address, &mut backoff).await;
                 }
@@ -180,16 +181,20 @@ impl Keeper {
         }
     }
 
-    /// Connects to the peer at its address, however many attempts that takes.
-    async fn find(&self, address: &mut watch::Receiver<String>, backoff: &mut Backoff) -> (String, Connection) {
-        let mut told = None;
+    /// Connects to the peer's primary address, retrying indefinitely.
+    async fn connect_primary(
+        &self,
+        address: &mut watch::Receiver<String>,
+        backoff: &mut Backoff,
+    ) -> (String, Connection) {
+        let mut last_warning = None;
         loop {
-            let present = address.borrow_and_update().clone();
-            match self.attempt(&present).await {
-                Ok(connection) => return (present, connection),
+            let current = address.borrow_and_update().clone();
+            match self.attempt(&current).await {
+                Ok(connection) => return (current, connection),
                 Err(error) => {
                     PeerStats::inc(&self.stats.connect_failures);
-                    self.report(&present, &error, &mut told);
+                    self.report(&current, &error, &mut last_warning);
                     self.shared.state.send_replace(State::Down(error));
                 }
             }
@@ -197,22 +202,23 @@ impl Keeper {
         }
     }
 
-    /// Looks for the peer where else it may be, for as long as it is not at its address. Whoever else is there refuses the handshake.
-    /// The address itself is tried as often as ever meanwhile: a node whose disk was wiped has to hear of it soon.
-    async fn find_elsewhere(&self) -> (String, Connection) {
+    /// Tries the fallback addresses while the primary address is down. Any other node at such an address refuses the
+    /// handshake. Attempts on the primary address continue at the usual rate, because a node whose disk was wiped must
+    /// learn of that quickly.
+    async fn connect_fallback(&self) -> (String, Connection) {
         let tuning = &self.me.tuning;
         let mut backoff = Backoff::new(tuning.reconnect_min_ms, tuning.reconnect_max_ms);
         let mut state = self.shared.state.subscribe();
         loop {
             // The sender lives as long as this task.
             let _ = state.wait_for(|state| matches!(state, State::Down(_))).await;
-            let present = self.shared.address.borrow().clone();
-            let others = self.shared.others.lock().clone();
-            for address in others.into_iter().filter(|other| *other != present) {
+            let current = self.shared.address.borrow().clone();
+            let fallbacks = self.shared.fallbacks.lock().clone();
+            for address in fallbacks.into_iter().filter(|other| *other != current) {
                 match self.attempt(&address).await {
                     Ok(connection) => return (address, connection),
                     Err(error) => {
-                        tracing::debug!(node = %self.node, address, error = %error.message, "peer is not there");
+                        tracing::debug!(node = %self.node, address, error = %error.message, "fallback address failed");
                     }
                 }
             }
@@ -245,20 +251,21 @@ impl Keeper {
         })
     }
 
-    /// Offers the connection to callers until it is lost, and returns why; or until the peer gets another address. A connection to where
-    /// else it may be stays: the catalog that a node reads at its start may be from before all have moved.
+    /// Publishes the connection until it is lost (returns the cause) or the peer's address changes (returns `None`). A
+    /// connection to a fallback address survives the change, because the catalog that a node reads at startup may
+    /// predate a change of all addresses.
     async fn hold(
         &self,
         connection: Arc<Connection>,
-        present: &str,
+        current: &str,
         address: &mut watch::Receiver<String>,
     ) -> Option<String> {
         PeerStats::inc(&self.stats.connects);
-        tracing::info!(node = %self.node, address = present, "connected to peer");
+        tracing::info!(node = %self.node, address = current, "connected to peer");
         self.shared.state.send_replace(State::Up(Arc::clone(&connection)));
         let moved = async {
             // The sender lives as long as this task.
-            while address.changed().await.is_ok() && self.shared.names(present) {}
+            while address.changed().await.is_ok() && self.shared.has_address(current) {}
         };
         let lost = tokio::select! {
             cause = connection.lost() => Some(cause),
@@ -268,13 +275,14 @@ impl Keeper {
         connection.close();
         PeerStats::inc(&self.stats.disconnects);
         let cause = lost.as_deref().unwrap_or("its address changed");
-        tracing::info!(node = %self.node, address = present, cause, "connection to peer ended");
+        tracing::info!(node = %self.node, address = current, cause, "connection to peer ended");
         lost
     }
 
-    /// Logs an attempt that failed: loudly if it will not mend itself, and once for as long as it fails alike.
-    fn report(&self, address: &str, error: &Error, told: &mut Option<String>) {
-        let lasting = matches!(
+    /// Logs a failed attempt. A permanent error is a warning the first time; repeats and transient errors are logged at
+    /// debug level.
+    fn report(&self, address: &str, error: &Error, last_warning: &mut Option<String>) {
+        let permanent = matches!(
             error.reason,
             Reason::WrongCluster
                 | Reason::WrongNode
@@ -282,9 +290,9 @@ impl Keeper {
                 | Reason::InvalidArgument
                 | Reason::Internal
         );
-        if lasting && told.as_ref() != Some(&error.message) {
+        if permanent && last_warning.as_ref() != Some(&error.message) {
             tracing::warn!(node = %self.node, address, error = %error.message, "peer cannot be used");
-            *told = Some(error.message.clone());
+            *last_warning = Some(error.message.clone());
         } else {
             tracing::debug!(node = %self.node, address, error = %error.message, "peer cannot be reached");
         }

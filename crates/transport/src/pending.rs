@@ -1,4 +1,4 @@
-//! The calls of one link that have no answer yet.
+//! The calls on one link that await a response.
 
 use std::collections::HashMap;
 
@@ -8,26 +8,26 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::Sent;
 
-/// What comes back for a call.
-pub(crate) type Answer = v1::link_message::Body;
+/// The body of a request or response on a link.
+pub(crate) type LinkBody = v1::link_message::Body;
 
-/// What ends a call without an answer: whether it was sent.
-pub(crate) type CallResult = Result<Answer, Sent>;
+/// A call's response or, if there is none, whether the request was sent.
+pub(crate) type CallResult = Result<LinkBody, Sent>;
 
 enum Slot {
     Call {
-        answer: oneshot::Sender<CallResult>,
+        response: oneshot::Sender<CallResult>,
         sent: bool,
     },
-    /// A replication stream: one answer for each request.
+    /// A replication stream, with one response per request.
     Stream {
-        answers: mpsc::UnboundedSender<v1::AppendResponse>,
-        unanswered: usize,
+        responses: mpsc::UnboundedSender<v1::AppendResponse>,
+        in_flight: usize,
     },
 }
 
-/// Pairs answers with calls. The id of a call is in the table from before it is queued until its answer, its deadline
-/// or the end of the link, whichever is first.
+/// Matches responses to calls. A call's id is in the table from before it is queued until it gets a response, times
+/// out, or the link closes.
 #[derive(Default)]
 pub(crate) struct Pending {
     table: Mutex<Table>,
@@ -52,28 +52,28 @@ impl Table {
 }
 
 impl Pending {
-    /// A new call; `None` if the link is gone.
+    /// Registers a call. Returns `None` if the link is closed.
     pub(crate) fn open_call(&self) -> Option<(u64, oneshot::Receiver<CallResult>)> {
-        let (answer, receiver) = oneshot::channel();
-        let id = self.table.lock().insert(Slot::Call { answer, sent: false })?;
+        let (response, receiver) = oneshot::channel();
+        let id = self.table.lock().insert(Slot::Call { response, sent: false })?;
         Some((id, receiver))
     }
 
-    /// A new replication stream; `None` if the link is gone.
+    /// Registers a replication stream. Returns `None` if the link is closed.
     pub(crate) fn open_stream(&self) -> Option<(u64, mpsc::UnboundedReceiver<v1::AppendResponse>)> {
-        let (answers, receiver) = mpsc::unbounded_channel();
-        let id = self.table.lock().insert(Slot::Stream { answers, unanswered: 0 })?;
+        let (responses, receiver) = mpsc::unbounded_channel();
+        let id = self.table.lock().insert(Slot::Stream { responses, in_flight: 0 })?;
         Some((id, receiver))
     }
 
-    /// Counts a request of a stream whose answer is to come.
-    pub(crate) fn expect_answer(&self, id: u64) {
-        if let Some(Slot::Stream { unanswered, .. }) = self.table.lock().slots.get_mut(&id) {
-            *unanswered += 1;
+    /// Records that a stream expects one more response.
+    pub(crate) fn expect_response(&self, id: u64) {
+        if let Some(Slot::Stream { in_flight, .. }) = self.table.lock().slots.get_mut(&id) {
+            *in_flight += 1;
         }
     }
 
-    /// Called when a message leaves the queue: whether it shall be sent. From then on its call counts as sent.
+    /// Decides whether to send a message as it leaves the queue. An admitted call counts as sent from then on.
     pub(crate) fn admit(&self, message: &v1::LinkMessage) -> bool {
         match self.table.lock().slots.get_mut(&message.id) {
             Some(Slot::Call { sent, .. }) => {
@@ -81,12 +81,12 @@ impl Pending {
                 true
             }
             Some(Slot::Stream { .. }) => true,
-            // What tells the peer that a stream is over outlives the stream.
+            // A stream's close message is sent after the stream has left the table.
             None => matches!(message.body, Some(v1::link_message::Body::AppendClose(_))),
         }
     }
 
-    /// Gives a call or stream up. A call that still stands in the queue will not be sent.
+    /// Cancels a call or stream. A call that is still queued will not be sent.
     pub(crate) fn forget(&self, id: u64) -> Sent {
         match self.table.lock().slots.remove(&id) {
             Some(Slot::Call { sent: false, .. }) => Sent::NotSent,
@@ -94,29 +94,28 @@ impl Pending {
         }
     }
 
-    /// Hands an answer to whoever waits. `false` if it makes no sense: it answers nothing that was asked.
-    ///
-    /// An answer to a call that was given up is in order.
+    /// Delivers a response to its caller. Returns false if it matches no request, which is a protocol error. A late
+    /// response to a cancelled call is valid.
     pub(crate) fn complete(&self, message: v1::LinkMessage) -> bool {
         let mut table = self.table.lock();
         let known = message.id <= table.next_id && message.id != 0;
         let Some(body) = message.body else { return false };
         match (table.slots.get_mut(&message.id), body) {
-            (Some(Slot::Stream { answers, unanswered }), Answer::AppendResponse(response)) => {
+            (Some(Slot::Stream { responses, in_flight }), LinkBody::AppendResponse(response)) => {
                 let failed = response.kind() == v1::append_response::Kind::Failed;
-                if *unanswered == 0 && !failed {
+                if *in_flight == 0 && !failed {
                     return false;
                 }
-                *unanswered = unanswered.saturating_sub(1);
+                *in_flight = in_flight.saturating_sub(1);
                 // The stream may have been dropped a moment ago.
-                let _ = answers.send(response);
+                let _ = responses.send(response);
                 true
             }
             (Some(Slot::Stream { .. }), _) => false,
             (Some(Slot::Call { sent: false, .. }), _) => false,
             (Some(Slot::Call { .. }), body) => {
-                if let Some(Slot::Call { answer, .. }) = table.slots.remove(&message.id) {
-                    let _ = answer.send(Ok(body));
+                if let Some(Slot::Call { response, .. }) = table.slots.remove(&message.id) {
+                    let _ = response.send(Ok(body));
                 }
                 true
             }
@@ -124,7 +123,7 @@ impl Pending {
         }
     }
 
-    /// The link is gone: ends everything, and takes nothing more.
+    /// Fails all calls and streams and refuses new ones, because the link has closed.
     pub(crate) fn close(&self) {
         let slots = {
             let mut table = self.table.lock();
@@ -132,8 +131,8 @@ impl Pending {
             std::mem::take(&mut table.slots)
         };
         for slot in slots.into_values() {
-            if let Slot::Call { answer, sent } = slot {
-                let _ = answer.send(Err(if sent { Sent::Unknown } else { Sent::NotSent }));
+            if let Slot::Call { response, sent } = slot {
+                let _ = response.send(Err(if sent { Sent::Unknown } else { Sent::NotSent }));
             }
         }
     }
@@ -143,25 +142,25 @@ impl Pending {
 mod tests {
     use super::*;
 
-    fn message(id: u64, body: Answer) -> v1::LinkMessage {
+    fn message(id: u64, body: LinkBody) -> v1::LinkMessage {
         v1::LinkMessage { id, body: Some(body) }
     }
 
-    fn answer() -> Answer {
-        Answer::TimestampResponse(v1::TimestampResponse::default())
+    fn response() -> LinkBody {
+        LinkBody::TimestampResponse(v1::TimestampResponse::default())
     }
 
-    fn appended() -> Answer {
+    fn appended() -> LinkBody {
         let kind = v1::append_response::Kind::Success.into();
-        Answer::AppendResponse(v1::AppendResponse { kind, ..Default::default() })
+        LinkBody::AppendResponse(v1::AppendResponse { kind, ..Default::default() })
     }
 
     #[test]
-    fn a_lost_link_tells_apart_what_was_sent() {
+    fn a_lost_link_distinguishes_sent_from_queued_calls() {
         let pending = Pending::default();
         let (sent, mut sent_result) = pending.open_call().unwrap();
         let (_, mut queued_result) = pending.open_call().unwrap();
-        assert!(pending.admit(&message(sent, answer())));
+        assert!(pending.admit(&message(sent, response())));
         pending.close();
         assert_eq!(sent_result.try_recv().unwrap(), Err(Sent::Unknown));
         assert_eq!(queued_result.try_recv().unwrap(), Err(Sent::NotSent));
@@ -169,33 +168,33 @@ mod tests {
     }
 
     #[test]
-    fn a_call_given_up_in_the_queue_is_never_sent() {
+    fn a_call_cancelled_in_the_queue_is_never_sent() {
         let pending = Pending::default();
         let (queued, _keep) = pending.open_call().unwrap();
         assert_eq!(pending.forget(queued), Sent::NotSent);
-        assert!(!pending.admit(&message(queued, answer())));
+        assert!(!pending.admit(&message(queued, response())));
         let (sent, _keep) = pending.open_call().unwrap();
-        assert!(pending.admit(&message(sent, answer())));
+        assert!(pending.admit(&message(sent, response())));
         assert_eq!(pending.forget(sent), Sent::Unknown);
-        assert!(pending.complete(message(sent, answer())), "a late answer is no offence");
+        assert!(pending.complete(message(sent, response())), "a late response is valid");
     }
 
     #[test]
-    fn answers_that_answer_nothing_are_told_apart() {
+    fn unsolicited_responses_are_rejected() {
         let pending = Pending::default();
         let (call, mut result) = pending.open_call().unwrap();
-        let (stream, mut answers) = pending.open_stream().unwrap();
-        assert!(!pending.complete(message(call, answer())), "before it was sent");
-        assert!(!pending.complete(message(stream, appended())), "nothing was asked on the stream");
-        assert!(!pending.complete(message(99, answer())), "an id that was never given out");
-        assert!(!pending.complete(message(0, answer())));
+        let (stream, mut responses) = pending.open_stream().unwrap();
+        assert!(!pending.complete(message(call, response())), "before it was sent");
+        assert!(!pending.complete(message(stream, appended())), "the stream has no request in flight");
+        assert!(!pending.complete(message(99, response())), "an id that was never issued");
+        assert!(!pending.complete(message(0, response())));
         assert!(!pending.complete(v1::LinkMessage { id: call, body: None }));
-        pending.admit(&message(call, answer()));
-        assert!(pending.complete(message(call, answer())));
-        assert_eq!(result.try_recv().unwrap(), Ok(answer()));
-        pending.expect_answer(stream);
+        pending.admit(&message(call, response()));
+        assert!(pending.complete(message(call, response())));
+        assert_eq!(result.try_recv().unwrap(), Ok(response()));
+        pending.expect_response(stream);
         assert!(pending.complete(message(stream, appended())));
-        assert!(answers.try_recv().is_ok());
-        assert!(!pending.complete(message(stream, appended())), "more answers than requests");
+        assert!(responses.try_recv().is_ok());
+        assert!(!pending.complete(message(stream, appended())), "more responses than requests");
     }
 }

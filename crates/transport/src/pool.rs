@@ -17,24 +17,24 @@ use crate::identities::PeerIdentities;
 use crate::leaving::Leaving;
 use crate::network::GroupNetworkFactory;
 use crate::options::PeerOptions;
-use crate::peer::{Others, Peer};
-use crate::pending::Answer;
+use crate::peer::{FallbackAddresses, Peer};
+use crate::pending::LinkBody;
 use crate::rate::RateLimit;
 use crate::snapshot::TransferLocks;
 use crate::stats::{PeerStats, PeerStatsSnapshot};
 
-/// Addresses beside that of the address book that are kept of a peer. Older ones go.
-const OTHERS: usize = 4;
+/// Maximum number of fallback addresses per peer. The oldest are dropped.
+const MAX_FALLBACKS: usize = 4;
 
-/// A node's peers: their addresses, one connection to each, and what can be asked of them.
+/// A node's peers: their addresses, one connection to each, and the calls that they serve.
 pub struct PeerPool {
     me: Arc<PeerOptions>,
     identities: Arc<PeerIdentities>,
     peers: RwLock<BTreeMap<NodeId, Arc<Peer>>>,
-    /// Also of nodes that are not in the address book yet.
-    others: Mutex<BTreeMap<NodeId, Others>>,
+    /// Fallback addresses, including those of nodes that are not in the address book yet.
+    fallbacks: Mutex<BTreeMap<NodeId, FallbackAddresses>>,
     stats: Mutex<BTreeMap<NodeId, Arc<PeerStats>>>,
-    /// Why this node must not go on, once a peer has told it that its data directory is another one than before.
+    /// A fatal error, set when a peer reports that this node's data directory was replaced.
     pub(crate) replaced: watch::Sender<Option<Error>>,
     pub(crate) leaving: Leaving,
     pub(crate) snapshot_rate: RateLimit,
@@ -52,18 +52,18 @@ impl PeerPool {
             me: Arc::new(options),
             identities: Arc::new(identities),
             peers: RwLock::default(),
-            others: Mutex::default(),
+            fallbacks: Mutex::default(),
             stats: Mutex::default(),
         })
     }
 
-    /// Who this node is.
+    /// This node's identity and transport settings.
     pub fn options(&self) -> &PeerOptions {
         &self.me
     }
 
-    /// Why this node must not go on: a peer knows another data directory under its number. A node that lost its votes and its
-    /// log would otherwise begin anew, beside the cluster that it was part of.
+    /// Watches for a peer's report that this node id belongs to a different data directory. The node must then stop:
+    /// having lost its votes and its log, it would otherwise start from scratch alongside its former cluster.
     pub fn replaced(&self) -> watch::Receiver<Option<Error>> {
         self.replaced.subscribe()
     }
@@ -73,8 +73,9 @@ impl PeerPool {
         &self.identities
     }
 
-    /// Sets where a peer serves gRPC (`host:port`), and connects to it. A connection to another address of it ends, unless it
-    /// may be there as well ([`Self::also_at`]). Setting this node's own address does nothing. Must be called inside a tokio runtime.
+    /// Sets a peer's gRPC address (`host:port`) and connects to it. Closes an existing connection to another address,
+    /// unless that is a fallback ([`Self::add_fallback_address`]). Does nothing for this node's own id. Must be called
+    /// inside a tokio runtime.
     pub fn set_address(&self, node: NodeId, address: &str) {
         if node == self.me.node_id {
             return;
@@ -82,31 +83,37 @@ impl PeerPool {
         self.peer_or_start(node, address).set_address(address.to_owned());
     }
 
-    /// Notes where else a node may be. While it is in the address book and not to be found at its address there, it is looked for
-    /// at the last few of these.
-    pub fn also_at(&self, node: NodeId, address: &str) {
-        let others = self.others_of(node);
-        let mut others = others.lock();
-        others.retain(|known| known != address);
-        others.insert(0, address.to_owned());
-        others.truncate(OTHERS);
+    /// Adds a fallback address for a node. The pool tries the most recent fallbacks while the node is in the address
+    /// book but unreachable at its primary address.
+    pub fn add_fallback_address(&self, node: NodeId, address: &str) {
+        let fallbacks = self.fallbacks_of(node);
+        let mut fallbacks = fallbacks.lock();
+        fallbacks.retain(|known| known != address);
+        fallbacks.insert(0, address.to_owned());
+        fallbacks.truncate(MAX_FALLBACKS);
     }
 
-    /// Removes a peer and ends its connection. Calls to it fail from now on; replication streams that run to it end.
+    // Name in release 0.2.
+    #[doc(hidden)]
+    pub fn also_at(&self, node: NodeId, address: &str) {
+        self.add_fallback_address(node, address);
+    }
+
+    /// Removes a peer and closes its connection. Later calls to it fail, and its replication streams end.
     pub fn remove(&self, node: NodeId) {
         if let Some(peer) = self.peers.write().remove(&node) {
             peer.stop();
         }
-        // Figures of one that is gone would look like those of one that is away.
+        // Drop the counters, or the removed peer would look like one that is down.
         self.stats.lock().remove(&node);
     }
 
-    /// Ends all connections that this node has made, for good.
+    /// Permanently closes all connections that this node has opened.
     pub fn close(&self) {
         self.peers.read().values().for_each(|peer| peer.stop());
     }
 
-    /// Where a peer is believed to be.
+    /// Returns a peer's primary address.
     pub fn address(&self, node: NodeId) -> Option<String> {
         self.peers.read().get(&node).map(|peer| peer.address())
     }
@@ -116,16 +123,16 @@ impl PeerPool {
         self.peers.read().get(&node).is_some_and(|peer| peer.is_up())
     }
 
-    /// Tells every peer that this node is being stopped, and returns those that stay. One that does not answer by the deadline is
-    /// none of them; one whose build does not know the question is.
+    /// Announces this node's shutdown to every peer, and returns the peers that keep running. A peer that does not
+    /// respond by the deadline is excluded; one whose build lacks the call is included.
     pub async fn leave(&self, deadline: Instant) -> BTreeSet<NodeId> {
         self.leaving.leave();
         let peers: Vec<Arc<Peer>> = self.peers.read().values().filter(|peer| peer.is_up()).cloned().collect();
-        let told = peers.into_iter().map(|peer| async move {
+        let announcements = peers.into_iter().map(|peer| async move {
             let connection = peer.connection(deadline).await.ok()?;
             let mut client = connection.client();
             match timeout_at(deadline, client.leave(connection.request(v1::LeaveRequest {}))).await.ok()? {
-                Ok(answer) if answer.get_ref().leaving => {
+                Ok(response) if response.get_ref().leaving => {
                     self.leaving.left(peer.node);
                     None
                 }
@@ -133,40 +140,41 @@ impl PeerPool {
                 Err(status) => (status.code() == tonic::Code::Unimplemented).then_some(peer.node),
             }
         });
-        let staying: BTreeSet<NodeId> = futures::future::join_all(told).await.into_iter().flatten().collect();
-        // Some have said meanwhile that they leave, too.
+        let staying: BTreeSet<NodeId> = futures::future::join_all(announcements).await.into_iter().flatten().collect();
+        // Exclude peers that have announced their own shutdown in the meantime.
         &staying - &self.leaving.peers().borrow()
     }
 
-    /// Whether a peer has said that it is being stopped, and has not come back since.
+    /// Whether a peer has announced its shutdown and has not reconnected since.
     pub fn is_leaving(&self, node: NodeId) -> bool {
         self.leaving.peers().borrow().contains(&node)
     }
 
-    /// Completes when a peer has said that it is being stopped, or the connection to it is lost.
+    /// Completes when a peer announces its shutdown or the connection to it is lost.
     pub async fn gone(&self, node: NodeId) {
         let mut leaving = self.leaving.peers();
-        let said = async {
+        let announced = async {
             // The sender lives as long as this pool.
             let _ = leaving.wait_for(|leaving| leaving.contains(&node)).await;
         };
         let Ok(peer) = self.peer(node) else { return };
         tokio::select! {
-            () = said => {}
+            () = announced => {}
             () = peer.down() => {}
         }
     }
 
-    /// What went to and came from each peer.
+    /// Returns the traffic counters of each peer.
     pub fn stats(&self) -> Vec<(NodeId, PeerStatsSnapshot)> {
         self.stats.lock().iter().map(|(node, stats)| (*node, stats.snapshot())).collect()
     }
 
-    /// Asks a replica of a group on another node. The request's timeout is set to what is left until the deadline.
+    /// Sends a request to a group's replica on another node. Sets the request's timeout to the time left until
+    /// `deadline`.
     ///
     /// # Errors
-    /// If there is no answer; the error tells whether the peer can have seen the request. Errors of the group itself
-    /// are answers.
+    /// If no response arrives. The error reports whether the peer may have received the request. Errors from the group
+    /// itself are part of the response.
     pub async fn group_call(
         &self,
         node: NodeId,
@@ -175,17 +183,17 @@ impl PeerPool {
     ) -> Result<v1::GroupResponse, CallError> {
         request.timeout_ms = millis_until(deadline);
         let connection = self.peer(node)?.connection(deadline).await?;
-        match connection.operations.call(Answer::GroupRequest(request), deadline).await? {
-            Answer::GroupResponse(response) => Ok(response),
-            _ => Err(wrong_answer(node)),
+        match connection.operations.call(LinkBody::GroupRequest(request), deadline).await? {
+            LinkBody::GroupResponse(response) => Ok(response),
+            _ => Err(unexpected_response(node)),
         }
     }
 
-    /// Asks the node that is believed to be the oracle for `count` consecutive timestamps; returns the lowest. With `pass_on` it has
-    /// whoever is the oracle asked, if it is not the one.
+    /// Requests `count` consecutive timestamps from the presumed oracle node, and returns the first. With `pass_on`, a
+    /// node that is not the oracle forwards the request.
     ///
     /// # Errors
-    /// The peer's, or that there is no answer. Timestamps that were issued and lost do no harm.
+    /// If the peer returns an error or does not respond. Losing issued timestamps is harmless.
     pub async fn timestamps(
         &self,
         node: NodeId,
@@ -193,20 +201,20 @@ impl PeerPool {
         pass_on: bool,
         deadline: Instant,
     ) -> Result<Timestamp, Error> {
-        let request = Answer::TimestampRequest(v1::TimestampRequest { count, pass_on });
+        let request = LinkBody::TimestampRequest(v1::TimestampRequest { count, pass_on });
         match self.peer(node)?.connection(deadline).await?.control.call(request, deadline).await? {
-            Answer::TimestampResponse(v1::TimestampResponse { body: Some(body) }) => match body {
+            LinkBody::TimestampResponse(v1::TimestampResponse { body: Some(body) }) => match body {
                 v1::timestamp_response::Body::First(raw) => Ok(Timestamp::from_raw(raw)),
                 v1::timestamp_response::Body::Error(bytes) => Err(status_bytes_to_error(&bytes)),
             },
-            _ => Err(wrong_answer(node).into()),
+            _ => Err(unexpected_response(node).into()),
         }
     }
 
-    /// Asks another node for what a range that moves away holds, portion by portion.
+    /// Streams the rows of a moving range from another node, in chunks.
     ///
     /// # Errors
-    /// If the peer cannot be reached, or refuses it: nothing is changed by it. What comes later ends the stream.
+    /// If the peer is unreachable or refuses the request. An export changes nothing. A later error ends the stream.
     pub async fn export_range_versions(
         &self,
         node: NodeId,
@@ -215,16 +223,16 @@ impl PeerPool {
     ) -> Result<BoxStream<'static, Result<v1::ExportRangeVersionsResponse, Error>>, Error> {
         let connection = self.peer(node)?.connection(deadline).await?;
         let mut client = connection.client();
-        let asked = timeout_at(deadline, client.export_range_versions(connection.request(request))).await;
-        let portions = asked.map_err(|_| no_answer(node))?.map_err(|status| status_to_error(&status))?.into_inner();
-        Ok(portions.map_err(|status| status_to_error(&status)).boxed())
+        let result = timeout_at(deadline, client.export_range_versions(connection.request(request))).await;
+        let chunks = result.map_err(|_| timed_out(node))?.map_err(|status| status_to_error(&status))?.into_inner();
+        Ok(chunks.map_err(|status| status_to_error(&status)).boxed())
     }
 
-    /// Sends a portion of the copy of a range to the node that is believed to lead the group it moves to. The request's timeout
-    /// is set to what is left until the deadline.
+    /// Sends a chunk of a range copy to the presumed leader of the target group. Sets the request's timeout to the time
+    /// left until `deadline`.
     ///
     /// # Errors
-    /// If there is no answer, or what the group refuses; each says whether anything can have been changed.
+    /// If no response arrives or the group refuses the chunk. The error reports whether anything may have changed.
     pub async fn import_range_versions(
         &self,
         node: NodeId,
@@ -234,12 +242,12 @@ impl PeerPool {
         request.timeout_ms = millis_until(deadline);
         let connection = self.peer(node)?.connection(deadline).await?;
         let mut client = connection.client();
-        let asked = timeout_at(deadline, client.import_range_versions(connection.request(request))).await;
-        let answer = asked.map_err(|_| no_answer(node))?;
-        answer.map(tonic::Response::into_inner).map_err(|status| status_to_error(&status))
+        let result = timeout_at(deadline, client.import_range_versions(connection.request(request))).await;
+        let response = result.map_err(|_| timed_out(node))?;
+        response.map(tonic::Response::into_inner).map_err(|status| status_to_error(&status))
     }
 
-    /// What openraft needs to talk to the other replicas of a group.
+    /// Returns the openraft network for a group.
     pub fn raft_network(self: &Arc<Self>, group: GroupId) -> GroupNetworkFactory {
         GroupNetworkFactory::new(Arc::clone(self), group)
     }
@@ -252,7 +260,7 @@ impl PeerPool {
             .ok_or_else(|| CallError::not_sent(node, Reason::UnknownNode, "its address is not known"))
     }
 
-    /// The peer, started with `address` if it is not in the address book.
+    /// Returns the peer, first adding it with `address` if it is not in the address book.
     pub(crate) fn peer_or_start(&self, node: NodeId, address: &str) -> Arc<Peer> {
         if let Some(peer) = self.peers.read().get(&node) {
             return Arc::clone(peer);
@@ -260,21 +268,21 @@ impl PeerPool {
         let mut peers = self.peers.write();
         let peer = peers.entry(node).or_insert_with(|| {
             let (me, identities) = (Arc::clone(&self.me), Arc::clone(&self.identities));
-            let (others, stats) = (self.others_of(node), self.stats_of(node));
-            Arc::new(Peer::start(node, address.to_owned(), others, me, identities, stats))
+            let (fallbacks, stats) = (self.fallbacks_of(node), self.stats_of(node));
+            Arc::new(Peer::start(node, address.to_owned(), fallbacks, me, identities, stats))
         });
         Arc::clone(peer)
     }
 
-    /// A peer has connected to this node: it is alive.
+    /// Cuts the reconnect backoff short for a peer that has just connected to this node.
     pub(crate) fn nudge(&self, node: NodeId) {
         if let Some(peer) = self.peers.read().get(&node) {
             peer.nudge();
         }
     }
 
-    fn others_of(&self, node: NodeId) -> Others {
-        Arc::clone(self.others.lock().entry(node).or_default())
+    fn fallbacks_of(&self, node: NodeId) -> FallbackAddresses {
+        Arc::clone(self.fallbacks.lock().entry(node).or_default())
     }
 
     pub(crate) fn stats_of(&self, node: NodeId) -> Arc<PeerStats> {
@@ -286,10 +294,10 @@ fn millis_until(deadline: Instant) -> u32 {
     u32::try_from(deadline.saturating_duration_since(Instant::now()).as_millis()).unwrap_or(u32::MAX)
 }
 
-fn no_answer(node: NodeId) -> Error {
-    CallError::unknown(node, Reason::TimeoutIndefinite, "no answer came in time").into()
+fn timed_out(node: NodeId) -> Error {
+    CallError::unknown(node, Reason::TimeoutIndefinite, "timed out waiting for a response").into()
 }
 
-fn wrong_answer(node: NodeId) -> CallError {
-    CallError::unknown(node, Reason::Internal, "the peer answered something else than was asked")
+fn unexpected_response(node: NodeId) -> CallError {
+    CallError::unknown(node, Reason::Internal, "the peer's response does not match the request")
 }

@@ -31,16 +31,17 @@ pub struct InternalServer {
     service: Arc<dyn NodeService>,
     sessions: Sessions,
     snapshots: Arc<Receiver>,
-    /// With what each node was refused last: it comes back again and again.
+    /// The last handshake refusal for each node, to avoid a warning on every retry.
     refused: Mutex<BTreeMap<u64, String>>,
 }
 
-/// Refused nodes that are remembered. Somebody who makes numbers up does not fill the memory with them.
-const REMEMBERED: usize = 256;
+/// Maximum number of refused nodes to remember, so that made-up node ids cannot exhaust memory.
+const MAX_REFUSED_NODES: usize = 256;
 
-/// Requests that may be given up on a connection before this node has come to them. HTTP/2 servers take twenty for an attack and end the
-/// connection, with all that others ask on it; here many requests share one, and may all run out of time when a node stood still.
-const GIVEN_UP_UNSEEN: usize = 4096;
+/// Maximum number of requests per connection that may be cancelled before this node accepts them. By default the HTTP/2
+/// server treats twenty as an attack and closes the connection, failing every other request on it. Here many requests
+/// share a connection, and all of them may time out while a node is stalled.
+const MAX_PENDING_RESETS: usize = 4096;
 
 /// A gRPC server with the windows, pings and socket options that connections between nodes need.
 pub fn server_builder(tuning: &Tuning) -> tonic::transport::Server {
@@ -50,7 +51,7 @@ pub fn server_builder(tuning: &Tuning) -> tonic::transport::Server {
         .initial_connection_window_size(tuning.stream_window_bytes.saturating_mul(4))
         .http2_keepalive_interval(Some(Duration::from_millis(tuning.keep_alive_interval_ms)))
         .http2_keepalive_timeout(Some(Duration::from_millis(tuning.keep_alive_timeout_ms)))
-        .http2_max_pending_accept_reset_streams(Some(GIVEN_UP_UNSEEN))
+        .http2_max_pending_accept_reset_streams(Some(MAX_PENDING_RESETS))
 }
 
 impl InternalServer {
@@ -77,7 +78,7 @@ impl InternalServer {
             return;
         }
         tracing::warn!(node, error = %error.message, "handshake refused");
-        if refused.len() >= REMEMBERED {
+        if refused.len() >= MAX_REFUSED_NODES {
             refused.clear();
         }
         refused.insert(node, error.message.clone());
@@ -107,11 +108,11 @@ impl Internal for InternalServer {
             self.pool.replaced.send_if_modified(|known| known.is_none() && known.replace(error.clone()).is_none());
             return Err(status(error));
         }
-        let accepted = match handshake::judge_request(me, &request) {
+        let accepted = match handshake::validate_request(me, &request) {
             Err(error) => Err(error),
             Ok(peer) => {
                 let identities = Arc::clone(self.pool.identities());
-                blocking::aside(move || handshake::judge_store(&identities, peer).map(|()| peer))
+                blocking::aside(move || handshake::validate_store(&identities, peer).map(|()| peer))
                     .await
                     .unwrap_or_else(|error| Err(Error::definite(Reason::Internal, error.to_string())))
             }
@@ -121,9 +122,10 @@ impl Internal for InternalServer {
             status(error)
         })?;
         tracing::info!(node = %peer.node, version = request.version, address = request.grpc_address, "peer has connected");
-        // The catalog hears that a node has moved only once its group has a leader, for which the node may be needed.
+        // Remember the peer's advertised address. The catalog can record a new address only once the default group has
+        // a leader, and electing one may require this peer.
         if !request.grpc_address.is_empty() {
-            self.pool.also_at(peer.node, &request.grpc_address);
+            self.pool.add_fallback_address(peer.node, &request.grpc_address);
         }
         self.pool.nudge(peer.node);
         self.pool.leaving.returned(peer.node);
@@ -132,7 +134,7 @@ impl Internal for InternalServer {
 
     async fn leave(&self, request: Request<v1::LeaveRequest>) -> Result<Response<v1::LeaveResponse>, Status> {
         let node = self.peer(request.metadata())?;
-        tracing::info!(%node, "peer is being stopped");
+        tracing::info!(%node, "peer is shutting down");
         self.pool.leaving.left(node);
         Ok(Response::new(v1::LeaveResponse { leaving: self.pool.leaving.here() }))
     }
@@ -144,18 +146,18 @@ impl Internal for InternalServer {
         let (outbox, frames) = outbox(tuning, Arc::clone(&stats), Box::new(|_| true));
         let inbound = Inbound::new(node, Arc::clone(&self.service), outbox, stats, tuning);
         let ended = CancellationToken::new();
-        let (farewell, last_words) = oneshot::channel();
+        let (status_sender, final_status) = oneshot::channel();
         let guard = ended.clone().drop_guard();
         tokio::spawn(async move {
             if let Some(status) = inbound.serve(request.into_inner()).await {
                 // The peer may be gone.
-                let _ = farewell.send(status);
+                let _ = status_sender.send(status);
             }
             drop(guard);
         });
-        let last_words = stream::once(last_words).filter_map(|status| async { status.ok().map(Err) });
-        let answers = frames.map(Ok).take_until(ended.cancelled_owned()).chain(last_words);
-        Ok(Response::new(answers.boxed()))
+        let final_status = stream::once(final_status).filter_map(|status| async { status.ok().map(Err) });
+        let responses = frames.map(Ok).take_until(ended.cancelled_owned()).chain(final_status);
+        Ok(Response::new(responses.boxed()))
     }
 
     async fn offer_snapshot(
@@ -187,7 +189,7 @@ impl Internal for InternalServer {
         let group = GroupId(message.group_id);
         let snapshots = Arc::clone(&self.snapshots);
         let stats = self.pool.stats_of(node);
-        // In a task of its own: a sender that goes away in the middle does not leave half an installation.
+        // Use a separate task, so that a disconnecting sender cannot interrupt the installation.
         let vote = tokio::spawn(async move { snapshots.install(node, message, &stats).await })
             .await
             .unwrap_or_else(|error| Err(Error::unknown(Reason::Internal, error.to_string())))
@@ -203,8 +205,8 @@ impl Internal for InternalServer {
         request: Request<v1::ExportRangeVersionsRequest>,
     ) -> Result<Response<Self::ExportRangeVersionsStream>, Status> {
         self.peer(request.metadata())?;
-        let portions = self.service.export(request.into_inner());
-        Ok(Response::new(portions.map(|portion| portion.map_err(status)).boxed()))
+        let chunks = self.service.export(request.into_inner());
+        Ok(Response::new(chunks.map(|exported| exported.map_err(status)).boxed()))
     }
 
     async fn import_range_versions(
@@ -230,29 +232,29 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn who_gives_up_while_the_node_stands_still_does_not_end_the_requests_of_others() {
-        // Its only thread can be kept from running.
+    async fn cancelled_requests_to_a_stalled_node_do_not_close_the_connection() {
+        // A single worker thread lets the test stall the server.
         let node = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let listener = node.spawn(TcpListener::bind("127.0.0.1:0")).await.unwrap().unwrap();
         let address = listener.local_addr().unwrap();
         let served = server_builder(&Tuning::default()).add_routes(Routes::default());
         node.spawn(served.serve_with_incoming(TcpIncoming::from(listener)));
         let channel = Endpoint::from_shared(format!("http://{address}")).unwrap().connect().await.unwrap();
-        let ask = || {
+        let call = || {
             let mut client = InternalClient::new(channel.clone());
             async move { client.leave(v1::LeaveRequest::default()).await.unwrap_err().code() }
         };
-        assert_eq!(ask().await, Code::Unimplemented);
+        assert_eq!(call().await, Code::Unimplemented);
 
-        let (stands, stood) = mpsc::channel();
-        let (go_on, goes_on) = mpsc::channel::<()>();
-        node.spawn(async move { stands.send(()).map(|()| goes_on.recv()) });
-        stood.recv().unwrap();
-        let patient = tokio::spawn(ask());
-        let given_up = (0..200).map(|_| tokio::time::timeout(Duration::from_millis(100), ask()));
-        assert!(futures::future::join_all(given_up).await.iter().all(Result::is_err));
-        go_on.send(()).unwrap();
-        assert_eq!(patient.await.unwrap(), Code::Unimplemented, "the connection has ended");
+        let (stalled_tx, stalled_rx) = mpsc::channel();
+        let (resume_tx, resume_rx) = mpsc::channel::<()>();
+        node.spawn(async move { stalled_tx.send(()).map(|()| resume_rx.recv()) });
+        stalled_rx.recv().unwrap();
+        let waiting = tokio::spawn(call());
+        let cancelled = (0..200).map(|_| tokio::time::timeout(Duration::from_millis(100), call()));
+        assert!(futures::future::join_all(cancelled).await.iter().all(Result::is_err));
+        resume_tx.send(()).unwrap();
+        assert_eq!(waiting.await.unwrap(), Code::Unimplemented, "the connection has ended");
         node.shutdown_background();
     }
 }

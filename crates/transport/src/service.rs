@@ -16,75 +16,76 @@ use openraft::storage::RaftStateMachine;
 
 use crate::EndpointError;
 
-/// A snapshot whose files are in a folder.
+/// A snapshot stored as a directory of files.
 pub type Snapshot = SnapshotOf<TypeConfig, SnapshotDir>;
 
-/// What a node does with the messages of its peers.
+/// The node's handlers for requests from its peers.
 #[tonic::async_trait]
 pub trait NodeService: Send + Sync + 'static {
-    /// The Raft of a group, or `None` if this node does not hold that replica of it. Another one that it holds must not be
-    /// taken for it.
+    /// Returns a group's Raft, or `None` if this node does not hold that replica. It must not return a different
+    /// replica of the same group.
     fn raft(&self, group: GroupId, replica: ReplicaId) -> Option<Arc<dyn RaftEndpoint>>;
 
-    /// An operation that was forwarded to this node.
+    /// Serves an operation that was forwarded to this node.
     async fn group_call(&self, request: v1::GroupRequest) -> v1::GroupResponse;
 
-    /// The lowest of `count` consecutive timestamps, if this node is the oracle; with `pass_on` also if it knows and reaches who is.
+    /// Returns the first of `count` consecutive timestamps if this node is the oracle. Otherwise, with `pass_on`,
+    /// forwards the request to the oracle.
     async fn timestamps(&self, count: u32, pass_on: bool) -> Result<Timestamp, drover_kv::Error>;
 
-    /// What a range that moves away from here holds, portion by portion.
+    /// Streams the rows of an outgoing range in chunks.
     fn export(
         &self,
         request: v1::ExportRangeVersionsRequest,
     ) -> BoxStream<'static, Result<v1::ExportRangeVersionsResponse, drover_kv::Error>>;
 
-    /// A portion of a range that moves here.
+    /// Imports one chunk of an incoming range.
     async fn import(
         &self,
         request: v1::ImportRangeVersionsRequest,
     ) -> Result<v1::ImportRangeVersionsResponse, drover_kv::Error>;
 
-    /// Whether so many more bytes of a snapshot may be written here.
+    /// Checks that this node has free space for this many more snapshot bytes.
     ///
     /// # Errors
-    /// If there is no room for them; what has arrived of the snapshot is removed then.
+    /// If it does not. The receiver then removes the partial snapshot.
     fn room_for_snapshot(&self, _bytes: u64) -> Result<(), drover_kv::Error> {
         Ok(())
     }
 
-    /// Folder in which an arriving snapshot of the group is put together. It is this group's alone, on the file system
-    /// of the group's store, and everything in it may be removed.
+    /// Returns the directory in which a group's incoming snapshots are assembled. It must be exclusive to the group and
+    /// on the same file system as the group's store. The receiver may remove anything in it.
     fn snapshot_staging_dir(&self, group: GroupId) -> PathBuf;
 }
 
 /// The Raft of one group, as its peers see it.
 #[tonic::async_trait]
 pub trait RaftEndpoint: Send + Sync + 'static {
-    /// Appends the requests of one replication stream, and answers them in their order. Ends at the first refusal.
+    /// Appends the requests of one replication stream and responds in order. Ends at the first refusal.
     fn stream_append(
         &self,
         requests: BoxStream<'static, AppendEntriesRequest<TypeConfig>>,
     ) -> BoxStream<'static, Result<StreamAppendResult<TypeConfig>, EndpointError>>;
 
-    /// Appends, or takes note of a heartbeat.
+    /// Handles a single append or heartbeat.
     async fn append(
         &self,
         request: AppendEntriesRequest<TypeConfig>,
     ) -> Result<AppendEntriesResponse<TypeConfig>, EndpointError>;
 
-    /// Votes.
+    /// Handles a vote request.
     async fn vote(&self, request: VoteRequest<TypeConfig>) -> Result<VoteResponse<TypeConfig>, EndpointError>;
 
-    /// Says how it would vote, and changes nothing.
+    /// Reports how this replica would vote, without changing its state.
     async fn pre_vote(&self, request: VoteRequest<TypeConfig>) -> Result<VoteResponse<TypeConfig>, EndpointError>;
 
-    /// Takes the leadership over, or makes way for the node that shall.
+    /// Handles a leadership transfer: takes over if this replica is the target, and otherwise yields to the target.
     async fn transfer_leader(
         &self,
         request: TransferLeaderRequest<TypeConfig>,
     ) -> Result<TransferLeaderResponse<TypeConfig>, EndpointError>;
 
-    /// Replaces the state by a snapshot.
+    /// Replaces the state with a snapshot.
     async fn install_snapshot(
         &self,
         vote: Vote,

@@ -6,10 +6,10 @@ use drover_kv::{Error, Reason};
 use parking_lot::Mutex;
 use tonic::metadata::{MetadataMap, MetadataValue};
 
-/// Metadata key under which a session travels.
+/// The gRPC metadata key that carries the session.
 pub(crate) const SESSION_KEY: &str = "drover-session-bin";
 
-/// Sessions that are kept for one peer. A peer has one connection; a few more may be dying.
+/// Maximum sessions per peer. A peer has one connection, but a few older ones may still be closing.
 const PER_PEER: usize = 4;
 
 /// The handshakes that this node has accepted.
@@ -25,7 +25,7 @@ struct Inner {
 }
 
 impl Sessions {
-    /// A new session for a peer. The oldest of too many ends.
+    /// Opens a session for a peer, evicting its oldest one if it has too many.
     pub(crate) fn open(&self, node: NodeId) -> Bytes {
         let session = Bytes::copy_from_slice(&rand::random::<[u8; 16]>());
         let mut inner = self.inner.lock();
@@ -41,17 +41,17 @@ impl Sessions {
         session
     }
 
-    /// The peer whose session a call carries.
+    /// Returns the peer that owns a call's session.
     ///
     /// # Errors
-    /// `FAILED_PRECONDITION` if it carries none that is known; definite.
+    /// A definite `FAILED_PRECONDITION` if the session is missing or unknown.
     pub(crate) fn check(&self, metadata: &MetadataMap) -> Result<NodeId, Error> {
         let session = metadata.get_bin(SESSION_KEY).and_then(|value| value.to_bytes().ok());
         let node = session.and_then(|session| self.inner.lock().by_session.get(&session).copied());
         node.ok_or_else(|| {
             Error::definite(
                 Reason::FailedPrecondition,
-                "the connection has no handshake that this node knows; nothing was changed; connect again",
+                "the connection has no valid session; nothing was changed; connect again",
             )
         })
     }
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_stands_for_its_peer_until_newer_ones_push_it_out() {
+    fn a_session_identifies_its_peer_until_evicted() {
         let sessions = Sessions::default();
         let first = sessions.open(NodeId(2));
         let other = sessions.open(NodeId(3));

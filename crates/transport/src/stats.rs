@@ -2,7 +2,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 macro_rules! counters {
     ($($(#[$doc:meta])* $name:ident,)*) => {
-        /// What went to and came from one peer since this node started. Counters only rise.
+        /// Monotonic counters of the traffic with one peer since this node started.
         #[derive(Debug, Default)]
         pub struct PeerStats {
             $($(#[$doc])* pub $name: AtomicU64,)*
@@ -15,7 +15,7 @@ macro_rules! counters {
         }
 
         impl PeerStats {
-            /// The counters now.
+            /// Returns the current counter values.
             pub fn snapshot(&self) -> PeerStatsSnapshot {
                 PeerStatsSnapshot { $($name: self.$name.load(Ordering::Relaxed),)* }
             }
@@ -31,29 +31,29 @@ macro_rules! counters {
 }
 
 counters! {
-    /// Link frames sent, in both roles.
+    /// Link frames sent, as client or server.
     frames_sent,
-    /// Messages in them.
+    /// Link messages sent.
     messages_sent,
-    /// Bytes of these messages.
+    /// Bytes of link messages sent.
     bytes_sent,
     /// Link frames received.
     frames_received,
-    /// Messages in them.
+    /// Link messages received.
     messages_received,
-    /// Bytes of these messages.
+    /// Bytes of link messages received.
     bytes_received,
     /// Connections that were established to the peer.
     connects,
-    /// Attempts to connect that failed.
+    /// Failed connection attempts.
     connect_failures,
     /// Connections to the peer that were lost.
     disconnects,
     /// Calls that failed before they were sent.
     calls_not_sent,
-    /// Calls that were sent and have no answer.
+    /// Calls that were sent but got no response.
     calls_unknown,
-    /// Messages from the peer that made no sense.
+    /// Invalid or unexpected messages from the peer.
     protocol_errors,
     /// Bytes of snapshot content sent.
     snapshot_bytes_sent,

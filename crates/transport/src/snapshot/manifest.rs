@@ -7,14 +7,14 @@ use std::time::{Duration, Instant};
 use drover_wire::proto::v1;
 use xxhash_rust::xxh3::Xxh3;
 
-/// Longest path below a snapshot's folder, in bytes.
+/// Maximum length of a path within a snapshot, in bytes.
 const NAME_BYTES: usize = 512;
-/// Folders a file may be below the snapshot's.
+/// Maximum number of components in such a path.
 const DEPTH: usize = 4;
-/// Files a snapshot may have.
+/// Maximum number of files in a snapshot.
 const FILES: usize = 1_000_000;
 
-/// The content of a file: what it is known by, whatever its name.
+/// Identifies a file by its content, regardless of its name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Content {
     /// XXH3-128.
@@ -25,18 +25,18 @@ pub(super) struct Content {
 /// One file of a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ManifestFile {
-    /// Below the snapshot's folder; plain names only.
+    /// The path relative to the snapshot directory, with only normal components.
     pub(super) name: PathBuf,
     pub(super) content: Content,
 }
 
-/// Reads an offer's list of files, which is not trusted.
+/// Decodes the untrusted file list of an offer.
 ///
 /// # Errors
-/// A sentence, if a name could lead out of the folder, occurs twice, or a field is malformed.
+/// If a name could escape the directory or occurs twice, or a field is malformed.
 pub(super) fn decode(files: Vec<v1::SnapshotFile>) -> Result<Vec<ManifestFile>, String> {
     if files.len() > FILES {
-        return Err(format!("a snapshot of {} files; the limit is {FILES}", files.len()));
+        return Err(format!("the snapshot has {} files; the limit is {FILES}", files.len()));
     }
     let mut names = BTreeSet::new();
     let mut total: u64 = 0;
@@ -48,14 +48,14 @@ pub(super) fn decode(files: Vec<v1::SnapshotFile>) -> Result<Vec<ManifestFile>, 
         }
         let checksum: [u8; 16] =
             file.checksum.as_ref().try_into().map_err(|_| format!("the checksum of {:?} is malformed", file.name))?;
-        total = total.checked_add(file.bytes).ok_or("the sizes do not fit into 64 bits")?;
+        total = total.checked_add(file.bytes).ok_or("the total file size overflows 64 bits")?;
         let content = Content { checksum: u128::from_be_bytes(checksum), bytes: file.bytes };
         decoded.push(ManifestFile { name, content });
     }
     Ok(decoded)
 }
 
-/// A list of files as it is offered.
+/// Encodes the file list of an offer.
 pub(super) fn encode(files: &[ManifestFile]) -> Vec<v1::SnapshotFile> {
     let file = |file: &ManifestFile| v1::SnapshotFile {
         name: file.name.to_string_lossy().into_owned(),
@@ -65,25 +65,25 @@ pub(super) fn encode(files: &[ManifestFile]) -> Vec<v1::SnapshotFile> {
     files.iter().map(file).collect()
 }
 
-/// A path of plain names, or a sentence why it is none.
+/// Parses a relative path that has only normal components.
 fn plain_path(name: &str) -> Result<PathBuf, String> {
     let plain = |part: &str| {
         !part.is_empty() && part != "." && part != ".." && part.len() <= 255 && !part.contains(['\\', '\0'])
     };
     if name.len() > NAME_BYTES || name.split('/').count() > DEPTH || !name.split('/').all(plain) {
-        return Err(format!("{:?} is not a plain name of a file", &name[..name.floor_char_boundary(NAME_BYTES)]));
+        return Err(format!("{:?} is not a valid snapshot file name", &name[..name.floor_char_boundary(NAME_BYTES)]));
     }
     Ok(name.split('/').collect())
 }
 
-/// How fast a snapshot that is to be sent is read through, in bytes per second.
+/// Rate limit for checksumming an outgoing snapshot, in bytes per second.
 const READ_RATE: u64 = 256 << 20;
 
-/// Lists the files below `dir` with their checksums, in the order of their names. Reads all of them, at a pace that leaves
-/// disk and processor to others.
+/// Lists the files under `dir` with their checksums, sorted by name. Reads every file, at a rate that leaves disk and
+/// CPU for other work.
 ///
 /// # Errors
-/// If a file cannot be read, or is none: links and devices are not part of a snapshot.
+/// If a file cannot be read or is not a regular file. A snapshot contains no symlinks or devices.
 pub(super) fn read(dir: &Path) -> io::Result<Vec<ManifestFile>> {
     let mut files = Vec::new();
     walk(dir, Path::new(""), &mut files)?;
@@ -111,7 +111,7 @@ fn walk(root: &Path, below: &Path, files: &mut Vec<ManifestFile>) -> io::Result<
     Ok(())
 }
 
-/// Reads a file through.
+/// Reads a whole file and returns its checksum and size.
 pub(super) fn checksum(path: &Path) -> io::Result<Content> {
     let mut file = File::open(path)?;
     let mut hasher = Xxh3::new();
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_could_lead_out_of_the_folder_are_refused() {
+    fn names_that_could_escape_the_directory_are_refused() {
         for good in ["a", "000012.sst", "db/CURRENT", "a b/ü", "...", "a/b/c/d"] {
             assert!(decode(vec![file(good)]).is_ok(), "{good}");
         }
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_is_listed_by_name_with_the_checksums_of_its_files() {
+    fn a_directory_is_listed_by_name_with_checksums() {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir(dir.path().join("b")).unwrap();
         fs::write(dir.path().join("b/x"), "").unwrap();
@@ -186,7 +186,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_name_leads_out_of_the_folder(name in "[a./\\\\]{0,8}|.{0,20}") {
+        fn no_name_escapes_the_directory(name in "[a./\\\\]{0,8}|.{0,20}") {
             if let Ok(path) = plain_path(&name) {
                 let plain = |part: std::path::Component<'_>| matches!(part, std::path::Component::Normal(_));
                 prop_assert!(path.components().all(plain) && path.components().count() >= 1);

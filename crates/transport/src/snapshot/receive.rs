@@ -27,24 +27,24 @@ use crate::stats::PeerStats;
 pub(crate) struct Receiver {
     service: Arc<dyn NodeService>,
     groups: Mutex<HashMap<GroupId, Slot>>,
-    /// Bytes that are still to come of all that was offered.
+    /// Bytes still expected, across all offers.
     expected: Arc<AtomicU64>,
-    /// How long what has arrived is kept when nothing more comes.
+    /// How long a partial snapshot is kept without new data.
     keep: Duration,
 }
 
-/// What arrives for one group. One thing at a time: the lock is held while files are written, checked or installed, by
-/// the thread that does it, so that a call that goes away in the middle leaves nobody writing behind its back.
+/// The receive state of one group. The lock serializes writing, verifying and installing files. The thread that does
+/// the work holds it, so a cancelled call cannot release it while a write is still running.
 type Slot = Arc<tokio::sync::Mutex<Progress>>;
 
 #[derive(Default)]
 struct Progress {
-    /// Whether this process has taken over the staging folder.
+    /// Whether this process has opened the staging directory.
     opened: bool,
     offer: Option<Arc<Offer>>,
-    /// When something came last.
+    /// When the last offer or chunk arrived.
     touched: Option<Instant>,
-    /// Who sent the snapshot that was installed last, its id, and the answer, which may have been lost.
+    /// The sender, id and response of the last installed snapshot, kept in case the response was lost.
     installed: Option<(NodeId, String, Vote)>,
 }
 
@@ -58,7 +58,7 @@ struct Offer {
     expected: Expected,
 }
 
-/// Bytes that are still to come of one offer: other snapshots must leave room for them.
+/// Bytes still expected for one offer. Other snapshots must leave free space for them.
 struct Expected {
     bytes: AtomicU64,
     all: Arc<AtomicU64>,
@@ -70,8 +70,8 @@ impl Expected {
         Self { bytes: AtomicU64::new(bytes), all: Arc::clone(all) }
     }
 
-    /// So many have come. Chunks of one offer come one after the other.
-    fn came(&self, bytes: u64) {
+    /// Records that `bytes` have arrived. The chunks of one offer are handled sequentially.
+    fn record_received(&self, bytes: u64) {
         let bytes = bytes.min(self.bytes.load(Ordering::Acquire));
         self.bytes.fetch_sub(bytes, Ordering::AcqRel);
         self.all.fetch_sub(bytes, Ordering::AcqRel);
@@ -100,17 +100,17 @@ impl Receiver {
         Ok(Arc::clone(self.groups.lock().entry(group).or_default()))
     }
 
-    /// The slot of a group for which something was offered.
+    /// Returns the slot of a group that has received an offer.
     fn offered(&self, group: GroupId) -> Result<Slot, Error> {
         self.groups.lock().get(&group).cloned().ok_or_else(not_offered)
     }
 
-    /// Takes note of what is to come. Returns how much of each file is there. An earlier offer for the group ends. Without files it only
-    /// tells whether a snapshot would be taken.
+    /// Accepts an offer, replacing any earlier one for the group, and returns the staged bytes of each file. An offer
+    /// without files only checks whether this node would accept a snapshot.
     pub(crate) async fn offer(&self, from: NodeId, request: v1::OfferSnapshotRequest) -> Result<Vec<u64>, Error> {
         let group = GroupId(request.group_id);
         let files = manifest::decode(request.files).map_err(invalid)?;
-        let meta = request.meta.ok_or_else(|| invalid("the snapshot has no description"))?;
+        let meta = request.meta.ok_or_else(|| invalid("the snapshot has no metadata"))?;
         codec::leader_vote(request.vote.as_ref()).map_err(invalid)?;
         decode_snapshot_meta(&meta).map_err(invalid)?;
         let slot = self.slot(group, ReplicaId(request.replica_id))?;
@@ -140,7 +140,7 @@ impl Receiver {
         Ok(have)
     }
 
-    /// Writes chunks until their stream ends. Returns how many bytes came.
+    /// Writes chunks until their stream ends. Returns the number of bytes received.
     pub(crate) async fn receive(
         &self,
         from: NodeId,
@@ -155,7 +155,7 @@ impl Receiver {
                 Ok(None) => return Ok(received),
                 Ok(Some(Ok(chunk))) => chunk,
                 Ok(Some(Err(status))) => return Err(unavailable(status.message())),
-                Err(_) => return Err(unavailable("no part of the snapshot came for too long")),
+                Err(_) => return Err(unavailable("timed out waiting for a snapshot chunk")),
             };
             let bytes = chunk.data.len() as u64;
             part = self.write(from, chunk, part).await?;
@@ -164,7 +164,7 @@ impl Receiver {
         }
     }
 
-    /// Writes one chunk into `part`, or into the file it names. Returns the file that is open then.
+    /// Appends a chunk to its file, reusing `part` if that is the file. Returns the open file unless it is complete.
     async fn write(
         &self,
         from: NodeId,
@@ -173,34 +173,34 @@ impl Receiver {
     ) -> Result<Option<PartFile>, Error> {
         let slot = self.offered(GroupId(chunk.group_id))?;
         let mut progress = slot.lock_owned().await;
-        let offer = present(&progress, from, &chunk.snapshot_id)?;
+        let offer = current_offer(&progress, from, &chunk.snapshot_id)?;
         progress.touched = Some(Instant::now());
-        let content = place(&offer.files, &chunk)?;
-        let room = self.service.room_for_snapshot(chunk.data.len() as u64);
+        let content = locate_chunk(&offer.files, &chunk)?;
+        let space = self.service.room_for_snapshot(chunk.data.len() as u64);
         blocking(move || {
-            if let Err(full) = room {
+            if let Err(full) = space {
                 progress.offer = None;
                 offer.staging.keep_only(&[]).map_err(|e| disk(&e))?;
                 return Err(full);
             }
             let _held = progress;
-            intact(&chunk)?;
+            verify_chunk(&chunk)?;
             let mut part = match part {
                 Some(part) if part.content == content => part,
                 Some(_) | None => offer.staging.append_to(content).map_err(|e| disk(&e))?,
             };
             if part.length != chunk.offset {
-                return Err(invalid(format!("a chunk starts at {}, {} was expected", chunk.offset, part.length)));
+                return Err(invalid(format!("a chunk starts at offset {}, expected {}", chunk.offset, part.length)));
             }
             part.write(&chunk.data).map_err(|e| disk(&e))?;
-            offer.expected.came(chunk.data.len() as u64);
+            offer.expected.record_received(chunk.data.len() as u64);
             Ok((part.length < content.bytes).then_some(part))
         })
         .await
     }
 
-    /// Checks every file and hands the snapshot to the group's Raft. Returns the vote that it then has. Whoever asks again, because the
-    /// connection was lost, waits for the same end.
+    /// Verifies every file, passes the snapshot to the group's Raft, and returns the resulting vote. A request that is
+    /// repeated after a lost connection waits for the same installation.
     pub(crate) async fn install(
         &self,
         from: NodeId,
@@ -216,12 +216,12 @@ impl Receiver {
         {
             return Ok(encode_vote(vote));
         }
-        let offer = present(&progress, from, &request.snapshot_id)?;
-        let meta = of_leader(&offer.meta, &vote)?;
+        let offer = current_offer(&progress, from, &request.snapshot_id)?;
+        let meta = validate_meta(&offer.meta, &vote)?;
         let raft = self.service.raft(group, replica).ok_or_else(|| no_replica(group, replica))?;
         let dir = {
             let offer = Arc::clone(&offer);
-            blocking(move || offer.staging.assemble(&offer.files).map_err(|e| unassembled(&e))).await?
+            blocking(move || offer.staging.assemble(&offer.files).map_err(|e| assembly_error(&e))).await?
         };
         reached(Place::SnapshotReceived);
         let snapshot = Snapshot { meta, snapshot: SnapshotDir::new(dir) };
@@ -236,19 +236,19 @@ impl Receiver {
     }
 }
 
-/// Which of the files that were offered a chunk is a part of.
-pub(super) fn place(files: &[ManifestFile], chunk: &v1::SnapshotChunk) -> Result<Content, Error> {
+/// Returns the offered file that a chunk belongs to, and checks the chunk's bounds.
+pub(super) fn locate_chunk(files: &[ManifestFile], chunk: &v1::SnapshotChunk) -> Result<Content, Error> {
     let file = usize::try_from(chunk.file).ok().and_then(|at| files.get(at));
     let content = file.ok_or_else(|| invalid("the chunk belongs to a file that was not offered"))?.content;
     let end = chunk.offset.checked_add(chunk.data.len() as u64);
     if end.is_none_or(|end| end > content.bytes) {
-        return Err(invalid("the chunk reaches beyond the end of its file"));
+        return Err(invalid("the chunk extends past the end of its file"));
     }
     Ok(content)
 }
 
-/// Refuses a chunk that was damaged on its way.
-pub(super) fn intact(chunk: &v1::SnapshotChunk) -> Result<(), Error> {
+/// Refuses a chunk that was corrupted in transit.
+pub(super) fn verify_chunk(chunk: &v1::SnapshotChunk) -> Result<(), Error> {
     if crc32c::crc32c(&chunk.data) == chunk.crc {
         Ok(())
     } else {
@@ -256,8 +256,8 @@ pub(super) fn intact(chunk: &v1::SnapshotChunk) -> Result<(), Error> {
     }
 }
 
-/// The description of a snapshot, if the leader with this vote may send it.
-pub(super) fn of_leader(meta: &pb::SnapshotMeta, vote: &Vote) -> Result<SnapshotMeta, Error> {
+/// Decodes a snapshot's metadata and checks that its term is not above the sender's.
+pub(super) fn validate_meta(meta: &pb::SnapshotMeta, vote: &Vote) -> Result<SnapshotMeta, Error> {
     let meta = decode_snapshot_meta(meta).map_err(invalid)?;
     if meta.last_log_id.is_some_and(|last| *last.leader_id > vote.leader_id.term) {
         return Err(invalid("the snapshot is newer than the leader that sends it"));
@@ -272,7 +272,7 @@ fn prepare(dir: PathBuf, fresh: bool, files: &[ManifestFile]) -> std::io::Result
     Ok((staging, have))
 }
 
-/// Removes what has arrived when nothing more has come for a while: the sender has given up, or found another way.
+/// Removes a partial snapshot after `keep` without new data. The sender has given up or no longer needs the transfer.
 async fn expire(slot: Weak<tokio::sync::Mutex<Progress>>, keep: Duration) {
     let mut wake = Instant::now() + keep;
     loop {
@@ -288,7 +288,7 @@ async fn expire(slot: Weak<tokio::sync::Mutex<Progress>>, keep: Duration) {
     }
 }
 
-/// Ends an offer, and removes what has arrived.
+/// Drops an offer and removes its staged files.
 async fn discard(mut progress: OwnedMutexGuard<Progress>, offer: Arc<Offer>) {
     progress.offer = None;
     let removed = blocking(move || {
@@ -296,12 +296,12 @@ async fn discard(mut progress: OwnedMutexGuard<Progress>, offer: Arc<Offer>) {
         offer.staging.keep_only(&[]).map_err(|e| disk(&e))
     });
     if let Err(error) = removed.await {
-        tracing::warn!(error = %error.message, "what has arrived of a snapshot could not be removed");
+        tracing::warn!(error = %error.message, "failed to remove staged snapshot files");
     }
 }
 
-/// The offer that a message belongs to.
-fn present(progress: &Progress, from: NodeId, id: &str) -> Result<Arc<Offer>, Error> {
+/// Returns the current offer if it has this sender and id.
+fn current_offer(progress: &Progress, from: NodeId, id: &str) -> Result<Arc<Offer>, Error> {
     let offer = progress.offer.as_ref().filter(|offer| offer.from == from && offer.id == id);
     offer.cloned().ok_or_else(not_offered)
 }
@@ -309,7 +309,7 @@ fn present(progress: &Progress, from: NodeId, id: &str) -> Result<Arc<Offer>, Er
 fn not_offered() -> Error {
     Error::definite(
         Reason::FailedPrecondition,
-        "this snapshot was not offered, or another one since; nothing was changed; offer it again",
+        "this snapshot was not offered or has been superseded; nothing was changed; offer it again",
     )
 }
 
@@ -327,14 +327,17 @@ fn invalid(what: impl std::fmt::Display) -> Error {
 }
 
 fn unavailable(what: impl std::fmt::Display) -> Error {
-    Error::definite(Reason::Unavailable, format!("{what}; what has arrived is kept"))
+    Error::definite(Reason::Unavailable, format!("{what}; the data received so far is kept"))
 }
 
 fn disk(error: &std::io::Error) -> Error {
-    Error::definite(Reason::Unavailable, format!("the staging folder cannot be used: {error}; free or mend the disk"))
+    Error::definite(
+        Reason::Unavailable,
+        format!("the staging directory cannot be used: {error}; free up space or repair the disk"),
+    )
 }
 
-fn unassembled(error: &StagingError) -> Error {
+fn assembly_error(error: &StagingError) -> Error {
     let reason = match error {
         StagingError::Io(_) => Reason::Unavailable,
         StagingError::Damaged(_) | StagingError::Incomplete(_) => Reason::FailedPrecondition,

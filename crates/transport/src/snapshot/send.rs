@@ -26,17 +26,17 @@ use crate::pool::PeerPool;
 use crate::service::Snapshot;
 use crate::stats::PeerStats;
 
-/// How long a round of chunks may take, of which each transfer sends one. A receiver waits for longer than that.
+/// Target time in seconds for every transfer to send one chunk. The receiver's stall timeout is longer.
 const ROUND_S: u64 = 1;
-/// Chunks are not made smaller than this.
-const LEAST_CHUNK: usize = 4 << 10;
+/// The rate limit never shrinks a chunk below this many bytes.
+const MIN_CHUNK_BYTES: usize = 4 << 10;
 
-/// Large snapshots of which the files are read at the same time, to be listed: each is read as fast as leaves the disk to others.
-const LISTED_AT_ONCE: usize = 2;
-/// From how many bytes on a snapshot is large. Others do not wait.
+/// Maximum number of large snapshots being checksummed concurrently. The read rate limit applies to each separately.
+const MAX_CONCURRENT_LISTINGS: usize = 2;
+/// A snapshot above this many bytes is large. Smaller ones do not wait to be checksummed.
 const LARGE: u64 = 64 << 20;
 
-/// Lets one snapshot of a group at a time go to a peer, and knows how many go at all.
+/// Allows one snapshot transfer at a time per peer and group, and counts the running transfers.
 #[derive(Debug)]
 pub(crate) struct TransferLocks {
     locks: Mutex<HashMap<(NodeId, GroupId), TransferLock>>,
@@ -46,7 +46,7 @@ pub(crate) struct TransferLocks {
 
 impl Default for TransferLocks {
     fn default() -> Self {
-        Self { locks: Mutex::default(), listing: Semaphore::new(LISTED_AT_ONCE), sending: Arc::default() }
+        Self { locks: Mutex::default(), listing: Semaphore::new(MAX_CONCURRENT_LISTINGS), sending: Arc::default() }
     }
 }
 
@@ -59,7 +59,7 @@ impl TransferLocks {
     }
 }
 
-/// What is needed to send one snapshot.
+/// The state of one outgoing snapshot transfer.
 struct Transfer<'a> {
     pool: &'a PeerPool,
     peer: &'a Peer,
@@ -69,10 +69,11 @@ struct Transfer<'a> {
     id: String,
 }
 
-/// Sends a snapshot and has it installed. Dropping the future ends the transfer; what has arrived is kept there.
+/// Sends a snapshot and waits for the peer to install it. Dropping the future cancels the transfer; the peer keeps the
+/// data that it has received.
 ///
 /// # Errors
-/// If the peer cannot be reached, refuses it, or nothing moves for too long.
+/// If the peer is unreachable or refuses the snapshot, or the transfer stalls.
 pub(crate) async fn send(
     pool: &PeerPool,
     node: NodeId,
@@ -88,13 +89,13 @@ pub(crate) async fn send(
         let id = format!("{:032x}", rand::random::<u128>());
         Ok::<_, CallError>(Transfer { pool, peer, connection, group, replica, id })
     };
-    // All files are read to be listed: not for a node that is away, or takes none.
+    // Building the manifest reads every file, so first check that the peer is up and accepts snapshots.
     transfer().await?.offer(vote, &snapshot, &[]).await?;
     let dir = snapshot.snapshot.path().to_owned();
     let files = {
         let dir = dir.clone();
         let measured = dir.clone();
-        let bytes = blocking::aside(move || folder_bytes(&measured)).await.unwrap_or(u64::MAX);
+        let bytes = blocking::aside(move || dir_bytes(&measured)).await.unwrap_or(u64::MAX);
         let _turn = match bytes > LARGE {
             true => Some(pool.transfers.listing.acquire().await),
             false => None,
@@ -113,35 +114,35 @@ pub(crate) async fn send(
     Ok(response)
 }
 
-/// Bytes of the files that lie in a folder; what cannot be read is found out later.
-fn folder_bytes(dir: &Path) -> u64 {
+/// Returns the total size of the files in a directory. Ignores read errors, which surface later.
+fn dir_bytes(dir: &Path) -> u64 {
     let files = std::fs::read_dir(dir).into_iter().flatten().flatten();
     files.filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum()
 }
 
-/// How large a chunk is while so many transfers share a rate, in bytes a second.
-fn chunk_bytes(most: usize, rate: Option<u64>, transfers: usize) -> usize {
+/// Returns the chunk size when `transfers` transfers share `rate` bytes per second.
+fn chunk_bytes(max_bytes: usize, rate: Option<u64>, transfers: usize) -> usize {
     let share = rate.map(|rate| rate.saturating_mul(ROUND_S) / (transfers.max(1) as u64));
     let share = share.and_then(|share| usize::try_from(share).ok()).unwrap_or(usize::MAX);
-    most.min(share.max(LEAST_CHUNK)).max(1)
+    max_bytes.min(share.max(MIN_CHUNK_BYTES)).max(1)
 }
 
-/// What is left to be read of one file.
+/// The part of a file that still has to be sent.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Rest {
+struct MissingPart {
     file: u32,
     name: PathBuf,
     from: u64,
     bytes: u64,
 }
 
-/// What the receiver lacks. Content that occurs twice is sent once.
-fn missing(files: &[ManifestFile], have: &[u64]) -> Vec<Rest> {
+/// Returns the parts that the receiver lacks. Duplicate content is sent once.
+fn missing(files: &[ManifestFile], have: &[u64]) -> Vec<MissingPart> {
     let mut seen = HashSet::new();
     let lacks = |(at, (file, have)): (usize, (&ManifestFile, &u64))| {
         let bytes = file.content.bytes;
         let wanted = *have < bytes && seen.insert(file.content);
-        wanted.then(|| Rest { file: at as u32, name: file.name.clone(), from: *have, bytes })
+        wanted.then(|| MissingPart { file: at as u32, name: file.name.clone(), from: *have, bytes })
     };
     files.iter().zip(have).enumerate().filter_map(lacks).collect()
 }
@@ -170,27 +171,27 @@ impl Transfer<'_> {
         };
         let mut client = self.connection.client();
         let limit = Duration::from_millis(self.pool.options().tuning.snapshot_stall_ms);
-        let answer = timeout(limit, client.offer_snapshot(self.connection.request(request))).await;
-        let response = answer.map_err(|e| self.error("offer", e))?.map_err(|s| self.refused("offer", &s))?;
+        let result = timeout(limit, client.offer_snapshot(self.connection.request(request))).await;
+        let response = result.map_err(|e| self.error("offer", e))?.map_err(|s| self.refused("offer", &s))?;
         let have = response.into_inner().have_bytes;
         if have.len() != files.len() {
-            return Err(self.error("offer", "the answer does not fit the files"));
+            return Err(self.error("offer", "the response does not match the offered files"));
         }
         Ok(have)
     }
 
-    async fn chunks(&self, dir: PathBuf, rests: Vec<Rest>) -> Result<(), CallError> {
-        if rests.is_empty() {
+    async fn chunks(&self, dir: PathBuf, parts: Vec<MissingPart>) -> Result<(), CallError> {
+        if parts.is_empty() {
             return Ok(());
         }
         let tuning = &self.pool.options().tuning;
         let stall = Duration::from_millis(tuning.snapshot_stall_ms);
-        let (most, rate) = (tuning.snapshot_chunk_bytes, self.pool.snapshot_rate.bytes_per_second());
+        let (max_bytes, rate) = (tuning.snapshot_chunk_bytes, self.pool.snapshot_rate.bytes_per_second());
         let counted = Arc::clone(&self.pool.transfers.sending);
-        let chunk_bytes = move || chunk_bytes(most, rate, Arc::strong_count(&counted) - 1);
+        let chunk_bytes = move || chunk_bytes(max_bytes, rate, Arc::strong_count(&counted) - 1);
         let (read, mut pieces) = mpsc::channel::<io::Result<(u32, u64, Bytes)>>(2);
-        // Ends by itself when the other end is dropped.
-        tokio::spawn(read_files(dir, rests, chunk_bytes, read));
+        // The task exits when the receiving end is dropped.
+        tokio::spawn(read_files(dir, parts, chunk_bytes, read));
         let (out, chunks) = mpsc::channel(2);
         let feed = async move {
             while let Some(piece) = pieces.recv().await {
@@ -202,7 +203,7 @@ impl Transfer<'_> {
                 let chunk = v1::SnapshotChunk { group_id, snapshot_id, file, offset, data, crc };
                 match timeout(stall, out.send(chunk)).await {
                     Ok(Ok(())) => PeerStats::add(&self.peer.stats.snapshot_bytes_sent, bytes),
-                    // The call has ended: its answer tells why.
+                    // The call has ended, and its result has the cause.
                     Ok(Err(_)) => return Ok(()),
                     Err(error) => return Err(self.error("send", error)),
                 }
@@ -215,14 +216,15 @@ impl Transfer<'_> {
         tokio::pin!(feed, call);
         tokio::select! {
             biased;
-            answer = &mut call => return answer,
+            result = &mut call => return result,
             fed = &mut feed => fed?,
         }
         timeout(stall, call).await.map_err(|e| self.error("send", e))?
     }
 
-    /// Has it installed, for as long as that takes: the receiver reads all of it through. It goes on when the connection is lost, and
-    /// is asked again over the next one, so that not everything is sent anew.
+    /// Requests the installation, without a timeout because the receiver reads the whole snapshot. The installation
+    /// survives a lost connection, so this repeats the request on the next connection instead of resending the
+    /// snapshot.
     async fn install(&mut self, vote: Vote) -> Result<SnapshotResponse<TypeConfig>, CallError> {
         loop {
             let request = v1::InstallSnapshotRequest {
@@ -235,12 +237,12 @@ impl Transfer<'_> {
             let status = match client.install_snapshot(self.connection.request(request)).await {
                 Ok(response) => {
                     let vote = response.into_inner().vote;
-                    let vote = vote.ok_or_else(|| self.error("install", "the answer has no vote"))?;
+                    let vote = vote.ok_or_else(|| self.error("install", "the response has no vote"))?;
                     return Ok(SnapshotResponse::new(decode_vote(&vote)));
                 }
                 Err(status) => status,
             };
-            // A peer that refuses has details to tell. A connection has none, and its links end with it.
+            // A refusal from the peer carries status details. A connection failure has none, and also closes the links.
             let connect = Duration::from_millis(self.pool.options().tuning.connect_timeout_ms);
             if !status.details().is_empty() || timeout(connect, self.connection.lost()).await.is_err() {
                 return Err(self.refused("install", &status));
@@ -249,7 +251,7 @@ impl Transfer<'_> {
         }
     }
 
-    /// The connection that comes after the present one, which is lost.
+    /// Waits for the connection that replaces the lost one.
     async fn next_connection(&self) -> Result<Arc<Connection>, CallError> {
         let tuning = &self.pool.options().tuning;
         let deadline = Instant::now() + Duration::from_millis(tuning.snapshot_stall_ms);
@@ -263,25 +265,25 @@ impl Transfer<'_> {
     }
 }
 
-/// Reads what is missing, piece by piece, until nobody wants it any more.
+/// Reads the missing parts in chunks. Stops early if `out` is closed.
 async fn read_files(
     dir: PathBuf,
-    rests: Vec<Rest>,
+    parts: Vec<MissingPart>,
     chunk_bytes: impl Fn() -> usize + Send + 'static,
     out: mpsc::Sender<io::Result<(u32, u64, Bytes)>>,
 ) {
-    for rest in rests {
-        let (path, from) = (dir.join(&rest.name), rest.from);
+    for part in parts {
+        let (path, from) = (dir.join(&part.name), part.from);
         let mut file = pooled(move || open_at(&path, from)).await;
         let mut offset = from;
-        while offset < rest.bytes {
-            let length = (rest.bytes - offset).min(chunk_bytes() as u64);
+        while offset < part.bytes {
+            let length = (part.bytes - offset).min(chunk_bytes() as u64);
             let read = match file {
                 Ok(open) => pooled(move || read_piece(open, length as usize)).await,
                 Err(error) => Err(error),
             };
             let (piece, next) = match read {
-                Ok((open, data)) => (Ok((rest.file, offset, data)), Some(open)),
+                Ok((open, data)) => (Ok((part.file, offset, data)), Some(open)),
                 Err(error) => (Err(error), None),
             };
             let taken = out.send(piece).await.is_ok();
@@ -322,15 +324,15 @@ mod tests {
     }
 
     #[test]
-    fn only_what_the_receiver_lacks_is_sent_and_equal_content_once() {
+    fn only_missing_content_is_sent_and_only_once() {
         let files = [file("a", 1, 10), file("b", 2, 10), file("c", 3, 0), file("d", 1, 10), file("e", 5, 4)];
-        let rest = |at, name: &str, from, bytes| Rest { file: at, name: name.into(), from, bytes };
-        assert_eq!(missing(&files, &[0, 10, 0, 0, 3]), [rest(0, "a", 0, 10), rest(4, "e", 3, 4)]);
+        let part = |at, name: &str, from, bytes| MissingPart { file: at, name: name.into(), from, bytes };
+        assert_eq!(missing(&files, &[0, 10, 0, 0, 3]), [part(0, "a", 0, 10), part(4, "e", 3, 4)]);
         assert_eq!(missing(&files, &[11, 10, 0, 10, 4]), [], "a receiver that claims too much gets nothing");
     }
 
     #[test]
-    fn of_many_transfers_each_sends_something_every_few_seconds() {
+    fn chunks_shrink_when_many_transfers_share_the_rate() {
         const MIB: usize = 1 << 20;
         let table = [
             (None, 9_000, MIB),
@@ -338,7 +340,7 @@ mod tests {
             (Some(32 << 20), 32, MIB),
             (Some(32 << 20), 320, MIB / 10),
             (Some(64 << 10), 1, 64 << 10),
-            (Some(64 << 10), 1_000, LEAST_CHUNK),
+            (Some(64 << 10), 1_000, MIN_CHUNK_BYTES),
         ];
         for (rate, transfers, expect) in table {
             assert_eq!(chunk_bytes(MIB, rate, transfers), expect, "{rate:?}, {transfers}");
@@ -347,16 +349,16 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_pieces_of_a_file_are_the_file(
+        fn chunks_reassemble_into_the_file(
             content: Vec<u8>, from in 0usize..100, chunk_bytes in 1usize..40,
         ) {
             let dir = tempfile::tempdir().unwrap();
             std::fs::write(dir.path().join("f"), &content).unwrap();
             let from = from.min(content.len());
-            let rest = Rest { file: 3, name: "f".into(), from: from as u64, bytes: content.len() as u64 };
+            let part = MissingPart { file: 3, name: "f".into(), from: from as u64, bytes: content.len() as u64 };
             let (out, mut pieces) = mpsc::channel(200);
             let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-            runtime.block_on(read_files(dir.path().to_owned(), vec![rest], move || chunk_bytes, out));
+            runtime.block_on(read_files(dir.path().to_owned(), vec![part], move || chunk_bytes, out));
             let mut read = Vec::new();
             while let Some(piece) = pieces.blocking_recv() {
                 let (file, offset, data) = piece.unwrap();

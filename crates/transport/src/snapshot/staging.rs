@@ -12,36 +12,35 @@ use super::manifest::{Content, ManifestFile, checksum};
 const CONTENT: &str = "content-";
 const INSTALL: &str = "install-";
 
-/// Why what was received cannot be installed.
+/// Why a received snapshot cannot be installed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum StagingError {
     /// The disk failed.
-    #[error("the staging folder cannot be used: {0}")]
+    #[error("the staging directory cannot be used: {0}")]
     Io(#[from] io::Error),
-    /// A file is not what was offered. It is removed, and will be sent anew.
-    #[error("{0} does not have the content that was offered; it will be sent again")]
+    /// A file does not match the offer. It has been removed and will be sent again.
+    #[error("{0} does not match its offered checksum; it will be sent again")]
     Damaged(PathBuf),
-    /// A file has not arrived as a whole.
-    #[error("{0} has not arrived completely")]
+    /// A file is incomplete.
+    #[error("{0} is incomplete")]
     Incomplete(PathBuf),
 }
 
-/// The folder in which the snapshots of one group arrive. Everything blocks.
+/// The directory that receives one group's snapshots. All methods block.
 #[derive(Debug)]
 pub(super) struct Staging {
     dir: PathBuf,
-    /// Content that was checked when it was complete.
+    /// Files whose checksums were verified when they became complete.
     checked: Checked,
 }
 
 type Checked = Arc<Mutex<BTreeSet<Content>>>;
 
-/// Bytes that are left to the operating system before they are brought to the disk. Much at once would hold up the log, which
-/// lies on the same disk.
+/// Bytes written between fsyncs. One large fsync would stall the Raft log, which is on the same disk.
 const SYNC_BYTES: u64 = 2 << 20;
 
 impl Staging {
-    /// Takes over the folder. `fresh`: installations that an earlier process left behind are removed.
+    /// Opens the directory. With `fresh`, removes installation directories left by an earlier process.
     pub(super) fn open(dir: PathBuf, fresh: bool) -> io::Result<Self> {
         fs::create_dir_all(&dir)?;
         let staging = Self { dir, checked: Checked::default() };
@@ -68,7 +67,7 @@ impl Staging {
         self.dir.join(format!("{CONTENT}{:032x}-{}", content.checksum, content.bytes))
     }
 
-    /// Removes all content but that of these files.
+    /// Removes all staged content that is not in `files`.
     pub(super) fn keep_only(&self, files: &[ManifestFile]) -> io::Result<()> {
         let keep: BTreeSet<PathBuf> = files.iter().map(|file| self.path_of(file.content)).collect();
         for path in self.entries(CONTENT)? {
@@ -79,7 +78,7 @@ impl Staging {
         Ok(())
     }
 
-    /// How many bytes of a content are there. One that is too long is removed.
+    /// Returns how many bytes of `content` are staged. Removes a staged file that is too long.
     pub(super) fn have_bytes(&self, content: Content) -> io::Result<u64> {
         let path = self.path_of(content);
         match fs::metadata(&path) {
@@ -93,7 +92,7 @@ impl Staging {
         }
     }
 
-    /// Opens a content to go on at its end.
+    /// Opens the staged file of `content` for appending.
     pub(super) fn append_to(&self, content: Content) -> io::Result<PartFile> {
         let file = OpenOptions::new().create(true).append(true).open(self.path_of(content))?;
         let length = file.metadata()?.len();
@@ -101,7 +100,8 @@ impl Staging {
         Ok(PartFile { file, path, length, content, synced: length, checked })
     }
 
-    /// Puts the files under their names into a new folder. Every one was or is checked against its checksum.
+    /// Hard-links the files into a new directory under their real names. Verifies any checksum that has not been
+    /// verified yet.
     pub(super) fn assemble(&self, files: &[ManifestFile]) -> Result<PathBuf, StagingError> {
         static NEXT: AtomicU64 = AtomicU64::new(1);
         let target = self.dir.join(format!("{INSTALL}{}", NEXT.fetch_add(1, Ordering::Relaxed)));
@@ -114,7 +114,7 @@ impl Staging {
     }
 
     fn assemble_in(&self, target: &Path, files: &[ManifestFile]) -> Result<(), StagingError> {
-        let mut folders = BTreeSet::from([target.to_owned()]);
+        let mut directories = BTreeSet::from([target.to_owned()]);
         for file in files {
             let source = self.path_of(file.content);
             if file.content.bytes == 0 {
@@ -130,32 +130,32 @@ impl Staging {
             let path = target.join(&file.name);
             if let Some(parent) = path.parent() {
                 fs::create_dir_all(parent)?;
-                folders.insert(parent.to_owned());
+                directories.insert(parent.to_owned());
             }
             fs::hard_link(&source, &path)?;
         }
-        for folder in folders {
-            File::open(folder)?.sync_all()?;
+        for directory in directories {
+            File::open(directory)?.sync_all()?;
         }
         Ok(())
     }
 }
 
-/// A file that grows.
+/// A partly received file.
 #[derive(Debug)]
 pub(super) struct PartFile {
     file: File,
     path: PathBuf,
     pub(super) length: u64,
     pub(super) content: Content,
-    /// How much of it is on the disk.
+    /// The number of bytes that are durable.
     synced: u64,
     checked: Checked,
 }
 
 impl PartFile {
-    /// Appends. A file that is complete is made durable and checked, one after the other as they come: all at once, at the
-    /// end, would take disk and processor away from everything else.
+    /// Appends `data`. Syncs and verifies each file as soon as it is complete, because doing so for all files at the
+    /// end would starve other work of disk and CPU.
     pub(super) fn write(&mut self, data: &[u8]) -> io::Result<()> {
         self.file.write_all(data)?;
         self.length += data.len() as u64;
@@ -166,8 +166,7 @@ impl PartFile {
         }
         if complete && checksum(&self.path)? != self.content {
             fs::remove_file(&self.path)?;
-            let what =
-                format!("{} does not have the content that was offered; it will be sent again", self.path.display());
+            let what = format!("{} does not match its offered checksum; it will be sent again", self.path.display());
             return Err(io::Error::new(io::ErrorKind::InvalidData, what));
         }
         if complete {
@@ -202,20 +201,20 @@ mod tests {
         let error = part.write(b"LO").unwrap_err();
         assert!(error.to_string().contains("sent again"), "{error}");
         assert_eq!(staging.have_bytes(files[0].content).unwrap(), 0);
-        // One that an earlier process has left behind is checked when it is needed.
+        // A file left by an earlier process is verified during assembly.
         fs::write(staging.path_of(files[0].content), b"helLO").unwrap();
         assert!(matches!(staging.assemble(&files), Err(StagingError::Damaged(_))));
-        assert_eq!(staging.have_bytes(files[0].content).unwrap(), 0, "what is damaged is sent again");
+        assert_eq!(staging.have_bytes(files[0].content).unwrap(), 0, "a damaged file is sent again");
         staging.append_to(files[0].content).unwrap().write(b"hello").unwrap();
-        let folder = staging.assemble(&files).unwrap();
-        assert_eq!(fs::read(folder.join("a")).unwrap(), b"hello");
-        assert_eq!(fs::read(folder.join("sub/same")).unwrap(), b"hello");
-        assert_eq!(fs::read(folder.join("empty")).unwrap(), b"");
-        assert_eq!(staging.entries(INSTALL).unwrap(), [folder], "failed attempts leave nothing");
+        let directory = staging.assemble(&files).unwrap();
+        assert_eq!(fs::read(directory.join("a")).unwrap(), b"hello");
+        assert_eq!(fs::read(directory.join("sub/same")).unwrap(), b"hello");
+        assert_eq!(fs::read(directory.join("empty")).unwrap(), b"");
+        assert_eq!(staging.entries(INSTALL).unwrap(), [directory], "failed attempts leave nothing");
     }
 
     #[test]
-    fn what_is_not_offered_any_more_and_old_installations_are_removed() {
+    fn stale_content_and_old_installations_are_removed() {
         let dir = tempfile::tempdir().unwrap();
         let staging = Staging::open(dir.path().to_owned(), true).unwrap();
         let (old, kept) = (file("old", b"old"), file("kept", b"kept"));

@@ -13,13 +13,13 @@ use crate::node::{TestNode, eventually, options, tuning};
 use crate::proxy::Proxy;
 
 #[tokio::test]
-async fn calls_of_many_callers_share_frames_and_get_their_own_answers() {
+async fn concurrent_calls_share_frames_and_get_their_own_responses() {
     let (a, b) = (TestNode::start(1).await, TestNode::start(2).await);
     a.pool.set_address(b.id, &b.address);
     let keys = ["", "a", "bb", "ccc", "dddd"];
-    let answers = join_all((0..1_000).map(|n| a.ask(b.id, keys[n % keys.len()]))).await;
-    for (n, answer) in answers.into_iter().enumerate() {
-        assert_eq!(answer, Ok((n % keys.len()) as u64));
+    let responses = join_all((0..1_000).map(|n| a.call(b.id, keys[n % keys.len()]))).await;
+    for (n, response) in responses.into_iter().enumerate() {
+        assert_eq!(response, Ok((n % keys.len()) as u64));
     }
     let stats = a.stats_of(b.id);
     assert_eq!(stats.messages_sent, 1_000);
@@ -39,19 +39,19 @@ async fn timestamps_and_the_errors_of_the_oracle_come_through() {
 }
 
 #[tokio::test]
-async fn what_a_moving_range_holds_comes_portion_by_portion_until_an_error_ends_it() {
+async fn an_export_streams_chunks_until_an_error() {
     let (a, b) = (TestNode::start(1).await, TestNode::start(2).await);
     a.pool.set_address(b.id, &b.address);
     let request = v1::ExportRangeVersionsRequest { bytes: 3, ..Default::default() };
     let deadline = Instant::now() + Duration::from_secs(30);
-    let portions = a.pool.export_range_versions(b.id, request, deadline).await.unwrap().collect::<Vec<_>>().await;
-    let numbers = portions.into_iter().map(|portion| portion.map(|portion| portion.chunk.unwrap().armed_at));
+    let chunks = a.pool.export_range_versions(b.id, request, deadline).await.unwrap().collect::<Vec<_>>().await;
+    let numbers = chunks.into_iter().map(|exported| exported.map(|exported| exported.chunk.unwrap().armed_at));
     let error = Error::definite(Reason::FailedPrecondition, "not armed");
     assert_eq!(numbers.collect::<Vec<_>>(), [Ok(0), Ok(1), Ok(2), Err(error)]);
 }
 
 #[tokio::test]
-async fn a_portion_is_answered_refused_or_unknown_when_no_answer_comes() {
+async fn an_import_succeeds_is_refused_or_times_out_as_unknown() {
     let (a, b) = (TestNode::start(1).await, TestNode::start(2).await);
     a.pool.set_address(b.id, &b.address);
     let import = |job_id, deadline| {
@@ -68,12 +68,12 @@ async fn a_portion_is_answered_refused_or_unknown_when_no_answer_comes() {
 }
 
 #[tokio::test]
-async fn a_lost_connection_leaves_what_was_sent_unknown_and_is_replaced() {
+async fn a_lost_connection_fails_sent_calls_as_unknown_and_is_replaced() {
     let (a, b) = (TestNode::start(1).await, TestNode::start(2).await);
     let proxy = Proxy::start(b.address.clone()).await;
     a.pool.set_address(b.id, &proxy.address);
-    assert_eq!(a.ask(b.id, "x").await, Ok(1));
-    let hanging = async { a.ask(b.id, "hang").await };
+    assert_eq!(a.call(b.id, "x").await, Ok(1));
+    let hanging = async { a.call(b.id, "hang").await };
     let cutting = async {
         eventually("the call has arrived", || b.stats_of(a.id).messages_received == 2).await;
         proxy.cut();
@@ -83,7 +83,7 @@ async fn a_lost_connection_leaves_what_was_sent_unknown_and_is_replaced() {
     assert_eq!((error.sent, error.reason), (Sent::Unknown, Reason::TimeoutIndefinite), "{error}");
     assert_eq!(Error::from(error).certainty, Certainty::Unknown);
     eventually("the connection is replaced", || a.stats_of(b.id).connects == 2).await;
-    assert_eq!(a.ask(b.id, "yy").await, Ok(2));
+    assert_eq!(a.call(b.id, "yy").await, Ok(2));
 }
 
 #[tokio::test]
@@ -91,22 +91,22 @@ async fn a_call_to_a_dead_or_unknown_peer_was_not_sent() {
     let a = TestNode::start(1).await;
     let dead = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     a.pool.set_address(NodeId(2), &dead);
-    let error = a.ask(NodeId(2), "x").await.unwrap_err();
+    let error = a.call(NodeId(2), "x").await.unwrap_err();
     assert_eq!((error.sent, error.reason), (Sent::NotSent, Reason::Unavailable), "{error}");
     assert_eq!(Error::from(error).certainty, Certainty::Definite);
-    let error = a.ask(NodeId(3), "x").await.unwrap_err();
+    let error = a.call(NodeId(3), "x").await.unwrap_err();
     assert_eq!((error.sent, error.reason), (Sent::NotSent, Reason::UnknownNode), "{error}");
     assert!(!a.pool.is_connected(NodeId(2)));
 }
 
 #[tokio::test]
-async fn a_deadline_ends_a_call_whose_answer_may_still_come() {
+async fn a_sent_call_times_out_with_an_unknown_outcome() {
     let (a, b) = (TestNode::start(1).await, TestNode::start(2).await);
     a.pool.set_address(b.id, &b.address);
-    assert_eq!(a.ask(b.id, "x").await, Ok(1));
-    let error = a.ask_within(b.id, "hang", Duration::from_millis(50)).await.unwrap_err();
+    assert_eq!(a.call(b.id, "x").await, Ok(1));
+    let error = a.call_within(b.id, "hang", Duration::from_millis(50)).await.unwrap_err();
     assert_eq!((error.sent, error.reason), (Sent::Unknown, Reason::TimeoutIndefinite), "{error}");
-    assert_eq!(a.ask(b.id, "x").await, Ok(1), "the connection is none the worse");
+    assert_eq!(a.call(b.id, "x").await, Ok(1), "the connection still works");
 }
 
 #[tokio::test]
@@ -116,9 +116,9 @@ async fn a_peer_that_does_not_answer_pings_is_noticed() {
     let b = TestNode::start(2).await;
     let stuck = StuckProxy::start(b.address.clone()).await;
     a.pool.set_address(b.id, &stuck.address);
-    assert_eq!(a.ask(b.id, "x").await, Ok(1));
+    assert_eq!(a.call(b.id, "x").await, Ok(1));
     stuck.stop_forwarding();
-    let error = a.ask(b.id, "hang").await.unwrap_err();
+    let error = a.call(b.id, "hang").await.unwrap_err();
     assert_eq!((error.sent, error.reason), (Sent::Unknown, Reason::TimeoutIndefinite));
     assert!(error.message.contains("connection was lost"), "not by its deadline: {error}");
 }
@@ -128,84 +128,84 @@ async fn a_new_address_replaces_the_connection() {
     let (a, b) = (TestNode::start(1).await, TestNode::start(2).await);
     let dead = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     a.pool.set_address(b.id, &dead);
-    assert!(a.ask(b.id, "x").await.is_err());
+    assert!(a.call(b.id, "x").await.is_err());
     a.pool.set_address(b.id, &b.address);
     eventually("connected", || a.pool.is_connected(b.id)).await;
-    assert_eq!(a.ask(b.id, "x").await, Ok(1));
+    assert_eq!(a.call(b.id, "x").await, Ok(1));
     a.pool.remove(b.id);
-    assert_eq!(a.ask(b.id, "x").await.unwrap_err().sent, Sent::NotSent);
+    assert_eq!(a.call(b.id, "x").await.unwrap_err().sent, Sent::NotSent);
 }
 
 #[tokio::test]
-async fn a_peer_that_is_not_at_its_address_is_found_where_else_it_may_be() {
+async fn a_peer_is_found_at_a_fallback_address() {
     let (a, b, c) = (TestNode::start(1).await, TestNode::start(2).await, TestNode::start(3).await);
     let dead = || std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
-    a.pool.also_at(b.id, &b.address);
-    a.pool.also_at(b.id, &c.address);
+    a.pool.add_fallback_address(b.id, &b.address);
+    a.pool.add_fallback_address(b.id, &c.address);
     a.pool.set_address(b.id, &dead());
     eventually("connected", || a.pool.is_connected(b.id)).await;
-    assert_eq!(a.ask(b.id, "x").await, Ok(1));
-    assert_eq!(c.pool.identities().get(a.id), None, "who is somebody else has refused");
-    // An older catalog is read.
+    assert_eq!(a.call(b.id, "x").await, Ok(1));
+    assert_eq!(c.pool.identities().get(a.id), None, "the wrong node refused the handshake");
+    // Simulate reading a stale catalog.
     a.pool.set_address(b.id, &dead());
     a.pool.set_address(b.id, &b.address);
-    assert_eq!(a.ask(b.id, "x").await, Ok(1));
+    assert_eq!(a.call(b.id, "x").await, Ok(1));
     assert_eq!((a.stats_of(b.id).connects, a.stats_of(b.id).disconnects), (1, 0));
 }
 
 #[tokio::test]
-async fn a_peer_that_has_moved_is_found_where_it_says_that_it_is() {
+async fn a_moved_peer_is_found_at_its_advertised_address() {
     let a = TestNode::start(1).await;
-    let door = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let grpc_address = door.local_addr().unwrap().to_string();
+    let advertised = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let grpc_address = advertised.local_addr().unwrap().to_string();
     let b = TestNode::start_with(PeerOptions { grpc_address, ..options(2, 1, 2, tuning()) }).await;
     let behind = b.address.clone();
     tokio::spawn(async move {
-        while let Ok((mut caller, _)) = door.accept().await {
+        while let Ok((mut caller, _)) = advertised.accept().await {
             let mut called = tokio::net::TcpStream::connect(&behind).await.unwrap();
             tokio::spawn(async move { tokio::io::copy_bidirectional(&mut caller, &mut called).await });
         }
     });
-    // It calls before its old address is heard of.
+    // Node b connects before node a learns its old address.
     b.pool.set_address(a.id, &a.address);
-    assert_eq!(b.ask(a.id, "x").await, Ok(1));
+    assert_eq!(b.call(a.id, "x").await, Ok(1));
     let dead = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     a.pool.set_address(b.id, &dead);
     eventually("connected", || a.pool.is_connected(b.id)).await;
-    assert_eq!(a.ask(b.id, "x").await, Ok(1));
+    assert_eq!(a.call(b.id, "x").await, Ok(1));
 }
 
 #[tokio::test]
-async fn a_message_that_no_frame_can_carry_is_refused_before_it_is_sent() {
+async fn an_oversized_message_is_refused_before_it_is_sent() {
     let small = Tuning { max_message_bytes: 200, ..tuning() };
     let a = TestNode::start_with(options(1, 1, 1, small)).await;
     let b = TestNode::start(2).await;
     a.pool.set_address(b.id, &b.address);
     let long: &str = "0123456789".repeat(25).leak();
-    let error = a.ask(b.id, long).await.unwrap_err();
+    let error = a.call(b.id, long).await.unwrap_err();
     assert_eq!((error.sent, error.reason), (Sent::NotSent, Reason::BatchTooLarge), "{error}");
-    assert_eq!(a.ask(b.id, "x").await, Ok(1));
+    assert_eq!(a.call(b.id, "x").await, Ok(1));
 }
 
 #[tokio::test]
-async fn an_answer_that_no_frame_can_carry_is_refused_and_the_connection_goes_on() {
+async fn an_oversized_response_does_not_close_the_connection() {
     let (a, b) = (TestNode::start(1).await, TestNode::start(2).await);
     a.pool.set_address(b.id, &b.address);
-    assert_eq!(a.ask(b.id, "x").await, Ok(1));
+    assert_eq!(a.call(b.id, "x").await, Ok(1));
     let limit = u32::try_from(Tuning::default().max_message_bytes).unwrap();
-    let hanging = async { a.ask_within(b.id, "hang", Duration::from_secs(2)).await };
-    let asking = async {
+    let hanging = async { a.call_within(b.id, "hang", Duration::from_secs(2)).await };
+    let calling = async {
         eventually("the other call has arrived", || b.stats_of(a.id).messages_received == 2).await;
-        let error = a.ask_for(b.id, limit + 1).await.unwrap_err();
+        let error = a.call_for_bytes(b.id, limit + 1).await.unwrap_err();
         assert_eq!((error.reason, error.certainty), (Reason::BatchTooLarge, Certainty::Definite), "{error}");
-        assert_eq!(a.ask_for(b.id, limit - 64).await, Ok(limit as usize - 64), "a little less fits");
+        assert_eq!(a.call_for_bytes(b.id, limit - 64).await, Ok(limit as usize - 64), "a little less fits");
     };
-    let (other, ()) = tokio::join!(hanging, asking);
-    assert!(other.unwrap_err().message.contains("deadline"), "a call beside it is not lost with the connection");
+    let (other, ()) = tokio::join!(hanging, calling);
+    assert!(other.unwrap_err().message.contains("deadline"), "a concurrent call keeps its connection");
     assert_eq!((a.stats_of(b.id).connects, a.stats_of(b.id).disconnects), (1, 0));
 }
 
-/// A proxy that can stop to forward without closing anything.
+/// A proxy that can stop forwarding without closing its connections.
 struct StuckProxy {
     address: String,
     stopped: std::sync::Arc<tokio::sync::watch::Sender<bool>>,

@@ -1,4 +1,4 @@
-//! A Raft of which the tests know what it was asked, and decide what it answers.
+//! A mock Raft that records requests and returns scripted responses.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -20,24 +20,24 @@ pub fn leader_vote(term: u64) -> Vote {
     Vote { leader_id: LeaderId { term, voted_for: 1 }, committed: true }
 }
 
-/// A vote in this term is never answered.
-pub const UNANSWERED: u64 = 99;
+/// A vote request in this term never gets a response.
+pub const HANGING_TERM: u64 = 99;
 
-/// How requests of a replication stream are answered.
+/// How the mock responds on a replication stream.
 #[derive(Clone, Copy)]
 pub enum Appends {
-    /// Not before this many have arrived.
+    /// Responds only after this many requests have arrived.
     AfterAll(usize),
-    /// The first few succeed, then the log does not match.
+    /// Accepts this many requests, then reports a conflict.
     ConflictAfter(usize),
     Never,
 }
 
 pub struct Recorder {
-    pub asked: Mutex<Vec<String>>,
+    pub calls: Mutex<Vec<String>>,
     /// Files of the snapshots that were installed.
     pub installed: Mutex<Vec<BTreeMap<String, Vec<u8>>>>,
-    /// While a test holds it, no installation ends.
+    /// Installations block while a test holds this lock.
     pub installing: tokio::sync::Mutex<()>,
     pub appends: Appends,
 }
@@ -45,7 +45,7 @@ pub struct Recorder {
 impl Recorder {
     pub fn new(appends: Appends) -> Self {
         Self {
-            asked: Mutex::default(),
+            calls: Mutex::default(),
             installed: Mutex::default(),
             installing: tokio::sync::Mutex::default(),
             appends,
@@ -53,7 +53,7 @@ impl Recorder {
     }
 
     fn note(&self, what: String) {
-        self.asked.lock().unwrap().push(what);
+        self.calls.lock().unwrap().push(what);
     }
 }
 
@@ -72,20 +72,20 @@ impl RaftEndpoint for Recorder {
         match self.appends {
             Appends::Never => stream::pending().boxed(),
             Appends::ConflictAfter(n) => {
-                let answer = move |(at, request): (usize, AppendEntriesRequest<TypeConfig>)| {
+                let response = move |(at, request): (usize, AppendEntriesRequest<TypeConfig>)| {
                     let conflict = || StreamAppendError::Conflict(request.prev_log_id.unwrap());
                     Ok(if at < n { Ok(last(&request)) } else { Err(conflict()) })
                 };
-                requests.enumerate().map(answer).boxed()
+                requests.enumerate().map(response).boxed()
             }
             Appends::AfterAll(n) => {
                 let all = async move {
-                    let mut answers: Vec<AppendResult> = Vec::new();
-                    while answers.len() < n {
+                    let mut responses: Vec<AppendResult> = Vec::new();
+                    while responses.len() < n {
                         let Some(request) = requests.next().await else { break };
-                        answers.push(Ok(Ok(last(&request))));
+                        responses.push(Ok(Ok(last(&request))));
                     }
-                    stream::iter(answers)
+                    stream::iter(responses)
                 };
                 stream::once(all).flatten().boxed()
             }
@@ -102,7 +102,7 @@ impl RaftEndpoint for Recorder {
 
     async fn vote(&self, request: VoteRequest<TypeConfig>) -> Result<VoteResponse<TypeConfig>, EndpointError> {
         self.note(format!("vote {} {}", request.vote.leader_id.term, request.leadership_transfer));
-        if request.vote.leader_id.term == UNANSWERED {
+        if request.vote.leader_id.term == HANGING_TERM {
             std::future::pending::<()>().await;
         }
         Ok(VoteResponse::new(request.vote, None, true))

@@ -12,16 +12,16 @@ async fn nodes_of_different_clusters_refuse_each_other() {
     let a = TestNode::start_with(options(1, 1, 1, tuning())).await;
     let b = TestNode::start_with(options(2, 2, 2, tuning())).await;
     a.pool.set_address(b.id, &b.address);
-    let error = a.ask(b.id, "x").await.unwrap_err();
+    let error = a.call(b.id, "x").await.unwrap_err();
     assert_eq!((error.sent, error.reason), (Sent::NotSent, Reason::WrongCluster), "{error}");
-    assert_eq!(b.pool.identities().get(a.id), None, "a stranger is not remembered");
+    assert_eq!(b.pool.identities().get(a.id), None, "a refused peer is not recorded");
 }
 
 #[tokio::test]
-async fn a_wrong_entry_in_the_address_book_reaches_nobody() {
+async fn a_call_to_the_wrong_node_is_refused() {
     let (a, b) = (TestNode::start(1).await, TestNode::start(2).await);
     a.pool.set_address(NodeId(3), &b.address);
-    let error = a.ask(NodeId(3), "x").await.unwrap_err();
+    let error = a.call(NodeId(3), "x").await.unwrap_err();
     assert_eq!((error.sent, error.reason), (Sent::NotSent, Reason::WrongNode), "{error}");
 }
 
@@ -30,29 +30,29 @@ async fn a_peer_whose_data_directory_was_replaced_is_refused_when_it_calls_and_w
     let (a, b) = (TestNode::start(1).await, TestNode::start(2).await);
     a.pool.set_address(b.id, &b.address);
     b.pool.set_address(a.id, &a.address);
-    assert_eq!(a.ask(b.id, "x").await, Ok(1));
+    assert_eq!(a.call(b.id, "x").await, Ok(1));
     assert_eq!(a.pool.identities().get(b.id), Some(StoreId([2; 16])));
     drop(b);
 
     let replaced = TestNode::start_with(options(2, 1, 99, tuning())).await;
     replaced.pool.set_address(a.id, &a.address);
-    let error = replaced.ask(a.id, "x").await.unwrap_err();
+    let error = replaced.call(a.id, "x").await.unwrap_err();
     assert_eq!((error.sent, error.reason), (Sent::NotSent, Reason::WrongNode), "{error}");
     a.pool.set_address(NodeId(2), &replaced.address);
     eventually("the caller has noticed", || a.stats_of(NodeId(2)).connect_failures > 0).await;
-    assert_eq!(a.ask(NodeId(2), "x").await.unwrap_err().reason, Reason::WrongNode);
+    assert_eq!(a.call(NodeId(2), "x").await.unwrap_err().reason, Reason::WrongNode);
 
     a.pool.identities().forget(NodeId(2)).unwrap();
     replaced.pool.remove(a.id);
     replaced.pool.set_address(a.id, &a.address);
-    assert_eq!(replaced.ask(a.id, "x").await, Ok(1), "until an operator says that it is all right");
+    assert_eq!(replaced.call(a.id, "x").await, Ok(1), "accepted once the old identity is forgotten");
 }
 
 #[tokio::test]
 async fn identities_outlive_a_restart() {
     let (a, b) = (TestNode::start(1).await, TestNode::start(2).await);
     b.pool.set_address(a.id, &a.address);
-    assert_eq!(b.ask(a.id, "x").await, Ok(1));
+    assert_eq!(b.call(a.id, "x").await, Ok(1));
     let reopened = PeerIdentities::open(a.dir.path().join("peers")).unwrap();
     assert_eq!(reopened.get(b.id), Some(StoreId([2; 16])));
     let pool = PeerPool::new(options(1, 1, 1, tuning()), reopened);
@@ -64,7 +64,7 @@ async fn identities_outlive_a_restart() {
 }
 
 #[tokio::test]
-async fn nothing_is_taken_without_a_handshake() {
+async fn calls_without_a_handshake_are_refused() {
     let a = TestNode::start(1).await;
     let mut client = InternalClient::connect(format!("http://{}", a.address)).await.unwrap();
     let refused = [

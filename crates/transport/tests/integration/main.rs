@@ -1,6 +1,6 @@
 //! Nodes that talk to each other over real sockets.
 
-#![allow(clippy::unwrap_used, reason = "a step that fails fails its test")]
+#![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod calls;
 mod endpoint;

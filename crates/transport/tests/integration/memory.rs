@@ -91,7 +91,7 @@ struct State {
     snapshots: u64,
 }
 
-/// Remembers the commands in the order in which they were applied.
+/// Records commands in apply order.
 #[derive(Clone)]
 pub struct MemoryMachine {
     state: Arc<Mutex<State>>,

@@ -1,4 +1,4 @@
-//! One node: a pool, a server on a port of its own, and a service whose answers the tests know.
+//! A test node: a pool, a server on its own port, and a service with predictable responses.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -22,14 +22,14 @@ use tokio::time::Instant;
 use tokio_stream::wrappers::TcpListenerStream;
 
 pub const GROUP: GroupId = GroupId(7);
-/// The replica that every node holds of it.
+/// The id of every node's replica of [`GROUP`].
 pub const REPLICA: ReplicaId = ReplicaId(3);
 
 pub struct Service {
     pub groups: Mutex<HashMap<GroupId, Arc<dyn RaftEndpoint>>>,
     pub staging: PathBuf,
-    /// Bytes of a snapshot that may come.
-    pub room: AtomicU64,
+    /// Free space for snapshots, in bytes.
+    pub free_bytes: AtomicU64,
 }
 
 #[tonic::async_trait]
@@ -38,8 +38,7 @@ impl NodeService for Service {
         self.groups.lock().unwrap().get(&group).filter(|_| replica == REPLICA).cloned()
     }
 
-    /// Answers with the length of the key; the key `hang` is never answered. A read of the catalog is answered with as many
-    /// bytes as its limit says.
+    /// Returns the length of the key, but never responds for the key `hang`. A catalog read returns `limit` bytes.
     async fn group_call(&self, request: v1::GroupRequest) -> v1::GroupResponse {
         let key = match request.body {
             Some(v1::group_request::Body::LatestCommitTs(latest)) => latest.key,
@@ -59,8 +58,8 @@ impl NodeService for Service {
     }
 
     fn room_for_snapshot(&self, bytes: u64) -> Result<(), Error> {
-        let has_room = bytes <= self.room.load(Ordering::SeqCst);
-        if has_room { Ok(()) } else { Err(Error::definite(Reason::DiskFull, "no room")) }
+        let has_space = bytes <= self.free_bytes.load(Ordering::SeqCst);
+        if has_space { Ok(()) } else { Err(Error::definite(Reason::DiskFull, "no free space")) }
     }
 
     async fn timestamps(&self, count: u32, _pass_on: bool) -> Result<Timestamp, Error> {
@@ -70,20 +69,20 @@ impl NodeService for Service {
         }
     }
 
-    /// Answers with a portion for each byte that is asked for, numbered by `armed_at`; behind them comes an error.
+    /// Returns one chunk per requested byte, numbered by `armed_at`, followed by an error.
     fn export(
         &self,
         request: v1::ExportRangeVersionsRequest,
     ) -> BoxStream<'static, Result<v1::ExportRangeVersionsResponse, Error>> {
-        let portion = |armed_at| {
+        let exported = |armed_at| {
             let chunk = Some(stored::ImportChunk { armed_at, ..Default::default() });
             Ok(v1::ExportRangeVersionsResponse { chunk, ..Default::default() })
         };
         let end = Err(Error::definite(Reason::FailedPrecondition, "not armed"));
-        stream::iter((0..request.bytes).map(portion).chain([end])).boxed()
+        stream::iter((0..request.bytes).map(exported).chain([end])).boxed()
     }
 
-    /// Answers with the number of the job; job zero is refused, and the last one never answered.
+    /// Echoes the job id. Refuses job zero and never responds for `u64::MAX`.
     async fn import(&self, request: v1::ImportRangeVersionsRequest) -> Result<v1::ImportRangeVersionsResponse, Error> {
         match request.command.unwrap().job_id {
             0 => Err(Error::definite(Reason::NotLeader, "not here").leader_hint(Some(NodeId(9)))),
@@ -140,7 +139,7 @@ impl TestNode {
         let service = Arc::new(Service {
             groups: Mutex::default(),
             staging: dir.path().join("staging"),
-            room: AtomicU64::new(u64::MAX),
+            free_bytes: AtomicU64::new(u64::MAX),
         });
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
@@ -156,12 +155,12 @@ impl TestNode {
         self.service.groups.lock().unwrap().insert(group, endpoint);
     }
 
-    /// The length of a key, as `to` tells it.
-    pub async fn ask(&self, to: NodeId, key: &'static str) -> Result<u64, drover_transport::CallError> {
-        self.ask_within(to, key, Duration::from_secs(30)).await
+    /// Calls `to`, which returns the length of the key.
+    pub async fn call(&self, to: NodeId, key: &'static str) -> Result<u64, drover_transport::CallError> {
+        self.call_within(to, key, Duration::from_secs(30)).await
     }
 
-    pub async fn ask_within(
+    pub async fn call_within(
         &self,
         to: NodeId,
         key: &'static str,
@@ -176,14 +175,14 @@ impl TestNode {
         }
     }
 
-    /// Asks for an answer of so many bytes.
-    pub async fn ask_for(&self, to: NodeId, bytes: u32) -> Result<usize, Error> {
+    /// Requests a response of `bytes` bytes.
+    pub async fn call_for_bytes(&self, to: NodeId, bytes: u32) -> Result<usize, Error> {
         let read = v1::GroupReadCatalog { limit: bytes, ..Default::default() };
         let body = Some(v1::group_request::Body::ReadCatalog(read));
         let request = v1::GroupRequest { group_id: GROUP.0, body, ..Default::default() };
         let response = self.pool.group_call(to, request, Instant::now() + Duration::from_secs(30)).await?;
         match drover_wire::decode_group_response(response)? {
-            drover_wire::GroupAnswer::Catalog(answer) => Ok(answer.len()),
+            drover_wire::GroupAnswer::Catalog(body) => Ok(body.len()),
             other => panic!("{other:?}"),
         }
     }
@@ -197,7 +196,7 @@ impl TestNode {
 pub async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(30);
     while !condition() {
-        assert!(Instant::now() < deadline, "never: {what}");
+        assert!(Instant::now() < deadline, "timed out waiting until {what}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }

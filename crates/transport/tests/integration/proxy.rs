@@ -1,5 +1,5 @@
-//! A TCP proxy that can stop to forward after a number of bytes towards the server, or hold either direction for a while, and whose
-//! connections can be cut.
+//! A TCP proxy that can stall after forwarding a number of bytes to the server, pause either direction, and cut its
+//! connections.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,17 +12,17 @@ pub struct Proxy {
     pub address: String,
     /// Bytes that may still pass towards the server.
     allowance: Arc<AtomicU64>,
-    /// Connections of earlier generations end.
+    /// Incrementing this closes all existing connections.
     generation: Arc<watch::Sender<u64>>,
     held: Arc<watch::Sender<Held>>,
     task: tokio::task::JoinHandle<()>,
 }
 
-/// What is kept back.
+/// The directions that are paused.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Held {
     pub requests: bool,
-    pub answers: bool,
+    pub responses: bool,
 }
 
 impl Drop for Proxy {
@@ -47,18 +47,18 @@ impl Proxy {
         Self { address, allowance, generation, held, task }
     }
 
-    /// Ends all connections. New ones pass.
+    /// Closes all connections. New connections work normally.
     pub fn cut(&self) {
         self.allowance.store(u64::MAX, Ordering::SeqCst);
         self.generation.send_modify(|n| *n += 1);
     }
 
-    /// Keeps back what comes from now on, or lets it go.
+    /// Pauses or resumes each direction.
     pub fn hold(&self, held: Held) {
         self.held.send_replace(held);
     }
 
-    /// Lets about this many bytes more go to the server, and then nothing until the next cut.
+    /// Forwards about this many more bytes to the server, then stalls until the next cut.
     pub fn hold_after(&self, bytes: u64) {
         self.allowance.store(bytes, Ordering::SeqCst);
     }
@@ -71,7 +71,7 @@ async fn run(
     mut cut: watch::Receiver<u64>,
     held: watch::Receiver<Held>,
 ) {
-    let (mut requests, mut answers) = (held.clone(), held);
+    let (mut requests, mut responses) = (held.clone(), held);
     let (mut from_client, mut to_client) = client.into_split();
     let (mut from_server, mut to_server) = server.into_split();
     let up = async {
@@ -94,7 +94,7 @@ async fn run(
     let down = async {
         let mut buffer = vec![0; 16 << 10];
         while let Ok(n @ 1..) = from_server.read(&mut buffer).await {
-            let _ = answers.wait_for(|held| !held.answers).await;
+            let _ = responses.wait_for(|held| !held.responses).await;
             if to_client.write_all(&buffer[..n]).await.is_err() {
                 return;
             }

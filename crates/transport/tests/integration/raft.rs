@@ -1,4 +1,4 @@
-//! Real Rafts that reach each other through nothing but this crate.
+//! Real Raft nodes that communicate only through this crate.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,9 +27,9 @@ struct Replica {
 
 impl Replica {
     async fn start(id: u64) -> Self {
-        // Long enough for a test that holds back what a connection carries.
-        let keeping = Tuning { keep_alive_interval_ms: 60_000, ..tuning() };
-        let node = TestNode::start_with(options(id, 1, u8::try_from(id).unwrap(), keeping)).await;
+        // Keep pings from closing a connection while a test pauses its traffic.
+        let rare_pings = Tuning { keep_alive_interval_ms: 60_000, ..tuning() };
+        let node = TestNode::start_with(options(id, 1, u8::try_from(id).unwrap(), rare_pings)).await;
         let config = Config {
             heartbeat_interval: 100,
             election_timeout_min: 500,
@@ -53,7 +53,7 @@ impl Replica {
         self.raft.metrics().borrow_watched().current_leader
     }
 
-    /// Whether a quorum has answered it as leader. Until then openraft takes no writes: it has no lease yet.
+    /// Whether a quorum has acknowledged this leader. Until then it has no lease, and openraft accepts no writes.
     fn is_acknowledged(&self) -> bool {
         self.raft.metrics().borrow_watched().last_quorum_acked.is_some()
     }
@@ -83,7 +83,7 @@ async fn group() -> Vec<Replica> {
         leader.is_some() && replicas.iter().all(|replica| replica.leader() == leader)
     })
     .await;
-    eventually("it may write", || leader_of(&replicas).is_acknowledged()).await;
+    eventually("the leader accepts writes", || leader_of(&replicas).is_acknowledged()).await;
     replicas
 }
 
@@ -101,7 +101,7 @@ async fn three_nodes_elect_a_leader_and_apply_the_same_commands() {
     let replicas = group().await;
     let leader = leader_of(&replicas);
     join_all(numbered(0..2_000).into_iter().map(|command| leader.write(command))).await;
-    eventually("all have applied all", || replicas.iter().all(|r| r.machine.commands().len() == 2_000)).await;
+    eventually("all commands are applied", || replicas.iter().all(|r| r.machine.commands().len() == 2_000)).await;
     let applied = leader.machine.commands();
     assert!(replicas.iter().all(|replica| replica.machine.commands() == applied));
     let mut sorted: Vec<Bytes> = applied;
@@ -112,7 +112,7 @@ async fn three_nodes_elect_a_leader_and_apply_the_same_commands() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leadership_moves_to_the_node_it_is_handed_to() {
+async fn leadership_transfers_to_the_target_node() {
     let replicas = group().await;
     for _ in 0..3 {
         let from = leader_of(&replicas);
@@ -120,8 +120,8 @@ async fn leadership_moves_to_the_node_it_is_handed_to() {
         let term = from.term();
         from.raft.trigger().transfer_leader(to).await.unwrap();
         eventually("all follow the new leader", || replicas.iter().all(|replica| replica.leader() == Some(to))).await;
-        assert_eq!(leader_of(&replicas).term(), term + 1, "it was handed over, not lost and won");
-        eventually("it may write", || leader_of(&replicas).is_acknowledged()).await;
+        assert_eq!(leader_of(&replicas).term(), term + 1, "a transfer takes exactly one term");
+        eventually("the leader accepts writes", || leader_of(&replicas).is_acknowledged()).await;
         leader_of(&replicas).write("after".into()).await;
     }
 }
@@ -138,8 +138,8 @@ async fn a_follower_of_a_living_leader_grants_no_pre_vote_and_keeps_its_term() {
     let mut candidate = leader_vote(term + 1);
     candidate.committed = false;
     let option = RPCOption::new(Duration::from_secs(30));
-    let answer = network.pre_vote(VoteRequest::new(candidate, None), option).await.unwrap();
-    assert!(!answer.vote_granted);
+    let response = network.pre_vote(VoteRequest::new(candidate, None), option).await.unwrap();
+    assert!(!response.vote_granted);
     assert_eq!(follower.term(), term);
 }
 
@@ -147,30 +147,31 @@ async fn a_follower_of_a_living_leader_grants_no_pre_vote_and_keeps_its_term() {
 async fn a_node_that_is_cut_off_keeps_its_term_and_catches_up_when_it_is_back() {
     let replicas = group().await;
     let leader = leader_of(&replicas);
-    let lonely = replicas.iter().find(|replica| replica.node.id != leader.node.id).unwrap();
+    let isolated = replicas.iter().find(|replica| replica.node.id != leader.node.id).unwrap();
     let nowhere = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
-    let others = || replicas.iter().filter(|replica| replica.node.id != lonely.node.id);
+    let others = || replicas.iter().filter(|replica| replica.node.id != isolated.node.id);
     for other in others() {
-        other.node.pool.set_address(lonely.node.id, &nowhere);
-        lonely.node.pool.set_address(other.node.id, &nowhere);
+        other.node.pool.set_address(isolated.node.id, &nowhere);
+        isolated.node.pool.set_address(other.node.id, &nowhere);
     }
-    let failures = || others().map(|other| lonely.node.stats_of(other.node.id).calls_not_sent).sum::<u64>();
+    let failures = || others().map(|other| isolated.node.stats_of(other.node.id).calls_not_sent).sum::<u64>();
     let before = failures();
-    eventually("it has asked for votes several times", || failures() >= before + 6).await;
-    assert_eq!(lonely.term(), leader.term(), "pre-votes that reach nobody raise no term");
+    eventually("the isolated node has campaigned several times", || failures() >= before + 6).await;
+    assert_eq!(isolated.term(), leader.term(), "failed pre-votes do not raise the term");
     join_all(numbered(0..100).into_iter().map(|command| leader.write(command))).await;
     for other in others() {
-        other.node.pool.set_address(lonely.node.id, &lonely.node.address);
-        lonely.node.pool.set_address(other.node.id, &other.node.address);
+        other.node.pool.set_address(isolated.node.id, &isolated.node.address);
+        isolated.node.pool.set_address(other.node.id, &other.node.address);
     }
-    eventually("it has caught up", || lonely.machine.commands() == leader.machine.commands()).await;
-    assert_eq!(leader.leader(), Some(leader.node.id.0), "and has not disturbed the leader");
+    eventually("the node has caught up", || isolated.machine.commands() == leader.machine.commands()).await;
+    assert_eq!(leader.leader(), Some(leader.node.id.0), "the leader is unchanged");
 }
 
-/// Both followers answer to the last entry when another one has led for long. With the first answer the entry is committed, and the
-/// other follower is told so in a request that ends where its own late answer does.
+/// Both followers' responses to the last entry arrive long after a new leader took over. The first response commits the
+/// entry. The old leader then sends the commit index to the other follower, in a request that ends at the same log id
+/// as that follower's delayed response.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn h2_late_answers_do_not_renew_the_lease_of_a_leader_that_was_cut_off() {
+async fn h2_late_responses_do_not_renew_a_partitioned_leaders_lease() {
     let replicas = group().await;
     let old = leader_of(&replicas);
     let others: Vec<&Replica> = replicas.iter().filter(|replica| replica.node.id != old.node.id).collect();
@@ -180,34 +181,34 @@ async fn h2_late_answers_do_not_renew_the_lease_of_a_leader_that_was_cut_off() {
         let connects = || old.node.stats_of(other.node.id).connects;
         let before = connects();
         old.node.pool.set_address(other.node.id, &link.address);
-        eventually("it is connected over the link", || connects() > before).await;
+        eventually("the leader connects through the proxy", || connects() > before).await;
     }
     old.write("before".into()).await;
-    eventually("all have it", || replicas.iter().all(|replica| replica.machine.commands().len() == 1)).await;
+    eventually("the write is applied", || replicas.iter().all(|replica| replica.machine.commands().len() == 1)).await;
 
     let last = |replica: &Replica| replica.raft.metrics().borrow_watched().last_log_index;
     let before = last(old);
-    links.iter().for_each(|link| link.hold(Held { requests: false, answers: true }));
+    links.iter().for_each(|link| link.hold(Held { requests: false, responses: true }));
     let raft = old.raft.clone();
     let late = tokio::spawn(async move { raft.client_write(CommandBytes("late".into())).await });
     eventually("both have the last entry", || others.iter().all(|other| last(other) > before)).await;
-    links.iter().for_each(|link| link.hold(Held { requests: true, answers: true }));
+    links.iter().for_each(|link| link.hold(Held { requests: true, responses: true }));
     let nowhere = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     others.iter().for_each(|other| other.node.pool.set_address(old.node.id, &nowhere));
     let leads = |replica: &&&Replica| replica.leader() == Some(replica.node.id.0) && replica.is_acknowledged();
-    eventually("another one leads", || others.iter().any(|other| leads(&other))).await;
+    eventually("a new leader is elected", || others.iter().any(|other| leads(&other))).await;
     others.iter().find(leads).unwrap().write("new".into()).await;
 
-    links[0].hold(Held { requests: true, answers: false });
-    eventually("the first late answer commits it", || late.is_finished()).await;
+    links[0].hold(Held { requests: true, responses: false });
+    eventually("the first late response commits the entry", || late.is_finished()).await;
     late.await.unwrap().unwrap();
-    links[1].hold(Held { requests: true, answers: false });
+    links[1].hold(Held { requests: true, responses: false });
     for _ in 0..100 {
         let proof = old.raft.ensure_linearizable(ReadPolicy::LeaseRead).await;
-        assert!(proof.is_err(), "it would serve reads, and knows nothing of what was written since");
+        assert!(proof.is_err(), "the deposed leader would serve stale reads");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    assert_eq!(old.leader(), Some(old.node.id.0), "it has heard of its successor, so nothing was shown");
+    assert_eq!(old.leader(), Some(old.node.id.0), "inconclusive: the old leader learned of its successor");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -222,8 +223,8 @@ async fn a_new_replica_gets_a_snapshot_when_the_log_is_gone() {
     let late = Replica::start(4).await;
     late.node.pool.set_address(leader.node.id, &leader.node.address);
     leader.raft.add_learner(4, Node::new(&late.node.address, REPLICA), true).await.unwrap();
-    eventually("it has it all", || late.machine.commands() == leader.machine.commands()).await;
+    eventually("the learner has caught up", || late.machine.commands() == leader.machine.commands()).await;
     assert!(leader.node.stats_of(late.node.id).snapshots_sent >= 1);
     leader.write("after".into()).await;
-    eventually("and goes on", || late.machine.commands().len() == 201).await;
+    eventually("the learner applies new entries", || late.machine.commands().len() == 201).await;
 }

@@ -17,7 +17,7 @@ use openraft::network::{RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::SnapshotResponse;
 
 use crate::endpoint::{Appends, Recorder, collect, leader_vote, log_id};
-use crate::garbage::Stranger;
+use crate::garbage::RawPeer;
 use crate::node::{GROUP, REPLICA, TestNode, eventually, options, tuning};
 use crate::proxy::Proxy;
 use crate::streams::option;
@@ -28,7 +28,7 @@ fn meta() -> SnapshotMeta {
     SnapshotMeta { last_log_id: Some(log_id(2, 30)), last_membership: StoredMembership::default() }
 }
 
-/// A few files, of which the first ones are large.
+/// Several large files and a few small ones.
 fn files(seed: u8) -> Files {
     let noise = |n: u32, length: u32| (0..length).map(|i| (i.wrapping_mul(2_654_435_761 + n) >> 13) as u8).collect();
     let mut files: Files = (0..6).map(|n| (format!("00000{n}.sst"), noise(n, 1 << 20))).collect();
@@ -67,15 +67,15 @@ async fn send(
     network.full_snapshot(leader_vote(3), snapshot, pending(), option()).await
 }
 
-/// Starts to send, and cuts the connection when `bytes` have arrived or a little more.
+/// Starts a transfer and cuts the connection once at least `bytes` have arrived.
 async fn send_in_part(from: &TestNode, to: &TestNode, proxy: &Proxy, snapshot: Snapshot, bytes: u64) {
     let mut network = network(from, &proxy.address).await;
-    assert_eq!(from.ask(to.id, "x").await, Ok(1));
+    assert_eq!(from.call(to.id, "x").await, Ok(1));
     let connects = from.stats_of(to.id).connects;
     proxy.hold_after(bytes + (1 << 18));
     let received = || to.stats_of(from.id).snapshot_bytes_received;
     let cutting = async {
-        eventually("so much has arrived", || received() >= bytes).await;
+        eventually("enough bytes have arrived", || received() >= bytes).await;
         proxy.cut();
     };
     let (broken, ()) = tokio::join!(send(&mut network, snapshot), cutting);
@@ -100,7 +100,7 @@ async fn a_snapshot_arrives_whole_and_leaves_nothing_behind() {
     assert_eq!(staged(&b), Files::new());
     assert!(!a.dir.path().join("s").exists());
     let (sent, received) = (a.stats_of(b.id), b.stats_of(a.id));
-    assert_eq!(sent.snapshot_bytes_sent, TOTAL, "equal content goes once");
+    assert_eq!(sent.snapshot_bytes_sent, TOTAL, "duplicate content is sent once");
     assert_eq!(received.snapshot_bytes_received, sent.snapshot_bytes_sent);
     assert_eq!((sent.snapshots_sent, received.snapshots_received), (1, 1));
 }
@@ -112,7 +112,7 @@ fn small_chunks() -> Tuning {
     Tuning { snapshot_chunk_bytes: 64 << 10, ..tuning() }
 }
 
-/// The second of two large chunks would come when the receiver has given up.
+/// With full-size chunks, the second would arrive only after the stall timeout.
 #[tokio::test]
 async fn at_a_low_rate_a_snapshot_comes_in_small_chunks() {
     let slow = Tuning { snapshot_bytes_per_second: Some(2 << 20), snapshot_chunk_bytes: 8 << 20, ..tuning() };
@@ -124,7 +124,7 @@ async fn at_a_low_rate_a_snapshot_comes_in_small_chunks() {
 }
 
 #[tokio::test]
-async fn a_broken_transfer_goes_on_where_it_was_even_with_a_newer_snapshot() {
+async fn an_interrupted_transfer_resumes_even_with_a_newer_snapshot() {
     let (a, b, recorder) = pair(small_chunks()).await;
     let proxy = Proxy::start(b.address.clone()).await;
     let first = snapshot(a.dir.path(), "first", &files(1));
@@ -144,7 +144,7 @@ async fn an_installation_outlives_its_connection_and_ends_with_one_success() {
     let mut network = network(&a, &proxy.address).await;
     let held = recorder.installing.lock().await;
     let cutting = async {
-        eventually("it is being installed", || !recorder.installed.lock().unwrap().is_empty()).await;
+        eventually("the installation starts", || !recorder.installed.lock().unwrap().is_empty()).await;
         let connects = a.stats_of(b.id).connects;
         proxy.cut();
         eventually("the connection is replaced", || a.stats_of(b.id).connects > connects).await;
@@ -158,29 +158,29 @@ async fn an_installation_outlives_its_connection_and_ends_with_one_success() {
 }
 
 #[tokio::test]
-async fn a_node_without_room_for_a_snapshot_gets_and_keeps_none_of_it() {
+async fn a_node_without_free_space_refuses_and_discards_a_snapshot() {
     let (a, b, recorder) = pair(Tuning { snapshot_bytes_per_second: Some(4 << 20), ..small_chunks() }).await;
-    b.service.room.store(TOTAL - 1, Ordering::SeqCst);
+    b.service.free_bytes.store(TOTAL - 1, Ordering::SeqCst);
     let mut network = network(&a, &b.address).await;
     let refused = send(&mut network, snapshot(a.dir.path(), "first", &files(1))).await.unwrap_err();
-    assert!(refused.to_string().contains("no room"), "{refused}");
+    assert!(refused.to_string().contains("no free space"), "{refused}");
     assert_eq!((b.stats_of(a.id).snapshot_bytes_received, staged(&b)), (0, Files::new()));
 
-    // Others fill the disk while it comes.
-    b.service.room.store(u64::MAX, Ordering::SeqCst);
+    // The disk fills up during the transfer.
+    b.service.free_bytes.store(u64::MAX, Ordering::SeqCst);
     let filling = async {
         eventually("a part has arrived", || b.stats_of(a.id).snapshot_bytes_received > 0).await;
-        b.service.room.store(0, Ordering::SeqCst);
+        b.service.free_bytes.store(0, Ordering::SeqCst);
     };
     let second = snapshot(a.dir.path(), "second", &files(1));
     let (refused, ()) = tokio::join!(send(&mut network, second), filling);
-    assert!(refused.unwrap_err().to_string().contains("no room"));
+    assert!(refused.unwrap_err().to_string().contains("no free space"));
     assert_eq!(staged(&b), Files::new());
     assert!(recorder.installed.lock().unwrap().is_empty());
 }
 
 #[tokio::test]
-async fn a_snapshot_is_not_even_read_for_a_node_that_takes_none() {
+async fn a_snapshot_is_not_read_if_the_peer_refuses_it() {
     let (a, b) = (TestNode::start(1).await, TestNode::start(2).await);
     let mut network = network(&a, &b.address).await;
     let nothing = Snapshot { meta: meta(), snapshot: SnapshotDir::new(a.dir.path().join("nothing")) };
@@ -189,7 +189,7 @@ async fn a_snapshot_is_not_even_read_for_a_node_that_takes_none() {
 }
 
 #[tokio::test]
-async fn a_restarted_sender_does_not_send_what_is_there() {
+async fn a_restarted_sender_skips_staged_data() {
     let (a, b, recorder) = pair(small_chunks()).await;
     let proxy = Proxy::start(b.address.clone()).await;
     send_in_part(&a, &b, &proxy, snapshot(a.dir.path(), "s", &files(1)), 5 << 20).await;
@@ -214,7 +214,7 @@ async fn a_cancelled_transfer_ends_and_the_next_one_succeeds() {
     };
     let sending = slow.full_snapshot(leader_vote(3), snapshot(a.dir.path(), "s", &files(1)), cancel, option());
     let stopping = async {
-        eventually("some of it has arrived", || b.stats_of(a.id).snapshot_bytes_received > 0).await;
+        eventually("some data has arrived", || b.stats_of(a.id).snapshot_bytes_received > 0).await;
         stop.send(()).unwrap();
     };
     let (result, ()) = tokio::join!(sending, stopping);
@@ -276,43 +276,43 @@ fn chunk(offset: u64, data: &'static [u8]) -> v1::SnapshotChunk {
 
 async fn reason<T>(call: impl Future<Output = Result<T, tonic::Status>>) -> Reason {
     match tokio::time::timeout(Duration::from_secs(30), call).await.unwrap() {
-        Ok(_) => panic!("it was taken"),
+        Ok(_) => panic!("the request was accepted"),
         Err(status) => status_to_error(&status).reason,
     }
 }
 
 #[tokio::test]
-async fn names_that_lead_out_of_the_folder_are_refused() {
+async fn an_offer_with_path_traversal_is_refused() {
     let (_a, b, _) = pair(tuning()).await;
     let outside = b.dir.path().join("outside");
-    let stranger = Stranger::meet_as(&b, 1).await;
+    let peer = RawPeer::connect_as(&b, 1).await;
     let absolute = outside.to_str().unwrap();
     for name in ["../outside", "../../outside", absolute, "a/../../outside", "..", "", "a\0b"] {
-        let offered = stranger.client().offer_snapshot(stranger.request(offer(&["fine", name], b"hello"))).await;
+        let offered = peer.client().offer_snapshot(peer.request(offer(&["fine", name], b"hello"))).await;
         assert_eq!(reason(async { offered }).await, Reason::InvalidArgument, "{name:?}");
     }
     assert!(!outside.exists() && !b.service.staging.exists());
 }
 
 #[tokio::test]
-async fn chunks_that_are_damaged_or_out_of_sequence_are_refused_and_the_transfer_can_go_on() {
+async fn invalid_chunks_are_refused_and_the_transfer_continues() {
     let (_a, b, recorder) = pair(tuning()).await;
-    let stranger = Stranger::meet_as(&b, 1).await;
+    let peer = RawPeer::connect_as(&b, 1).await;
     let send = |chunks: Vec<v1::SnapshotChunk>| {
-        let request = stranger.request(stream::iter(chunks));
-        let mut client = stranger.client();
-        async move { client.send_snapshot(request).await.map(|answer| answer.into_inner().received_bytes) }
+        let request = peer.request(stream::iter(chunks));
+        let mut client = peer.client();
+        async move { client.send_snapshot(request).await.map(|response| response.into_inner().received_bytes) }
     };
     let install = |id: &str| {
         let vote = Some(encode_vote(&leader_vote(3)));
         let request =
             v1::InstallSnapshotRequest { group_id: GROUP.0, vote, snapshot_id: id.to_owned(), replica_id: REPLICA.0 };
-        let request = stranger.request(request);
-        let mut client = stranger.client();
+        let request = peer.request(request);
+        let mut client = peer.client();
         async move { client.install_snapshot(request).await }
     };
     assert_eq!(reason(send(vec![chunk(0, b"hello")])).await, Reason::FailedPrecondition, "not offered");
-    let offered = stranger.client().offer_snapshot(stranger.request(offer(&["f"], b"hello world"))).await.unwrap();
+    let offered = peer.client().offer_snapshot(peer.request(offer(&["f"], b"hello world"))).await.unwrap();
     assert_eq!(offered.into_inner().have_bytes, [0]);
     assert_eq!(send(vec![chunk(0, b"hello")]).await.unwrap(), 5);
     let table = [
@@ -332,34 +332,34 @@ async fn chunks_that_are_damaged_or_out_of_sequence_are_refused_and_the_transfer
     assert_eq!(send(vec![chunk(5, b" world")]).await.unwrap(), 6);
     assert_eq!(reason(install("other")).await, Reason::FailedPrecondition);
     install("it").await.unwrap();
-    install("it").await.expect("the answer may have been lost");
+    install("it").await.expect("a repeated install request succeeds");
     assert_eq!(*recorder.installed.lock().unwrap(), [Files::from([("f".to_owned(), b"hello world".to_vec())])]);
 }
 
 #[tokio::test]
 async fn a_later_offer_ends_the_earlier_transfer() {
     let (_a, b, _) = pair(tuning()).await;
-    let (old, new) = (Stranger::meet_as(&b, 1).await, Stranger::meet_as(&b, 3).await);
+    let (old, new) = (RawPeer::connect_as(&b, 1).await, RawPeer::connect_as(&b, 3).await);
     old.client().offer_snapshot(old.request(offer(&["f"], b"hello world"))).await.unwrap();
     let taken = old.client().send_snapshot(old.request(stream::iter([chunk(0, b"hello")]))).await.unwrap();
     assert_eq!(taken.into_inner().received_bytes, 5);
     let have = new.client().offer_snapshot(new.request(offer(&["g"], b"hello world"))).await.unwrap();
-    assert_eq!(have.into_inner().have_bytes, [5], "the same content, whoever sent it");
+    assert_eq!(have.into_inner().have_bytes, [5], "content is reused across senders");
     let mut client = old.client();
     let late = client.send_snapshot(old.request(stream::iter([chunk(5, b" world")])));
     assert_eq!(reason(late).await, Reason::FailedPrecondition);
 }
 
 #[tokio::test]
-async fn what_nobody_completes_is_removed_after_a_while() {
+async fn an_abandoned_transfer_expires() {
     let b = TestNode::start_with(options(2, 1, 2, Tuning { snapshot_keep_ms: 300, ..tuning() })).await;
     b.set_group(GROUP, Arc::new(Recorder::new(Appends::Never)));
-    let stranger = Stranger::meet_as(&b, 1).await;
-    stranger.client().offer_snapshot(stranger.request(offer(&["f"], b"hello world"))).await.unwrap();
-    let sent = stranger.request(stream::iter([chunk(0, b"hello")]));
-    stranger.client().send_snapshot(sent).await.unwrap();
-    eventually("it is gone", || staged(&b).is_empty()).await;
-    let late = stranger.request(stream::iter([chunk(5, b" world")]));
-    let mut client = stranger.client();
+    let peer = RawPeer::connect_as(&b, 1).await;
+    peer.client().offer_snapshot(peer.request(offer(&["f"], b"hello world"))).await.unwrap();
+    let sent = peer.request(stream::iter([chunk(0, b"hello")]));
+    peer.client().send_snapshot(sent).await.unwrap();
+    eventually("the staged files are removed", || staged(&b).is_empty()).await;
+    let late = peer.request(stream::iter([chunk(5, b" world")]));
+    let mut client = peer.client();
     assert_eq!(reason(client.send_snapshot(late)).await, Reason::FailedPrecondition);
 }
