@@ -108,7 +108,7 @@ impl Client {
         // A read is safe to retry on the next node even if the response was lost.
         let is_retryable =
             |error: &Error| is_node_specific(error) || error.is_unknown() || error.reason == Reason::Timeout;
-        self.try_nodes(true, |_, error| error.of_a_read(), is_retryable, call).await
+        self.try_nodes(true, |_, error| error.for_read(), is_retryable, call).await
     }
 
     /// Tries each node in turn. `split_deadline` divides the time among the nodes, `combine` merges an error with the
@@ -197,7 +197,7 @@ mod tests {
         let late = Error::unknown(Reason::TimeoutIndefinite, "late");
         for (error, reason) in [(lost, Reason::Unavailable), (late, Reason::Timeout)] {
             assert!(error.is_unknown());
-            let error = error.of_a_read();
+            let error = error.for_read();
             assert_eq!((error.reason, error.certainty), (reason, Certainty::Definite));
         }
     }

@@ -93,7 +93,7 @@ impl JobWatch {
     /// # Errors
     /// Fails if the connection breaks. A new watch starts from the current status.
     pub async fn next(&mut self) -> Result<Option<SplitJobStatus>, Error> {
-        self.events.message().await.map_err(|status| node_error(&self.node, &status).of_a_read())
+        self.events.message().await.map_err(|status| node_error(&self.node, &status).for_read())
     }
 }
 
@@ -151,7 +151,7 @@ impl Client {
     pub async fn plan_move(&self, spec: &MoveRequest, actor: &str) -> Result<MovePlan, Error> {
         let request = start_request(spec, actor, true);
         let response = self.read_any_node(|node, timeout_ms| start(node, &request, timeout_ms)).await?;
-        response.plan.ok_or_else(|| empty_response().of_a_read())
+        response.plan.ok_or_else(|| empty_response().for_read())
     }
 
     /// Returns a job and its progress.
@@ -213,7 +213,7 @@ impl Client {
             match tokio::time::timeout(self.deadline(), node.distribution().watch_split_job(request)).await {
                 Ok(Ok(events)) => return Ok(JobWatch { node, events: events.into_inner() }),
                 Ok(Err(status)) => {
-                    last = node_error(&node, &status).of_a_read();
+                    last = node_error(&node, &status).for_read();
                     if !last.is_transient() {
                         return Err(last);
                     }

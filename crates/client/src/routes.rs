@@ -37,7 +37,7 @@ impl RouteWatch {
     /// # Errors
     /// Fails if the connection breaks. A new watch from the last known version resumes without a gap.
     pub async fn next(&mut self) -> Result<Option<RouteEvent>, Error> {
-        self.events.message().await.map_err(|status| node_error(&self.node, &status).of_a_read())
+        self.events.message().await.map_err(|status| node_error(&self.node, &status).for_read())
     }
 }
 
@@ -151,7 +151,7 @@ impl Client {
                 Err(_) => last = Error::definite(Reason::Timeout, format!("{} did not respond", node.address())),
             }
         }
-        Err(last.of_a_read())
+        Err(last.for_read())
     }
 
     /// Splits a route at `key`, which becomes the first key of the right half. Both halves stay in the same group. The

@@ -10,9 +10,9 @@ use drover_fsm::{decode_catalog_reply, decode_catalog_row, encode_catalog_comman
 use drover_guards::{self as guards, Guard};
 use drover_hlc::{PhysicalMs, Timestamp};
 use drover_keys::{GroupId, JobId};
-use drover_kv::{Error, Idempotency, Limits, ReadAnswer, ReadOp, Reason, WriteKind};
+use drover_kv::{Error, Idempotency, Limits, ReadOp, ReadReply, Reason, WriteKind};
 use drover_raftgroup::SharedTimestamps;
-use drover_wire::{CatalogPart, GroupAnswer, GroupOp, IdempotencyKey, Request};
+use drover_wire::{CatalogPart, GroupOp, GroupReply, IdempotencyKey, Request};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -84,7 +84,7 @@ impl Coordinator {
         let command = CatalogCommand { request_id, actor, now: PhysicalMs::default(), kind };
         let op = GroupOp::Catalog { command: encode_catalog_command(&command)? };
         match self.dispatcher.call(GroupId::DEFAULT, op, Repeat::Recognised, deadline).await? {
-            GroupAnswer::Catalog(reply) => decode_catalog_reply(reply),
+            GroupReply::Catalog(reply) => decode_catalog_reply(reply),
             other => Err(unexpected_response(&other)),
         }
     }
@@ -104,7 +104,7 @@ impl Coordinator {
         let command = CatalogCommand { request_id, actor, now: PhysicalMs::default(), kind };
         let op = GroupOp::JudgeCatalog { command: encode_catalog_command(&command)? };
         match self.dispatcher.call(GroupId::DEFAULT, op, Repeat::Read, deadline).await? {
-            GroupAnswer::Judged { reply, changes } => Ok((decode_catalog_reply(reply)?, changes)),
+            GroupReply::Judged { reply, changes } => Ok((decode_catalog_reply(reply)?, changes)),
             other => Err(unexpected_response(&other)),
         }
     }
@@ -128,7 +128,7 @@ impl Coordinator {
     pub async fn job_progress(&self, jobs: Vec<JobId>, deadline: Instant) -> Result<Vec<JobProgress>, Error> {
         let op = GroupOp::JobProgress { jobs };
         match self.dispatcher.call(GroupId::DEFAULT, op, Repeat::Read, deadline).await? {
-            GroupAnswer::JobProgress(jobs) => Ok(jobs),
+            GroupReply::JobProgress(jobs) => Ok(jobs),
             other => Err(unexpected_response(&other)),
         }
     }
@@ -145,7 +145,7 @@ impl Coordinator {
     ) -> Result<Vec<CatalogRow>, Error> {
         let op = GroupOp::ReadCatalog { part, limit };
         match self.dispatcher.call(GroupId::DEFAULT, op, Repeat::Read, deadline).await? {
-            GroupAnswer::CatalogRows(rows) => {
+            GroupReply::CatalogRows(rows) => {
                 rows.into_iter().map(|(key, value)| decode_catalog_row(&key, value)).collect()
             }
             other => Err(unexpected_response(&other)),
@@ -164,7 +164,7 @@ impl Coordinator {
                     let read_ts = self.admit(options.read_ts, deadline).await?;
                     let op = ReadOp::Get { key: key.clone(), read_ts };
                     match self.read(&key, op, deadline).await? {
-                        ReadAnswer::Get { version, read_ts } => Ok(Answer::Get { version, read_ts }),
+                        ReadReply::Get { version, read_ts } => Ok(Answer::Get { version, read_ts }),
                         other => Err(unexpected_response(&other)),
                     }
                 }
@@ -186,7 +186,7 @@ impl Coordinator {
                     self.options.limits.check_key(&key)?;
                     let op = ReadOp::LatestCommitTs { key: key.clone() };
                     match self.read(&key, op, deadline).await? {
-                        ReadAnswer::LatestCommitTs(commit_ts) => Ok(Answer::LatestCommitTs(commit_ts)),
+                        ReadReply::LatestCommitTs(commit_ts) => Ok(Answer::LatestCommitTs(commit_ts)),
                         other => Err(unexpected_response(&other)),
                     }
                 }

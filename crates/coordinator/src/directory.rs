@@ -9,7 +9,7 @@ use drover_fsm::{decode_move_command, encode_move_facts};
 use drover_keys::{GroupId, NodeId};
 use drover_kv::{Error, Reason};
 use drover_raftgroup::Group;
-use drover_wire::{GroupAnswer, GroupCall, GroupDigest, GroupOp};
+use drover_wire::{GroupCall, GroupDigest, GroupOp, GroupReply};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
@@ -110,50 +110,52 @@ impl GroupDirectory {
     ///
     /// # Errors
     /// The operation's error, or the error of [`Self::serving`] if no replica is running.
-    pub fn serve(&self, call: GroupCall, deadline: Instant) -> BoxFuture<'_, Result<GroupAnswer, Error>> {
+    pub fn serve(&self, call: GroupCall, deadline: Instant) -> BoxFuture<'_, Result<GroupReply, Error>> {
         async move {
             let group = self.serving(call.group)?;
             match call.op {
-                GroupOp::Write(op) => group.write(op, deadline).await.map(GroupAnswer::Written),
+                GroupOp::Write(op) => group.write(op, deadline).await.map(GroupReply::Written),
                 GroupOp::Read { op, observed_version } => {
-                    group.read(op, observed_version, deadline).await.map(GroupAnswer::Read)
+                    group.read(op, observed_version, deadline).await.map(GroupReply::Read)
                 }
                 GroupOp::Digest { index } => {
                     let (index, digest, rows) = group.digest(index, deadline).await?;
-                    Ok(GroupAnswer::Digest(GroupDigest { index, digest, rows }))
+                    Ok(GroupReply::Digest(GroupDigest { index, digest, rows }))
                 }
                 GroupOp::Describe { intervals } => {
-                    group.describe(&intervals, deadline).await.map(GroupAnswer::Described)
+                    group.describe(&intervals, deadline).await.map(GroupReply::Described)
                 }
                 GroupOp::ReadCatalog { part, limit } => {
-                    group.read_catalog(part, limit, deadline).await.map(GroupAnswer::CatalogRows)
+                    group.read_catalog(part, limit, deadline).await.map(GroupReply::CatalogRows)
                 }
-                GroupOp::Catalog { command } => group.catalog(command, deadline).await.map(GroupAnswer::Catalog),
+                GroupOp::Catalog { command } => group.catalog(command, deadline).await.map(GroupReply::Catalog),
                 GroupOp::MoveStep { command } => {
                     let command = decode_move_command(command)?;
                     if let MoveStep::ImportChunk(_) = command.step {
                         let message = "move chunks must be sent with ImportRangeVersions; nothing was changed";
                         return Err(Error::definite(Reason::InvalidArgument, message));
                     }
-                    group.move_step(command, deadline).await.map(GroupAnswer::Moved)
+                    group.move_step(command, deadline).await.map(GroupReply::Moved)
                 }
                 GroupOp::ObserveMove { job } => {
                     let facts = group.observe_move(job, deadline).await?;
-                    Ok(GroupAnswer::MoveFacts(encode_move_facts(&facts)))
+                    Ok(GroupReply::MoveFacts(encode_move_facts(&facts)))
                 }
-                GroupOp::ForgetJobs { below } => group.forget_jobs(below, deadline).await.map(GroupAnswer::Moved),
+                GroupOp::ForgetJobs { below } => group.forget_jobs(below, deadline).await.map(GroupReply::Moved),
                 GroupOp::SlowWriters { job, epoch, bytes_per_second, duration_ms } => {
                     let duration = Duration::from_millis(duration_ms.into());
-                    group.slow_writers(job, epoch, bytes_per_second, duration).map(GroupAnswer::Moved)
+                    group.slow_writers(job, epoch, bytes_per_second, duration).map(GroupReply::Moved)
                 }
-                GroupOp::SumRange { job, armed_at } => group.sum_range(job, armed_at).await.map(GroupAnswer::RangeSum),
+                GroupOp::SumRange { job, armed_at } => {
+                    group.checksum_range(job, armed_at).await.map(GroupReply::RangeSum)
+                }
                 GroupOp::JudgeCatalog { command } => {
-                    let (reply, changes) = group.judge_catalog(command, deadline).await?;
-                    Ok(GroupAnswer::Judged { reply, changes })
+                    let (reply, changes) = group.dry_run_catalog(command, deadline).await?;
+                    Ok(GroupReply::Judged { reply, changes })
                 }
                 GroupOp::JobProgress { jobs } => {
                     group.leadership()?;
-                    Ok(GroupAnswer::JobProgress(self.jobs.get(&jobs)))
+                    Ok(GroupReply::JobProgress(self.jobs.get(&jobs)))
                 }
             }
         }

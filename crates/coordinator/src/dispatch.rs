@@ -7,7 +7,7 @@ use drover_keys::{GroupId, NodeId};
 use drover_kv::{Error, Reason};
 use drover_transport::{PeerPool, Sent};
 use drover_wire::{
-    GroupAnswer, GroupCall, GroupDigest, GroupOp, decode_group_response, encode_group_request, take_newer_routes,
+    GroupCall, GroupDigest, GroupOp, GroupReply, decode_group_response, encode_group_request, take_newer_routes,
 };
 use rand::Rng;
 
@@ -122,7 +122,7 @@ impl Dispatcher {
         op: GroupOp,
         repeat: Repeat,
         deadline: Instant,
-    ) -> Result<GroupAnswer, Error> {
+    ) -> Result<GroupReply, Error> {
         match self.call_routed(group, op, repeat, &mut Attempts::default(), deadline).await {
             Ok(answer) => Ok(answer),
             Err(
@@ -151,7 +151,7 @@ impl Dispatcher {
         repeat: Repeat,
         attempts: &mut Attempts,
         deadline: Instant,
-    ) -> Result<GroupAnswer, CallError> {
+    ) -> Result<GroupReply, CallError> {
         let mut members = self.directory.members(group);
         if members.is_empty() && !self.routes.is_known() {
             let message = "this node has not loaded the catalog yet; nothing happened, retry or use another node";
@@ -251,7 +251,7 @@ impl Dispatcher {
         group: GroupId,
         op: GroupOp,
         deadline: Instant,
-    ) -> Result<GroupAnswer, Failure> {
+    ) -> Result<GroupReply, Failure> {
         self.attempt(target, group, op, false, deadline).await
     }
 
@@ -262,7 +262,7 @@ impl Dispatcher {
         op: GroupOp,
         pass_on: bool,
         deadline: Instant,
-    ) -> Result<GroupAnswer, Failure> {
+    ) -> Result<GroupReply, Failure> {
         let call = GroupCall { group, timeout_ms: 0, pass_on, op };
         if target == self.node {
             return self.directory.serve(call, deadline).await.map_err(Failure::Answered);
@@ -277,13 +277,13 @@ impl Dispatcher {
     pub async fn digest(&self, group: GroupId, deadline: Instant) -> Result<GroupDigest, Error> {
         // A retry would make every replica read all its data again.
         let answer = self.call(group, GroupOp::Digest { index: 0 }, Repeat::Never, deadline).await;
-        match answer.map_err(Error::of_a_read)? {
-            GroupAnswer::Digest(digest) => Ok(digest),
+        match answer.map_err(Error::for_read)? {
+            GroupReply::Digest(digest) => Ok(digest),
             other => Err(Error::definite(Reason::Internal, format!("unexpected response to a digest: {other:?}"))),
         }
     }
 
-    async fn call_node(&self, target: NodeId, call: &GroupCall, deadline: Instant) -> Result<GroupAnswer, Failure> {
+    async fn call_node(&self, target: NodeId, call: &GroupCall, deadline: Instant) -> Result<GroupReply, Failure> {
         // The pool fills in the remaining timeout when it sends the request.
         match self.peers.group_call(target, encode_group_request(call), deadline.into()).await {
             Ok(mut response) => {

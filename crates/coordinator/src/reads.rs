@@ -7,8 +7,8 @@ use bytes::Bytes;
 use drover_catalog::Route;
 use drover_hlc::Timestamp;
 use drover_keys::GroupId;
-use drover_kv::{Error, ReadAnswer, ReadOp, Versioned};
-use drover_wire::{GroupAnswer, GroupOp};
+use drover_kv::{Error, ReadOp, ReadReply, Versioned};
+use drover_wire::{GroupOp, GroupReply};
 
 use crate::coordinator::{Coordinator, unexpected_response};
 use crate::dispatch::{Attempts, CallError};
@@ -16,7 +16,7 @@ use crate::retry::Repeat;
 use crate::routing::Backoff;
 
 impl Coordinator {
-    pub(crate) async fn read(&self, key: &Bytes, op: ReadOp, deadline: Instant) -> Result<ReadAnswer, Error> {
+    pub(crate) async fn read(&self, key: &Bytes, op: ReadOp, deadline: Instant) -> Result<ReadReply, Error> {
         let op = match op {
             // A latest read that hits a lock retries at a fresh snapshot, so that later locks cannot block it.
             ReadOp::Get { key: latest, read_ts: None } => match self.read_latest(&latest, deadline).await? {
@@ -27,13 +27,13 @@ impl Coordinator {
         };
         let operation = |version, _: &Route| GroupOp::Read { op: op.clone(), observed_version: Some(version) };
         match self.routed(key, Repeat::Read, deadline, operation).await? {
-            GroupAnswer::Read(answer) => Ok(answer),
+            GroupReply::Read(answer) => Ok(answer),
             other => Err(unexpected_response(&other)),
         }
     }
 
     /// Reads the latest value of a key. If a lock blocks the read, resolves it or backs off, and returns `None`.
-    async fn read_latest(&self, key: &Bytes, deadline: Instant) -> Result<Option<ReadAnswer>, Error> {
+    async fn read_latest(&self, key: &Bytes, deadline: Instant) -> Result<Option<ReadReply>, Error> {
         let (mut attempts, mut backoff) = (Attempts::default(), Backoff::default());
         loop {
             let (group, version) = {
@@ -43,7 +43,7 @@ impl Coordinator {
             let op = ReadOp::Get { key: key.clone(), read_ts: None };
             let op = GroupOp::Read { op, observed_version: Some(version) };
             match self.dispatcher().call_routed(group, op, Repeat::Read, &mut attempts, deadline).await {
-                Ok(GroupAnswer::Read(answer)) => return Ok(Some(answer)),
+                Ok(GroupReply::Read(answer)) => return Ok(Some(answer)),
                 Ok(other) => return Err(unexpected_response(&other)),
                 Err(CallError::Failed(error)) => return Err(error),
                 Err(CallError::Misrouted(_) | CallError::Fenced(_)) => {
@@ -91,9 +91,9 @@ impl Coordinator {
             let (mut misrouted, mut blocked) = (None, None);
             for (group, indexes, tried, answer) in futures::future::join_all(calls).await {
                 match answer {
-                    Ok(GroupAnswer::Read(ReadAnswer::BatchGet { versions: found })) if found.len() == indexes.len() => {
+                    Ok(GroupReply::Read(ReadReply::BatchGet { versions: found })) if found.len() == indexes.len() => {
                         bytes += found.iter().flatten().map(|version| version.value.len()).sum::<usize>();
-                        self.limits().check_answer(bytes)?;
+                        self.limits().check_response(bytes)?;
                         for (index, version) in indexes.into_iter().zip(found) {
                             versions[index] = version;
                         }

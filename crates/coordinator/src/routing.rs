@@ -7,7 +7,7 @@ use drover_guards::{InjectedBug, Place, is_injected};
 use drover_keys::CatalogVersion;
 use drover_kv::{Error, LockInfo, Reason, TxnRef, WriteKind};
 use drover_raftgroup::reached;
-use drover_wire::{GroupAnswer, GroupOp};
+use drover_wire::{GroupOp, GroupReply};
 use rand::Rng;
 
 use crate::coordinator::Coordinator;
@@ -25,7 +25,7 @@ impl Coordinator {
         repeat: Repeat,
         deadline: Instant,
         operation: impl Fn(CatalogVersion, &Route) -> GroupOp + Send + Sync,
-    ) -> Result<GroupAnswer, Error> {
+    ) -> Result<GroupReply, Error> {
         let (mut attempts, mut backoff, mut park_state) =
             (Attempts::default(), Backoff::default(), ParkState::default());
         let mut woken = WakeReason::News;

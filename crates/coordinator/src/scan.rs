@@ -6,8 +6,8 @@ use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_keys::{End, Interval};
-use drover_kv::{Entry, Error, ReadAnswer, ReadOp, Reason, ScanCursor, ScanLimits, ScanPage, ScanRequest};
-use drover_wire::{GroupAnswer, GroupOp, ScanPageRequest};
+use drover_kv::{Entry, Error, ReadOp, ReadReply, Reason, ScanCursor, ScanLimits, ScanPage, ScanRequest};
+use drover_wire::{GroupOp, GroupReply, ScanPageRequest};
 
 use crate::answer::Answer;
 use crate::coordinator::{Coordinator, unexpected_response};
@@ -85,7 +85,7 @@ impl Coordinator {
             };
             let op = GroupOp::Read { op: ReadOp::Scan(request), observed_version: Some(version) };
             let found = match self.dispatcher().call_routed(group, op, Repeat::Read, &mut attempts, deadline).await {
-                Ok(GroupAnswer::Read(ReadAnswer::Scan(found))) => found,
+                Ok(GroupReply::Read(ReadReply::Scan(found))) => found,
                 Ok(other) => return Err(unexpected_response(&other)),
                 Err(CallError::Failed(error)) => return Err(error),
                 Err(CallError::Misrouted(_) | CallError::Fenced(_)) => {

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use drover_catalog::Route;
 use drover_hlc::Timestamp;
 use drover_keys::Interval;
-use drover_kv::{Error, Idempotency, Outcome, ReadAnswer, ReadOp, Reason, Update, Versioned, WriteKind, WriteOp};
-use drover_wire::{GroupAnswer, GroupOp};
+use drover_kv::{Error, Idempotency, Outcome, ReadOp, ReadReply, Reason, Update, Versioned, WriteKind, WriteOp};
+use drover_wire::{GroupOp, GroupReply};
 
 use crate::answer::Answer;
 use crate::coordinator::{Coordinator, unexpected_response};
@@ -46,8 +46,8 @@ impl Coordinator {
         // Read at `commit_ts`, or read the latest version if that snapshot is too old.
         for read_ts in [Some(commit_ts), None] {
             match self.read(&key, ReadOp::Get { key: key.clone(), read_ts }, deadline).await {
-                Ok(ReadAnswer::Get { version: Some(found), .. }) if found.commit_ts == commit_ts => return Ok(found),
-                Ok(ReadAnswer::Get { .. }) => {}
+                Ok(ReadReply::Get { version: Some(found), .. }) if found.commit_ts == commit_ts => return Ok(found),
+                Ok(ReadReply::Get { .. }) => {}
                 Ok(other) => return Err(unexpected_response(&other)),
                 Err(error) if error.reason == Reason::SnapshotTooOld => {}
                 Err(error) => return Err(error),
@@ -72,7 +72,7 @@ impl Coordinator {
             GroupOp::Write(WriteOp { kind, observed_version: Some(version), idempotency })
         };
         match self.routed(&key, repeat, deadline, operation).await? {
-            GroupAnswer::Written(outcome) => {
+            GroupReply::Written(outcome) => {
                 if let Outcome::Written { commit_ts } | Outcome::RangeDeleted { commit_ts, .. } = &outcome {
                     self.note_issued(*commit_ts);
                 }

@@ -7,7 +7,7 @@ use drover_catalog::Catalog;
 use drover_guards::{self as guards, Guard};
 use drover_keys::{GroupId, Interval, JobId, ShardId};
 use drover_kv::{Error, Reason};
-use drover_mvcc::{Digest, GcRule, GcRules, GroupStore, StoreError, Swept};
+use drover_mvcc::{Digest, GcRule, GcRules, GroupStore, StoreError, SweepProgress};
 use drover_rafttypes::LogId;
 use drover_seams::blocking::aside;
 use tokio::sync::watch;
@@ -127,7 +127,7 @@ impl FsmHandle {
     ///
     /// # Errors
     /// If the store fails. The replica must then stop, unless the disk is merely full.
-    pub async fn sweep(&self, bytes: usize) -> io::Result<Swept> {
+    pub async fn sweep(&self, bytes: usize) -> io::Result<SweepProgress> {
         self.run_maintenance(move |shared| Ok(shared.cell.load().home.store().sweep(bytes)?)).await
     }
 

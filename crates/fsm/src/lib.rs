@@ -57,7 +57,7 @@ mod ownership;
 mod read;
 mod state;
 
-pub use drover_mvcc::RecordPlace;
+pub use drover_mvcc::RecordPosition;
 
 pub use apply::{Body, Committed, DecodedEntry, Prepared, advance_safe_point, apply_batch};
 pub use cell::{Current, StateCell, View};

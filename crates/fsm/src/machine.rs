@@ -74,10 +74,10 @@ impl FsmStateMachine {
         // Log before publishing, so that these lines precede those of any task that acts on the change.
         prepared.changes.iter().for_each(|change| change.log(shared.group));
         log_writes(shared.group, &pending.entries, &prepared.replies);
-        if store.holds_writers_up() {
+        if store.is_write_stalled() {
             // Wait out the write stall before locking readers out, and without blocking other tasks. Only this group
             // waits.
-            drover_seams::blocking::here(|| store.wait_for_room())?;
+            drover_seams::blocking::here(|| store.wait_until_writable())?;
         }
         let committed = shared.cell.commit(prepared)?;
         if committed.state.owned != current.state.owned || !pinned(&committed.state).eq(pinned(&current.state)) {

@@ -9,7 +9,7 @@ use drover_catalog::{CatalogCommand, CatalogCommandKind, job::JobEvent};
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, GroupId, Interval, JobEpoch, JobId, escape};
 use drover_kv::{OpResult, Outcome, TxnWrite, Verdict, WriteKind};
-use drover_mvcc::RowSum;
+use drover_mvcc::RowChecksum;
 use drover_rafttypes::ApplyReply;
 use tracing::Level;
 
@@ -45,7 +45,7 @@ pub struct OwnershipChange {
     pub floor: Timestamp,
     /// Source: the change in the row checksum since arming. Target: the checksum of the copy. Catalog: the checksum as
     /// of arming.
-    pub sum: RowSum,
+    pub sum: RowChecksum,
 }
 
 impl OwnershipChange {
@@ -61,7 +61,7 @@ impl OwnershipChange {
             version: grant.acquired_version,
             armed_at: 0,
             floor: Timestamp::ZERO,
-            sum: RowSum::default(),
+            sum: RowChecksum::default(),
         }
     }
 
@@ -112,7 +112,7 @@ impl OwnershipChange {
             version: CatalogVersion(0),
             armed_at: base.armed_at,
             floor: Timestamp::ZERO,
-            sum: RowSum { hash: base.hash, rows: base.rows },
+            sum: RowChecksum { hash: base.hash, rows: base.rows },
         })
     }
 

@@ -11,7 +11,7 @@ use drover_fsm::MoveCommand;
 use drover_fsm::moving::{Chunk, ChunkRows, ExportRequest, ExportRows, Exported, ImportJob, MoveStep};
 use drover_keys::NodeId;
 use drover_kv::{Error, Reason};
-use drover_mvcc::{CopyMark, CopyMarks, ExportBudget, RawRow, RowKind, RowSum};
+use drover_mvcc::{CopyMark, CopyMarks, ExportBudget, RawRow, RowChecksum, RowKind};
 use drover_transport::RateLimit;
 use futures::StreamExt;
 use futures::stream::{BoxStream, FuturesOrdered};
@@ -34,7 +34,7 @@ pub(crate) struct Round<'a> {
     /// The rows to export and the starting position.
     pub(crate) rows: ExportRows,
     /// The range's checksum when the tracker was armed. If set, the last chunk closes the import.
-    pub(crate) close: Option<RowSum>,
+    pub(crate) close: Option<RowChecksum>,
     pub(crate) rate: &'a RateLimit,
     /// Limits that end the round early.
     pub(crate) end: RoundEnd,

@@ -6,7 +6,7 @@ use drover_keys::{GroupId, Interval, JobId, RouteId, ShardId};
 
 /// Builds a job with the given id and phase, and placeholder values elsewhere.
 pub(crate) fn job(id: u64, phase: JobPhase) -> SplitJob {
-    let begun = SplitJob::begun(NewJob {
+    let begun = SplitJob::new(NewJob {
         id: JobId(id),
         interval: Interval::all(),
         from_route: RouteId(1),

@@ -35,6 +35,7 @@ impl Throttle {
 
     /// Sends the limit to the source leader whenever it changes, and renews it before its lease expires. Drop this
     /// future with the driver; the lease then expires by itself.
+    #[expect(clippy::disallowed_methods, reason = "I/O driver")]
     pub(crate) async fn hold(&self, cluster: &Cluster, job: JobId) {
         let (mut wanted, mut held) = (self.0.subscribe(), None);
         loop {
@@ -42,7 +43,7 @@ impl Throttle {
             let lifted = held.filter(|_| current.is_none()).map(|held| WriteLimit { bytes_per_second: 0, ..held });
             if let Some(write_limit) = current.or(lifted)
                 && let Err(error) =
-                    cluster.slow_writers(job, write_limit, LEASE, Instant::current() + REQUEST_TIMEOUT).await
+                    cluster.slow_writers(job, write_limit, LEASE, Instant::now() + REQUEST_TIMEOUT).await
             {
                 // Either the next renewal succeeds or the lease expires.
                 tracing::debug!(%job, %error, "failed to send the write limit to the source leader");

@@ -22,7 +22,7 @@ fn awaits_activation(state: &GroupState, touched: &[Interval], observed: Option<
     let mut arriving = touched.iter().filter(|interval| state.owner_of(interval).is_none()).peekable();
     arriving.peek().is_some()
         && arriving.all(|interval| {
-            let routed_after_release = moves.gone(interval).is_none_or(|gone| observed > gone.version);
+            let routed_after_release = moves.last_release(interval).is_none_or(|gone| observed > gone.version);
             let complete = |phase: ImportPhase| phase == ImportPhase::Closed;
             let mut imports = moves.arriving(interval);
             routed_after_release && imports.any(|import| complete(import.phase) && import.interval.covers(interval))

@@ -44,7 +44,7 @@ impl Group {
         command.now = self.timestamps.timestamps(1, deadline).await?.physical();
         self.prove_leadership(&leadership, deadline).await?;
         let catalog = Arc::clone(&self.fsm.catalog().borrow());
-        match catalog.judge(&command) {
+        match catalog.dry_run(&command) {
             Ok((reply, changes)) => Ok((encode_catalog_reply(&reply), changes)),
             Err(refusal) => Err(catalog_refusal_to_error(&refusal)),
         }

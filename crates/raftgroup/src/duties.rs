@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drover_fsm::{Command, Grant, RecordPlace};
+use drover_fsm::{Command, Grant, RecordPosition};
 use drover_guards::{InjectedBug, Place, is_injected};
 use drover_hlc::Timestamp;
 use drover_kv::{Error, Reason};
@@ -54,8 +54,8 @@ const RECORD_ENTRIES_PER_ROUND: usize = 200;
 /// The positions at which record removal resumes.
 #[derive(Default)]
 struct Sweeps {
-    idempotency: Option<RecordPlace>,
-    transactions: Option<RecordPlace>,
+    idempotency: Option<RecordPosition>,
+    transactions: Option<RecordPosition>,
     /// Whether the last round removed any record.
     removed: bool,
 }
@@ -145,7 +145,7 @@ impl Group {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let followers = followers(&metrics, lag_history, self.options.flush_interval, Instant::now());
         let too_long = self.log.followed_by(self.options.log_keep_bytes);
-        self.log.forget(retention::read_by_all(flushed, &followers));
+        self.log.evict(retention::read_by_all(flushed, &followers));
         let purge = retention::decide(flushed, self.options.log_keep_entries, too_long, &followers);
         let purged = index(metrics.purged);
         // Do not wait for a full batch if the log is over its size limit: a few large entries take a lot of space.
@@ -165,7 +165,7 @@ impl Group {
     /// flush, because an extra flush would also cost disk bandwidth.
     async fn reclaim_loop(&self) {
         loop {
-            let held = self.log.in_the_way().await;
+            let held = self.log.wait_until_blocking_reclaim().await;
             let Some(kept) = retention::bytes_kept_on_reclaim(held, self.options.log_keep_bytes) else { continue };
             let metrics = self.raft.metrics().borrow_watched().clone();
             let followers = followers(&metrics, &mut LagHistory::default(), Duration::ZERO, Instant::now());
@@ -250,7 +250,7 @@ impl Group {
         let state = self.fsm.state();
         // A range that was cut can move as a whole only after its parts coalesce, which requires equal safe points.
         // Coalescing must not wait out a retention period that has since been increased.
-        let coalesce_at = state.mends_at();
+        let coalesce_at = state.coalesces_at();
         let safe_point = coalesce_at.map_or(safe_point, |at| at.max(safe_point));
         if coalesce_at.is_some() || state.owned.iter().any(|owned| owned.safe_point < safe_point) {
             self.command(leadership, &Command::AdvanceSafePoint(safe_point), deadline).await?;
@@ -270,7 +270,7 @@ impl Group {
         &self,
         leadership: &Leadership,
         now: Timestamp,
-        sweep: &mut Option<RecordPlace>,
+        sweep: &mut Option<RecordPosition>,
         deadline: Instant,
     ) -> Result<bool, Error> {
         let max_age_ms = u64::try_from(self.options.txn_max_age.as_millis()).unwrap_or(u64::MAX);
@@ -300,7 +300,7 @@ impl Group {
         &self,
         leadership: &Leadership,
         now: Timestamp,
-        sweep: &mut Option<RecordPlace>,
+        sweep: &mut Option<RecordPosition>,
         deadline: Instant,
     ) -> Result<bool, Error> {
         let mut removed = false;
@@ -365,7 +365,7 @@ mod tests {
     #[test]
     fn record_removal_with_a_backlog_pauses_no_longer_than_it_works() {
         let ms = Duration::from_millis;
-        let place = |kind| Some(RecordPlace { route_key: "k".into(), kind, name: "n".into() });
+        let place = |kind| Some(RecordPosition { route_key: "k".into(), kind, name: "n".into() });
         let (names, outcomes) = (|| place(RecordKind::Idempotency), || place(RecordKind::TxnOutcome));
         // Both resume positions, whether any record was removed, duration of the round (ms), expected pause (ms).
         let table = [

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use drover_catalog::job::BaseSum;
+use drover_catalog::job::BaseChecksum;
 use drover_fsm::moving::{ChunkRows, ExportRequest, ExportRows, Exported, ImportJob, MoveFacts, MoveStep};
 use drover_fsm::{Command, MoveCommand, MoveCrash, MoveView, ReadError};
 use drover_guards::Moment;
@@ -112,13 +112,13 @@ impl Group {
     /// # Errors
     /// [`Reason::FailedPrecondition`] if the range is not armed here at `armed_at`, or a newer request replaced this
     /// one.
-    pub async fn checksum_range(&self, job: JobId, armed_at: u64) -> Result<BaseSum, Error> {
+    pub async fn checksum_range(&self, job: JobId, armed_at: u64) -> Result<BaseChecksum, Error> {
         let superseded = CancellationToken::new();
         if let Some(before) = self.checksums.lock().insert(job, superseded.clone()) {
             // The earlier caller may be gone; a caller on another node gives no notice.
             before.cancel();
         }
-        let begin = move |view: MoveView| Ok((view.summing(job, armed_at)?, view));
+        let begin = move |view: MoveView| Ok((view.start_checksum(job, armed_at)?, view));
         let (mut summing, mut view) = self.with_move_view(begin).await?;
         loop {
             let is_armed = self.fsm.state().moves.source(job).is_some_and(|source| source.armed_at == armed_at);
@@ -128,7 +128,7 @@ impl Group {
             }
             let began = Instant::now();
             let read = move || {
-                let base = view.base_sum(job, armed_at, &mut summing, CHECKSUM_STEP_BYTES);
+                let base = view.base_checksum(job, armed_at, &mut summing, CHECKSUM_STEP_BYTES);
                 base.map(|base| (base, summing, view))
             };
             let base;
@@ -147,7 +147,7 @@ impl Group {
 
     // Name in release 0.2.
     #[doc(hidden)]
-    pub async fn sum_range(&self, job: JobId, armed_at: u64) -> Result<BaseSum, Error> {
+    pub async fn sum_range(&self, job: JobId, armed_at: u64) -> Result<BaseChecksum, Error> {
         self.checksum_range(job, armed_at).await
     }
 

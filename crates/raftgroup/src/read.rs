@@ -14,7 +14,7 @@ use drover_guards::{self as guards, Guard, Place};
 use drover_hlc::Timestamp;
 use drover_keys::CatalogVersion;
 use drover_keys::Interval;
-use drover_kv::{Error, ReadAnswer, ReadOp, ReadSet, Reason, Versioned};
+use drover_kv::{Error, ReadOp, ReadReply, ReadSet, Reason, Versioned};
 use drover_seams::blocking;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -58,7 +58,7 @@ impl Group {
         op: ReadOp,
         observed: Option<CatalogVersion>,
         deadline: Instant,
-    ) -> BoxFuture<'_, Result<ReadAnswer, Error>> {
+    ) -> BoxFuture<'_, Result<ReadReply, Error>> {
         async move {
             if !self.has_pending_activation() {
                 return self.read_now(op, observed, deadline).await;
@@ -74,12 +74,12 @@ impl Group {
         op: ReadOp,
         observed: Option<CatalogVersion>,
         deadline: Instant,
-    ) -> Result<ReadAnswer, Error> {
+    ) -> Result<ReadReply, Error> {
         match op {
             ReadOp::Get { key, read_ts } => self.get(&key, read_ts, observed, deadline).await,
             ReadOp::LatestCommitTs { key } => {
                 self.admit_read(&Scope::Key(&key), None, deadline).await?;
-                Ok(ReadAnswer::LatestCommitTs(
+                Ok(ReadReply::LatestCommitTs(
                     self.fsm.latest_commit_ts(&key, observed).map_err(|error| self.read_error(error))?,
                 ))
             }
@@ -87,12 +87,12 @@ impl Group {
                 self.admit_read(&Scope::Keys(&keys), Some(read_ts), deadline).await?;
                 let limits = &self.options.limits;
                 let versions = read_store(keys.len(), 0, || self.fsm.batch_get(&keys, read_ts, observed, limits));
-                Ok(ReadAnswer::BatchGet { versions: versions.map_err(|error| self.read_error(error))? })
+                Ok(ReadReply::BatchGet { versions: versions.map_err(|error| self.read_error(error))? })
             }
             ReadOp::Scan(request) => {
                 self.admit_read(&Scope::Interval(&request.interval), Some(request.read_ts), deadline).await?;
                 let page = blocking::here(|| self.fsm.scan(&request, observed));
-                Ok(ReadAnswer::Scan(page.map_err(|error| self.read_error(error))?))
+                Ok(ReadReply::Scan(page.map_err(|error| self.read_error(error))?))
             }
             ReadOp::Refresh(request) => {
                 self.admit_read(&Scope::Reads(&request.reads), Some(request.commit_ts), deadline).await?;
@@ -100,18 +100,18 @@ impl Group {
                 let refresh = || self.fsm.refresh(&request, self.options.validation, observed);
                 let unchanged = read_store(keys, intervals, refresh);
                 unchanged.map_err(|error| self.read_error(error))?;
-                Ok(ReadAnswer::Refreshed)
+                Ok(ReadReply::Refreshed)
             }
             ReadOp::TxnStatus { id, primary } => {
                 self.admit_read(&Scope::Nothing, None, deadline).await?;
                 let status = self.fsm.txn_status(id, &primary, observed);
-                Ok(ReadAnswer::TxnStatus(status.map_err(|error| self.read_error(error))?))
+                Ok(ReadReply::TxnStatus(status.map_err(|error| self.read_error(error))?))
             }
             ReadOp::Locks { interval, limit } => {
                 self.admit_read(&Scope::Nothing, None, deadline).await?;
                 let found = blocking::here(|| self.fsm.locks(&interval, limit, observed));
                 let (locks, resume) = found.map_err(|error| self.read_error(error))?;
-                Ok(ReadAnswer::Locks { locks, resume })
+                Ok(ReadReply::Locks { locks, resume })
             }
         }
     }
@@ -122,7 +122,7 @@ impl Group {
         read_ts: Option<Timestamp>,
         observed: Option<CatalogVersion>,
         deadline: Instant,
-    ) -> Result<ReadAnswer, Error> {
+    ) -> Result<ReadReply, Error> {
         if let Some(at) = read_ts {
             return self.get_at(key, at, observed, deadline).await;
         }
@@ -131,7 +131,7 @@ impl Group {
             && let ReadOutcome::Version(version) =
                 self.fsm.get(key, At::Latest, observed).map_err(|error| self.read_error(error))?
         {
-            return Ok(ReadAnswer::Get { version, read_ts: None });
+            return Ok(ReadReply::Get { version, read_ts: None });
         }
         let at = self.timestamps.timestamps(1, deadline).await?;
         self.get_at(key, at, observed, deadline).await
@@ -143,10 +143,10 @@ impl Group {
         at: Timestamp,
         observed: Option<CatalogVersion>,
         deadline: Instant,
-    ) -> Result<ReadAnswer, Error> {
+    ) -> Result<ReadReply, Error> {
         self.admit_read(&Scope::Key(key), Some(at), deadline).await?;
         let version = self.snapshot_get(key, at, observed)?;
-        Ok(ReadAnswer::Get { version, read_ts: Some(at) })
+        Ok(ReadReply::Get { version, read_ts: Some(at) })
     }
 
     fn snapshot_get(

@@ -7,7 +7,7 @@
 //! instead of TCP. Production code never calls [`simulate`], so each function forwards to its tokio or tonic equivalent
 //! at the cost of one atomic load.
 //!
-//! Dependencies that can be injected when a node is constructed are not here: `drover_server::node::Surroundings`
+//! Dependencies that can be injected when a node is constructed are not here: `drover_server::node::Environment`
 //! provides the wall clock, the log and the ports. The simulator replaces the monotonic clock and randomness below the
 //! standard library (`tests/sim/src/machine.rs`).
 //!

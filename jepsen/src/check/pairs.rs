@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use drover_testkit::check::{Look, no_long_fork};
+use drover_testkit::check::{Observation, no_long_fork};
 use serde_json::Value;
 
 use super::{Finding, indices, may_have_happened};
 use crate::event::Op;
 
 pub fn long_fork(ops: &[Op<'_>]) -> Vec<Finding> {
-    let mut pairs: BTreeMap<u64, Vec<(Look, &Op<'_>)>> = BTreeMap::new();
+    let mut pairs: BTreeMap<u64, Vec<(Observation, &Op<'_>)>> = BTreeMap::new();
     for op in ops {
         if let Some(observation) = observation(op) {
             pairs.entry(observation.pair).or_default().push((observation, op));
@@ -20,10 +20,10 @@ pub fn long_fork(ops: &[Op<'_>]) -> Vec<Finding> {
     found
 }
 
-fn observation(op: &Op<'_>) -> Option<Look> {
+fn observation(op: &Op<'_>) -> Option<Observation> {
     let value = &op.ok().filter(|end| end.f == "look")?.value;
     let seen = value["seen"].as_array()?;
-    Some(Look {
+    Some(Observation {
         pair: value["pair"].as_u64()?,
         how: format!("the read that began at event {}", op.invoke.index),
         seen: [seen.first()?.as_bool()?, seen.get(1)?.as_bool()?],
@@ -31,8 +31,8 @@ fn observation(op: &Op<'_>) -> Option<Look> {
 }
 
 /// Reports a pair whose writes were observed in both orders, citing the first read that saw each write alone.
-fn forks(observations: &[(Look, &Op<'_>)]) -> Vec<Finding> {
-    let all: Vec<Look> = observations.iter().map(|(observation, _)| observation.clone()).collect();
+fn forks(observations: &[(Observation, &Op<'_>)]) -> Vec<Finding> {
+    let all: Vec<Observation> = observations.iter().map(|(observation, _)| observation.clone()).collect();
     let Err(forks) = no_long_fork(&all) else { return Vec::new() };
     let first = |only: [bool; 2]| {
         observations.iter().find(|(observation, _)| observation.seen == only).map(|(_, op)| indices(op))

@@ -55,7 +55,7 @@ impl Nemesis {
                 let (kind, permille) = match fault {
                     Fault::Loss => (NoiseKind::Loss, [50, 150, 300][rng.random_range(0..3)]),
                     Fault::Reset => (NoiseKind::Reset, [2, 10, 50][rng.random_range(0..3)]),
-                    _ => (NoiseKind::Delay { most_ms: [20, 80, 250][rng.random_range(0..3)] }, 500),
+                    _ => (NoiseKind::Delay { max_ms: [20, 80, 250][rng.random_range(0..3)] }, 500),
                 };
                 let noise: Vec<Noise> = nodes.iter().map(|node| Noise { node: *node, kind, permille }).collect();
                 self.cluster.net.change(|faults| faults.disturb(owner, noise))?;

@@ -27,7 +27,7 @@ pub const SECOND: &str = "second";
 /// The pseudo-phase recorded when the harness stops observing a move.
 pub const UNWATCHED: &str = "unwatched";
 /// The value of [`SECOND`] if both moves ran concurrently.
-pub const BOTH: &str = "both were under way";
+pub const BOTH: &str = "both were running";
 /// History field that marks a move whose write pause was extended.
 pub const LONGER_PAUSE: &str = "longer_pause";
 

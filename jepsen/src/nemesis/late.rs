@@ -153,7 +153,7 @@ impl Nemesis {
         resume_at(&[late])?;
         let ended = self.follow(id, Instant::now() + WAIT_TIMEOUT, stop, || false).await;
         let what = json!({
-            "job": id.0, "point": point.to_string(), "node": late, "handed_over": handed, "called_off": abandoned,
+            "job": id.0, "point": point.to_string(), "node": late, "handed_over": handed, "abandoned": abandoned,
             "ended_before": ended_before, "ended": ended,
         });
         Ok(Attempt::installed(what, Undo::Nothing))

@@ -10,7 +10,7 @@ use super::{Fault, Nemesis};
 /// The message of a fault marker. Saved runs contain both messages, and `check` parses them.
 const MESSAGE: &str = "the harness harms the files of this node";
 /// The message of a heal marker.
-const HEALED: &str = "the harness has mended this node";
+const HEALED: &str = "the harness has healed this node";
 /// Acceptable exit reasons under a disk fault: an I/O error, or no space at startup. A panic on a full disk is not
 /// acceptable.
 const EXIT_REASONS: [&str; 2] = ["Input/output error", "/LOCK: No space left"];

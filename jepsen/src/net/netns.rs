@@ -95,13 +95,13 @@ impl Namespaces {
         Ok(command)
     }
 
-    fn hold_back(&self, node: u64, (least_ms, most_ms): (u32, u32)) -> Result<()> {
+    fn hold_back(&self, node: u64, (least_ms, max_ms): (u32, u32)) -> Result<()> {
         let mut queues = self.queues.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        if most_ms > 0 && !queues.contains_key(&node) {
+        if max_ms > 0 && !queues.contains_key(&node) {
             queues.insert(node, Queue::open(&self.namespace(node))?);
         }
         if let Some(queue) = queues.get(&node) {
-            queue.delay(least_ms, most_ms);
+            queue.delay(least_ms, max_ms);
         }
         Ok(())
     }
@@ -143,7 +143,7 @@ impl Drop for Namespaces {
 /// Renders a node's rules for `iptables-restore`.
 fn rules(faults: &Faults, node: u64, address: impl Fn(u64) -> String, subnet: u8) -> String {
     let mut text = "*filter\n:INPUT ACCEPT [0:0]\n:FORWARD ACCEPT [0:0]\n:OUTPUT ACCEPT [0:0]\n".to_owned();
-    for other in faults.unheard(node) {
+    for other in faults.blocked_senders(node) {
         let _ = writeln!(text, "-A INPUT -s {} -j DROP", address(other));
     }
     for noise in faults.noise_at(node) {
@@ -262,7 +262,7 @@ mod tests {
         ];
         assert_eq!(lines, expect);
         assert!(of(&faults, 2).contains("--reject-with tcp-reset"));
-        faults.disturb("delay", vec![Noise { node: 3, kind: NoiseKind::Delay { most_ms: 90 }, permille: 500 }]);
+        faults.disturb("delay", vec![Noise { node: 3, kind: NoiseKind::Delay { max_ms: 90 }, permille: 500 }]);
         assert!(rules(&faults, 3, |n| n.to_string(), 9).contains("0.5 -j NFQUEUE --queue-num 0"));
         assert_eq!((faults.delay_at(3), faults.delay_at(1)), ((0, 90), (0, 0)));
         faults.heal("delay");

@@ -58,9 +58,9 @@ impl Queue {
     }
 
     /// Sets the delay range for new packets.
-    pub fn delay(&self, least_ms: u32, most_ms: u32) {
+    pub fn delay(&self, least_ms: u32, max_ms: u32) {
         self.waits[0].store(least_ms, Ordering::Relaxed);
-        self.waits[1].store(most_ms, Ordering::Relaxed);
+        self.waits[1].store(max_ms, Ordering::Relaxed);
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use drover_testkit::history::{Action, Answer, Expect, Seen};
+use drover_testkit::history::{Action, Expect, Reply, Seen};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
@@ -84,7 +84,7 @@ impl Generator {
     /// Feeds an operation's result back to the generator.
     pub fn saw(&mut self, value: &Value) {
         let answer = value.get("answer").and_then(|answer| serde_json::from_value(answer.clone()).ok());
-        if let Some(Answer::Read(seen) | Answer::CompareFailed(seen)) = answer {
+        if let Some(Reply::Read(seen) | Reply::CompareFailed(seen)) = answer {
             self.last = seen;
         }
         if let (Kind::Expiry, Some(set), Some(at)) = (self.kind, value["set"].as_u64(), value["read_ts"].as_u64()) {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_client::{Client, CompareAndSet, End, Error, Expectation, Interval, Timestamp, Update, Versioned};
-use drover_testkit::history::{Action, Answer, Expect, Seen};
+use drover_testkit::history::{Action, Expect, Reply, Seen};
 use drover_testkit::workload::{parse_number, transfer, unexpected_value};
 use serde_json::{Map, Value, json};
 
@@ -96,23 +96,23 @@ async fn register(client: &Client, args: &Value) -> Result<Completion, Error> {
     let key = args["key"].as_str().unwrap_or_default().to_owned();
     let action = serde_json::from_value(args["action"].clone()).unwrap_or(Action::Read);
     let answer = match action {
-        Action::Read => Answer::Read(client.get(key.clone()).await?.map(|version| seen(&version)).transpose()?),
+        Action::Read => Reply::Read(client.get(key.clone()).await?.map(|version| seen(&version)).transpose()?),
         Action::Write { value } => {
-            Answer::Written { commit_ts: client.put(key.clone(), value.to_string()).await?.raw() }
+            Reply::Written { commit_ts: client.put(key.clone(), value.to_string()).await?.raw() }
         }
-        Action::Delete => Answer::Written { commit_ts: client.delete(key.clone()).await?.raw() },
+        Action::Delete => Reply::Written { commit_ts: client.delete(key.clone()).await?.raw() },
         Action::Cas { expect, update } => {
             let put = |value: u64| Update::Put { value: value.to_string().into(), ttl_ms: None };
             let update = update.map_or(Update::Delete, put);
             match client.compare_and_set(key.clone(), expectation(expect), update).await? {
-                CompareAndSet::Written { commit_ts } => Answer::Written { commit_ts: commit_ts.raw() },
-                CompareAndSet::Failed { current } => Answer::CompareFailed(current.as_ref().map(seen).transpose()?),
+                CompareAndSet::Written { commit_ts } => Reply::Written { commit_ts: commit_ts.raw() },
+                CompareAndSet::Failed { current } => Reply::CompareFailed(current.as_ref().map(seen).transpose()?),
             }
         }
     };
     let ts = match answer {
-        Answer::Written { commit_ts } => commit_ts,
-        Answer::Read(_) | Answer::CompareFailed(_) => 0,
+        Reply::Written { commit_ts } => commit_ts,
+        Reply::Read(_) | Reply::CompareFailed(_) => 0,
     };
     Ok(Completion::ok(json!({"key": key, "action": action, "answer": answer})).at(ts))
 }

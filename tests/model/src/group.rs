@@ -4,12 +4,12 @@
 use bytes::Bytes;
 use drover_fsm::codec::txn::{Lock, TxnMarker};
 use drover_fsm::gate::fence::{self, Class};
-use drover_fsm::gate::txn::{Standing, Who};
+use drover_fsm::gate::txn::{LockStatus, Requester};
 use drover_fsm::gate::{composed, conditions, floor, idempotency, owner, txn};
 use drover_fsm::moving::{MoveRefusal, MoveStep, Stop, apply_step, note_tracked, tracked_ranges};
 use drover_fsm::{
     GroupState, MoveCommand, OwnedInterval, ReadError, admit, advance_safe_point, gc_rules, may_become_visible,
-    still_kept,
+    recheck_snapshot,
 };
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
@@ -116,9 +116,9 @@ impl Group {
         observed: Option<CatalogVersion>,
         class: Class,
     ) -> Result<&[OwnedInterval], Refusal> {
-        let owned = owner::judge(&self.state, footprint)?;
-        composed::judge(owned, observed)?;
-        fence::judge(&self.state, footprint, class)?;
+        let owned = owner::check(&self.state, footprint)?;
+        composed::check(owned, observed)?;
+        fence::check(&self.state, footprint, class)?;
         Ok(owned)
     }
 
@@ -146,7 +146,7 @@ impl Group {
             true => locations.iter().filter_map(|(shard, key)| self.newest(*shard, key)).max(),
             false => None,
         };
-        floor::judge(&self.state, owned, newest, at)?;
+        floor::check(&self.state, owned, newest, at)?;
         for (shard, key) in &locations {
             conditions::unlocked(self.rows.lock(*shard, key).map(|lock| lock.info(key.clone())))?;
         }
@@ -178,8 +178,8 @@ impl Group {
     /// # Errors
     /// Returns the reason for a refusal.
     pub fn validate(&mut self, observed: Option<CatalogVersion>, at: Timestamp) -> Result<Option<Timestamp>, Refusal> {
-        let owned = owner::judge_validated(&self.state, &point())?;
-        composed::judge(owned, observed)?;
+        let owned = owner::check_read_set(&self.state, &point())?;
+        composed::check(owned, observed)?;
         let found = self.read_in_entry(owned, &key(), at)?;
         self.state.read_floor = self.state.read_floor.max(at);
         Ok(found)
@@ -189,7 +189,7 @@ impl Group {
     fn read_in_entry(&self, owned: &[OwnedInterval], key: &Bytes, at: Timestamp) -> Result<Option<Timestamp>, Refusal> {
         let (shard, key) = locate(owned, key);
         let newest = self.newest(shard, &key).filter(|_| floor::needs_newest(&self.state, at));
-        floor::judge(&self.state, owned, newest, at)?;
+        floor::check(&self.state, owned, newest, at)?;
         conditions::unlocked(self.rows.lock(shard, &key).map(|lock| lock.info(key.clone())))?;
         Ok(written_at(&self.rows, shard, &key, at))
     }
@@ -208,20 +208,20 @@ impl Group {
         value: &Stored,
     ) -> Result<(), Refusal> {
         let this = attempt(number);
-        let (shard, _) = locate(owner::judge(&self.state, &point())?, &key());
+        let (shard, _) = locate(owner::check(&self.state, &point())?, &key());
         let marker = self.rows.marker(shard, &key(), TXN);
         if txn::marker(marker.as_ref(), this.attempt, FINGERPRINT)?.is_some() {
             // The transaction has committed and its lock is resolved, so the prepare succeeds without effect.
             return Ok(());
         }
         let owned = self.route_gates(&point(), observed, Class::New)?;
-        txn::young_enough(owned, start_ts)?;
-        let who = Who { txn: this, fingerprint: FINGERPRINT, supersedes: true };
+        txn::check_snapshot_age(owned, start_ts)?;
+        let who = Requester { txn: this, fingerprint: FINGERPRINT, supersedes: true };
         let lock_status = txn::lock(&key(), self.rows.lock(shard, &key()), who)?;
         if let Some(changed_at) = self.newest(shard, &key()).filter(|at| *at > start_ts) {
             return Err(Refusal::Conflict { key: key(), changed_at });
         }
-        if lock_status != Standing::Own {
+        if lock_status != LockStatus::Own {
             let update = match value {
                 Stored::Put { value, .. } => Update::Put { value: value.clone(), ttl_ms: None },
                 Stored::Tombstone => Update::Delete,
@@ -249,7 +249,7 @@ impl Group {
     ) -> Result<(), Refusal> {
         let this = attempt(number);
         let owned = self.route_gates(&point(), observed, Class::Settling)?;
-        committed.map_or(Ok(()), |at| floor::judge_settling(&self.state, owned, at))?;
+        committed.map_or(Ok(()), |at| floor::check_settling(&self.state, owned, at))?;
         let (shard, _) = locate(owned, &key());
         let mut fingerprint = None;
         if let Some(lock) = self.rows.lock(shard, &key()).filter(|lock| txn::holds(lock, this)).cloned() {
@@ -264,7 +264,7 @@ impl Group {
             }
         }
         let marker = TxnMarker { start_ts, attempt: this.attempt, commit_ts: committed, fingerprint };
-        if txn::is_left(&marker, self.rows.marker(shard, &key(), TXN).as_ref()) {
+        if txn::should_write_marker(&marker, self.rows.marker(shard, &key(), TXN).as_ref()) {
             self.rows.put_marker(shard, &key(), TXN, &marker);
             self.track();
         }
@@ -306,7 +306,7 @@ impl Group {
     pub fn end_read(&mut self) -> Option<(Timestamp, Option<Timestamp>)> {
         let SlowRead { shard, at, snapshot } = self.reading.take()?;
         let rows = if guards::on(Guard::SnapshotsHeld) { &snapshot } else { &self.rows };
-        still_kept(&self.state, &point(), at).ok().map(|()| (at, written_at(rows, shard, &key(), at)))
+        recheck_snapshot(&self.state, &point(), at).ok().map(|()| (at, written_at(rows, shard, &key(), at)))
     }
 
     /// Whether the group would serve the key to a request routed at `version`.
@@ -349,7 +349,7 @@ impl Group {
     /// Whether the group would settle a write as never applied, given its `not_after` and no idempotency record.
     pub fn settles(&self, not_after: Timestamp) -> bool {
         let settled = Idempotency { key: "k".into(), not_after };
-        let verdict = idempotency::judge(idempotency::Attempt::Settle, &settled, None, self.state.record_horizon);
+        let verdict = idempotency::check(idempotency::Attempt::Settle, &settled, None, self.state.record_horizon);
         verdict == idempotency::Verdict::Proceed
     }
 

@@ -1,12 +1,12 @@
 //! The migrator observes the job, the source and the target, calls the production `next_step`, and sends the resulting
 //! messages. It is stateless, so a crash loses nothing and any number of migrators can run concurrently.
 
-use drover_catalog::job::{BaseSum, Handover, HandoverTerms, JobEvent, JobStep, Observed, SplitJob, next_step};
+use drover_catalog::job::{BaseChecksum, Handover, HandoverTerms, JobEvent, JobStep, Observed, SplitJob, next_step};
 use drover_fsm::MoveCommand;
 use drover_fsm::moving::{Activation, Chunk, ChunkRows, MoveStep, SourceJob};
 use drover_hlc::Timestamp;
 use drover_keys::GroupId;
-use drover_mvcc::{RowKind, RowSum};
+use drover_mvcc::{RowChecksum, RowKind};
 
 use crate::group::Group;
 use crate::network::Message;
@@ -142,7 +142,7 @@ impl View<'_> {
         (leader.armed_at == replica.armed_at).then_some((leader, replica))
     }
 
-    fn chunk(&self, armed_at: u64, rows: ChunkRows, close: Option<RowSum>) -> Vec<Message> {
+    fn chunk(&self, armed_at: u64, rows: ChunkRows, close: Option<RowChecksum>) -> Vec<Message> {
         self.send(self.job.target, MoveStep::ImportChunk(Chunk { armed_at, rows, close }))
     }
 
@@ -170,7 +170,7 @@ impl View<'_> {
         }
         let from = import.tracked;
         let (rows, to, done) = self.replica.rows.export_tracked(source.shard, self.job.id, from, self.chunk);
-        let base = self.job.base.map(|base| RowSum { hash: base.hash, rows: base.rows });
+        let base = self.job.base.map(|base| RowChecksum { hash: base.hash, rows: base.rows });
         let close = base.filter(|_| close && done).map(|base| base.plus(source.change));
         self.chunk(source.armed_at, ChunkRows::Tracked { from, to, rows }, close)
     }
@@ -178,8 +178,8 @@ impl View<'_> {
     fn scan(&self) -> Vec<Message> {
         let Some((_, source)) = self.armed() else { return Vec::new() };
         let sum = self.replica.rows.sum(source.shard, &source.interval, source.safe_point);
-        let RowSum { hash, rows } = sum.minus(source.change);
-        self.event(JobEvent::Scanned(BaseSum { armed_at: source.armed_at, hash, rows }))
+        let RowChecksum { hash, rows } = sum.minus(source.change);
+        self.event(JobEvent::Scanned(BaseChecksum { armed_at: source.armed_at, hash, rows }))
     }
 
     fn hand_over(&self) -> Vec<Message> {

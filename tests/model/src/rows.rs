@@ -10,7 +10,7 @@ use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_keys::{DataKey, Interval, JobId, LogicalKey, ShardId, shard_prefix};
 use drover_kv::TxnId;
-use drover_mvcc::{ExportBudget, GcRules, Portion, RawRow, RowKind, RowSum, Stored, Tracking};
+use drover_mvcc::{ExportBudget, ExportChunk, GcRules, RawRow, RowChecksum, RowKind, Stored, Tracking};
 
 /// Length of the shard prefix of a physical key.
 const SHARD_BYTES: usize = 8;
@@ -123,7 +123,7 @@ impl Rows {
     /// markers are written here.
     fn put(&mut self, shard: ShardId, route_key: &Bytes, name: RowName, value: Bytes) {
         let old = self.rows.insert((shard, name.clone()), value.clone());
-        let change = RowSum::of_change(name.0, &name.1, old.as_deref(), Some(&value));
+        let change = RowChecksum::of_change(name.0, &name.1, old.as_deref(), Some(&value));
         for tracking in self.tracking.iter_mut().filter(|tracking| tracking.covers(shard, route_key)) {
             self.trackers.entry((shard, tracking.job)).or_default().push(name.clone());
             tracking.rows += 1;
@@ -201,17 +201,17 @@ impl Rows {
         interval: &Interval,
         safe_point: Timestamp,
         after: &Bytes,
-    ) -> Portion {
+    ) -> ExportChunk {
         let inside = self.rows.iter().filter_map(|((of, (row, key)), value)| {
             let is_inside = || RawRow { kind, key: key.clone(), value: Some(value.clone()) }.check(interval).is_ok();
             (*of == shard && *row == kind && is_inside()).then_some((key, value))
         });
         let budget = ExportBudget { bytes: 1, scanned_bytes: 1 };
-        let chunk = Portion::of(inside.clone(), kind, safe_point, after, budget);
+        let chunk = ExportChunk::of(inside.clone(), kind, safe_point, after, budget);
         let chunk = chunk.expect("the model writes these keys itself");
         // An empty chunk after the last row would only add states.
         let done = chunk.done || inside.into_iter().all(|(key, _)| *key <= chunk.cursor);
-        Portion { done, ..chunk }
+        ExportChunk { done, ..chunk }
     }
 
     /// Exports the current values of a job's tracked rows, starting at entry `from`. Also returns the next position and
@@ -230,11 +230,11 @@ impl Rows {
     }
 
     /// The checksum of all rows exported from an interval.
-    pub fn sum(&self, shard: ShardId, interval: &Interval, safe_point: Timestamp) -> RowSum {
+    pub fn sum(&self, shard: ShardId, interval: &Interval, safe_point: Timestamp) -> RowChecksum {
         let both = [RowKind::Version, RowKind::Record].into_iter();
         let rows = both.flat_map(|kind| self.exported(kind, shard, interval, safe_point));
-        rows.fold(RowSum::default(), |sum, row| {
-            sum.plus(RowSum::of_change(row.kind, &row.key, None, row.value.as_deref()))
+        rows.fold(RowChecksum::default(), |sum, row| {
+            sum.plus(RowChecksum::of_change(row.kind, &row.key, None, row.value.as_deref()))
         })
     }
 
@@ -260,7 +260,7 @@ impl MovedRows for Rows {
         self.trackers.remove(&(shard, job));
     }
 
-    fn import(&mut self, shard: ShardId, row: &RawRow, is_new: bool) -> Result<RowSum, Infallible> {
+    fn import(&mut self, shard: ShardId, row: &RawRow, is_new: bool) -> Result<RowChecksum, Infallible> {
         let name = (shard, (row.kind, row.key.clone()));
         let old = match &row.value {
             Some(value) => self.rows.insert(name, value.clone()),
@@ -268,7 +268,7 @@ impl MovedRows for Rows {
         };
         // Like `drover_mvcc::Batch`, ignore any old value of a row that is declared new.
         let old = old.filter(|_| !is_new);
-        Ok(RowSum::of_change(row.kind, &row.key, old.as_deref(), row.value.as_deref()))
+        Ok(RowChecksum::of_change(row.kind, &row.key, old.as_deref(), row.value.as_deref()))
     }
 
     fn is_locked(&self, shard: ShardId, interval: &Interval) -> Result<bool, Infallible> {

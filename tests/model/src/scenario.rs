@@ -191,8 +191,8 @@ pub const BACK: Scenario = Scenario {
 };
 
 /// A move is abandoned and another starts, with duplicate messages from the first.
-pub const ANEW: Scenario =
-    Scenario { name: "anew", duplicates: true, jobs: 2, abandons: true, horizons: true, ..QUIET };
+pub const SECOND_JOB: Scenario =
+    Scenario { name: "second-job", duplicates: true, jobs: 2, abandons: true, horizons: true, ..QUIET };
 
 /// The operator requests a second job while the first is running.
 pub const AT_ONCE: Scenario = Scenario { name: "at-once", jobs: 2, concurrent_jobs: true, writes: 1, ..QUIET };
@@ -304,7 +304,7 @@ pub const SMALL: [Scenario; 25] = [
     OVERTAKING,
     LAGGING,
     BACK,
-    ANEW,
+    SECOND_JOB,
     AT_ONCE,
     GARBAGE,
     LOSSES,
@@ -355,6 +355,14 @@ pub const HUGE: [Scenario; 9] = [
     Scenario { name: "huge-migrators", in_flight: 2, epochs: 3, observations: 2, fails: true, ..MIGRATORS },
     Scenario { name: "huge-lagging", in_flight: 2, epochs: 3, duplicates: true, ..LAGGING },
     Scenario { name: "huge-back", writes: 2, attempts: 1, jobs: 3, epochs: 2, fails: true, ..BACK },
-    Scenario { name: "huge-anew", writes: 2, reads: true, old_maps: true, low_timestamps: true, jobs: 3, ..ANEW },
+    Scenario {
+        name: "huge-second-job",
+        writes: 2,
+        reads: true,
+        old_maps: true,
+        low_timestamps: true,
+        jobs: 3,
+        ..SECOND_JOB
+    },
     Scenario { name: "huge-losses", writes: 2, attempts: 1, losses: 2, collections: 1, epochs: 3, ..LOSSES },
 ];

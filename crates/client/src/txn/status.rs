@@ -79,7 +79,7 @@ impl Client {
             let mut txn = node.txn();
             async move { txn.status(request).await }
         });
-        call.await.and_then(|state| decode_status(Class::Read, &state)).map_err(Error::of_a_read)
+        call.await.and_then(|state| decode_status(Class::Read, &state)).map_err(Error::for_read)
     }
 
     /// Permanently aborts a transaction unless it has committed, and returns its status. `start_ts` is its snapshot
@@ -144,7 +144,7 @@ impl Client {
         };
         let transactions = page.transactions.into_iter().map(decode).collect::<Result<_, Error>>();
         Ok(PreparedPage {
-            transactions: transactions.map_err(Error::of_a_read)?,
+            transactions: transactions.map_err(Error::for_read)?,
             cursor: (!page.cursor.is_empty()).then_some(page.cursor),
             away: page.away.into_iter().map(GroupId).collect(),
         })

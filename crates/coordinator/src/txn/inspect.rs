@@ -5,15 +5,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use drover_fsm::RecordPlace;
+use drover_fsm::RecordPosition;
 use drover_hlc::Timestamp;
 use drover_keys::{End, GroupId, Interval};
 use drover_kv::{
-    Attempt, Error, LockInfo, ReadAnswer, ReadOp, Reason, TxnHeartbeat, TxnId, TxnRef, TxnStatus, TxnWrite,
+    Attempt, Error, LockInfo, ReadOp, ReadReply, Reason, TxnHeartbeat, TxnId, TxnRef, TxnStatus, TxnWrite,
 };
 use drover_raftgroup::Group;
 use drover_seams::blocking;
-use drover_wire::{GroupAnswer, GroupOp};
+use drover_wire::{GroupOp, GroupReply};
 use futures::stream::{self, StreamExt, TryStreamExt};
 use rand::seq::SliceRandom;
 
@@ -53,7 +53,7 @@ type TxnName = (TxnId, Attempt);
 #[derive(Debug, Default)]
 pub struct LockSweep {
     locks: Bytes,
-    records: Option<RecordPlace>,
+    records: Option<RecordPosition>,
 }
 
 /// Maximum number of locks read by one request and resolved by one log entry.
@@ -159,7 +159,7 @@ impl Coordinator {
                 .map_err(|error| Error::definite(Reason::Internal, error.to_string()))?;
             let op = GroupOp::Read { op: ReadOp::Locks { interval, limit }, observed_version: Some(version) };
             match self.dispatcher().call_routed(route.group, op, Repeat::Read, &mut attempts, deadline).await {
-                Ok(GroupAnswer::Read(ReadAnswer::Locks { locks, resume })) => {
+                Ok(GroupReply::Read(ReadReply::Locks { locks, resume })) => {
                     let next = match route.interval.end() {
                         End::Key(end) => Some(end.clone()),
                         End::Unbounded => None,

@@ -6,7 +6,7 @@ use drover_fsm::TxnCrash;
 use drover_guards::{InjectedBug, Moment, is_injected};
 use drover_hlc::Timestamp;
 use drover_kv::{
-    Error, LockInfo, Outcome, ReadAnswer, ReadOp, Reason, RollbackCause, TxnFinish, TxnResolve, TxnRollback, TxnStatus,
+    Error, LockInfo, Outcome, ReadOp, ReadReply, Reason, RollbackCause, TxnFinish, TxnResolve, TxnRollback, TxnStatus,
     TxnWrite, Verdict,
 };
 use drover_raftgroup::reached;
@@ -113,7 +113,7 @@ impl Coordinator {
         deadline: Instant,
     ) -> Result<TxnStatus, Error> {
         match self.read(primary, ReadOp::TxnStatus { id, primary: primary.clone() }, deadline).await? {
-            ReadAnswer::TxnStatus(status) => Ok(status),
+            ReadReply::TxnStatus(status) => Ok(status),
             other => Err(unexpected_response(&other)),
         }
     }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use drover_coordinator::{Dispatcher, GroupDirectory, Repeat, RouteCache};
 use drover_keys::{GroupId, NodeId};
 use drover_kv::{Error, Reason};
-use drover_wire::{GroupAnswer, GroupOp, encode_group_response};
+use drover_wire::{GroupOp, GroupReply, encode_group_response};
 use futures::FutureExt;
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
@@ -53,14 +53,14 @@ impl World {
         Self { dispatcher: Dispatcher::new(ME, directory, peers, RouteCache::unknown()), servers, _dir: dir }
     }
 
-    async fn forget_jobs(&self, limit: Duration) -> Result<GroupAnswer, Error> {
+    async fn forget_jobs(&self, limit: Duration) -> Result<GroupReply, Error> {
         let op = GroupOp::ForgetJobs { below: drover_keys::JobId(1) };
         self.dispatcher.call(GROUP, op, Repeat::Recognised, Instant::now() + limit).await
     }
 }
 
 fn leads() -> Handler {
-    Arc::new(|_| async { encode_group_response(Ok(GroupAnswer::Moved(true))) }.boxed())
+    Arc::new(|_| async { encode_group_response(Ok(GroupReply::Moved(true))) }.boxed())
 }
 
 #[tokio::test]
@@ -76,7 +76,7 @@ async fn an_unresponsive_node_is_tried_last_on_the_next_request() {
     world.dispatcher.answered_as_leader(GROUP, FIRST);
     let error = world.forget_jobs(Duration::from_millis(300)).await.unwrap_err();
     assert!(matches!(error.reason, Reason::Timeout | Reason::TimeoutIndefinite), "{error}");
-    assert_eq!(world.forget_jobs(TIMEOUT).await.unwrap(), GroupAnswer::Moved(true));
+    assert_eq!(world.forget_jobs(TIMEOUT).await.unwrap(), GroupReply::Moved(true));
     assert_eq!(*asked.lock(), 1, "the silent node is not tried again");
     assert_eq!(world.dispatcher.believed_leader(GROUP), Some(SECOND));
 }
@@ -89,10 +89,10 @@ async fn a_follower_forwards_a_request_to_an_unreachable_leader() {
         seen.lock().push(request.pass_on);
         let follows =
             Error::definite(Reason::NotLeader, "another one leads; nothing happened").leader_hint(Some(FIRST));
-        let answer = if request.pass_on { Ok(GroupAnswer::Moved(true)) } else { Err(follows) };
+        let answer = if request.pass_on { Ok(GroupReply::Moved(true)) } else { Err(follows) };
         async move { encode_group_response(answer) }.boxed()
     });
     let world = World::start([(FIRST, None), (SECOND, Some(follows))]).await;
-    assert_eq!(world.forget_jobs(TIMEOUT).await.unwrap(), GroupAnswer::Moved(true));
+    assert_eq!(world.forget_jobs(TIMEOUT).await.unwrap(), GroupReply::Moved(true));
     assert_eq!(*asked.lock(), [false, true]);
 }

@@ -8,11 +8,11 @@ use drover_catalog::{Route, RouteDelta, RouteMap, RouteState};
 use drover_coordinator::{Answer, Coordinator, CoordinatorOptions, Dispatcher, GroupDirectory, RouteCache};
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, End, GroupId, Interval, NodeId, RouteId, ShardId};
-use drover_kv::{Entry, Error, Outcome, ReadAnswer, ReadOp, Reason, ScanLimits, ScanPage, Versioned, WriteKind};
+use drover_kv::{Entry, Error, Outcome, ReadOp, ReadReply, Reason, ScanLimits, ScanPage, Versioned, WriteKind};
 use drover_raftgroup::TimestampSource;
 use drover_wire::proto::v1;
 use drover_wire::{
-    GroupAnswer, GroupDigest, GroupOp, ReadOptions, Request, ScanPageRequest, WriteOptions, decode_group_request,
+    GroupDigest, GroupOp, GroupReply, ReadOptions, Request, ScanPageRequest, WriteOptions, decode_group_request,
     encode_group_response, encode_route_delta,
 };
 use futures::FutureExt;
@@ -67,18 +67,18 @@ impl Peer {
         }
     }
 
-    fn answer(group: GroupId, op: GroupOp) -> GroupAnswer {
+    fn answer(group: GroupId, op: GroupOp) -> GroupReply {
         let map = old_map().apply(&delta()).unwrap();
         let own = |key: &[u8]| assert_eq!(map.route_of(key).group, group, "{key:?} is not of this group");
         match op {
             GroupOp::Write(op) => {
                 own(op.kind.record_key());
-                GroupAnswer::Written(Outcome::Written { commit_ts: at(7) })
+                GroupReply::Written(Outcome::Written { commit_ts: at(7) })
             }
             GroupOp::Read { op: ReadOp::BatchGet { keys, .. }, .. } => {
                 keys.iter().for_each(|key| own(key));
                 let versions = keys.into_iter().map(|key| Some(version(key))).collect();
-                GroupAnswer::Read(ReadAnswer::BatchGet { versions })
+                GroupReply::Read(ReadReply::BatchGet { versions })
             }
             GroupOp::Read { op: ReadOp::Scan(scan), .. } => {
                 assert!(map.intersecting(&scan.interval).all(|route| route.group == group), "{:?}", scan.interval);
@@ -87,9 +87,9 @@ impl Peer {
                 if scan.reverse {
                     entries.reverse();
                 }
-                GroupAnswer::Read(ReadAnswer::Scan(ScanPage { count: entries.len() as u64, entries, cursor: None }))
+                GroupReply::Read(ReadReply::Scan(ScanPage { count: entries.len() as u64, entries, cursor: None }))
             }
-            GroupOp::Digest { .. } => GroupAnswer::Digest(GroupDigest { index: 5, digest: 6, rows: 7 }),
+            GroupOp::Digest { .. } => GroupReply::Digest(GroupDigest { index: 5, digest: 6, rows: 7 }),
             other => panic!("{other:?}"),
         }
     }

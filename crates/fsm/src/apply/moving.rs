@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use drover_keys::{Interval, JobId, ShardId};
-use drover_mvcc::{Batch, RawRow, RowSum, StoreError, Tracking};
+use drover_mvcc::{Batch, RawRow, RowChecksum, StoreError, Tracking};
 use drover_rafttypes::ControlReply;
 
 use super::Prepared;
@@ -16,14 +16,14 @@ impl MovedRows for Batch<'_> {
     type Error = StoreError;
 
     fn empty(&mut self, shard: ShardId, interval: &Interval) {
-        Batch::empty(self, shard, interval);
+        Batch::delete_range(self, shard, interval);
     }
 
     fn empty_tracker(&mut self, shard: ShardId, job: JobId) {
-        Batch::empty_tracker(self, shard, job);
+        Batch::delete_tracker(self, shard, job);
     }
 
-    fn import(&mut self, shard: ShardId, row: &RawRow, is_new: bool) -> Result<RowSum, StoreError> {
+    fn import(&mut self, shard: ShardId, row: &RawRow, is_new: bool) -> Result<RowChecksum, StoreError> {
         Batch::import(self, shard, row, is_new)
     }
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, GroupId, Interval, JobEpoch, JobId, RouteId, ShardId};
 use drover_kv::{Error, Reason};
-use drover_mvcc::{RawRow, RowKind, RowSum};
+use drover_mvcc::{RawRow, RowChecksum, RowKind};
 use drover_wire::proto::storage::v1 as pb;
 use drover_wire::{decode_range, encode_range};
 use pb::import_chunk::Rows;
@@ -160,12 +160,12 @@ pub(super) fn decode_kind(raw: i32) -> Result<RowKind, String> {
     }
 }
 
-pub(super) fn encode_checksum(sum: RowSum) -> pb::RowSum {
+pub(super) fn encode_checksum(sum: RowChecksum) -> pb::RowSum {
     pb::RowSum { hash_high: (sum.hash >> 64) as u64, hash_low: sum.hash as u64, rows: sum.rows }
 }
 
-pub(super) fn decode_checksum(sum: pb::RowSum) -> RowSum {
-    RowSum { hash: u128::from(sum.hash_high) << 64 | u128::from(sum.hash_low), rows: sum.rows }
+pub(super) fn decode_checksum(sum: pb::RowSum) -> RowChecksum {
+    RowChecksum { hash: u128::from(sum.hash_high) << 64 | u128::from(sum.hash_low), rows: sum.rows }
 }
 
 fn range(range: Option<pb::Range>) -> Result<Interval, String> {
@@ -327,7 +327,7 @@ mod tests {
 
     #[test]
     fn golden_bytes_of_every_step() {
-        let sum = RowSum { hash: 1 << 64 | 2, rows: 3 };
+        let sum = RowChecksum { hash: 1 << 64 | 2, rows: 3 };
         let copied =
             ChunkRows::Copied { kind: RowKind::Version, from: "f".into(), to: "t".into(), done: true, rows: rows() };
         let gone = RawRow { kind: RowKind::Record, key: "k".into(), value: None };
@@ -404,7 +404,7 @@ mod tests {
         fn chunks_round_trip(
             n: [u64; 3],
             rows in any_rows(),
-            close in proptest::option::of(any::<(u128, u64)>().prop_map(|(hash, rows)| RowSum { hash, rows })),
+            close in proptest::option::of(any::<(u128, u64)>().prop_map(|(hash, rows)| RowChecksum { hash, rows })),
         ) {
             let step = MoveStep::ImportChunk(Chunk { armed_at: n[0], rows, close });
             let command = MoveCommand { job: JobId(n[1]), epoch: JobEpoch(n[2]), step };

@@ -80,7 +80,7 @@ fn decode_owned(message: pb::OwnedInterval) -> Result<OwnedInterval, String> {
 #[cfg(test)]
 mod tests {
     use drover_keys::{End, GroupId, Interval, JobEpoch, JobId};
-    use drover_mvcc::RowSum;
+    use drover_mvcc::RowChecksum;
     use proptest::prelude::*;
 
     use super::*;
@@ -133,7 +133,7 @@ mod tests {
             safe_point: ts(n[4]),
             tracked_rows: n[5],
             tracked_bytes: n[0],
-            change: RowSum { hash: u128::from(n[1]) << 64 | u128::from(n[2]), rows: n[3] },
+            change: RowChecksum { hash: u128::from(n[1]) << 64 | u128::from(n[2]), rows: n[3] },
             fence: fences[(n[4] % 4) as usize],
             fenced_in: JobEpoch(n[5]),
             fenced_at: n[0],
@@ -154,7 +154,7 @@ mod tests {
             versions: stream(n[5]),
             records: stream(n[0]),
             tracked: n[1],
-            sum: RowSum { hash: u128::from(n[2]), rows: n[3] },
+            sum: RowChecksum { hash: u128::from(n[2]), rows: n[3] },
             bytes: n[4],
             highest: ts(n[5]),
             phase: phases[(n[0] % 3) as usize],

@@ -3,7 +3,7 @@
 
 use drover_guards::{self as guards, Guard};
 use drover_keys::{CatalogVersion, Interval, JobEpoch, JobId, ShardId};
-use drover_mvcc::{RawRow, RowSum, Tracking};
+use drover_mvcc::{RawRow, RowChecksum, Tracking};
 
 use super::{
     Activation, Chunk, ChunkRefusal, Fence, ImportJob, ImportPhase, MoveRefusal, MoveStep, Released, SourceJob,
@@ -27,7 +27,7 @@ pub trait MovedRows {
     ///
     /// # Errors
     /// If the storage fails.
-    fn import(&mut self, shard: ShardId, row: &RawRow, is_new: bool) -> Result<RowSum, Self::Error>;
+    fn import(&mut self, shard: ShardId, row: &RawRow, is_new: bool) -> Result<RowChecksum, Self::Error>;
 
     /// Whether a transaction holds a lock in an interval of a shard.
     ///

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use drover_keys::{GroupId, JobId};
-use drover_mvcc::{CopyMarks, ExportBudget, RowKind, RowSum};
+use drover_mvcc::{CopyMarks, ExportBudget, RowChecksum, RowKind};
 
 use super::Chunk;
 
@@ -41,7 +41,7 @@ pub struct Exported {
     /// True if no rows remained at the time of the export.
     pub done: bool,
     /// The change in the range's checksum between the arming of the tracker and the export.
-    pub change: RowSum,
+    pub change: RowChecksum,
     /// The number of rows tracked at the time of the export.
     pub listed: u64,
 }

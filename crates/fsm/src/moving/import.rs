@@ -4,7 +4,7 @@ use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_keys::{GroupId, Interval, JobEpoch, JobId, ShardId};
-use drover_mvcc::{BadRow, RawRow, RowKind, RowSum};
+use drover_mvcc::{BadRow, RawRow, RowChecksum, RowKind};
 
 use super::step::{Chunk, ChunkRows};
 use super::{MoveRefusal, advance_epoch};
@@ -80,7 +80,7 @@ pub struct ImportJob {
     /// The number of the next source tracker entry to copy.
     pub tracked: u64,
     /// The checksum of the imported rows.
-    pub sum: RowSum,
+    pub sum: RowChecksum,
     /// The total bytes of rows received, including rows that replaced others.
     pub bytes: u64,
     /// The highest commit timestamp among the imported rows.
@@ -128,7 +128,7 @@ impl ImportJob {
             versions: Stream::default(),
             records: Stream::default(),
             tracked: 0,
-            sum: RowSum::default(),
+            sum: RowChecksum::default(),
             bytes: 0,
             highest: Timestamp::ZERO,
             phase: ImportPhase::Open,
@@ -202,7 +202,7 @@ impl ImportJob {
 
     /// Closes the import if its checksum equals `expected`, and marks it unusable otherwise. Returns whether the
     /// checksums match.
-    pub(crate) fn close(&mut self, expected: RowSum) -> bool {
+    pub(crate) fn close(&mut self, expected: RowChecksum) -> bool {
         let equal = self.sum == expected || !guards::on(Guard::CopyIsEqual);
         if !equal {
             // The job restarts the copy by itself, so this is the only report of the mismatch.
@@ -245,7 +245,7 @@ pub(crate) mod tests {
     #[test]
     fn h14_a_chunk_is_accepted_only_if_it_continues_its_stream() {
         use RowKind::{Record, Version};
-        let closing = |chunk: Chunk| Chunk { close: Some(RowSum::default()), ..chunk };
+        let closing = |chunk: Chunk| Chunk { close: Some(RowChecksum::default()), ..chunk };
         let other = |chunk: Chunk| Chunk { armed_at: 11, ..chunk };
         let all = || vec![copied(Version, "", "", true), copied(Record, "", "", true)];
         let table = [
@@ -302,7 +302,7 @@ pub(crate) mod tests {
 
     #[test]
     fn a_later_epoch_reopens_a_closed_import_but_not_a_mismatched_one() {
-        let sum = |rows| RowSum { hash: 7, rows };
+        let sum = |rows| RowChecksum { hash: 7, rows };
         let whole = Stream { cursor: Bytes::new(), done: true };
         let mut job = ImportJob { versions: whole.clone(), records: whole, sum: sum(3), ..import(1) };
         assert!(job.close(sum(3)));

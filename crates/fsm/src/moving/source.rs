@@ -3,7 +3,7 @@
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_keys::{GroupId, Interval, JobEpoch, JobId, ShardId};
-use drover_mvcc::{RowSum, Tracking};
+use drover_mvcc::{RowChecksum, Tracking};
 
 use super::{MoveRefusal, advance_epoch};
 
@@ -54,7 +54,7 @@ pub struct SourceJob {
     /// The total size of the tracked rows, as written.
     pub tracked_bytes: u64,
     /// The checksum of the rows written since arming, minus that of the rows they replaced.
-    pub change: RowSum,
+    pub change: RowChecksum,
     /// The current fence level.
     pub fence: Fence,
     /// The epoch that set the fence.
@@ -79,7 +79,7 @@ impl SourceJob {
             safe_point: Timestamp::ZERO,
             tracked_rows: 0,
             tracked_bytes: 0,
-            change: RowSum::default(),
+            change: RowChecksum::default(),
             fence: Fence::Open,
             fenced_in: JobEpoch(0),
             fenced_at: 0,

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, GroupId, Interval, RouteId, ShardId};
-use drover_mvcc::{RawRow, RowKind, RowSum};
+use drover_mvcc::{RawRow, RowChecksum, RowKind};
 
 /// One step of a move. Every step is safe to repeat.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -56,7 +56,7 @@ pub struct Chunk {
     /// The chunk's rows.
     pub rows: ChunkRows,
     /// Set on the final chunk: the expected checksum of the complete copy.
-    pub close: Option<RowSum>,
+    pub close: Option<RowChecksum>,
 }
 
 /// A chunk's rows and their position in the stream.

@@ -7,7 +7,7 @@ use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, End, Interval, LogicalKey};
 use drover_kv::{Mutation, TxnCommit, TxnId, TxnRef, WriteKind};
-use drover_mvcc::{RecordKind, RecordPlace, RecordRow};
+use drover_mvcc::{RecordKind, RecordPosition, RecordRow};
 
 use super::page::value_bytes;
 use super::{Admitted, MAX_LISTED_KEY_BYTES};
@@ -47,7 +47,7 @@ pub struct ExpiredRecords {
     /// The record names, in key order.
     pub names: Vec<RecordName>,
     /// The position to resume from, or `None` if the scan is complete.
-    pub resume: Option<RecordPlace>,
+    pub resume: Option<RecordPosition>,
 }
 
 /// A committed transaction that may have unresolved locks in other groups.
@@ -73,7 +73,7 @@ pub struct ExpiredTxnRecords {
     /// Transactions whose locks must be resolved before their records can be removed.
     pub unsettled: Vec<UnsettledTxn>,
     /// The position to resume from, or `None` if the scan is complete.
-    pub resume: Option<RecordPlace>,
+    pub resume: Option<RecordPosition>,
 }
 
 impl FsmHandle {
@@ -196,7 +196,7 @@ impl FsmHandle {
     /// If the store fails or a record cannot be read.
     pub fn expired_records(
         &self,
-        from: Option<&RecordPlace>,
+        from: Option<&RecordPosition>,
         horizon: Timestamp,
         max_scanned: u64,
     ) -> Result<ExpiredRecords, ReadError> {
@@ -220,7 +220,7 @@ impl FsmHandle {
     /// If the store fails or a record cannot be read.
     pub fn expired_txn_records(
         &self,
-        from: Option<&RecordPlace>,
+        from: Option<&RecordPosition>,
         horizon: Timestamp,
         max_scanned: u64,
     ) -> Result<ExpiredTxnRecords, ReadError> {
@@ -267,10 +267,10 @@ impl FsmHandle {
     /// removed.
     fn each_record(
         &self,
-        from: Option<&RecordPlace>,
+        from: Option<&RecordPosition>,
         max_scanned: u64,
         visit: &mut dyn FnMut(RecordRow, bool) -> Result<(), ApplyError>,
-    ) -> Result<Option<RecordPlace>, ReadError> {
+    ) -> Result<Option<RecordPosition>, ReadError> {
         let view = self.view();
         let rest = match from {
             Some(from) => {
@@ -285,7 +285,7 @@ impl FsmHandle {
             let from = from.filter(|from| part.contains(&from.route_key));
             view.snapshot.scan_records(owned.shard, &part, from, &mut |row| {
                 if scanned >= max_scanned.max(1) || key_bytes >= MAX_LISTED_KEY_BYTES {
-                    resume = Some(row.place());
+                    resume = Some(row.position());
                     return ControlFlow::Break(());
                 }
                 scanned += 1;

@@ -7,11 +7,13 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drover_catalog::job::BaseSum;
+use drover_catalog::job::BaseChecksum;
 use drover_hlc::Timestamp;
 use drover_keys::JobId;
 use drover_kv::{Error, Reason};
-use drover_mvcc::{CopyMarks, ExportBudget, MetaKey, Portion, RowKind, RowSum, StoreSnapshot, Summing, TrackedPortion};
+use drover_mvcc::{
+    ChecksumScan, CopyMarks, ExportBudget, ExportChunk, MetaKey, RowChecksum, RowKind, StoreSnapshot, TrackedChunk,
+};
 
 use crate::codec::state;
 use crate::codec::txn::Lock;
@@ -101,11 +103,11 @@ impl MoveView {
         let SourceJob { change, tracked_rows: listed, .. } = *self.armed(job, armed_at)?;
         let (rows, done) = match &request.rows {
             ExportRows::Copied { kind, after } => {
-                let Portion { rows, cursor, done } = self.export(job, armed_at, *kind, after, budget)?;
+                let ExportChunk { rows, cursor, done } = self.export(job, armed_at, *kind, after, budget)?;
                 (ChunkRows::Copied { kind: *kind, from: after.clone(), to: cursor, done, rows }, done)
             }
             ExportRows::Tracked { from, sealed_at, marks } => {
-                let TrackedPortion { rows, next, done } =
+                let TrackedChunk { rows, next, done } =
                     self.export_tracked(job, armed_at, *from, *sealed_at, marks, budget)?;
                 (ChunkRows::Tracked { from: *from, to: next, rows }, done)
             }
@@ -134,7 +136,7 @@ impl MoveView {
         kind: RowKind,
         after: &[u8],
         budget: ExportBudget,
-    ) -> Result<Portion, ReadError> {
+    ) -> Result<ExportChunk, ReadError> {
         let SourceJob { shard, interval, safe_point, .. } = self.armed(job, armed_at)?;
         Ok(self.snapshot.export(kind, *shard, interval, *safe_point, after, budget)?)
     }
@@ -153,7 +155,7 @@ impl MoveView {
         sealed_at: Option<u64>,
         marks: &CopyMarks,
         budget: ExportBudget,
-    ) -> Result<TrackedPortion, ReadError> {
+    ) -> Result<TrackedChunk, ReadError> {
         let source = self.armed(job, armed_at)?;
         if let Some(at) = sealed_at.filter(|at| !source.is_sealed_at(*at)) {
             let message = format!("job {job} is not sealed at log index {at} on this replica (not yet, or no longer)");
@@ -166,14 +168,14 @@ impl MoveView {
     ///
     /// # Errors
     /// [`Reason::FailedPrecondition`] if this replica has not armed the job at `armed_at`.
-    pub fn start_checksum(&self, job: JobId, armed_at: u64) -> Result<Summing, ReadError> {
+    pub fn start_checksum(&self, job: JobId, armed_at: u64) -> Result<ChecksumScan, ReadError> {
         let SourceJob { shard, interval, safe_point, .. } = self.armed(job, armed_at)?;
-        Ok(Summing::new(*shard, interval, *safe_point))
+        Ok(ChecksumScan::new(*shard, interval, *safe_point))
     }
 
     // Name in release 0.2.
     #[doc(hidden)]
-    pub fn summing(&self, job: JobId, armed_at: u64) -> Result<Summing, ReadError> {
+    pub fn summing(&self, job: JobId, armed_at: u64) -> Result<ChecksumScan, ReadError> {
         self.start_checksum(job, armed_at)
     }
 
@@ -186,15 +188,15 @@ impl MoveView {
         &self,
         job: JobId,
         armed_at: u64,
-        summing: &mut Summing,
+        summing: &mut ChecksumScan,
         bytes: usize,
-    ) -> Result<Option<BaseSum>, ReadError> {
+    ) -> Result<Option<BaseChecksum>, ReadError> {
         let change = self.armed(job, armed_at)?.change;
-        let base = |sum: RowSum| {
-            let RowSum { hash, rows } = sum.minus(change);
-            BaseSum { armed_at, hash, rows }
+        let base = |sum: RowChecksum| {
+            let RowChecksum { hash, rows } = sum.minus(change);
+            BaseChecksum { armed_at, hash, rows }
         };
-        Ok(self.snapshot.sum_on(summing, bytes)?.map(base))
+        Ok(self.snapshot.advance_checksum(summing, bytes)?.map(base))
     }
 
     // Name in release 0.2.
@@ -203,9 +205,9 @@ impl MoveView {
         &self,
         job: JobId,
         armed_at: u64,
-        summing: &mut Summing,
+        summing: &mut ChecksumScan,
         bytes: usize,
-    ) -> Result<Option<BaseSum>, ReadError> {
+    ) -> Result<Option<BaseChecksum>, ReadError> {
         self.base_checksum(job, armed_at, summing, bytes)
     }
 

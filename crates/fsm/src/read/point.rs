@@ -99,7 +99,7 @@ impl FsmHandle {
             admitted.key_unlocked(&logical, Some(at))?;
             let version = live(view.snapshot.visible(admitted.owned[0].shard, &logical, at)?, at);
             bytes += version.as_ref().map_or(0, |version| version.value.len().max(VERSION_BYTES));
-            limits.check_answer(bytes).map_err(ReadError::Failed)?;
+            limits.check_response(bytes).map_err(ReadError::Failed)?;
             versions.push(version);
         }
         for interval in &intervals {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use drover_fsm::{
-    At, Bounded, Command, DeleteBounds, ReadError, ReadOutcome, RecordName, RecordPlace, SCAN_BUDGET_ROWS,
+    At, Bounded, Command, DeleteBounds, ReadError, ReadOutcome, RecordName, RecordPosition, SCAN_BUDGET_ROWS,
     VERSION_BYTES, ValidationLimits,
 };
 use drover_keys::{CatalogVersion, End, Interval};
@@ -313,7 +313,7 @@ async fn expired_records_are_listed_up_to_a_limit() {
         once(13, settle("n"), "d", 100),
     ])
     .await;
-    let list = |from: Option<&RecordPlace>, horizon, scanned| {
+    let list = |from: Option<&RecordPosition>, horizon, scanned| {
         machine.handle.expired_records(from, ts(horizon), scanned).unwrap()
     };
     let name = |route, id| RecordName { route_key: key(route), idempotency_key: key(id) };

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drover_catalog::job::{BaseSum, JobEvent};
+use drover_catalog::job::{BaseChecksum, JobEvent};
 use drover_catalog::{CatalogCommandKind, RequestId};
 use drover_coordinator::{Coordinator, GroupDirectory, Repeat};
 use drover_fsm::moving::{ExportRequest, Exported, ImportJob, MoveFacts};
 use drover_fsm::{
-    MoveCommand, MoveCrash, decode_exported, decode_import_answer, decode_move_facts, encode_export,
+    MoveCommand, MoveCrash, decode_exported, decode_import_response, decode_move_facts, encode_export,
     encode_import_request, encode_move_command,
 };
 use drover_guards::Moment;
@@ -19,7 +19,7 @@ use drover_kv::{Error, Reason};
 use drover_raftgroup::reached;
 use drover_transport::{NodeService, PeerPool};
 use drover_wire::proto::v1::{ImportRangeVersionsRequest, ImportRangeVersionsResponse};
-use drover_wire::{GroupAnswer, GroupOp};
+use drover_wire::{GroupOp, GroupReply};
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, FuturesUnordered};
 use futures::{StreamExt, TryStreamExt};
@@ -78,7 +78,7 @@ impl Cluster {
     /// Reads a group's current replicated state for `job`.
     pub(crate) async fn observe(&self, group: GroupId, job: JobId, deadline: Instant) -> Result<MoveFacts, Error> {
         match self.call(group, GroupOp::ObserveMove { job }, Repeat::Read, deadline).await? {
-            GroupAnswer::MoveFacts(facts) => decode_move_facts(facts),
+            GroupReply::MoveFacts(facts) => decode_move_facts(facts),
             other => Err(unexpected_response(&other)),
         }
     }
@@ -91,7 +91,7 @@ impl Cluster {
         let answer = self.call(group, op, Repeat::Recognised, deadline).await?;
         reached(crash.point(Moment::Answered)).await;
         match answer {
-            GroupAnswer::Moved(changed) => Ok(changed),
+            GroupReply::Moved(changed) => Ok(changed),
             other => Err(unexpected_response(&other)),
         }
     }
@@ -118,7 +118,7 @@ impl Cluster {
     /// Estimates the size of a range's rows in a group's store, in bytes.
     pub(crate) async fn size(&self, group: GroupId, interval: &Interval, deadline: Instant) -> Result<u64, Error> {
         match self.call(group, GroupOp::Describe { intervals: vec![interval.clone()] }, Repeat::Read, deadline).await? {
-            GroupAnswer::Described(facts) => {
+            GroupReply::Described(facts) => {
                 Ok(facts.iter().map(|facts| facts.row_bytes.max(facts.approximate_bytes)).sum())
             }
             other => Err(unexpected_response(&other)),
@@ -162,14 +162,14 @@ impl Cluster {
         job: JobId,
         armed_at: u64,
         deadline: Instant,
-    ) -> Result<BaseSum, Error> {
+    ) -> Result<BaseChecksum, Error> {
         let mut last = no_replica(group);
         for node in self.reachable_first(group, Prefer::Followers, &Lag::new()) {
             let op = GroupOp::SumRange { job, armed_at };
             let tried: BoxFuture<'_, _> =
                 Box::pin(self.parts.coordinator.dispatcher().call_one(node, group, op, deadline));
             match tried.await {
-                Ok(GroupAnswer::RangeSum(checksum)) => return Ok(checksum),
+                Ok(GroupReply::RangeSum(checksum)) => return Ok(checksum),
                 Ok(other) => return Err(unexpected_response(&other)),
                 Err(failure) => last = failure.into_error(),
             }
@@ -274,7 +274,7 @@ impl Cluster {
                         self.parts.coordinator.dispatcher().answered_as_leader(group, node);
                     }
                     reached(crash.point(Moment::Answered)).await;
-                    return decode_import_answer(import);
+                    return decode_import_response(import);
                 }
                 Err(error) if error.is_transient() && !error.is_unknown() && Instant::now() < deadline => {
                     hint = error.leader_hint.filter(|leader| *leader != node && tried < 2 * replicas.len());
@@ -325,7 +325,7 @@ impl Cluster {
         }
     }
 
-    async fn call(&self, group: GroupId, op: GroupOp, repeat: Repeat, deadline: Instant) -> Result<GroupAnswer, Error> {
+    async fn call(&self, group: GroupId, op: GroupOp, repeat: Repeat, deadline: Instant) -> Result<GroupReply, Error> {
         // Boxed, like all calls in this file: the nested borrows are too deep for a spawned task's type.
         let called: BoxFuture<'_, _> = Box::pin(self.parts.coordinator.dispatcher().call(group, op, repeat, deadline));
         called.await
@@ -373,7 +373,7 @@ fn no_replica(group: GroupId) -> Error {
     Error::definite(Reason::UnknownGroup, format!("no node is known to hold group {group}; nothing happened"))
 }
 
-fn unexpected_response(answer: &GroupAnswer) -> Error {
+fn unexpected_response(answer: &GroupReply) -> Error {
     Error::unknown(Reason::Internal, format!("unexpected response to a move step: {answer:?}"))
 }
 

@@ -6,9 +6,9 @@ use std::sync::Mutex;
 use drover_catalog::{Route, RouteMap, RouteState};
 use drover_coordinator::{CoordinatorOptions, Dispatcher, RouteCache};
 use drover_fsm::moving::{Chunk, ChunkRows, ExportRows, MoveStep};
-use drover_fsm::{encode_exported, encode_import_answer, encode_move_facts};
+use drover_fsm::{encode_exported, encode_import_response, encode_move_facts};
 use drover_keys::{CatalogVersion, ClusterId, ReplicaId, RouteId, ShardId, StoreId};
-use drover_mvcc::{ExportBudget, RowSum};
+use drover_mvcc::{ExportBudget, RowChecksum};
 use drover_raftgroup::TimestampSource;
 use drover_transport::{InternalServer, LeaseTerms, PeerIdentities, PeerOptions, RaftEndpoint, Tuning, server_builder};
 use drover_wire::proto::v1;
@@ -64,7 +64,7 @@ impl NodeService for Peer {
     async fn group_call(&self, request: v1::GroupRequest) -> v1::GroupResponse {
         let call = decode_group_request(request).unwrap();
         assert!(matches!(call.op, GroupOp::ObserveMove { job: JOB }), "{:?}", call.op);
-        encode_group_response(self.answer(GroupAnswer::MoveFacts(encode_move_facts(&MoveFacts::default()))))
+        encode_group_response(self.answer(GroupReply::MoveFacts(encode_move_facts(&MoveFacts::default()))))
     }
 
     async fn timestamps(&self, _: u32, _: bool) -> Result<Timestamp, Error> {
@@ -83,7 +83,7 @@ impl NodeService for Peer {
         }
         let (nodes, rows) = (Arc::clone(&self.nodes), ChunkRows::Tracked { from: 0, to: 0, rows: Vec::new() });
         let chunk = Chunk { armed_at: self.node.0, rows, close: None };
-        let exported = encode_exported(&Exported { chunk, done: true, change: RowSum::default(), listed: 0 });
+        let exported = encode_exported(&Exported { chunk, done: true, change: RowChecksum::default(), listed: 0 });
         let once_hedged = async move {
             nodes.hedged.notified().await;
             Ok(exported)
@@ -92,7 +92,8 @@ impl NodeService for Peer {
     }
 
     async fn import(&self, request: v1::ImportRangeVersionsRequest) -> Result<v1::ImportRangeVersionsResponse, Error> {
-        let import = encode_import_answer(&ImportJob::begun(JOB, JobEpoch(1), Interval::all(), ShardId(9), GroupId(2)));
+        let import =
+            encode_import_response(&ImportJob::begun(JOB, JobEpoch(1), Interval::all(), ShardId(9), GroupId(2)));
         if request.pass_on {
             self.nodes.passes_on.lock().unwrap().push(self.node.0);
             return Ok(import);

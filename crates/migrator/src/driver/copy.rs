@@ -8,7 +8,7 @@ use drover_catalog::Catalog;
 use drover_catalog::job::{JobPhase, SplitJob};
 use drover_fsm::moving::ImportJob;
 use drover_kv::{Error, Reason};
-use drover_mvcc::{RowKind, RowSum};
+use drover_mvcc::{RowChecksum, RowKind};
 use drover_transport::RateLimit;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -94,7 +94,7 @@ impl Driver {
         let rows = remaining_rows(import, kind, close.then_some(source.job.sealed_at), &state.marks.1);
         let base = job.base.ok_or_else(|| missing_state(job));
         let close = match close {
-            true => Some(base.map(|base| RowSum { hash: base.hash, rows: base.rows })?),
+            true => Some(base.map(|base| RowChecksum { hash: base.hash, rows: base.rows })?),
             false => None,
         };
         let size = state.size.unwrap_or(0);

@@ -10,7 +10,7 @@ use drover_guards::{InjectedBug, is_injected};
 use drover_hlc::Timestamp;
 use drover_keys::JobEpoch;
 use drover_kv::Error;
-use drover_mvcc::RowSum;
+use drover_mvcc::RowChecksum;
 
 use super::{Driver, STEP_TIMEOUT, missing_state};
 use crate::observation::Observation;
@@ -57,7 +57,7 @@ impl Driver {
                     .and_then(|facts| facts.import.as_ref())
                     .ok_or_else(|| missing_state(job))?;
                 let rows = ChunkRows::Tracked { from: import.tracked, to: import.tracked, rows: Vec::new() };
-                let chunk = Chunk { armed_at: import.armed_at, rows, close: Some(RowSum::default()) };
+                let chunk = Chunk { armed_at: import.armed_at, rows, close: Some(RowChecksum::default()) };
                 let command = MoveCommand { job: job.id, epoch: job.epoch, step: MoveStep::ImportChunk(chunk) };
                 self.cluster.import(job.target, &command, Instant::now() + STEP_TIMEOUT).await.map(drop)
             }

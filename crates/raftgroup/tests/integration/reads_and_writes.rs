@@ -5,9 +5,7 @@ use std::time::{Duration, Instant};
 use drover_fsm::Command;
 use drover_hlc::Timestamp;
 use drover_keys::Interval;
-use drover_kv::{
-    Expectation, Outcome, ReadAnswer, ReadOp, Reason, ScanLimits, ScanRequest, Update, WriteKind, WriteOp,
-};
+use drover_kv::{Expectation, Outcome, ReadOp, ReadReply, Reason, ScanLimits, ScanRequest, Update, WriteKind, WriteOp};
 use drover_raftgroup::Leadership;
 use futures::FutureExt;
 use openraft::impls::leader_id_std::LeaderId;
@@ -112,14 +110,14 @@ async fn a_scan_waits_for_pending_writes_of_its_interval_only() {
     assert!(write.as_mut().now_or_never().is_none());
     fixture.script.wait_for_request(requests).await;
     let left = Interval::new("a", drover_keys::End::Key("m".into())).unwrap();
-    let ReadAnswer::Scan(page) = fixture.group.read(scan(left), observed(), soon()).await.unwrap() else { panic!() };
+    let ReadReply::Scan(page) = fixture.group.read(scan(left), observed(), soon()).await.unwrap() else { panic!() };
     assert_eq!(page.count, 1);
     let mut whole = Box::pin(fixture.group.read(scan(Interval::all()), observed(), soon()));
     assert!(waits(&fixture, &mut whole, "b").await);
     fixture.script.release();
     let (written, page) = tokio::join!(write, whole);
     written.unwrap();
-    let ReadAnswer::Scan(page) = page.unwrap() else { panic!() };
+    let ReadReply::Scan(page) = page.unwrap() else { panic!() };
     assert_eq!(page.count, 2);
     fixture.close().await;
 }
@@ -213,7 +211,7 @@ async fn concurrent_writes_share_entries_and_get_their_own_responses() {
     unique.dedup();
     assert_eq!(unique.len(), 500);
     for (key, stamp) in keys.iter().zip(stamps) {
-        let ReadAnswer::LatestCommitTs(found) =
+        let ReadReply::LatestCommitTs(found) =
             fixture.group.read(ReadOp::LatestCommitTs { key: key.clone().into() }, observed(), soon()).await.unwrap()
         else {
             panic!()

@@ -6,7 +6,7 @@ use drover_fsm::{Command, TimedWrite, ValidationLimits};
 use drover_hlc::{PhysicalMs, Timestamp};
 use drover_keys::{End, Interval};
 use drover_kv::{
-    Attempt, Error, Mutation, Outcome, ReadAnswer, ReadOp, ReadSet, Reason, RefreshRequest, TxnCommit, TxnId, TxnRef,
+    Attempt, Error, Mutation, Outcome, ReadOp, ReadReply, ReadSet, Reason, RefreshRequest, TxnCommit, TxnId, TxnRef,
     TxnWrite, Update, WriteKind,
 };
 use drover_raftgroup::GroupOptions;
@@ -55,7 +55,7 @@ async fn h28_a_refresh_waits_for_a_write_that_may_come_below_the_commit_timestam
     let mut refreshed = Box::pin(fixture.group.read(ReadOp::Refresh(refresh), observed(), soon()));
     assert!(waits(&fixture, &mut refreshed, "b").await);
     fixture.script.release();
-    let (written, refreshed): (_, Result<ReadAnswer, Error>) = tokio::join!(write, refreshed);
+    let (written, refreshed): (_, Result<ReadReply, Error>) = tokio::join!(write, refreshed);
     assert!(written.unwrap() < commit_ts);
     assert_eq!(reason(&refreshed.unwrap_err()), (Reason::TxnConflict, false));
     fixture.close().await;
@@ -136,7 +136,7 @@ async fn consecutive_commits_of_one_group_do_not_wait_for_each_others_fsync() {
     assert!(first.as_mut().now_or_never().is_none());
     logged_up_to(&fixture, last + 1).await;
     // The first entry is blocked before its fsync.
-    let passed = gate.stands().await;
+    let passed = gate.wait_for_batch().await;
     let requests = fixture.script.requests();
     let mut second = Box::pin(committed(&fixture, commit(2, start_ts, &["b"], &["c"])));
     assert!(second.as_mut().now_or_never().is_none());

@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     fn job(phase: JobPhase, paused: bool) -> SplitJob {
-        let begun = SplitJob::begun(NewJob {
+        let begun = SplitJob::new(NewJob {
             id: JobId(5),
             interval: Interval::all(),
             from_route: RouteId(1),

@@ -165,7 +165,7 @@ async fn run_node(
         .map_err(|source| NodeError::Io { what: "cannot measure the free space of the data directory", source })?;
     let data = Arc::new(data);
     // A simulated log has no directory.
-    let found = if is_simulated() { LogDir::Unused } else { NodeLog::look(&data.raftlog())? };
+    let found = if is_simulated() { LogDir::Unused } else { NodeLog::inspect(&data.raftlog())? };
     data.expect_log(found)?;
     // Open the log first, so that replica records always imply that a log exists.
     let log = Arc::new(open_raftlog(&config, &data, open_log).await?);
@@ -182,7 +182,7 @@ async fn run_node(
     for node in &config.bootstrap.nodes {
         peers.set_address(node.id, node.grpc.as_str());
         // The catalog takes precedence, but the local copy may predate an address change of all nodes.
-        peers.also_at(node.id, node.grpc.as_str());
+        peers.add_fallback_address(node.id, node.grpc.as_str());
     }
     let keep = Duration::from_millis(peers.options().tuning.snapshot_keep_ms);
     leftovers::expire(&data.snapshots(), keep, stop.clone());

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use drover_coordinator::{GroupDirectory, RouteCache, is_misrouted};
-use drover_fsm::{decode_catalog_command, decode_export, decode_import_request, encode_exported, encode_import_answer};
+use drover_fsm::{
+    decode_catalog_command, decode_export, decode_import_request, encode_exported, encode_import_response,
+};
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, GroupId, NodeId, ReplicaId};
 use drover_kv::{Error, Reason, WriteKind};
@@ -197,7 +199,7 @@ impl NodeService for PeerService {
         }
         let group = self.directory.serving(GroupId(request.group_id))?;
         let import = group.import(decode_import_request(request)?, deadline).await?;
-        Ok(encode_import_answer(&import))
+        Ok(encode_import_response(&import))
     }
 
     fn snapshot_staging_dir(&self, group: GroupId) -> PathBuf {
@@ -216,7 +218,7 @@ fn space_use(op: &GroupOp) -> SpaceUse {
             _ => SpaceUse::Room,
         },
         GroupOp::Catalog { command } => match decode_catalog_command(command.clone()) {
-            Ok(command) if !command.kind.is_upkeep() => SpaceUse::Room,
+            Ok(command) if !command.kind.is_allowed_on_full_disk() => SpaceUse::Room,
             Ok(_) | Err(_) => SpaceUse::Nothing,
         },
         // Let running moves finish: their steps need almost no space and free more than they use.

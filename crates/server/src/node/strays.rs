@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use drover_fsm::{FsmHandle, Kept};
+use drover_fsm::{ExpectedContents, FsmHandle};
 use drover_keys::GroupId;
 use parking_lot::Mutex;
 
@@ -20,13 +20,13 @@ pub struct Strays {
 /// The scan result of one store.
 struct Scan {
     /// The store's expected contents at the time of the scan.
-    kept: Kept,
+    kept: ExpectedContents,
     at: Instant,
     strays: u64,
 }
 
 impl Scan {
-    fn is_fresh(&self, kept: &Kept, now: Instant) -> bool {
+    fn is_fresh(&self, kept: &ExpectedContents, now: Instant) -> bool {
         self.kept == *kept && now.saturating_duration_since(self.at) < CACHE_TTL
     }
 }
@@ -36,7 +36,7 @@ impl Strays {
     pub fn of(&self, group: GroupId, fsm: &FsmHandle) -> Option<u64> {
         let mut found = self.found.lock();
         if let Some(found) = found.get(&group)
-            && found.is_fresh(&fsm.kept(), Instant::now())
+            && found.is_fresh(&fsm.expected_contents(), Instant::now())
         {
             return Some(found.strays);
         }
@@ -65,9 +65,9 @@ mod tests {
     fn a_cached_scan_expires_with_time_or_when_ranges_change() {
         let owned = |end: &'static str| {
             let interval = Interval::new("a", End::Key(end.into())).unwrap();
-            Kept { intervals: vec![(ShardId(1), interval)], lists: Vec::new() }
+            ExpectedContents { intervals: vec![(ShardId(1), interval)], lists: Vec::new() }
         };
-        let listed = Kept { lists: vec![(ShardId(1), JobId(7))], ..owned("m") };
+        let listed = ExpectedContents { lists: vec![(ShardId(1), JobId(7))], ..owned("m") };
         let now = Instant::now();
         let found = Scan { kept: owned("m"), at: now, strays: 0 };
         let table = [

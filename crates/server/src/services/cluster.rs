@@ -8,7 +8,7 @@ use drover_kv::{Error, Reason};
 use drover_transport::PeerPool;
 use drover_wire::proto::v1::cluster_client::ClusterClient;
 use drover_wire::proto::v1::{self, cluster_server::Cluster};
-use drover_wire::{GroupAnswer, GroupDigest, GroupOp, encode_topology, error_to_status, status_to_error};
+use drover_wire::{GroupDigest, GroupOp, GroupReply, encode_topology, error_to_status, status_to_error};
 use futures::stream::BoxStream;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
@@ -112,9 +112,9 @@ fn timeout(timeout_ms: u32) -> Duration {
     if timeout_ms == 0 { DEFAULT_TIMEOUT } else { Duration::from_millis(u64::from(timeout_ms)) }
 }
 
-fn replica_digest(node: NodeId, result: Result<GroupAnswer, Failure>) -> v1::ReplicaDigest {
+fn replica_digest(node: NodeId, result: Result<GroupReply, Failure>) -> v1::ReplicaDigest {
     let error = match result {
-        Ok(GroupAnswer::Digest(GroupDigest { digest, rows, .. })) => {
+        Ok(GroupReply::Digest(GroupDigest { digest, rows, .. })) => {
             let digest = digest.to_be_bytes().to_vec().into();
             return v1::ReplicaDigest { node_id: node.0, digest, rows, error: String::new() };
         }

@@ -14,7 +14,7 @@ use drover_kv::{Error, Reason};
 use drover_wire::proto::v1::distribution_server::Distribution;
 use drover_wire::proto::v1::{self, route_event::Event};
 use drover_wire::{
-    GroupAnswer, GroupOp, OwnershipFacts, RangeFacts, decode_key_range, encode_route, encode_route_delta,
+    GroupOp, GroupReply, OwnershipFacts, RangeFacts, decode_key_range, encode_route, encode_route_delta,
     error_to_status,
 };
 use futures::Stream;
@@ -183,7 +183,7 @@ pub(super) async fn describe(
     let count = intervals.len();
     let dispatcher = front.coordinator().dispatcher();
     match dispatcher.call(group, GroupOp::Describe { intervals }, Repeat::Read, deadline).await? {
-        GroupAnswer::Described(facts) if facts.len() == count => Ok(facts),
+        GroupReply::Described(facts) if facts.len() == count => Ok(facts),
         other => Err(Error::definite(Reason::Internal, format!("unexpected response from the group: {other:?}"))),
     }
 }

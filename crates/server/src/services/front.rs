@@ -149,7 +149,7 @@ impl Front {
         kind: CatalogCommandKind,
         deadline: Instant,
     ) -> Result<CatalogReply, Error> {
-        match kind.is_upkeep() {
+        match kind.is_allowed_on_full_disk() {
             true => self.may_settle()?,
             false => self.may_write()?,
         }

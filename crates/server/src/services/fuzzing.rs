@@ -191,7 +191,7 @@ pub(crate) fn unary_requests() -> Vec<Vec<u8>> {
     let options = || Some(v1::Options { idempotency_key: "id".into(), not_after: 1 << 40, ..v1::Options::default() });
     let range = || Some(v1::KeyRange { start: "a".into(), end: Some("b".into()) });
     let id = || Bytes::from_static(&[7; 16]);
-    let (key, actor, cluster_id) = (|| Bytes::from_static(b"k"), || "somebody".to_owned(), CLUSTER.to_string());
+    let (key, actor, cluster_id) = (|| Bytes::from_static(b"k"), || "operator".to_owned(), CLUSTER.to_string());
     let put = v1::PutUpdate { value: "v".into(), ttl_ms: 6 };
     let mutation = v1::Mutation { key: key(), update: Some(v1::mutation::Update::Put(put.clone())) };
     let requests: [Vec<u8>; 32] = [

@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     fn job(phase: JobPhase, source: u64, target: u64) -> SplitJob {
-        let begun = SplitJob::begun(NewJob {
+        let begun = SplitJob::new(NewJob {
             id: JobId(5),
             interval: Interval::all(),
             from_route: RouteId(1),

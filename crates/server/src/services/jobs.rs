@@ -90,7 +90,7 @@ impl Jobs {
         kind: CatalogCommandKind,
         deadline: Instant,
     ) -> Result<(CatalogReply, bool), Error> {
-        let evaluated = self.front.coordinator().judge_catalog(id, actor, kind, deadline).await?;
+        let evaluated = self.front.coordinator().dry_run_catalog(id, actor, kind, deadline).await?;
         if let (CatalogReply::Job(job), true) = &evaluated {
             let now = Instant::now();
             // Allow half of the time for an election, and keep the rest for responding to the client.
@@ -328,7 +328,7 @@ impl Jobs {
         let kind = CatalogCommandKind::JobEvent { job: JobId(request.job_id), epoch: None, event };
         if is_retry {
             // Free space may have shrunk since the job failed.
-            let evaluated = self.front.coordinator().judge_catalog(id, actor.clone(), kind.clone(), deadline).await?;
+            let evaluated = self.front.coordinator().dry_run_catalog(id, actor.clone(), kind.clone(), deadline).await?;
             if let (CatalogReply::Job(job), true) = evaluated {
                 let (spaces, left) = self.target_space(job.target, Some(job.id), deadline).await?;
                 check_space(job.target, left, &spaces)?;

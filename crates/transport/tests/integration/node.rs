@@ -182,7 +182,7 @@ impl TestNode {
         let request = v1::GroupRequest { group_id: GROUP.0, body, ..Default::default() };
         let response = self.pool.group_call(to, request, Instant::now() + Duration::from_secs(30)).await?;
         match drover_wire::decode_group_response(response)? {
-            drover_wire::GroupAnswer::Catalog(body) => Ok(body.len()),
+            drover_wire::GroupReply::Catalog(body) => Ok(body.len()),
             other => panic!("{other:?}"),
         }
     }

@@ -116,7 +116,12 @@ fn small_chunks() -> Tuning {
 #[tokio::test]
 async fn at_a_low_rate_a_snapshot_comes_in_small_chunks() {
     let slow = Tuning { snapshot_bytes_per_second: Some(2 << 20), snapshot_chunk_bytes: 8 << 20, ..tuning() };
-    let (a, b, recorder) = pair(Tuning { snapshot_stall_ms: 3_000, ..slow }).await;
+    // A whole chunk would take four seconds, which either side would treat as a stall.
+    let slow = Tuning { snapshot_stall_ms: 3_000, ..slow };
+    let a = TestNode::start_with(options(1, 1, 1, slow)).await;
+    let b = TestNode::start_with(options(2, 1, 2, Tuning { snapshot_stall_ms: 3_000, ..tuning() })).await;
+    let recorder = Arc::new(Recorder::new(Appends::Never));
+    b.set_group(GROUP, Arc::<Recorder>::clone(&recorder));
     let large = Files::from([1, 2].map(|n| (format!("{n}.sst"), vec![n; 8 << 20])));
     let mut network = network(&a, &b.address).await;
     send(&mut network, snapshot(a.dir.path(), "s", &large)).await.unwrap();

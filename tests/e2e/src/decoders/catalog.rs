@@ -39,7 +39,7 @@ pub(super) fn catalog_command_seeds() -> Vec<Vec<u8>> {
         CatalogCommandKind::Freeze,
     ];
     let encode = |kind| {
-        let (request_id, actor) = (RequestId([7; 16]), "somebody".to_owned());
+        let (request_id, actor) = (RequestId([7; 16]), "operator".to_owned());
         let command = CatalogCommand { request_id, actor, now: PhysicalMs::default(), kind };
         drover_fsm::encode_catalog_command(&command).expect("the seed is valid").to_vec()
     };

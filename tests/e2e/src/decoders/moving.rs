@@ -43,7 +43,7 @@ pub(super) fn job() -> SplitJob {
         target: GroupId(3),
         shard: ShardId(9),
         options: JobOptions::default(),
-        actor: "somebody".to_owned(),
+        actor: "operator".to_owned(),
         created: now,
         changed: now,
         starts: 1,

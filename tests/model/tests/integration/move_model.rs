@@ -87,7 +87,7 @@ fn a_move_away_and_back_is_safe() {
 
 #[test]
 fn abandoning_and_restarting_a_move_is_safe() {
-    check(scenario::ANEW);
+    check(scenario::SECOND_JOB);
 }
 
 #[test]

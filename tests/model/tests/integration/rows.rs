@@ -11,7 +11,7 @@ use drover_keys::{End, Interval, JobId, LogicalKey, ShardId};
 use drover_kv::{Attempt, TxnId, TxnRef, Update};
 use drover_model::rows::Rows;
 use drover_mvcc::{
-    Batch, CopyMarks, ExportBudget, GcRule, GcRules, GroupStore, RawRow, RecordKind, RowKind, RowSum, StoreEnv,
+    Batch, CopyMarks, ExportBudget, GcRule, GcRules, GroupStore, RawRow, RecordKind, RowChecksum, RowKind, StoreEnv,
     StoreEnvOptions, Stored, Tracking,
 };
 use proptest::prelude::*;
@@ -51,7 +51,7 @@ fn moving() -> Interval {
 }
 
 fn tracking() -> Tracking {
-    Tracking { job: JOB, shard: SHARD, interval: moving(), rows: 0, bytes: 0, change: RowSum::default() }
+    Tracking { job: JOB, shard: SHARD, interval: moving(), rows: 0, bytes: 0, change: RowChecksum::default() }
 }
 
 /// Exports a whole interval, one row at a time.
@@ -114,7 +114,7 @@ fn write(batch: &mut Batch<'_>, rows: &mut Rows, write: &Write) {
 fn compare(store: &Arc<GroupStore>, rows: &Rows, shard: ShardId, safe_point: Timestamp) {
     let snapshot = store.snapshot();
     for interval in [moving(), Interval::all()] {
-        assert_eq!(snapshot.sum(shard, &interval, safe_point).unwrap(), rows.sum(shard, &interval, safe_point));
+        assert_eq!(snapshot.checksum(shard, &interval, safe_point).unwrap(), rows.sum(shard, &interval, safe_point));
         let stored = all_of(|kind, after| {
             let chunk = snapshot.export(kind, shard, &interval, safe_point, after, ONE).unwrap();
             (chunk.rows, chunk.cursor, chunk.done)

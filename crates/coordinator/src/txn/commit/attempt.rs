@@ -7,7 +7,7 @@ use drover_guards::{self as guards, Guard, Moment, Place};
 use drover_hlc::Timestamp;
 use drover_kv::{Certainty, Error, Outcome, Reason, TxnCommit, TxnWrite};
 use drover_raftgroup::reached;
-use drover_wire::GroupAnswer;
+use drover_wire::GroupReply;
 
 use super::{CommitAttempt, Ended};
 use crate::coordinator::unexpected_response;
@@ -34,7 +34,7 @@ impl CommitAttempt<'_> {
             let dispatcher = self.coordinator.dispatcher();
             let call = dispatcher.call_routed(plan.primary, op.clone(), Repeat::Recognised, attempts, self.deadline);
             match call.await {
-                Ok(GroupAnswer::Written(Outcome::TxnCommitted { commit_ts })) => {
+                Ok(GroupReply::Written(Outcome::TxnCommitted { commit_ts })) => {
                     reached(crash.point(Moment::Answered)).await;
                     return Ok(commit_ts);
                 }

@@ -7,7 +7,7 @@ use drover_hlc::Timestamp;
 use drover_keys::CatalogVersion;
 use drover_kv::{Error, Outcome, TxnDecide, TxnWrite, WriteKind, WriteOp};
 use drover_raftgroup::reached;
-use drover_wire::{GroupAnswer, GroupOp};
+use drover_wire::{GroupOp, GroupReply};
 
 use super::CommitAttempt;
 use crate::coordinator::unexpected_response;
@@ -47,7 +47,7 @@ impl CommitAttempt<'_> {
             let op = GroupOp::Write(WriteOp { kind, observed_version: Some(version), idempotency: None });
             let dispatcher = self.coordinator.dispatcher();
             match dispatcher.call_routed(group, op, Repeat::Recognised, &mut attempts, self.deadline).await {
-                Ok(GroupAnswer::Written(Outcome::TxnCommitted { commit_ts })) => {
+                Ok(GroupReply::Written(Outcome::TxnCommitted { commit_ts })) => {
                     reached(crash.point(Moment::Answered)).await;
                     // This may be the result of an earlier decision under an older map. Keys that it left locked in
                     // other groups may now share the primary's group, and so be missing from `remote`.

@@ -8,7 +8,7 @@ use drover_hlc::Timestamp;
 use drover_keys::GroupId;
 use drover_kv::{Certainty, Error, LockInfo, Outcome, Reason, TxnHeartbeat, TxnPrepare, TxnWrite};
 use drover_raftgroup::reached;
-use drover_wire::GroupAnswer;
+use drover_wire::GroupReply;
 
 use super::{CommitAttempt, Ended, RESOLVE_TIMEOUT, lock_conflict};
 use crate::coordinator::unexpected_response;
@@ -89,13 +89,13 @@ impl CommitAttempt<'_> {
             }
         };
         match answer {
-            Ok(GroupAnswer::Written(Outcome::TxnLocked { changes_at, .. })) => {
+            Ok(GroupReply::Written(Outcome::TxnLocked { changes_at, .. })) => {
                 reached(crash.point(Moment::Answered)).await;
                 Ok(changes_at)
             }
             // Only the primary's record shows whether this is the same transaction. The retry checks it first.
-            Ok(GroupAnswer::Written(Outcome::TxnCommitted { .. })) if group != plan.primary => Err(Ended::Again),
-            Ok(GroupAnswer::Written(Outcome::TxnCommitted { commit_ts })) => Err(Ended::Committed(commit_ts)),
+            Ok(GroupReply::Written(Outcome::TxnCommitted { .. })) if group != plan.primary => Err(Ended::Again),
+            Ok(GroupReply::Written(Outcome::TxnCommitted { commit_ts })) => Err(Ended::Committed(commit_ts)),
             Ok(other) => Err(unexpected_response(&other).into()),
             Err(CallError::Misrouted(_)) => Err(Ended::Again),
             Err(CallError::Blocked(error)) => Err(self.blocked(error).await),

@@ -5,8 +5,8 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use drover_hlc::Timestamp;
-use drover_kv::{Error, ReadAnswer, ReadOp, ReadSet, Reason, RefreshRequest};
-use drover_wire::{GroupAnswer, GroupOp};
+use drover_kv::{Error, ReadOp, ReadReply, ReadSet, Reason, RefreshRequest};
+use drover_wire::{GroupOp, GroupReply};
 
 use super::{CommitAttempt, Ended, RESOLVE_TIMEOUT, lock_conflict};
 use crate::coordinator::unexpected_response;
@@ -46,7 +46,7 @@ impl CommitAttempt<'_> {
             let (mut misrouted, mut blocked) = (false, None);
             for (reads, tried, answer) in futures::future::join_all(calls).await {
                 match answer {
-                    Ok(GroupAnswer::Read(ReadAnswer::Refreshed)) => continue,
+                    Ok(GroupReply::Read(ReadReply::Refreshed)) => continue,
                     Ok(other) => return Err(unexpected_response(&other).into()),
                     Err(CallError::Failed(error)) => return Err(error.into()),
                     Err(CallError::Misrouted(_) | CallError::Fenced(_)) => misrouted = true,

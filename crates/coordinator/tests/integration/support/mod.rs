@@ -17,7 +17,7 @@ use drover_fsm::{FsmStateMachine, Grant};
 use drover_hlc::{PhysicalMs, Timestamp};
 use drover_keys::{CatalogVersion, ClusterId, End, GroupId, Interval, NodeId, ReplicaId, RouteId, ShardId, StoreId};
 use drover_kv::{
-    Attempt, Error, Mutation, Outcome, ReadAnswer, ReadOp, ReadSet, TxnDecide, TxnId, TxnPrepare, TxnRef, TxnStatus,
+    Attempt, Error, Mutation, Outcome, ReadOp, ReadReply, ReadSet, TxnDecide, TxnId, TxnPrepare, TxnRef, TxnStatus,
     TxnWrite, Update, WriteKind, WriteOp,
 };
 use drover_mvcc::{StoreEnv, StoreEnvOptions};
@@ -311,7 +311,7 @@ pub async fn put(group: &Group, key: &'static str, value: &'static str) -> Resul
 
 pub async fn read(group: &Group, key: &'static str, at: Timestamp) -> Result<Option<Bytes>, Error> {
     match group.read(ReadOp::Get { key: key.into(), read_ts: Some(at) }, V1, soon()).await? {
-        ReadAnswer::Get { version, .. } => Ok(version.map(|version| version.value)),
+        ReadReply::Get { version, .. } => Ok(version.map(|version| version.value)),
         other => panic!("{other:?}"),
     }
 }

@@ -3,7 +3,7 @@
 use drover_fsm::moving::{Activation, Chunk, ChunkRows, Fence, MoveStep};
 use drover_fsm::{Command, MoveCommand};
 use drover_keys::{JobEpoch, JobId};
-use drover_mvcc::{CopyMarks, ExportBudget, RowKind, RowSum};
+use drover_mvcc::{CopyMarks, ExportBudget, RowChecksum, RowKind};
 use drover_rafttypes::ControlReply;
 
 use super::*;
@@ -88,9 +88,9 @@ impl Fixture {
         let exported =
             view.export_tracked(JOB, armed_at, from, Some(source.sealed_at), &CopyMarks::default(), BUDGET).unwrap();
         assert!(exported.done);
-        let mut summing = view.summing(JOB, armed_at).unwrap();
-        let base = view.base_sum(JOB, armed_at, &mut summing, usize::MAX).unwrap().unwrap();
-        let close = Some(RowSum { hash: base.hash, rows: base.rows }.plus(source.change));
+        let mut summing = view.start_checksum(JOB, armed_at).unwrap();
+        let base = view.base_checksum(JOB, armed_at, &mut summing, usize::MAX).unwrap().unwrap();
+        let close = Some(RowChecksum { hash: base.hash, rows: base.rows }.plus(source.change));
         let rows = ChunkRows::Tracked { from, to: exported.next, rows: exported.rows };
         move_step(self.left(), epoch, MoveStep::ImportChunk(Chunk { armed_at, rows, close })).await;
         move_step(self.right(), epoch, MoveStep::ArmReadFence).await;

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use tokio::time::Instant;
 
-use super::target::{Kept, Target};
-use super::txn::Ran;
+use super::target::{Hit, Target};
+use super::txn::Execution;
 use super::{PREFILL_PARALLEL, key};
 
 /// Marks a version that must be read before the next write.
@@ -28,14 +28,14 @@ impl Versions {
     }
 
     /// Writes a key if it still has the cached version, and returns the send time with the result. If another client
-    /// wrote the key first, the result is `Kept::No` and the next attempt rereads the version, outside the measurement.
+    /// wrote the key first, the result is `Hit::No` and the next attempt rereads the version, outside the measurement.
     pub async fn compare_and_set(
         &self,
         target: &Target,
         client: usize,
         number: u64,
         value: Bytes,
-    ) -> (Instant, anyhow::Result<Ran>) {
+    ) -> (Instant, anyhow::Result<Execution>) {
         let known = &self.0[number as usize];
         if known.load(Ordering::Relaxed) == UNKNOWN {
             match target.version(client, key(number)).await {
@@ -46,21 +46,21 @@ impl Versions {
         let version = known.load(Ordering::Relaxed);
         let started = Instant::now();
         let result = target.compare_and_set(client, key(number), version, value).await;
-        let kept = match result {
+        let hit = match result {
             Ok(Some(written)) => {
                 // If another client updated the cache meanwhile, keep its newer entry.
                 let _ = known.compare_exchange(version, written, Ordering::Relaxed, Ordering::Relaxed);
-                Ok(Kept::Yes)
+                Ok(Hit::Yes)
             }
             Ok(None) => {
                 known.store(UNKNOWN, Ordering::Relaxed);
-                Ok(Kept::No)
+                Ok(Hit::No)
             }
             Err(error) => {
                 known.store(UNKNOWN, Ordering::Relaxed);
                 Err(error)
             }
         };
-        (started, kept.map(|kept| Ran { kept, runs: 1 }))
+        (started, hit.map(|hit| Execution { hit, runs: 1 }))
     }
 }

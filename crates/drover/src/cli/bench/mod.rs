@@ -31,7 +31,7 @@ use super::{Global, notice};
 use cas::Versions;
 use report::{Kind, Report, Sample};
 use target::Target;
-use txn::{Ran, Transactions};
+use txn::{Execution, Transactions};
 
 /// Concurrent requests during the prefill.
 const PREFILL_PARALLEL: u64 = 256;
@@ -284,7 +284,7 @@ impl Workload {
         kind: Kind,
         value: Bytes,
         random: &mut StdRng,
-    ) -> anyhow::Result<(Instant, anyhow::Result<Ran>)> {
+    ) -> anyhow::Result<(Instant, anyhow::Result<Execution>)> {
         if let Target::Etcd(etcd) = &self.target {
             let key = key(random.random_range(0..self.keys));
             let started = Instant::now();
@@ -302,7 +302,13 @@ impl Workload {
     }
 
     /// Sends a single request. Returns the send time and the result.
-    async fn request(&self, client: usize, kind: Kind, number: u64, value: Bytes) -> (Instant, anyhow::Result<Ran>) {
+    async fn request(
+        &self,
+        client: usize,
+        kind: Kind,
+        number: u64,
+        value: Bytes,
+    ) -> (Instant, anyhow::Result<Execution>) {
         if let Some(versions) = &self.versions {
             return versions.compare_and_set(&self.target, client, number, value).await;
         }
@@ -311,6 +317,6 @@ impl Workload {
             Kind::Get => self.target.get(client, key(number)).await,
             _ => self.target.put(client, key(number), value).await,
         };
-        (started, result.map(|kept| Ran { kept, runs: 1 }))
+        (started, result.map(|hit| Execution { hit, runs: 1 }))
     }
 }

@@ -1,6 +1,6 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use drover_bench::{Flaws, Latencies, Moved, Seen, at_rank};
+use drover_bench::{Anomalies, ClientStats, Latencies, Moved, quantile};
 use hdrhistogram::Histogram;
 use serde_json::{Value, json};
 
@@ -26,9 +26,9 @@ pub struct MoveReport {
     pub moves: Vec<Moved>,
     /// Per move, the longest write and the longest read that overlap the time the range was fenced, in microseconds.
     pub cutovers: Vec<[Option<u64>; 2]>,
-    pub seen: Seen,
+    pub seen: ClientStats,
     /// Missing or wrong rows in the final read-back.
-    pub flaws: Flaws,
+    pub flaws: Anomalies,
     /// How many rows were read back.
     pub rows: u64,
 }
@@ -164,7 +164,7 @@ impl MoveReport {
 
     fn table_of_pauses(&self, output: &mut Output) -> std::io::Result<()> {
         let row = |kind: &str, when: &str, longest: &[u64]| {
-            let at = |share| at_rank(longest, share).map_or(NONE.to_owned(), ms);
+            let at = |share| quantile(longest, share).map_or(NONE.to_owned(), ms);
             vec![kind.to_owned(), when.to_owned(), longest.len().to_string(), at(0.5), at(0.99), at(1.0)]
         };
         let rows = self.kinds().into_iter().enumerate().flat_map(|(n, (kind, latencies))| {
@@ -202,12 +202,12 @@ impl MoveReport {
         add("copy_to_load", self.median_copy_rate().map(|rate| rate / self.load_rate()).into());
         let took = self.took_ms();
         add("moves", took.len().into());
-        add("total_p50_ms", at_rank(&took, 0.5).into());
-        add("total_max_ms", at_rank(&took, 1.0).into());
+        add("total_p50_ms", quantile(&took, 0.5).into());
+        add("total_max_ms", quantile(&took, 1.0).into());
         for (n, (kind, latencies)) in self.kinds().into_iter().enumerate() {
             for (what, longest) in [("pause", latencies.pauses_us()), ("handover", self.cutovers_us(n))] {
                 for (name, share) in [("p50", 0.5), ("p99", 0.99), ("max", 1.0)] {
-                    add(&format!("{kind}_{what}_{name}_us"), at_rank(&longest, share).into());
+                    add(&format!("{kind}_{what}_{name}_us"), quantile(&longest, share).into());
                 }
             }
             let per_second = self.per_second(latencies);
@@ -280,8 +280,8 @@ mod tests {
             // The first move's last bytes were never reported.
             moves: vec![moved(1, 9 * MEGABYTE, 400), moved(2, 12 * MEGABYTE, 100), moved(3, 12 * MEGABYTE, 200)],
             cutovers: vec![[Some(9_000), None], [Some(3_000), None], [None, None]],
-            seen: Seen { acknowledged: 7, ..Seen::default() },
-            flaws: Flaws::default(),
+            seen: ClientStats { acknowledged: 7, ..ClientStats::default() },
+            flaws: Anomalies::default(),
             rows: 100,
         }
     }
@@ -311,7 +311,7 @@ mod tests {
         assert!(!failed.is_good());
         assert_eq!(failed.problems().collect::<Vec<_>>(), ["2 requests failed; the first: a write: too late"]);
         let mut lost = report();
-        lost.flaws = Flaws { missing: 1, wrong: 0, described: vec!["k has no value".to_owned()] };
+        lost.flaws = Anomalies { missing: 1, wrong: 0, described: vec!["k has no value".to_owned()] };
         assert!(!lost.is_good());
         let mut stale = report();
         stale.seen.flaws = lost.flaws.clone();

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant, SystemTime};
 use anyhow::{Context, anyhow};
 use bytes::Bytes;
 use bytesize::ByteSize;
-use drover_bench::{Clients, MoveTerms, Moved, Rows, Stage, Traffic, load, move_range, route_over, verify};
+use drover_bench::{Clients, MoveOptions, Moved, Rows, Stage, Traffic, load, move_range, route_over, verify};
 use drover_client::{Client, End as Bound, GroupId, Interval};
 use indicatif::{ProgressBar, ProgressStyle};
 
@@ -177,7 +177,7 @@ async fn move_all(
     let bar = ProgressBar::new(u64::from(args.moves));
     bar.set_style(style("{msg:16} {bar:30} {pos}/{len} eta {eta}"));
     let max_bytes_per_second = args.max_rate.map(|rate| rate.as_u64());
-    let terms = MoveTerms { max_pause: args.max_pause, max_bytes_per_second };
+    let terms = MoveOptions { max_pause: args.max_pause, max_bytes_per_second };
     let (mut moves, actor) = (Vec::new(), global.actor());
     for n in 0..args.moves as usize {
         let target = place.groups[(n + 1) % 2];
@@ -198,7 +198,7 @@ async fn move_all(
     (moves, Ok(()))
 }
 
-async fn read_back(client: &Client, rows: &Arc<Rows>) -> anyhow::Result<drover_bench::Flaws> {
+async fn read_back(client: &Client, rows: &Arc<Rows>) -> anyhow::Result<drover_bench::Anomalies> {
     let bar = ProgressBar::new(rows.count()).with_message("reading back");
     let progress = bar.clone();
     let flaws =

@@ -3,8 +3,8 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use serde_json::{Map, Value, json};
 
-use super::target::Kept;
-use super::txn::Ran;
+use super::target::Hit;
+use super::txn::Execution;
 use super::{Args, Output, System};
 
 /// Upper bound of the latency histograms, in microseconds.
@@ -71,12 +71,12 @@ impl Sample {
     }
 
     /// Records one request. Failed requests are left out of the latencies.
-    pub fn record(&mut self, kind: Kind, latency: Duration, result: anyhow::Result<Ran>) {
+    pub fn record(&mut self, kind: Kind, latency: Duration, result: anyhow::Result<Execution>) {
         match result {
-            Ok(Ran { kept, runs }) => {
+            Ok(Execution { hit, runs }) => {
                 let latency_us = u64::try_from(latency.as_micros()).unwrap_or(LONGEST_US);
                 self.latencies_us[kind as usize].saturating_record(latency_us);
-                self.missed += u64::from(kept == Kept::No);
+                self.missed += u64::from(hit == Hit::No);
                 self.runs += if kind.is_transaction() { runs } else { 0 };
             }
             Err(error) => {
@@ -120,7 +120,7 @@ impl Report {
 
     /// The fraction of transaction attempts that conflicted and were retried; `None` without transactions.
     fn abort_share(&self) -> Option<f64> {
-        let completed: u64 = self.kinds().filter(|(kind, _)| kind.is_transaction()).map(|(_, kept)| kept.len()).sum();
+        let completed: u64 = self.kinds().filter(|(kind, _)| kind.is_transaction()).map(|(_, hit)| hit.len()).sum();
         (self.total.runs > 0).then(|| 1.0 - completed as f64 / self.total.runs as f64)
     }
 
@@ -193,9 +193,9 @@ mod tests {
     #[test]
     fn samples_add_up_and_failures_have_no_latency() {
         let mut report = Report::new(Duration::from_secs(2)).unwrap();
-        for (ms, kept) in [(1, Kept::Yes), (3, Kept::No)] {
+        for (ms, hit) in [(1, Hit::Yes), (3, Hit::No)] {
             let mut sample = Sample::new().unwrap();
-            sample.record(Kind::Get, Duration::from_millis(ms), Ok(Ran { kept, runs: 1 }));
+            sample.record(Kind::Get, Duration::from_millis(ms), Ok(Execution { hit, runs: 1 }));
             sample.record(Kind::Put, Duration::from_millis(900), Err(anyhow::anyhow!("broken {ms}")));
             report.add(&sample).unwrap();
         }
@@ -212,7 +212,7 @@ mod tests {
         let mut report = Report::new(Duration::from_secs(1)).unwrap();
         let mut sample = Sample::new().unwrap();
         for runs in [1, 1, 3] {
-            sample.record(Kind::Bank, Duration::from_millis(1), Ok(Ran { kept: Kept::Yes, runs }));
+            sample.record(Kind::Bank, Duration::from_millis(1), Ok(Execution { hit: Hit::Yes, runs }));
         }
         report.add(&sample).unwrap();
         assert_eq!(report.abort_share(), Some(1.0 - 3.0 / 5.0));
@@ -221,7 +221,7 @@ mod tests {
     #[test]
     fn latency_saturates_at_the_histogram_bound() {
         let mut sample = Sample::new().unwrap();
-        sample.record(Kind::Put, Duration::MAX, Ok(Ran { kept: Kept::Yes, runs: 1 }));
+        sample.record(Kind::Put, Duration::MAX, Ok(Execution { hit: Hit::Yes, runs: 1 }));
         assert_eq!(sample.latencies_us[Kind::Put as usize].len(), 1);
     }
 }

@@ -7,7 +7,7 @@ use crate::cli::{Global, connect};
 
 /// Whether a request had its intended effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kept {
+pub enum Hit {
     /// The request found its key or applied its write.
     Yes,
     /// The result was negative: a failed comparison or an absent key.
@@ -35,21 +35,21 @@ impl Target {
     }
 
     /// Writes a key; the `client`'s number spreads clients over etcd's endpoints.
-    pub async fn put(&self, client: usize, key: Bytes, value: Bytes) -> anyhow::Result<Kept> {
+    pub async fn put(&self, client: usize, key: Bytes, value: Bytes) -> anyhow::Result<Hit> {
         match self {
             Target::Drover(drover) => drover.put(key, value).await.map(drop)?,
             Target::Etcd(etcd) => etcd.put(client, key, value).await?,
         }
-        Ok(Kept::Yes)
+        Ok(Hit::Yes)
     }
 
     /// Reads a key, linearizably.
-    pub async fn get(&self, client: usize, key: Bytes) -> anyhow::Result<Kept> {
+    pub async fn get(&self, client: usize, key: Bytes) -> anyhow::Result<Hit> {
         let found = match self {
             Target::Drover(drover) => drover.get(key).await?.is_some(),
             Target::Etcd(etcd) => etcd.get(client, key).await?,
         };
-        Ok(if found { Kept::Yes } else { Kept::No })
+        Ok(if found { Hit::Yes } else { Hit::No })
     }
 
     /// Reads a key's version linearizably: on etcd, its modification revision. Returns zero if the key is absent.

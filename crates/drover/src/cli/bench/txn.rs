@@ -13,7 +13,7 @@ use rand::rngs::StdRng;
 use super::etcd::Etcd;
 use super::key;
 use super::report::Kind;
-use super::target::Kept;
+use super::target::Hit;
 
 /// Initial balance of each account.
 const OPENING_BALANCE: u64 = 1_000;
@@ -99,8 +99,8 @@ fn nth(spans: &[Range<u64>], mut index: u64) -> u64 {
 
 /// A transaction's result and the number of attempts it took.
 #[derive(Debug)]
-pub struct Ran {
-    pub kept: Kept,
+pub struct Execution {
+    pub hit: Hit,
     pub runs: u64,
 }
 
@@ -133,7 +133,7 @@ impl Transactions {
     }
 
     /// Atomically reads and overwrites the keys.
-    pub async fn read_modify_write(&self, numbers: &[u64], value: &Bytes) -> anyhow::Result<Ran> {
+    pub async fn read_modify_write(&self, numbers: &[u64], value: &Bytes) -> anyhow::Result<Execution> {
         let keys: Vec<Bytes> = numbers.iter().copied().map(key).collect();
         let runs = AtomicU64::new(0);
         let work = async |txn: Transaction| {
@@ -145,11 +145,11 @@ impl Transactions {
             Ok::<_, Error>(found.iter().all(Option::is_some))
         };
         let all_found = self.client.transaction(work).await?;
-        Ok(Ran { kept: if all_found { Kept::Yes } else { Kept::No }, runs: runs.into_inner() })
+        Ok(Execution { hit: if all_found { Hit::Yes } else { Hit::No }, runs: runs.into_inner() })
     }
 
-    /// Transfers money between two accounts. Reports [`Kept::No`] if the funds are insufficient.
-    pub async fn transfer(&self, from: u64, to: u64, amount: u64) -> anyhow::Result<Ran> {
+    /// Transfers money between two accounts. Reports [`Hit::No`] if the funds are insufficient.
+    pub async fn transfer(&self, from: u64, to: u64, amount: u64) -> anyhow::Result<Execution> {
         let accounts = [self.account(from), self.account(to)];
         let runs = AtomicU64::new(0);
         let work = async |txn: Transaction| {
@@ -159,14 +159,14 @@ impl Transactions {
                 bail!("an account has no balance");
             };
             if from_balance < amount {
-                return Ok(Kept::No);
+                return Ok(Hit::No);
             }
             txn.put(accounts[0].clone(), (from_balance - amount).to_be_bytes().to_vec());
             txn.put(accounts[1].clone(), (to_balance + amount).to_be_bytes().to_vec());
-            Ok(Kept::Yes)
+            Ok(Hit::Yes)
         };
-        let kept = self.client.transaction(work).await?;
-        Ok(Ran { kept, runs: runs.into_inner() })
+        let hit = self.client.transaction(work).await?;
+        Ok(Execution { hit, runs: runs.into_inner() })
     }
 
     /// Returns an account's key. Accounts are spread evenly over the benchmark keys, and thus over the groups.
@@ -224,11 +224,11 @@ fn balance(value: &Option<Bytes>) -> Option<u64> {
 
 /// Runs the usual etcd read-modify-write: a linearizable read, then a transaction that puts the value if the revision
 /// is unchanged. Starts over if the comparison fails.
-pub async fn read_modify_write_etcd(etcd: &Etcd, client: usize, key: Bytes, value: Bytes) -> anyhow::Result<Ran> {
+pub async fn read_modify_write_etcd(etcd: &Etcd, client: usize, key: Bytes, value: Bytes) -> anyhow::Result<Execution> {
     for runs in 1.. {
         let revision = etcd.revision(client, key.clone()).await?;
         if etcd.put_if_revision(client, key.clone(), revision, value.clone()).await?.is_some() {
-            return Ok(Ran { kept: if revision > 0 { Kept::Yes } else { Kept::No }, runs });
+            return Ok(Execution { hit: if revision > 0 { Hit::Yes } else { Hit::No }, runs });
         }
     }
     unreachable!("the retry loop is unbounded")

@@ -131,7 +131,7 @@ impl Rows {
                     .map(|key| MaybeVersion { version: self.versions.get(key).cloned() })
                     .collect::<Vec<_>>();
                 let found = versions.iter().filter_map(|maybe| maybe.version.as_ref());
-                Limits::default().check_answer(found.map(|version| version.value.len()).sum())?;
+                Limits::default().check_response(found.map(|version| version.value.len()).sum())?;
                 Answer::BatchGet(BatchGetResponse { versions, read_ts: self.clock })
             }
             WireRequest::Write { kind, .. } => self.write(kind),

@@ -8,7 +8,7 @@ use drover_catalog::{CatalogCommandKind, StartJob};
 use drover_hlc::{PhysicalMs, Timestamp};
 use drover_keys::{CatalogVersion, GroupId, JobEpoch, JobId, RouteId, ShardId};
 use drover_wire::proto::storage::v1 as pb;
-use drover_wire::{decode_base_sum, decode_range, encode_base_sum, encode_range};
+use drover_wire::{decode_base_checksum, decode_range, encode_base_checksum, encode_range};
 use pb::JobSimpleEvent as Simple;
 use pb::job_event_command::Event;
 use pb::split_job::Phase;
@@ -42,7 +42,7 @@ pub(super) fn encode_event(job: JobId, epoch: Option<JobEpoch>, event: &JobEvent
     };
     let event = match event {
         JobEvent::Begin => simple(Simple::Begin),
-        JobEvent::Scanned(base) => Event::Scanned(encode_base_sum(base)),
+        JobEvent::Scanned(base) => Event::Scanned(encode_base_checksum(base)),
         JobEvent::Carve => simple(Simple::Carve),
         JobEvent::Fence { .. } => simple(Simple::Fence),
         JobEvent::Sealed => simple(Simple::Sealed),
@@ -74,7 +74,7 @@ fn simple(event: Simple) -> Event {
 
 pub(super) fn decode_event(command: pb::JobEventCommand) -> Result<CatalogCommandKind, String> {
     let event = match command.event.ok_or_else(missing("the job event"))? {
-        Event::Scanned(base) => JobEvent::Scanned(decode_base_sum(&base)),
+        Event::Scanned(base) => JobEvent::Scanned(decode_base_checksum(&base)),
         Event::HandOver(terms) => JobEvent::HandOver(decode_terms(terms)),
         Event::Fail(why) => JobEvent::Fail { why },
         Event::Held(pause) => JobEvent::Held(decode_pause(pause)),
@@ -121,7 +121,7 @@ pub(super) fn encode(job: &SplitJob) -> pb::SplitJob {
         changed_ms: job.changed.unix_ms(),
         starts: job.starts,
         fences: job.fences,
-        base: job.base.as_ref().map(encode_base_sum),
+        base: job.base.as_ref().map(encode_base_checksum),
         own_route_id: job.own_route.map_or(0, |route| route.0),
         range_is_free: job.range_is_free,
         handover: job.handover.as_ref().map(|handover| pb::JobHandover {
@@ -174,7 +174,7 @@ pub(super) fn decode(job: pb::SplitJob) -> Result<SplitJob, String> {
         changed: time(job.changed_ms)?,
         starts: job.starts,
         fences: job.fences,
-        base: job.base.as_ref().map(decode_base_sum),
+        base: job.base.as_ref().map(decode_base_checksum),
         own_route: (job.own_route_id > 0).then_some(RouteId(job.own_route_id)),
         range_is_free: job.range_is_free,
         handover: job.handover.map(handover).transpose()?,

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use drover_catalog::job::{
-    BaseSum, ClosedSince, CopyTime, Failure, Handover, HandoverTerms, JobAdjustment, JobEvent, JobOptions, JobPause,
-    JobPhase, SplitJob,
+    BaseChecksum, ClosedSince, CopyTime, Failure, Handover, HandoverTerms, JobAdjustment, JobEvent, JobOptions,
+    JobPause, JobPhase, SplitJob,
 };
 use drover_catalog::*;
 use drover_hlc::{PhysicalMs, Timestamp};
@@ -131,8 +131,8 @@ fn any_options() -> impl Strategy<Value = JobOptions> {
         .prop_map(|(max_pause_ms, max_bytes_per_second)| JobOptions { max_pause_ms, max_bytes_per_second })
 }
 
-fn any_base() -> impl Strategy<Value = BaseSum> {
-    any::<(u64, u128, u64)>().prop_map(|(armed_at, hash, rows)| BaseSum { armed_at, hash, rows })
+fn any_base() -> impl Strategy<Value = BaseChecksum> {
+    any::<(u64, u128, u64)>().prop_map(|(armed_at, hash, rows)| BaseChecksum { armed_at, hash, rows })
 }
 
 fn any_terms() -> impl Strategy<Value = HandoverTerms> {

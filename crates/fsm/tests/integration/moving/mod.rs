@@ -8,7 +8,7 @@ use drover_fsm::moving::{Activation, Chunk, ChunkRows, Fence, ImportPhase, MoveS
 use drover_fsm::{Command, GroupState, MoveCommand, RecordName, TxnRecordName};
 use drover_keys::{CatalogVersion, GroupId, Interval, JobEpoch, JobId, RouteId, ShardId};
 use drover_kv::{Outcome, Refusal};
-use drover_mvcc::{CopyMarks, ExportBudget, RawRow, RowKind, RowSum, Stored, Tracking};
+use drover_mvcc::{CopyMarks, ExportBudget, RawRow, RowChecksum, RowKind, Stored, Tracking};
 use drover_rafttypes::{ApplyReply, ControlReply};
 use range::*;
 
@@ -161,9 +161,9 @@ impl MovedRows for Touched {
         self.intervals += 1;
     }
 
-    fn import(&mut self, _: ShardId, _: &RawRow, _: bool) -> Result<RowSum, Self::Error> {
+    fn import(&mut self, _: ShardId, _: &RawRow, _: bool) -> Result<RowChecksum, Self::Error> {
         self.rows += 1;
-        Ok(RowSum::default())
+        Ok(RowChecksum::default())
     }
 
     fn is_locked(&self, _: ShardId, _: &Interval) -> Result<bool, Self::Error> {
@@ -365,7 +365,7 @@ fn h33_a_copy_that_differs_is_never_activated() {
     this.source.write(at(10, put("d", "x"))).unwrap();
     while this.copy_chunk() {}
     this.scan();
-    this.base = this.base.map(|base| base.plus(RowSum { hash: 1, rows: 0 }));
+    this.base = this.base.map(|base| base.plus(RowChecksum { hash: 1, rows: 0 }));
     this.finish_copy();
     assert_eq!(this.phase(), ImportPhase::Differs);
     assert_eq!(this.at_source(MoveStep::ArmReadFence), ControlReply::Done);
@@ -412,7 +412,7 @@ fn a_step_that_is_refused_changes_nothing_not_even_the_epoch() {
     let early = || Chunk {
         armed_at: 10,
         rows: ChunkRows::Tracked { from: 0, to: 5, rows: Vec::new() },
-        close: Some(RowSum::default()),
+        close: Some(RowChecksum::default()),
     };
     let other = MoveStep::PrepareImport { interval: interval("c", "e"), shard: COPY, source: GROUP };
     for step in [MoveStep::ImportChunk(early()), this.activation(20), other] {
@@ -498,7 +498,7 @@ fn h27_late_steps_have_no_effect_after_a_range_moves_back() {
     let all = ExportBudget { bytes: usize::MAX, scanned_bytes: usize::MAX };
     let snapshot = source.store.snapshot();
     assert_eq!(source.control(back(MoveStep::ApplyWriteFence)), ControlReply::Done);
-    let sum = snapshot.sum(COPY, &moving(), job.safe_point).unwrap();
+    let sum = snapshot.checksum(COPY, &moving(), job.safe_point).unwrap();
     for (kind, close) in [(RowKind::Version, None), (RowKind::Record, Some(sum))] {
         let exported = snapshot.export(kind, COPY, &moving(), job.safe_point, b"", all).unwrap();
         let rows = ChunkRows::Copied { kind, from: Bytes::new(), to: exported.cursor, done: true, rows: exported.rows };

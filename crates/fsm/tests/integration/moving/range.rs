@@ -7,7 +7,7 @@ use drover_fsm::{Command, MoveCommand};
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, GroupId, Interval, JobEpoch, JobId, LogicalKey, RouteId, ShardId};
 use drover_kv::{OpResult, Refusal};
-use drover_mvcc::{CopyMarks, ExportBudget, RawRow, RowKind, RowSum, Stored};
+use drover_mvcc::{CopyMarks, ExportBudget, RawRow, RowChecksum, RowKind, Stored};
 use drover_rafttypes::ControlReply;
 
 use crate::support::*;
@@ -22,7 +22,7 @@ pub struct Move {
     pub target: Replica,
     pub epoch: u64,
     /// The checksum of the source's rows when its tracker was armed.
-    pub base: Option<RowSum>,
+    pub base: Option<RowChecksum>,
     pub _dirs: [tempfile::TempDir; 2],
 }
 
@@ -100,7 +100,7 @@ impl Move {
     }
 
     /// Copies one chunk of tracked writes. Returns whether more remain.
-    pub fn copy_tracked(&mut self, close: Option<RowSum>) -> bool {
+    pub fn copy_tracked(&mut self, close: Option<RowChecksum>) -> bool {
         let from = self.target.state.moves.import(JOB).unwrap().tracked;
         let source = self.source.state.moves.source(JOB).unwrap();
         let (snapshot, marks) = (self.source.store.snapshot(), CopyMarks::default());
@@ -115,7 +115,7 @@ impl Move {
     /// Scans the source to compute the base checksum.
     pub fn scan(&mut self) {
         let source = self.source.state.moves.source(JOB).unwrap();
-        let sum = self.source.store.snapshot().sum(source.shard, &moving(), source.safe_point).unwrap();
+        let sum = self.source.store.snapshot().checksum(source.shard, &moving(), source.safe_point).unwrap();
         self.base = Some(sum.minus(source.change));
     }
 

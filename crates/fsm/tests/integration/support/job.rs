@@ -1,14 +1,14 @@
 //! A test driver for a job, with its source and target replicas.
 
 use drover_catalog::job::{
-    BaseSum, Handover, HandoverTerms, JobEvent, JobOptions, JobRefusal, JobStep, NewJob, Observed, SplitJob,
-    Surroundings, next_step,
+    BaseChecksum, Handover, HandoverTerms, JobContext, JobEvent, JobOptions, JobRefusal, JobStep, NewJob, Observed,
+    SplitJob, next_step,
 };
 use drover_fsm::moving::{Activation, Chunk, ChunkRows, MoveStep};
 use drover_fsm::{Command, GroupState, MoveCommand};
 use drover_hlc::PhysicalMs;
 use drover_keys::{CatalogVersion, GroupId, Interval, JobEpoch, JobId, RouteId, ShardId};
-use drover_mvcc::{CopyMarks, ExportBudget, RowKind, RowSum};
+use drover_mvcc::{CopyMarks, ExportBudget, RowChecksum, RowKind};
 use drover_rafttypes::ControlReply;
 
 use crate::support::*;
@@ -50,7 +50,7 @@ impl Driver {
         let source = Replica::bootstrapped(dirs[0].path());
         let mut target = Replica::open_group(&env(), &dirs[1].path().join("store"), GroupId(4));
         assert_eq!(target.control(Command::GrantRange(Vec::new())), ControlReply::Done);
-        let job = SplitJob::begun(NewJob {
+        let job = SplitJob::new(NewJob {
             id: JOB,
             interval: moving(),
             from_route: RouteId(1),
@@ -101,7 +101,7 @@ impl Driver {
 
     /// Applies an event to the job as the catalog would, or returns the refusal.
     pub fn event(&mut self, epoch: Option<JobEpoch>, event: JobEvent) -> Result<(), JobRefusal> {
-        let around = Surroundings {
+        let around = JobContext {
             now: PhysicalMs::new(self.now).unwrap(),
             next_version: CatalogVersion(self.version + 1),
             own_route: RouteId(8),
@@ -149,9 +149,9 @@ impl Driver {
             JobStep::CopyTracked { close } => self.copy_tracked(*close),
             JobStep::Scan => {
                 let source = self.source.state.moves.source(JOB).unwrap();
-                let sum = self.source.store.snapshot().sum(source.shard, &moving(), source.safe_point).unwrap();
-                let RowSum { hash, rows } = sum.minus(source.change);
-                let base = BaseSum { armed_at: source.armed_at, hash, rows };
+                let sum = self.source.store.snapshot().checksum(source.shard, &moving(), source.safe_point).unwrap();
+                let RowChecksum { hash, rows } = sum.minus(source.change);
+                let base = BaseChecksum { armed_at: source.armed_at, hash, rows };
                 self.event(epoch, JobEvent::Scanned(base)).unwrap();
             }
             JobStep::ResolveLocks => {}
@@ -226,7 +226,7 @@ impl Driver {
         let (snapshot, marks) = (self.source.store.snapshot(), CopyMarks::default());
         let exported = snapshot.export_tracked(source.shard, JOB, from, &marks, BUDGET).unwrap();
         let rows = ChunkRows::Tracked { from, to: exported.next, rows: exported.rows };
-        let base = self.job.base.map(|base| RowSum { hash: base.hash, rows: base.rows });
+        let base = self.job.base.map(|base| RowChecksum { hash: base.hash, rows: base.rows });
         let close = base.filter(|_| close && exported.done).map(|base| base.plus(change));
         self.step(Side::Target, MoveStep::ImportChunk(Chunk { armed_at, rows, close }));
     }

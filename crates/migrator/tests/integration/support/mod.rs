@@ -15,7 +15,9 @@ use drover_catalog::{
 };
 use drover_coordinator::{Answer, Coordinator, CoordinatorOptions, Dispatcher, GroupDirectory, Replica, RouteCache};
 use drover_fsm::moving::{ChunkRows, MoveStep};
-use drover_fsm::{FsmStateMachine, Grant, decode_export, decode_import_request, encode_exported, encode_import_answer};
+use drover_fsm::{
+    FsmStateMachine, Grant, decode_export, decode_import_request, encode_exported, encode_import_response,
+};
 use drover_hlc::{PhysicalMs, Timestamp};
 use drover_keys::{
     CatalogVersion, ClusterId, End, GroupId, Interval, JobId, NodeId, ReplicaId, RouteId, ShardId, StoreId,
@@ -135,7 +137,7 @@ impl NodeService for LocalService {
         }
         let import = group.import(command, soon()).await;
         self.refused.fetch_add(import.is_err().into(), Ordering::SeqCst);
-        Ok(encode_import_answer(&import?))
+        Ok(encode_import_response(&import?))
     }
 
     fn snapshot_staging_dir(&self, group: GroupId) -> PathBuf {

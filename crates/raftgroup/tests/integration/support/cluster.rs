@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use drover_fsm::Grant;
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, GroupId, Interval, NodeId, ReplicaId, RouteId, ShardId};
-use drover_kv::{Error, Outcome, ReadAnswer, ReadOp, Reason, WriteOp};
+use drover_kv::{Error, Outcome, ReadOp, ReadReply, Reason, WriteOp};
 use drover_raftgroup::{AnyNetwork, ClockLead, Group, GroupOptions, GroupParts, GroupRaft};
 use drover_raftlog::gate::FsyncGate;
 use drover_raftlog::{LogOptions, NodeLog};
@@ -338,7 +338,7 @@ impl Cluster {
     pub async fn get(&self, id: u64, key: &str, timeout: Duration) -> Result<Option<String>, Error> {
         let op = ReadOp::Get { key: key.to_owned().into(), read_ts: None };
         match self.group(id).read(op, observed(), Instant::now() + timeout).await? {
-            ReadAnswer::Get { version, .. } => Ok(version.map(|v| String::from_utf8(v.value.to_vec()).unwrap())),
+            ReadReply::Get { version, .. } => Ok(version.map(|v| String::from_utf8(v.value.to_vec()).unwrap())),
             other => panic!("a get returned {other:?}"),
         }
     }

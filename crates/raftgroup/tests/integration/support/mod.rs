@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use drover_fsm::{Command, FsmHandle, FsmStateMachine, Grant};
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, ClusterId, GroupId, Interval, NodeId, ReplicaId, RouteId, ShardId, StoreId};
-use drover_kv::{Error, Idempotency, Outcome, ReadAnswer, ReadOp, Reason, WriteKind, WriteOp};
+use drover_kv::{Error, Idempotency, Outcome, ReadOp, ReadReply, Reason, WriteKind, WriteOp};
 use drover_mvcc::{StoreEnv, StoreEnvOptions, StoreError};
 use drover_raftgroup::{AnyNetwork, Group, GroupOptions, GroupParts, OpenError, TimestampSource};
 use drover_raftlog::gate::FsyncGate;
@@ -230,7 +230,7 @@ impl Fixture {
     pub async fn get(&self, key: &str, at: Option<u64>) -> Result<(Option<String>, Option<Timestamp>), Error> {
         let op = ReadOp::Get { key: key.to_owned().into(), read_ts: at.map(Timestamp::from_raw) };
         match self.group.read(op, observed(), soon()).await? {
-            ReadAnswer::Get { version, read_ts } => {
+            ReadReply::Get { version, read_ts } => {
                 Ok((version.map(|version| String::from_utf8(version.value.to_vec()).unwrap()), read_ts))
             }
             other => panic!("a get returned {other:?}"),

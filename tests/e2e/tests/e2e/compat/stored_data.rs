@@ -77,7 +77,7 @@ async fn write_rows(client: &Client, round: &'static str) -> Timestamp {
         client.delete(format!("{group}/{round}/deleted")).await.unwrap();
     }
     let txn = client.begin();
-    (0..MOVED_ROWS).for_each(|n| txn.put(format!("e/{round}/{n:03}"), format!("{n:0500}")));
+    (0..MOVED_ROWS).for_each(|n| txn.put(format!("e/{round}/{n:03}"), format!("{n:02000}")));
     txn.put(format!("z/{round}"), "in a transaction");
     txn.commit().await.unwrap()
 }
@@ -107,7 +107,7 @@ async fn record(archive: &Path) {
     write_rows(&client, "unflushed").await;
     cluster.wait_unlocked(TIMEOUT).await.unwrap();
     let shuttle = shuttle(&client);
-    let job = shuttle.begin(Pace { max_bytes_per_second: Some(16 << 10), ..Pace::RELAXED }).await.unwrap();
+    let job = shuttle.begin(Pace { max_bytes_per_second: Some(64 << 10), ..Pace::RELAXED }).await.unwrap();
     wait_until("some rows to be copied", TIMEOUT, async || {
         let status = shuttle.status(job).await.unwrap();
         status.progress.filter(|progress| progress.bytes_copied > 64 << 10).ok_or("too few")

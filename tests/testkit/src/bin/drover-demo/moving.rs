@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use bytes::Bytes;
-use drover_bench::{Clients, Flaws, MoveTerms, Moved, Rows, Seen, Stage, Traffic, load, move_range, verify};
+use drover_bench::{
+    Anomalies, ClientStats, Clients, MoveOptions, Moved, Rows, Stage, Traffic, load, move_range, verify,
+};
 use drover_client::Client;
 use drover_keys::{GroupId, Interval, NodeId};
 use drover_testkit::Cluster;
@@ -60,9 +62,9 @@ pub struct MoveOutcome {
     /// Bytes copied before the kill.
     pub killed_after_bytes: u64,
     /// Latencies and errors that the clients observed.
-    pub seen: Seen,
+    pub seen: ClientStats,
     /// Missing or wrong pages found by the final read.
-    pub flaws: Flaws,
+    pub flaws: Anomalies,
 }
 
 /// Moves the range under traffic, and kills the default group's leader once a quarter is copied.
@@ -90,7 +92,7 @@ pub async fn move_half(cluster: &Cluster, client: &Client, half: &Half, megabyte
     let copied = Arc::new(AtomicU64::new(0));
     let moving = async {
         stage.advance();
-        let moved = move_range(client, &half.interval, half.target, MoveTerms::default(), "demo", |status| {
+        let moved = move_range(client, &half.interval, half.target, MoveOptions::default(), "demo", |status| {
             let bytes = status.progress.as_ref().map_or(0, |progress| progress.bytes_copied);
             copied.fetch_max(bytes, Ordering::SeqCst);
         });

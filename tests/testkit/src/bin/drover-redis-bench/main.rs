@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, ensure};
 use bytes::Bytes;
 use clap::Parser;
-use drover_bench::{Clients, Flaws, Latencies, Rows, Seen, Stage, Traffic, at_rank, fill, verify};
+use drover_bench::{Anomalies, ClientStats, Clients, Latencies, Rows, Stage, Traffic, fill, quantile, verify};
 use serde_json::{Value, json};
 
 use crate::cluster::RedisCluster;
@@ -103,7 +103,14 @@ async fn run(args: &Args) -> Result<bool> {
 }
 
 /// Builds the report, with the same field names as `drover bench move --json`.
-fn report(args: &Args, rows: &Arc<Rows>, load: Duration, took_ms: &[u64], seen: &Seen, flaws: &Flaws) -> Value {
+fn report(
+    args: &Args,
+    rows: &Arc<Rows>,
+    load: Duration,
+    took_ms: &[u64],
+    seen: &ClientStats,
+    flaws: &Anomalies,
+) -> Value {
     let mut object = json!({
         "megabytes": args.megabytes,
         "value_bytes": args.value_bytes,
@@ -114,8 +121,8 @@ fn report(args: &Args, rows: &Arc<Rows>, load: Duration, took_ms: &[u64], seen: 
         "rows": rows.count(),
         "load_mb_per_second": rows.bytes() as f64 / 1e6 / load.as_secs_f64(),
         "moves": took_ms.len(),
-        "total_p50_ms": at_rank(took_ms, 0.5),
-        "total_max_ms": at_rank(took_ms, 1.0),
+        "total_p50_ms": quantile(took_ms, 0.5),
+        "total_max_ms": quantile(took_ms, 1.0),
         "acknowledged": seen.acknowledged,
         "missing": flaws.missing + seen.flaws.missing,
         "wrong": flaws.wrong + seen.flaws.wrong,
@@ -126,7 +133,7 @@ fn report(args: &Args, rows: &Arc<Rows>, load: Duration, took_ms: &[u64], seen: 
     let mut kind = |kind: &str, latencies: &Latencies| {
         let pauses = latencies.pauses_us();
         for (name, share) in [("p50", 0.5), ("p99", 0.99), ("max", 1.0)] {
-            add(format!("{kind}_pause_{name}_us"), at_rank(&pauses, share).into());
+            add(format!("{kind}_pause_{name}_us"), quantile(&pauses, share).into());
         }
         for (when, latencies) in [("before", &latencies.baseline), ("during", &latencies.moving)] {
             add(format!("{kind}_{when}_count"), latencies.len().into());
