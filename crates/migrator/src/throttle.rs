@@ -35,7 +35,7 @@ impl Throttle {
 
     /// Sends the limit to the source leader whenever it changes, and renews it before its lease expires. Drop this
     /// future with the driver; the lease then expires by itself.
-    #[expect(clippy::disallowed_methods, reason = "I/O driver")]
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
     pub(crate) async fn hold(&self, cluster: &Cluster, job: JobId) {
         let (mut wanted, mut held) = (self.0.subscribe(), None);
         loop {
