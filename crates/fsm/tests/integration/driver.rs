@@ -155,16 +155,18 @@ async fn a_write_stall_does_not_block_other_tasks() {
     let handle = machine.handle.clone();
     let mut applies = tokio::spawn(async move {
         let mut noise = 1_u64;
+        // Use an incompressible value. A compressible one would flush too quickly to cause a stall.
+        let value: Vec<u8> = std::iter::repeat_with(|| {
+            noise = noise.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            noise.to_be_bytes()
+        })
+        .take(1 << 19)
+        .flatten()
+        .collect();
+        // Generate it once: on a busy machine, generating each value is slower than flushing it.
+        let value = bytes::Bytes::from(value);
         for n in 1..=48 {
-            // Use incompressible values. Compressible ones would flush too quickly to cause a stall.
-            let value: Vec<u8> = std::iter::repeat_with(|| {
-                noise = noise.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-                noise.to_be_bytes()
-            })
-            .take(1 << 19)
-            .flatten()
-            .collect();
-            let put = WriteKind::Put { key: key("k"), value: value.into(), ttl_ms: None };
+            let put = WriteKind::Put { key: key("k"), value: value.clone(), ttl_ms: None };
             machine.write(n * 10, put).await;
         }
     });
