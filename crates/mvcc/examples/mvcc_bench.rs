@@ -1,7 +1,6 @@
 //! A micro-benchmark of one store: `cargo run -p drover-mvcc --example mvcc_bench [DIR]`.
 //!
-//! Uses 16-byte keys, 128-byte values and one thread, and prints microseconds per operation. Results and hardware are
-//! in `docs/design/0001-storage-format.md`.
+//! Uses 16-byte keys, 128-byte values and one thread, and prints microseconds per operation.
 #![allow(clippy::print_stdout)]
 
 use std::error::Error;

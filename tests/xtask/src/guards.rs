@@ -16,7 +16,7 @@ use anyhow::{Context, Result, ensure};
 use drover_guards::{Guard, VARIABLE, Witness};
 
 /// Timeout for one test run, whether the guard is enabled or not.
-const TEST_TIMEOUT: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The result of one test run.
 #[derive(Debug, PartialEq, Eq)]
@@ -198,7 +198,7 @@ fn output_of(binary: &Binary, test: &str, off: Option<Guard>) -> Result<Option<(
         .env_remove(VARIABLE)
         // Property tests are expected to fail here, so do not save their counterexamples.
         .env("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "1")
-        .args([test, "--exact"])
+        .args([test, "--exact", "--include-ignored"])
         .stdin(Stdio::null())
         .stdout(file.try_clone()?)
         .stderr(file);

@@ -76,6 +76,7 @@ fn read_all(dir: &Path) -> Result<(), StoreError> {
 }
 
 #[test]
+#[ignore = "deep tier"]
 fn flipped_table_byte_is_detected_or_harmless() {
     let root = tempfile::tempdir().unwrap();
     let (dir, tables) = closed_store(root.path());

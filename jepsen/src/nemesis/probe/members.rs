@@ -28,8 +28,8 @@ const REJECT_TIMEOUT: Duration = Duration::from_secs(10);
 fn fake_node(rng: &mut StdRng, version: (u16, u16)) -> NewNode {
     NewNode {
         store: rng.random(),
-        grpc_address: "192.0.2.1:1".to_owned(),
-        admin_address: "192.0.2.1:2".to_owned(),
+        grpc_address: "127.0.0.1:1".to_owned(),
+        admin_address: "127.0.0.1:2".to_owned(),
         version,
         capabilities: Vec::new(),
     }
@@ -38,7 +38,8 @@ fn fake_node(rng: &mut StdRng, version: (u16, u16)) -> NewNode {
 impl Nemesis {
     pub(super) async fn unable(&self, rng: &mut StdRng) -> ProbeResult {
         let fixture = self.fixture(rng).await?;
-        let (id, _) = required(self.client.register_node(&fake_node(rng, (0, 2)), ACTOR).await)?;
+        let version = (env!("CARGO_PKG_VERSION_MAJOR").parse()?, env!("CARGO_PKG_VERSION_MINOR").parse()?);
+        let (id, _) = required(self.client.register_node(&fake_node(rng, version), ACTOR).await)?;
         let begun = self.client.start_move(&fixture.move_request, ACTOR).await;
         required(self.client.remove_node(id, ACTOR).await)?;
         match begun {

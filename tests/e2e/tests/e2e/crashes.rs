@@ -65,6 +65,7 @@ async fn audit(cluster: &Cluster, ledger: &Ledger) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn node_kills_lose_no_acknowledged_write_and_apply_no_refused_write() {
     let cluster = Cluster::builder().start().await.unwrap();
     let faults =

@@ -192,7 +192,10 @@ async fn a_move_is_refused_without_a_quorum_or_with_an_incapable_node() {
         store_id: vec![9; 16].into(),
         grpc_address: "127.0.0.1:1".to_owned(),
         admin_address: "127.0.0.1:2".to_owned(),
-        version: Some(v1::SoftwareVersion { major: 0, minor: 2 }),
+        version: Some(v1::SoftwareVersion {
+            major: env!("CARGO_PKG_VERSION_MAJOR").parse().unwrap(),
+            minor: env!("CARGO_PKG_VERSION_MINOR").parse().unwrap(),
+        }),
         capabilities: vec!["catalog".to_owned()],
         request_id: vec![200; 16].into(),
         actor: "test".to_owned(),

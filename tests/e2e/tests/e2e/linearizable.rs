@@ -110,6 +110,7 @@ const HOUR_MS: i64 = 3_600_000;
 /// The oracle fails over between nodes whose clocks differ by hours. Then all clocks are far ahead, and finally far
 /// behind.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn timestamps_strictly_increase_despite_hours_of_clock_skew() {
     let cluster = Cluster::builder().set("oracle.max_clock_step_ms", "6h").prepare().unwrap();
     let shift = |hours: [i64; 3]| {

@@ -170,6 +170,7 @@ async fn a_move_survives_a_cut_between_driver_and_source_leader_at_each_step() {
 
 /// The driver's node has a source replica too, but that replica has been stale since the link was cut.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn a_driver_cut_off_from_the_source_leader_copies_from_a_third_node() {
     let fixture = Fixture::start(50, LONG_CATCH_UP, Cluster::builder().with_proxies()).await;
     let point = CrashPoint::Move(MoveEntry::ListedChunk, Moment::Unsent);

@@ -148,6 +148,7 @@ async fn two_ranges_swap_groups_concurrently() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn a_range_moves_in_parallel_streams_without_a_checksum_mismatch() {
     let fixture =
         Fixture::of(Cluster::builder().set("migration.streams", 8).set("migration.chunk_bytes", 16 << 10)).await;
@@ -183,6 +184,7 @@ async fn stable_voters(client: &Client, group: GroupId) -> Vec<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn a_range_moves_while_source_target_and_driver_replicas_are_replaced() {
     let mut fixture = Fixture::new().await;
     let new = fixture.cluster.join().await.unwrap();
@@ -247,6 +249,7 @@ async fn a_single_key_moves_without_its_neighbours() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn a_hot_key_moves_with_all_its_versions() {
     const VERSIONS: usize = 100_000;
     let fixture = Fixture::new().await;
@@ -321,6 +324,7 @@ async fn deleted_and_expired_keys_stay_gone_and_keep_their_history() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn a_range_with_many_orphaned_locks_moves_once_they_are_resolved() {
     const TXNS: usize = 10_000;
     const BATCH: usize = 1_000;
@@ -452,6 +456,7 @@ async fn a_node_with_stale_routes_serves_no_stale_data() {
 
 /// Only the flush, which takes half a minute, delays this fence.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn a_fence_waits_for_a_running_flush() {
     let builder = Cluster::builder().set("storage.background_bytes_per_second", 1 << 20);
     let fixture = Fixture::of(builder.set("storage.flush_interval_ms", 3_600_000)).await;

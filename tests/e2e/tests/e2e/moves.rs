@@ -100,11 +100,19 @@ impl Traffic {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_range_moves_back_and_forth_under_writes_without_errors_or_loss() {
-    // Twenty round trips.
-    const MOVES: usize = 40;
+    move_back_and_forth(4).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_range_makes_twenty_round_trips_under_writes_without_errors_or_loss() {
+    move_back_and_forth(40).await;
+}
+
+async fn move_back_and_forth(moves: usize) {
     let traffic = Traffic::new().await;
     let moving = async {
-        for _ in 0..MOVES {
+        for _ in 0..moves {
             let target = traffic.other_group("05").await;
             let job = start(&traffic.mover, "05", target).await;
             let status = wait_ended(&traffic.mover, job).await;
@@ -114,7 +122,7 @@ async fn a_range_moves_back_and_forth_under_writes_without_errors_or_loss() {
     };
     let (report, ()) = traffic.during(moving).await;
     let (acknowledged, refused, unknown) = traffic.ledger.tally();
-    println!(
+    eprintln!(
         "{acknowledged} writes, p50 {:?} p99 {:?} p99.9 {:?} max {:?}",
         report.latency(50.0),
         report.latency(99.0),
@@ -127,6 +135,7 @@ async fn a_range_moves_back_and_forth_under_writes_without_errors_or_loss() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn a_range_moves_while_each_involved_leader_is_killed() {
     let traffic = Traffic::new().await;
     let moving = async {

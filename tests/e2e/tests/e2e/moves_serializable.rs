@@ -75,11 +75,13 @@ async fn histories(kind: Kind, seed: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn lists_are_strictly_serializable_while_their_ranges_move() {
     histories(Kind::List, 21).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn registers_are_strictly_serializable_while_their_ranges_move() {
     histories(Kind::Register, 22).await;
 }

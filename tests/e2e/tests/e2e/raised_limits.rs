@@ -50,6 +50,7 @@ async fn swap(txn: Transaction, left: Bytes, right: Bytes) -> Result<(), Error> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn raised_limits_apply_to_every_operation_through_every_node() {
     let cluster = raised().await;
     let (left, right) = (long_key(b'a'), long_key(b'z'));

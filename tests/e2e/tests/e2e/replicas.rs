@@ -281,6 +281,7 @@ async fn keep_changing(client: &Client, groups: &[GroupId], nodes: u64, stop: &C
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn membership_changes_under_node_kills_lose_no_data() {
     // Keep logs short, so that new and lagging replicas need snapshots.
     let builder = Cluster::builder().data_groups(2).set("raft.log_retention_entries", 50);
@@ -409,6 +410,7 @@ async fn a_replica_removed_while_its_node_was_down_is_deleted_after_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn replica_changes_survive_a_crash_at_each_step() {
     let mut cluster = Cluster::builder().data_groups(1).start().await.unwrap();
     let client = Client::connect(cluster.endpoints()).await.unwrap();

@@ -40,6 +40,7 @@ async fn split(client: &Client, key: &str) -> drover_client::SplitRangeResponse 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn many_splits_under_heavy_writes_cause_no_errors_or_loss() {
     const SPLITS: u64 = 150;
     let cluster = Cluster::builder().start().await.unwrap();

@@ -68,11 +68,13 @@ async fn list_appends_are_strictly_serializable() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn register_transactions_are_strictly_serializable() {
     histories(Kind::Register, 6).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn the_bank_total_is_constant_in_every_snapshot() {
     let cluster = Cluster::builder().data_groups(3).set("txn.lock_ttl_ms", 1_000).start().await.unwrap();
     let client = cluster.client().await.unwrap();
@@ -110,6 +112,7 @@ async fn write_unless(client: &Client, own: &str, other: &str, scans: bool) -> R
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn write_skew_and_phantoms_are_prevented() {
     assert_at_most_one_commits(async |cluster, commits| {
         inject_faults(cluster, &cluster.groups(), &FAULTS, 11, 10, || commits.load(Ordering::Relaxed)).await.unwrap();

@@ -134,6 +134,7 @@ const POINTS: [(CrashPoint, bool); 8] = [
 ];
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn other_nodes_resolve_the_locks_of_a_crashed_coordinator() {
     let builder = Cluster::builder().data_groups(3).set("txn.lock_ttl_ms", 1_000);
     let cluster = builder.start().await.unwrap();

@@ -61,6 +61,7 @@ async fn under_faults<T>(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn two_writes_are_seen_in_one_order_by_all_readers() {
     let cluster = cluster().await;
     let of = async |deadline| clients(&cluster, deadline).await.into_iter().map(|(_, client)| client).collect();
@@ -92,6 +93,7 @@ async fn two_writes_are_seen_in_one_order_by_all_readers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn a_session_reads_its_writes_through_every_node() {
     let cluster = cluster().await;
     let (reads, stop) = (Arc::new(AtomicUsize::new(0)), CancellationToken::new());
@@ -108,6 +110,7 @@ async fn a_session_reads_its_writes_through_every_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn a_commit_resent_through_any_node_applies_once() {
     let cluster = cluster().await;
     let gateways = clients(&cluster, DEADLINE).await.into_iter();

@@ -10,6 +10,7 @@ const PAGE: &str = include_str!("../../../../docs/model.md");
 
 /// A process reads the set of disabled guards only once, so this test reruns itself in a subprocess for each guard.
 #[test]
+#[ignore = "deep tier"]
 fn disabling_each_documented_guard_produces_a_counterexample() {
     let (_, table) = PAGE.split_once("| guard | scenario | violation |\n|---|---|---|\n").unwrap();
     let rows = table.lines().take_while(|line| line.starts_with('|'));

@@ -61,11 +61,13 @@ fn a_copy_with_duplicate_messages_is_safe() {
 }
 
 #[test]
+#[ignore = "deep tier"]
 fn epoch_changes_with_late_messages_are_safe() {
     check(scenario::COURSES);
 }
 
 #[test]
+#[ignore = "deep tier"]
 fn two_concurrent_migrators_are_safe() {
     check(scenario::MIGRATORS);
 }
@@ -76,6 +78,7 @@ fn reordered_move_messages_are_safe() {
 }
 
 #[test]
+#[ignore = "deep tier"]
 fn a_copy_from_a_lagging_replica_is_safe() {
     check(scenario::LAGGING);
 }
@@ -86,6 +89,7 @@ fn a_move_away_and_back_is_safe() {
 }
 
 #[test]
+#[ignore = "deep tier"]
 fn abandoning_and_restarting_a_move_is_safe() {
     check(scenario::SECOND_JOB);
 }
@@ -96,6 +100,7 @@ fn concurrent_job_requests_are_safe() {
 }
 
 #[test]
+#[ignore = "deep tier"]
 fn a_move_during_garbage_collection_is_safe() {
     check(scenario::GARBAGE);
 }
@@ -111,6 +116,7 @@ fn a_chunk_with_a_stray_row_is_safe() {
 }
 
 #[test]
+#[ignore = "deep tier"]
 fn a_copy_wrongly_recorded_as_closed_is_not_served() {
     check(scenario::MISTAKES);
 }
@@ -121,6 +127,7 @@ fn late_writes_do_not_invalidate_reads_by_log_entries() {
 }
 
 #[test]
+#[ignore = "deep tier"]
 fn garbage_collection_does_not_hide_a_transaction_conflict() {
     check(scenario::SNAPSHOTS);
 }
@@ -136,6 +143,7 @@ fn superseding_a_transaction_attempt_is_safe() {
 }
 
 #[test]
+#[ignore = "deep tier"]
 fn scans_and_writes_across_the_range_boundary_are_safe() {
     check(scenario::SCANS);
 }

@@ -34,7 +34,10 @@ fn describe_flag(line: &str) -> Vec<String> {
     let note = |label: &str| Some(text.split_once(&format!("[{label}: "))?.1.split_once(']')?.0);
     let mut facts = vec![flag.clone()];
     facts.extend(note("env").or(note("variable")).map(|name| format!("{flag} from {}", name.trim_end_matches('='))));
-    facts.extend(note("default").map(|value| format!("{flag} defaults to {value}")));
+    // A default with spaces is a description, which may be reworded.
+    facts.extend(
+        note("default").filter(|value| !value.contains(' ')).map(|value| format!("{flag} defaults to {value}")),
+    );
     let values = note("possible values").into_iter().flat_map(|values| values.split(", "));
     facts.extend(values.map(|value| format!("{flag} accepts {value}")));
     facts
