@@ -67,6 +67,7 @@ export PATH="$PATH:$CACHE/tools/bin"
 set_up() {
     step "setup" scripts/setup "$@"
     choose_rocksdb
+    export RUSTC_WORKSPACE_WRAPPER="$ROOT/scripts/rustc-wrapper"
 }
 
 # Makes a release build and starts `drover dev` for a benchmark, with its data in $WORK. On exit, stops every process in
