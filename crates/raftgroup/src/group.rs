@@ -251,9 +251,19 @@ impl Group {
     /// gone.
     pub fn last_contact(&self) -> Option<Duration> {
         use openraft::Instant as _;
+        // A sole voter is its own quorum. It receives no acknowledgements, so openraft never advances that time.
+        if self.is_leader() && self.is_sole_voter() {
+            return Some(Duration::ZERO);
+        }
         let quorum = self.raft.metrics().borrow_watched().last_quorum_acked.map(|acked| acked.into_inner().elapsed());
         let last_leader_message = self.last_leader_message.lock().map(|at| at.elapsed());
         quorum.into_iter().chain(last_leader_message).min()
+    }
+
+    fn is_sole_voter(&self) -> bool {
+        let metrics = self.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        metrics.membership_config.voter_ids().eq([metrics.id])
     }
 
     /// The node that leads, as far as this replica knows.

@@ -30,6 +30,7 @@ mod move_shapes;
 mod moves;
 mod moves_serializable;
 mod raised_limits;
+mod readiness;
 mod registered;
 mod rejoin;
 mod replicas;
