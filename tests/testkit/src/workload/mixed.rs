@@ -25,6 +25,9 @@ const CHECK_BUDGET: Duration = Duration::from_secs(60);
 /// Client deadlines. Clients pinned to one node use the long one, and most others the short one.
 const LONG_DEADLINE: Duration = Duration::from_secs(2);
 const SHORT_DEADLINE: Duration = Duration::from_millis(500);
+/// An audit scans all keys, so it needs more pages as a test runs, and any page may go to an isolated node. This
+/// deadline leaves the client time to hedge, which it does only after two seconds.
+const AUDIT_DEADLINE: Duration = Duration::from_secs(10);
 /// Number of progress counters. The last one advances only if all nodes are reachable.
 const KINDS: usize = 9;
 
@@ -102,7 +105,7 @@ impl Mixed {
     /// If a client observes an anomaly.
     pub async fn run(&self, cluster: &Cluster, stop: &CancellationToken) -> Result<MixedResults, ClusterError> {
         let anywhere = |deadline| Client::builder().endpoints(cluster.endpoints()).deadline(deadline).connect();
-        let (mut gateways, mut short_deadline, any_node) = (Vec::new(), Vec::new(), anywhere(LONG_DEADLINE).await?);
+        let (mut gateways, mut short_deadline, auditor) = (Vec::new(), Vec::new(), anywhere(AUDIT_DEADLINE).await?);
         for node in cluster.nodes() {
             let only = Client::builder().endpoints([node.grpc_address()]).only_these_endpoints();
             gateways.push((node.id(), only.deadline(LONG_DEADLINE).connect().await?));
@@ -117,7 +120,7 @@ impl Mixed {
             self.lists.run(of(&pinned, &[0, 1]), &self.recorders.lists, stop),
             self.registers.run(vec![pinned[2].clone(), short_deadline[0].clone()], &self.recorders.registers, stop),
             self.singles.run(vec![pinned[1].clone(), short_deadline[1].clone()], &self.recorders.singles, stop),
-            self.bank.run(of(&pinned, &[0, 1]), vec![any_node], &self.recorders.bank, stop),
+            self.bank.run(of(&pinned, &[0, 1]), vec![auditor], &self.recorders.bank, stop),
             self.wide.run(of(&pinned, &[2, 0]), &self.recorders.wide, stop),
             Pairs.run(lanes, &self.recorders.pairs, stop),
             self.increments.run(commits, &self.recorders.increments, stop),
