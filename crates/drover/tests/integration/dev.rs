@@ -4,6 +4,8 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Command, Output};
 
+use drover_testkit::cluster::Port;
+
 fn dev(data: &Path, args: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_drover"));
     command.arg("dev").arg("--data").arg(data).args(args);
@@ -19,17 +21,6 @@ fn refused(mut command: Command) -> (i32, String) {
     let output = command.output().unwrap();
     assert!(output.stdout.is_empty(), "{output:?}");
     (output.status.code().unwrap(), err(&output).to_owned())
-}
-
-/// Binds a port low enough for a cluster's other ports to fit above it.
-fn taken_port() -> (TcpListener, u16) {
-    loop {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let port = listener.local_addr().unwrap().port();
-        if port < 60_000 {
-            return (listener, port);
-        }
-    }
 }
 
 #[test]
@@ -62,9 +53,10 @@ fn invalid_options_are_usage_errors_and_leave_no_files() {
 fn a_port_in_use_is_reported_before_any_node_starts() {
     let temp = tempfile::tempdir().unwrap();
     let data = temp.path().join("data");
-    let (listener, port) = taken_port();
+    let ports = Port::take_consecutive(6).unwrap();
     // The health port of node 2.
-    let base = (port - 3).to_string();
+    let (listener, port) = (TcpListener::bind(ports[3].address()).unwrap(), ports[3].number());
+    let base = ports[0].number().to_string();
     let (code, stderr) = refused(dev(&data, &["--base-port", &base]));
     assert_eq!(code, 5, "{stderr}");
     let named = format!("node 2 cannot listen on 127.0.0.1:{port}:");

@@ -39,6 +39,20 @@ impl Port {
         Self::first_free((first..RANGE.end).chain(RANGE.start..first))
     }
 
+    /// Reserves `count` consecutive free ports.
+    ///
+    /// # Errors
+    /// If there is no such run of ports.
+    pub fn take_consecutive(count: u16) -> Result<Vec<Self>, PortError> {
+        for first in RANGE.start..RANGE.end - count {
+            match (first..first + count).map(|number| Self::first_free(std::iter::once(number))).collect() {
+                Err(PortError::None) => {}
+                taken => return taken,
+            }
+        }
+        Err(PortError::None)
+    }
+
     pub(super) fn first_free(candidates: impl Iterator<Item = u16>) -> Result<Self, PortError> {
         let directory = std::env::temp_dir().join("drover-test-ports");
         let failed = |source| PortError::Lock { directory: directory.display().to_string(), source };

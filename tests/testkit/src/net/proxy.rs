@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 use std::time::Duration;
 
-use drover_keys::NodeId;
 use rand::Rng;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -17,7 +16,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::caller::{Connection, identify_caller};
+use super::caller::{Caller, identify_caller};
 use super::faults::{Cut, Faults, Noise, NoiseKind};
 
 /// How often a blocked connection checks whether its link has healed.
@@ -112,7 +111,13 @@ async fn accept(node: u64, listener: TcpListener, target: String, shared: Arc<Sh
         let (target, shared) = (target.clone(), Arc::clone(&shared));
         connections.spawn(async move {
             let Ok(to) = stream.local_addr() else { return };
-            let from = calling_node(Connection { from: peer, to }, &shared).await;
+            let nodes = shared.pids.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone();
+            let from = match identify_caller(peer, to, nodes).expect("the tests need the kernel's sock_diag interface")
+            {
+                Caller::Node(node) => Some(node),
+                Caller::Client => None,
+                Caller::Gone => return,
+            };
             // A new connection must not reach the node over a cut link.
             hold(&shared, from, Some(node)).await;
             // If the node is down, dropping the stream closes the caller's connection.
@@ -195,13 +200,6 @@ fn noise(shared: &Shared, source: Option<u64>, sink: Option<u64>) -> Option<Nois
         hits.noise.push(noise);
     }
     Some(noise.kind)
-}
-
-/// Returns the node that opened the connection, or `None` for a client.
-async fn calling_node(connection: Connection, shared: &Shared) -> Option<u64> {
-    let pids = shared.pids.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone();
-    let nodes: Vec<_> = pids.into_iter().map(|(node, pid)| (NodeId(node), pid)).collect();
-    identify_caller(connection, &nodes).await.map(|node| node.0)
 }
 
 #[cfg(test)]

@@ -2,7 +2,6 @@
 //! runs it again for each node. A node's configuration file names the role it plays.
 
 use std::io::{BufRead, BufReader, Read};
-use std::net::TcpListener;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
@@ -13,6 +12,7 @@ use drover_server::admin::{AdminServer, Check, Readiness, ReadinessSlot};
 use drover_server::datadir::DirLock;
 use drover_server::lifecycle::Shutdown;
 use drover_server::metrics::Metrics;
+use drover_testkit::cluster::Port;
 use rustix::fs::{FlockOperation, flock};
 use rustix::process::{Pid, Signal as UnixSignal, kill_process};
 
@@ -122,6 +122,7 @@ struct Supervisor {
     process: Child,
     stdout: BufReader<ChildStdout>,
     nodes: usize,
+    _ports: Vec<Port>,
 }
 
 /// Starts a supervisor over nodes with these roles. In the child processes, this call never returns.
@@ -134,15 +135,13 @@ fn start(roles: &[&str], restart: bool, ready: Duration) -> Supervisor {
         run_as_supervisor(dir.as_ref());
     }
     let dir = tempfile::tempdir().unwrap();
-    // Hold all listeners until every port is chosen, so that the ports are distinct.
-    let ports: Vec<TcpListener> = roles.iter().map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
+    let ports: Vec<Port> = roles.iter().map(|_| Port::take().unwrap()).collect();
     for (n, (role, port)) in roles.iter().zip(&ports).enumerate() {
         let home = dir.path().join((n + 1).to_string());
         std::fs::create_dir(&home).unwrap();
         std::fs::write(home.join("role"), role).unwrap();
-        std::fs::write(home.join("admin"), port.local_addr().unwrap().to_string()).unwrap();
+        std::fs::write(home.join("admin"), port.address()).unwrap();
     }
-    drop(ports);
     let mut command = drover_subprocess::this_test();
     command.env(DIR, dir.path()).env(READY_MS, ready.as_millis().to_string());
     if restart {
@@ -150,7 +149,7 @@ fn start(roles: &[&str], restart: bool, ready: Duration) -> Supervisor {
     }
     let mut process = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let stdout = BufReader::new(process.stdout.take().unwrap());
-    Supervisor { dir, process, stdout, nodes: roles.len() }
+    Supervisor { dir, process, stdout, nodes: roles.len(), _ports: ports }
 }
 
 impl Supervisor {
