@@ -392,7 +392,7 @@ pub const MUTANTS: &[Mutant] = &[
     Mutant { guards: "OwnerAfterRead", probes: &["slow-scan"], settings: COLLECTING, time_s: 25, ..STRICT_PROBED },
     Mutant { guards: "SafePointAfterRead", probes: &["outlived"], settings: COLLECTING, time_s: 25, ..STRICT_PROBED },
     Mutant { guards: "OneView", probes: &["emptied"], time_s: 25, ..LIGHT_PROBED },
-    Mutant { guards: "SealOfThisCourse", probes: &["old-seal"], time_s: 25, ..LIGHT_PROBED },
+    Mutant { guards: "SealOfThisEpoch", probes: &["old-seal"], time_s: 25, ..LIGHT_PROBED },
     Mutant {
         guards: "ScanBudget",
         probes: &["long-look"],

@@ -139,7 +139,9 @@ pub enum CatalogRefusal {
     #[error("node {node} has not sent a recent heartbeat; nothing was changed; choose a live node")]
     NodeNotLive { node: NodeId },
     /// The node is draining.
-    #[error("node {node} is draining; nothing was changed; choose another node or stop draining it")]
+    #[error(
+        "node {node} is draining; nothing was changed; choose another node or run `drover node drain --undo {node}`"
+    )]
     NodeDraining { node: NodeId },
     /// The node already holds a replica of the group.
     #[error("node {node} already holds a replica of group {group}; nothing was changed")]

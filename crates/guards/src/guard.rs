@@ -534,7 +534,7 @@ guards! {
         "drover-fsm::integration" "moving::h20_the_target_does_not_settle_records_the_source_may_have_removed",
         "drover-model::integration" "move_model::a_move_during_garbage_collection_is_safe";
     /// H26: a lagging replica would count as sealed based on an older epoch's seal, losing the writes made since.
-    SealOfThisCourse:
+    SealOfThisEpoch:
         "drover-fsm::integration" "moving::h26_a_replica_with_an_older_seal_refuses_the_final_export",
         "drover-model::integration" "move_model::a_copy_from_a_lagging_replica_is_safe";
     /// H45: two transactions that hold locks would deadlock with two fences that wait for those locks.

@@ -1,4 +1,4 @@
-//! A micro-benchmark of one store: `cargo run -p drover-mvcc --example mvcc_bench [DIR]`.
+//! A micro-benchmark of one store: `scripts/cargo run -p drover-mvcc --example mvcc_bench [DIR]`.
 //!
 //! Uses 16-byte keys, 128-byte values and one thread, and prints microseconds per operation.
 #![allow(clippy::print_stdout)]

@@ -1,6 +1,6 @@
 //! Compares the engines of the log store through [`NodeLog`], with every append made durable.
 //!
-//! `cargo run -p drover-raftlog --example log_bench [seconds per row] [directory]`
+//! `scripts/cargo run -p drover-raftlog --example log_bench [seconds per row] [directory]`
 //!
 //! The directory must be on a real disk: on tmpfs an fsync costs nothing.
 #![allow(clippy::print_stdout, clippy::unwrap_used)]

@@ -102,7 +102,7 @@ impl Nemesis {
             tokio::time::sleep(POLL_INTERVAL * 5).await;
         }
         let outcome = if stalls.is_empty() { Outcome::Skipped } else { Outcome::Installed };
-        Ok(Attempt { outcome, what: json!({"stood": stalls, "nobody_came": unreached}), undo: Undo::Nothing })
+        Ok(Attempt { outcome, what: json!({"stalled": stalls, "unreached": unreached}), undo: Undo::Nothing })
     }
 
     /// Transfers a group's leadership away from one of `nodes` and back.

@@ -1,6 +1,6 @@
 //! Runs the model checker from the command line, including with bounds that are too large for tests.
 //!
-//! `cargo run --package drover-model --example check -- --bound large` checks all large scenarios. `--scenario NAME`
+//! `scripts/cargo run --package drover-model --example check -- --bound large` checks all large scenarios. `--scenario NAME`
 //! selects one.
 
 #![allow(clippy::print_stdout)]

@@ -147,8 +147,8 @@ pub const COPY: Scenario =
     Scenario { name: "copy", versions: 2, attempts: 2, late_prepares: true, duplicates: true, rounds: true, ..QUIET };
 
 /// Jobs change epoch, fail and are abandoned. Any message may be redelivered at any time.
-pub const COURSES: Scenario = Scenario {
-    name: "courses",
+pub const EPOCHS: Scenario = Scenario {
+    name: "epochs",
     writes: 1,
     duplicates: true,
     epochs: 2,
@@ -299,7 +299,7 @@ pub const SMALL: [Scenario; 25] = [
     QUIET,
     CLIENTS,
     COPY,
-    COURSES,
+    EPOCHS,
     MIGRATORS,
     OVERTAKING,
     LAGGING,
@@ -327,7 +327,7 @@ pub const SMALL: [Scenario; 25] = [
 pub const LARGE: [Scenario; 10] = [
     Scenario { name: "large-clients", writes: 3, attempts: 2, ..CLIENTS },
     Scenario { name: "large-copy", versions: 3, writes: 1, ..COPY },
-    Scenario { name: "large-courses", reads: true, epochs: 3, ..COURSES },
+    Scenario { name: "large-epochs", reads: true, epochs: 3, ..EPOCHS },
     Scenario { name: "large-migrators", fails: true, reads: true, ..MIGRATORS },
     Scenario { name: "large-overtaking", in_flight: 3, writes: 2, reads: true, ..OVERTAKING },
     Scenario { name: "large-lagging", in_flight: 2, ..LAGGING },
@@ -343,14 +343,14 @@ pub const HUGE: [Scenario; 9] = [
     Scenario { name: "huge-clients", writes: 3, attempts: 2, late_prepares: true, collections: 1, ..CLIENTS },
     Scenario { name: "huge-copy", versions: 3, writes: 1, in_flight: 2, lagging: true, ..COPY },
     Scenario {
-        name: "huge-courses",
+        name: "huge-epochs",
         low_timestamps: true,
         old_maps: true,
         reads: true,
         attempts: 1,
         epochs: 3,
         observations: 1,
-        ..COURSES
+        ..EPOCHS
     },
     Scenario { name: "huge-migrators", in_flight: 2, epochs: 3, observations: 2, fails: true, ..MIGRATORS },
     Scenario { name: "huge-lagging", in_flight: 2, epochs: 3, duplicates: true, ..LAGGING },

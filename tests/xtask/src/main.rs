@@ -8,7 +8,7 @@ mod purity;
 
 use std::process::ExitCode;
 
-const USAGE: &str = "usage: cargo run -p xtask -- guards [GUARD...] [-- CARGO_ARGUMENT...]
+const USAGE: &str = "usage: scripts/cargo run -p xtask -- guards [GUARD...] [-- CARGO_ARGUMENT...]
 
 guards  disable each named safety guard in turn (default: all) and check that its witness tests fail";
 

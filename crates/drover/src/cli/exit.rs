@@ -9,11 +9,11 @@ use drover_kv::Error;
 pub const EXIT_CODES: &str = "\
 Exit codes:
   0  success
-  1  negative result: key not found, comparison or verification failed, replicas differ, move would be refused,
-     job abandoned, transaction not found, settled write not applied
+  1  negative result: key not found, comparison or verification failed, replicas differ,
+     move would be refused, job abandoned, transaction not found, settled write not applied
   2  usage error, such as an invalid argument, empty key or invalid endpoint; nothing was sent
-  3  the outcome is unknown: no response arrived, or Ctrl-C or SIGTERM interrupted the operation; it may have happened
-     or may still happen
+  3  the outcome is unknown: no response arrived, or Ctrl-C or SIGTERM interrupted the operation;
+     it may have happened or may still happen
   4  the cluster refused or cannot be reached; the operation did not happen
   5  local failure: a file cannot be read or written, or the input is malformed
   6  the watched job failed and stays stopped until it is retried or abandoned

@@ -19,13 +19,17 @@ pub enum Command {
     Join(super::join::JoinArgs),
     /// Stop placing new replicas on a node
     Drain {
+        /// The node's id
         node: NodeId,
         /// Allow new replicas again
         #[arg(long)]
         undo: bool,
     },
     /// Remove a node that holds no replicas; its id is never reused
-    Remove { node: NodeId },
+    Remove {
+        /// The node's id
+        node: NodeId,
+    },
 }
 
 pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Result<Exit> {

@@ -106,7 +106,7 @@ impl SourceJob {
 
     /// Whether the range has stayed sealed since log index `at`. The index distinguishes the seals of different epochs.
     pub fn is_sealed_at(&self, at: u64) -> bool {
-        self.fence >= Fence::Sealed && (self.sealed_at == at || !guards::on(Guard::SealOfThisCourse))
+        self.fence >= Fence::Sealed && (self.sealed_at == at || !guards::on(Guard::SealOfThisEpoch))
     }
 
     /// Advances to `epoch`, or refuses it if it is stale.

@@ -16,7 +16,7 @@ const EXAMPLE_HEAD: &str = "\
 const PAGE_HEAD: &str = "\
 # Configuration
 
-<!-- Generated from crates/server/src/config/table.rs by DROVER_UPDATE_DOCS=1 cargo test -p drover-server -->
+<!-- Generated from crates/server/src/config/table.rs by DROVER_UPDATE_DOCS=1 scripts/cargo test -p drover-server -->
 
 `drover server` takes each setting from the first source below that has it, or uses the default.
 [drover.example.toml](drover.example.toml) is a complete file.

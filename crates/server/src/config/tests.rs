@@ -47,7 +47,7 @@ fn the_documents_are_up_to_date() {
             std::fs::write(&path, &text).unwrap();
         }
         let found = std::fs::read_to_string(&path).unwrap_or_default();
-        assert!(found == text, "docs/{name} is out of date: DROVER_UPDATE_DOCS=1 cargo test -p drover-server");
+        assert!(found == text, "docs/{name} is out of date: DROVER_UPDATE_DOCS=1 scripts/cargo test -p drover-server");
     }
 }
 

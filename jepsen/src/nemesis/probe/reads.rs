@@ -70,8 +70,8 @@ impl Nemesis {
                 tokio::time::sleep(REQUEST_TIMEOUT / 2).await;
                 self.cluster.resume(leader)
             };
-            let (put, stood) = tokio::join!(late.resume(), stall);
-            stood?;
+            let (put, stalled) = tokio::join!(late.resume(), stall);
+            stalled?;
             ensure!(put.is_err(), "the put was acknowledged");
             drop(proven);
             tokio::time::sleep(RESUME_TIME).await;

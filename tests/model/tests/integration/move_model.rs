@@ -63,7 +63,7 @@ fn a_copy_with_duplicate_messages_is_safe() {
 #[test]
 #[ignore = "deep tier"]
 fn epoch_changes_with_late_messages_are_safe() {
-    check(scenario::COURSES);
+    check(scenario::EPOCHS);
 }
 
 #[test]

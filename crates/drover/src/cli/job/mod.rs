@@ -372,7 +372,7 @@ impl Printer {
             false => format!("began {began} by {}, last changed {changed}", job.actor),
         })?;
         let (epoch, starts, fences) = (job.epoch, job.starts, job.fences);
-        output.line(&format!("epoch {epoch}, started {starts} times, fenced {fences} times"))?;
+        output.line(&format!("epoch {epoch}, starts {starts}, fences {fences}"))?;
         if let Some(failure) = &job.failure {
             let (at, phase) = (format_time(failure.at_unix_ms), phase_name(failure.retry_phase()));
             output.line(&format!("failed {at}: {}; a retry resumes at {phase}", failure.why))?;

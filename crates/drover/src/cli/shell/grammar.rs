@@ -10,11 +10,11 @@ use super::super::notation::parse_duration;
 
 /// Shown at the end of `help`.
 const NOTES: &str = "\
-Keys and values are written as on the command line: \\xNN, \\\\, \\n, \\r, \\t and \\0 are escapes. Use \" or ' to
+Keys and values are written as on the command line: \\xNN, \\\\, \\n, \\r, \\t and \\0 are escapes. Use \" or ' to \
 quote words that contain spaces; \\\" and \\' are literal quotes. Lines that begin with # are skipped.
 get, scan, count, put, delete and cas run in the open transaction, if any. See `help COMMAND` for details.";
 
-/// One line.
+/// Read and write keys, run transactions and inspect the cluster
 #[derive(Debug, Parser)]
 #[command(name = "", multicall = true, disable_help_subcommand = true, after_help = NOTES)]
 pub struct Line {
