@@ -34,7 +34,7 @@ pub use table::{
     Bootstrap, Cluster, Config, Disk, Limits, Log, Node, Oracle, Raft, SECTIONS, Section, Server, Setting, Storage, all,
 };
 pub use tiling::TilingError;
-pub use value::{Address, Addresses, Kind, LogFilter, LogFormat};
+pub use value::{Address, Addresses, Kind, LogFilter, LogFormat, ReadMode};
 
 impl Config {
     /// Loads the configuration from the file, variables and flags.

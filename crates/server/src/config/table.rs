@@ -11,7 +11,7 @@ use drover_keys::{ClusterId, NodeId};
 
 use super::bootstrap::{BootstrapGroup, BootstrapNode, RouteSpec};
 use super::read::Reader;
-use super::value::{Address, Addresses, Kind, LogFilter, LogFormat, SettingValue};
+use super::value::{Address, Addresses, Kind, LogFilter, LogFormat, ReadMode, SettingValue};
 
 /// One setting.
 #[derive(Debug)]
@@ -245,6 +245,9 @@ group = 3
         /// Allowance for clock drift. A leader stops using its lease this much early, and a restarted node waits this
         /// much longer than the lease before it votes.
         "lease_margin_ms" => lease_margin: Duration, default "100ms", range 5..=10 * MINUTE;
+        /// How a leader on this node proves its leadership for reads and timestamps. `read_index` adds a round trip to a
+        /// quorum but needs no clock; use it on hosts whose monotonic clock can stop, such as paused virtual machines.
+        "read_mode" => read_mode: ReadMode, default "lease";
         /// Maximum accepted but unapplied writes per group. Further writes wait.
         "max_inflight_bytes" => max_inflight_bytes: ByteSize, default "64MiB", range MIB..=16 * GIB;
         /// Applied entries that trigger a flush ahead of `storage.flush_interval_ms`, so the log can be purged.
@@ -366,18 +369,21 @@ group = 3
         "ceiling_ahead_ms" => ceiling_ahead: Duration, default "3s", range 100..=10 * MINUTE;
         /// Interval between ceiling renewals.
         "ceiling_renew_ms" => ceiling_renew: Duration, default "1s", range 10..=MINUTE;
-        /// Largest clock jump that the oracle follows immediately. It reports larger jumps and follows them in steps of
-        /// this size.
+        /// Largest clock jump that the oracle follows immediately. It follows a larger jump only if the clocks of a
+        /// majority of group 1's voters agree.
         "max_clock_step_ms" => max_clock_step: Duration, default "1m", range 100..=DAY;
     }
 
-    /// Free space.
+    /// Free space and stalls.
     disk: Disk {
         /// Free space below which writes fail with `DISK_FULL`. They resume above 125% of this value; 0 disables the
         /// check.
         "reserve_bytes" => reserve_bytes: ByteSize, default "1GiB", range 0..=u64::MAX / 2;
         /// Interval between free space checks.
         "check_interval_ms" => check_interval: Duration, default "1s", range 10..=10 * MINUTE;
+        /// How long one write or sync may take before the disk counts as stalled. The node then gives up leadership and
+        /// reports itself not ready until the disk responds.
+        "stall_timeout_ms" => stall_timeout: Duration, default "5s", range 100..=DAY;
     }
 
     /// Connections and shutdown.

@@ -362,6 +362,28 @@ impl SettingValue for LogFormat {
     }
 }
 
+/// How a leader proves its leadership before it serves a read or issues a timestamp.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ReadMode {
+    /// Trust a recent quorum acknowledgement, as timed by the monotonic clock.
+    Lease,
+    /// Contact a quorum every time.
+    ReadIndex,
+}
+
+impl SettingValue for ReadMode {
+    const KIND: Kind = Kind::Choice(&["lease", "read_index"]);
+
+    fn from_text(text: &str) -> Result<Self, String> {
+        match text {
+            "lease" => Ok(Self::Lease),
+            "read_index" => Ok(Self::ReadIndex),
+            _ => Err(format!("{text:?} is neither lease nor read_index")),
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
