@@ -33,7 +33,6 @@ pub mod nemesis;
 pub mod net;
 pub mod ownership;
 pub mod plot;
-pub mod preload;
 pub mod routes;
 pub mod run;
 pub mod selftest;

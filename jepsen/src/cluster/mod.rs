@@ -17,12 +17,12 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use drover_client::{Client, GroupId, IdempotencyKeys, RetryPolicy};
 use drover_guards::{CRASH_FILE, CrashPoint, HOLD};
 use drover_testkit::cluster::{copy_with_version, http_get, spawn};
+use drover_testkit::preload::{CONTROL_VAR, ControlPage, DIR_VAR, NORMAL_RATE};
 use rustix::process::{Pid, Signal, kill_process};
 use toml::Value;
 
 use crate::disk::Disks;
 use crate::net::Net;
-use crate::preload::{CONTROL_VAR, ControlPage, DIR_VAR, NORMAL_RATE};
 
 pub use exit::Exit;
 

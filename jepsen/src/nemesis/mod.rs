@@ -25,6 +25,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use drover_client::{Client, GroupId};
 use drover_guards::CrashPoint;
+use drover_testkit::preload::Clock;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde::{Deserialize, Serialize};
@@ -41,7 +42,6 @@ pub use target::Target;
 
 use crate::cluster::Cluster;
 use crate::event::Recorder;
-use crate::preload::Clock;
 
 /// The outcome of an attempt to inject a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,6 +4,7 @@ use std::ffi::OsStr;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use drover_testkit::preload::{Call, Clock, NORMAL_RATE};
 use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
@@ -11,7 +12,6 @@ use serde_json::{Value, json};
 
 use super::{Attempt, Fault, Nemesis, Outcome, Undo};
 use crate::cluster::{Cluster, State};
-use crate::preload::{Call, Clock, NORMAL_RATE};
 
 /// How long to wait for a node to make an affected call.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(6);

@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use anyhow::{Result, anyhow};
+use drover_testkit::preload;
 
 use super::Test;
 use crate::nemesis::Fault;
-use crate::preload;
 use crate::workload::Kind;
 
 /// Returns the node settings for a test.

@@ -13,6 +13,7 @@
 //! - [`nemesis`]: kills, pauses and isolates nodes during a workload.
 //! - [`moves`]: moves ranges during a workload.
 //! - [`net`]: cuts and delays the links between nodes.
+//! - [`preload`]: delays, hangs and fails a node's file I/O, and skews its clocks.
 //! - [`terminal`]: drives a program through a pseudo-terminal.
 //!
 //! # Invariants
@@ -28,6 +29,7 @@ pub mod ledger;
 pub mod moves;
 pub mod nemesis;
 pub mod net;
+pub mod preload;
 pub mod terminal;
 pub mod traffic;
 pub mod wait;

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use drover_client::{Client, CompatAction, GroupId, Reason};
+use drover_testkit::preload::Clock;
 use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -18,7 +19,6 @@ use crate::nemesis::Nemesis;
 use crate::nemesis::act::ACTOR;
 use crate::nemesis::damage::files;
 use crate::net::{halves, sh};
-use crate::preload::Clock;
 
 /// The owner of the network faults that probes inject.
 pub(super) const OWNER: &str = "probe";

@@ -7,6 +7,7 @@ use drover_keys::{ClusterId, GroupId, NodeId, escape};
 
 use super::{Cluster, ClusterError, Node, Port, TIMEOUT};
 use crate::net::Proxies;
+use crate::preload;
 
 /// The boundaries of the initial routes. Route `n` ends before split key `n`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,6 +27,7 @@ pub struct ClusterBuilder {
     settings: BTreeMap<String, toml::Value>,
     node_settings: BTreeMap<NodeId, BTreeMap<String, toml::Value>>,
     with_proxies: bool,
+    with_preload: bool,
     first_port: Option<u16>,
 }
 
@@ -38,6 +40,7 @@ impl Default for ClusterBuilder {
             settings: BTreeMap::new(),
             node_settings: BTreeMap::new(),
             with_proxies: false,
+            with_preload: false,
             first_port: None,
         }
     }
@@ -93,6 +96,13 @@ impl ClusterBuilder {
         self
     }
 
+    /// Runs the initial nodes with the [`preload`] library, which [`Node::faults`] requires.
+    #[must_use]
+    pub fn with_preload(mut self) -> Self {
+        self.with_preload = true;
+        self
+    }
+
     /// Writes the configuration files, starts every node, and waits until all are ready.
     ///
     /// # Errors
@@ -117,6 +127,8 @@ impl ClusterBuilder {
         let dir = dir.map_err(ClusterError::io("creating a temporary directory"))?;
         let links = self.with_proxies.then(|| Arc::new(Proxies::default()));
         let port = || self.first_port.map_or_else(Port::take, |first| Port::first_free(first..u16::MAX));
+        let library =
+            self.with_preload.then(|| preload::build(dir.path())).transpose().map_err(ClusterError::Preload)?;
         let mut nodes = Vec::new();
         for id in (1..=self.nodes).map(NodeId) {
             let mut node = Node::new(id, dir.path(), port()?, port()?);
@@ -124,6 +136,9 @@ impl ClusterBuilder {
                 node.set_proxy(port()?, Arc::clone(links));
                 let serving = links.serve(id.0, &node.grpc_address(), node.grpc_listen());
                 serving.map_err(ClusterError::io(format!("opening {}", node.grpc_address())))?;
+            }
+            if let Some(library) = &library {
+                node.set_preload(library)?;
             }
             nodes.push(node);
         }

@@ -57,6 +57,9 @@ pub enum ClusterError {
     /// A new node was refused, or did not get the next node id.
     #[error("drover node join: {0}")]
     Refused(String),
+    /// The preload library could not be set up.
+    #[error("{0:#}")]
+    Preload(anyhow::Error),
     /// No free ports.
     #[error(transparent)]
     Port(#[from] PortError),
@@ -162,6 +165,16 @@ impl Cluster {
     /// If the cluster was built without [`ClusterBuilder::with_proxies`].
     pub fn cut_link(&self, one: NodeId, other: NodeId) {
         self.links.as_ref().expect("the cluster was built with proxies").cut(halves(&[one.0], &[other.0]));
+    }
+
+    /// Gives every link between one of `nodes` and another node this round-trip time, until the next call or
+    /// [`Cluster::heal`]. Pass [`Cluster::node_ids`] for all links. Clients are not delayed.
+    ///
+    /// # Panics
+    /// If the cluster was built without [`ClusterBuilder::with_proxies`].
+    pub fn slow_links(&self, nodes: &[NodeId], round_trip: Duration) {
+        let ms = u32::try_from(round_trip.as_millis() / 2).expect("test delays are short");
+        self.links.as_ref().expect("the cluster was built with proxies").lag(nodes.iter().map(|node| node.0), ms);
     }
 
     /// Heals all links.

@@ -11,6 +11,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::{ClusterError, Port, drover_binary, http, logs, spawn};
 use crate::net::Proxies;
+use crate::preload::{CONTROL_VAR, ControlPage, DIR_VAR};
 use crate::wait::wait_until;
 
 /// The exact text that release 0.2 prints in place of [`HOLD_MESSAGE`].
@@ -34,6 +35,8 @@ pub struct Node {
     grpc: Port,
     /// The proxy port that the node advertises, if any.
     proxy: Option<(Port, Arc<Proxies>)>,
+    /// The preload library and its control page, if the node loads it.
+    preload: Option<(PathBuf, ControlPage)>,
     admin: Port,
     config_path: PathBuf,
     data_dir: PathBuf,
@@ -68,6 +71,7 @@ impl Node {
             id,
             grpc,
             proxy: None,
+            preload: None,
             admin,
             config_path: dir.join(format!("node-{id}.toml")),
             data_dir: dir.join(format!("node-{id}")),
@@ -95,6 +99,26 @@ impl Node {
     /// Advertises the proxy at `port` as the node's address.
     pub(super) fn set_proxy(&mut self, port: Port, links: Arc<Proxies>) {
         self.proxy = Some((port, links));
+    }
+
+    /// Makes later starts load the preload library.
+    pub(super) fn set_preload(&mut self, library: &Path) -> Result<(), ClusterError> {
+        let control = ControlPage::create(&self.control_path()).map_err(ClusterError::Preload)?;
+        self.preload = Some((library.to_owned(), control));
+        Ok(())
+    }
+
+    fn control_path(&self) -> PathBuf {
+        self.data_dir.with_extension("control")
+    }
+
+    /// Controls the node's disk and clock faults. They apply to the running process and survive restarts. See
+    /// [`ControlPage::hang_syncs`] and [`ControlPage::set_day`].
+    ///
+    /// # Panics
+    /// If the cluster was built without [`ClusterBuilder::with_preload`](super::ClusterBuilder::with_preload).
+    pub fn faults(&self) -> &ControlPage {
+        &self.preload.as_ref().expect("the cluster was built with the preload library").1
     }
 
     /// The advertised gRPC address, as `host:port`.
@@ -208,6 +232,9 @@ impl Node {
             command.env(CRASH_AT, point);
         }
         command.env(CRASH_FILE, &self.points_path);
+        if let Some((library, _)) = &self.preload {
+            command.env("LD_PRELOAD", library).env(CONTROL_VAR, self.control_path()).env(DIR_VAR, &self.data_dir);
+        }
         command.stdin(Stdio::null()).stdout(log).stderr(copy);
         let child = spawn::spawn(command).map_err(ClusterError::io(format!("starting node {}", self.id)))?;
         if let Some((_, links)) = &self.proxy {

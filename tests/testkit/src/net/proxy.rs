@@ -78,6 +78,12 @@ impl Proxies {
         faults.cut(&format!("{links:?}"), links);
     }
 
+    /// Delays the links of these nodes by `ms` in each direction. Replaces the previous call and keeps other faults.
+    pub fn lag(&self, nodes: impl IntoIterator<Item = u64>, ms: u32) {
+        let noise = nodes.into_iter().map(|node| Noise { node, kind: NoiseKind::Lag { ms }, permille: 1000 });
+        self.shared.faults.write().unwrap_or_else(std::sync::PoisonError::into_inner).disturb("lag", noise.collect());
+    }
+
     /// Records the process that a node runs as, so that its connections are recognized.
     pub fn runs_as(&self, node: u64, pid: Option<u32>) {
         let mut pids = self.shared.pids.lock().unwrap_or_else(std::sync::PoisonError::into_inner);

@@ -1,7 +1,7 @@
 /*
- * An LD_PRELOAD library that delays and fails I/O under a node's data directory, and skews its monotonic and wall
+ * An LD_PRELOAD library that delays, hangs and fails I/O under a node's data directory, and skews its
  * clocks. The harness controls it at run time through a file-backed page, whose layout is mirrored in mod.rs. It does
- * nothing unless JEPSEN_STEER and JEPSEN_BELOW are set.
+ * nothing unless PRELOAD_CONTROL and PRELOAD_DIR are set.
  *
  * libfiu is unsuitable: it has no delays or fallocate, and fails sockets and logs along with files. libfaketime hangs
  * with allocators that read the clock during initialization, as jemalloc does.
@@ -36,10 +36,13 @@ enum place {
     FAILED = 9,             /* number of failed calls */
     FAILED_CALL = 10,       /* kind of the first failed call, plus one */
     SUSPENDED_NS = 11,      /* how far CLOCK_BOOTTIME is ahead of the monotonic clock */
+    HANG = 12,              /* nonzero while syncs hang */
+    HUNG = 13,              /* number of syncs that have hung */
     CLOCK = 16,             /* the monotonic clock */
     DAY = 24,               /* the wall clock */
     FAILED_PATH = 64,       /* file of the first failed call */
     ONLY = 128,             /* substring that a path must contain to fail */
+    HANG_SUFFIX = 192,      /* suffix that a path must have to hang */
     PAGE_LEN = 512
 };
 enum { TEXT_LEN = 512 };
@@ -70,7 +73,7 @@ static void resolve(void) {
 
 __attribute__((constructor)) static void begin(void) {
     resolve();
-    const char *control = getenv("JEPSEN_STEER"), *dir = getenv("JEPSEN_BELOW");
+    const char *control = getenv("PRELOAD_CONTROL"), *dir = getenv("PRELOAD_DIR");
     if (!control || !dir || strlen(dir) + 2 > sizeof below) return;
     int fd = open(control, O_RDWR | O_CLOEXEC);
     if (fd < 0) return;
@@ -212,7 +215,25 @@ ssize_t preadv64(int fd, const struct iovec *parts, int count, off64_t at) {
 
 ssize_t preadv(int fd, const struct iovec *parts, int count, off_t at) { return preadv64(fd, parts, count, at); }
 
+static int hangs(const char *path) {
+    if (!page[HANG]) return 0;
+    char suffix[TEXT_LEN];
+    memcpy(suffix, (const void *)(page + HANG_SUFFIX), sizeof suffix);
+    suffix[TEXT_LEN - 1] = 0;
+    size_t len = strlen(path), suffix_len = strlen(suffix);
+    return len >= suffix_len && strcmp(path + len - suffix_len, suffix) == 0;
+}
+
+static void wait_for_release(int fd) {
+    char path[TEXT_LEN];
+    if (!page || !page[HANG] || !path_of(fd, path) || !hangs(path)) return;
+    page[HUNG]++;
+    const struct timespec poll = {0, 10 * 1000 * 1000};
+    while (hangs(path)) real_clock_nanosleep(CLOCK_MONOTONIC, 0, &poll, NULL);
+}
+
 static int sync_by(int fd, long number) {
+    wait_for_release(fd);
     switch (decide(fd, SYNC)) {
         case FAILS: return (int)eio();
         case DOES_NOTHING: return 0;

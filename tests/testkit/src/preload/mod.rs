@@ -1,23 +1,22 @@
-//! An `LD_PRELOAD` library that delays or fails a node's file I/O and skews its clocks. The harness controls each node
+//! An `LD_PRELOAD` library that delays, hangs or fails a node's file I/O and skews its clocks. A test controls each node
 //! through a file-backed shared page, which survives restarts.
 //!
-//! A run that needs the library compiles `preload.c` into its temporary work directory.
+//! A test that needs the library compiles `preload.c` into its temporary work directory.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
 use rustix::time::{ClockId, clock_gettime};
 
-use crate::net::sh;
-
 /// The environment variable that names the control page file.
-pub const CONTROL_VAR: &str = "JEPSEN_STEER";
+pub const CONTROL_VAR: &str = "PRELOAD_CONTROL";
 /// The environment variable that names the directory subject to I/O faults.
-pub const DIR_VAR: &str = "JEPSEN_BELOW";
+pub const DIR_VAR: &str = "PRELOAD_DIR";
 
 const SOURCE: &str = include_str!("preload.c");
 /// The normal clock rate, in millionths.
@@ -32,8 +31,11 @@ const DELAYED: u64 = 8;
 const FAILED: u64 = 9;
 const FAILED_CALL: u64 = 10;
 const SUSPENDED_NS: u64 = 11;
+const HANG: u64 = 12;
+const HUNG: u64 = 13;
 const FAILED_PATH: u64 = 64;
 const ONLY: u64 = 128;
+const HANG_SUFFIX: u64 = 192;
 const PAGE_LEN: u64 = 512;
 // Offsets within a clock's fields.
 const SEQUENCE: u64 = 0;
@@ -50,13 +52,15 @@ pub fn build(dir: &Path) -> Result<PathBuf> {
     std::fs::create_dir_all(dir)?;
     let (source, library) = (dir.join("preload.c"), dir.join("preload.so"));
     std::fs::write(&source, SOURCE).with_context(|| source.display().to_string())?;
-    let paths = [&source, &library].map(|path| path.display().to_string());
-    sh(
-        "cc",
-        &["-shared", "-fPIC", "-O2", "-Wall", "-Wextra", "-Werror", "-o", &paths[1], &paths[0], "-ldl", "-lpthread"],
-    )
-    .context("I/O and clock faults need a C compiler")?;
+    compile(&source, &library, &["-shared", "-fPIC", "-O2", "-Wall", "-Wextra", "-Werror", "-ldl", "-lpthread"])?;
     Ok(library)
+}
+
+fn compile(source: &Path, target: &Path, flags: &[&str]) -> Result<()> {
+    let output = Command::new("cc").arg(source).arg("-o").arg(target).args(flags).output();
+    let output = output.context("I/O and clock faults need a C compiler")?;
+    ensure!(output.status.success(), "compiling {}: {}", source.display(), String::from_utf8_lossy(&output.stderr));
+    Ok(())
 }
 
 /// A class of intercepted calls.
@@ -183,6 +187,33 @@ impl ControlPage {
         self.put(FAIL, &Call::ALL.map(|other| if other == call { times } else { 0 }))
     }
 
+    /// Blocks every sync of a file whose path ends in `suffix` until [`ControlPage::release_syncs`], and resets the
+    /// count of hung syncs. An empty suffix selects all files.
+    ///
+    /// # Errors
+    /// If the page cannot be written.
+    pub fn hang_syncs(&self, suffix: &str) -> Result<()> {
+        self.put_text(HANG_SUFFIX, suffix)?;
+        self.put(HUNG, &[0])?;
+        self.put(HANG, &[1])
+    }
+
+    /// Lets hung and later syncs complete.
+    ///
+    /// # Errors
+    /// If the page cannot be written.
+    pub fn release_syncs(&self) -> Result<()> {
+        self.put(HANG, &[0])
+    }
+
+    /// Returns the number of syncs that have hung since [`ControlPage::hang_syncs`].
+    ///
+    /// # Errors
+    /// If the page cannot be read.
+    pub fn hung_syncs(&self) -> Result<u64> {
+        Ok(self.get::<1>(HUNG)?[0])
+    }
+
     /// Stops injecting delays and failures. Keeps the counters.
     ///
     /// # Errors
@@ -284,7 +315,6 @@ fn nanos(duration: Duration) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use std::process::Command;
     use std::time::Instant;
 
     use super::*;
@@ -351,8 +381,7 @@ mod tests {
             let library = build(dir.path()).unwrap();
             std::fs::create_dir(dir.path().join("data")).unwrap();
             std::fs::write(dir.path().join("probe.c"), PROBE).unwrap();
-            let paths = ["probe", "probe.c"].map(|name| dir.path().join(name).display().to_string());
-            sh("cc", &["-o", &paths[0], &paths[1]]).unwrap();
+            compile(&dir.path().join("probe.c"), &dir.path().join("probe"), &[]).unwrap();
             let control = ControlPage::create(&dir.path().join("steer")).unwrap();
             Self { dir, library, control }
         }
@@ -439,6 +468,25 @@ mod tests {
         rig.probe("data/a", &["sync", "sync"]);
         assert!(began.elapsed() >= Duration::from_millis(300));
         assert_eq!(rig.control.delayed().unwrap(), 2);
+    }
+
+    #[tokio::test]
+    async fn selected_syncs_hang_until_they_are_released() {
+        let rig = Rig::new();
+        rig.control.hang_syncs(".raftlog").unwrap();
+        for other in ["beside.raftlog", "data/a.raftlog.old"] {
+            assert_eq!(rig.probe(other, &["sync"]), [0]);
+        }
+        for suffix in [".raftlog", ""] {
+            rig.control.hang_syncs(suffix).unwrap();
+            let mut child = crate::cluster::spawn(rig.command("data/a.raftlog", &["write", "sync", "write"])).unwrap();
+            let hung = async || (rig.control.hung_syncs().unwrap() == 1).then_some(()).ok_or("none hangs");
+            crate::wait::wait_until("a sync to hang", crate::cluster::TIMEOUT, hung).await.unwrap();
+            assert_eq!(rig.length("data/a.raftlog"), 10);
+            rig.control.release_syncs().unwrap();
+            assert!(child.wait().unwrap().success());
+            assert_eq!(rig.length("data/a.raftlog"), 20);
+        }
     }
 
     #[test]
