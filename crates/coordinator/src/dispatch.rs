@@ -11,16 +11,13 @@ use drover_wire::{
 };
 use rand::Rng;
 
+use crate::attempt_timeout::AttemptTimeout;
 use crate::leaders::Leaders;
 use crate::retry::{Failure, Next, Repeat, Suspicion, at_deadline, decide, parking_rejected};
 use crate::{GroupDirectory, RouteCache};
 
 const MIN_BACKOFF: Duration = Duration::from_millis(2);
 const MAX_BACKOFF: Duration = Duration::from_millis(100);
-/// Timeout for one attempt of a retryable operation, so that a hung node cannot use up the deadline. After two timeouts
-/// the operation itself may be slow, so from then on each timeout doubles the next attempt's limit, up to half of the
-/// remaining time.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Retry state of an operation across all its attempts, on any group.
 #[derive(Debug, Default)]
@@ -86,12 +83,13 @@ pub struct Dispatcher {
     peers: Arc<PeerPool>,
     routes: Arc<RouteCache>,
     leaders: Leaders,
+    attempt_timeout: AttemptTimeout,
 }
 
 impl Dispatcher {
     /// Creates the dispatcher of `node`.
     pub fn new(node: NodeId, directory: Arc<GroupDirectory>, peers: Arc<PeerPool>, routes: Arc<RouteCache>) -> Self {
-        Self { node, directory, peers, routes, leaders: Leaders::default() }
+        Self { node, directory, peers, routes, leaders: Leaders::default(), attempt_timeout: AttemptTimeout::default() }
     }
 
     /// The directory of local replicas and group members.
@@ -102,8 +100,8 @@ impl Dispatcher {
     /// The node that is believed to lead `group`.
     pub fn believed_leader(&self, group: GroupId) -> Option<NodeId> {
         match self.directory.running(group) {
-            Some(replica) => replica.known_leader(),
-            None => self.leaders.last_leader(group),
+            Some(replica) if !replica.is_withdrawn() => replica.known_leader(),
+            Some(_) | None => self.leaders.last_leader(group),
         }
     }
 
@@ -177,9 +175,12 @@ impl Dispatcher {
                 Some(hint) => (hint.leader, false),
                 None => (self.leaders.pick(group, believed, &members, now), false),
             };
-            let until = attempt_deadline(repeat, timeouts, now, deadline);
+            let until = self.attempt_timeout.deadline(repeat, timeouts, now, deadline);
             let failure = match self.attempt(target, group, op.clone(), pass_on, until).await {
                 Ok(answer) => {
+                    if repeat != Repeat::Never {
+                        self.attempt_timeout.record(now.elapsed());
+                    }
                     // Update the cache only if the leader came from a hint or differs from the believed one.
                     if !pass_on && (hint.is_some() || believed != Some(target)) {
                         self.answered_as_leader(group, target);
@@ -298,16 +299,5 @@ impl Dispatcher {
             Err(error) if error.sent == Sent::NotSent => Err(Failure::NotSent(error.to_string())),
             Err(error) => Err(Failure::Lost(error.to_string())),
         }
-    }
-}
-
-/// The deadline of an attempt that starts at `now`, after `timeouts` attempts timed out. See [`ATTEMPT_TIMEOUT`].
-fn attempt_deadline(repeat: Repeat, timeouts: u32, now: Instant, deadline: Instant) -> Instant {
-    match repeat {
-        Repeat::Read | Repeat::Recognised | Repeat::Holder | Repeat::Locking => {
-            let longer = ATTEMPT_TIMEOUT.saturating_mul(2_u32.saturating_pow(timeouts.saturating_sub(1)));
-            deadline.min(now + longer.min(ATTEMPT_TIMEOUT.max((deadline - now) / 2)))
-        }
-        Repeat::Never => deadline,
     }
 }

@@ -30,6 +30,7 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests may read the clock"))]
 
 mod answer;
+mod attempt_timeout;
 mod coordinator;
 pub mod cursor;
 mod directory;

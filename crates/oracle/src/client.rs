@@ -18,6 +18,13 @@ use crate::core::OracleCore;
 /// Maximum remote requests in flight per node. More than one, so that a lost response does not stall the node.
 const REQUESTS_IN_FLIGHT: usize = 4;
 
+/// Timeout for one attempt. It applies to the local oracle too, which may be deposed without knowing it.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
+
+fn attempt_deadline(deadline: Instant) -> Instant {
+    deadline.min(Instant::now() + ATTEMPT_TIMEOUT)
+}
+
 /// Reaches the oracle on other nodes.
 pub trait OracleNetwork: Send + Sync + 'static {
     /// Returns the other nodes that may host the oracle, most likely first.
@@ -109,8 +116,9 @@ impl TimestampSource for OracleClient {
                 return Ok(first);
             }
             if let Some(oracle) = local {
-                match oracle.timestamps(count, deadline).await {
+                match oracle.timestamps(count, attempt_deadline(deadline)).await {
                     Err(error) if error.reason == Reason::NotLeader => {}
+                    Err(error) if error.reason == Reason::Timeout && Instant::now() < deadline => {}
                     response => return response,
                 }
             }
@@ -191,7 +199,7 @@ async fn request_with_retry(
     let mut last = String::from("no candidate node is known");
     loop {
         if let Some(oracle) = leading(local) {
-            match oracle.timestamps(count, deadline).await {
+            match oracle.timestamps(count, attempt_deadline(deadline)).await {
                 Ok(first) => return Ok(first),
                 Err(error) => last = error.message,
             }
@@ -204,8 +212,7 @@ async fn request_with_retry(
         // Try the most likely node first, then the others in turn.
         let node = nodes.get(round as usize % nodes.len().max(1)).copied();
         if let Some(node) = node {
-            let attempt = deadline.min(Instant::now() + Duration::from_secs(1));
-            match network.ask(node, count, attempt).await {
+            match network.ask(node, count, attempt_deadline(deadline)).await {
                 Ok(first) => {
                     *last_responder.lock() = Some(node);
                     return Ok(first);

@@ -12,17 +12,20 @@
 //!
 //! - The oracle issues a timestamp only after a proof of leadership that started after the request arrived.
 //! - The physical part of an issued timestamp is at or below a ceiling applied in the issuer's own term.
-//! - If the wall clock jumps back, timestamps advance at half speed until it catches up. If it jumps ahead, each
-//!   renewal raises the ceiling by at most a configured step.
+//! - If the wall clock jumps back, timestamps advance at half speed until it catches up. They follow a jump ahead
+//!   beyond the configured step only if the clocks of a majority of the voters agree.
 //! - A caller gets timestamps only from a request that was sent after its call.
 //!
 //! [`OracleCore`] holds the logic and has no access to a clock, log or network. [`Oracle`] drives it. The rest of the
 //! node requests timestamps through [`OracleClient`].
 
 mod client;
+mod clock;
 mod core;
 mod service;
+mod voters;
 
 pub use client::{OracleClient, OracleNetwork};
 pub use core::{CoreError, OracleCore};
 pub use service::{Oracle, OracleOptions, OracleStats};
+pub use voters::VoterClocks;

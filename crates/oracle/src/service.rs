@@ -5,23 +5,30 @@ use std::time::{Duration, Instant};
 use drover_fsm::Command;
 use drover_guards::{self as guards, Guard, Place};
 use drover_hlc::{PhysicalMs, Timestamp, WallClock};
+use drover_keys::NodeId;
 use drover_kv::{Error, Reason};
 use drover_raftgroup::{Group, Leadership, reached};
 use drover_rafttypes::ControlReply;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use rand::seq::IndexedRandom;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
+use crate::clock::{Reading, Reference};
 use crate::core::{CoreError, OracleCore};
+use crate::voters::{self, VoterClocks};
+
+/// Timeout for transferring leadership away from a wrong clock. The ceiling is not renewed meanwhile.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Settings of the oracle.
 #[derive(Debug, Clone)]
 pub struct OracleOptions {
     /// How far ahead of the clock the ceiling is committed, in milliseconds.
     pub ceiling_ahead_ms: u64,
-    /// Maximum increase of the ceiling in one renewal after the clock has jumped ahead, in milliseconds.
+    /// The largest jump of the clock that is followed without asking the other voters, in milliseconds.
     pub max_clock_step_ms: u64,
     /// How often the oracle checks whether the ceiling needs renewal.
     pub renew_interval: Duration,
@@ -45,17 +52,28 @@ pub struct OracleStats {
 }
 
 /// The oracle's state for one term as leader of the default group.
+#[derive(Clone)]
 struct TermState {
     leadership: Arc<Leadership>,
     core: OracleCore,
     /// The instant up to which elapsed time has been reported to `core`.
     passed: Instant,
+    reference: Reference,
+    /// Whether the wall clock has jumped and the voters did not confirm the jump.
+    clock_rejected: bool,
+}
+
+impl TermState {
+    fn read_clock(&self, wall: PhysicalMs, now: Instant, max_step_ms: u64) -> Reading {
+        self.reference.read(wall, now, self.core.last().physical().max(self.core.ceiling()), max_step_ms)
+    }
 }
 
 /// The oracle on one replica of the default group. It issues timestamps only while that replica leads.
 pub struct Oracle {
     group: Arc<Group>,
     clock: Arc<dyn WallClock>,
+    voter_clocks: Option<Arc<dyn VoterClocks>>,
     options: OracleOptions,
     term_state: Mutex<Option<TermState>>,
     raised: Notify,
@@ -65,10 +83,23 @@ pub struct Oracle {
 
 impl Oracle {
     /// Creates the oracle for this replica of the default group. The caller must also run [`Oracle::run`].
+    ///
+    /// This oracle cannot read other clocks, so it follows a large jump only as the sole voter.
     pub fn new(group: Arc<Group>, clock: Arc<dyn WallClock>, options: OracleOptions) -> Arc<Self> {
+        Self::with_voter_clocks(group, clock, None, options)
+    }
+
+    /// Like [`Oracle::new`], with access to the clocks that can confirm a jump.
+    pub fn with_voter_clocks(
+        group: Arc<Group>,
+        clock: Arc<dyn WallClock>,
+        voter_clocks: Option<Arc<dyn VoterClocks>>,
+        options: OracleOptions,
+    ) -> Arc<Self> {
         Arc::new(Self {
             group,
             clock,
+            voter_clocks,
             options,
             term_state: Mutex::new(None),
             raised: Notify::new(),
@@ -123,11 +154,18 @@ impl Oracle {
         }
     }
 
-    /// Issues timestamps from memory. Returns `None` if this leadership has not initialized its state yet.
+    /// Issues timestamps from memory. Returns `None` if the caller must wait for a renewal: the leadership is new, or
+    /// time may be about to jump, which would cut short a TTL that starts now.
     fn issue(&self, leadership: &Leadership, count: u32) -> Option<Result<Timestamp, CoreError>> {
-        let mut term_state = self.term_state.lock();
-        let term_state = term_state.as_mut().filter(|term_state| term_state.leadership.term == leadership.term)?;
-        Some(term_state.core.issue(self.clock.now(), count))
+        self.with_state(leadership, |state| {
+            let reading = state.read_clock(self.clock.now(), Instant::now(), self.options.max_clock_step_ms);
+            (!reading.jumped || state.clock_rejected).then(|| state.core.issue(reading.time, count))
+        })?
+    }
+
+    /// Runs `work` on the state of `leadership`, if it is initialized.
+    fn with_state<T>(&self, leadership: &Leadership, work: impl FnOnce(&mut TermState) -> T) -> Option<T> {
+        self.term_state.lock().as_mut().filter(|state| state.leadership.term == leadership.term).map(work)
     }
 
     /// Keeps the ceiling ahead of the clock while this replica leads. Runs until `stop` is cancelled.
@@ -158,35 +196,64 @@ impl Oracle {
         }
     }
 
-    /// Commits a higher ceiling if one is due.
+    /// Checks the clock, and commits a higher ceiling if one is due.
     async fn renew(&self, leadership: &Arc<Leadership>, deadline: Instant) -> Result<(), Error> {
         self.begin(leadership, deadline).await?;
-        let now = self.clock.now();
-        let (ceiling, cut) = {
-            let mut term_state = self.term_state.lock();
-            let Some(term_state) =
-                term_state.as_mut().filter(|term_state| term_state.leadership.term == leadership.term)
-            else {
-                return Ok(());
-            };
-            let elapsed = term_state.passed.elapsed();
-            term_state.passed += elapsed;
-            term_state.core.pass(elapsed);
-            if !term_state.core.wants_ceiling(now, self.options.ceiling_ahead_ms) {
-                return Ok(());
-            }
-            term_state.core.next_ceiling(now, self.options.ceiling_ahead_ms, self.options.max_clock_step_ms)
-        };
-        if cut {
-            self.stats.clock_jumps.fetch_add(1, Ordering::Relaxed);
-            tracing::warn!(
-                now_ms = now.unix_ms(),
-                ceiling_ms = ceiling.unix_ms(),
-                "this node's clock is far ahead of the timestamps issued so far; timestamps will catch up in steps"
-            );
+        // Work on a copy, so that a confirmed jump takes effect together with the ceiling that covers it.
+        let copy = self.with_state(leadership, |state| {
+            let elapsed = state.passed.elapsed();
+            state.passed += elapsed;
+            state.core.pass(elapsed);
+            state.clone()
+        });
+        let Some(mut next) = copy else { return Ok(()) };
+        let (now, successor) = self.check_clock(&mut next).await;
+        let ahead_ms = self.options.ceiling_ahead_ms;
+        if next.core.wants_ceiling(now, ahead_ms) {
+            let (ceiling, _) = next.core.next_ceiling(now, ahead_ms, u64::MAX);
+            self.commit_ceiling(leadership, ceiling, deadline).await?;
+            next.core.raise_ceiling(ceiling);
         }
+        self.publish(&next);
+        if let Some(to) = successor
+            && let Err(error) = self.group.transfer_leader(to, Instant::now() + TRANSFER_TIMEOUT).await
+        {
+            tracing::info!(%to, %error, "cannot transfer the oracle to a node with a correct clock; will retry");
+        }
+        Ok(())
+    }
+
+    /// Returns the time to follow and, if a majority contradicts this node's clock, one of its voters.
+    async fn check_clock(&self, state: &mut TermState) -> (PhysicalMs, Option<NodeId>) {
+        let (wall, at, step_ms) = (self.clock.now(), Instant::now(), self.options.max_clock_step_ms);
+        let mut agreeing = Vec::new();
+        if state.read_clock(wall, at, step_ms).jumped {
+            let is_new_cluster = state.reference.time.unix_ms() == 0 && state.core.last().physical().unix_ms() == 0;
+            self.stats.clock_jumps.fetch_add(u64::from(!is_new_cluster), Ordering::Relaxed);
+            match voters::poll(&self.group, self.voter_clocks.as_deref(), wall, at, step_ms).await {
+                Some(agreed) => (state.reference, agreeing) = (Reference { time: agreed.time, at }, agreed.voters),
+                // There is no earlier time to continue from.
+                None if is_new_cluster => state.reference = Reference { time: wall, at },
+                None => {}
+            }
+        }
+        let reading = state.read_clock(wall, at, step_ms);
+        state.clock_rejected = reading.jumped;
+        if !reading.jumped {
+            state.reference = Reference { time: wall, at };
+        }
+        (reading.time, agreeing.choose(&mut rand::rng()).copied().filter(|_| reading.jumped))
+    }
+
+    async fn commit_ceiling(
+        &self,
+        leadership: &Leadership,
+        ceiling: PhysicalMs,
+        deadline: Instant,
+    ) -> Result<(), Error> {
         if !guards::on(Guard::CeilingCommitted) {
-            self.raise(leadership, ceiling);
+            self.with_state(leadership, |state| state.core.raise_ceiling(ceiling));
+            self.raised.notify_waiters();
         }
         reached(Place::OracleCeiling).await;
         let command = Command::SetCeiling(ceiling).encode(leadership.term)?;
@@ -199,32 +266,42 @@ impl Oracle {
                 return Err(Error::definite(Reason::Unavailable, message));
             }
         }
-        self.raise(leadership, ceiling);
         Ok(())
     }
 
-    /// Records a ceiling that was applied in the term of `leadership`.
-    fn raise(&self, leadership: &Leadership, ceiling: PhysicalMs) {
-        if let Some(term_state) =
-            self.term_state.lock().as_mut().filter(|term_state| term_state.leadership.term == leadership.term)
-        {
-            term_state.core.raise_ceiling(ceiling);
-        }
+    /// Makes a renewal's ceiling and clock check visible to requests.
+    fn publish(&self, next: &TermState) {
+        let was_rejected = self.with_state(&next.leadership, |state| {
+            state.core.raise_ceiling(next.core.ceiling());
+            state.reference = next.reference;
+            std::mem::replace(&mut state.clock_rejected, next.clock_rejected)
+        });
         self.raised.notify_waiters();
+        match (was_rejected, next.clock_rejected) {
+            (Some(false), true) => tracing::warn!(
+                now_ms = self.clock.now().unix_ms(),
+                ceiling_ms = next.core.ceiling().unix_ms(),
+                "this node's clock is far ahead of the timestamps issued so far, and no majority of group 1 confirms \
+                 it; timestamps ignore this clock; check the time synchronisation of all nodes"
+            ),
+            (Some(true), false) => tracing::info!("timestamps follow this node's clock again"),
+            _ => {}
+        }
     }
 
     /// Initializes a new leadership from the replicated ceiling. The proof ensures that everything earlier leaders
     /// committed is applied here.
     async fn begin(&self, leadership: &Arc<Leadership>, deadline: Instant) -> Result<(), Error> {
-        let known =
-            self.term_state.lock().as_ref().is_some_and(|term_state| term_state.leadership.term == leadership.term);
-        if known {
+        if self.with_state(leadership, |_| ()).is_some() {
             return Ok(());
         }
         self.group.prove_leadership(leadership, deadline).await?;
         let previous = self.group.fsm().state().oracle_ceiling.physical;
         let core = OracleCore::new(previous);
-        *self.term_state.lock() = Some(TermState { leadership: Arc::clone(leadership), core, passed: Instant::now() });
+        let (leadership, now) = (Arc::clone(leadership), Instant::now());
+        // The previous leader's clock, when it last renewed the ceiling.
+        let reference = Reference { time: previous.saturating_sub_ms(self.options.ceiling_ahead_ms), at: now };
+        *self.term_state.lock() = Some(TermState { leadership, core, passed: now, reference, clock_rejected: false });
         Ok(())
     }
 }

@@ -1,6 +1,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use arc_swap::ArcSwapOption;
 use drover_fsm::{Command, FsmHandle, FsmStateMachine};
@@ -22,6 +22,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::arrival;
+use crate::contact::Contact;
 use crate::leadership::Leadership;
 use crate::network::{AnyNetwork, Sending, Streams};
 use crate::options::GroupOptions;
@@ -73,6 +74,7 @@ pub struct Group {
     pub(crate) sending: Sending,
     /// Replication streams to other replicas.
     pub(crate) streams: Streams,
+    pub(crate) contact: Arc<Contact>,
     pub(crate) log: GroupLogReader,
     /// Limits the number of requests that wait for a range to be activated here.
     pub(crate) held_requests: Semaphore,
@@ -85,7 +87,7 @@ pub struct Group {
     /// Tracks leadership changes until it is dropped.
     watch: Mutex<Option<WatchChangeHandle<TypeConfig>>>,
     /// When the last message of the group's leader arrived.
-    last_leader_message: Mutex<Option<Instant>>,
+    pub(crate) last_leader_message: Mutex<Option<Instant>>,
     /// Cancelled when the replica stops, to release callers that would otherwise wait forever for an entry to apply.
     pub(crate) closed: CancellationToken,
     /// Cancels running range checksums. Holds the latest request for each job.
@@ -110,10 +112,12 @@ impl Group {
             return Err(OpenError::LogMissing { applied });
         }
         let (sending, streams) = (parts.network.sending(), parts.network.streams());
+        let contact = parts.network.contact();
         let log = parts.log.get_log_reader().await;
         let raft = Raft::build(parts.node.0, config, parts.network, parts.log, parts.state_machine)
             .await
             .map_err(|error| OpenError::Raft(error.to_string()))?;
+        contact.attach(&raft);
         let options = Arc::new(parts.options);
         let leadership: LeadershipCell = Arc::default();
         let stats = Arc::new(GroupStats::default());
@@ -137,6 +141,7 @@ impl Group {
             stats,
             sending,
             streams,
+            contact,
             log,
             held_requests,
             proposer,
@@ -164,6 +169,7 @@ impl Group {
         // A restarted leader's stored vote still names it as leader, but it must not lead until it wins a new term.
         let before_start = self.history;
         self.raft.run();
+        self.start_heartbeats();
         // Raft awaits the end of one leadership before the start of the next, so both callbacks must do all their work
         // inside the futures that they return.
         let watch = self.raft.on_leader_change(
@@ -241,39 +247,14 @@ impl Group {
         &self.options
     }
 
-    /// Records that a message from the group's leader arrived.
-    pub fn heard_from_leader(&self) {
-        *self.last_leader_message.lock() = Some(Instant::now());
-    }
-
-    /// Returns the time since this replica's last contact with a quorum (as leader) or with the leader (as follower),
-    /// or `None` if it has had none since startup. A stored vote does not count: the leader that it names may be long
-    /// gone.
-    pub fn last_contact(&self) -> Option<Duration> {
-        use openraft::Instant as _;
-        // A sole voter is its own quorum. It receives no acknowledgements, so openraft never advances that time.
-        if self.is_leader() && self.is_sole_voter() {
-            return Some(Duration::ZERO);
-        }
-        let quorum = self.raft.metrics().borrow_watched().last_quorum_acked.map(|acked| acked.into_inner().elapsed());
-        let last_leader_message = self.last_leader_message.lock().map(|at| at.elapsed());
-        quorum.into_iter().chain(last_leader_message).min()
-    }
-
-    fn is_sole_voter(&self) -> bool {
-        let metrics = self.raft.server_metrics();
-        let metrics = metrics.borrow_watched();
-        metrics.membership_config.voter_ids().eq([metrics.id])
-    }
-
     /// The node that leads, as far as this replica knows.
     pub fn known_leader(&self) -> Option<NodeId> {
-        self.raft.server_metrics().borrow_watched().current_leader.map(NodeId)
+        self.raft.server_metrics().borrow_watched().current_leader.map(NodeId).filter(|_| !self.is_withdrawn())
     }
 
     /// Whether this replica believes that it leads. It may be wrong: see [`Group::prove_leadership`].
     pub fn is_leader(&self) -> bool {
-        self.leadership.load().is_some()
+        self.leadership.load().is_some() && !self.is_withdrawn()
     }
 
     /// The leadership of this replica.
@@ -281,7 +262,7 @@ impl Group {
     /// # Errors
     /// [`Reason::NotLeader`] with a hint, definite.
     pub fn leadership(&self) -> Result<Arc<Leadership>, Error> {
-        self.leadership.load_full().ok_or_else(|| self.not_leader())
+        self.leadership.load_full().filter(|_| !self.is_withdrawn()).ok_or_else(|| self.not_leader())
     }
 
     /// Waits until this replica leads.
@@ -454,87 +435,6 @@ impl Group {
         Ok(index)
     }
 
-    /// Transfers leadership to `to`, and returns the new term once `to` leads.
-    ///
-    /// # Errors
-    /// If this replica is not the leader, `to` is not a voter or lags, or the deadline passes. The group keeps running
-    /// in every case.
-    pub async fn transfer_leader(&self, to: NodeId, deadline: Instant) -> Result<u64, Error> {
-        let leadership = self.leadership()?;
-        if !self.raft.voter_ids().any(|voter| voter == to.0) {
-            let message = format!("node {to} is not a voter of group {}; nothing was changed", self.id);
-            return Err(Error::definite(Reason::UnknownNode, message));
-        }
-        if to == self.node {
-            return Ok(leadership.term);
-        }
-        // The target ignores a transfer while it lacks an entry, and the group would then wait for an election. Admit
-        // no new entries so that it can catch up.
-        let _admission = leadership.hold_admission();
-        self.wait_until_matched(to, deadline).await?;
-        self.raft
-            .trigger()
-            .transfer_leader(to.0)
-            .await
-            .map_err(|error| Error::definite(Reason::ReplicaStopped, error.to_string()))?;
-        let mut metrics = self.raft.server_metrics();
-        let led = async {
-            loop {
-                let seen = metrics.borrow_and_update().clone();
-                let term = seen.vote.leader_id.term;
-                match seen.current_leader {
-                    Some(leader) if term > leadership.term && leader == to.0 => return Ok(term),
-                    Some(leader) if term > leadership.term => {
-                        let message = format!("node {leader} took over group {} instead of node {to}", self.id);
-                        return Err(Error::definite(Reason::FailedPrecondition, message));
-                    }
-                    Some(_) | None => {}
-                }
-                if metrics.changed().await.is_err() {
-                    return Err(Error::unknown(Reason::ReplicaStopped, "the replica stopped during the transfer"));
-                }
-            }
-        };
-        tokio::time::timeout_at(deadline.into(), led).await.unwrap_or_else(|_| {
-            let message =
-                format!("node {to} did not take over group {} in time; the transfer may still complete", self.id);
-            Err(Error::unknown(Reason::Timeout, message))
-        })
-    }
-
-    /// Waits until `to` has every entry of this leader's log. The timeout is short because no entries are admitted
-    /// meanwhile.
-    async fn wait_until_matched(&self, to: NodeId, deadline: Instant) -> Result<(), Error> {
-        // Metrics may miss the latest entries, so query the Raft task, which handles earlier proposals first. Avoid
-        // `with_raft_state`: it logs an error if the caller is cancelled before the response, which is normal here.
-        let (sender, last) = tokio::sync::oneshot::channel();
-        let query = move |state: &openraft::RaftState<TypeConfig>| {
-            let _ = sender.send(state.log_ids.last().map_or(0, |id| id.index));
-        };
-        let stopped = || Error::definite(Reason::ReplicaStopped, "the replica stopped; nothing was changed");
-        self.raft.external_request(query).await.map_err(|_| stopped())?;
-        let last = last.await.map_err(|_| stopped())?;
-        let mut metrics = self.raft.metrics();
-        let until = deadline.min(Instant::now() + self.options.transfer_catch_up);
-        let matched = async {
-            loop {
-                let seen =
-                    metrics.borrow_and_update().replication.as_ref().and_then(|all| all.get(&to.0).copied().flatten());
-                let matched = seen.map_or(0, |log_id| log_id.index);
-                if matched >= last || metrics.changed().await.is_err() {
-                    return;
-                }
-            }
-        };
-        tokio::time::timeout_at(until.into(), matched).await.map_err(|_| {
-            let message = format!(
-                "node {to} does not have all entries of group {} yet; nothing was changed, try again or choose another node",
-                self.id
-            );
-            Error::definite(Reason::FailedPrecondition, message)
-        })
-    }
-
     /// Stops the replica, or cleans up after one that has failed. Leaves its log and state machine unchanged.
     pub async fn shutdown(&self) {
         // A failed Raft task does not end the leadership. End it here, or holders of this replica would keep sending it
@@ -591,7 +491,9 @@ fn raft_config(group: GroupId, options: &GroupOptions) -> Result<openraft::Confi
     }
     openraft::Config {
         cluster_name: format!("group-{group}"),
-        heartbeat_interval: options.heartbeat_ms,
+        // This is only the response timeout, as long as openraft allows. See `contact.rs`.
+        heartbeat_interval: options.election_min_ms.saturating_sub(1).max(options.heartbeat_ms),
+        enable_heartbeat: false,
         election_timeout_min: options.election_min_ms,
         election_timeout_max: options.election_max_ms,
         enable_pre_vote: Some(true),

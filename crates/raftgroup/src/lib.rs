@@ -15,6 +15,7 @@
 //! - No in-memory state outlives the leadership that created it. A proof for another term is invalid.
 //! - A replica with a history stays silent for a lease plus the margin after it starts, and a restarted leader does not
 //!   resume its term.
+//! - A leader without a quorum or with a stalled disk sends no heartbeats, so it cannot prevent an election.
 //! - Membership changes only towards the current catalog, one voter at a time.
 //! - A request for a range that is about to be activated here waits for the activation first, and only then proves
 //!   leadership and runs all checks.
@@ -26,9 +27,11 @@
 mod arrival;
 mod catalog;
 mod chunk_order;
+mod contact;
 mod duties;
 mod group;
 mod leadership;
+mod link;
 mod membership;
 mod moving;
 mod network;
@@ -42,12 +45,14 @@ mod step;
 mod suspend;
 mod throttle;
 mod timestamps;
+mod transfer;
 
 pub use duties::{GrantSource, granted};
 pub use group::{Group, GroupParts, GroupRaft, OpenError};
 pub use leadership::Leadership;
+pub use link::AnyLink;
 pub use membership::ReplicaPlan;
-pub use network::{AnyLink, AnyNetwork};
+pub use network::AnyNetwork;
 pub use options::GroupOptions;
 pub use pending::{Footprint, PendingRegistry, PendingWrite, Ticket};
 pub use stats::{GroupStats, GroupStatsSnapshot};

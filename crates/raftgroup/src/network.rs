@@ -4,12 +4,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::task::Poll;
 
 use drover_rafttypes::{Node, SnapshotDir, TypeConfig, Vote};
-use futures::{FutureExt, StreamExt, stream};
 use openraft::base::{BoxFuture, BoxStream};
-use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::errors::{RPCError, ReplicationClosed, StreamingError};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
@@ -19,8 +17,11 @@ use openraft::type_config::alias::SnapshotOf;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-type RpcFuture<'a, T> = BoxFuture<'a, Result<T, RPCError<TypeConfig>>>;
-type AppendResponses<'a> = BoxStream<'a, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>;
+use crate::contact::Contact;
+use crate::link::AnyLink;
+
+pub(crate) type RpcFuture<'a, T> = BoxFuture<'a, Result<T, RPCError<TypeConfig>>>;
+pub(crate) type AppendResponses<'a> = BoxStream<'a, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>;
 
 /// A dyn-compatible [`RaftNetworkFactory`].
 trait Network: Send + Sync {
@@ -30,7 +31,7 @@ trait Network: Send + Sync {
 }
 
 /// A dyn-compatible [`RaftNetworkV2`].
-trait Link: Send + Sync {
+pub(crate) trait Link: Send + Sync {
     fn append_entries(
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
@@ -141,14 +142,7 @@ pub struct AnyNetwork {
     network: Box<dyn Network>,
     sending: Sending,
     streams: Streams,
-}
-
-/// The client for one replica, created by [`AnyNetwork`].
-pub struct AnyLink {
-    link: Box<dyn Link>,
-    sending: Sending,
-    /// Notified to end the replication stream to this replica.
-    left_behind: Arc<Notify>,
+    contact: Arc<Contact>,
 }
 
 /// Counts the snapshots being sent.
@@ -162,13 +156,13 @@ impl Sending {
     }
 
     /// Counts one snapshot until the returned guard is dropped.
-    fn track(&self) -> SendingGuard {
+    pub fn track(&self) -> SendingGuard {
         self.0.fetch_add(1, Ordering::AcqRel);
         SendingGuard(self.clone())
     }
 }
 
-struct SendingGuard(Sending);
+pub(crate) struct SendingGuard(Sending);
 
 impl Drop for SendingGuard {
     fn drop(&mut self) {
@@ -192,18 +186,6 @@ impl Streams {
     }
 }
 
-/// Forwards `responses` until `left_behind` is notified, and then yields an error.
-fn until_left_behind<'a>(mut responses: AppendResponses<'a>, left_behind: Arc<Notify>) -> AppendResponses<'a> {
-    let mut left_behind = Box::pin(async move { left_behind.notified().await }.fuse());
-    Box::pin(stream::poll_fn(move |context| match left_behind.poll_unpin(context) {
-        Poll::Ready(()) => {
-            let message = "the follower is too far behind and needs a snapshot";
-            Poll::Ready(Some(Err(RPCError::Unreachable(Unreachable::from_string(message)))))
-        }
-        Poll::Pending => responses.poll_next_unpin(context),
-    }))
-}
-
 impl AnyNetwork {
     /// Erases the type of `network`.
     pub fn new<N>(network: N) -> Self
@@ -211,7 +193,12 @@ impl AnyNetwork {
         N: RaftNetworkFactory<TypeConfig>,
         N::Network: RaftNetworkV2<TypeConfig, SnapshotData = SnapshotDir>,
     {
-        Self { network: Box::new(network), sending: Sending::default(), streams: Streams::default() }
+        Self {
+            network: Box::new(network),
+            sending: Sending::default(),
+            streams: Streams::default(),
+            contact: Arc::default(),
+        }
     }
 
     pub(crate) fn sending(&self) -> Sending {
@@ -222,8 +209,19 @@ impl AnyNetwork {
         self.streams.clone()
     }
 
+    pub(crate) fn contact(&self) -> Arc<Contact> {
+        Arc::clone(&self.contact)
+    }
+
     fn link(&self, target: u64, link: Box<dyn Link>) -> AnyLink {
-        AnyLink { link, sending: self.sending(), left_behind: self.streams.to(target) }
+        AnyLink {
+            link,
+            target,
+            for_heartbeats: false,
+            contact: self.contact(),
+            sending: self.sending(),
+            left_behind: self.streams.to(target),
+        }
     }
 }
 
@@ -237,71 +235,11 @@ impl RaftNetworkFactory<TypeConfig> for AnyNetwork {
 
     async fn new_heartbeat_client(&mut self, target: u64, node: &Node) -> AnyLink {
         let link = self.network.new_heartbeat_client(target, node).await;
-        self.link(target, link)
+        AnyLink { for_heartbeats: true, ..self.link(target, link) }
     }
 
     async fn new_snapshot_client(&mut self, target: u64, node: &Node) -> AnyLink {
         let link = self.network.new_snapshot_client(target, node).await;
         self.link(target, link)
-    }
-}
-
-impl RaftNetworkV2<TypeConfig> for AnyLink {
-    type SnapshotData = SnapshotDir;
-
-    async fn append_entries(
-        &mut self,
-        request: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.link.append_entries(request, option).await
-    }
-
-    fn stream_append<'s, S>(&'s mut self, input: S, option: RPCOption) -> RpcFuture<'s, AppendResponses<'s>>
-    where
-        S: futures::Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
-    {
-        let left_behind = Arc::clone(&self.left_behind);
-        let responses = self.link.stream_append(Box::pin(input), option);
-        Box::pin(async move { Ok(until_left_behind(responses.await?, left_behind)) })
-    }
-
-    async fn vote(
-        &mut self,
-        request: VoteRequest<TypeConfig>,
-        option: RPCOption,
-    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.link.vote(request, option).await
-    }
-
-    async fn pre_vote(
-        &mut self,
-        request: VoteRequest<TypeConfig>,
-        option: RPCOption,
-    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.link.pre_vote(request, option).await
-    }
-
-    async fn full_snapshot(
-        &mut self,
-        vote: Vote,
-        snapshot: SnapshotOf<TypeConfig, SnapshotDir>,
-        cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
-        option: RPCOption,
-    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let _sent = self.sending.track();
-        self.link.full_snapshot(vote, snapshot, Box::pin(cancel), option).await
-    }
-
-    async fn transfer_leader(
-        &mut self,
-        request: TransferLeaderRequest<TypeConfig>,
-        option: RPCOption,
-    ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.link.transfer_leader(request, option).await
-    }
-
-    fn backoff(&self) -> Option<Backoff> {
-        self.link.backoff()
     }
 }

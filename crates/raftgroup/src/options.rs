@@ -21,6 +21,8 @@ pub struct GroupOptions {
     /// The largest `election_max_ms` under which this replica may have granted a lease before this start. Matters only
     /// if it exceeds the current value.
     pub promised_ms: u64,
+    /// Whether every proof of leadership contacts a quorum (ReadIndex) instead of trusting the lease.
+    pub read_index: bool,
     /// Size limits for responses.
     pub limits: Limits,
     /// Maximum bytes of writes in flight. Further writes wait.
@@ -92,6 +94,7 @@ impl Default for GroupOptions {
             election_max_ms: 600,
             lease_margin_ms: 100,
             promised_ms: 0,
+            read_index: false,
             limits: Limits::default(),
             max_inflight_bytes: 64 << 20,
             max_entry_bytes: 1 << 20,
@@ -122,9 +125,9 @@ impl Default for GroupOptions {
 
 impl GroupOptions {
     /// The maximum age of a quorum acknowledgement for which the leader trusts its lease. Returns zero, which forces a
-    /// quorum round trip, if the lease clock was suspended.
+    /// quorum round trip, if leases are off or their clock was suspended.
     pub(crate) fn lease(&self, trusts_clock: bool) -> Duration {
-        if !trusts_clock && guards::on(Guard::SuspendWatch) {
+        if self.read_index || !trusts_clock && guards::on(Guard::SuspendWatch) {
             return Duration::ZERO;
         }
         let margin_ms = if guards::on(Guard::LeaseMargin) { self.lease_margin_ms } else { 0 };

@@ -149,6 +149,11 @@ impl NodeLog {
         self.shared.counters.snapshot()
     }
 
+    /// Identifies the batch that is being written or synced, if any. An id that persists indicates a stalled disk.
+    pub fn write_in_progress(&self) -> Option<u64> {
+        Some(self.shared.counters.writing.load(Ordering::Relaxed)).filter(|batch| *batch != 0)
+    }
+
     /// Returns the size of the entries waiting for the writer.
     pub fn queued_bytes(&self) -> usize {
         (self.shared.options.queue_bytes as usize).saturating_sub(self.shared.capacity.available_permits())

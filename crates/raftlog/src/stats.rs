@@ -41,6 +41,8 @@ pub struct Counters {
     pub votes: AtomicU64,
     pub write_micros: AtomicU64,
     pub engine_reads: AtomicU64,
+    /// The number of the batch being written, counted from one; zero while the writer is idle.
+    pub writing: AtomicU64,
     batch_sizes: [AtomicU64; BATCH_BUCKETS],
 }
 
@@ -50,6 +52,12 @@ pub fn add(counter: &AtomicU64, n: u64) {
 }
 
 impl Counters {
+    /// Records that the writer starts or stops waiting for the disk.
+    pub fn set_writing(&self, writing: bool) {
+        let batch = if writing { self.fsyncs.load(Ordering::Relaxed) + 1 } else { 0 };
+        self.writing.store(batch, Ordering::Relaxed);
+    }
+
     /// Records a written batch of `requests` requests.
     pub fn batch(&self, requests: usize, written_bytes: u64, took: Duration) {
         add(&self.fsyncs, 1);

@@ -72,7 +72,9 @@ impl Writer {
         while let Some(requests) = self.shared.queue.take(self.shared.options.batch_bytes) {
             reached(Place::LogTaken);
             let mut batch = self.build_batch(requests);
+            self.shared.counters.set_writing(true);
             let Ok(written_bytes) = self.store(&mut batch) else { return };
+            self.shared.counters.set_writing(false);
             crash_point(Place::LogWritten);
             self.complete(batch.completions);
             let removed_bytes = self.subtract_removed(batch.removed);
@@ -85,11 +87,13 @@ impl Writer {
     pub async fn run_paced(mut self, mut pace: Pace) {
         while let Some(requests) = self.shared.queue.take_async(self.shared.options.batch_bytes).await {
             let (mut batch, delay) = (self.build_batch(requests), pace());
+            self.shared.counters.set_writing(true);
             tokio::time::sleep(delay.durable).await;
             if self.store(&mut batch).is_err() {
                 return;
             }
             tokio::time::sleep(delay.reported).await;
+            self.shared.counters.set_writing(false);
             self.complete(batch.completions);
         }
     }

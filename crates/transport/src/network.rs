@@ -83,7 +83,7 @@ impl GroupNetwork {
         what: RPCTypes,
         option: &RPCOption,
     ) -> Result<v1::raft_response::Body, RPCError<TypeConfig>> {
-        let limit = option.soft_ttl();
+        let limit = option.hard_ttl();
         let deadline = Instant::now() + limit;
         let request = LinkBody::RaftRequest(v1::RaftRequest {
             group_id: self.group.0,

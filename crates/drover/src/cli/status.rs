@@ -41,6 +41,7 @@ fn node_row(node: &NodeStatus) -> Vec<String> {
         return vec![id, node.grpc_address.clone(), unknown(), unknown(), unknown(), unknown(), state];
     }
     let state = match (node.disk_full, node.draining) {
+        _ if node.disk_stalled => "DISK STALLED",
         (true, _) => "disk full",
         (false, true) => "draining",
         (false, false) => "ok",
@@ -133,6 +134,8 @@ fn node_json(node: &NodeStatus) -> Value {
         "disk_used_bytes": node.disk_used_bytes,
         "disk_free_bytes": node.disk_free_bytes,
         "disk_full": node.disk_full,
+        "disk_stalled": node.disk_stalled,
+        "clock_unix_ms": (node.clock_unix_ms != 0).then_some(node.clock_unix_ms),
         "draining": node.draining,
         "error": (!node.error.is_empty()).then_some(&node.error),
         "replicas": node.replicas.iter().map(|replica| replica_json(node.node_id, replica)).collect::<Vec<_>>(),

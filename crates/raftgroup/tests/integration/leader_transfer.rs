@@ -1,6 +1,7 @@
-//! A caller can cancel a leadership transfer at any point without causing an error log.
+//! Leadership transfers that are cancelled or refused.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use drover_keys::NodeId;
 use futures::FutureExt;
@@ -42,5 +43,20 @@ async fn a_cancelled_leadership_transfer_logs_no_error() {
     assert_eq!(cluster.roles()[0], leader);
     tracing::error!("captured");
     assert!(!log.0.lock().is_empty());
+    cluster.close().await;
+}
+
+/// In an idle group, a voter has every entry long after it has stopped responding.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_transfer_to_a_silent_voter_is_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::found(dir.path(), 3, long_timeouts()).await;
+    let [leader, silent, _] = cluster.roles();
+    cluster.caught_up(leader).await;
+    cluster.cut(leader, silent);
+    tokio::time::sleep(Duration::from_millis(long_timeouts().election_max_ms)).await;
+    let error = cluster.group(leader).transfer_leader(NodeId(silent), soon()).await.unwrap_err();
+    assert!(error.message.contains("does not respond"), "{error}");
+    cluster.put(leader, "k", "v").await.unwrap();
     cluster.close().await;
 }

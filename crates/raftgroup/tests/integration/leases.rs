@@ -132,6 +132,22 @@ async fn a_read_after_lease_expiry_contacts_a_quorum() {
     cluster.close().await;
 }
 
+/// The lease never expires here, as on a host whose monotonic clock has stopped.
+#[tokio::test(flavor = "multi_thread")]
+async fn read_index_does_not_trust_a_valid_lease() {
+    let dir = tempfile::tempdir().unwrap();
+    let options =
+        GroupOptions { election_min_ms: 60_000, election_max_ms: 61_000, read_index: true, ..long_timeouts() };
+    let cluster = Cluster::found(dir.path(), 3, options).await;
+    let [leader, a, b] = cluster.roles();
+    cluster.put(leader, "k", "v").await.unwrap();
+    cluster.cut(leader, a);
+    assert_eq!(cluster.get(leader, "k", ms(30_000)).await.unwrap().as_deref(), Some("v"));
+    cluster.cut(leader, b);
+    cluster.get(leader, "k", ms(300)).await.unwrap_err();
+    cluster.close().await;
+}
+
 /// The lease is valid by the suspended clock, but the voters' promises may have expired long ago.
 #[tokio::test(flavor = "multi_thread")]
 async fn h43_a_read_after_a_suspension_contacts_a_quorum() {

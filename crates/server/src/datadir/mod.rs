@@ -11,6 +11,7 @@
 //! nodes           the last known node addresses, one per line
 //! promise         the longest lease that local voters may have granted, in milliseconds
 //! replicas        the replicas that this node holds (format in `replicas.rs`)
+//! REVERTED        present if the directory has lost acknowledged entries (see `node/reversion.rs`)
 //! ```
 //!
 //! # Invariants
@@ -152,6 +153,11 @@ impl DataDir {
     /// The Raft log of all groups.
     pub fn raftlog(&self) -> PathBuf {
         self.root.join(RAFTLOG)
+    }
+
+    /// The directory that holds the stores.
+    pub fn stores(&self) -> PathBuf {
+        self.root.join(GROUPS)
     }
 
     /// The store of one replica.

@@ -50,6 +50,8 @@ pub struct Metrics {
     pub raftlog: RaftLogMetrics,
     /// The file system of the data directory.
     pub disk: DiskMetrics,
+    /// 1 while the disk is stalled.
+    pub disk_stalled: IntGauge,
     /// Connections to other nodes.
     pub links: LinkMetrics,
     /// The node's hybrid logical clock.
@@ -165,6 +167,7 @@ impl Metrics {
             replicas: ReplicaMetrics::register(&families),
             raftlog: RaftLogMetrics::register(&families),
             disk: DiskMetrics::register(&families),
+            disk_stalled: families.gauge("drover_disk_stalled", "1 while a write or sync exceeds the stall timeout"),
             links: LinkMetrics::register(&families),
             clock: ClockMetrics::register(&families),
             process: process::ProcessMetrics::register(&families),
@@ -298,6 +301,7 @@ mod tests {
             "drover_parked_requests_total",
             "drover_replica_is_leader",
             "drover_disk_full",
+            "drover_disk_stalled",
         ] {
             assert!(text.contains(name), "{name}: {text}");
         }

@@ -4,10 +4,14 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use drover_hlc::{Hlc, PhysicalMs, Timestamp, WallClock};
+use drover_keys::NodeId;
 use drover_kv::Error;
+use drover_oracle::VoterClocks;
 use drover_raftgroup::{SharedTimestamps, TimestampSource};
 use futures::FutureExt;
 use futures::future::BoxFuture;
+
+use crate::services::Nodes;
 
 /// The offset of [`SystemClock`] from the machine's clock, in milliseconds.
 static SHIFT_MS: AtomicI64 = AtomicI64::new(0);
@@ -60,6 +64,11 @@ impl NodeClock {
         }
     }
 
+    /// Reads the wall clock.
+    pub fn wall(&self) -> PhysicalMs {
+        self.wall.now()
+    }
+
     /// The number of timestamps ignored for being too far ahead.
     pub fn refused(&self) -> u64 {
         self.refused.load(Ordering::Relaxed)
@@ -71,6 +80,16 @@ impl NodeClock {
         let last = self.hlc.last();
         let difference = |wall: u64, seen: u64| i64::try_from(i128::from(wall) - i128::from(seen)).unwrap_or(i64::MAX);
         (last > Timestamp::ZERO).then(|| (last, difference(self.wall.now().unix_ms(), last.physical().unix_ms())))
+    }
+}
+
+impl VoterClocks for Nodes {
+    fn read(&self, node: NodeId) -> BoxFuture<'_, Option<PhysicalMs>> {
+        async move {
+            let status = self.statuses(&[node]).await.pop().filter(|status| status.clock_unix_ms != 0)?;
+            Some(PhysicalMs::default().saturating_add_ms(status.clock_unix_ms))
+        }
+        .boxed()
     }
 }
 

@@ -1,9 +1,11 @@
-//! A replica's Raft endpoint for peers, with admission checks for a full disk and for shutdown.
+//! A replica's Raft endpoint for peers, with admission checks for disk faults and for shutdown.
 //!
 //! A node with a full disk refuses writes and snapshots, which are large, but still accepts entries. Without them a
 //! leader could neither start its term nor renew the oracle's ceiling, so a full majority would also block reads. A
 //! follower refuses entries only when half of the reserve is used. Votes and heartbeats continue, so the group keeps
 //! its leader.
+//!
+//! A replica whose disk is stalled or has lost acknowledged entries refuses every RPC.
 //!
 //! Each accepted message from a leader counts as contact with the group.
 //!
@@ -26,6 +28,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
+use super::reversion::Reversion;
 use crate::disk::DiskState;
 
 /// How long a stopping replica waits for peer RPCs in flight.
@@ -62,19 +65,34 @@ impl RpcTracker {
     }
 }
 
-/// A replica's Raft behind a guard for a full disk.
+/// A replica's Raft behind the admission checks.
 pub struct GuardedRaft {
     inner: Arc<dyn RaftEndpoint>,
     group: Arc<Group>,
     disk: watch::Receiver<DiskState>,
     rpcs: RpcTracker,
+    reversion: Reversion,
 }
 
 impl GuardedRaft {
     /// Guards the replica of `group`.
-    pub fn new(group: Arc<Group>, disk: watch::Receiver<DiskState>, rpcs: RpcTracker) -> Self {
-        Self { inner: Arc::new(group.raft().clone()), group, disk, rpcs }
+    pub fn new(group: Arc<Group>, disk: watch::Receiver<DiskState>, rpcs: RpcTracker, reversion: Reversion) -> Self {
+        Self { inner: Arc::new(group.raft().clone()), group, disk, rpcs, reversion }
     }
+
+    fn enter(&self) -> Result<TaskTrackerToken, EndpointError> {
+        if self.reversion.is_reported() {
+            return Err(reverted());
+        }
+        if self.group.is_withdrawn() {
+            return Err(EndpointError("the disk of this node is stalled; nothing was changed".to_owned()));
+        }
+        self.rpcs.enter()
+    }
+}
+
+fn reverted() -> EndpointError {
+    EndpointError("this node has lost acknowledged entries and is stopping".to_owned())
 }
 
 fn no_space() -> EndpointError {
@@ -91,7 +109,7 @@ impl RaftEndpoint for GuardedRaft {
         &self,
         requests: BoxStream<'static, AppendEntriesRequest<TypeConfig>>,
     ) -> BoxStream<'static, Result<StreamAppendResult<TypeConfig>, EndpointError>> {
-        let entered = match self.rpcs.enter() {
+        let entered = match self.enter() {
             Ok(entered) => entered,
             Err(refusal) => return stream::once(async move { Err(refusal) }).boxed(),
         };
@@ -126,11 +144,17 @@ impl RaftEndpoint for GuardedRaft {
         &self,
         request: AppendEntriesRequest<TypeConfig>,
     ) -> Result<AppendEntriesResponse<TypeConfig>, EndpointError> {
-        let _entered = self.rpcs.enter()?;
+        let _entered = self.enter()?;
         if needs_space(&request) && self.disk.borrow().exhausted {
             return Err(no_space());
         }
+        // Only heartbeats arrive here without entries. The search for a common log prefix uses streams.
+        let acknowledged = request.prev_log_id.filter(|_| request.entries.is_empty());
         let response = self.inner.append(request).await?;
+        if let (AppendEntriesResponse::Conflict, Some(lost)) = (&response, acknowledged) {
+            self.reversion.report(self.group.id(), lost.index);
+            return Err(reverted());
+        }
         if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
             self.group.heard_from_leader();
         }
@@ -138,12 +162,12 @@ impl RaftEndpoint for GuardedRaft {
     }
 
     async fn vote(&self, request: VoteRequest<TypeConfig>) -> Result<VoteResponse<TypeConfig>, EndpointError> {
-        let _entered = self.rpcs.enter()?;
+        let _entered = self.enter()?;
         self.inner.vote(request).await
     }
 
     async fn pre_vote(&self, request: VoteRequest<TypeConfig>) -> Result<VoteResponse<TypeConfig>, EndpointError> {
-        let _entered = self.rpcs.enter()?;
+        let _entered = self.enter()?;
         self.inner.pre_vote(request).await
     }
 
@@ -151,7 +175,7 @@ impl RaftEndpoint for GuardedRaft {
         &self,
         request: TransferLeaderRequest<TypeConfig>,
     ) -> Result<TransferLeaderResponse<TypeConfig>, EndpointError> {
-        let _entered = self.rpcs.enter()?;
+        let _entered = self.enter()?;
         self.inner.transfer_leader(request).await
     }
 
@@ -160,7 +184,7 @@ impl RaftEndpoint for GuardedRaft {
         vote: Vote,
         snapshot: Snapshot,
     ) -> Result<SnapshotResponse<TypeConfig>, EndpointError> {
-        let _entered = self.rpcs.enter()?;
+        let _entered = self.enter()?;
         if self.disk.borrow().full {
             return Err(no_space());
         }

@@ -47,7 +47,9 @@ pub async fn shed_leadership(
 
 /// The nodes whose status shows that they accept writes.
 fn with_space(statuses: &[v1::NodeStatus]) -> BTreeSet<NodeId> {
-    let accepts_writes = |status: &&v1::NodeStatus| status.error.is_empty() && !status.disk_full && !status.draining;
+    let accepts_writes = |status: &&v1::NodeStatus| {
+        status.error.is_empty() && !status.disk_full && !status.disk_stalled && !status.draining
+    };
     statuses.iter().filter(accepts_writes).map(|status| NodeId(status.node_id)).collect()
 }
 
@@ -63,6 +65,7 @@ mod tests {
             v1::NodeStatus { disk_full: true, ..status(2) },
             v1::NodeStatus { draining: true, ..status(3) },
             v1::NodeStatus { error: "no response within 1 s".to_owned(), ..status(4) },
+            v1::NodeStatus { disk_stalled: true, ..status(5) },
         ];
         assert_eq!(with_space(&statuses), BTreeSet::from([NodeId(1)]));
     }

@@ -17,7 +17,9 @@ mod membership;
 mod peers;
 mod presence;
 mod replicas;
+mod reversion;
 mod serve;
+mod stall;
 mod status;
 mod strays;
 mod topology;
@@ -60,6 +62,8 @@ use catalog::CatalogCaches;
 use clock::Observed;
 use peers::{OraclePeers, PeerService};
 use replicas::{ReplicaParts, Replicas, Successors, TimeParts};
+use reversion::Reversion;
+use stall::StallMonitor;
 use topology::TopologyCache;
 
 /// Why a node failed to start or had to exit.
@@ -163,6 +167,7 @@ async fn run_node(
 
     let watch = DiskWatch::start(data.root().to_owned(), config.disk.reserve_bytes.0, config.disk.check_interval)
         .map_err(|source| NodeError::Io { what: "cannot measure the free space of the data directory", source })?;
+    let reversion = Reversion::check(data.root())?;
     let data = Arc::new(data);
     // A simulated log has no directory.
     let found = if is_simulated() { LogDir::Unused } else { NodeLog::inspect(&data.raftlog())? };
@@ -216,6 +221,15 @@ async fn run_node(
         max_commit: config.txn.max_deadline,
         disk: watch.subscribe(),
     });
+    let (stalled, disk_stalled) = tokio::sync::watch::channel(false);
+    let monitor = StallMonitor {
+        log: Arc::clone(&log),
+        stores: data.stores(),
+        directory: Arc::clone(&directory),
+        timeout: config.disk.stall_timeout,
+        stalled,
+    };
+    tokio::spawn(stop.clone().run_until_cancelled_owned(monitor.run()));
     let view = NodeView {
         node: config.node.id,
         grpc_address: config.advertised_grpc().as_str().to_owned(),
@@ -225,6 +239,7 @@ async fn run_node(
         records: Arc::clone(&records),
         topology: Arc::clone(&caches.topology),
         disk: watch.subscribe(),
+        disk_stalled: disk_stalled.clone(),
         disk_reserve_bytes: config.disk.reserve_bytes.0,
         front: Arc::clone(&front),
         clock: Arc::clone(&clock),
@@ -233,6 +248,7 @@ async fn run_node(
     observe(&view);
     let readiness_view = view.clone();
     serve::export(&metrics, &log, &peers, &directory, watch.subscribe(), clock);
+    metrics.on_scrape(move |metrics| metrics.disk_stalled.set((*disk_stalled.borrow()).into()));
     let known = tokio::sync::watch::Sender::new(false);
     let registered = known.subscribe();
     let announced = presence::announce(
@@ -265,7 +281,8 @@ async fn run_node(
         coordinator: Arc::clone(front.coordinator()),
         caches: caches.clone(),
         registered,
-        time: TimeParts { oracle, timestamps, wall, clock_lead },
+        reversion: reversion.clone(),
+        time: TimeParts { oracle, timestamps, wall, voter_clocks: nodes.clone(), clock_lead },
         stores_in_step,
     };
     let (replaced, pool) = (parts.peers.replaced(), Arc::clone(&parts.peers));
@@ -282,7 +299,7 @@ async fn run_node(
     let leaving = CancellationToken::new();
     tokio::spawn(report_health(health.clone(), readiness_view, leaving.clone()));
     let node = Node { front, service, replicas: Arc::clone(&replicas), peers: pool, health, leaving };
-    let failure = fail(server, log, tokio::spawn(announced), replaced);
+    let failure = fail(server, log, tokio::spawn(announced), replaced, reversion);
     let ended = shutdown.run(&node, failure).await;
 
     stop.cancel();
@@ -336,6 +353,8 @@ fn peer_options(config: &Config, data: &DataDir) -> PeerOptions {
         tuning: Tuning {
             keep_alive_interval_ms: millis(server.http2_keepalive_interval),
             keep_alive_timeout_ms: millis(server.http2_keepalive_timeout),
+            // Connecting takes five round trips, each shorter than the election timeout.
+            connect_timeout_ms: tuning.connect_timeout_ms.max(millis(config.raft.election_min * 6)),
             // Fit the largest entry plus its encoding overhead.
             max_message_bytes: tuning.max_message_bytes.max(batch.saturating_mul(2)),
             stream_window_bytes: window.max(tuning.stream_window_bytes),
@@ -362,12 +381,13 @@ fn coordinator_options(config: &Config) -> CoordinatorOptions {
     }
 }
 
-/// Completes on a fatal error: the server exited, the log failed, or the cluster rejected this node.
+/// Completes on a fatal error: the server exited, the log failed or lost entries, or the cluster rejected this node.
 async fn fail(
     server: tokio::task::JoinHandle<Result<(), tonic::transport::Error>>,
     log: Arc<NodeLog>,
     announced: tokio::task::JoinHandle<Option<drover_kv::Error>>,
     mut replaced: tokio::sync::watch::Receiver<Option<drover_kv::Error>>,
+    reversion: Reversion,
 ) -> NodeError {
     let refused = async {
         match announced.await {
@@ -400,6 +420,7 @@ async fn fail(
         error = log_failed => error,
         error = refused => error,
         error = replaced => error,
+        error = reversion.failure() => error,
     }
 }
 

@@ -42,6 +42,8 @@ pub struct NodeView {
     pub topology: Arc<TopologyCache>,
     /// Free space.
     pub disk: watch::Receiver<DiskState>,
+    /// Whether the disk is stalled.
+    pub disk_stalled: watch::Receiver<bool>,
     /// Bytes that must stay free.
     pub disk_reserve_bytes: u64,
     /// The entry point for client requests.
@@ -64,6 +66,8 @@ impl NodeView {
             disk_free_bytes: disk.free_bytes,
             disk_full: disk.full,
             disk_reserve_bytes: self.disk_reserve_bytes,
+            disk_stalled: *self.disk_stalled.borrow(),
+            clock_unix_ms: self.clock.wall().unix_ms(),
             draining: self.front.is_draining(),
             replicas: self.directory.replicas().into_iter().map(|(id, replica)| replica_status(id, &replica)).collect(),
             error: String::new(),
@@ -82,6 +86,9 @@ impl Readiness for NodeView {
                 false => Check::new("routes", false, "the catalog is not known yet"),
             },
         ];
+        if *self.disk_stalled.borrow() {
+            checks.push(Check::new("disk", false, "stalled: a write or sync has exceeded disk.stall_timeout_ms"));
+        }
         let (topology, here) = (self.topology.current(), self.records.here());
         for group in topology.groups.values().filter(|group| !here.contains_key(&group.id)) {
             let mine = group.replicas.get(&self.node).is_some_and(|replica| replica.state == ReplicaState::Active);
@@ -189,6 +196,8 @@ fn replica_status(id: GroupId, replica: &Replica) -> v1::ReplicaStatus {
     let metrics = group.raft().metrics().borrow_watched().clone();
     let sample = sample(group);
     let role = match metrics.state {
+        // The Raft task cannot record a new leader while the disk is stalled.
+        ServerState::Leader if group.is_withdrawn() => v1::replica_status::Role::Follower,
         ServerState::Leader => v1::replica_status::Role::Leader,
         ServerState::Follower => v1::replica_status::Role::Follower,
         ServerState::Candidate => v1::replica_status::Role::Candidate,
@@ -203,7 +212,7 @@ fn replica_status(id: GroupId, replica: &Replica) -> v1::ReplicaStatus {
         group_id: id.0,
         role: role.into(),
         term: sample.term,
-        leader: metrics.current_leader.unwrap_or(0),
+        leader: metrics.current_leader.filter(|_| !group.is_withdrawn()).unwrap_or(0),
         last_log_index,
         committed_index: sample.committed_index,
         applied_index: sample.applied_index,

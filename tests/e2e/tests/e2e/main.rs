@@ -2,11 +2,13 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod availability;
 mod bad_input;
 mod bad_start;
 mod bench_move;
 mod catch_up;
 mod cli;
+mod clock_jumps;
 mod compat;
 mod connect;
 mod corruption;
@@ -34,6 +36,7 @@ mod readiness;
 mod registered;
 mod rejoin;
 mod replicas;
+mod reverted_disk;
 mod routes;
 mod serializable;
 mod shell;

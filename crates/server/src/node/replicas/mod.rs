@@ -22,10 +22,11 @@ use drover_hlc::WallClock;
 use drover_keys::{GroupId, NodeId};
 use drover_migrator::MigratorOptions;
 use drover_mvcc::{StoreEnv, StoreEnvOptions};
-use drover_oracle::{OracleClient, OracleOptions};
+use drover_oracle::{OracleClient, OracleOptions, VoterClocks};
 use drover_raftgroup::{ClockLead, GroupOptions, SharedTimestamps};
 use drover_raftlog::NodeLog;
 use drover_rafttypes::Node;
+use drover_seams::blocking;
 use drover_transport::PeerPool;
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
@@ -34,8 +35,9 @@ use tokio_util::sync::CancellationToken;
 use super::catalog::CatalogCaches;
 use super::endpoint::RpcTracker;
 use super::peers::PeerService;
+use super::reversion::Reversion;
 use super::{NodeError, catalog, millis};
-use crate::config::Config;
+use crate::config::{Config, ReadMode};
 use crate::datadir::{DataDir, RecordState, ReplicaRecords};
 use crate::disk::DiskState;
 
@@ -64,6 +66,8 @@ pub struct ReplicaParts {
     pub caches: CatalogCaches,
     /// Whether the catalog has accepted this node's registration, and so its data directory.
     pub registered: tokio::sync::watch::Receiver<bool>,
+    /// Receives evidence that the data directory has lost entries.
+    pub reversion: Reversion,
     /// Clocks and timestamp sources.
     pub time: TimeParts,
     /// Whether stores compact only during explicit flushes, for deterministic simulation.
@@ -78,6 +82,8 @@ pub struct TimeParts {
     pub timestamps: SharedTimestamps,
     /// The wall clock.
     pub wall: Arc<dyn WallClock>,
+    /// The wall clocks of the other nodes.
+    pub voter_clocks: Arc<dyn VoterClocks>,
     /// Detects that the machine was suspended.
     pub clock_lead: ClockLead,
 }
@@ -163,7 +169,7 @@ impl Replicas {
             tokio::spawn(async move {
                 // After this wait, all leases granted under the previous, longer timeout have expired.
                 tokio::time::sleep(options.silence_after_restart()).await;
-                if let Err(error) = data.save_promise(options.election_max_ms) {
+                if let Err(error) = blocking::here(|| data.save_promise(options.election_max_ms)) {
                     tracing::warn!(%error, "cannot save the shorter lease; the next start will wait longer than necessary");
                 }
             });
@@ -201,6 +207,9 @@ fn group_options(config: &Config, promised_ms: u64) -> GroupOptions {
         election_max_ms: millis(raft.election_max),
         lease_margin_ms: millis(raft.lease_margin),
         promised_ms,
+        read_index: raft.read_mode == ReadMode::ReadIndex,
+        // The target needs at least one round trip.
+        transfer_catch_up: GroupOptions::default().transfer_catch_up.max(raft.election_min),
         limits: config.request_limits(),
         max_inflight_bytes: u32::try_from(raft.max_inflight_bytes.0).unwrap_or(u32::MAX),
         flush_interval: config.storage.flush_interval,

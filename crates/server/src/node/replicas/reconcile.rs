@@ -102,11 +102,11 @@ impl Replicas {
         self.clear(group).await?;
         crash_point(Place::ReplicaAddCleared);
         let record = ReplicaRecord { id, state: RecordState::Held };
-        self.parts.records.set(group, record).map_err(|error| error.to_string())?;
+        blocking::here(|| self.parts.records.set(group, record)).map_err(|error| error.to_string())?;
         crash_point(Place::ReplicaAddRecorded);
         if let Err(why) = self.open(group, record, stop).await {
             // The replica never participated, so restore the previous record and let a retry start from scratch.
-            return Err(match self.parts.records.put(group, before) {
+            return Err(match blocking::here(|| self.parts.records.put(group, before)) {
                 Ok(()) => why,
                 Err(error) => format!("{why}; the replica stays stopped until the node restarts: {error}"),
             });
@@ -118,7 +118,7 @@ impl Replicas {
     /// Stops a replica if it is running and deletes its data. Safe to repeat after a crash at any point.
     pub(super) async fn remove(&self, group: GroupId, id: ReplicaId) -> Result<(), String> {
         let record = ReplicaRecord { id, state: RecordState::Removing };
-        self.parts.records.set(group, record).map_err(|error| error.to_string())?;
+        blocking::here(|| self.parts.records.set(group, record)).map_err(|error| error.to_string())?;
         crash_point(Place::ReplicaRemoveRecorded);
         self.parts.service.withdraw(group);
         if group == GroupId::DEFAULT {
@@ -141,7 +141,7 @@ impl Replicas {
         self.clear(group).await?;
         crash_point(Place::ReplicaRemoveCleared);
         let record = ReplicaRecord { id, state: RecordState::Gone };
-        self.parts.records.set(group, record).map_err(|error| error.to_string())
+        blocking::here(|| self.parts.records.set(group, record)).map_err(|error| error.to_string())
     }
 
     /// Waits for a group's store to close, then deletes the store and the log.

@@ -88,11 +88,13 @@ impl Replicas {
             while tasks.join_next().await.is_some() {}
             return;
         }
-        let endpoint = Arc::new(GuardedRaft::new(Arc::clone(&group), self.disk.clone(), rpcs));
+        let endpoint =
+            Arc::new(GuardedRaft::new(Arc::clone(&group), self.disk.clone(), rpcs, self.parts.reversion.clone()));
         self.parts.service.deliver(id, record.id, endpoint);
         self.parts.directory.set(id, Replica::Running(Arc::clone(&group)));
         if id == GroupId::DEFAULT {
-            let oracle = Oracle::new(Arc::clone(&group), Arc::clone(&self.parts.time.wall), self.oracle.clone());
+            let (wall, others) = (Arc::clone(&self.parts.time.wall), Arc::clone(&self.parts.time.voter_clocks));
+            let oracle = Oracle::with_voter_clocks(Arc::clone(&group), wall, Some(others), self.oracle.clone());
             self.parts.service.set_oracle(Some(Arc::clone(&oracle)));
             self.parts.time.oracle.attach(&oracle);
             tasks.spawn(oracle.run(stop.clone()));

@@ -1,0 +1,161 @@
+//! Sends a leader's heartbeats, and stops them when the leader cannot serve.
+//!
+//! Every heartbeat makes its receiver refuse other candidates for a lease. A leader that reaches only a minority could
+//! thus keep a connected majority from electing a successor. After two leases without timely responses from a quorum,
+//! the leader *probes* instead: it sends pre-vote requests, which change nothing on the receiver. Heartbeats resume as
+//! soon as a quorum responds. openraft's `quorum_loss_probe_interval` is not used, because it stays silent for a whole
+//! election after one slow sync on the followers.
+//!
+//! openraft uses its heartbeat interval as the response timeout too. It is therefore given the timeout, and this module
+//! triggers heartbeats at the shorter, configured interval. Each response still counts only for its own request.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use drover_keys::NodeId;
+use drover_rafttypes::{LogId, TypeConfig};
+use openraft::async_runtime::WatchReceiver;
+use openraft::type_config::alias::WatchReceiverOf;
+use openraft::{RaftMetrics, ServerState};
+use parking_lot::Mutex;
+
+use crate::group::{Group, GroupRaft};
+
+/// The state that a replica shares with its network links. It works even while the Raft task is blocked on the disk.
+#[derive(Default)]
+pub(crate) struct Contact {
+    /// When each replica last responded in time to a heartbeat or a probe.
+    responses: Mutex<BTreeMap<u64, Instant>>,
+    probing: AtomicBool,
+    withdrawn: AtomicBool,
+    metrics: OnceLock<WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>>,
+}
+
+impl Contact {
+    pub fn attach(&self, raft: &GroupRaft) {
+        self.metrics.get_or_init(|| raft.metrics());
+    }
+
+    pub fn record_response(&self, from: u64) {
+        self.responses.lock().insert(from, Instant::now());
+    }
+
+    pub fn is_probing(&self) -> bool {
+        self.probing.load(Ordering::Relaxed)
+    }
+
+    pub fn is_withdrawn(&self) -> bool {
+        self.withdrawn.load(Ordering::Relaxed)
+    }
+
+    /// Whether `target` has acknowledged the entry `log_id` to this leader.
+    pub fn has_acknowledged(&self, target: u64, log_id: LogId) -> bool {
+        let matched = || *self.metrics.get()?.borrow_watched().replication.as_ref()?.get(&target)?;
+        matched().is_some_and(|matched| matched.index >= log_id.index)
+    }
+}
+
+impl Group {
+    /// Triggers heartbeats whenever this replica leads, until it stops or is dropped.
+    pub(crate) fn start_heartbeats(self: &Arc<Self>) {
+        let (group, mut metrics) = (Arc::downgrade(self), self.raft.server_metrics());
+        let interval = Duration::from_millis(self.options.heartbeat_ms);
+        tokio::spawn(self.closed.clone().run_until_cancelled_owned(async move {
+            loop {
+                let (state, vote) = {
+                    let seen = metrics.borrow_and_update();
+                    (seen.state, seen.vote)
+                };
+                if state != ServerState::Leader {
+                    if metrics.changed().await.is_err() {
+                        return;
+                    }
+                    continue;
+                }
+                let elected = Instant::now();
+                loop {
+                    tokio::time::sleep(interval).await;
+                    let Some(group) = group.upgrade() else { return };
+                    let leads = {
+                        let seen = metrics.borrow_watched();
+                        (seen.state, seen.vote) == (state, vote)
+                    };
+                    if !leads {
+                        group.contact.probing.store(false, Ordering::Relaxed);
+                        break;
+                    }
+                    group.check_quorum(elected);
+                    if group.raft.trigger().heartbeat().await.is_err() {
+                        return;
+                    }
+                }
+            }
+        }));
+    }
+
+    /// Switches between heartbeats and probes.
+    fn check_quorum(&self, elected: Instant) {
+        let timeout = Duration::from_millis(self.options.election_max_ms) * 2;
+        let responded = |node: NodeId| self.contact.responses.lock().get(&node.0).copied();
+        let in_contact = |node| node == self.node || responded(node).is_some_and(|at| at.elapsed() < timeout);
+        let probing = elected.elapsed() >= timeout && !self.is_quorum(in_contact);
+        if self.contact.probing.swap(probing, Ordering::Relaxed) != probing {
+            match probing {
+                true => tracing::info!(group = %self.id, "no quorum responds; this leader allows an election"),
+                false => tracing::info!(group = %self.id, "a quorum responds again"),
+            }
+        }
+    }
+
+    /// Whether the nodes that satisfy `includes` are a majority of the voters; during a membership change, of both the
+    /// old and the new voters.
+    pub fn is_quorum(&self, includes: impl Fn(NodeId) -> bool) -> bool {
+        let membership = Arc::clone(&self.raft.server_metrics().borrow_watched().membership_config);
+        let configs = membership.membership().get_joint_config();
+        !configs.is_empty()
+            && configs.iter().all(|voters| voters.iter().filter(|id| includes(NodeId(**id))).count() > voters.len() / 2)
+    }
+
+    /// Withdraws the replica from its group while its disk is stalled, so that the other voters elect a leader among
+    /// themselves. A sole voter has no successor and carries on.
+    ///
+    /// The [`crate::Leadership`] is hidden rather than ended: if the disk recovers before an election, the same term
+    /// continues and needs its pending writes.
+    pub fn set_disk_stalled(&self, stalled: bool) {
+        let withdrawn = stalled && !self.is_sole_voter();
+        if self.contact.withdrawn.swap(withdrawn, Ordering::Relaxed) != withdrawn {
+            self.raft.runtime_config().elect(!withdrawn);
+        }
+    }
+
+    /// Whether the replica has withdrawn because its disk is stalled. It then serves no requests and sends no
+    /// heartbeats or entries, and the caller should deliver no messages to it.
+    pub fn is_withdrawn(&self) -> bool {
+        self.contact.is_withdrawn()
+    }
+
+    /// Records that a message from the group's leader arrived.
+    pub fn heard_from_leader(&self) {
+        *self.last_leader_message.lock() = Some(Instant::now());
+    }
+
+    /// Returns the time since this replica's last contact with a quorum (as leader) or with the leader (as follower),
+    /// or `None` if it has had none since startup. A stored vote does not count: the leader that it names may be long
+    /// gone.
+    pub fn last_contact(&self) -> Option<Duration> {
+        use openraft::Instant as _;
+        // A sole voter is its own quorum. It receives no acknowledgements, so openraft never advances that time.
+        if self.is_leader() && self.is_sole_voter() {
+            return Some(Duration::ZERO);
+        }
+        let quorum = self.raft.metrics().borrow_watched().last_quorum_acked.map(|acked| acked.into_inner().elapsed());
+        let last_leader_message = self.last_leader_message.lock().map(|at| at.elapsed());
+        quorum.into_iter().chain(last_leader_message).min()
+    }
+
+    fn is_sole_voter(&self) -> bool {
+        self.is_quorum(|node| node == self.node)
+    }
+}

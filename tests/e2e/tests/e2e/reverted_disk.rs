@@ -1,0 +1,44 @@
+//! A node that is restored from an old disk image stops itself and does not harm the leader.
+
+use std::process::Command;
+
+use drover_keys::NodeId;
+use drover_testkit::Cluster;
+use drover_testkit::cluster::TIMEOUT;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_restored_from_an_old_image_stops_for_good() {
+    // Only the leader that received the acknowledgements knows of them, so avoid spurious elections.
+    let cluster = Cluster::builder().data_groups(1).set("raft.election_max_ms", 2_000).start().await.unwrap();
+    let (leader, follower) = (NodeId(1), cluster.node(NodeId(3)));
+    for group in cluster.groups() {
+        cluster.lead(group, leader, TIMEOUT).await.unwrap();
+    }
+    let client = cluster.client_of(leader).await.unwrap().with_deadline(TIMEOUT);
+    let image = cluster.dir().join("image");
+    follower.kill().unwrap();
+    assert!(Command::new("cp").arg("-a").args([follower.data_dir(), &image]).status().unwrap().success());
+    follower.start().unwrap();
+    follower.wait_ready(TIMEOUT).await.unwrap();
+    client.put("k", "acknowledged").await.unwrap();
+    cluster.assert_replicas_equal().await.unwrap();
+
+    follower.kill().unwrap();
+    std::fs::remove_dir_all(follower.data_dir()).unwrap();
+    std::fs::rename(&image, follower.data_dir()).unwrap();
+    client.put("missed", "v").await.unwrap();
+    let assert_stops = async || {
+        let logged = follower.log().len();
+        follower.start().unwrap();
+        assert!(!follower.wait_exit(TIMEOUT).await.unwrap().success());
+        assert!(follower.log()[logged..].contains("restored from an older copy"), "{}", follower.log());
+    };
+    assert_stops().await;
+    client.put("after", "v").await.unwrap();
+    assert_eq!(client.get("k").await.unwrap().unwrap().value, "acknowledged");
+    assert!(!cluster.node(leader).log().contains(" ERROR "), "{}", cluster.node(leader).log());
+
+    // It needs no leader to stay stopped.
+    cluster.node(leader).kill().unwrap();
+    assert_stops().await;
+}
