@@ -85,7 +85,7 @@ async fn read_index_mode_serves_only_with_a_quorum() {
     assert_serves(&cluster, &[1, 2]).await;
     let client = cluster.client_of(FAULTY).await.unwrap().with_deadline(Duration::from_millis(500));
     cluster.isolate(FAULTY);
-    let (read, timestamp) = tokio::join!(client.get("a1"), client.timestamp());
+    let (read, timestamp) = tokio::join!(client.get("a1"), client.learn_time());
     assert!(read.is_err() && timestamp.is_err(), "{read:?} {timestamp:?}");
 }
 
