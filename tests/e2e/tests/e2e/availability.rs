@@ -106,6 +106,7 @@ async fn wait_stalled(cluster: &Cluster, stalled: bool) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_with_a_stalled_disk_gives_up_its_groups_and_recovers() {
     let builder = Cluster::builder().data_groups(2).with_preload().set_on(FAULTY, "disk.stall_timeout_ms", 2_000);
+    let builder = builder.set("limits.batch_bytes", 1 << 20).set("limits.value_bytes", 512 << 10);
     let cluster = builder.set("storage.raftlog_queue_bytes", 1 << 20).start().await.unwrap();
     lead_all(&cluster, FAULTY).await;
     let client = cluster.client().await.unwrap().with_deadline(TIMEOUT);
