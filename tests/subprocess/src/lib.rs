@@ -4,7 +4,11 @@
 //! environment variable. The child therefore needs no `#[test]` entry point of its own, which would count as a passed or
 //! skipped test in every run.
 
+mod trace;
+
 use std::process::Command;
+
+pub use trace::{FileCall, traced};
 
 const ISOLATED: &str = "TEST_IS_ISOLATED";
 

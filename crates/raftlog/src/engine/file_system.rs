@@ -1,4 +1,7 @@
-//! A file system wrapper for raft-engine that preserves OS errors and prevents truncation after a failed read.
+//! A file system wrapper for raft-engine that adds syncs, preserves OS errors and prevents truncation after a failed read.
+//!
+//! raft-engine syncs rewritten batches several at a time, and never syncs a deletion. A power loss could then leave a
+//! hole in a file or a gap between files, which look like corruption. The wrapper syncs each of these operations.
 //!
 //! raft-engine only keeps the name of the failed call and the error kind. Most error numbers, including EIO, have no
 //! distinct kind. `errno` is still set when the call returns, so the wrapper adds it to the error.
@@ -6,6 +9,7 @@
 //! During recovery, raft-engine treats any unreadable part of the newest file as a torn tail and truncates it. The
 //! wrapper refuses to truncate a file after a read error, so durable data survives a transient disk failure.
 
+use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::Path;
 use std::sync::Arc;
@@ -20,12 +24,16 @@ type DefaultWriter = <DefaultFileSystem as FileSystem>::Writer;
 /// Wraps raft-engine's default file system.
 pub struct CheckedFileSystem;
 
-/// A file writer that preserves OS errors.
-pub struct CheckedWriter<T>(T);
+/// A file writer that preserves OS errors and syncs each write to a rewrite file.
+pub struct CheckedWriter {
+    writer: DefaultWriter,
+    handle: Arc<CheckedFile>,
+}
 
 /// A file handle that refuses truncation after a read error.
 pub struct CheckedFile {
     file: Arc<DefaultHandle>,
+    is_rewrite: bool,
     /// Whether any read of this file has failed.
     read_failed: Arc<AtomicBool>,
 }
@@ -50,18 +58,19 @@ fn with_os_error<T>(result: io::Result<T>) -> io::Result<T> {
 impl FileSystem for CheckedFileSystem {
     type Handle = CheckedFile;
     type Reader = CheckedReader;
-    type Writer = CheckedWriter<DefaultWriter>;
+    type Writer = CheckedWriter;
 
     fn create<P: AsRef<Path>>(&self, path: P) -> io::Result<Self::Handle> {
-        with_os_error(DefaultFileSystem.create(path)).map(CheckedFile::new)
+        with_os_error(DefaultFileSystem.create(&path)).map(|file| CheckedFile::new(file, path.as_ref()))
     }
 
     fn open<P: AsRef<Path>>(&self, path: P, permission: Permission) -> io::Result<Self::Handle> {
-        with_os_error(DefaultFileSystem.open(path, permission)).map(CheckedFile::new)
+        with_os_error(DefaultFileSystem.open(&path, permission)).map(|file| CheckedFile::new(file, path.as_ref()))
     }
 
     fn delete<P: AsRef<Path>>(&self, path: P) -> io::Result<()> {
-        DefaultFileSystem.delete(path)
+        DefaultFileSystem.delete(&path)?;
+        File::open(path.as_ref().with_file_name("."))?.sync_all()
     }
 
     fn rename<P: AsRef<Path>>(&self, from: P, to: P) -> io::Result<()> {
@@ -74,13 +83,14 @@ impl FileSystem for CheckedFileSystem {
     }
 
     fn new_writer(&self, handle: Arc<Self::Handle>) -> io::Result<Self::Writer> {
-        DefaultFileSystem.new_writer(Arc::clone(&handle.file)).map(CheckedWriter)
+        DefaultFileSystem.new_writer(Arc::clone(&handle.file)).map(|writer| CheckedWriter { writer, handle })
     }
 }
 
 impl CheckedFile {
-    fn new(file: DefaultHandle) -> Self {
-        Self { file: Arc::new(file), read_failed: Arc::default() }
+    fn new(file: DefaultHandle, path: &Path) -> Self {
+        let is_rewrite = path.extension().is_some_and(|kind| kind == "rewrite");
+        Self { file: Arc::new(file), is_rewrite, read_failed: Arc::default() }
     }
 }
 
@@ -113,29 +123,33 @@ impl Seek for CheckedReader {
     }
 }
 
-impl<T: Write> Write for CheckedWriter<T> {
+impl Write for CheckedWriter {
     fn write(&mut self, buf: &[u8]) -> io::Result<usize> {
-        with_os_error(self.0.write(buf))
+        let written = with_os_error(self.writer.write(buf))?;
+        if self.handle.is_rewrite {
+            self.handle.sync()?;
+        }
+        Ok(written)
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        with_os_error(self.0.flush())
+        with_os_error(self.writer.flush())
     }
 }
 
-impl<T: Seek> Seek for CheckedWriter<T> {
+impl Seek for CheckedWriter {
     fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
-        with_os_error(self.0.seek(to))
+        with_os_error(self.writer.seek(to))
     }
 }
 
-impl<T: WriteExt> WriteExt for CheckedWriter<T> {
+impl WriteExt for CheckedWriter {
     fn truncate(&mut self, offset: usize) -> io::Result<()> {
-        with_os_error(self.0.truncate(offset))
+        with_os_error(self.writer.truncate(offset))
     }
 
     fn allocate(&mut self, offset: usize, size: usize) -> io::Result<()> {
-        with_os_error(self.0.allocate(offset, size))
+        with_os_error(self.writer.allocate(offset, size))
     }
 }
 

@@ -1,6 +1,7 @@
 //! The log store's engine interface, with two on-disk implementations and an in-memory one for simulations.
 
 mod file_system;
+mod files;
 pub(crate) mod mark;
 mod marked;
 mod memory;

@@ -13,7 +13,8 @@
 //! - It panics on a failed fsync and on unexpected corruption, so this module catches panics. After a panic in a write,
 //!   it leaks the engine, because closing it would write again.
 //! - It drops everything after a corrupt batch in its newest file: see `torn.rs` and `marked.rs`.
-//! - It discards most details of operating system errors: see `file_system.rs`.
+//! - It ignores the files before a gap in their numbers, and does not sync what it recovers: see `files.rs`.
+//! - It syncs too rarely while it reclaims space, and discards details of OS errors: see `file_system.rs`.
 //! - A read may hit a file that is being reclaimed, so a failed read is retried with reclamation locked out.
 //! - It only frees disk space when [`RawEngine::reclaim`] is called.
 
@@ -34,6 +35,7 @@ use raft_engine::internals::FilePipeLog;
 use raft_engine::{Command, Config, Engine, LogBatch, MessageExt, ReadableSize, RecoveryMode};
 
 use super::file_system::CheckedFileSystem;
+use super::files::{check_consecutive, sync_newest};
 use super::mark::RewrittenEnd;
 use super::marked::{META_GROUP, RawEngine, batch_from_record};
 use super::torn::{check_newest_files, first_damage, newest_end};
@@ -67,6 +69,7 @@ impl RaftEngineLog {
     /// If the log is corrupt, unreadable or open elsewhere.
     pub fn open(dir: &Path, options: &LogOptions) -> Result<Self, LogError> {
         let path = dir.to_str().ok_or_else(|| LogError::engine(Place::file(dir), "open", "the path is not UTF-8"))?;
+        check_consecutive(dir)?;
         check_newest_files(dir)?;
         let config = Config {
             dir: path.to_owned(),
@@ -86,13 +89,15 @@ impl RaftEngineLog {
             }
             other => other,
         })?;
-        Ok(Self {
+        let log = Self {
             engine: Some(engine),
             dir: dir.to_owned(),
             spare_batch: Mutex::new(None),
             reclaiming: Mutex::new(()),
             broken: AtomicBool::new(false),
-        })
+        };
+        sync_newest(dir).inspect_err(|_| log.broken.store(true, Ordering::Release))?;
+        Ok(log)
     }
 
     fn engine(&self) -> &FileEngine {

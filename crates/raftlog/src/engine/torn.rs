@@ -16,6 +16,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use super::files::{SUFFIXES, numbered_files};
 use crate::error::{LogError, Place};
 
 const MAGIC: &[u8] = b"RAFT-LOG-FILE-HEADER-9986AB3E47F320B394C8E84916EB0ED5";
@@ -29,8 +30,8 @@ const CHECKSUM_LEN: usize = 4;
 /// # Errors
 /// If a file is damaged before its last batch, or cannot be read.
 pub fn check_newest_files(dir: &Path) -> Result<(), LogError> {
-    for suffix in [".raftlog", ".rewrite"] {
-        let Some((number, path)) = numbered_files(dir, suffix)?.into_iter().max() else { continue };
+    for suffix in SUFFIXES {
+        let Some((number, path)) = numbered_files(dir, suffix)?.pop() else { continue };
         let bytes = fs::read(&path).map_err(|e| LogError::io(Place::file(&path), "read", e))?;
         // raft-engine XORs the low 32 bits of the file number into checksums.
         check(&bytes, number as u32).map_err(|damage| {
@@ -44,10 +45,8 @@ pub fn check_newest_files(dir: &Path) -> Result<(), LogError> {
 /// Locates the first invalid batch, searching the oldest file first. Used for the error message after raft-engine fails
 /// to open the directory. Reads each file in full.
 pub fn first_damage(dir: &Path) -> Option<Place> {
-    for suffix in [".raftlog", ".rewrite"] {
-        let mut files = numbered_files(dir, suffix).ok()?;
-        files.sort();
-        for (number, path) in files {
+    for suffix in SUFFIXES {
+        for (number, path) in numbered_files(dir, suffix).ok()? {
             if let Some(offset) = first_invalid_offset(&fs::read(&path).ok()?, number as u32) {
                 return Some(Place::at(&path, offset as u64));
             }
@@ -61,7 +60,7 @@ pub fn first_damage(dir: &Path) -> Option<Place> {
 /// # Errors
 /// If the file cannot be read.
 pub fn newest_end(dir: &Path, suffix: &str) -> Result<Option<(u64, PathBuf, u64)>, LogError> {
-    let Some((number, path)) = numbered_files(dir, suffix)?.into_iter().max() else { return Ok(None) };
+    let Some((number, path)) = numbered_files(dir, suffix)?.pop() else { return Ok(None) };
     let bytes = fs::read(&path).map_err(|e| LogError::io(Place::file(&path), "read", e))?;
     let end = intact_len(&bytes, number as u32);
     Ok(Some((number, path, end as u64)))
@@ -83,23 +82,6 @@ fn intact_len(file: &[u8], signature: u32) -> usize {
         offset += len;
     }
     offset
-}
-
-/// Lists the files of one kind with their numbers, in no particular order. `dir` need not exist.
-fn numbered_files(dir: &Path, suffix: &str) -> Result<Vec<(u64, PathBuf)>, LogError> {
-    if !dir.exists() {
-        return Ok(Vec::new());
-    }
-    let failed = |e| LogError::io(Place::file(dir), "list", e);
-    let mut found = Vec::new();
-    for item in fs::read_dir(dir).map_err(failed)? {
-        let path = item.map_err(failed)?.path();
-        let name = path.file_name().and_then(|name| name.to_str()).and_then(|name| name.strip_suffix(suffix));
-        if let Some(number) = name.and_then(|digits| digits.parse::<u64>().ok()) {
-            found.push((number, path));
-        }
-    }
-    Ok(found)
 }
 
 #[derive(Debug, PartialEq, Eq)]

@@ -207,6 +207,23 @@ async fn damaged_rewrite_file_is_rejected_if_data_is_missing() {
 }
 
 #[tokio::test]
+async fn gap_in_the_file_numbers_names_the_missing_file_and_changes_nothing() {
+    let options = LogOptions { reclaim_bytes: 1 << 20, file_bytes: 1 << 10, ..small(EngineKind::RaftEngine) };
+    for kind in ["raftlog", "rewrite"] {
+        let (dir, _) = history(&options, 8).await;
+        let file = |number: u64| dir.path().join(format!("log/{number:016}.{kind}"));
+        match kind {
+            "raftlog" => std::fs::remove_file(file(2)).unwrap(),
+            _ => std::fs::hard_link(file(1), file(3)).unwrap(),
+        }
+        let before = files(dir.path());
+        let error = open(dir.path(), &options).unwrap_err().to_string();
+        assert!(error.contains(&format!("{}: damaged: the file is missing", file(2).display())), "{error}");
+        assert_eq!(files(dir.path()), before);
+    }
+}
+
+#[tokio::test]
 async fn missing_or_damaged_durability_mark_is_rejected() {
     for engine in ENGINES {
         let options = small(engine);

@@ -7,3 +7,4 @@ mod damage;
 mod model;
 mod openraft_suite;
 mod support;
+mod syncs;
