@@ -80,6 +80,12 @@ impl GroupDir {
     /// or the store that it names is missing.
     pub fn open(env: StoreEnv, root: &Path) -> io::Result<(Self, Arc<StoreHome>)> {
         fs::create_dir_all(root)?;
+        // Sync even if the directory existed. A killed process may have created it, or replaced `ACTIVE`, without a
+        // sync, and the store that the previous `ACTIVE` names is about to be removed.
+        File::open(root)?.sync_all()?;
+        if let Some(parent) = root.parent() {
+            File::open(Path::new(".").join(parent))?.sync_all()?;
+        }
         let dir = Self { env, root: root.to_owned(), next_snapshot: AtomicU64::new(1) };
         let rebuild = "nothing was changed, replace this replica: drover group remove-replica, then add-replica";
         let number = match dir.active()? {
@@ -210,6 +216,8 @@ pub(crate) fn render_active(number: u64) -> String {
 
 #[cfg(test)]
 mod tests {
+    use drover_mvcc::StoreEnvOptions;
+    use drover_subprocess::{FileCall, traced};
     use proptest::prelude::*;
 
     use super::*;
@@ -224,6 +232,16 @@ mod tests {
             assert_eq!(render_active(number), golden);
             assert_eq!(parse_active(golden.as_bytes()), Some(number));
         }
+    }
+
+    #[test]
+    fn opening_first_syncs_the_directory_and_its_parent() {
+        let open = |groups: &Path| {
+            GroupDir::open(StoreEnv::new(StoreEnvOptions::default()).unwrap(), &groups.join("2")).unwrap();
+        };
+        traced(tempfile::tempdir().unwrap().path(), open, |calls| {
+            assert_eq!(calls[..2], [(FileCall::Sync, "2".into()), (FileCall::Sync, PathBuf::new())]);
+        });
     }
 
     #[test]

@@ -127,6 +127,8 @@ impl DataDir {
         for dir in [RAFTLOG, GROUPS, SNAPSHOTS] {
             durable::create_dir_all(&root.join(dir)).map_err(failed("create subdirectories in"))?;
         }
+        // A killed process may have created or renamed an entry without syncing it.
+        durable::sync_dir(root).map_err(failed("sync"))?;
         Ok(Self { root: root.to_owned(), identity, created, may_be_new, _lock: lock })
     }
 
@@ -405,6 +407,16 @@ mod tests {
             .collect();
         files.sort();
         files
+    }
+
+    #[test]
+    fn opening_an_existing_directory_syncs_it() {
+        let temp = tempfile::tempdir().unwrap();
+        drop(open(&temp.path().join("data")).unwrap());
+        let reopen = |parent: &Path| drop(open(&parent.join("data")).unwrap());
+        drover_subprocess::traced(temp.path(), reopen, |calls| {
+            assert!(calls.contains(&(drover_subprocess::FileCall::Sync, "data".into())), "{calls:?}");
+        });
     }
 
     #[test]
