@@ -12,7 +12,7 @@ use rocksdb::WriteBatch;
 
 use crate::bounds::PhysicalRange;
 use crate::cursor::{MergedCursor, OverlayCursor};
-use crate::engine::{Family, handle};
+use crate::engine::{self, Family, handle};
 use crate::error::StoreError;
 use crate::lock::{LockVisit, visit_lock};
 use crate::meta::{APPLIED_KEY, MetaKey, catalog_key};
@@ -20,12 +20,10 @@ use crate::record::{RecordKind, record_key};
 use crate::row::{RawRow, RowChecksum, RowKind, with_shard, without_shard};
 use crate::scan::{self, Visit, decode_value, version_key, version_stamp};
 use crate::store::GroupStore;
+use crate::sweep::Changes;
 use crate::tracker::{Tracking, encode_entry, tracker_key, tracker_range};
 use crate::value::{Stored, absent_from};
 use crate::view::{Caching, View};
-
-/// A length that exceeds that of any key. Keys are limited to a few KiB.
-const HIGHEST_KEY_BYTES: usize = 64 << 10;
 
 /// Pending writes to an unversioned column family. `None` is a deletion.
 type Overlay = BTreeMap<Vec<u8>, Option<Bytes>>;
@@ -51,6 +49,7 @@ pub struct Batch<'a> {
     /// Key of the last record that a lookup did not find in the committed state. That record is usually written next,
     /// so this saves a second lookup.
     absent_record: Mutex<Vec<u8>>,
+    changes: Changes,
     bytes: usize,
 }
 
@@ -80,6 +79,7 @@ impl<'a> Batch<'a> {
             tracking: Vec::new(),
             max_commit_ts: Timestamp::MAX,
             absent_record: Mutex::default(),
+            changes: Changes::default(),
             bytes: 0,
         }
     }
@@ -173,6 +173,9 @@ impl<'a> Batch<'a> {
         if !guards::on(Guard::ControlStateApart) {
             self.meta.insert(key.route_key.to_vec(), Some(stored.clone().into()));
         }
+        self.changes.versions += 1;
+        self.changes.bytes += (row.len() + stored.len()) as u64;
+        self.changes.newest = self.changes.newest.max(at);
         self.put_data(row, stored);
         Ok(())
     }
@@ -253,7 +256,10 @@ impl<'a> Batch<'a> {
         let old = if is_new { None } else { self.stored(row.kind, &key)? };
         let change = RowChecksum::of_change(row.kind, &row.key, old.as_deref(), row.value.as_deref());
         match (row.kind, &row.value) {
-            (RowKind::Version, Some(value)) => self.put_data(key, value.to_vec()),
+            (RowKind::Version, Some(value)) => {
+                self.changes.imported = true;
+                self.put_data(key, value.to_vec());
+            }
             (RowKind::Version, None) => {
                 return Err(StoreError::bad_row(Family::Data.name(), &key, "an import cannot delete a version"));
             }
@@ -419,12 +425,13 @@ impl<'a> Batch<'a> {
     pub fn commit(self) -> Result<(), StoreError> {
         let db = self.store.db();
         let mut batch = WriteBatch::with_capacity_bytes(self.bytes + 64 * self.data.len());
-        for (family, range) in &self.deleted_ranges {
-            // The highest shard has no upper bound, so use a key that sorts after every real key.
-            let end = range.upper.clone().unwrap_or_else(|| vec![u8::MAX; HIGHEST_KEY_BYTES]);
-            batch.delete_range_cf(handle(db, *family), &range.lower, &end);
-        }
         let (data, mut earliest_garbage) = (handle(db, Family::Data), Timestamp::MAX);
+        for (family, range) in &self.deleted_ranges {
+            batch.delete_range_cf(handle(db, *family), &range.lower, &range.end());
+            if *family == Family::Data && engine::file_bytes(db, *family, range) > 0 {
+                earliest_garbage = Timestamp::ZERO;
+            }
+        }
         for (key, value) in &self.data {
             batch.put_cf(data, key, value);
             if let Some(absent_from) = absent_from(value) {
@@ -447,9 +454,7 @@ impl<'a> Batch<'a> {
             }
         }
         self.store.write(batch)?;
-        if earliest_garbage < Timestamp::MAX {
-            self.store.schedule_sweep(earliest_garbage);
-        }
+        self.store.schedule_sweep(&self.changes, earliest_garbage);
         Ok(())
     }
 }

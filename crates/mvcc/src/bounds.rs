@@ -5,6 +5,9 @@ use drover_keys::{End, Interval, ShardId, shard_end, shard_prefix};
 
 use crate::meta::CATALOG_TAG;
 
+/// A length that exceeds that of any key. Keys are limited to a few KiB.
+const HIGHEST_KEY_BYTES: usize = 64 << 10;
+
 /// The physical keys in `[lower, upper)`. Without `upper`, the range extends to the end of the column family.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct PhysicalRange {
@@ -13,6 +16,9 @@ pub(crate) struct PhysicalRange {
 }
 
 impl PhysicalRange {
+    /// A whole column family.
+    pub const ALL: Self = Self { lower: Vec::new(), upper: None };
+
     /// The range of all rows in `shard` whose route key is in `interval`.
     pub fn new(shard: ShardId, interval: &Interval) -> Self {
         let lower = shard_prefix(shard, interval.start());
@@ -26,6 +32,11 @@ impl PhysicalRange {
     /// The range of the catalog rows in the meta column family.
     pub fn catalog() -> Self {
         Self { lower: vec![CATALOG_TAG], upper: Some(vec![CATALOG_TAG + 1]) }
+    }
+
+    /// The upper bound or, if there is none, a key that sorts after every real key.
+    pub fn end(&self) -> Vec<u8> {
+        self.upper.clone().unwrap_or_else(|| vec![u8::MAX; HIGHEST_KEY_BYTES])
     }
 
     /// Whether `key` is below the upper bound.

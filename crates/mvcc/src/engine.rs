@@ -6,11 +6,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use rocksdb::{
-    BlockBasedOptions, BottommostLevelCompaction, ColumnFamily, ColumnFamilyDescriptor, CompactOptions,
-    DBCompressionType, DBRawIteratorWithThreadMode, DBWithThreadMode, LogLevel, Options, SingleThreaded,
-    SliceTransform, SnapshotWithThreadMode, WriteOptions, properties,
+    BlockBasedIndexType, BlockBasedOptions, BlockBasedTablePinningTier, BottommostLevelCompaction, ColumnFamily,
+    ColumnFamilyDescriptor, CompactOptions, DBCompressionType, DBRawIteratorWithThreadMode, DBWithThreadMode, LogLevel,
+    Options, SingleThreaded, SliceTransform, SnapshotWithThreadMode, WriteOptions, properties,
 };
 
+use crate::bounds::PhysicalRange;
 use crate::env::EnvResources;
 use crate::error::StoreError;
 use crate::gc::{GcFilterFactory, GcState};
@@ -117,12 +118,24 @@ pub(crate) fn without_wal() -> WriteOptions {
 
 /// Compacts all rows, passing versions through the garbage collection filter.
 pub(crate) fn compact(db: &Db) {
+    for family in Family::ALL {
+        compact_range(db, family, &PhysicalRange::ALL);
+    }
+}
+
+/// Compacts the files that overlap `range`. Flushes first if the memtables may overlap it.
+pub(crate) fn compact_range(db: &Db, family: Family, range: &PhysicalRange) {
     let mut options = CompactOptions::default();
+    // Files that hold versions of one key need not overlap, so they may first meet in the bottommost level.
     options.set_bottommost_level_compaction(BottommostLevelCompaction::Force);
     options.set_exclusive_manual_compaction(false);
-    for family in Family::ALL {
-        db.compact_range_cf_opt(handle(db, family), None::<&[u8]>, None::<&[u8]>, &options);
-    }
+    let lower = (!range.lower.is_empty()).then_some(&range.lower);
+    db.compact_range_cf_opt(handle(db, family), lower, range.upper.as_ref(), &options);
+}
+
+/// Estimates the compressed size of `range` in the table files, including deleted rows.
+pub(crate) fn file_bytes(db: &Db, family: Family, range: &PhysicalRange) -> u64 {
+    db.get_approximate_sizes_cf(handle(db, family), &[rocksdb::Range::new(&range.lower, &range.end())]).iter().sum()
 }
 
 /// Compacts the column families whose L0 file count has reached the compaction trigger.
@@ -184,6 +197,11 @@ fn descriptor(family: Family, env: &EnvResources, gc: Option<&Arc<GcState>>) -> 
     table.set_cache_index_and_filter_blocks(true);
     table.set_cache_index_and_filter_blocks_with_high_priority(true);
     table.set_pin_l0_filter_and_index_blocks_in_cache(true);
+    // A table's whole filter can take megabytes. With partitions, a cache miss reads about 4 KiB of it.
+    table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
+    table.set_partition_filters(true);
+    // Long keys make the top level large too, so only flushed files pin it.
+    table.set_top_level_index_pinning_tier(BlockBasedTablePinningTier::FlushAndSimilar);
 
     let mut options = Options::default();
     options.set_write_buffer_size(MEMTABLE_BYTES);

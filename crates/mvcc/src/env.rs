@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
-use rocksdb::{Cache, Env, Options, WriteBufferManager};
+use rocksdb::{Cache, Env, LruCacheOptions, Options, WriteBufferManager};
 
 use crate::error::StoreError;
 use crate::install;
@@ -58,10 +58,22 @@ pub(crate) struct EnvResources {
 const REFILL_US: i64 = 10_000;
 /// The rate limiter serves compactions before flushes one time in this many.
 const FAIRNESS: i32 = 10;
+/// Minimum size of a block cache shard. A block that exceeds its shard is read again on every use, and large values and
+/// the unpartitioned filters of release 0.2 take several megabytes.
+const CACHE_SHARD_BYTES: usize = 32 << 20;
+/// RocksDB's default limit.
+const MAX_CACHE_SHARDS: usize = 64;
+
+fn block_cache(bytes: usize) -> Cache {
+    let mut options = LruCacheOptions::default();
+    options.set_capacity(bytes);
+    options.set_num_shard_bits((bytes / CACHE_SHARD_BYTES).clamp(1, MAX_CACHE_SHARDS).ilog2() as i32);
+    Cache::new_lru_cache_opts(&options)
+}
 
 impl EnvResources {
     pub fn new(options: StoreEnvOptions) -> Result<Self, StoreError> {
-        let block_cache = Cache::new_lru_cache(options.block_cache_bytes);
+        let block_cache = block_cache(options.block_cache_bytes);
         let mut common = Options::default();
         // In deterministic mode, nothing may depend on time.
         if let Ok(rate) = i64::try_from(options.background_bytes_per_second)

@@ -67,9 +67,9 @@ pub(crate) struct Ranker {
 }
 
 impl Ranker {
-    /// Whether the most recently ranked key has a safe point.
-    pub fn has_safe_point(&self) -> bool {
-        self.safe_point.is_some()
+    /// The safe point of the most recently ranked key.
+    pub fn safe_point(&self) -> Option<Timestamp> {
+        self.safe_point
     }
 
     /// Ranks the next version. Calls `safe_point_of` once per key.

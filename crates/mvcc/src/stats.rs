@@ -2,7 +2,7 @@
 
 use rocksdb::properties;
 
-use crate::engine::{Db, Family, flushed_files, property};
+use crate::engine::{Db, Family, flushed_files, property, table_properties};
 
 /// Approximate point-in-time statistics of a store's size and health.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -71,15 +71,41 @@ impl IntervalSize {
     /// Estimates the size of an interval that occupies `file_bytes`. The table properties are aggregated over all
     /// files, so this assumes that the interval has the average compression ratio.
     pub(crate) fn of(file_bytes: u64, table_properties: &str) -> Self {
-        let number = |name: &str| {
-            let fields = table_properties.split(';').filter_map(|field| field.trim().split_once('='));
-            fields.into_iter().find(|(field, _)| *field == name).and_then(|(_, value)| value.parse::<u128>().ok())
-        };
+        let number = |name| table_property(table_properties, name).map(u128::from);
         let rows = number("raw key size").zip(number("raw value size")).map(|(keys, values)| keys + values);
         let blocks = number("data block size").filter(|blocks| *blocks > 0);
         let row_bytes = rows.zip(blocks).map(|(rows, blocks)| u128::from(file_bytes) * rows / blocks);
         Self { file_bytes, row_bytes: row_bytes.map_or(file_bytes, |bytes| u64::try_from(bytes).unwrap_or(u64::MAX)) }
     }
+}
+
+/// Totals over the table files of a column family.
+pub(crate) struct TableTotals {
+    /// Uncompressed size of the keys and values, including deleted ones.
+    pub row_bytes: u64,
+    /// Number of rows and deletions.
+    pub entries: u64,
+    pub deletions: u64,
+    pub range_deletions: u64,
+}
+
+impl TableTotals {
+    /// All totals are 0 if RocksDB cannot read a table's properties. Reads of that table report the error.
+    pub fn of(db: &Db, family: Family) -> Self {
+        let properties = table_properties(db, family);
+        let number = |name| table_property(&properties, name).unwrap_or(0);
+        Self {
+            row_bytes: number("raw key size") + number("raw value size"),
+            entries: number("# entries"),
+            deletions: number("# deletions"),
+            range_deletions: number("# range deletions"),
+        }
+    }
+}
+
+fn table_property(table_properties: &str, name: &str) -> Option<u64> {
+    let mut fields = table_properties.split(';').filter_map(|field| field.trim().split_once('='));
+    fields.find(|(field, _)| *field == name)?.1.parse().ok()
 }
 
 #[cfg(test)]

@@ -24,13 +24,14 @@ use crate::install::{parent, sync_dir};
 use crate::meta::{APPLIED_KEY, FORMAT_KEY, MetaKey};
 use crate::snapshot::StoreSnapshot;
 use crate::stats::{IntervalSize, StoreStats};
-use crate::sweep::{SweepProgress, Sweeper};
+use crate::sweep::{Changes, SweepProgress, Sweeper};
 use crate::view::{Caching, View};
 
 /// The RocksDB database that holds one group replica's state. It closes when the last handle or snapshot is dropped.
 /// Closing discards unflushed writes, just like a crash.
 pub struct GroupStore {
-    db: Db,
+    /// Shared only with the sweeper's compaction thread, which ends when the sweeper is dropped.
+    db: Arc<Db>,
     gc: Arc<GcState>,
     sweeper: Sweeper,
     /// The applied state as of the last explicit flush.
@@ -51,6 +52,13 @@ impl std::fmt::Debug for GroupStore {
     }
 }
 
+impl Drop for GroupStore {
+    fn drop(&mut self) {
+        // The sweeper would otherwise wait for its compaction to finish.
+        self.db.cancel_all_background_work(false);
+    }
+}
+
 impl GroupStore {
     pub(crate) fn open(dir: OpenDir, resources: &Arc<EnvResources>) -> Result<Arc<Self>, StoreError> {
         let path = dir.path();
@@ -62,9 +70,9 @@ impl GroupStore {
         let gc = Arc::new(GcState::default());
         let db = engine::open(path, resources, &gc).map_err(|e| locked_elsewhere(path, e))?;
         let store = Self {
-            db,
+            db: Arc::new(db),
             gc,
-            sweeper: Sweeper::new(),
+            sweeper: Sweeper::default(),
             durable: Mutex::new(None),
             commits: AtomicU64::new(0),
             durable_commits: AtomicU64::new(0),
@@ -248,17 +256,18 @@ impl GroupStore {
     }
 
     /// Scans about `bytes` of rows from where the previous call stopped, and removes deleted and expired keys as the
-    /// rules permit. Calls are serialized, but commits may run concurrently.
+    /// rules permit. If the scan finds much garbage, further calls compact it away. Calls are serialized, but commits
+    /// may run concurrently.
     ///
     /// # Errors
     /// [`StoreError::Corruption`] or a disk error. Earlier removals are kept, and the next call restarts the sweep.
     pub fn sweep(&self, bytes: usize) -> Result<SweepProgress, StoreError> {
-        self.sweeper.advance(&self.db, &self.gc, bytes)
+        self.sweeper.advance(self, &self.gc, bytes)
     }
 
-    /// Notifies the sweeper of a new row that becomes garbage once its safe point reaches `absent_from`.
-    pub(crate) fn schedule_sweep(&self, absent_from: Timestamp) {
-        self.sweeper.schedule(absent_from);
+    /// Notifies the sweeper of a committed batch, whose deletions become garbage from the safe point `garbage_from`.
+    pub(crate) fn schedule_sweep(&self, changes: &Changes, garbage_from: Timestamp) {
+        self.sweeper.committed(changes, garbage_from);
     }
 
     /// Removes all garbage that the rules permit and rewrites the remaining rows. Blocks until the whole store is
@@ -276,10 +285,7 @@ impl GroupStore {
 
     /// Estimates the size of an interval's versions, excluding memtables.
     pub fn approximate_size(&self, shard: ShardId, interval: &Interval) -> IntervalSize {
-        let PhysicalRange { lower, upper } = PhysicalRange::new(shard, interval);
-        let Some(upper) = upper else { return IntervalSize::default() };
-        let ranges = [rocksdb::Range::new(&lower, &upper)];
-        let file_bytes = self.db.get_approximate_sizes_cf(handle(&self.db, Family::Data), &ranges).iter().sum();
+        let file_bytes = engine::file_bytes(&self.db, Family::Data, &PhysicalRange::new(shard, interval));
         IntervalSize::of(file_bytes, &engine::table_properties(&self.db, Family::Data))
     }
 
@@ -288,7 +294,12 @@ impl GroupStore {
         StoreStats::of(&self.db)
     }
 
-    pub(crate) fn db(&self) -> &Db {
+    /// See [`crate::StoreEnvOptions::in_step`].
+    pub(crate) fn is_deterministic(&self) -> bool {
+        self.resources.options.in_step
+    }
+
+    pub(crate) fn db(&self) -> &Arc<Db> {
         &self.db
     }
 

@@ -1,6 +1,6 @@
 //! Background tasks of a replica.
 //!
-//! Every replica flushes its state machine, purges the log up to the flush, and sweeps deleted and expired keys. The
+//! Every replica flushes its state machine, purges the log up to the flush, and sweeps garbage from its store. The
 //! leader also grants a new group its initial intervals, advances the safe point, and removes expired idempotency and
 //! transaction records.
 
@@ -180,9 +180,16 @@ impl Group {
     }
 
     async fn sweep_loop(&self) {
+        let mut flushed = self.fsm.flushed_log_id();
+        let mut started = tokio::time::Instant::now();
         loop {
-            // A safe point takes effect only after a flush, so sweeping more often would find nothing new.
-            tokio::time::sleep(self.options.flush_interval).await;
+            // A safe point takes effect with a flush, so sweeps follow flushes, at most twice per interval. The timeout
+            // covers flushes that activate rules without covering a new entry.
+            tokio::time::sleep_until(started + self.options.flush_interval / 2).await;
+            if let Ok(Err(_closed)) = tokio::time::timeout(self.options.flush_interval, flushed.changed()).await {
+                return;
+            }
+            started = tokio::time::Instant::now();
             loop {
                 reached(Place::StoreSweep).await;
                 let _turn = self.options.sweeping.lock().await;

@@ -8,5 +8,7 @@ mod durability;
 mod footprint;
 mod kill;
 mod moving;
+mod read_cost;
 mod reads;
+mod space;
 mod support;

@@ -40,6 +40,7 @@ mod reverted_disk;
 mod routes;
 mod serializable;
 mod shell;
+mod space;
 mod transactions;
 mod transactions_bad_input;
 mod txn_crashes;
