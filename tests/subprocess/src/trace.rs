@@ -18,7 +18,7 @@ pub enum FileCall {
     Remove,
 }
 
-/// Runs `body` on `dir` in a child process, then passes its calls to `check`, in order and with paths relative to `dir`.
+/// Runs `body` on `dir` in a child process, then passes its calls to `check`, in order, with paths relative to `dir`.
 ///
 /// # Panics
 /// If `body` panics or `strace` is not installed.

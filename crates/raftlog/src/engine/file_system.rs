@@ -1,4 +1,4 @@
-//! A file system wrapper for raft-engine that adds syncs, preserves OS errors and prevents truncation after a failed read.
+//! A file system wrapper that adds syncs, preserves OS errors and prevents truncation after a failed read.
 //!
 //! raft-engine syncs rewritten batches several at a time, and never syncs a deletion. A power loss could then leave a
 //! hole in a file or a gap between files, which look like corruption. The wrapper syncs each of these operations.
