@@ -1,17 +1,22 @@
 //! Publishes the group state to readers, so that a read checks its gates and reads its data at the same point.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use drover_catalog::Catalog;
 use drover_guards::{self as guards, Guard, Place};
 use drover_mvcc::{StoreError, StoreSnapshot};
-use parking_lot::RwLock;
+use parking_lot::{RwLock, RwLockReadGuard};
+use tokio::runtime::{Handle, RuntimeFlavor};
 
 use crate::ApplyError;
 use crate::apply::{Committed, Prepared};
 use crate::codec::applied::Applied;
 use crate::group_dir::StoreHome;
 use crate::state::GroupState;
+
+/// How long a reader may occupy a runtime worker while it waits for a batch to be written.
+const SHORT_WAIT: Duration = Duration::from_millis(5);
 
 /// The live store, with the state and applied log id after the last batch.
 #[derive(Clone)]
@@ -50,19 +55,29 @@ impl StateCell {
         Self(RwLock::new(current))
     }
 
+    /// Takes the read lock. While a long batch is written, hands the worker's other tasks to another thread.
+    fn read(&self) -> RwLockReadGuard<'_, Current> {
+        self.0.try_read_for(SHORT_WAIT).unwrap_or_else(|| {
+            match Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread) {
+                true => drover_seams::blocking::here(|| self.0.read()),
+                false => self.0.read(),
+            }
+        })
+    }
+
     /// Returns the published value.
     pub fn load(&self) -> Current {
-        self.0.read().clone()
+        self.read().clone()
     }
 
     /// Returns the published group state.
     pub fn state(&self) -> Arc<GroupState> {
-        Arc::clone(&self.0.read().state)
+        Arc::clone(&self.read().state)
     }
 
     /// Takes a consistent view of the data and the group state.
     pub fn view(&self) -> View {
-        let current = self.0.read();
+        let current = self.read();
         View {
             snapshot: current.home.store().snapshot(),
             state: Arc::clone(&current.state),

@@ -42,6 +42,7 @@
 mod apply;
 mod cell;
 pub mod codec;
+mod cost;
 mod crash;
 mod digest;
 mod error;

@@ -21,6 +21,7 @@ use crate::codec::applied::Applied;
 use crate::codec::catalog::row;
 use crate::codec::command::Command;
 use crate::codec::{command, state};
+use crate::cost::{Cost, SHORT_BYTES};
 use crate::crash::{MoveCrash, TxnCrash};
 use crate::digest::DigestCache;
 use crate::group_dir::{GroupDir, StoreHome};
@@ -30,13 +31,13 @@ use crate::state::GroupState;
 
 /// The maximum number of entries in a write batch.
 const BATCH_ENTRIES: usize = 256;
-/// A write batch is closed once its commands reach this many bytes.
+/// A write batch is closed once its cost reaches this many bytes.
 const BATCH_BYTES: usize = 4 << 20;
 
 const _: () = assert!(command::FORMAT > 0 && BATCH_ENTRIES > 0);
 
-/// The openraft state machine of one replica. It applies entries directly on openraft's task, because a batch only
-/// writes to memory and does not sync.
+/// The openraft state machine of one replica. It applies a short batch directly on openraft's task, because a batch
+/// only writes to memory and does not sync. A long batch runs on a blocking thread, so that it delays no heartbeat.
 pub struct FsmStateMachine {
     shared: Arc<Shared>,
 }
@@ -64,9 +65,8 @@ impl FsmStateMachine {
     }
 
     /// Applies one batch of entries and replies to their proposers.
-    fn apply_entries(&mut self, pending: Pending) -> Result<(), ApplyError> {
+    fn apply_entries(shared: &Arc<Shared>, pending: Pending) -> Result<(), ApplyError> {
         drover_seams::blocking::reached(Place::ApplyBegun);
-        let shared = &self.shared;
         let current = shared.cell.load();
         let store = current.home.store();
         pending.trigger_crash_points();
@@ -105,15 +105,21 @@ impl FsmStateMachine {
         while let Some(item) = next {
             let mut pending = Pending::default();
             let (entry, responder) = item?;
-            pending.push(entry, responder)?;
-            // Batch only the entries that are ready. Never wait while holding unapplied entries.
+            pending.push(entry, responder).await?;
+            // Batch only the entries that are ready. Never wait for more while holding unapplied ones.
             while !pending.is_closed()
                 && let Some(Some(item)) = entries.next().now_or_never()
             {
                 let (entry, responder) = item?;
-                pending.push(entry, responder)?;
+                pending.push(entry, responder).await?;
             }
-            self.apply_entries(pending)?;
+            // A full batch is part of a backlog, which is long as a whole.
+            if pending.cost.is_long() || pending.entries.len() >= BATCH_ENTRIES {
+                let shared = Arc::clone(&self.shared);
+                blocking(move || Self::apply_entries(&shared, pending)).await?;
+            } else {
+                Self::apply_entries(&self.shared, pending)?;
+            }
             next = entries.next().await;
         }
         Ok(())
@@ -130,15 +136,18 @@ fn pinned(state: &GroupState) -> impl Iterator<Item = JobId> {
 struct Pending {
     entries: Vec<DecodedEntry>,
     responders: Vec<Option<Responder>>,
-    bytes: usize,
+    cost: Cost,
 }
 
 impl Pending {
-    fn push(&mut self, entry: Entry, responder: Option<Responder>) -> Result<(), ApplyError> {
-        if let drover_rafttypes::Payload::Normal(command) = &entry.payload {
-            self.bytes += command.0.len();
-        }
-        self.entries.push(DecodedEntry::decode(entry)?);
+    async fn push(&mut self, entry: Entry, responder: Option<Responder>) -> io::Result<()> {
+        let bytes = if let drover_rafttypes::Payload::Normal(command) = &entry.payload { command.0.len() } else { 0 };
+        let entry = match bytes > SHORT_BYTES {
+            true => blocking(move || DecodedEntry::decode(entry)).await?,
+            false => DecodedEntry::decode(entry)?,
+        };
+        self.cost.add(&entry, bytes);
+        self.entries.push(entry);
         self.responders.push(responder);
         Ok(())
     }
@@ -161,7 +170,7 @@ impl Pending {
     /// Whether the batch is complete. A digest covers the state right after its entry, so that entry ends the batch.
     fn is_closed(&self) -> bool {
         self.entries.len() >= BATCH_ENTRIES
-            || self.bytes >= BATCH_BYTES
+            || self.cost.bytes >= BATCH_BYTES
             || self.entries.last().is_some_and(DecodedEntry::takes_digest) && guards::on(Guard::DigestEndsBatch)
     }
 }

@@ -105,6 +105,13 @@ impl WriteKind {
         }
     }
 
+    /// Bytes that apply stores beyond the payload, because each lock of a prepare repeats the primary key.
+    pub fn lock_overhead_bytes(&self) -> usize {
+        let WriteKind::Txn(step) = self else { return 0 };
+        let TxnWrite::Prepare(prepare) = step.as_ref() else { return 0 };
+        prepare.mutations.len() * prepare.primary.len()
+    }
+
     /// Bytes of payload, for batching and limits.
     pub fn payload_bytes(&self) -> usize {
         match self {

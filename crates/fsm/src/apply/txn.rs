@@ -11,7 +11,7 @@ use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, Interval, LogicalKey, ShardId};
 use drover_kv::{
     Mutation, Outcome, ReadSet, Refusal, RollbackCause, TxnCommit, TxnDecide, TxnFinish, TxnHeartbeat, TxnId,
-    TxnPrepare, TxnResolve, TxnRollback, TxnWrite, Verdict,
+    TxnPrepare, TxnResolve, TxnRollback, TxnWrite, Update, Verdict,
 };
 use drover_mvcc::{Batch, RecordKind, StoreError, Stored};
 
@@ -278,13 +278,13 @@ impl Work<'_, '_> {
         let mut own = Vec::with_capacity(keys.len());
         for (key, owned) in keys.iter().zip(&footprint.keys) {
             match self.lock(owned.shard, key)? {
-                Some(lock) if lock.txn == *txn => own.push((*owned, key.clone(), lock)),
+                Some(lock) if lock.txn == *txn => own.push((*owned, key.clone(), copied(&lock.update))),
                 // The coordinator rolled the lock back, or a higher attempt replaced it.
                 Some(_) | None => return Err(Refusal::TxnAborted { through: txn.attempt }.into()),
             }
         }
-        for (owned, key, lock) in own {
-            self.settle(owned, key, &lock, *commit_ts)?;
+        for (owned, key, update) in own {
+            self.settle(owned, key, &update, *commit_ts)?;
         }
         let state = TxnState::Committed {
             attempt: txn.attempt,
@@ -304,7 +304,7 @@ impl Work<'_, '_> {
             let Some(lock) = lock.filter(|lock| gate::holds(lock, *txn)) else { continue };
             fingerprint = Some(lock.fingerprint);
             match verdict {
-                Verdict::Committed { commit_ts } => self.settle(owned, key.clone(), &lock, *commit_ts)?,
+                Verdict::Committed { commit_ts } => self.settle(owned, key.clone(), &lock.update, *commit_ts)?,
                 Verdict::RolledBack => self.unlock(owned.shard, key.clone())?,
             }
         }
@@ -369,10 +369,10 @@ impl Work<'_, '_> {
     }
 
     /// Replaces a lock with a committed version.
-    fn settle(&mut self, owned: &OwnedInterval, key: Bytes, lock: &Lock, commit_ts: Timestamp) -> Result<(), Stop> {
+    fn settle(&mut self, owned: &OwnedInterval, key: Bytes, update: &Update, commit_ts: Timestamp) -> Result<(), Stop> {
         floor::check_settling(self.state, std::slice::from_ref(owned), commit_ts)?;
         let shard = owned.shard;
-        let version = stored(&lock.update, commit_ts);
+        let version = stored(update, commit_ts);
         self.batch.put_version(shard, &LogicalKey::plain(key.clone()), commit_ts, &version)?;
         self.delta.wrote = self.delta.wrote.max(Some(commit_ts));
         self.unlock(shard, key)
@@ -414,6 +414,14 @@ impl Work<'_, '_> {
             self.batch.put_record(shard, key, RecordKind::TxnMarker, &id.0, marker.encode())?;
         }
         Ok(())
+    }
+}
+
+/// Copies a lock's update. A slice would keep the whole lock in memory, including its copy of the primary key.
+fn copied(update: &Update) -> Update {
+    match update {
+        Update::Put { value, ttl_ms } => Update::Put { value: Bytes::copy_from_slice(value), ttl_ms: *ttl_ms },
+        Update::Delete => Update::Delete,
     }
 }
 

@@ -290,6 +290,10 @@ impl FsmHandle {
                 }
                 scanned += 1;
                 key_bytes += row.route_key.len() + row.name.len();
+                if row.kind == RecordKind::TxnOutcome {
+                    // An outcome may list all the keys of its transaction.
+                    key_bytes += row.value.len();
+                }
                 result = visit(row, pinned);
                 if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             })?;

@@ -419,3 +419,33 @@ async fn concurrent_readers_see_the_right_version_or_a_refusal() {
         reader.await.unwrap();
     }
 }
+
+#[test]
+fn only_long_batches_leave_the_runtime_thread() {
+    let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build().unwrap();
+    let names: Vec<String> = (0..1_000).map(|n| format!("k{n}")).collect();
+    let rows: Vec<_> = names.iter().map(|name| (name.as_str(), "v")).collect();
+    let table = [
+        ("a put", at(10, put("k", "1")), true),
+        ("a small commit", step(20, commit(txn(1, 1), 15, puts(&rows[..9]), reads(&["k"], &[]))), true),
+        ("a large commit", step(30, commit(txn(2, 1), 25, puts(&rows), reads(&[], &[]))), false),
+        ("a read range", step(40, commit(txn(3, 1), 35, puts(&rows[..1]), reads(&[], &[("a", "m")]))), false),
+        ("a range delete", at(50, delete_range("a", "m")), false),
+        ("a large value", at(60, put("k", &"v".repeat(1 << 20))), false),
+    ];
+    runtime.block_on(async {
+        let dir = tempfile::tempdir().unwrap();
+        let mut machine = Machine::bootstrapped(&env(), dir.path()).await;
+        for (case, write, inline) in table {
+            // While the only blocking thread is busy, only an inline apply can finish.
+            let (release, released) = std::sync::mpsc::channel::<()>();
+            tokio::task::spawn_blocking(move || released.recv());
+            let mut applied = Box::pin(machine.command(Command::Write(vec![write])));
+            assert_eq!(futures::FutureExt::now_or_never(&mut applied).is_some(), inline, "{case}");
+            drop(release);
+            if !inline {
+                applied.await;
+            }
+        }
+    });
+}
