@@ -7,6 +7,9 @@
 //! Several timestamp requests may be in flight, overlapping the fsync of earlier entries. The task handles their
 //! responses in request order. If a batch gets timestamps below those of an entry already in the log, it requests new
 //! ones.
+//!
+//! Writes wait in one of three lanes, each with its own capacity. Steps that keep or release locks overtake new work,
+//! so that overload neither aborts prepared transactions nor prolongs their locks.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -40,9 +43,40 @@ const CANCELLED: u8 = 2;
 /// How long to keep waiting for an entry's result after the leadership that proposed it has ended.
 const GRACE_AFTER_LEADERSHIP: Duration = Duration::from_secs(1);
 
+/// The priority of a write, highest first.
+#[derive(Clone, Copy)]
+enum Lane {
+    Heartbeat,
+    /// Steps that end a transaction.
+    Settling,
+    New,
+}
+
+impl Lane {
+    const ALL: [Lane; 3] = [Lane::Heartbeat, Lane::Settling, Lane::New];
+
+    fn of(kind: &WriteKind) -> Self {
+        match kind {
+            WriteKind::Txn(step) if matches!(**step, TxnWrite::Heartbeat(_)) => Lane::Heartbeat,
+            WriteKind::Txn(step) if step.ends_a_transaction() => Lane::Settling,
+            _ => Lane::New,
+        }
+    }
+
+    /// The lane's capacity in bytes, given that of new work.
+    fn capacity(self, max_bytes: u32) -> u32 {
+        match self {
+            Lane::Heartbeat | Lane::Settling => max_bytes.div_ceil(4),
+            Lane::New => max_bytes,
+        }
+    }
+}
+
 /// A write in the pipeline.
 struct Queued {
     op: WriteOp,
+    /// The bytes that apply will write for it, roughly.
+    bytes: usize,
     stage: Arc<AtomicU8>,
     reply: oneshot::Sender<Result<Outcome, Error>>,
     /// The write's share of the pipeline's capacity, released when the write completes.
@@ -53,8 +87,9 @@ struct Queued {
 #[derive(Clone)]
 pub struct Proposer {
     queue: mpsc::UnboundedSender<Queued>,
-    capacity: Arc<Semaphore>,
-    /// Total capacity, in bytes.
+    /// The free capacity of each lane.
+    capacity: [Arc<Semaphore>; 3],
+    /// Capacity for new work, in bytes.
     max_bytes: u32,
 }
 
@@ -72,7 +107,7 @@ impl Proposer {
     pub fn start(parts: ProposerParts) -> Self {
         let (queue, incoming) = mpsc::unbounded_channel();
         let max_bytes = parts.options.max_inflight_bytes;
-        let capacity = Arc::new(Semaphore::new(max_bytes as usize));
+        let capacity = Lane::ALL.map(|lane| Arc::new(Semaphore::new(lane.capacity(max_bytes) as usize)));
         tokio::spawn(Pipeline { parts, last_ts: Timestamp::ZERO, last_term: 0 }.run(incoming));
         Self { queue, capacity, max_bytes }
     }
@@ -82,9 +117,11 @@ impl Proposer {
     /// # Errors
     /// The error is definite if the write was not and will not be proposed, and unknown otherwise.
     pub async fn write(&self, op: WriteOp, deadline: Instant) -> Result<Outcome, Error> {
-        // A write that exceeds the total capacity takes all of it and runs alone.
-        let size = u32::try_from(op.kind.payload_bytes() + 256).unwrap_or(u32::MAX).min(self.max_bytes);
-        let capacity = tokio::time::timeout_at(deadline.into(), Arc::clone(&self.capacity).acquire_many_owned(size))
+        let (lane, bytes) = (Lane::of(&op.kind), op.kind.payload_bytes() + op.kind.lock_overhead_bytes());
+        // A write that exceeds its lane's capacity takes all of it and runs alone.
+        let size = u32::try_from(bytes + 256).unwrap_or(u32::MAX).min(lane.capacity(self.max_bytes));
+        let capacity = Arc::clone(&self.capacity[lane as usize]).acquire_many_owned(size);
+        let capacity = tokio::time::timeout_at(deadline.into(), capacity)
             .await
             .map_err(|_| {
                 let message = "the group has too many writes in flight; nothing happened, try again later";
@@ -93,7 +130,9 @@ impl Proposer {
             .map_err(|_| stopped())?;
         let stage = Arc::new(AtomicU8::new(QUEUED));
         let (reply, outcome) = oneshot::channel();
-        self.queue.send(Queued { op, stage: Arc::clone(&stage), reply, _permit: capacity }).map_err(|_| stopped())?;
+        self.queue
+            .send(Queued { op, bytes, stage: Arc::clone(&stage), reply, _permit: capacity })
+            .map_err(|_| stopped())?;
         match tokio::time::timeout_at(deadline.into(), outcome).await {
             Ok(Ok(result)) => result,
             Ok(Err(_)) => Err(unknown("the replica stopped before the write completed")),
@@ -148,8 +187,9 @@ fn unblock(leadership: &Leadership, ticket: Ticket) {
 struct Queue {
     /// Writes received from the channel and not yet counted in `bytes`.
     arrived: Vec<Queued>,
-    waiting: VecDeque<Queued>,
-    /// Payload bytes in `waiting`.
+    /// One queue per lane.
+    waiting: [VecDeque<Queued>; 3],
+    /// The bytes in `waiting`.
     bytes: usize,
     /// The number of operations in the entries in flight.
     in_flight: usize,
@@ -157,24 +197,25 @@ struct Queue {
 
 impl Queue {
     fn enqueue_arrived(&mut self) {
-        self.bytes += self.arrived.iter().map(|write| write.op.kind.payload_bytes()).sum::<usize>();
-        self.waiting.extend(self.arrived.drain(..));
+        for write in self.arrived.drain(..) {
+            self.bytes += write.bytes;
+            self.waiting[Lane::of(&write.op.kind) as usize].push_back(write);
+        }
     }
 
-    /// Whether less than an entry's worth is waiting. The channel holds the rest.
-    fn has_capacity(&self, options: &GroupOptions) -> bool {
-        !self.fills_entry(options)
+    fn len(&self) -> usize {
+        self.waiting.iter().map(VecDeque::len).sum()
     }
 
     fn fills_entry(&self, options: &GroupOptions) -> bool {
-        self.waiting.len() >= options.max_entry_ops || self.bytes >= options.max_entry_bytes as usize
+        self.len() >= options.max_entry_ops || self.bytes >= options.max_entry_bytes as usize
     }
 
     /// Whether to start an entry now, given `entries` in flight, of which `requested` still wait for timestamps.
     fn may_begin(&self, requested: usize, entries: usize, options: &GroupOptions) -> bool {
         let free = requested < options.max_timestamp_requests && entries < options.max_entries_inflight;
-        let large = self.waiting.len() >= self.in_flight || self.fills_entry(options);
-        free && large && !self.waiting.is_empty()
+        let large = self.len() >= self.in_flight || self.fills_entry(options);
+        free && large && self.len() > 0
     }
 
     /// Takes one entry's worth of writes, skipping cancelled ones.
@@ -182,12 +223,11 @@ impl Queue {
         let (mut writes, mut bytes) = (Vec::new(), 0);
         while bytes < options.max_entry_bytes as usize
             && writes.len() < options.max_entry_ops
-            && let Some(write) = self.waiting.pop_front()
+            && let Some(write) = self.waiting.iter_mut().find_map(VecDeque::pop_front)
         {
-            let payload = write.op.kind.payload_bytes();
-            self.bytes -= payload;
+            self.bytes -= write.bytes;
             if write.stage.load(Ordering::SeqCst) == QUEUED {
-                bytes += payload;
+                bytes += write.bytes;
                 writes.push(write);
             }
         }
@@ -221,12 +261,14 @@ impl Pipeline {
         let mut proposed: FuturesUnordered<Proposed> = FuturesUnordered::new();
         let mut queue = Queue::default();
         loop {
+            // The select below prefers other events, and a heartbeat must not stay in the channel meanwhile.
+            queue.arrived.extend(std::iter::from_fn(|| incoming.try_recv().ok()));
+            queue.enqueue_arrived();
             while queue.may_begin(requested.len(), requested.len() + proposed.len(), &self.parts.options) {
                 if let Some(batch) = self.gather(&mut queue) {
                     requested.push_back(self.request_timestamps(batch));
                 }
             }
-            let limit = self.parts.options.max_entry_ops;
             tokio::select! {
                 biased;
                 Some((batch, outcome)) = proposed.next() => {
@@ -249,7 +291,7 @@ impl Pipeline {
                         }
                     }
                 },
-                received = incoming.recv_many(&mut queue.arrived, limit), if queue.has_capacity(&self.parts.options) => {
+                received = incoming.recv_many(&mut queue.arrived, usize::MAX) => {
                     if received == 0 {
                         // All senders are gone. Finish the proposed entries.
                         while let Some((batch, outcome)) = proposed.next().await {
@@ -257,7 +299,6 @@ impl Pipeline {
                         }
                         return;
                     }
-                    queue.enqueue_arrived();
                 }
             }
         }
@@ -518,7 +559,7 @@ mod tests {
             let op = WriteOp { kind, observed_version: Some(CatalogVersion(1)), idempotency: None };
             let stage = Arc::new(AtomicU8::new(QUEUED));
             let capacity = Arc::clone(&capacity).try_acquire_owned().unwrap();
-            Queued { op, stage, reply: oneshot::channel().0, _permit: capacity }
+            Queued { op, bytes: 6, stage, reply: oneshot::channel().0, _permit: capacity }
         };
         let mut queue = Queue { arrived: (0..waiting).map(|_| write()).collect(), in_flight, ..Queue::default() };
         queue.enqueue_arrived();
@@ -558,12 +599,12 @@ mod tests {
     fn an_entry_respects_its_limit_and_skips_cancelled_writes() {
         let options = GroupOptions { max_entry_ops: 3, ..GroupOptions::default() };
         let mut queue = queue(5, 0);
-        queue.waiting[1].stage.store(CANCELLED, Ordering::SeqCst);
-        assert!(!queue.has_capacity(&options));
+        queue.waiting[Lane::New as usize][1].stage.store(CANCELLED, Ordering::SeqCst);
+        assert!(queue.fills_entry(&options));
         assert_eq!(queue.entry(&options).len(), 3);
-        assert_eq!((queue.waiting.len(), queue.bytes), (1, 6));
-        assert!(queue.has_capacity(&options));
+        assert_eq!((queue.len(), queue.bytes), (1, 6));
+        assert!(!queue.fills_entry(&options));
         assert_eq!(queue.entry(&options).len(), 1);
-        assert_eq!((queue.waiting.len(), queue.bytes), (0, 0));
+        assert_eq!((queue.len(), queue.bytes), (0, 0));
     }
 }

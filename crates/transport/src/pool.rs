@@ -4,6 +4,7 @@ use std::sync::Arc;
 use drover_hlc::Timestamp;
 use drover_keys::{GroupId, NodeId};
 use drover_kv::{Error, Reason};
+use drover_wire::proto::storage::v1::operation::Kind;
 use drover_wire::proto::v1;
 use drover_wire::{status_bytes_to_error, status_to_error};
 use futures::stream::BoxStream;
@@ -183,7 +184,9 @@ impl PeerPool {
     ) -> Result<v1::GroupResponse, CallError> {
         request.timeout_ms = millis_until(deadline);
         let connection = self.peer(node)?.connection(deadline).await?;
-        match connection.operations.call(LinkBody::GroupRequest(request), deadline).await? {
+        // A late heartbeat aborts its transaction, so it bypasses the queue and the permits of client requests.
+        let link = if is_txn_heartbeat(&request) { &connection.control } else { &connection.operations };
+        match link.call(LinkBody::GroupRequest(request), deadline).await? {
             LinkBody::GroupResponse(response) => Ok(response),
             _ => Err(unexpected_response(node)),
         }
@@ -288,6 +291,11 @@ impl PeerPool {
     pub(crate) fn stats_of(&self, node: NodeId) -> Arc<PeerStats> {
         Arc::clone(self.stats.lock().entry(node).or_default())
     }
+}
+
+fn is_txn_heartbeat(request: &v1::GroupRequest) -> bool {
+    let Some(v1::group_request::Body::Write(write)) = &request.body else { return false };
+    write.operation.as_ref().is_some_and(|operation| matches!(operation.kind, Some(Kind::TxnHeartbeat(_))))
 }
 
 fn millis_until(deadline: Instant) -> u32 {

@@ -29,6 +29,30 @@ async fn concurrent_calls_share_frames_and_get_their_own_responses() {
 }
 
 #[tokio::test]
+async fn a_transaction_heartbeat_passes_a_full_operations_link() {
+    let a = TestNode::start(1).await;
+    let b = TestNode::start_with(options(2, 1, 2, Tuning { inbound_calls: 1, ..tuning() })).await;
+    a.pool.set_address(b.id, &b.address);
+    let reason = async |kind| {
+        let operation = Some(stored::Operation { kind: Some(kind), ..Default::default() });
+        let body = Some(v1::group_request::Body::Write(v1::GroupWrite { operation }));
+        let request = v1::GroupRequest { body, ..Default::default() };
+        let response = a.pool.group_call(b.id, request, Instant::now() + Duration::from_secs(30)).await;
+        drover_wire::decode_group_response(response.unwrap()).unwrap_err().reason
+    };
+    let checks = async {
+        eventually("the call has arrived", || b.stats_of(a.id).messages_received == 1).await;
+        assert_eq!(reason(stored::operation::Kind::Put(Default::default())).await, Reason::Overloaded);
+        // The test service rejects every write that reaches it.
+        assert_eq!(reason(stored::operation::Kind::TxnHeartbeat(Default::default())).await, Reason::InvalidArgument);
+    };
+    tokio::select! {
+        result = a.call(b.id, "hang") => panic!("{result:?}"),
+        () = checks => {}
+    }
+}
+
+#[tokio::test]
 async fn timestamps_and_the_errors_of_the_oracle_come_through() {
     let (a, b) = (TestNode::start(1).await, TestNode::start(2).await);
     a.pool.set_address(b.id, &b.address);
