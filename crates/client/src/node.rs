@@ -11,6 +11,7 @@ use drover_wire::proto::v1::SessionAnswer;
 use drover_wire::proto::v1::cluster_client::ClusterClient;
 use drover_wire::proto::v1::compat_client::CompatClient;
 use drover_wire::proto::v1::distribution_client::DistributionClient;
+use drover_wire::proto::v1::reservations_client::ReservationsClient;
 use drover_wire::proto::v1::session_call::Call;
 use drover_wire::proto::v1::txn_client::TxnClient;
 use parking_lot::Mutex;
@@ -174,6 +175,10 @@ impl Node {
 
     pub(crate) fn txn(&self) -> TxnClient<Link> {
         TxnClient::new(self.link.clone()).max_decoding_message_size(crate::session::MAX_MESSAGE_BYTES)
+    }
+
+    pub(crate) fn reservations(&self) -> ReservationsClient<Link> {
+        ReservationsClient::new(self.link.clone())
     }
 
     /// Sends a call and waits for the response until `deadline`. Gives up at `connected_by` if there is no connection.

@@ -1,7 +1,7 @@
 //! The entry point for client requests and catalog commands.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
 use drover_catalog::job::JobProgress;
@@ -24,6 +24,7 @@ use crate::options::CoordinatorOptions;
 use crate::parking::Parking;
 use crate::retry::Repeat;
 use crate::route_cache::RouteCache;
+use crate::txn::Backlog;
 
 /// Routes client requests to the groups that own their keys.
 pub struct Coordinator {
@@ -35,6 +36,9 @@ pub struct Coordinator {
     /// Limits how many transactions are settled in the background concurrently.
     settling: Arc<Semaphore>,
     parking: Parking,
+    pub(crate) backlog: Arc<Backlog>,
+    /// Whether the cluster version is known to allow reservations. The version never falls.
+    pub(crate) peers_reserve: AtomicBool,
 }
 
 /// Maximum number of transactions that a node settles concurrently after their deadlines. A group without a quorum can
@@ -46,7 +50,8 @@ impl Coordinator {
     pub fn new(dispatcher: Arc<Dispatcher>, timestamps: SharedTimestamps, options: CoordinatorOptions) -> Self {
         let settling = Arc::new(Semaphore::new(MAX_CONCURRENT_SETTLES));
         let parking = Parking::new(options.parking);
-        Self { dispatcher, timestamps, options, issued: AtomicU64::new(0), settling, parking }
+        let (backlog, peers_reserve) = (Backlog::new(options.txn_cleanup_bytes), AtomicBool::new(false));
+        Self { dispatcher, timestamps, options, issued: AtomicU64::new(0), settling, parking, backlog, peers_reserve }
     }
 
     /// This node's route cache.

@@ -97,6 +97,10 @@ impl Dispatcher {
         &self.directory
     }
 
+    pub(crate) fn peers(&self) -> &PeerPool {
+        &self.peers
+    }
+
     /// The node that is believed to lead `group`.
     pub fn believed_leader(&self, group: GroupId) -> Option<NodeId> {
         match self.directory.running(group) {

@@ -22,6 +22,10 @@ pub struct CoordinatorOptions {
     pub txn_lock_ttl: Duration,
     /// Limits on the number and total size of parked writes.
     pub parking: ParkingLimits,
+    /// Memory that the cleanup after commits to one set of groups may hold before further ones are refused.
+    pub txn_cleanup_bytes: usize,
+    /// Each lock repeats the primary key. This limits the size of those copies in a transaction's prepares in flight.
+    pub txn_prepare_overhead_bytes: usize,
 }
 
 impl Default for CoordinatorOptions {
@@ -33,6 +37,8 @@ impl Default for CoordinatorOptions {
             max_ttl_ms: 100 * 365 * 24 * 3_600 * 1_000,
             txn_lock_ttl: Duration::from_secs(10),
             parking: ParkingLimits::default(),
+            txn_cleanup_bytes: 32 << 20,
+            txn_prepare_overhead_bytes: 16 << 20,
         }
     }
 }

@@ -13,6 +13,7 @@ mod error;
 mod limits;
 mod outcome;
 mod read;
+mod reservation;
 mod txn;
 mod write;
 
@@ -20,6 +21,7 @@ pub use error::{Certainty, Error, Reason};
 pub use limits::Limits;
 pub use outcome::{OpResult, Outcome, Refusal, RouteHint};
 pub use read::{Entry, ReadOp, ReadReply, RefreshRequest, ScanCursor, ScanLimits, ScanPage, ScanRequest, Versioned};
+pub use reservation::Reservation;
 pub use txn::{
     Attempt, LockInfo, Mutation, ReadSet, RollbackCause, TxnCommit, TxnDecide, TxnFinish, TxnHeartbeat, TxnId,
     TxnPrepare, TxnRef, TxnResolve, TxnRollback, TxnStatus, TxnWrite, Verdict,

@@ -27,7 +27,7 @@ use crate::leadership::Leadership;
 use crate::network::{AnyNetwork, Sending, Streams};
 use crate::options::GroupOptions;
 use crate::proposer::{self, Proposer, ProposerParts};
-use crate::read::read_store;
+use crate::read::{read_store, scans_before_proposal};
 use crate::stats::GroupStats;
 use crate::step::reached;
 use crate::suspend::{ClockLead, SuspendWatch};
@@ -337,10 +337,12 @@ impl Group {
     async fn write_now(&self, mut op: WriteOp, deadline: Instant) -> Result<Outcome, Error> {
         let leadership = self.leadership()?;
         self.throttle_write(&leadership, &op.kind, deadline).await;
+        let _in_flight = self.pass_reservations(&leadership, &op, deadline).await?;
         if matches!(op.kind, WriteKind::DeleteRange { .. }) {
             // The batch boundary is computed from applied state, which must be current.
             self.prove_leadership(&leadership, deadline).await?;
         }
+        let turn = self.validation_turn(scans_before_proposal(&op.kind), deadline).await?;
         self.fail_fast(&op)?;
         if let WriteKind::DeleteRange { interval, resume } = &op.kind {
             let bounded = blocking::here(|| {
@@ -354,6 +356,7 @@ impl Group {
             let resume = bounded.resume.or_else(|| resume.clone());
             op.kind = WriteKind::DeleteRange { interval: bounded.interval, resume };
         }
+        drop(turn);
         let known = self.known_leader();
         self.proposer.write(op, deadline).await.map_err(|error| match error.leader_hint {
             None if error.reason == Reason::NotLeader => error.leader_hint(known.filter(|leader| *leader != self.node)),

@@ -9,6 +9,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::chunk_order::ChunkOrder;
 use crate::pending::PendingRegistry;
+use crate::reservations::Reservations;
 use crate::throttle::Throttle;
 
 /// One leadership of this replica.
@@ -22,6 +23,8 @@ pub struct Leadership {
     pub pending: PendingRegistry,
     /// Ranges whose writes are throttled.
     pub(crate) throttle: Throttle,
+    /// Keys reserved by starved transactions.
+    pub(crate) reservations: Reservations,
     /// Range copy chunks in flight.
     pub(crate) chunks: ChunkOrder,
     /// Cancelled when the leadership ends, which fails all waiting reads.
@@ -48,6 +51,7 @@ impl Leadership {
             leader_id,
             pending: PendingRegistry::default(),
             throttle: Throttle::default(),
+            reservations: Reservations::default(),
             chunks: ChunkOrder::default(),
             over: CancellationToken::new(),
             holds: watch::Sender::new(0),

@@ -39,6 +39,7 @@ mod options;
 mod pending;
 mod proposer;
 mod read;
+mod reservations;
 mod retention;
 mod stats;
 mod step;

@@ -43,6 +43,8 @@ pub struct GroupOptions {
     pub delete_range: DeleteBounds,
     /// Size limits for the ranges that one transaction reads in this group. Apply or a refresh scans every key in them.
     pub validation: ValidationLimits,
+    /// Limits concurrent validation scans across the replicas that share it. Each holds a thread and a few values.
+    pub validating: Arc<tokio::sync::Semaphore>,
     /// How long the group keeps a transaction's outcome, counted from the transaction's read snapshot. Older
     /// transactions are refused.
     pub txn_max_age: Duration,
@@ -104,6 +106,7 @@ impl Default for GroupOptions {
             timestamp_timeout: Duration::from_secs(5),
             delete_range: DeleteBounds { keys: 1_000, scanned_keys: 100_000, scanned_bytes: 32 << 20 },
             validation: ValidationLimits { max_rows: 100_000, max_keys: 1_000_000 },
+            validating: Arc::new(tokio::sync::Semaphore::new(4)),
             txn_max_age: Duration::from_secs(300),
             flush_interval: Duration::from_secs(30),
             flush_entries: 50_000,

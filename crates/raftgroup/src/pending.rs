@@ -74,6 +74,19 @@ impl PendingWrite {
     }
 }
 
+/// Keeps the first write of each log entry: once it is settled, so are the later ones. A read set with overlapping
+/// ranges would otherwise collect each pending key many times.
+pub(crate) fn first_per_entry(writes: impl Iterator<Item = PendingWrite>) -> Vec<PendingWrite> {
+    let mut firsts: Vec<PendingWrite> = Vec::new();
+    for write in writes {
+        match firsts.iter_mut().find(|first| Arc::ptr_eq(&first.slot, &write.slot)) {
+            Some(first) => first.offset = first.offset.min(write.offset),
+            None => firsts.push(write),
+        }
+    }
+    firsts
+}
+
 /// The keys that one operation writes, as seen by readers.
 #[derive(Debug, Clone)]
 pub enum Footprint {
@@ -209,6 +222,15 @@ mod tests {
 
     fn range(a: &'static str, b: &'static str) -> Interval {
         Interval::new(a, End::Key(b.into())).unwrap()
+    }
+
+    #[test]
+    fn overlapping_reads_wait_once_per_entry_for_its_first_write() {
+        let registry = PendingRegistry::default();
+        let keys = || vec![Footprint::Key("b".into()), Footprint::Key("a".into())];
+        let _tickets = [registry.register(keys()), registry.register(keys())];
+        let writes = first_per_entry((0..10).flat_map(|_| registry.blocking(&Interval::all(), None)));
+        assert_eq!(writes.iter().map(|write| write.offset).collect::<Vec<_>>(), [0, 0]);
     }
 
     #[test]

@@ -14,15 +14,16 @@ use drover_guards::{self as guards, Guard, Place};
 use drover_hlc::Timestamp;
 use drover_keys::CatalogVersion;
 use drover_keys::Interval;
-use drover_kv::{Error, ReadOp, ReadReply, ReadSet, Reason, Versioned};
+use drover_kv::{Error, ReadOp, ReadReply, ReadSet, Reason, Versioned, WriteKind};
 use drover_seams::blocking;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use tokio::sync::SemaphorePermit;
 
 use crate::arrival;
 use crate::group::Group;
 use crate::leadership::Leadership;
-use crate::pending::PendingWrite;
+use crate::pending::{PendingWrite, first_per_entry};
 use crate::step::reached;
 
 /// Reads of up to this many keys run inline, like a single-key read. Handing off the worker thread would cost more than
@@ -35,6 +36,14 @@ pub(crate) fn read_store<T>(keys: usize, intervals: usize, read: impl FnOnce() -
     match (keys, intervals) {
         (..=MAX_INLINE_KEYS, 0) => read(),
         _ => blocking::here(read),
+    }
+}
+
+/// Whether the leader scans ranges to check a write before it proposes it.
+pub(crate) fn scans_before_proposal(kind: &WriteKind) -> bool {
+    match kind {
+        WriteKind::Txn(step) => step.reads().is_some_and(|reads| !reads.intervals.is_empty()),
+        kind => matches!(kind, WriteKind::DeleteRange { .. }),
     }
 }
 
@@ -97,6 +106,7 @@ impl Group {
             ReadOp::Refresh(request) => {
                 self.admit_read(&Scope::Reads(&request.reads), Some(request.commit_ts), deadline).await?;
                 let (keys, intervals) = (request.reads.keys.len(), request.reads.intervals.len());
+                let _turn = self.validation_turn(keys > MAX_INLINE_KEYS || intervals > 0, deadline).await?;
                 let refresh = || self.fsm.refresh(&request, self.options.validation, observed);
                 let unchanged = read_store(keys, intervals, refresh);
                 unchanged.map_err(|error| self.read_error(error))?;
@@ -114,6 +124,20 @@ impl Group {
                 Ok(ReadReply::Locks { locks, resume })
             }
         }
+    }
+
+    /// Waits for a turn if a request `scans` rows that it does not return. The sizes of such a request and of its
+    /// response say nothing about the memory that it needs.
+    pub(crate) async fn validation_turn(
+        &self,
+        scans: bool,
+        deadline: Instant,
+    ) -> Result<Option<SemaphorePermit<'_>>, Error> {
+        if !scans {
+            return Ok(None);
+        }
+        let turn = self.leadership()?.wait(deadline, self.options.validating.acquire()).await?;
+        Ok(Some(turn.expect("the semaphore is never closed")))
     }
 
     async fn get(
@@ -201,11 +225,11 @@ impl Group {
 fn blocking(leadership: &Leadership, scope: &Scope<'_>, at: Option<Timestamp>) -> Vec<PendingWrite> {
     match scope {
         Scope::Key(key) => leadership.pending.blocking_key(key, at),
-        Scope::Keys(keys) => keys.iter().flat_map(|key| leadership.pending.blocking_key(key, at)).collect(),
+        Scope::Keys(keys) => first_per_entry(keys.iter().flat_map(|key| leadership.pending.blocking_key(key, at))),
         Scope::Interval(interval) => leadership.pending.blocking(interval, at),
         Scope::Reads(reads) => {
             let keys = reads.keys.iter().flat_map(|key| leadership.pending.blocking_key(key, at));
-            keys.chain(reads.intervals.iter().flat_map(|read| leadership.pending.blocking(read, at))).collect()
+            first_per_entry(keys.chain(reads.intervals.iter().flat_map(|read| leadership.pending.blocking(read, at))))
         }
         Scope::Nothing => Vec::new(),
     }

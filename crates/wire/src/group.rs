@@ -211,6 +211,7 @@ pub fn encode_group_request(call: &GroupCall) -> v1::GroupRequest {
         timeout_ms: call.timeout_ms,
         observed_version: observed_version.map_or(0, |v| v.0),
         pass_on: call.pass_on,
+        reserve: None,
         body: Some(body),
     }
 }

@@ -29,6 +29,7 @@ mod operation;
 mod range;
 mod refusal;
 mod request;
+mod reservation;
 mod response;
 mod routes;
 #[cfg(test)]
@@ -51,6 +52,7 @@ pub use operation::{decode_operation, encode_operation};
 pub use range::{WireError, decode_key_range, decode_range, encode_key_range, encode_range};
 pub use refusal::refusal_to_error;
 pub use request::{CommitRequest, IdempotencyKey, ReadOptions, Request, ScanPageRequest, WriteOptions};
+pub use reservation::{decode_reservation, encode_reservation};
 pub use response::{
     batch_get_response, compare_and_set_response, delete_range_response, delete_response, get_response,
     latest_commit_ts_response, put_response, scan_response, settle_response,

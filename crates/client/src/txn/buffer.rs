@@ -18,6 +18,8 @@ pub(super) struct Buffer {
     pub read_intervals: Vec<Interval>,
     /// A read error that a newer snapshot may avoid.
     pub stale: Option<Error>,
+    /// Whether a read ran out of time.
+    pub timed_out: bool,
 }
 
 impl Buffer {
@@ -31,6 +33,12 @@ impl Buffer {
         if !self.read_only {
             self.read_intervals.push(interval);
         }
+    }
+
+    /// The keys on which the transaction can conflict.
+    pub fn footprint(&self) -> Vec<Interval> {
+        let keys = self.read_keys.iter().chain(&self.order).cloned().map(Interval::point);
+        keys.chain(self.read_intervals.iter().cloned()).collect()
     }
 
     pub fn write(&mut self, key: Bytes, update: Update) {

@@ -8,6 +8,7 @@
 
 mod buffer;
 mod commit;
+mod conflicts;
 mod merge;
 mod options;
 mod run;

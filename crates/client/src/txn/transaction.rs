@@ -136,7 +136,7 @@ impl Transaction {
         let unbuffered: Vec<Bytes> = keys.iter().filter(|key| !found.contains_key(*key)).cloned().collect();
         if !unbuffered.is_empty() {
             let (start_ts, _snapshot_lock) = self.read_at().await;
-            let got = self.record_if_stale(self.client().batch_get(unbuffered.clone(), start_ts).await)?;
+            let got = self.record_failure(self.client().batch_get(unbuffered.clone(), start_ts).await)?;
             let mut inner = self.inner.lock();
             inner.start_ts.get_or_insert(got.read_ts);
             for (key, version) in unbuffered.into_iter().zip(got.versions) {
@@ -173,7 +173,7 @@ impl Transaction {
         let mut merge = Merge { own: own.into(), rows: Vec::new(), reverse, limit };
         let mut finished = false;
         while !merge.is_full() && !finished {
-            match self.record_if_stale(scan.next_page().await)? {
+            match self.record_failure(scan.next_page().await)? {
                 Some(page) => {
                     self.inner.lock().start_ts.get_or_insert(page.read_ts);
                     for entry in page.entries {
@@ -253,19 +253,19 @@ impl Transaction {
 
     async fn version(&self, key: &Bytes) -> Result<Option<Versioned>, Error> {
         let (start_ts, _snapshot_lock) = self.read_at().await;
-        let mut got = self.record_if_stale(self.client().batch_get(vec![key.clone()], start_ts).await)?;
+        let mut got = self.record_failure(self.client().batch_get(vec![key.clone()], start_ts).await)?;
         let mut inner = self.inner.lock();
         inner.start_ts.get_or_insert(got.read_ts);
         inner.read_key(key);
         Ok(got.versions.pop().flatten())
     }
 
-    /// Records a `SNAPSHOT_TOO_OLD` failure, because a rerun with a newer snapshot may succeed.
-    fn record_if_stale<T>(&self, read: Result<T, Error>) -> Result<T, Error> {
-        read.inspect_err(|error| {
-            if error.reason == Reason::SnapshotTooOld {
-                self.inner.lock().stale = Some(error.clone());
-            }
+    /// Records the failures that the retry loop acts on. It cannot inspect the caller's own error type.
+    fn record_failure<T>(&self, read: Result<T, Error>) -> Result<T, Error> {
+        read.inspect_err(|error| match error.reason {
+            Reason::SnapshotTooOld => self.inner.lock().stale = Some(error.clone()),
+            Reason::Timeout => self.inner.lock().timed_out = true,
+            _ => {}
         })
     }
 }

@@ -54,6 +54,11 @@ impl Plan {
         self.parts.get(&self.primary).filter(|_| self.parts.len() == 1)
     }
 
+    /// The groups with writes, in the order of their ids.
+    pub fn written_groups(&self) -> Vec<GroupId> {
+        self.parts.iter().filter(|(_, part)| !part.mutations.is_empty()).map(|(group, _)| *group).collect()
+    }
+
     /// The groups with writes, starting with the primary's.
     pub fn writers(&self) -> impl Iterator<Item = (GroupId, &Part)> {
         let writers = |primary| {

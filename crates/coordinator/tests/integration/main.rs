@@ -4,6 +4,7 @@
 #![allow(clippy::disallowed_methods, reason = "tests may read the clock")]
 
 mod leaders;
+mod load;
 mod locks;
 mod newer_routes;
 mod parking;

@@ -439,8 +439,15 @@ struct Node {
 const HEALTH_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The service names in the gRPC health service. The empty name is the whole node.
-const SERVICES: [&str; 6] =
-    ["", "drover.v1.Kv", "drover.v1.Txn", "drover.v1.Cluster", "drover.v1.Distribution", "drover.v1.Compat"];
+const SERVICES: [&str; 7] = [
+    "",
+    "drover.v1.Kv",
+    "drover.v1.Txn",
+    "drover.v1.Reservations",
+    "drover.v1.Cluster",
+    "drover.v1.Distribution",
+    "drover.v1.Compat",
+];
 
 async fn set_health(health: &tonic_health::server::HealthReporter, ready: bool) {
     let status = if ready { tonic_health::ServingStatus::Serving } else { tonic_health::ServingStatus::NotServing };

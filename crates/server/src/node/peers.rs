@@ -11,11 +11,13 @@ use drover_fsm::{
 };
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, GroupId, NodeId, ReplicaId};
-use drover_kv::{Error, Reason, WriteKind};
+use drover_kv::{Error, ReadReply, Reason, WriteKind};
 use drover_oracle::{Oracle, OracleNetwork};
 use drover_transport::{NodeService, PeerPool, RaftEndpoint, Sent};
 use drover_wire::proto::v1;
-use drover_wire::{GroupOp, decode_group_request, encode_group_response, encode_route_delta};
+use drover_wire::{
+    GroupOp, GroupReply, decode_group_request, decode_reservation, encode_group_response, encode_route_delta,
+};
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt, TryStreamExt};
@@ -134,6 +136,14 @@ impl NodeService for PeerService {
             return self.forward(leader, request).await;
         }
         let observed = CatalogVersion(request.observed_version);
+        if let Some(reservation) = request.reserve {
+            let deadline = Instant::now() + Duration::from_millis(u64::from(request.timeout_ms));
+            let reserved = async {
+                let group = self.directory.serving(GroupId(request.group_id))?;
+                group.reserve(decode_reservation(reservation)?, Some(observed), deadline).await
+            };
+            return encode_group_response(reserved.await.map(|()| GroupReply::Read(ReadReply::Refreshed)));
+        }
         let call = decode_group_request(request);
         // A checksum scans a whole range, so the drain does not wait for it. The caller retries on another node.
         let is_checksum = call.as_ref().is_ok_and(|call| matches!(call.op, GroupOp::SumRange { .. }));

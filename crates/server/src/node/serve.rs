@@ -12,6 +12,7 @@ use drover_wire::proto::v1::cluster_server::ClusterServer;
 use drover_wire::proto::v1::compat_server::CompatServer;
 use drover_wire::proto::v1::distribution_server::DistributionServer;
 use drover_wire::proto::v1::kv_server::KvServer;
+use drover_wire::proto::v1::reservations_server::ReservationsServer;
 use drover_wire::proto::v1::txn_server::TxnServer;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -30,6 +31,7 @@ use crate::config::Config;
 use crate::disk::DiskState;
 use crate::listen::Incoming;
 use crate::metrics::{Metrics, follow_total};
+use crate::services::reservations::ReservationService;
 use crate::services::{
     ClusterService, CompatService, DistributionService, KvService, Nodes, TxnService, require_cluster, unread,
 };
@@ -59,6 +61,7 @@ pub fn start(
         DistributionService::new(config.cluster.id, Arc::clone(&view_front), nodes, config.job_options());
     let distribution = DistributionServer::new(distribution).max_decoding_message_size(message_bytes);
     let compat = CompatServer::new(CompatService::new(view_front)).max_decoding_message_size(message_bytes);
+    let reservations = ReservationsServer::new(ReservationService(Arc::clone(&txn_front)));
     let txn = TxnServer::new(TxnService::new(txn_front)).max_decoding_message_size(message_bytes);
     let internal = InternalServer::new(Arc::clone(&peers), peer_service);
     let (health, health_service) = tonic_health::server::health_reporter();
@@ -84,6 +87,7 @@ pub fn start(
         .add_service(distribution)
         .add_service(compat)
         .add_service(txn)
+        .add_service(reservations)
         .add_service(internal)
         .add_service(health_service)
         .add_service(reflection)

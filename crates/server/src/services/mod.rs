@@ -11,6 +11,7 @@ mod jobs;
 mod kv;
 mod membership;
 mod nodes;
+pub(crate) mod reservations;
 mod session;
 mod space;
 mod txn;

@@ -68,6 +68,7 @@ pub(super) fn frames() -> Vec<Vec<u8>> {
             timeout_ms: 50,
             observed_version: 1,
             pass_on: false,
+            reserve: None,
             body: Some(body),
         })
     });

@@ -44,5 +44,6 @@ mod space;
 mod transactions;
 mod transactions_bad_input;
 mod txn_crashes;
+mod txn_load;
 mod txn_probes;
 mod upgrade;

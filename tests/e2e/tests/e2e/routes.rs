@@ -309,12 +309,13 @@ async fn route_sizes_reflect_written_data() {
 }
 
 /// The services that a node lists by reflection, in alphabetical order.
-const SERVICES: [&str; 8] = [
+const SERVICES: [&str; 9] = [
     "drover.v1.Cluster",
     "drover.v1.Compat",
     "drover.v1.Distribution",
     "drover.v1.Internal",
     "drover.v1.Kv",
+    "drover.v1.Reservations",
     "drover.v1.Txn",
     "grpc.health.v1.Health",
     "grpc.reflection.v1.ServerReflection",

@@ -392,6 +392,13 @@ impl Node {
         status
     }
 
+    /// The most memory that the running process has had resident.
+    pub fn peak_resident_bytes(&self) -> Option<u64> {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.lock().child.as_ref()?.id())).ok()?;
+        let kib = status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?.split_whitespace().next()?;
+        Some(kib.parse::<u64>().ok()? << 10)
+    }
+
     fn signal(&self, signal: Signal) -> Result<(), ClusterError> {
         let process = self.lock();
         let child = process.child.as_ref().ok_or(ClusterError::State { node: self.id, state: process.state })?;

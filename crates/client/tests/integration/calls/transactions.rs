@@ -210,3 +210,26 @@ async fn a_refused_commit_is_unknown_only_after_an_unknown_attempt() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_timeout_caused_by_conflicts_names_the_conflict() {
+    let reads = AtomicUsize::new(0);
+    let server = single_server(script(move |call| match call {
+        Call::BatchGet(_) if reads.fetch_add(1, Ordering::SeqCst) < 4 => {
+            let versions = vec![MaybeVersion::default()];
+            Action::Answer(Answer::BatchGet(BatchGetResponse { versions, read_ts: 7 }), 1)
+        }
+        Call::BatchGet(_) => failed(&Error::definite(Reason::Timeout, "the deadline passed")),
+        _ => failed(&Error::definite(Reason::TxnConflict, "hot changed")),
+    }))
+    .await;
+    let work = async |transaction: drover_client::Transaction| {
+        transaction.get("hot").await?;
+        tokio::time::sleep(Duration::from_millis(750)).await;
+        transaction.put("k", "v");
+        Ok::<_, Error>(())
+    };
+    // Like release 0.2, this server has no reservations.
+    let error = client_without_retries(&server).await.transaction(work).await.unwrap_err();
+    assert_eq!(error, Error::definite(Reason::TxnConflict, "hot changed (after 4 runs)"));
+}

@@ -145,7 +145,7 @@ impl CommitAttempt<'_> {
         };
         match decided {
             Ok((decided_at, remote)) if decided_at == commit_ts => {
-                self.resolve_in_the_background(commit_ts, remote);
+                self.resolve_in_the_background(plan, commit_ts, remote);
                 Ok(commit_ts)
             }
             // Another attempt committed and resolves its own locks.

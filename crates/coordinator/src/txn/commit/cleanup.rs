@@ -8,6 +8,7 @@ use bytes::Bytes;
 use drover_fsm::UnsettledTxn;
 use drover_hlc::Timestamp;
 use drover_kv::{Outcome, TxnResolve, TxnStatus, Verdict};
+use futures::FutureExt;
 
 use super::CommitAttempt;
 use crate::txn::plan::Plan;
@@ -16,16 +17,31 @@ use crate::txn::plan::Plan;
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for settling an attempt whose outcome is unknown at its deadline.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The approximate memory of a cleanup task, apart from its keys.
+const TASK_BYTES: usize = 16 << 10;
+/// The approximate memory per key in a task's lists.
+const KEY_BYTES: usize = 128;
 
 impl CommitAttempt<'_> {
+    /// Runs `cleanup` in the background, unless the node's backlog is full.
+    fn detach(&self, plan: &Plan, cleanup: impl Future<Output = ()> + Send + 'static) {
+        // The keys are slices of the request, so they keep all of it in memory.
+        let request_bytes = self.bytes_written() + self.request.reads.payload_bytes();
+        let bytes = TASK_BYTES + request_bytes + KEY_BYTES * self.request.mutations.len();
+        match self.coordinator.backlog.charge(plan.written_groups(), bytes) {
+            Some(charge) => drop(tokio::spawn(cleanup.map(|()| drop(charge)))),
+            None => tracing::info!(txn = %self.txn, "too much cleanup; leaving this transaction to lock resolution"),
+        }
+    }
+
     #[expect(clippy::disallowed_methods, reason = "I/O driver: the spawned task sets its deadline")]
-    pub(super) fn resolve_in_the_background(&self, commit_ts: Timestamp, remote: Vec<Bytes>) {
+    pub(super) fn resolve_in_the_background(&self, plan: &Plan, commit_ts: Timestamp, remote: Vec<Bytes>) {
         if remote.is_empty() {
             return;
         }
         let coordinator = Arc::clone(self.coordinator);
         let (txn, start_ts, primary) = (self.txn, self.request.start_ts, self.primary().clone());
-        tokio::spawn(async move {
+        self.detach(plan, async move {
             let committed = UnsettledTxn { txn, start_ts, commit_ts, primary, remote };
             if let Err(error) = coordinator.finish_txn(&committed, Instant::now() + CLEANUP_TIMEOUT).await {
                 tracing::debug!(%txn, %error, "failed to resolve locks after commit; leaving them");
@@ -39,7 +55,7 @@ impl CommitAttempt<'_> {
         let coordinator = Arc::clone(self.coordinator);
         let (txn, start_ts, primary) = (self.txn, self.request.start_ts, self.primary().clone());
         let (rollback, steps, keys) = (self.rollback(), self.undo(plan), self.keys());
-        tokio::spawn(async move {
+        self.detach(plan, async move {
             let deadline = Instant::now() + SETTLE_TIMEOUT;
             let Some(_permit) = coordinator.settle_permit(deadline).await else {
                 tracing::info!(%txn, "too many unsettled transactions; leaving this one to lock resolution");
@@ -77,7 +93,7 @@ impl CommitAttempt<'_> {
     pub(super) fn roll_back_in_the_background(&self, plan: &Plan) {
         let (coordinator, txn) = (Arc::clone(self.coordinator), self.txn);
         let (record, steps) = (self.rollback(), self.undo(plan));
-        tokio::spawn(async move {
+        self.detach(plan, async move {
             let deadline = Instant::now() + CLEANUP_TIMEOUT;
             let resolved = steps.into_iter().map(|step| coordinator.resolve_keys(step, deadline));
             let (recorded, resolved) =

@@ -84,8 +84,8 @@ impl Coordinator {
     ///
     /// # Errors
     /// [`Reason::TxnConflict`] if the read set has changed, [`Reason::TxnAborted`] if the transaction was rolled back,
-    /// [`Reason::TxnTooOld`], [`Reason::TxnReused`], or the same errors as a write. After an unknown outcome, the
-    /// client may resend the request with a higher attempt number or query the status.
+    /// [`Reason::TxnTooOld`], [`Reason::TxnReused`], [`Reason::Overloaded`], or the same errors as a write. After an
+    /// unknown outcome, the client may resend the request with a higher attempt number or query the status.
     pub async fn commit(self: &Arc<Self>, request: CommitRequest, deadline: Instant) -> Result<Timestamp, Error> {
         self.limits().check_txn(&request.mutations, &request.reads)?;
         for mutation in &request.mutations {
@@ -113,6 +113,9 @@ impl Coordinator {
         loop {
             let routes = self.routes().current();
             let plan = Plan::new(&routes, &request.mutations, &request.reads);
+            if first {
+                self.backlog.admit(&plan.written_groups())?;
+            }
             let txn = TxnRef { id: request.id, attempt };
             let this = CommitAttempt { coordinator: self, request, txn, fingerprint, deadline };
             let held = woken == WakeReason::News && this.keys_written().any(|key| is_fenced(routes.route_of(key)));

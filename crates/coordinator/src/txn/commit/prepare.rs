@@ -6,7 +6,7 @@ use drover_fsm::TxnCrash;
 use drover_guards::Moment;
 use drover_hlc::Timestamp;
 use drover_keys::GroupId;
-use drover_kv::{Certainty, Error, LockInfo, Outcome, Reason, TxnHeartbeat, TxnPrepare, TxnWrite};
+use drover_kv::{Certainty, Error, LockInfo, Mutation, Outcome, Reason, TxnHeartbeat, TxnPrepare, TxnWrite};
 use drover_raftgroup::reached;
 use drover_wire::GroupReply;
 
@@ -52,6 +52,27 @@ impl CommitAttempt<'_> {
         supersedes: bool,
         alone: bool,
     ) -> Result<Option<Timestamp>, Ended> {
+        // Each lock repeats the primary key, so with a long one a small entry could expand to gigabytes in apply.
+        let overhead_bytes = self.coordinator.options().txn_prepare_overhead_bytes / plan.writers().count();
+        let chunks = plan.parts[&group].mutations.chunks((overhead_bytes / self.primary().len()).max(1));
+        let mut changes_at = None;
+        for (index, chunk) in chunks.enumerate() {
+            let expiry = self.prepare_chunk(plan, group, chunk, supersedes, alone && index == 0).await?;
+            changes_at = changes_at.into_iter().chain(expiry).min();
+        }
+        Ok(changes_at)
+    }
+
+    /// Locks the keys of `mutations` with one entry.
+    async fn prepare_chunk(
+        &self,
+        plan: &Plan,
+        group: GroupId,
+        mutations: &[Mutation],
+        supersedes: bool,
+        alone: bool,
+    ) -> Result<Option<Timestamp>, Ended> {
+        let has_primary = mutations[0].key == self.primary();
         let prepare = TxnPrepare {
             txn: self.txn,
             start_ts: self.request.start_ts,
@@ -59,7 +80,7 @@ impl CommitAttempt<'_> {
             fingerprint: self.fingerprint,
             ttl_ms: self.coordinator.lock_ttl_ms(),
             supersedes,
-            mutations: plan.parts[&group].mutations.clone(),
+            mutations: mutations.to_vec(),
         };
         let step = TxnWrite::Prepare(prepare);
         let crash = TxnCrash::of(&step);
@@ -94,7 +115,7 @@ impl CommitAttempt<'_> {
                 Ok(changes_at)
             }
             // Only the primary's record shows whether this is the same transaction. The retry checks it first.
-            Ok(GroupReply::Written(Outcome::TxnCommitted { .. })) if group != plan.primary => Err(Ended::Again),
+            Ok(GroupReply::Written(Outcome::TxnCommitted { .. })) if !has_primary => Err(Ended::Again),
             Ok(GroupReply::Written(Outcome::TxnCommitted { commit_ts })) => Err(Ended::Committed(commit_ts)),
             Ok(other) => Err(unexpected_response(&other).into()),
             Err(CallError::Misrouted(_)) => Err(Ended::Again),

@@ -209,8 +209,14 @@ fn framed() -> Vec<Case> {
     use v1::link_message::Body;
     let link = |body| v1::LinkFrame { messages: vec![v1::LinkMessage { id: 300, body: Some(body) }] };
     let digest = v1::group_request::Body::Digest(v1::GroupDigest { index: 300 });
-    let request =
-        v1::GroupRequest { group_id: 2, timeout_ms: 8, observed_version: 3, pass_on: false, body: Some(digest) };
+    let request = v1::GroupRequest {
+        group_id: 2,
+        timeout_ms: 8,
+        observed_version: 3,
+        pass_on: false,
+        reserve: None,
+        body: Some(digest),
+    };
     let body = Some(v1::group_response::Body::LatestCommitTs(300));
     let response = v1::GroupResponse { body, newer_routes: vec![delta()], lock: None };
     vec![

@@ -18,6 +18,11 @@ const ID: TxnId = TxnId([7; 16]);
 const ATTEMPT: Attempt = Attempt { number: 2, coordinator: 3 };
 const TXN: TxnRef = TxnRef { id: ID, attempt: ATTEMPT };
 
+fn reservation() -> v1::Reservation {
+    let lease = std::time::Duration::from_millis(100);
+    drover_wire::encode_reservation(&drover_kv::Reservation::new(ID, vec![Interval::point("a")], lease))
+}
+
 fn ts(raw: u64) -> Timestamp {
     Timestamp::from_raw(raw)
 }
@@ -146,6 +151,9 @@ fn public() -> Vec<Case> {
         v1::SessionResponse { answers: vec![answer] }
     };
     vec![
+        case("ReserveRequest/plain", v1::ReserveRequest { reservation: Some(reservation()), timeout_ms: 8 }),
+        case("ReserveResponse/granted", v1::ReserveResponse { granted: true }),
+        case("GroupRequest/reserve", v1::GroupRequest { reserve: Some(reservation()), ..Default::default() }),
         case("TxnBeginRequest/plain", v1::TxnBeginRequest { timeout_ms: 8 }),
         case("TxnBeginResponse/plain", v1::TxnBeginResponse { txn_id: id(), start_ts: 300 }),
         case("TxnCommitRequest/plain", commit()),

@@ -1,0 +1,105 @@
+//! Sends a starved transaction's reservation to the leaders of its keys.
+
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
+use drover_catalog::{CatalogRow, Version};
+use drover_keys::{CatalogVersion, GroupId};
+use drover_kv::{Error, ReadSet, Reason, Reservation};
+use drover_wire::proto::v1;
+use drover_wire::{CatalogPart, decode_group_response, encode_reservation};
+use futures::FutureExt;
+use futures::future::{BoxFuture, join_all};
+
+use crate::coordinator::Coordinator;
+use crate::txn::plan::partition_reads;
+
+/// The cluster version from which peers understand reservations.
+const RESERVATIONS_SINCE: Version = Version::new(0, 3);
+
+impl Coordinator {
+    /// Takes a reservation in every group that owns some of its keys, or releases it if the lease is zero. Returns
+    /// whether all groups did so by the deadline. The transaction may run in either case.
+    ///
+    /// # Errors
+    /// If a bound is too long; definite.
+    pub fn reserve(&self, reservation: Reservation, deadline: Instant) -> BoxFuture<'_, Result<bool, Error>> {
+        async move {
+            reservation.intervals().iter().try_for_each(|interval| self.limits().check_interval(interval))?;
+            let reserved = self.reserve_all(&reservation, deadline).await;
+            if let Err(error) = &reserved {
+                tracing::debug!(txn = %reservation.id(), %error, "reservation not granted");
+            }
+            Ok(reserved.is_ok())
+        }
+        .boxed()
+    }
+
+    async fn reserve_all(&self, reservation: &Reservation, deadline: Instant) -> Result<(), Error> {
+        let routes = self.routes().current();
+        let keys = ReadSet { keys: Vec::new(), intervals: reservation.intervals().to_vec() };
+        let mut calls = Vec::new();
+        for (group, part) in partition_reads(&routes, &keys) {
+            let part = Reservation::new(reservation.id(), part.intervals, reservation.lease());
+            calls.push(self.reserve_in(group, part, routes.version(), deadline));
+        }
+        if reservation.lease().is_zero() {
+            return join_all(calls).await.into_iter().collect();
+        }
+        // In the order of group ids, so that two transactions never wait for each other.
+        for call in calls {
+            call.await?;
+        }
+        Ok(())
+    }
+
+    /// Tries each member once, starting with the believed leader. A follower forwards the request.
+    async fn reserve_in(
+        &self,
+        group: GroupId,
+        reservation: Reservation,
+        version: CatalogVersion,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let dispatcher = self.dispatcher();
+        if let Some(local) = dispatcher.directory().running(group).filter(|local| local.is_leader()) {
+            return local.reserve(reservation, Some(version), deadline).await;
+        }
+        self.check_peers_reserve(deadline).await?;
+        let request = v1::GroupRequest {
+            group_id: group.0,
+            observed_version: version.0,
+            pass_on: true,
+            reserve: Some(encode_reservation(&reservation)),
+            ..v1::GroupRequest::default()
+        };
+        let (peers, leader) = (dispatcher.peers(), dispatcher.believed_leader(group));
+        let mut members = dispatcher.directory().members(group).to_vec();
+        members.retain(|node| peers.is_connected(*node));
+        members.sort_by_key(|node| Some(*node) != leader);
+        for node in members {
+            match decode_group_response(peers.group_call(node, request.clone(), deadline.into()).await?) {
+                Err(error)
+                    if matches!(error.reason, Reason::NotLeader | Reason::Unavailable | Reason::ReplicaStopped) => {}
+                response => return response.map(|_| ()),
+            }
+        }
+        Err(Error::definite(Reason::Unavailable, format!("group {group} has no reachable leader")))
+    }
+
+    async fn check_peers_reserve(&self, deadline: Instant) -> Result<(), Error> {
+        if self.peers_reserve.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        match self.read_catalog(CatalogPart::Meta, 1, deadline).await?.first() {
+            Some(CatalogRow::Meta(meta)) if meta.cluster_version >= Some(RESERVATIONS_SINCE) => {
+                self.peers_reserve.store(true, Ordering::Relaxed);
+                Ok(())
+            }
+            _ => {
+                let message = format!("reservations on other nodes require cluster version {RESERVATIONS_SINCE}");
+                Err(Error::definite(Reason::FailedPrecondition, message))
+            }
+        }
+    }
+}
