@@ -288,8 +288,8 @@ group = 3
         "raftlog_queue_bytes" => raftlog_queue_bytes: ByteSize, default "64MiB", range MIB..=4 * GIB;
         /// How long old versions stay readable. Reads at older snapshots are refused.
         "gc_retention_ms" => gc_retention: Duration, default "10m", range SECOND..=3650 * DAY;
-        /// Scan rate per node for collecting rows that were deleted or expired more than `storage.gc_retention_ms` ago.
-        /// Scans run only if there may be garbage.
+        /// Rate per node for scanning and compacting rows that were overwritten, deleted or expired more than
+        /// `storage.gc_retention_ms` ago. Scans run only if there may be garbage.
         "gc_bytes_per_second" => gc_bytes_per_second: ByteSize, default "16MiB", range 64 * KIB..=u64::MAX;
         /// Interval between flushes. A restart replays the log since the last flush.
         "flush_interval_ms" => flush_interval: Duration, default "30s", range 100..=DAY;
