@@ -39,10 +39,14 @@ impl Acknowledged {
             EventKind::WriteStarted { key, number } => {
                 self.keys.entry(key.clone()).or_default().possible.insert(*number);
             }
-            EventKind::WriteFinished { key, number, outcome } => {
-                let key = self.keys.entry(key.clone()).or_default();
+            EventKind::WriteFinished { key: name, number, outcome } => {
+                let key = self.keys.entry(name.clone()).or_default();
                 match outcome {
                     Outcome::Done(_) => key.confirm(event.ended, *number),
+                    // The key has no later write yet, so a read of this one is the last to be confirmed.
+                    Outcome::Never(_) if key.known.last().is_some_and(|(_, read)| read == number) => {
+                        return Err(format!("{number} was read from {name}, but its write definitely failed: {event}"));
+                    }
                     Outcome::Never(_) => drop(key.possible.remove(number)),
                     Outcome::Unknown(_) => {}
                 }
@@ -107,13 +111,15 @@ mod tests {
     fn a_read_sees_earlier_acknowledged_and_observed_writes() {
         let done = || Outcome::Done(Timestamp::from_raw(1));
         let (never, unknown) = (|| Outcome::Never(String::new()), || Outcome::Unknown(String::new()));
-        let table: [(&str, Vec<Event>, bool); 8] = [
+        let table: [(&str, Vec<Event>, bool); 10] = [
             ("acknowledged", vec![writes(1, 1), wrote(2, 1, done()), read(3, 4, 1)], true),
             ("lost", vec![writes(1, 1), wrote(2, 1, done()), read(3, 4, 0)], false),
             ("concurrent", vec![writes(1, 1), wrote(3, 1, done()), read(2, 4, 0)], true),
             ("unknown", vec![writes(1, 1), wrote(2, 1, unknown()), read(3, 4, 0), read(5, 6, 1)], true),
             ("goes backwards", vec![writes(1, 1), wrote(2, 1, unknown()), read(3, 4, 1), read(5, 6, 0)], false),
             ("refused", vec![writes(1, 1), wrote(2, 1, never()), read(3, 4, 1)], false),
+            ("read, then refused", vec![writes(1, 1), read(2, 3, 1), wrote(4, 1, never())], false),
+            ("refused unread", vec![writes(1, 1), wrote(2, 1, done()), writes(3, 2), wrote(4, 2, never())], true),
             ("write in flight", vec![writes(1, 1), read(2, 3, 1)], true),
             ("never written", vec![read(2, 3, 1)], false),
         ];
