@@ -17,7 +17,7 @@ use crate::workload::Kind;
 /// A predefined set of runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Tier {
-    /// Four workloads with five fault sets each; under 25 minutes.
+    /// Four workloads with five fault sets each, and the liveness faults; under 25 minutes.
     Ci,
     /// Every workload with every fault that the guarantees cover.
     Nightly,
@@ -54,7 +54,16 @@ pub fn cells(tier: Tier, seed: u64, time_s: Option<u64>) -> Vec<Test> {
         Tier::Ci => {
             let faults: [&[Fault]; 5] = [&[], &[Kill], &[Partition], &[Move], &[Move, Kill]];
             let kinds = [Kind::Append, Kind::Register, Kind::Bank, Kind::Set];
-            kinds.iter().flat_map(|kind| faults.iter().map(|faults| cell(&[*kind], faults, 20))).collect()
+            let safety = kinds.iter().flat_map(|kind| faults.iter().map(|faults| cell(&[*kind], faults, 20)));
+            let liveness = [(Fault::SlowLinks, 3), (Fault::PartialPartition, 5), (Fault::StalledDisk, 3)];
+            // Proxies delay traffic on any kernel; namespaces need NFQUEUE.
+            let liveness = liveness.map(|(fault, nodes)| Test {
+                nodes,
+                rate: 30,
+                net: Some("loopback".to_owned()),
+                ..cell(&[Kind::Append], &[fault], 25)
+            });
+            safety.chain(liveness).collect()
         }
         Tier::Nightly => {
             let composed = [&[][..], &[Move, Move], &[Move, Kill, Partition]].map(<[Fault]>::to_vec);
@@ -63,7 +72,7 @@ pub fn cells(tier: Tier, seed: u64, time_s: Option<u64>) -> Vec<Test> {
             of_kinds.map(|(kinds, faults)| cell(kinds, faults, 60)).collect()
         }
         Tier::Soak => {
-            let faults: Vec<Fault> = covered().collect();
+            let faults: Vec<Fault> = covered().filter(|fault| !fault.checks_liveness()).collect();
             // A short outage should recover from the log and a long one from a snapshot. Copies use many chunks, which
             // can be reordered.
             let settings = ["raft.log_retention_entries=20", "migration.streams=4", "migration.chunk_bytes=64KiB"];
@@ -229,7 +238,7 @@ mod tests {
     #[test]
     fn tiers_have_the_documented_cells() {
         let ci = cells(Tier::Ci, 1, None);
-        assert_eq!(ci.len(), 20);
+        assert_eq!(ci.len(), 23);
         assert!(ci.iter().map(|test| test.time_s).sum::<u64>() <= 25 * 60 / 3 * 2);
         let nightly = cells(Tier::Nightly, 1, None);
         for kind in Kind::ALL {
@@ -256,7 +265,7 @@ mod tests {
         let soak = cells(Tier::Soak, 1, Some(5));
         assert_eq!((soak.len(), soak[0].time_s, soak[0].workloads.len()), (1, 5, Kind::ALL.len()));
         assert_eq!([&ci, &nightly, &soak].map(|cells| requires_move_coverage(cells)), [false, true, false]);
-        assert_eq!(ci.iter().map(|test| test.seed).collect::<Vec<_>>(), (1..=20).collect::<Vec<_>>());
+        assert_eq!(ci.iter().map(|test| test.seed).collect::<Vec<_>>(), (1..=23).collect::<Vec<_>>());
         // Cell names become directory names.
         assert!(nightly.iter().chain(&soak).all(|test| test.name().len() <= 64));
     }
@@ -272,7 +281,7 @@ mod tests {
     async fn cells_that_did_not_run_count_as_failed() {
         let (paths, stop) = (Paths { drover: "".into(), store: "".into(), work: "".into() }, CancellationToken::new());
         stop.cancel();
-        assert_eq!(run_all(&cells(Tier::Ci, 1, None), &paths, &stop).await.unwrap(), 20);
+        assert_eq!(run_all(&cells(Tier::Ci, 1, None), &paths, &stop).await.unwrap(), 23);
     }
 
     /// Returns the results of an empty run.

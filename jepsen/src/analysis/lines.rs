@@ -28,7 +28,7 @@ const STARTUP_WARNINGS: [&str; 2] = [
 
 /// Expected warnings and errors, each with the faults that cause it (empty for any fault). Any other warning or error
 /// fails the run. So do these in a run without faults, or after recovery.
-const EXPECTED: [(&str, &[Fault]); 12] = [
+const EXPECTED: [(&str, &[Fault]); 13] = [
     ("peer cannot be used", &[]),
     ("handshake refused", &[]),
     ("snapshot was not installed", &[]),
@@ -37,6 +37,7 @@ const EXPECTED: [(&str, &[Fault]); 12] = [
         TORN,
         &[
             Fault::Kill,
+            Fault::PartialPartition,
             Fault::Snapshot,
             Fault::CrashTxn,
             Fault::CrashMove,
@@ -47,6 +48,8 @@ const EXPECTED: [(&str, &[Fault]); 12] = [
     ),
     // A probe removed the replica's record.
     ("a replica is lost", &[Fault::Probe]),
+    // A batch that rotates the log makes many calls, whose delays add up.
+    ("the disk is stalled", &[Fault::StalledDisk, Fault::SlowDisk]),
     ("the machine was suspended", &[Fault::Pause, Fault::Probe]),
     ("this node's clock is far ahead of the timestamps", &[Fault::Clock]),
     ("this machine's clock is far behind the oracle's", &[Fault::Clock]),

@@ -5,6 +5,7 @@ mod availability;
 mod coverage;
 mod fault_free;
 mod lines;
+mod liveness;
 mod replicas;
 mod required;
 
@@ -24,11 +25,13 @@ use crate::workload::Kind;
 use crate::{plot, timeline};
 
 pub use lines::{PANIC, is_explained, warnings};
+pub use liveness::{EPISODE, EPISODE_LIMIT_MS, Episode, Sample, Series};
 
 use availability::{by_clients, longest_unavailable, never_served, unavailable};
 use coverage::{crashes_at_steps, crashes_in_phase, in_flight_at_cutover, not_covered};
 use fault_free::{disruptions, is_fault_free};
 use lines::is_expected;
+use liveness::not_live;
 use required::never_happened;
 
 /// Problem prefix: a node did not detect corrupted data.
@@ -137,6 +140,7 @@ pub fn analyze(test: &Test, facts: &Facts, history: &[Event]) -> Result<Results>
     problems.extend(failures_not_noticed(history));
     problems.extend(not_replaced(history));
     problems.extend(moves_at_once(history));
+    problems.extend(not_live(history));
     problems.extend(wrong_answers(history));
     if let Some(ownership) = &facts.ownership {
         problems.extend(ownership.problems.iter().map(|problem| format!("ownership: {problem}")));

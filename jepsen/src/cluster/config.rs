@@ -32,9 +32,9 @@ impl Cluster {
     }
 }
 
-/// Places a group on three consecutive nodes, offset by its ID, or on all nodes of a smaller cluster.
-pub(super) fn replicas(nodes: u64, group: u64) -> Vec<u64> {
-    let mut holders: Vec<u64> = (0..nodes.min(3)).map(|n| (group - 1 + n) % nodes + 1).collect();
+/// Places a group on `count` consecutive nodes, offset by its ID, or on all nodes of a smaller cluster.
+pub(super) fn replicas(nodes: u64, count: u64, group: u64) -> Vec<u64> {
+    let mut holders: Vec<u64> = (0..nodes.min(count)).map(|n| (group - 1 + n) % nodes + 1).collect();
     holders.sort_unstable();
     holders
 }
@@ -79,10 +79,10 @@ mod tests {
 
     #[test]
     fn groups_are_spread_over_three_nodes_each() {
-        assert_eq!(replicas(5, 1), [1, 2, 3]);
-        assert_eq!(replicas(5, 4), [1, 4, 5]);
-        assert_eq!(replicas(3, 2), [1, 2, 3]);
-        assert_eq!(replicas(1, 4), [1]);
+        assert_eq!(replicas(5, 3, 1), [1, 2, 3]);
+        assert_eq!(replicas(5, 3, 4), [1, 4, 5]);
+        assert_eq!(replicas(3, 3, 2), [1, 2, 3]);
+        assert_eq!(replicas(1, 3, 4), [1]);
     }
 
     #[test]

@@ -42,6 +42,8 @@ pub const READY_TIMEOUT: Duration = Duration::from_secs(90);
 pub struct Plan {
     /// The number of nodes.
     pub nodes: u64,
+    /// The number of replicas per group, if there are enough nodes.
+    pub replicas: u64,
     /// Additional initial split keys, which sort after [`SPLITS`].
     pub extra_splits: Vec<String>,
     /// The server binary.
@@ -169,7 +171,7 @@ impl Cluster {
 
     /// The nodes that hold a replica of a group at the start.
     pub fn replicas(&self, group: u64) -> Vec<u64> {
-        config::replicas(self.plan.nodes, group)
+        config::replicas(self.plan.nodes, self.plan.replicas, group)
     }
 
     /// The default group and the data groups.
@@ -365,6 +367,7 @@ impl Cluster {
             self.resume_at(node, &[])?;
             if let Some(control) = self.controls.get(usize::try_from(node - 1).expect("node numbers are small")) {
                 control.clear_io_faults()?;
+                control.release_syncs()?;
                 control.run_clock(NORMAL_RATE, Duration::ZERO)?;
                 control.set_day(0, NORMAL_RATE)?;
             }

@@ -112,6 +112,12 @@ faults! {
     Replace: "replace";
     /// Corrupts or truncates a stopped node's file, and replaces the node after it detects that.
     Damage: "damage";
+    /// Gives all links, or the leader's, a round trip of 200 ms. Checks liveness.
+    SlowLinks: "slow-links";
+    /// Cuts some of the leader's links, and leaves a connected majority. Checks liveness.
+    PartialPartition: "partial-partition";
+    /// Hangs the leader's syncs. Checks liveness.
+    StalledDisk: "stalled-disk";
 }
 
 impl Fault {
@@ -160,6 +166,11 @@ impl Fault {
         self != Fault::LeaseClockBeyond
     }
 
+    /// Whether a majority must serve during the fault. It runs alone, because other faults could break that majority.
+    pub fn checks_liveness(self) -> bool {
+        matches!(self, Fault::SlowLinks | Fault::PartialPartition | Fault::StalledDisk)
+    }
+
     /// Whether the fault honours `--target`.
     pub fn takes_targets(self) -> bool {
         use Fault::*;
@@ -180,6 +191,7 @@ impl Fault {
         matches!(
             self,
             Fault::SlowDisk
+                | Fault::StalledDisk
                 | Fault::WriteError
                 | Fault::SyncError
                 | Fault::ReadError

@@ -7,6 +7,7 @@ mod damage;
 mod fault;
 mod jobs;
 mod late;
+mod liveness;
 mod marker;
 mod members;
 mod partition;
@@ -35,6 +36,7 @@ use tokio_util::sync::CancellationToken;
 pub use crash::{phase, points};
 pub use fault::Fault;
 pub use jobs::{BOTH, LONGER_PAUSE, SECOND, UNWATCHED, assist_job};
+pub use liveness::LOG_QUEUE_BYTES;
 pub use marker::{FaultMarker, HealMarker};
 pub use probe::{Probe, WRONG};
 pub use replace::NOT_REPLACED;
@@ -81,6 +83,8 @@ impl Attempt {
 #[derive(Debug)]
 enum Undo {
     Nothing,
+    /// Heal the whole cluster, without holding the fault any longer. Only for faults that run alone.
+    Everything,
     Start(Vec<u64>),
     Resume(Vec<u64>),
     /// Release a node's tasks that are paused at these points.
@@ -139,7 +143,7 @@ pub struct Nemesis {
     pub steps: Vec<CrashPoint>,
     /// The probes to run; empty means the quick ones.
     pub probes: Vec<Probe>,
-    /// Round-robin counter over the named targets or probes.
+    /// Round-robin counter over the named targets, probes or liveness scenarios.
     pub turns: Arc<AtomicUsize>,
     /// Whether this is the only nemesis. If so, a missing response can count as a violation.
     pub is_alone: bool,
@@ -166,13 +170,14 @@ impl Nemesis {
                 Fault::LateRequest | Fault::LateTxn => self.stall_at_steps(fault, &mut rng, &stop).await,
                 Fault::LateMove => self.drive_late(&mut rng, &stop).await,
                 Fault::Probe => self.run_probe(&mut rng, &stop).await,
+                _ if fault.checks_liveness() => self.sample_liveness(fault, &owner, &mut rng).await,
                 _ => self.act(fault, &owner, &mut rng).await,
             };
             let attempt = attempt.unwrap_or_else(|error| Attempt::unclear(format!("{error:#}")));
             self.record("start", fault, number, json!({"outcome": attempt.outcome, "what": attempt.what}));
             // Sometimes restart immediately, as a service supervisor would.
             let is_watched = fault == Fault::Kill && rng.random_ratio(1, 4);
-            if !matches!(attempt.undo, Undo::Nothing) && !is_watched {
+            if !matches!(attempt.undo, Undo::Nothing | Undo::Everything) && !is_watched {
                 self.rest(self.pace.hold_ms, &mut rng, &stop).await;
             }
             let healed = match self.undo(fault, &owner, attempt.undo).await {

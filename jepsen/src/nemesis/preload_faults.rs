@@ -55,7 +55,9 @@ fn draw_call(fault: Fault, rng: &mut StdRng) -> (Call, &'static str) {
         Call::Allocate => ".raftlog",
         Call::Read if rng.random_bool(0.5) => TABLES,
         Call::Read => AT_START[rng.random_range(0..AT_START.len())],
-        Call::Write | Call::Sync => ["", ".raftlog", TABLES, "MANIFEST"][rng.random_range(0..4)],
+        // These exclude `groups` itself, which the stall monitor syncs only to see whether the disk responds.
+        Call::Sync => ["/raftlog", ".raftlog", TABLES, "MANIFEST"][rng.random_range(0..4)],
+        Call::Write => ["", ".raftlog", TABLES, "MANIFEST"][rng.random_range(0..4)],
     };
     (call, only)
 }

@@ -11,6 +11,7 @@ impl Nemesis {
     pub(super) async fn undo(&self, fault: Fault, owner: &str, undo: Undo) -> Result<Value> {
         match undo {
             Undo::Nothing => Ok(json!({})),
+            Undo::Everything => self.cluster.heal().map(|()| json!({})),
             Undo::Start(nodes) => {
                 nodes.iter().try_for_each(|node| self.cluster.start_node(*node))?;
                 Ok(json!({"nodes": nodes}))

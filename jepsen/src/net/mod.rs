@@ -109,6 +109,18 @@ impl Net {
         }
     }
 
+    /// Gives the links of `nodes`, which is one node or all of them, this round-trip time.
+    ///
+    /// # Errors
+    /// If the fault cannot be applied to every node.
+    pub fn slow_links(&self, owner: &str, nodes: &[u64], round_trip_ms: u32) -> Result<()> {
+        // A proxy delays a packet once. Namespaces delay it at each end that lags.
+        let delays = if matches!(self.kind, Kind::Namespaces(_)) && nodes.len() > 1 { 4 } else { 2 };
+        let kind = NoiseKind::Lag { ms: round_trip_ms / delays };
+        let noise = nodes.iter().map(|node| Noise { node: *node, kind, permille: 1000 });
+        self.change(|faults| faults.disturb(owner, noise.collect()))
+    }
+
     /// Whether a fault of `owner` has affected a packet since the last change.
     pub fn has_met_packets(&self, owner: &str) -> bool {
         let faults = self.faults.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone();

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use rand::Rng;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
@@ -100,6 +100,20 @@ impl Test {
     fn needs_preload(&self) -> bool {
         let by_probe = |name: &String| Probe::by_name(name).is_some_and(Probe::needs_preload);
         self.nemeses.iter().any(|fault| fault.needs_preload()) || self.probes.iter().any(by_probe)
+    }
+
+    fn checks_liveness(&self) -> bool {
+        self.nemeses.iter().any(|fault| fault.checks_liveness())
+    }
+
+    /// Rejects a liveness check that would have no healthy majority.
+    fn validate(&self) -> Result<()> {
+        for fault in self.nemeses.iter().filter(|fault| fault.checks_liveness()) {
+            let (name, least) = (fault.name(), if *fault == Fault::PartialPartition { 5 } else { 3 });
+            ensure!(self.nemeses.len() == 1, "{name} checks liveness; run it without other faults");
+            ensure!(self.nodes >= least && self.nodes % 2 == 1, "{name} needs an odd number of nodes, {least} or more");
+        }
+        Ok(())
     }
 
     fn kinds(&self) -> Result<Vec<Kind>> {
@@ -199,6 +213,7 @@ pub struct Paths {
 /// # Errors
 /// If the test cannot run. Findings are not errors.
 pub async fn run(test: &Test, paths: &Paths, stop: &CancellationToken) -> Result<(PathBuf, Results)> {
+    test.validate()?;
     let kinds = test.kinds()?;
     let dir = paths.store.join(test.name()).join(stamp(SystemTime::now()));
     std::fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
@@ -213,6 +228,7 @@ pub async fn run(test: &Test, paths: &Paths, stop: &CancellationToken) -> Result
         if kinds.contains(&Kind::Set) { test.rate.saturating_mul(test.time_s) / kinds.len() as u64 } else { 0 };
     let plan = Plan {
         nodes: test.nodes,
+        replicas: if test.checks_liveness() { test.nodes } else { 3 },
         extra_splits: set_splits(of_sets),
         binary: paths.drover.clone(),
         settings: settings(test)?,
@@ -376,7 +392,7 @@ fn count_warnings(dir: &Path, nodes: impl Iterator<Item = (u64, Range<u64>)>) ->
     loud
 }
 
-fn millis(since: Instant) -> u64 {
+pub(crate) fn millis(since: Instant) -> u64 {
     u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX)
 }
 
@@ -406,6 +422,14 @@ pub fn any_seed() -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_liveness_fault_needs_a_healthy_majority() {
+        let is_valid = |nemeses, nodes| Test { nemeses, nodes, ..Test::default() }.validate().is_ok();
+        assert!(is_valid(vec![Fault::StalledDisk], 3));
+        assert!(!is_valid(vec![Fault::StalledDisk, Fault::Kill], 3));
+        assert_eq!([3, 5, 6].map(|nodes| is_valid(vec![Fault::PartialPartition], nodes)), [false, true, false]);
+    }
 
     #[test]
     fn warnings_are_counted_from_a_log_offset() {

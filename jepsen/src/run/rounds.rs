@@ -83,6 +83,8 @@ pub(super) async fn run_nemeses(
             match tokio::time::timeout(UNDO_TIME, working.join_next()).await {
                 Ok(None) => break,
                 Ok(Some(ended)) => ended.context("a nemesis task failed")?,
+                // Healing now would let the cluster pass the check without serving during the fault.
+                Err(_) if test.checks_liveness() => {}
                 // A replacement needs a quorum, so restart the nodes that other nemeses left down.
                 Err(_) => {
                     cluster.heal()?;

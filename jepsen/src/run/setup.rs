@@ -8,7 +8,7 @@ use anyhow::{Result, anyhow};
 use drover_testkit::preload;
 
 use super::Test;
-use crate::nemesis::Fault;
+use crate::nemesis::{Fault, LOG_QUEUE_BYTES};
 use crate::workload::Kind;
 
 /// Returns the node settings for a test.
@@ -46,6 +46,11 @@ pub(super) fn settings(test: &Test) -> Result<BTreeMap<String, toml::Value>> {
         // Produce files to corrupt.
         set("storage.flush_interval_ms", "200ms".into());
         set("storage.raftlog_file_bytes", "1MiB".into());
+    }
+    if test.nemeses.contains(&Fault::StalledDisk) {
+        set("storage.raftlog_queue_bytes", LOG_QUEUE_BYTES.into());
+        set("limits.batch_bytes", LOG_QUEUE_BYTES.into());
+        set("limits.value_bytes", (LOG_QUEUE_BYTES / 2).into());
     }
     for setting in &test.settings {
         let (name, value) = setting.split_once('=').ok_or_else(|| anyhow!("expected section.name=value: {setting}"))?;

@@ -42,6 +42,8 @@ const DETECT_TIMEOUT: Duration = Duration::from_secs(10);
 const RUNS: &str = "drover_replica_applied_index{";
 /// Log fragments for rejecting an incomplete log, or a replica without its log.
 const NO_LOG: [&str; 2] = ["the Raft log cannot be opened", "the replica cannot be opened"];
+/// Log fragment of a node that learns from a leader that it has lost entries.
+const REVERTED: &str = "but no longer has it";
 /// Log fragments for a lost voter and for a newly assigned replica.
 pub(super) const GONE: &str = "its data is gone";
 pub(super) const ADDING_REPLICA: &str = "adding a local replica";
@@ -250,6 +252,10 @@ impl Nemesis {
             let logged = self.cluster.log_since(node, since);
             if refused.iter().any(|words| logged.contains(words)) {
                 return Ok(false);
+            }
+            // The node passed its startup checks, and stopped only once it had joined its groups.
+            if logged.contains(REVERTED) {
+                return Ok(true);
             }
             ensure!(!has_ended, "node {node} exited for another reason");
             if logged.contains(accepted) || metrics.contains(accepted) {
