@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drover_client::Timestamp;
-use drover_keys::GroupId;
+use drover_keys::{GroupId, NodeId};
 use parking_lot::Mutex;
 
 use crate::trace::Trace;
@@ -89,6 +89,15 @@ pub enum EventKind {
         equal: bool,
         /// The digests, formatted for display.
         digests: String,
+    },
+    /// A client wrote and then read a key through one node.
+    Sampled {
+        /// The node that received the requests.
+        node: NodeId,
+        /// The group that owns the key.
+        group: GroupId,
+        /// Why either request failed.
+        error: Option<String>,
     },
     /// A client requested or abandoned a move.
     MoveChange(String),

@@ -2,10 +2,11 @@
 //!
 //! # Model
 //!
-//! Four nodes run the unmodified `drover_server::node` on simulated machines ([`node`]), and the workloads use the real
+//! The nodes run the unmodified `drover_server::node` on simulated machines ([`node`]), and the workloads use the real
 //! client ([`clients`]). [turmoil](https://docs.rs/turmoil) gives each host its own runtime, advances time and delivers
-//! messages. The seed determines the fault [`plan`]: crashes that lose all non-durable state, partitions, slow links
-//! and clock jumps. Meanwhile, a client moves ranges. All [`properties`] are checked after each tick.
+//! messages. The seed determines the fault [`plan`]: crashes that lose all non-durable state, partitions, slow links,
+//! stalled disks and clock jumps. Meanwhile, a client moves ranges. A liveness [`scenario`] holds one fault instead.
+//! All [`properties`] are checked after each tick.
 //!
 //! The same seed produces the same [`trace`]. `docs/design/0011-simulation.md` explains how, and what the simulation
 //! does not cover.
@@ -13,8 +14,8 @@
 //! # Invariants
 //!
 //! - Each process runs one seed, so static state cannot leak between runs.
-//! - A run depends only on the seed and the binary. The exception is the random ids that RocksDB writes into its files,
-//!   which do not affect file sizes.
+//! - A run depends only on its arguments and the binary. The exception is the random ids that RocksDB writes into its
+//!   files, which do not affect file sizes.
 
 mod clients;
 mod history;
@@ -23,6 +24,7 @@ mod net;
 mod node;
 mod plan;
 mod properties;
+mod scenario;
 mod steps;
 mod trace;
 mod world;
@@ -32,9 +34,10 @@ use std::process::{Command, ExitCode, Stdio};
 use std::time::Instant;
 
 use anyhow::{Context, Result};
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 use tracing_subscriber::EnvFilter;
 
+use scenario::{Episode, LivenessFault, Scenario};
 use trace::Trace;
 
 /// Run Drover in a deterministic simulation.
@@ -49,6 +52,9 @@ struct Arguments {
     /// Number of seeds to run in parallel.
     #[arg(long, default_value_t = 2)]
     jobs: usize,
+    /// Hold this fault instead of injecting random ones, and check that the majority serves meanwhile.
+    #[arg(long, value_name = "FAULT")]
+    liveness: Option<LivenessFault>,
     /// Stop at the first failing seed, and fail if there is none. Use this with a disabled guard.
     #[arg(long)]
     until_red: bool,
@@ -84,8 +90,9 @@ fn run(seed: u64, arguments: &Arguments) -> Result<ExitCode> {
         report(seed, "panic");
         exit(101);
     }));
+    let scenario = arguments.liveness.map_or(Scenario::Random, |fault| Scenario::Liveness(Episode::draw(fault, seed)));
     // Use a fresh thread: hash maps and `rand` seed their thread-local state on first use and then keep it.
-    let simulate = || world::run(seed, root.path(), &trace);
+    let simulate = || world::run(seed, &scenario, root.path(), &trace);
     let ended = std::thread::scope(|scope| scope.spawn(simulate).join()).expect("a panic exits the process");
     let (lines, hash) = trace.digest();
     let summary = match &ended.verdict {
@@ -120,6 +127,8 @@ fn run_each(arguments: &Arguments) -> Result<ExitCode> {
     let end = arguments.from.saturating_add(arguments.seeds);
     let without =
         std::env::var(drover_guards::VARIABLE).map_or_else(|_| String::new(), |off| format!("--without {off} "));
+    let liveness = arguments.liveness.and_then(|fault| fault.to_possible_value());
+    let liveness = liveness.map_or_else(String::new, |fault| format!("--liveness {} ", fault.get_name()));
     let began = Instant::now();
     let work = || -> Result<()> {
         loop {
@@ -129,12 +138,15 @@ fn run_each(arguments: &Arguments) -> Result<ExitCode> {
                 return Ok(());
             }
             let mut command = Command::new(&program);
-            command.args(["--quiet", "--seed", &seed.to_string()]).stdin(Stdio::null());
+            command
+                .args(["--quiet", "--seed", &seed.to_string()])
+                .args(liveness.split_whitespace())
+                .stdin(Stdio::null());
             let output = command.stderr(Stdio::piped()).output().context("starting a simulator process")?;
             print!("{}", String::from_utf8_lossy(&output.stdout));
             if !output.status.success() {
                 eprint!("{}", String::from_utf8_lossy(&output.stderr));
-                println!("       reproduce: scripts/sim {without}--seed {seed}");
+                println!("       reproduce: scripts/sim {without}{liveness}--seed {seed}");
                 red.lock().expect("lock is not poisoned").push(seed);
             }
         }

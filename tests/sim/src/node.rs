@@ -17,14 +17,19 @@ use drover_server::node::{Environment, Stopped, run_in};
 use parking_lot::Mutex;
 use rand::Rng;
 
+use crate::machine::now;
+use crate::scenario::Scenario;
+
 /// The gRPC port of every node.
 pub const PORT: u16 = 7400;
-/// Number of nodes.
+/// Number of nodes in [`Scenario::Random`].
 pub const NODES: u64 = 4;
-/// Replicas per group, except while one is being replaced.
+/// Replicas per group in [`Scenario::Random`], except while one is being replaced.
 pub const REPLICAS: usize = 3;
 /// Number of groups besides the default group.
 pub const DATA_GROUPS: u64 = 2;
+/// The size of the Raft log's queue in [`Scenario::Liveness`]. It is small, so that a few writes fill it.
+pub const LOG_QUEUE_BYTES: usize = 1 << 20;
 /// The boundary between the two initial routes.
 const SPLIT_KEY: &str = "m";
 /// How long a stopping node may take to drain in-flight work.
@@ -65,6 +70,9 @@ pub struct Machine {
     pub clock: Arc<Clock>,
     /// The Raft log's disk. Other files are in `dir`. A crash loses whatever RocksDB has not flushed.
     disk: MemoryDisk,
+    /// No write to `disk` that starts before this time completes before it.
+    stalled_until: Mutex<Duration>,
+    scenario: Scenario,
     dir: PathBuf,
     replicas: Mutex<Weak<GroupDirectory>>,
     stop: Mutex<Option<ShutdownTrigger>>,
@@ -73,17 +81,24 @@ pub struct Machine {
 
 impl Machine {
     /// Creates a machine that keeps its files under `root`.
-    pub fn new(node: NodeId, root: &std::path::Path) -> Arc<Self> {
+    pub fn new(node: NodeId, scenario: &Scenario, root: &std::path::Path) -> Arc<Self> {
         let dir = root.join(name(node));
         Arc::new(Self {
             node,
             clock: Arc::default(),
             disk: MemoryDisk::default(),
+            stalled_until: Mutex::default(),
+            scenario: scenario.clone(),
             dir,
             replicas: Mutex::default(),
             stop: Mutex::default(),
             ended: Mutex::default(),
         })
+    }
+
+    /// Stalls the Raft log's disk until the given time.
+    pub fn stall_disk(&self, until: Duration) {
+        *self.stalled_until.lock() = until;
     }
 
     /// Requests a graceful shutdown, like SIGTERM.
@@ -116,11 +131,13 @@ impl Machine {
         let config = self.config()?;
         let data = DataDir::open(&config.node.data_dir, config.cluster.id, config.node.id, true)?;
         let machine = Arc::clone(&self);
+        let paced = Arc::clone(&self);
+        let pace = move || disk_delay(paced.stalled_until.lock().saturating_sub(now()));
         let shown = Arc::clone(&self);
         let environment = Environment {
             wall: Arc::clone(&self.clock) as Arc<dyn WallClock>,
             clock_lead: Arc::new(|| Duration::ZERO),
-            open_log: Box::new(move |_, options| NodeLog::in_memory(&machine.disk, options, Box::new(disk_delay))),
+            open_log: Box::new(move |_, options| NodeLog::in_memory(&machine.disk, options, Box::new(pace))),
             stores_in_step: true,
             observe: Box::new(move |view| *shown.replicas.lock() = Arc::downgrade(&view.directory)),
         };
@@ -133,15 +150,27 @@ impl Machine {
     }
 
     fn config(&self) -> Result<Config> {
-        let nodes: String = (1..=NODES)
+        let nodes: String = (1..=self.scenario.nodes())
             .map(|id| format!("[[bootstrap.nodes]]\nid = {id}\ngrpc = \"n{id}:{PORT}\"\nadmin = \"n{id}:7401\"\n"))
             .collect();
-        // Each group omits a different node, so one node coordinates requests without a local catalog replica.
         let group = |id: u64| {
-            let replicas: Vec<u64> = (1..=NODES).filter(|node| node % NODES != id - 1).collect();
+            let replicas: Vec<u64> = match self.scenario {
+                // Each group omits a different node, so one node coordinates requests without a local catalog replica.
+                Scenario::Random => (1..=NODES).filter(|node| node % NODES != id - 1).collect(),
+                Scenario::Liveness(_) => (1..=self.scenario.nodes()).collect(),
+            };
             format!("[[bootstrap.groups]]\nid = {id}\nreplicas = {replicas:?}\n")
         };
         let groups: String = (1..=1 + DATA_GROUPS).map(group).collect();
+        let (limits, storage, disk) = match self.scenario {
+            // Random stalls are short. Nodes should still withdraw during most of them.
+            Scenario::Random => (String::new(), String::new(), "stall_timeout_ms = 2000\n"),
+            Scenario::Liveness(_) => (
+                format!("batch_bytes = {LOG_QUEUE_BYTES}\nvalue_bytes = {}\n", LOG_QUEUE_BYTES / 2),
+                format!("raftlog_queue_bytes = {LOG_QUEUE_BYTES}\n"),
+                "",
+            ),
+        };
         let text = format!(
             "[node]\nid = {}\ndata_dir = {:?}\ngrpc_listen = \"0.0.0.0:{PORT}\"\nadmin_listen = \"0.0.0.0:7401\"\n\
              [cluster]\nid = \"6e1f0a5c3b7d4d0f9a2c8e4b71d35f60\"\n\
@@ -149,11 +178,11 @@ impl Machine {
              [[bootstrap.routes]]\nstart = ''\nend = '{SPLIT_KEY}'\ngroup = 2\n\
              [[bootstrap.routes]]\nstart = '{SPLIT_KEY}'\ngroup = 3\n\
              [raft]\nlog_retention_entries = 200\n\
-             [limits]\ndefault_deadline_ms = \"4s\"\n\
+             [limits]\n{limits}default_deadline_ms = \"4s\"\n\
              [txn]\nmax_age_ms = \"4s\"\nlock_ttl_ms = \"2s\"\n\
              [storage]\nflush_interval_ms = \"1s\"\nblock_cache_bytes = \"64MiB\"\nwrite_buffer_bytes = \"32MiB\"\n\
-             background_threads = 1\ngc_retention_ms = \"4s\"\n\
-             [disk]\nreserve_bytes = 0\ncheck_interval_ms = \"10m\"\n",
+             {storage}background_threads = 1\ngc_retention_ms = \"4s\"\n\
+             [disk]\n{disk}reserve_bytes = 0\ncheck_interval_ms = \"10m\"\n",
             self.node.0,
             self.dir.join("data"),
         );
@@ -164,9 +193,12 @@ impl Machine {
     }
 }
 
-/// Draws the disk latency of a log batch: usually short, occasionally long.
-fn disk_delay() -> Delay {
+/// Draws the disk latency of a log batch: usually short, occasionally long. `stall` is added to it.
+fn disk_delay(stall: Duration) -> Delay {
     let mut random = rand::rng();
     let durable_ms = if random.random_bool(0.02) { random.random_range(5..60) } else { random.random_range(0..3) };
-    Delay { durable: Duration::from_millis(durable_ms), reported: Duration::from_millis(random.random_range(0..2)) }
+    Delay {
+        durable: stall + Duration::from_millis(durable_ms),
+        reported: Duration::from_millis(random.random_range(0..2)),
+    }
 }

@@ -11,7 +11,7 @@ use crate::node::NODES;
 use crate::steps::Step;
 
 /// Earliest time of a fault. The cluster has bootstrapped by then.
-const FAULTS_START: Duration = Duration::from_secs(6);
+pub const FAULTS_START: Duration = Duration::from_secs(6);
 /// Length of the period in which faults start.
 const FAULT_PERIOD: Duration = Duration::from_secs(24);
 
@@ -30,18 +30,21 @@ pub enum Fault {
     PartitionOneWay(NodeId, NodeId),
     /// Messages between two nodes are delivered late.
     Hold(NodeId, NodeId),
+    /// The link between two nodes has a round trip of 200 ms.
+    Slow(NodeId, NodeId),
+    /// No write to the node's Raft log completes.
+    Stall(NodeId),
     /// The node's wall clock is offset by this many milliseconds.
     Clock(NodeId, i64),
 }
 
 impl Fault {
-    /// Returns whether two faults affect the same process, clock or link, so that ending one would also end the other.
+    /// Returns whether two faults affect the same process, disk, clock or link, so that ending one would end both.
     pub fn conflicts_with(&self, other: &Fault) -> bool {
         match (self, other) {
             (Fault::Crash(a) | Fault::Stop(a), Fault::Crash(b) | Fault::Stop(b))
+            | (Fault::Stall(a), Fault::Stall(b))
             | (Fault::Clock(a, _), Fault::Clock(b, _)) => a == b,
-            (Fault::Crash(_) | Fault::Stop(_) | Fault::Clock(..), _)
-            | (_, Fault::Crash(_) | Fault::Stop(_) | Fault::Clock(..)) => false,
             _ => self.links().iter().any(|link| other.links().contains(link)),
         }
     }
@@ -49,8 +52,10 @@ impl Fault {
     /// Returns the links that the fault affects.
     fn links(&self) -> Vec<(NodeId, NodeId)> {
         match self {
-            Fault::Crash(_) | Fault::Stop(_) | Fault::Clock(..) => Vec::new(),
-            Fault::Partition(a, b) | Fault::PartitionOneWay(a, b) | Fault::Hold(a, b) => vec![(*a.min(b), *a.max(b))],
+            Fault::Crash(_) | Fault::Stop(_) | Fault::Stall(_) | Fault::Clock(..) => Vec::new(),
+            Fault::Partition(a, b) | Fault::PartitionOneWay(a, b) | Fault::Hold(a, b) | Fault::Slow(a, b) => {
+                vec![(*a.min(b), *a.max(b))]
+            }
             Fault::Isolate(node) => {
                 let others = (1..=NODES).map(NodeId).filter(|other| other != node);
                 others.map(|other| (*node.min(&other), *node.max(&other))).collect()
@@ -68,6 +73,8 @@ impl fmt::Display for Fault {
             Fault::Partition(a, b) => write!(f, "nodes {a} and {b} are partitioned"),
             Fault::PartitionOneWay(a, b) => write!(f, "messages from node {a} to node {b} are dropped"),
             Fault::Hold(a, b) => write!(f, "messages between nodes {a} and {b} are delayed"),
+            Fault::Slow(a, b) => write!(f, "the link between nodes {a} and {b} is slow"),
+            Fault::Stall(node) => write!(f, "the disk of node {node} is stalled"),
             Fault::Clock(node, ms) => write!(f, "the clock of node {node} is skewed by {ms} ms"),
         }
     }
@@ -180,13 +187,15 @@ pub fn draw(seed: u64) -> Vec<Planned> {
         }
         let one = NodeId(random.random_range(1..=NODES));
         let other = NodeId((one.0 + random.random_range(0..NODES - 1)) % NODES + 1);
-        let (fault, longest_ms) = match random.random_range(0..14) {
+        let (fault, longest_ms) = match random.random_range(0..16) {
             0..4 => (Fault::Crash(one), 3_000),
             10..12 => (Fault::Stop(one), 5_000),
             4..6 => (Fault::Isolate(one), 4_000),
             6 => (Fault::Partition(one, other), 4_000),
             7 => (Fault::PartitionOneWay(one, other), 3_000),
             8..10 => (Fault::Hold(one, other), 1_500),
+            12 => (Fault::Slow(one, other), 6_000),
+            13 => (Fault::Stall(one), 6_000),
             _ => (Fault::Clock(one, random.random_range(-20_000..20_000)), 6_000),
         };
         let until = at + Duration::from_millis(random.random_range(50..longest_ms));
@@ -211,8 +220,14 @@ mod tests {
             for Planned { from, until, fault } in &plan {
                 assert!(FAULTS_START <= *from && from < until && *until <= ALL_HEALED, "{seed}: {fault}");
                 let nodes = match fault {
-                    Fault::Crash(node) | Fault::Stop(node) | Fault::Isolate(node) | Fault::Clock(node, _) => vec![node],
-                    Fault::Partition(a, b) | Fault::PartitionOneWay(a, b) | Fault::Hold(a, b) => vec![a, b],
+                    Fault::Crash(node)
+                    | Fault::Stop(node)
+                    | Fault::Isolate(node)
+                    | Fault::Stall(node)
+                    | Fault::Clock(node, _) => vec![node],
+                    Fault::Partition(a, b) | Fault::PartitionOneWay(a, b) | Fault::Hold(a, b) | Fault::Slow(a, b) => {
+                        vec![a, b]
+                    }
                 };
                 assert!(nodes.iter().all(|node| (1..=NODES).contains(&node.0)), "{fault}");
                 assert!(nodes.len() < 2 || nodes[0] != nodes[1], "{fault}");

@@ -16,6 +16,7 @@ use crate::net::SimulatedNetwork;
 use crate::node::{Machine, NODES, name};
 use crate::plan::{self, FAULTS_END, Fault, Planned, Trigger, Victim};
 use crate::properties::{self, Property, Replica, Tick};
+use crate::scenario::Scenario;
 use crate::steps::{self, AppliedStep};
 use crate::trace::Trace;
 
@@ -23,6 +24,8 @@ use crate::trace::Trace;
 const MAX_DURATION: Duration = Duration::from_secs(300);
 /// Maximum message latency in the absence of faults.
 const MAX_LATENCY: Duration = Duration::from_millis(8);
+/// One-way latency of a slow link.
+const SLOW_LATENCY: Duration = Duration::from_millis(100);
 
 /// The result of a run.
 pub struct RunResult {
@@ -33,7 +36,7 @@ pub struct RunResult {
 }
 
 /// Runs a seed on this thread, with the nodes' files under `root`. Call at most once per process.
-pub fn run(seed: u64, root: &std::path::Path, trace: &Trace) -> RunResult {
+pub fn run(seed: u64, scenario: &Scenario, root: &std::path::Path, trace: &Trace) -> RunResult {
     machine::begin(seed);
     drover_seams::simulate(Arc::new(SimulatedNetwork { trace: trace.clone() }));
     let mut sim = Builder::new()
@@ -46,7 +49,8 @@ pub fn run(seed: u64, root: &std::path::Path, trace: &Trace) -> RunResult {
         .tcp_capacity(4_096)
         .enable_random_order()
         .build();
-    let machines: Vec<Arc<Machine>> = (1..=NODES).map(|node| Machine::new(NodeId(node), root)).collect();
+    let machines: Vec<Arc<Machine>> =
+        (1..=scenario.nodes()).map(|node| Machine::new(NodeId(node), scenario, root)).collect();
     for machine in &machines {
         let machine = Arc::clone(machine);
         sim.host(name(machine.node), move || {
@@ -55,19 +59,23 @@ pub fn run(seed: u64, root: &std::path::Path, trace: &Trace) -> RunResult {
         });
     }
     let history = History::new(trace.clone());
-    let shared = Shared { seed, history: history.clone(), active_clients: Arc::default() };
+    let shared = Shared { seed, scenario: scenario.clone(), history: history.clone(), active_clients: Arc::default() };
     for (name, work) in clients::all(&shared) {
         sim.client(name, async move { work.await.map_err(|error| format!("{error:#}").into()) });
     }
+    let (plan, triggers) = match scenario {
+        Scenario::Random => (plan::draw(seed), plan::draw_triggers(seed)),
+        Scenario::Liveness(episode) => (episode.plan(), Vec::new()),
+    };
     let mut world = World {
         sim,
         machines,
         trace: trace.clone(),
         history,
-        plan: plan::draw(seed),
-        triggers: plan::draw_triggers(seed),
+        plan,
+        triggers,
         active_faults: Vec::new(),
-        properties: properties::all(),
+        properties: properties::all(scenario),
         seen: BTreeMap::new(),
     };
     let verdict = world.run_to_end();
@@ -132,7 +140,7 @@ impl World<'_> {
             return;
         }
         self.trace.record(planned.fault);
-        self.begin(planned.fault);
+        self.begin(planned);
         self.active_faults.push(planned);
     }
 
@@ -167,14 +175,16 @@ impl World<'_> {
         }
     }
 
-    fn begin(&mut self, fault: Fault) {
-        match fault {
+    fn begin(&mut self, planned: Planned) {
+        match planned.fault {
             Fault::Crash(node) => self.sim.crash(name(node)),
             Fault::Stop(node) => self.machine(node).request_stop(),
             Fault::Isolate(node) => self.others(node).for_each(|other| self.sim.partition(name(node), name(other))),
             Fault::Partition(a, b) => self.sim.partition(name(a), name(b)),
             Fault::PartitionOneWay(from, to) => self.sim.partition_oneway(name(from), name(to)),
             Fault::Hold(a, b) => self.sim.hold(name(a), name(b)),
+            Fault::Slow(a, b) => self.sim.set_link_latency(name(a), name(b), SLOW_LATENCY),
+            Fault::Stall(node) => self.machine(node).stall_disk(planned.until),
             Fault::Clock(node, ms) => self.machine(node).clock.set_offset(ms),
         }
     }
@@ -186,6 +196,12 @@ impl World<'_> {
             Fault::Partition(a, b) => self.sim.repair(name(a), name(b)),
             Fault::PartitionOneWay(from, to) => self.sim.repair_oneway(name(from), name(to)),
             Fault::Hold(a, b) => self.sim.release(name(a), name(b)),
+            Fault::Slow(a, b) => {
+                self.sim.set_link_latency(name(a), name(b), Duration::ZERO);
+                self.sim.set_link_max_message_latency(name(a), name(b), MAX_LATENCY);
+            }
+            // The disk already knows when its stall ends.
+            Fault::Stall(_) => {}
             Fault::Clock(node, _) => self.machine(node).clock.set_offset(0),
         }
     }

@@ -3,6 +3,7 @@
 mod bank;
 mod changes;
 mod lists;
+mod liveness;
 mod numbers;
 mod verify;
 
@@ -17,8 +18,8 @@ use rand::{Rng, SeedableRng};
 
 use crate::history::{EventKind, History, Outcome};
 use crate::machine::now;
-use crate::node::{NODES, PORT};
-use crate::plan::ALL_HEALED;
+use crate::node::PORT;
+use crate::scenario::Scenario;
 
 /// How long clients keep running after the last fault ends.
 const RUN_AFTER_FAULTS: Duration = Duration::from_secs(3);
@@ -34,6 +35,8 @@ const SETTLE_WINDOW: Duration = Duration::from_secs(5);
 pub struct Shared {
     /// Seeds each client's random generator, together with the client's name.
     pub seed: u64,
+    /// What the run does.
+    pub scenario: Scenario,
     /// The history of client operations.
     pub history: History,
     /// Number of workload clients still running.
@@ -62,8 +65,25 @@ pub fn all(shared: &Shared) -> Vec<(String, futures::future::LocalBoxFuture<'sta
     clients.push(worker(shared, "auditor".to_owned(), Worker::count));
     clients.push(worker(shared, "appender0".to_owned(), Worker::append));
     clients.push(worker(shared, "appender1".to_owned(), Worker::append));
-    clients.push(worker(shared, "operator".to_owned(), Worker::replace_replicas));
-    clients.push(worker(shared, "mover".to_owned(), Worker::move_ranges));
+    match &shared.scenario {
+        Scenario::Random => {
+            clients.push(worker(shared, "operator".to_owned(), Worker::replace_replicas));
+            clients.push(worker(shared, "mover".to_owned(), Worker::move_ranges));
+        }
+        Scenario::Liveness(episode) => {
+            let own = episode.clone();
+            clients.push(worker(shared, "operator".to_owned(), async move |worker: &mut Worker| {
+                worker.set_up(&own).await
+            }));
+            for &node in episode.majority() {
+                for (group, prefix) in liveness::PREFIXES {
+                    let own = episode.clone();
+                    let sample = async move |worker: &mut Worker| worker.sample(&own, node, group, prefix).await;
+                    clients.push(worker(shared, format!("sampler{node}-{group}"), sample));
+                }
+            }
+        }
+    }
     shared.active_clients.store(clients.len(), Ordering::SeqCst);
     let verifier = shared.clone();
     clients.push((
@@ -99,7 +119,7 @@ fn outcome<T>(result: Result<T, Error>, ts: impl FnOnce(T) -> drover_client::Tim
 impl Worker {
     async fn start(shared: Shared, name: String) -> Result<Self> {
         let mixed = name.bytes().fold(shared.seed, |mixed, byte| mixed.wrapping_mul(31).wrapping_add(byte.into()));
-        let endpoints: Vec<String> = (1..=NODES).map(|node| format!("n{node}:{PORT}")).collect();
+        let endpoints: Vec<String> = (1..=shared.scenario.nodes()).map(|node| format!("n{node}:{PORT}")).collect();
         let client = loop {
             let builder = Client::builder().endpoints(endpoints.clone()).deadline(DEADLINE);
             match builder.settle_window(SETTLE_WINDOW).connect().await {
@@ -116,7 +136,7 @@ impl Worker {
     }
 
     fn should_continue(&self) -> bool {
-        now() < ALL_HEALED + RUN_AFTER_FAULTS
+        now() < self.shared.scenario.healed() + RUN_AFTER_FAULTS
     }
 
     async fn pause(&mut self, longest_ms: u64) {

@@ -1,4 +1,4 @@
-//! Properties that every run must satisfy, one per file.
+//! Properties that runs must satisfy, one per file.
 
 mod acknowledged;
 mod agreement;
@@ -7,6 +7,7 @@ mod composed;
 mod digests;
 mod leftovers;
 mod lists;
+mod liveness;
 mod one_owner;
 mod repeatable;
 mod routes_tile;
@@ -20,6 +21,7 @@ use drover_fsm::GroupState;
 use drover_keys::{GroupId, NodeId};
 
 use crate::history::Event;
+use crate::scenario::Scenario;
 
 pub use bank::TOTAL;
 
@@ -66,8 +68,8 @@ pub trait Property {
     }
 }
 
-/// Returns all properties.
-pub fn all() -> Vec<Box<dyn Property>> {
+/// Returns the properties of a scenario.
+pub fn all(scenario: &Scenario) -> Vec<Box<dyn Property>> {
     vec![
         Box::<acknowledged::Acknowledged>::default(),
         Box::<one_owner::OneOwner>::default(),
@@ -78,7 +80,10 @@ pub fn all() -> Vec<Box<dyn Property>> {
         Box::<lists::Lists>::default(),
         Box::<repeatable::Repeatable>::default(),
         Box::<agreement::Agreement>::default(),
-        Box::<leftovers::Leftovers>::default(),
+        match scenario {
+            Scenario::Random => Box::<leftovers::Leftovers>::default(),
+            Scenario::Liveness(episode) => Box::new(liveness::Liveness::new(episode)),
+        },
         Box::<digests::Digests>::default(),
     ]
 }
