@@ -24,6 +24,8 @@ const NETWORK_RECOVERY_MS: u64 = 5_000;
 const DISK_RECOVERY_MS: u64 = 10_000;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
+/// How long the workloads pause after a disk stalls.
+const IDLE_TIME: Duration = Duration::from_secs(4);
 /// The size of the Raft log's queue in runs with `stalled-disk`. It is small, so that a few writes fill it.
 pub const LOG_QUEUE_BYTES: u32 = 1 << 20;
 
@@ -80,15 +82,15 @@ impl Nemesis {
         self.inject(scenario, owner, &nodes)?;
         let (injected, stalls) = (Instant::now(), fault == Fault::StalledDisk);
         let recovery_ms = if stalls { DISK_RECOVERY_MS } else { NETWORK_RECOVERY_MS };
+        if stalls {
+            self.fill_log_queue(&keys[0].1).await;
+        }
         let mut samplers = JoinSet::new();
         for (node, client) in clients {
             for (group, key) in &keys {
                 let series = Series { node, group: *group, samples: Vec::new() };
                 samplers.spawn(sample(client.clone(), format!("{key}/{node}"), series, injected, recovery_ms));
             }
-        }
-        if stalls {
-            self.fill_log_queue(&keys[0].1).await;
         }
         let fault = format!("{scenario:?} on nodes {nodes:?}");
         let episode = Episode { fault, recovery_ms, series: samplers.join_all().await };
@@ -137,14 +139,18 @@ impl Nemesis {
     }
 
     /// Overfills the stalled leader's log queue through one group. Until then, the followers' disks commit its entries.
+    ///
+    /// The other groups stay idle for a while. A write would block their Raft tasks too, and so cause a failover even
+    /// if the node never noticed the stall.
     async fn fill_log_queue(&self, prefix: &str) {
+        let _paused = self.traffic.write().await;
         let mut puts = JoinSet::new();
         for n in 0..24 {
             let (client, key) = (self.client.clone(), format!("{prefix}/fill/{n}"));
             puts.spawn(async move { client.put(key, vec![0; LOG_QUEUE_BYTES as usize / 16]).await });
         }
         // The writes that do not fit are expected to time out.
-        puts.join_all().await;
+        tokio::join!(puts.join_all(), tokio::time::sleep(IDLE_TIME));
     }
 }
 

@@ -31,6 +31,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use tokio::sync::RwLock;
 use tokio_util::sync::CancellationToken;
 
 pub use crash::{phase, points};
@@ -153,6 +154,8 @@ pub struct Nemesis {
     pub hot: Arc<dyn Fn() -> Vec<String> + Send + Sync>,
     /// The crash points armed so far, and whether each was reached.
     pub tried: Arc<Mutex<BTreeMap<CrashPoint, bool>>>,
+    /// Locking this for writing pauses the workloads.
+    pub traffic: Arc<RwLock<()>>,
 }
 
 impl Nemesis {

@@ -277,6 +277,7 @@ async fn drive(
         filled.map_err(|error| anyhow!("{} could not be set up: {error}", kind.name()))?;
     }
     let (halt, healed) = (stop.child_token(), CancellationToken::new());
+    let traffic = Arc::default();
     let mut clients = JoinSet::new();
     let mut keys: Vec<(Kind, Arc<AtomicU64>)> = Vec::new();
     let processes = Arc::new(AtomicU64::new(test.clients * kinds.len() as u64));
@@ -295,6 +296,7 @@ async fn drive(
                 recorder: Arc::clone(recorder),
                 processes: Arc::clone(&processes),
                 keys: Arc::clone(&shared),
+                traffic: Arc::clone(&traffic),
                 pause: Duration::from_secs_f64((test.clients * kinds.len() as u64) as f64 / test.rate.max(1) as f64),
             };
             clients.spawn(worker.run(halt.clone()));
@@ -302,7 +304,12 @@ async fn drive(
     }
     let maps = Arc::new(Maps::default());
     let watcher = tokio::spawn(routes::watch(gateways.clone(), Arc::clone(&maps), healed.clone()));
-    let compared = tokio::spawn(compare_while_busy(client.clone(), halt.clone()));
+    let stop_comparing = halt.child_token();
+    if test.nemeses.contains(&Fault::StalledDisk) {
+        // A comparison appends an entry, which would block a stalled leader and so cause the failover under test.
+        stop_comparing.cancel();
+    }
+    let compared = tokio::spawn(compare_while_busy(client.clone(), stop_comparing));
     let mut nemeses = Vec::new();
     let hot = {
         let keys = keys.clone();
@@ -321,6 +328,7 @@ async fn drive(
             pace: Pace::default(),
             hot: Arc::clone(&hot),
             tried: Arc::default(),
+            traffic: Arc::clone(&traffic),
         };
         nemeses.push((*fault, nemesis));
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use tokio::sync::RwLock;
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::RANGES;
@@ -21,6 +22,8 @@ pub(super) struct Worker {
     /// The next unused process number.
     pub processes: Arc<AtomicU64>,
     pub keys: Arc<AtomicU64>,
+    /// Held for reading during each operation.
+    pub traffic: Arc<RwLock<()>>,
     /// Mean time from one operation to the next.
     pub pause: Duration,
 }
@@ -37,6 +40,7 @@ impl Worker {
             if halt.run_until_cancelled(tokio::time::sleep(wait)).await.is_none() {
                 return;
             }
+            let _running = self.traffic.read().await;
             let request = self.generator.next(self.keys.load(Ordering::Relaxed));
             self.keys.fetch_max(self.generator.keys(), Ordering::Relaxed);
             let who = ClientInfo { process: self.process, workload: self.kind.name(), node: self.node };

@@ -85,6 +85,15 @@ impl Episode {
         recovered..recovered + OBSERVATION
     }
 
+    /// Returns the period in which the workloads and samplers pause. A write to a full log queue blocks its group's
+    /// Raft task, which would cause a failover even if the node never noticed that its disk is stalled.
+    pub fn idle(&self) -> Range<Duration> {
+        match self.fault {
+            LivenessFault::StalledDisk => self.from - Duration::from_millis(500)..self.from + Duration::from_secs(4),
+            _ => self.from..self.from,
+        }
+    }
+
     /// Returns the nodes that belong to a connected, healthy majority.
     pub fn majority(&self) -> &[NodeId] {
         match self.fault {

@@ -32,9 +32,9 @@ impl Worker {
         Ok(())
     }
 
-    /// Writes and reads a key of `group` through `node`, from the start of the fault.
+    /// Writes and reads a key of `group` through `node` during the fault.
     pub(super) async fn sample(&mut self, episode: &Episode, node: NodeId, group: GroupId, prefix: &str) -> Result<()> {
-        tokio::time::sleep(episode.from.saturating_sub(now())).await;
+        tokio::time::sleep(episode.idle().end.saturating_sub(now())).await;
         let builder = Client::builder().endpoints([format!("{}:{PORT}", name(node))]).only_these_endpoints();
         let (client, key) = (builder.deadline(DEADLINE).connect().await?, format!("{prefix}-{node}"));
         while now() < episode.must_serve().end {

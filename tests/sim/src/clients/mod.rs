@@ -141,5 +141,10 @@ impl Worker {
 
     async fn pause(&mut self, longest_ms: u64) {
         tokio::time::sleep(Duration::from_millis(self.random.random_range(0..longest_ms))).await;
+        if let Scenario::Liveness(episode) = &self.shared.scenario
+            && episode.idle().contains(&now())
+        {
+            tokio::time::sleep(episode.idle().end - now()).await;
+        }
     }
 }
