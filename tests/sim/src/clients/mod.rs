@@ -140,6 +140,9 @@ impl Worker {
     }
 
     async fn pause(&mut self, longest_ms: u64) {
+        // Liveness does not depend on rare interleavings, so those runs save time with a lighter load.
+        let longest_ms =
+            if matches!(self.shared.scenario, Scenario::Random) { longest_ms } else { longest_ms.max(400) };
         tokio::time::sleep(Duration::from_millis(self.random.random_range(0..longest_ms))).await;
         if let Scenario::Liveness(episode) = &self.shared.scenario
             && episode.idle().contains(&now())

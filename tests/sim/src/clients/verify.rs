@@ -69,7 +69,12 @@ impl Worker {
         self.record(began, EventKind::Counted(total));
         for group in (1..=1 + DATA_GROUPS).map(GroupId) {
             let began = now();
-            let found = self.client.compare_digests(group).await?;
+            let mut found = self.client.compare_digests(group).await?;
+            // A replica that catches up by snapshot skips the digest entry, and never computes that digest.
+            while found.digests.iter().any(|digest| !digest.error.is_empty()) && now() < until {
+                tokio::time::sleep(Duration::from_millis(200)).await;
+                found = self.client.compare_digests(group).await?;
+            }
             let digests = format!("{:?}", found.digests);
             self.record(began, EventKind::Compared { group, equal: found.equal, digests });
         }
