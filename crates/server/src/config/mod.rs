@@ -8,7 +8,8 @@
 //!
 //! # Invariants
 //!
-//! - Unknown names in the file are errors, as are unknown variables with the prefix of a section.
+//! - Unknown names in the file are errors, as are unknown variables with the prefix of a section, except those that
+//!   Kubernetes injects.
 //! - Loading reports all problems together, each with its file position, variable or flag.
 //! - Errors do not cascade. Constraints apply only between valid settings, a misspelled setting is not also reported as
 //!   missing, and parsing of the file stops at the first TOML syntax error.
@@ -16,6 +17,7 @@
 
 mod bootstrap;
 mod error;
+mod kubernetes;
 mod read;
 pub mod render;
 mod rules;

@@ -8,6 +8,7 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::error::{Origin, Problem};
+use super::kubernetes::is_service_link;
 use super::table::{self, SECTIONS, Setting};
 use super::value::{Kind, SettingValue};
 
@@ -246,11 +247,13 @@ impl<'i> Reader<'i> {
             let origin = Origin::Variable(variable.clone());
             if let Some((_, path)) = names.iter().find(|(name, _)| name == variable) {
                 self.set_raw(path, origin, Raw::Text(text.clone()));
-            } else if SECTIONS.iter().any(|section| {
-                variable.strip_prefix("DROVER_").is_some_and(|rest| {
-                    rest.strip_prefix(&section.name.to_uppercase()).is_some_and(|rest| rest.starts_with('_'))
+            } else if !is_service_link(variable, text)
+                && SECTIONS.iter().any(|section| {
+                    variable.strip_prefix("DROVER_").is_some_and(|rest| {
+                        rest.strip_prefix(&section.name.to_uppercase()).is_some_and(|rest| rest.starts_with('_'))
+                    })
                 })
-            }) {
+            {
                 let near = nearest(variable, names.iter().map(|(name, _)| name.as_str()));
                 let suggested = names.iter().find(|(name, _)| Some(name.as_str()) == near);
                 self.suggested.extend(suggested.map(|(_, path)| (*path).to_owned()));

@@ -33,7 +33,8 @@ const PAGE_HEAD: &str = "\
   `--bootstrap-groups '[{id = 1, replicas = [1, 2, 3]}]'`.
 
 If the configuration is invalid, the node lists every problem with its file position, variable or flag, and exits.
-Unknown names are errors, including variables with a section prefix such as `DROVER_RAFT_HEARTBEAT`.
+Unknown names are errors, including variables with a section prefix such as `DROVER_RAFT_HEARTBEAT`. The variables
+that Kubernetes injects for a Service, such as `DROVER_CLUSTER_SERVICE_HOST`, are ignored.
 ";
 
 /// The example file.

@@ -1,6 +1,7 @@
 //! Constraints between settings. A violation names the setting to change and the values involved. A constraint is
 //! skipped if any of its settings is invalid.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use super::read::Reader;
@@ -23,10 +24,19 @@ fn migration(config: &Config, reader: &mut Reader<'_>) {
 
 fn addresses(config: &Config, reader: &mut Reader<'_>) {
     let (grpc, admin) = (config.node.grpc_listen, config.node.admin_listen);
-    if grpc.port() != 0 && grpc.port() == admin.port() && (grpc.ip() == admin.ip() || grpc.ip().is_unspecified()) {
+    if grpc.port() != 0
+        && grpc.port() == admin.port()
+        && (covers(grpc.ip(), admin.ip()) || covers(admin.ip(), grpc.ip()))
+    {
         let message = format!("{admin} is taken by node.grpc_listen ({grpc}); use another port");
         reader.refuse_constraint("node.admin_listen", &["node.grpc_listen"], message);
     }
+}
+
+/// Whether a listener on `bound` also takes its port on `other`. The IPv6 wildcard includes IPv4.
+fn covers(bound: IpAddr, other: IpAddr) -> bool {
+    let (bound, other) = (bound.to_canonical(), other.to_canonical());
+    bound == other || (bound.is_unspecified() && (bound.is_ipv6() || other.is_ipv4()))
 }
 
 fn elections(config: &Config, reader: &mut Reader<'_>) {

@@ -551,3 +551,43 @@ fn message_size_follows_the_limits_up_to_the_wire_maximum() {
         assert!(config.message_bytes() >= 2 * limits.batch_bytes, "{flags:?}");
     }
 }
+
+#[test]
+fn variables_of_kubernetes_services_are_ignored_but_misspelled_settings_are_not() {
+    let example = render::example();
+    let plain = parse(&example, &[], &[]).unwrap();
+    let injected = [
+        ("SERVICE_HOST", "10.0.0.11"),
+        ("SERVICE_PORT", "7400"),
+        ("SERVICE_PORT_GRPC_PORT", "7400"),
+        ("PORT", "tcp://10.0.0.11:7400"),
+        ("PORT_7400_TCP", "tcp://10.0.0.11:7400"),
+        ("PORT_7400_TCP_PROTO", "tcp"),
+        ("PORT_7400_UDP_PORT", "7400"),
+        ("PORT_7400_SCTP_ADDR", "10.0.0.11"),
+    ];
+    for service in ["DROVER", "DROVER_CLUSTER", "DROVER_NODE", "DROVER_SERVER_EU_1"] {
+        for (suffix, value) in injected {
+            assert_eq!(parse(&example, &[(&format!("{service}_{suffix}"), value)], &[]).as_ref(), Ok(&plain));
+        }
+    }
+    for name in ["DROVER_NODE_PORT", "DROVER_NODE_GRPC_PORT", "DROVER_CLUSTER_HOST", "DROVER_CLUSTER_IDD"] {
+        let error = parse(&example, &[(name, "7400")], &[]).unwrap_err().to_string();
+        assert!(error.contains(&format!("there is no variable {name}")), "{error}");
+    }
+}
+
+#[test]
+fn a_wildcard_on_either_side_takes_the_port() {
+    for (one, other, conflict) in [
+        ("0.0.0.0:9", "127.0.0.1:9", true),
+        ("[::]:9", "127.0.0.1:9", true),
+        ("0.0.0.0:9", "[::1]:9", false),
+        ("127.0.0.2:9", "127.0.0.1:9", false),
+    ] {
+        for (grpc, admin) in [(one, other), (other, one)] {
+            let config = parse(&render::example(), &[], &[("node.grpc_listen", grpc), ("node.admin_listen", admin)]);
+            assert_eq!(config.is_err(), conflict, "{grpc} and {admin}");
+        }
+    }
+}
