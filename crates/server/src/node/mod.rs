@@ -226,6 +226,7 @@ async fn run_node(
         topology: Arc::clone(&caches.topology),
         disk: watch.subscribe(),
         disk_reserve_bytes: config.disk.reserve_bytes.0,
+        raftlog_max_bytes: config.storage.raftlog_max_bytes.0,
         front: Arc::clone(&front),
         clock: Arc::clone(&clock),
     };

@@ -44,6 +44,8 @@ pub struct NodeView {
     pub disk: watch::Receiver<DiskState>,
     /// Bytes that must stay free.
     pub disk_reserve_bytes: u64,
+    /// The size to which the Raft log may grow.
+    pub raftlog_max_bytes: u64,
     /// The entry point for client requests.
     pub front: Arc<Front>,
     /// The node's hybrid logical clock.
@@ -64,6 +66,7 @@ impl NodeView {
             disk_free_bytes: disk.free_bytes,
             disk_full: disk.full,
             disk_reserve_bytes: self.disk_reserve_bytes,
+            raftlog_max_bytes: self.raftlog_max_bytes,
             draining: self.front.is_draining(),
             replicas: self.directory.replicas().into_iter().map(|(id, replica)| replica_status(id, &replica)).collect(),
             error: String::new(),

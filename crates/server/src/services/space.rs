@@ -8,9 +8,8 @@ use drover_keys::{GroupId, NodeId};
 use drover_kv::{Error, Reason};
 use drover_wire::proto::v1::{NodeRoom, NodeStatus};
 
-/// The most that a copy is assumed to occupy in the Raft log, in addition to the store: the default of
-/// `storage.raftlog_max_bytes`.
-const MAX_LOG_BYTES: u64 = 1 << 30;
+/// The default of `storage.raftlog_max_bytes`, assumed for nodes of release 0.2, which do not report theirs.
+const DEFAULT_LOG_BYTES: u64 = 1 << 30;
 
 /// Extracts the disk space from a node's status.
 pub fn space_of(status: &NodeStatus) -> NodeRoom {
@@ -20,6 +19,7 @@ pub fn space_of(status: &NodeStatus) -> NodeRoom {
         reserve_bytes: status.disk_reserve_bytes,
         error: status.error.clone(),
         pending_bytes: 0,
+        raftlog_max_bytes: status.raftlog_max_bytes,
     }
 }
 
@@ -38,20 +38,26 @@ pub fn set_pending(spaces: &mut [NodeRoom], moves: &[(Arc<[NodeId]>, u64)]) {
 /// # Errors
 /// [`Reason::FailedPrecondition`], definite. The message names the node with the least space.
 pub(super) fn check_space(target: GroupId, copy: RangeSize, spaces: &[NodeRoom]) -> Result<(), Error> {
-    let in_log = copy.rows.min(MAX_LOG_BYTES);
+    let in_log = |space: &NodeRoom| match space.raftlog_max_bytes {
+        0 => copy.rows.min(DEFAULT_LOG_BYTES),
+        limit => copy.rows.min(limit),
+    };
     let above = |space: &NodeRoom| {
-        i128::from(space.free_bytes) - i128::from(space.reserve_bytes) - i128::from(space.pending_bytes)
+        i128::from(space.free_bytes)
+            - i128::from(space.reserve_bytes)
+            - i128::from(space.pending_bytes)
+            - i128::from(in_log(space))
     };
     let known = spaces.iter().filter(|space| space.error.is_empty());
     match known.min_by_key(|space| above(space)) {
-        Some(space) if above(space) < i128::from(copy.files) + i128::from(in_log) => {
+        Some(space) if above(space) < i128::from(copy.files) => {
             let message = format!(
                 "node {} holds a replica of group {target} and has no space for a copy of about {} plus {} in the Raft \
                  log: {} are free, {} are reserved, and running moves need {}; nothing was changed. Free space there, \
                  or move the range to another group",
                 space.node_id,
                 ByteSize(copy.files),
-                ByteSize(in_log),
+                ByteSize(in_log(space)),
                 ByteSize(space.free_bytes),
                 ByteSize(space.reserve_bytes),
                 ByteSize(space.pending_bytes),
@@ -134,10 +140,18 @@ mod tests {
 
     #[test]
     fn a_copy_needs_raft_log_space_up_to_the_log_limit() {
-        for (rows, free_bytes) in
-            [(0, 100), (300, 400), (MAX_LOG_BYTES, 100 + MAX_LOG_BYTES), (u64::MAX, 100 + MAX_LOG_BYTES)]
-        {
-            let fits = |free_bytes| check_space(GroupId(7), RangeSize { files: 100, rows }, &[space(1, free_bytes, 0)]);
+        for (raftlog_max_bytes, rows, in_log) in [
+            (500, 0, 0),
+            (500, 300, 300),
+            (500, 900, 500),
+            (8 << 30, u64::MAX, 8 << 30),
+            (0, u64::MAX, DEFAULT_LOG_BYTES),
+        ] {
+            let fits = |disk_free_bytes| {
+                let status = NodeStatus { disk_free_bytes, raftlog_max_bytes, ..NodeStatus::default() };
+                check_space(GroupId(7), RangeSize { files: 100, rows }, &[space_of(&status)])
+            };
+            let free_bytes = 100 + in_log;
             assert!(fits(free_bytes).is_ok() && fits(free_bytes - 1).is_err(), "{rows}");
         }
     }

@@ -49,6 +49,7 @@ fn node() -> NodeStatus {
         error: "e".into(),
         last_timestamp: 600,
         disk_reserve_bytes: 0,
+        raftlog_max_bytes: 0,
     }
 }
 
@@ -63,6 +64,8 @@ fn status() -> Vec<Case> {
         case("NodeStatus/candidate", with(Role::Candidate)),
         case("NodeStatus/learner", with(Role::Learner)),
         case("NodeStatus/stopped", with(Role::Stopped)),
+        case("NodeStatus/log", NodeStatus { raftlog_max_bytes: 300, ..NodeStatus::default() }),
+        case("NodeRoom/log", NodeRoom { raftlog_max_bytes: 300, ..NodeRoom::default() }),
         case("NodeStatus/reserve", NodeStatus { disk_reserve_bytes: 300, ..NodeStatus::default() }),
         case("TransferLeaderRequest/all", TransferLeaderRequest { group_id: 2, to_node: 3, timeout_ms: 300 }),
         case("TransferLeaderResponse/all", TransferLeaderResponse { leader: 3, term: 4 }),

@@ -53,7 +53,14 @@ fn progress() -> SplitJobProgress {
 }
 
 fn plan() -> MovePlan {
-    let room = NodeRoom { node_id: 1, free_bytes: 300, reserve_bytes: 200, error: "e".to_owned(), pending_bytes: 400 };
+    let room = NodeRoom {
+        node_id: 1,
+        free_bytes: 300,
+        reserve_bytes: 200,
+        error: "e".to_owned(),
+        pending_bytes: 400,
+        raftlog_max_bytes: 0,
+    };
     MovePlan {
         refusal: Some(MoveRefusal { reason: "R".to_owned(), message: "no".to_owned() }),
         start: "a".into(),
