@@ -355,6 +355,7 @@ impl Group {
 
     async fn write_now(&self, mut op: WriteOp, deadline: Instant) -> Result<Outcome, Error> {
         let leadership = self.leadership()?;
+        self.check_horizon(&op, deadline).await?;
         self.throttle_write(&leadership, &op.kind, deadline).await;
         if matches!(op.kind, WriteKind::DeleteRange { .. }) {
             // The batch boundary is computed from applied state, which must be current.
@@ -374,10 +375,16 @@ impl Group {
             op.kind = WriteKind::DeleteRange { interval: bounded.interval, resume };
         }
         let known = self.known_leader();
-        self.proposer.write(op, deadline).await.map_err(|error| match error.leader_hint {
+        let compared = matches!(op.kind, WriteKind::CompareAndSet { .. }).then(|| op.kind.record_key().clone());
+        let is_recorded = op.idempotency.is_some();
+        let outcome = self.proposer.write(op, deadline).await.map_err(|error| match error.leader_hint {
             None if error.reason == Reason::NotLeader => error.leader_hint(known.filter(|leader| *leader != self.node)),
             _ => error,
-        })
+        })?;
+        match compared {
+            Some(key) => self.with_compared_value(outcome, &key, is_recorded),
+            None => Ok(outcome),
+        }
     }
 
     /// Rejects a write that apply would currently refuse (a fenced range or a locked key) or that would occupy apply

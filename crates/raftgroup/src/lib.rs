@@ -26,8 +26,10 @@
 mod arrival;
 mod catalog;
 mod chunk_order;
+mod compared;
 mod duties;
 mod group;
+mod horizon;
 mod leadership;
 mod membership;
 mod moving;

@@ -5,6 +5,9 @@ use drover_fsm::{DeleteBounds, ValidationLimits};
 use drover_guards::{self as guards, Guard};
 use drover_kv::Limits;
 
+/// Bulk reads may wait for the disk, so a small machine runs more of them than it has cores.
+const MIN_BULK_READS: usize = 8;
+
 /// Settings of a Raft group.
 #[derive(Debug, Clone)]
 pub struct GroupOptions {
@@ -62,6 +65,11 @@ pub struct GroupOptions {
     pub purge_batch_entries: u64,
     /// How long versions that were overwritten stay readable.
     pub retention: Duration,
+    /// How far ahead the `not_after` of a new idempotency record may be. `None`: no limit.
+    pub not_after_horizon: Option<Duration>,
+    /// Limits the scans and large batch gets that read the store at once, across all replicas that share it. Each takes
+    /// a thread and builds a response whose size is not yet known.
+    pub bulk_reads: Arc<tokio::sync::Semaphore>,
     /// How often the safe point and the record horizon move.
     pub housekeeping_interval: Duration,
     /// How long a leader holds a request for a range whose copy is complete here and waits to be activated.
@@ -110,6 +118,10 @@ impl Default for GroupOptions {
             log_keep_bytes: 512 << 20,
             purge_batch_entries: 256,
             retention: Duration::from_secs(600),
+            not_after_horizon: None,
+            bulk_reads: Arc::new(tokio::sync::Semaphore::new(
+                std::thread::available_parallelism().map_or(1, usize::from).max(MIN_BULK_READS),
+            )),
             housekeeping_interval: Duration::from_secs(10),
             hold_arriving: Duration::from_millis(500),
             max_held_requests: 10_000,

@@ -18,6 +18,7 @@ use drover_kv::{Error, ReadOp, ReadReply, ReadSet, Reason, Versioned};
 use drover_seams::blocking;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use tokio::sync::SemaphorePermit;
 
 use crate::arrival;
 use crate::group::Group;
@@ -39,7 +40,7 @@ pub(crate) fn read_store<T>(keys: usize, intervals: usize, read: impl FnOnce() -
 }
 
 /// The keys that a read covers.
-enum Scope<'a> {
+pub(crate) enum Scope<'a> {
     Key(&'a Bytes),
     Keys(&'a [Bytes]),
     Interval(&'a Interval),
@@ -85,12 +86,15 @@ impl Group {
             }
             ReadOp::BatchGet { keys, read_ts } => {
                 self.admit_read(&Scope::Keys(&keys), Some(read_ts), deadline).await?;
+                let _turn =
+                    if keys.len() > MAX_INLINE_KEYS { Some(self.bulk_read_turn(deadline).await?) } else { None };
                 let limits = &self.options.limits;
                 let versions = read_store(keys.len(), 0, || self.fsm.batch_get(&keys, read_ts, observed, limits));
                 Ok(ReadReply::BatchGet { versions: versions.map_err(|error| self.read_error(error))? })
             }
             ReadOp::Scan(request) => {
                 self.admit_read(&Scope::Interval(&request.interval), Some(request.read_ts), deadline).await?;
+                let _turn = self.bulk_read_turn(deadline).await?;
                 let page = blocking::here(|| self.fsm.scan(&request, observed));
                 Ok(ReadReply::Scan(page.map_err(|error| self.read_error(error))?))
             }
@@ -149,6 +153,16 @@ impl Group {
         Ok(ReadReply::Get { version, read_ts: Some(at) })
     }
 
+    async fn bulk_read_turn(&self, deadline: Instant) -> Result<SemaphorePermit<'_>, Error> {
+        let turn = tokio::time::timeout_at(deadline.into(), self.options.bulk_reads.acquire()).await;
+        turn.ok().and_then(Result::ok).ok_or_else(|| {
+            Error::definite(
+                Reason::Overloaded,
+                "too many scans and batch gets are running; nothing happened, try again later",
+            )
+        })
+    }
+
     fn snapshot_get(
         &self,
         key: &Bytes,
@@ -180,7 +194,12 @@ impl Group {
 
     /// Admits a read: proves leadership and waits for the writes that were pending on arrival and may be visible at
     /// `at` (`None`: latest). If it had to wait, it proves leadership again and returns true.
-    async fn admit_read(&self, scope: &Scope<'_>, at: Option<Timestamp>, deadline: Instant) -> Result<bool, Error> {
+    pub(crate) async fn admit_read(
+        &self,
+        scope: &Scope<'_>,
+        at: Option<Timestamp>,
+        deadline: Instant,
+    ) -> Result<bool, Error> {
         let leadership = self.leadership()?;
         self.prove_leadership(&leadership, deadline).await?;
         reached(Place::ReadProven).await;

@@ -20,6 +20,10 @@ use crate::gate::idempotency::{Attempt, Verdict};
 use crate::gate::{composed, conditions, floor, idempotency, owner};
 use crate::state::{GroupState, OwnedInterval};
 
+/// The result of a failed comparison omits a larger value, which the leader then reads from the store. Otherwise one
+/// small entry could make every replica hold hundreds of large values.
+const MAX_COMPARED_BYTES: usize = 4 << 10;
+
 /// The reason an operation ends without an effect.
 pub(super) enum Stop {
     /// The proposer receives this result.
@@ -169,8 +173,11 @@ impl Point<'_> {
         floor::check(self.state, self.owned, newest.as_ref().map(|(at, _)| *at), self.commit_ts)?;
         conditions::unlocked(self.lock(batch, shard, &logical)?)?;
         // The floor gate passed, so a read at the commit timestamp sees the newest version.
-        let current = conditions::live(newest, self.commit_ts);
+        let mut current = conditions::live(newest, self.commit_ts);
         if !conditions::holds(expect, current.as_ref()) && guards::on(Guard::CompareGate) {
+            if let Some(large) = current.as_mut().filter(|found| found.value.len() > MAX_COMPARED_BYTES) {
+                large.value = Bytes::new();
+            }
             let read = guards::on(Guard::FailedCompareIsRead);
             return Ok((Outcome::CompareFailed { current }, self.delta(false, read)));
         }

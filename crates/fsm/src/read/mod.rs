@@ -2,6 +2,7 @@
 
 mod maintenance;
 mod moving;
+mod outcome;
 mod page;
 mod point;
 mod scan;

@@ -306,6 +306,9 @@ group = 3
         "batch_bytes" => batch_bytes: ByteSize, default "16MiB", range 1..=MAX_PAYLOAD;
         /// Maximum idempotency key size.
         "idempotency_key_bytes" => idempotency_key_bytes: ByteSize, default "64", range 16..=KIB;
+        /// How far ahead the `not_after` of a new idempotency key may be; unlimited if unset. Keys that already have a
+        /// record can still be retried and settled. The Rust client needs its deadline plus two minutes by default.
+        "not_after_horizon_ms" => not_after_horizon: Option<Duration>, range SECOND..=3650 * DAY;
         /// Maximum rows per scan page.
         "scan_rows" => scan_rows: u64, default "10000", range 1..=10_000_000;
         /// Maximum concurrent requests per node. Further requests fail with `OVERLOADED`.

@@ -211,6 +211,7 @@ fn group_options(config: &Config, promised_ms: u64) -> GroupOptions {
         purge_batch_entries: raft.purge_batch_entries,
         learner_max_lag: raft.learner_max_lag_entries,
         retention: config.storage.gc_retention,
+        not_after_horizon: config.limits.not_after_horizon,
         validation: ValidationLimits {
             max_rows: config.txn.max_validated_rows,
             max_keys: config.txn.max_validated_keys,
