@@ -2,7 +2,10 @@
 
 use bytes::Bytes;
 use drover_hlc::Timestamp;
-use drover_kv::{Entry, Outcome, Versioned};
+use drover_kv::{Entry, Error, Outcome, Versioned};
+
+/// Asks whether a read may keep a partial response of this many bytes while it waits for other groups.
+pub type Hold<'a> = &'a (dyn Fn(usize) -> Result<(), Error> + Sync);
 
 /// The response to a client request, whether it arrived as a unary call or a session message.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -23,4 +26,32 @@ pub enum Answer {
     Settled(Outcome),
     /// A transaction's commit timestamp.
     Committed(Timestamp),
+}
+
+impl Answer {
+    /// The approximate memory that the response's rows occupy, in bytes.
+    pub fn memory_bytes(&self) -> usize {
+        match self {
+            Answer::Get { version, .. }
+            | Answer::Written(Outcome::CompareFailed { current: version })
+            | Answer::Settled(Outcome::CompareFailed { current: version }) => {
+                versions_bytes(std::slice::from_ref(version))
+            }
+            Answer::BatchGet { versions, .. } => versions_bytes(versions),
+            Answer::Scan { entries, .. } => entries_bytes(entries),
+            Answer::Written(_)
+            | Answer::Settled(_)
+            | Answer::RangeDeleted { .. }
+            | Answer::LatestCommitTs(_)
+            | Answer::Committed(_) => 0,
+        }
+    }
+}
+
+pub(crate) fn versions_bytes(versions: &[Option<Versioned>]) -> usize {
+    size_of_val(versions) + versions.iter().flatten().map(|version| version.value.len()).sum::<usize>()
+}
+
+pub(crate) fn entries_bytes(entries: &[Entry]) -> usize {
+    size_of_val(entries) + entries.iter().map(|entry| entry.key.len() + entry.version.value.len()).sum::<usize>()
 }

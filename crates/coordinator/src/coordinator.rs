@@ -17,7 +17,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::answer::Answer;
+use crate::answer::{Answer, Hold};
 use crate::cursor::Cursor;
 use crate::dispatch::Dispatcher;
 use crate::options::CoordinatorOptions;
@@ -157,6 +157,19 @@ impl Coordinator {
     /// # Errors
     /// Each error states whether the request may have taken effect; see [`Reason`].
     pub fn handle(self: &Arc<Self>, request: Request, deadline: Instant) -> BoxFuture<'_, Result<Answer, Error>> {
+        self.handle_within(request, deadline, &|_| Ok(()))
+    }
+
+    /// Like [`Coordinator::handle`], but calls `hold` while a scan or batch get collects its response.
+    ///
+    /// # Errors
+    /// As [`Coordinator::handle`], or the error of `hold`.
+    pub fn handle_within<'a>(
+        self: &'a Arc<Self>,
+        request: Request,
+        deadline: Instant,
+        hold: Hold<'a>,
+    ) -> BoxFuture<'a, Result<Answer, Error>> {
         async move {
             match request {
                 Request::Get { key, options } => {
@@ -170,14 +183,14 @@ impl Coordinator {
                 }
                 Request::BatchGet { keys, options } => {
                     let read_ts = self.snapshot(options.read_ts, deadline).await?;
-                    let versions = self.batch_get(keys, read_ts, deadline).await?;
+                    let versions = self.batch_get(keys, read_ts, deadline, hold).await?;
                     Ok(Answer::BatchGet { versions, read_ts })
                 }
                 Request::Write { kind, options } => {
                     let idempotency = self.idempotency(options.idempotency)?;
                     self.write(kind, idempotency, deadline).await.map(Answer::Written)
                 }
-                Request::Scan(scan) => self.scan(scan, deadline).await,
+                Request::Scan(scan) => self.scan(scan, deadline, hold).await,
                 Request::DeleteRange { interval, cursor, options } => {
                     let idempotency = self.idempotency(options.idempotency)?;
                     self.delete_range(&interval, cursor, idempotency, deadline).await

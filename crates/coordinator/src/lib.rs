@@ -46,7 +46,7 @@ mod scan;
 pub mod txn;
 mod writes;
 
-pub use answer::Answer;
+pub use answer::{Answer, Hold};
 pub use coordinator::Coordinator;
 pub use directory::{GroupDirectory, Replica};
 pub use dispatch::{Attempts, CallError, Dispatcher};

@@ -13,7 +13,7 @@ pub struct CoordinatorOptions {
     pub limits: Limits,
     /// Maximum rows in a scan page. The client may request fewer.
     pub scan_rows: u64,
-    /// Maximum bytes in a scan page. The client may request fewer.
+    /// Maximum encoded size of a scan page with several rows. The default is the message limit of stock gRPC clients.
     pub scan_bytes: u64,
     /// Maximum TTL of a value, in milliseconds.
     pub max_ttl_ms: u64,

@@ -9,7 +9,10 @@ use drover_hlc::Timestamp;
 use drover_keys::GroupId;
 use drover_kv::{Error, ReadOp, ReadReply, Versioned};
 use drover_wire::{GroupOp, GroupReply};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 
+use crate::answer::Hold;
 use crate::coordinator::{Coordinator, unexpected_response};
 use crate::dispatch::{Attempts, CallError};
 use crate::retry::Repeat;
@@ -63,6 +66,7 @@ impl Coordinator {
         keys: Vec<Bytes>,
         read_ts: Timestamp,
         deadline: Instant,
+        hold: Hold<'_>,
     ) -> Result<Vec<Option<Versioned>>, Error> {
         self.limits().check_read_keys(&keys)?;
         let (mut versions, mut bytes) = (vec![None; keys.len()], 0);
@@ -89,11 +93,13 @@ impl Coordinator {
                 }
             });
             let (mut misrouted, mut blocked) = (None, None);
-            for (group, indexes, tried, answer) in futures::future::join_all(calls).await {
+            let mut calls: FuturesUnordered<_> = calls.collect();
+            while let Some((group, indexes, tried, answer)) = calls.next().await {
                 match answer {
                     Ok(GroupReply::Read(ReadReply::BatchGet { versions: found })) if found.len() == indexes.len() => {
                         bytes += found.iter().flatten().map(|version| version.value.len()).sum::<usize>();
                         self.limits().check_response(bytes)?;
+                        hold(bytes + size_of_val(&versions[..]))?;
                         for (index, version) in indexes.into_iter().zip(found) {
                             versions[index] = version;
                         }

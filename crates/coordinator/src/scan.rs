@@ -9,16 +9,21 @@ use drover_keys::{End, Interval};
 use drover_kv::{Entry, Error, ReadOp, ReadReply, Reason, ScanCursor, ScanLimits, ScanPage, ScanRequest};
 use drover_wire::{GroupOp, GroupReply, ScanPageRequest};
 
-use crate::answer::Answer;
+use crate::answer::{Answer, Hold, entries_bytes};
 use crate::coordinator::{Coordinator, unexpected_response};
 use crate::cursor::{Cursor, request_hash};
 use crate::dispatch::{Attempts, CallError};
 use crate::retry::Repeat;
 use crate::routing::Backoff;
 
+/// Upper bound on the tags, lengths and timestamps of an encoded row.
+const ROW_OVERHEAD_BYTES: u64 = 48;
+/// Upper bound on the rest of an encoded page, except for the key in its cursor.
+const PAGE_OVERHEAD_BYTES: u64 = 256;
+
 impl Coordinator {
     /// Reads one page of a scan, visiting groups in key order until the page is full.
-    pub(crate) async fn scan(&self, scan: ScanPageRequest, deadline: Instant) -> Result<Answer, Error> {
+    pub(crate) async fn scan(&self, scan: ScanPageRequest, deadline: Instant, hold: Hold<'_>) -> Result<Answer, Error> {
         self.limits().check_interval(&scan.interval)?;
         let hash = request_hash(&scan.interval, &[scan.reverse, scan.keys_only, scan.count_only]);
         let cursor = scan.cursor.as_ref().map(|token| Cursor::decode(token, hash)).transpose()?;
@@ -36,7 +41,9 @@ impl Coordinator {
             _ => self.snapshot(read_ts, deadline).await?,
         };
         let start = cursor.map(|cursor| cursor.next);
-        let page = self.collect(&scan, start, read_ts, deadline).await?;
+        let mut page = self.collect(&scan, start, read_ts, deadline, hold).await?;
+        let for_rows = self.options().scan_bytes.saturating_sub(PAGE_OVERHEAD_BYTES + self.limits().key_bytes as u64);
+        truncate(&mut page, for_rows, scan.reverse);
         let cursor = page.cursor.map(|next| Cursor { request: hash, read_ts, next: next.0 }.encode());
         Ok(Answer::Scan { entries: page.entries, count: page.count, cursor, read_ts })
     }
@@ -48,6 +55,7 @@ impl Coordinator {
         start: Option<Bytes>,
         read_ts: Timestamp,
         deadline: Instant,
+        hold: Hold<'_>,
     ) -> Result<ScanPage, Error> {
         let mut page = ScanPage::default();
         let mut left = ScanLimits {
@@ -61,6 +69,7 @@ impl Coordinator {
         let begun = Instant::now();
         let page_deadline = begun + deadline.saturating_duration_since(begun) / 2;
         while let Some(interval) = rest.clone() {
+            hold(entries_bytes(&page.entries))?;
             let (group, version, part) = {
                 let routes = self.routes().current();
                 let route = if scan.reverse {
@@ -123,6 +132,21 @@ impl Coordinator {
             }
         }
         Ok(page)
+    }
+}
+
+/// Ends a page before the row whose encoding would exceed `encoded_bytes`. Always keeps the first row.
+fn truncate(page: &mut ScanPage, encoded_bytes: u64, reverse: bool) {
+    let mut total = 0;
+    let fitting = page.entries.iter().take_while(|entry| {
+        total += size(entry) + ROW_OVERHEAD_BYTES;
+        total <= encoded_bytes
+    });
+    let rows = fitting.count().max(1);
+    if let Some(next) = page.entries.get(rows) {
+        page.cursor = Some(ScanCursor::before(next.key.clone(), reverse));
+        page.entries.truncate(rows);
+        page.count = rows as u64;
     }
 }
 
