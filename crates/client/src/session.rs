@@ -37,7 +37,7 @@ pub(crate) enum NoResponse {
     NotSent(Arc<str>),
     /// The call was sent, then the stream ended.
     Lost(Arc<str>),
-    /// The call's message exceeded the server's size limit.
+    /// The server did not read the call's message, because it was too large or the server is overloaded.
     Refused(Box<Error>),
     /// Connecting took too long. The call was not sent and never will be.
     Unconnected,
@@ -132,6 +132,15 @@ impl State {
         self.close(why);
     }
 
+    /// Fails all waiting calls with `error`. The server responded to every call that it read.
+    fn fail_unread(&mut self, error: &Error) {
+        for waiting in self.waiting.drain() {
+            // The caller may have stopped waiting.
+            let _ = waiting.reply.send(Err(NoResponse::Refused(Box::new(error.clone()))));
+        }
+        self.close(error.message.as_str().into());
+    }
+
     /// Fails all waiting calls as unsent, because the server read none of them.
     fn fail_unsent(&mut self, why: Arc<str>) {
         for waiting in self.waiting.drain() {
@@ -164,6 +173,8 @@ enum End {
     Lost(Arc<str>),
     /// A message was too large for the server.
     Refused(Error),
+    /// The server had no capacity for the connection or a message.
+    Overloaded(Error),
     /// The server belongs to another cluster and read nothing.
     WrongCluster(Arc<str>),
 }
@@ -179,6 +190,7 @@ impl From<&tonic::Status> for End {
         let error = status_to_error(status);
         match error.reason {
             Reason::BatchTooLarge if !error.is_unknown() => End::Refused(error),
+            Reason::Overloaded if !error.is_unknown() => End::Overloaded(error),
             Reason::WrongCluster if !error.is_unknown() => End::WrongCluster(error.message.into()),
             _ => End::Lost(describe(status).into()),
         }
@@ -201,6 +213,7 @@ impl Shared {
         match end {
             End::Lost(why) => self.state.lock().close(why),
             End::Refused(error) => self.state.lock().fail_oversized(error),
+            End::Overloaded(error) => self.state.lock().fail_unread(&error),
             End::WrongCluster(why) => self.state.lock().fail_unsent(why),
         }
     }

@@ -20,12 +20,15 @@
 //! Command line parsing belongs to the `drover` binary.
 
 pub mod admin;
+mod budget;
 pub mod config;
+mod connections;
 pub mod datadir;
 pub mod disk;
 pub mod durable;
 #[doc(hidden)]
 pub mod fuzzing;
+mod grpc;
 pub mod lifecycle;
 pub mod listen;
 pub mod metrics;

@@ -146,10 +146,13 @@ impl Inbound {
         match Arc::clone(&self.calls).try_acquire_owned() {
             Ok(permit) => {
                 let (service, limit) = (Arc::clone(&self.service), self.max_message_bytes);
-                self.spawn(id, permit, async move {
+                let outbox = self.outbox.clone();
+                tokio::spawn(async move {
                     let changes = may_change(&request);
-                    let response = service.group_call(request).await;
-                    LinkBody::GroupResponse(enforce_size_limit(response, changes, limit))
+                    let (response, held) = service.held_group_call(request).await;
+                    let body = LinkBody::GroupResponse(enforce_size_limit(response, changes, limit));
+                    let _ = outbox.send_holding(v1::LinkMessage { id, body: Some(body) }, held).await;
+                    drop(permit);
                 });
             }
             Err(_) => self.respond(id, LinkBody::GroupResponse(encode_group_response(Err(overloaded())))).await,

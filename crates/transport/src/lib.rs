@@ -71,6 +71,6 @@ pub use network::{GroupNetwork, GroupNetworkFactory};
 pub use options::{LeaseTerms, PeerOptions, Tuning};
 pub use pool::PeerPool;
 pub use rate::RateLimit;
-pub use server::{InternalServer, server_builder};
-pub use service::{NodeService, RaftEndpoint, Snapshot};
+pub use server::{InternalServer, MAX_PENDING_RESETS, server_builder};
+pub use service::{Held, NodeService, RaftEndpoint, Snapshot};
 pub use stats::{PeerStats, PeerStatsSnapshot};

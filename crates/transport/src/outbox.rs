@@ -13,6 +13,7 @@ use prost::Message;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use crate::options::Tuning;
+use crate::service::Held;
 use crate::stats::PeerStats;
 
 /// The link is gone; the message was not sent.
@@ -24,6 +25,7 @@ struct Queued {
     bytes: usize,
     /// The message's share of the queue's capacity, released when the message is dequeued.
     _permit: OwnedSemaphorePermit,
+    _held: Option<Held>,
 }
 
 /// The sending end. Clones share the queue.
@@ -43,8 +45,12 @@ pub(crate) struct Slot {
 impl Slot {
     /// Queues the message, which should not exceed the reserved size.
     pub(crate) fn send(self, message: v1::LinkMessage) {
+        self.send_holding(message, None);
+    }
+
+    fn send_holding(self, message: v1::LinkMessage, held: Option<Held>) {
         let bytes = message.encoded_len();
-        self.queue.send(Queued { message, bytes, _permit: self.capacity });
+        self.queue.send(Queued { message, bytes, _permit: self.capacity, _held: held });
     }
 }
 
@@ -76,11 +82,16 @@ impl Outbox {
     /// # Errors
     /// If the link is gone.
     pub(crate) async fn send(&self, message: v1::LinkMessage) -> Result<(), Closed> {
+        self.send_holding(message, None).await
+    }
+
+    /// Like [`Outbox::send`], and keeps `held` until the message leaves the queue.
+    pub(crate) async fn send_holding(&self, message: v1::LinkMessage, held: Option<Held>) -> Result<(), Closed> {
         let slot = match self.try_reserve(message.encoded_len()) {
             Some(slot) => slot,
             None => self.clone().reserve(message.encoded_len()).await?,
         };
-        slot.send(message);
+        slot.send_holding(message, held);
         Ok(())
     }
 }

@@ -41,7 +41,7 @@ const MAX_REFUSED_NODES: usize = 256;
 /// Maximum number of requests per connection that may be cancelled before this node accepts them. By default the HTTP/2
 /// server treats twenty as an attack and closes the connection, failing every other request on it. Here many requests
 /// share a connection, and all of them may time out while a node is stalled.
-const MAX_PENDING_RESETS: usize = 4096;
+pub const MAX_PENDING_RESETS: usize = 4096;
 
 /// A gRPC server with the windows, pings and socket options that connections between nodes need.
 pub fn server_builder(tuning: &Tuning) -> tonic::transport::Server {

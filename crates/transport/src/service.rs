@@ -19,6 +19,9 @@ use crate::EndpointError;
 /// A snapshot stored as a directory of files.
 pub type Snapshot = SnapshotOf<TypeConfig, SnapshotDir>;
 
+/// A guard that is dropped when its message leaves the send queue.
+pub type Held = Box<dyn Send + Sync>;
+
 /// The node's handlers for requests from its peers.
 #[tonic::async_trait]
 pub trait NodeService: Send + Sync + 'static {
@@ -28,6 +31,11 @@ pub trait NodeService: Send + Sync + 'static {
 
     /// Serves an operation that was forwarded to this node.
     async fn group_call(&self, request: v1::GroupRequest) -> v1::GroupResponse;
+
+    /// Like [`NodeService::group_call`], for a node that accounts for the memory of queued responses.
+    async fn held_group_call(&self, request: v1::GroupRequest) -> (v1::GroupResponse, Option<Held>) {
+        (self.group_call(request).await, None)
+    }
 
     /// Returns the first of `count` consecutive timestamps if this node is the oracle. Otherwise, with `pass_on`,
     /// forwards the request to the oracle.

@@ -14,7 +14,9 @@ mod readiness;
 
 use std::future::Future;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Router;
 use axum::extract::State;
@@ -22,12 +24,21 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::get;
 use drover_seams::blocking;
-use tokio::net::TcpListener;
+use hyper::server::conn::http1;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
+use tokio::net::{TcpListener, TcpStream};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 pub use readiness::{Check, Readiness, ReadinessReport, ReadinessSlot};
 
-use crate::listen::{ListenError, listen};
+use crate::connections::{ConnectionLimits, Connections, Slot};
+use crate::listen::{ListenError, accept, listen};
 use crate::metrics::Metrics;
+
+/// A connection that sends no request for this long is closed.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The HTTP server, bound to the admin port.
 #[derive(Debug)]
@@ -69,13 +80,49 @@ impl AdminServer {
         metrics: Arc<Metrics>,
         stop: impl Future<Output = ()> + Send + 'static,
     ) -> std::io::Result<()> {
+        let connections = Connections::new(0, ConnectionLimits::of_process().admin, metrics.admission.port("admin"));
         let router = Router::new()
             .route("/healthz", get(|| async { "alive\n" }))
             .route("/readyz", get(ready))
             .route("/readyz/traffic", get(ready_for_traffic))
             .route("/metrics", get(render))
             .with_state(Shared { readiness, metrics });
-        axum::serve(self.listener, router).with_graceful_shutdown(stop).await
+        let (tasks, stopping) = (TaskTracker::new(), CancellationToken::new());
+        let accepting = async {
+            loop {
+                let stream = accept(&self.listener).await;
+                if let Some(slot) = connections.admit().await {
+                    tasks.spawn(serve_connection(stream, slot, router.clone(), stopping.clone()));
+                }
+            }
+        };
+        tokio::select! {
+            () = accepting => {}
+            () = stop => {}
+        }
+        drop(self.listener);
+        stopping.cancel();
+        tasks.close();
+        tasks.wait().await;
+        Ok(())
+    }
+}
+
+/// Serves one connection. It never keeps its slot, so that a probe always gets in.
+async fn serve_connection(stream: TcpStream, slot: Slot, router: Router, stopping: CancellationToken) {
+    let mut builder = http1::Builder::new();
+    builder.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT);
+    let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), TowerToHyperService::new(router)));
+    let ended = tokio::select! {
+        ended = &mut connection => ended,
+        () = slot.replaced() => Ok(()),
+        () = stopping.cancelled() => {
+            connection.as_mut().graceful_shutdown();
+            connection.await
+        }
+    };
+    if let Err(error) = ended {
+        tracing::debug!(%error, "an admin connection failed");
     }
 }
 

@@ -313,6 +313,9 @@ group = 3
         "scan_rows" => scan_rows: u64, default "10000", range 1..=10_000_000;
         /// Maximum concurrent requests per node. Further requests fail with `OVERLOADED`.
         "max_requests" => max_requests: u64, default "4096", range 1..=1_000_000;
+        /// Memory per node for requests and responses, including forwarded ones. A quarter of it is for client
+        /// requests. Further responses wait, and further requests fail with `OVERLOADED`.
+        "inflight_bytes" => inflight_bytes: ByteSize, default "384MiB", range 4 * MIB..=u64::MAX / 2;
         /// Maximum writes parked per node during cutovers; they count toward `max_requests`. Further writes to those
         /// ranges fail with `UNAVAILABLE`.
         "max_parked_requests" => max_parked_requests: u64, default "2048", range 0..=1_000_000;
@@ -393,7 +396,15 @@ group = 3
     server: Server {
         /// Time that a stopping node has to transfer leadership and finish its requests.
         "drain_timeout_ms" => drain_timeout: Duration, default "15s", range 0..=60 * MINUTE;
-        /// Interval between pings on an idle connection.
+        /// Maximum client connections; calls on further ones fail with `OVERLOADED`. Peers are exempt. The node lowers
+        /// it so that all connections take at most half of the open file limit.
+        "max_connections" => max_connections: u64, default "10000", range 1..=1_000_000;
+        /// Time that a new gRPC connection has to start HTTP/2.
+        "handshake_timeout_ms" => handshake_timeout: Duration, default "10s", range 100..=60 * MINUTE;
+        /// Time that a client has to transfer each 256KiB while `limits.inflight_bytes` is exhausted. A slower sender
+        /// is refused, and a slower reader is disconnected.
+        "slow_client_timeout_ms" => slow_client_timeout: Duration, default "3s", range 100..=60 * MINUTE;
+        /// Interval between pings on an idle connection between nodes. Clients are not pinged.
         "http2_keepalive_interval_ms" => http2_keepalive_interval: Duration, default "1s", range 100..=60 * MINUTE;
         /// Time to wait for a ping response before closing the connection.
         "http2_keepalive_timeout_ms" => http2_keepalive_timeout: Duration, default "2s", range 100..=60 * MINUTE;

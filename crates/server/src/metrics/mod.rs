@@ -9,6 +9,7 @@
 //! Names start with `drover_` and end in their unit. Labels have low cardinality (`group`, `peer`, `method`, `reason`)
 //! and never hold keys.
 
+mod admission;
 mod jobs;
 mod parking;
 mod process;
@@ -23,6 +24,7 @@ use prometheus::{
     TextEncoder,
 };
 
+pub(crate) use admission::PortMetrics;
 pub use jobs::JobMetrics;
 pub use parking::ParkingMetrics;
 pub use replica::{ReplicaMetrics, ReplicaSample};
@@ -54,6 +56,7 @@ pub struct Metrics {
     pub links: LinkMetrics,
     /// The node's hybrid logical clock.
     pub clock: ClockMetrics,
+    pub(crate) admission: admission::AdmissionMetrics,
     process: process::ProcessMetrics,
 }
 
@@ -167,6 +170,7 @@ impl Metrics {
             disk: DiskMetrics::register(&families),
             links: LinkMetrics::register(&families),
             clock: ClockMetrics::register(&families),
+            admission: admission::AdmissionMetrics::register(&families),
             process: process::ProcessMetrics::register(&families),
             registry,
         }

@@ -26,10 +26,11 @@ use drover_wire::{CatalogPart, decode_route, decode_route_delta, decode_topology
 use futures::FutureExt;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 
 use super::topology::TopologyCache;
 use crate::config::Config;
+use crate::grpc::{connect_to_peer, peer_endpoint};
 
 /// Timeout for one attempt to create or read the catalog.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -157,7 +158,7 @@ async fn is_behind(routes: &RouteCache, lag_timeout: Duration) {
 pub async fn exists_elsewhere(addresses: &[String], cluster: ClusterId) -> bool {
     let probes = addresses.iter().map(|address| async move {
         let known = async {
-            let mut client = ClusterClient::new(net::connect_to(address).await.ok()?);
+            let mut client = ClusterClient::new(connect_to_peer(address).await.ok()?);
             let request = v1::WatchTopologyRequest { cluster_id: cluster.to_string(), ..Default::default() };
             client.watch_topology(request).await.ok()?.into_inner().message().await.ok()?
         };
@@ -169,7 +170,7 @@ pub async fn exists_elsewhere(addresses: &[String], cluster: ClusterId) -> bool 
 type FollowError = Box<dyn std::error::Error + Send + Sync>;
 
 async fn follow_node(address: &str, caches: &CatalogCaches) -> Result<(), FollowError> {
-    let endpoint = Endpoint::from_shared(format!("http://{address}"))?
+    let endpoint = peer_endpoint(address)?
         .connect_timeout(Duration::from_secs(2))
         .http2_keep_alive_interval(Duration::from_secs(2))
         .keep_alive_timeout(Duration::from_secs(2))

@@ -9,6 +9,7 @@ mod catalog;
 mod clock;
 mod endpoint;
 mod environment;
+mod forwarded;
 mod full_disk;
 mod identities;
 mod leftovers;
@@ -38,6 +39,7 @@ use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 
 use crate::admin::{AdminServer, ReadinessReport, ReadinessSlot};
+use crate::budget::Budget;
 use crate::config::Config;
 use crate::datadir::{DataDir, DataDirError};
 use crate::disk::DiskWatch;
@@ -192,8 +194,9 @@ async fn run_node(
     let (cluster, replica_is_current) = (config.cluster.id, Arc::default());
     let caches = CatalogCaches { cluster, routes: Arc::clone(&routes), topology, replica_is_current };
     let clock = NodeClock::new(millis(config.oracle.max_clock_step), Arc::clone(&wall));
+    let budget = Budget::new(usize::try_from(config.limits.inflight_bytes.0).unwrap_or(usize::MAX));
     let service = PeerService::new(
-        config.node.id,
+        Arc::clone(&budget),
         Arc::clone(&peers),
         Arc::clone(&directory),
         Arc::clone(&routes),
@@ -253,8 +256,15 @@ async fn run_node(
     );
     let configured = config.bootstrap.nodes.iter().map(|node| (node.id, node.grpc.as_str().to_owned()));
     let nodes = Nodes::new(config.cluster.id, view, configured);
-    let (server, health) =
-        serve::start(&config, grpc, Arc::clone(&nodes), Arc::clone(&service), Arc::clone(&peers), stop.clone())?;
+    let (server, health) = serve::start(
+        &config,
+        grpc,
+        Arc::clone(&nodes),
+        Arc::clone(&service),
+        Arc::clone(&peers),
+        budget,
+        stop.clone(),
+    )?;
 
     let parts = ReplicaParts {
         data: Arc::clone(&data),
@@ -365,7 +375,7 @@ fn coordinator_options(config: &Config) -> CoordinatorOptions {
 
 /// Completes on a fatal error: the server exited, the log failed, or the cluster rejected this node.
 async fn fail(
-    server: tokio::task::JoinHandle<Result<(), tonic::transport::Error>>,
+    server: tokio::task::JoinHandle<()>,
     log: Arc<NodeLog>,
     announced: tokio::task::JoinHandle<Option<drover_kv::Error>>,
     mut replaced: tokio::sync::watch::Receiver<Option<drover_kv::Error>>,
@@ -394,8 +404,7 @@ async fn fail(
     };
     tokio::select! {
         ended = server => match ended {
-            Ok(Ok(())) => NodeError::Failed("the gRPC server exited unexpectedly".to_owned()),
-            Ok(Err(error)) => NodeError::Grpc(error),
+            Ok(()) => NodeError::Failed("the gRPC server exited unexpectedly".to_owned()),
             Err(error) => NodeError::Failed(format!("the gRPC server task failed: {error}")),
         },
         error = log_failed => error,

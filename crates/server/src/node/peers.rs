@@ -13,7 +13,7 @@ use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, GroupId, NodeId, ReplicaId};
 use drover_kv::{Error, Reason, WriteKind};
 use drover_oracle::{Oracle, OracleNetwork};
-use drover_transport::{NodeService, PeerPool, RaftEndpoint, Sent};
+use drover_transport::{Held, NodeService, PeerPool, RaftEndpoint, Sent};
 use drover_wire::proto::v1;
 use drover_wire::{GroupOp, decode_group_request, encode_group_response, encode_route_delta};
 use futures::future::BoxFuture;
@@ -23,7 +23,8 @@ use parking_lot::RwLock;
 use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 
-use super::NodeClock;
+use super::{NodeClock, forwarded};
+use crate::budget::Budget;
 use crate::disk::{DiskState, SpaceUse};
 use crate::services::disk_full;
 
@@ -48,6 +49,7 @@ pub struct PeerService {
     disk: watch::Receiver<DiskState>,
     snapshots: PathBuf,
     clock: Arc<NodeClock>,
+    budget: Arc<Budget>,
     /// Peer requests in flight.
     calls: TaskTracker,
 }
@@ -55,7 +57,7 @@ pub struct PeerService {
 impl PeerService {
     /// Creates a service without replicas. Incoming snapshots are staged in the directory `snapshots`.
     pub fn new(
-        node: NodeId,
+        budget: Arc<Budget>,
         peers: Arc<PeerPool>,
         directory: Arc<GroupDirectory>,
         routes: Arc<RouteCache>,
@@ -64,8 +66,8 @@ impl PeerService {
         clock: Arc<NodeClock>,
     ) -> Arc<Self> {
         let (endpoints, oracle) = (RwLock::default(), RwLock::default());
-        let calls = TaskTracker::new();
-        Arc::new(Self { node, peers, directory, routes, endpoints, oracle, disk, snapshots, clock, calls })
+        let (node, calls) = (peers.options().node_id, TaskTracker::new());
+        Arc::new(Self { node, peers, directory, routes, endpoints, oracle, disk, snapshots, clock, budget, calls })
     }
 
     /// Completes when no peer request is in flight. After leadership has been transferred, new requests fail
@@ -153,6 +155,13 @@ impl NodeService for PeerService {
         let mut response = encode_group_response(result);
         response.newer_routes = newer_routes.iter().map(|delta| encode_route_delta(delta)).collect();
         response
+    }
+
+    async fn held_group_call(&self, request: v1::GroupRequest) -> (v1::GroupResponse, Option<Held>) {
+        match forwarded::serve(self, &self.budget, request).await {
+            Ok((response, charge)) => (response, Some(Box::new(charge) as Held)),
+            Err(error) => (encode_group_response(Err(error)), None),
+        }
     }
 
     fn room_for_snapshot(&self, bytes: u64) -> Result<(), Error> {

@@ -9,7 +9,6 @@ use drover_catalog::{CHANGES_REPLICAS, CatalogCommandKind, Heartbeat, MOVES_RANG
 use drover_coordinator::Coordinator;
 use drover_keys::{ClusterId, NodeId, StoreId};
 use drover_kv::{Error, Reason};
-use drover_seams::net;
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::cluster_client::ClusterClient;
 use drover_wire::status_to_error;
@@ -18,6 +17,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::admin::Readiness;
+use crate::grpc::connect_to_peer;
 
 /// This build's capabilities. Some commands require a capability on every node.
 pub const CAPABILITIES: &[&str] = &["catalog", "split", CHANGES_REPLICAS, MOVES_RANGES];
@@ -89,7 +89,7 @@ impl Announcement {
                 cluster_id: self.cluster.to_string(),
             };
             let call = async {
-                let mut client = ClusterClient::new(net::connect_to(seed).await.ok()?);
+                let mut client = ClusterClient::new(connect_to_peer(seed).await.ok()?);
                 Some(client.register_node(request).await.map(drop).map_err(|status| status_to_error(&status)))
             };
             match tokio::time::timeout(SEED_TIMEOUT, call).await {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use drover_coordinator::{GroupDirectory, Replica};
 use drover_keys::{GroupId, NodeId};
 use drover_raftlog::NodeLog;
-use drover_transport::{InternalServer, PeerPool, server_builder};
+use drover_transport::{InternalServer, PeerPool};
 use drover_wire::proto;
 use drover_wire::proto::v1::cluster_server::ClusterServer;
 use drover_wire::proto::v1::compat_server::CompatServer;
@@ -17,22 +17,20 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
-use tonic::service::InterceptorLayer;
-use tonic::transport::server::TcpIncoming;
+use tonic::service::Routes;
 use tonic_health::server::HealthReporter;
-use tower::util::MapResponseLayer;
 
 use super::peers::PeerService;
 use super::status::sample;
 use super::strays::Strays;
 use super::{NodeClock, NodeError};
+use crate::budget::Budget;
 use crate::config::Config;
 use crate::disk::DiskState;
+use crate::grpc::GrpcServer;
 use crate::listen::Incoming;
 use crate::metrics::{Metrics, follow_total};
-use crate::services::{
-    ClusterService, CompatService, DistributionService, KvService, Nodes, TxnService, require_cluster, unread,
-};
+use crate::services::{ClusterService, CompatService, DistributionService, KvService, Nodes, TxnService};
 
 /// Spawns the gRPC server, which runs until `stop`.
 ///
@@ -44,8 +42,9 @@ pub fn start(
     nodes: Arc<Nodes>,
     peer_service: Arc<PeerService>,
     peers: Arc<PeerPool>,
+    budget: Arc<Budget>,
     stop: CancellationToken,
-) -> Result<(JoinHandle<Result<(), tonic::transport::Error>>, HealthReporter), NodeError> {
+) -> Result<(JoinHandle<()>, HealthReporter), NodeError> {
     let front = Arc::clone(&nodes.view().front);
     let view_front = Arc::clone(&front);
     let txn_front = Arc::clone(&front);
@@ -53,7 +52,7 @@ pub fn start(
     let kv = KvServer::new(KvService::new(Arc::clone(&front)))
         .max_decoding_message_size(message_bytes)
         .max_encoding_message_size(usize::MAX);
-    let cluster = ClusterService::new(config.cluster.id, Arc::clone(&nodes), front, Arc::clone(&peers));
+    let cluster = ClusterService::new(config.cluster.id, Arc::clone(&nodes), Arc::clone(&front), Arc::clone(&peers));
     let cluster = ClusterServer::new(cluster).max_decoding_message_size(message_bytes);
     let distribution =
         DistributionService::new(config.cluster.id, Arc::clone(&view_front), nodes, config.job_options());
@@ -66,20 +65,13 @@ pub fn start(
         tonic_reflection::server::Builder::configure()
             .register_encoded_file_descriptor_set(proto::DESCRIPTORS)
             .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
+            .register_encoded_file_descriptor_set(tonic_types::pb::FILE_DESCRIPTOR_SET)
     };
     let build_error = |error| NodeError::Failed(format!("the reflection service cannot be built: {error}"));
     // Older clients support only v1alpha reflection.
     let (reflection, reflection_alpha) =
         (described().build_v1().map_err(build_error)?, described().build_v1alpha().map_err(build_error)?);
-    let streams = u32::try_from(config.server.http2_max_streams).unwrap_or(u32::MAX);
-    let window = u32::try_from(config.server.http2_connection_window_bytes.0).unwrap_or(u32::MAX);
-    let tuning = &peers.options().tuning;
-    let router = server_builder(tuning)
-        .layer(InterceptorLayer::new(require_cluster(config.cluster.id)))
-        .layer(MapResponseLayer::new(unread::rewrite_response))
-        .max_concurrent_streams(Some(streams))
-        .initial_connection_window_size(window.max(tuning.stream_window_bytes.saturating_mul(4)))
-        .add_service(kv)
+    let routes = Routes::new(kv)
         .add_service(cluster)
         .add_service(distribution)
         .add_service(compat)
@@ -88,15 +80,10 @@ pub fn start(
         .add_service(health_service)
         .add_service(reflection)
         .add_service(reflection_alpha);
-    let stop = stop.cancelled_owned();
-    let server = match incoming {
-        Incoming::Tcp(listener) => {
-            let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
-            tokio::spawn(router.serve_with_incoming_shutdown(incoming, stop))
-        }
-        Incoming::Simulated(incoming) => tokio::spawn(router.serve_with_incoming_shutdown(incoming, stop)),
-    };
-    Ok((server, health))
+    let observed = Arc::clone(&budget);
+    front.metrics().on_scrape(move |metrics| metrics.admission.observe(&observed));
+    let server = GrpcServer::new(config, &peers.options().tuning, routes, front, budget);
+    Ok((tokio::spawn(server.serve(incoming, stop)), health))
 }
 
 /// Registers samplers that copy each component's statistics into the metrics before a scrape.

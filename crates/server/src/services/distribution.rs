@@ -211,15 +211,14 @@ pub(super) fn check_cluster(cluster: ClusterId, requested: &str) -> Result<(), E
 pub fn require_cluster(
     cluster: ClusterId,
 ) -> impl Fn(tonic::Request<()>) -> Result<tonic::Request<()>, Status> + Clone {
-    let id: Arc<str> = cluster.to_string().into();
-    move |request| match request.metadata().get(drover_wire::CLUSTER_HEADER) {
-        Some(expected) if expected.as_encoded_bytes() != id.as_bytes() => {
-            let expected = String::from_utf8_lossy(expected.as_encoded_bytes());
-            check_cluster(cluster, &expected).map_err(|error| error_to_status(&error))?;
-            Ok(request)
-        }
-        Some(_) | None => Ok(request),
-    }
+    move |request| check_cluster_header(cluster, request.metadata()).map(|()| request)
+}
+
+/// Refuses a request whose metadata names another cluster.
+pub(crate) fn check_cluster_header(cluster: ClusterId, metadata: &tonic::metadata::MetadataMap) -> Result<(), Status> {
+    let Some(expected) = metadata.get(drover_wire::CLUSTER_HEADER) else { return Ok(()) };
+    check_cluster(cluster, &String::from_utf8_lossy(expected.as_encoded_bytes()))
+        .map_err(|error| error_to_status(&error))
 }
 
 /// The caller's name for the audit log.

@@ -6,13 +6,15 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drover_catalog::{CatalogCommandKind, CatalogReply, RequestId};
-use drover_coordinator::{Answer, Coordinator};
+use drover_coordinator::{Answer, Coordinator, Hold};
 use drover_keys::NodeId;
 use drover_kv::{Error, Reason, Update};
 use drover_wire::{Request, WireError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
+use super::CallMemory;
+use crate::budget::Charge;
 use crate::disk::{DiskState, SpaceUse};
 use crate::metrics::Metrics;
 
@@ -52,6 +54,14 @@ impl Front {
         &self.parts.coordinator
     }
 
+    pub(crate) fn metrics(&self) -> &Metrics {
+        &self.parts.metrics
+    }
+
+    pub(super) fn max_requests(&self) -> usize {
+        self.parts.max_requests
+    }
+
     /// Refuses new requests and waits for the admitted ones to finish.
     pub async fn drain(&self) {
         self.draining.store(true, Ordering::SeqCst);
@@ -84,42 +94,71 @@ impl Front {
         request: Result<Request, WireError>,
         transport_deadline: Option<Duration>,
     ) -> Result<Answer, Error> {
-        let arrived = Instant::now();
+        self.run_within(request, transport_deadline, None).await.map(|(answer, _)| answer)
+    }
+
+    /// Runs a unary call, within the memory that the node's gRPC server attached to it.
+    pub(super) async fn run_unary<M>(&self, request: tonic::Request<M>) -> Result<Answer, Error>
+    where
+        Request: TryFrom<M, Error = WireError>,
+    {
+        let (metadata, mut extensions, message) = request.into_parts();
+        let memory = extensions.remove::<Arc<CallMemory>>();
+        let (answer, charge) =
+            self.run_within(Request::try_from(message), grpc_timeout(&metadata), memory.as_ref()).await?;
+        if let Some(memory) = memory {
+            memory.set_response(charge);
+        }
+        Ok(answer)
+    }
+
+    /// Like [`Front::run`], and returns the charge of a response that can be large. Requests have no `memory` if another
+    /// server than the node's received them.
+    pub(super) async fn run_within(
+        &self,
+        request: Result<Request, WireError>,
+        transport_deadline: Option<Duration>,
+        memory: Option<&Arc<CallMemory>>,
+    ) -> Result<(Answer, Option<Charge>), Error> {
         let request = request?;
         let timer = self.parts.metrics.requests.start(method(&request));
-        let result = match self.admit(&request) {
-            Ok(permit) => {
-                let mut allowed = self.allowed(request.timeout_ms().unwrap_or(0), transport_deadline);
-                if matches!(request, Request::Commit(_)) {
-                    // Bound how long the commit can hold locks.
-                    allowed = allowed.min(self.parts.max_commit);
-                }
-                let deadline = arrived + allowed;
-                match request {
-                    // A commit runs to completion, and keeps its permit, even if the client disconnects.
-                    Request::Commit(_) => {
-                        let coordinator = Arc::clone(&self.parts.coordinator);
-                        let committing = tokio::spawn(async move {
-                            let result = coordinator.handle(request, deadline).await;
-                            drop(permit);
-                            result
-                        });
-                        committing.await.unwrap_or_else(|error| {
-                            let message = format!("the commit task failed: {error}; check the transaction's status");
-                            Err(Error::unknown(Reason::Internal, message))
-                        })
-                    }
-                    request => {
-                        let result = self.parts.coordinator.handle(request, deadline).await;
-                        drop(permit);
-                        result
-                    }
-                }
-            }
-            Err(error) => Err(error),
+        let mut allowed = self.allowed(request.timeout_ms().unwrap_or(0), transport_deadline);
+        if matches!(request, Request::Commit(_)) {
+            // Bound how long the commit can hold locks.
+            allowed = allowed.min(self.parts.max_commit);
+        }
+        let deadline = Instant::now() + allowed;
+        let result = match memory {
+            Some(memory) => memory.run(self, request, deadline).await,
+            None => self.attempt(request, deadline, &|_| Ok(()), ()).await.map(|answer| (answer, None)),
         };
         timer.finish(result.as_ref().map(|_| ()).map_err(|error| error.reason));
         result
+    }
+
+    /// Admits a request and runs it once. Keeps `charges` until it has ended.
+    pub(super) async fn attempt(
+        &self,
+        request: Request,
+        deadline: Instant,
+        hold: Hold<'_>,
+        charges: impl Send + 'static,
+    ) -> Result<Answer, Error> {
+        let permit = self.admit(&request)?;
+        if !matches!(request, Request::Commit(_)) {
+            return self.parts.coordinator.handle_within(request, deadline, hold).await;
+        }
+        // A commit runs to completion, and keeps its permit, even if the client disconnects.
+        let coordinator = Arc::clone(&self.parts.coordinator);
+        let committing = tokio::spawn(async move {
+            let result = coordinator.handle(request, deadline).await;
+            drop((permit, charges));
+            result
+        });
+        committing.await.unwrap_or_else(|error| {
+            let message = format!("the commit task failed: {error}; check the transaction's status");
+            Err(Error::unknown(Reason::Internal, message))
+        })
     }
 
     fn admit(&self, request: &Request) -> Result<OwnedSemaphorePermit, Error> {

@@ -5,9 +5,10 @@ use drover_kv::{Error, Reason};
 use drover_wire::proto::v1::{self, kv_server::Kv};
 use drover_wire::{Request, WireError, error_to_status};
 use futures::stream::BoxStream;
+use futures::{StreamExt, TryStreamExt};
 use tonic::{Response, Status, Streaming};
 
-use super::front::{Front, grpc_timeout};
+use super::front::Front;
 use super::session;
 
 /// `drover.v1.Kv`.
@@ -29,8 +30,7 @@ impl KvService {
     where
         Request: TryFrom<M, Error = WireError>,
     {
-        let timeout = grpc_timeout(request.metadata());
-        let result = self.front.run(Request::try_from(request.into_inner()), timeout).await;
+        let result = self.front.run_unary(request).await;
         result.and_then(answer).map(Response::new).map_err(|error| error_to_status(&error))
     }
 }
@@ -170,6 +170,7 @@ impl Kv for KvService {
         &self,
         request: tonic::Request<Streaming<v1::SessionRequest>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
-        Ok(Response::new(session::serve(Arc::clone(&self.front), request.into_inner())))
+        let requests = request.into_inner().map_ok(|request| (request, None)).boxed();
+        Ok(Response::new(session::serve(Arc::clone(&self.front), requests).map_ok(|(response, _)| response).boxed()))
     }
 }

@@ -10,17 +10,21 @@ mod job_list;
 mod jobs;
 mod kv;
 mod membership;
+mod memory;
 mod nodes;
-mod session;
+pub(crate) mod session;
 mod space;
 mod txn;
 pub mod unread;
 
 pub use cluster::ClusterService;
 pub use compat::CompatService;
+pub(crate) use distribution::check_cluster_header;
 pub use distribution::{DistributionService, require_cluster};
+pub(crate) use front::grpc_timeout;
 pub use front::{Front, FrontParts, disk_full};
 pub use kv::KvService;
+pub(crate) use memory::CallMemory;
 pub use nodes::Nodes;
 pub use txn::TxnService;
 

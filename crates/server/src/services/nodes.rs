@@ -8,8 +8,9 @@ use drover_wire::proto::v1;
 use drover_wire::proto::v1::cluster_client::ClusterClient;
 use parking_lot::Mutex;
 use tonic::Response;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 
+use crate::grpc::peer_endpoint;
 use crate::node::NodeView;
 
 /// Timeout for a status request to another node.
@@ -66,7 +67,7 @@ impl Nodes {
         if let Some(client) = clients.get(address) {
             return Ok(client.clone());
         }
-        let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|error| error.to_string())?;
+        let endpoint = peer_endpoint(address).map_err(|error| error.to_string())?;
         let endpoint = endpoint.connect_timeout(STATUS_TIMEOUT);
         let endpoint = endpoint.http2_keep_alive_interval(KEEP_ALIVE).keep_alive_timeout(KEEP_ALIVE);
         let client = ClusterClient::new(net::connect_lazy(endpoint));

@@ -1,8 +1,9 @@
 //! Sessions multiplex calls over one stream. Responses return in any order, batched into as few messages as possible.
 //! Message size is bounded, because a client that cannot decode a message loses the stream and every call on it.
 //!
-//! A client may send calls faster than it reads responses, so the response queue is bounded in bytes too. While it is
-//! full the session accepts no calls, and HTTP/2 flow control eventually blocks the client.
+//! A client may send calls faster than it reads responses. Responses count against the connection's memory, and the
+//! number of unanswered calls is bounded. At that bound the session accepts no calls, and HTTP/2 flow control eventually
+//! blocks the client.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -15,45 +16,48 @@ use drover_kv::Error;
 use drover_wire::proto::v1::{self, session_answer, session_call::Call};
 use drover_wire::{Request, error_to_status_bytes};
 use futures::stream::{self, BoxStream};
-use futures::{Stream, StreamExt};
+use futures::{FutureExt, Stream, StreamExt};
 use prost::Message;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
-use tonic::{Status, Streaming};
+use tonic::Status;
 
 use super::front::Front;
-use super::{kv, unread};
+use super::{CallMemory, kv, unread};
+use crate::budget::Charge;
 
 /// Maximum responses per message.
 const RESPONSES_PER_MESSAGE: usize = 256;
-/// A message is sent once it reaches this size. A single response may be larger.
+/// Maximum size of a message with several responses.
 const MESSAGE_BYTES: usize = 1 << 20;
-/// Maximum total size of a session's queued responses. A single response may be larger.
-const QUEUE_BYTES: u32 = 32 << 20;
+/// Unanswered calls per session in addition to `limits.max_requests`, so that calls above that limit are refused.
+const EXTRA_CALLS: usize = 1024;
 
-/// Serves a session until the client closes it or the node has drained. An oversized or malformed message also ends it:
+/// A session's incoming messages, each with its memory.
+pub type Requests = BoxStream<'static, Result<(v1::SessionRequest, Option<Arc<CallMemory>>), Status>>;
+/// A session's outgoing messages, each with the charges to keep until it is sent.
+pub type Responses = BoxStream<'static, Result<(v1::SessionResponse, Vec<Charge>), Status>>;
+
+/// Serves a session until the client closes it or the node has drained. A message that cannot be read also ends it:
 /// earlier calls get their responses, and the final status reports that the remaining calls did not run.
-pub fn serve(
-    front: Arc<Front>,
-    mut incoming: Streaming<v1::SessionRequest>,
-) -> BoxStream<'static, Result<v1::SessionResponse, Status>> {
-    let (outbox, messages) = Outbox::new();
+pub fn serve(front: Arc<Front>, mut incoming: Requests) -> Responses {
+    let (outbox, messages) = Outbox::new(front.max_requests() + EXTRA_CALLS);
     let drained = front.drained();
     let (status_sender, final_status) = oneshot::channel();
-    let run = move |call, waited| execute(Arc::clone(&front), call, waited);
     tokio::spawn(async move {
         loop {
             let message = tokio::select! {
-                message = incoming.message() => message,
+                message = incoming.next() => message,
                 () = drained.cancelled() => return,
             };
             match message {
-                Ok(Some(request)) => outbox.accept(request.calls, &run).await,
+                Some(Ok((request, memory))) => {
+                    let run = |call, waited| execute(Arc::clone(&front), call, waited, memory.clone());
+                    outbox.accept(request.calls, run).await;
+                }
                 // The client closed its side. Calls in flight still run to completion.
-                Ok(None) => return,
-                Err(status) => {
-                    if let Some(refusal) = unread::refusal(&status) {
-                        let _ = status_sender.send(refusal);
-                    }
+                None => return,
+                Some(Err(status)) => {
+                    let _ = status_sender.send(unread::refusal(&status).unwrap_or(status));
                     return;
                 }
             }
@@ -63,125 +67,103 @@ pub fn serve(
     messages.map(Ok).chain(final_status).boxed()
 }
 
-/// A session's response queue. Each response holds permits for its size.
-#[derive(Clone)]
+/// A response in the queue.
+struct Queued {
+    answer: v1::SessionAnswer,
+    charge: Option<Charge>,
+    _unanswered: OwnedSemaphorePermit,
+}
+
+/// A session's response queue.
 struct Outbox {
-    answers: mpsc::UnboundedSender<(v1::SessionAnswer, OwnedSemaphorePermit)>,
-    /// Free capacity in bytes. The semaphore is fair: released permits go to waiters in order.
-    capacity: Arc<Semaphore>,
+    answers: mpsc::UnboundedSender<Queued>,
+    unanswered: Arc<Semaphore>,
 }
 
 impl Outbox {
-    fn new() -> (Self, Messages) {
+    fn new(max_calls: usize) -> (Self, Messages) {
         let (answers, outgoing) = mpsc::unbounded_channel();
-        let capacity = Arc::new(Semaphore::new(QUEUE_BYTES as usize));
-        (Self { answers, capacity }, Messages { answers: outgoing })
+        let unanswered = Arc::new(Semaphore::new(max_calls.min(Semaphore::MAX_PERMITS)));
+        (Self { answers, unanswered }, Messages { answers: outgoing, carried: None })
     }
 
-    /// Spawns a task that executes `run` for each call. Waits while the queue is full.
-    async fn accept<R, F>(&self, calls: Vec<v1::SessionCall>, run: &R)
+    /// Spawns a task that executes `run` for each call. Waits while too many calls are unanswered. `run` receives the
+    /// time spent waiting, which counts against the call's timeout.
+    async fn accept<F>(&self, calls: Vec<v1::SessionCall>, run: impl Fn(v1::SessionCall, Duration) -> F)
     where
-        R: Fn(v1::SessionCall, Duration) -> F + Clone + Send + Sync + 'static,
-        F: Future<Output = v1::SessionAnswer> + Send + 'static,
+        F: Future<Output = (v1::SessionAnswer, Option<Charge>)> + Send + 'static,
     {
         let since = Instant::now();
         for call in calls {
-            if self.capacity.available_permits() == 0 {
-                // Wait behind the blocked responses, then release the permit immediately.
-                let _ = self.capacity.acquire().await;
-            }
-            tokio::spawn(self.clone().answer(call, since.elapsed(), run.clone()));
+            let permit = Arc::clone(&self.unanswered).acquire_owned().await.expect("the semaphore is never closed");
+            let (running, answers) = (run(call, since.elapsed()), self.answers.clone());
+            tokio::spawn(running.map(move |(answer, charge)| {
+                // The client may have disconnected. The request has run regardless.
+                let _ = answers.send(Queued { answer, charge, _unanswered: permit });
+            }));
         }
-    }
-
-    /// Executes a call and queues its response. `run` receives the time spent waiting for queue capacity, which counts
-    /// against the call's timeout.
-    async fn answer<R, F>(self, call: v1::SessionCall, waited: Duration, run: R)
-    where
-        R: Fn(v1::SessionCall, Duration) -> F,
-        F: Future<Output = v1::SessionAnswer>,
-    {
-        let again = call.call.as_ref().is_some_and(is_read_only).then(|| call.clone());
-        let mut answer = run(call, waited).await;
-        let bytes = u32::try_from(answer.encoded_len()).unwrap_or(u32::MAX).min(QUEUE_BYTES);
-        let capacity = match Arc::clone(&self.capacity).try_acquire_many_owned(bytes) {
-            Ok(capacity) => capacity,
-            Err(_) => {
-                let since = Instant::now();
-                // All accepted calls may finish together. To bound memory, drop a read's result and repeat the read
-                // later.
-                if again.is_some() {
-                    answer = v1::SessionAnswer::default();
-                }
-                let Ok(capacity) = Arc::clone(&self.capacity).acquire_many_owned(bytes).await else { return };
-                if let Some(call) = again.filter(|_| !self.answers.is_closed()) {
-                    answer = run(call, waited + since.elapsed()).await;
-                }
-                capacity
-            }
-        };
-        // The client may have disconnected. The request has run regardless.
-        let _ = self.answers.send((answer, capacity));
     }
 }
 
 /// The outgoing stream. Each message batches the ready responses, up to the count and size limits.
 struct Messages {
-    answers: mpsc::UnboundedReceiver<(v1::SessionAnswer, OwnedSemaphorePermit)>,
+    answers: mpsc::UnboundedReceiver<Queued>,
+    /// A response that did not fit into the previous message.
+    carried: Option<Queued>,
 }
 
 impl Stream for Messages {
-    type Item = v1::SessionResponse;
+    type Item = (v1::SessionResponse, Vec<Charge>);
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let (mut answers, mut bytes) = (Vec::new(), 0);
-        while answers.len() < RESPONSES_PER_MESSAGE && bytes < MESSAGE_BYTES {
-            match self.answers.poll_recv(cx) {
-                Poll::Ready(Some((answer, _permit))) => {
-                    bytes += answer.encoded_len();
-                    answers.push(answer);
-                }
+        let (mut answers, mut charges, mut bytes) = (Vec::new(), Vec::new(), 0);
+        while answers.len() < RESPONSES_PER_MESSAGE {
+            let carried = self.carried.take();
+            let next = match if carried.is_some() { Poll::Ready(carried) } else { self.answers.poll_recv(cx) } {
+                Poll::Ready(Some(next)) => next,
                 Poll::Ready(None) if answers.is_empty() => return Poll::Ready(None),
                 Poll::Pending if answers.is_empty() => return Poll::Pending,
                 Poll::Ready(None) | Poll::Pending => break,
+            };
+            bytes += next.answer.encoded_len();
+            if bytes > MESSAGE_BYTES && !answers.is_empty() {
+                self.carried = Some(next);
+                break;
             }
+            answers.push(next.answer);
+            charges.extend(next.charge);
         }
-        Poll::Ready(Some(v1::SessionResponse { answers }))
+        Poll::Ready(Some((v1::SessionResponse { answers }, charges)))
     }
 }
 
 /// Executes a call, deducting `waited` from its timeout.
-async fn execute(front: Arc<Front>, call: v1::SessionCall, waited: Duration) -> v1::SessionAnswer {
+async fn execute(
+    front: Arc<Front>,
+    call: v1::SessionCall,
+    waited: Duration,
+    memory: Option<Arc<CallMemory>>,
+) -> (v1::SessionAnswer, Option<Charge>) {
     let id = call.id;
     let Some(kind) = call.call.as_ref().map(Kind::of) else {
         let error = Error::from(drover_wire::WireError::Missing("call"));
         let answer = Some(session_answer::Answer::Error(error_to_status_bytes(&error)));
-        return v1::SessionAnswer { id, leader_hint: 0, answer };
+        return (v1::SessionAnswer { id, leader_hint: 0, answer }, None);
     };
     let key = call.call.as_ref().and_then(key_of);
     let request = Request::try_from(call);
     let allowed = request.as_ref().ok().and_then(Request::timeout_ms);
     let left = allowed.map(|ms| Duration::from_millis(u64::from(ms)).saturating_sub(waited));
-    let result = front.run(request, left).await.and_then(|answer| kind.pack(answer));
+    let result = front.run_within(request, left, memory.as_ref()).await;
+    let (answer, charge) = result
+        .and_then(|(answer, charge)| Ok((kind.pack(answer)?, charge)))
+        .unwrap_or_else(|error| (session_answer::Answer::Error(error_to_status_bytes(&error)), None));
+    let charge = charge.or_else(|| Some(memory?.force_response(answer.encoded_len())));
     let leader_hint = key.and_then(|key| front.leader_hint(&key)).map_or(0, |node| node.0);
-    let answer = result.unwrap_or_else(|error| session_answer::Answer::Error(error_to_status_bytes(&error)));
-    v1::SessionAnswer { id, leader_hint, answer: Some(answer) }
+    (v1::SessionAnswer { id, leader_hint, answer: Some(answer) }, charge)
 }
 
-/// Whether a call is read-only, and so safe to execute twice.
-fn is_read_only(call: &Call) -> bool {
-    match call {
-        Call::Get(_) | Call::BatchGet(_) | Call::Scan(_) | Call::LatestCommitTs(_) => true,
-        Call::Put(_)
-        | Call::Delete(_)
-        | Call::CompareAndSet(_)
-        | Call::DeleteRange(_)
-        | Call::Settle(_)
-        | Call::Commit(_) => false,
-    }
-}
-
-/// The key that decides which group a call goes to, if there is one.
+/// The key by which clients route a call, if there is one. They take the hint as the leader of that key's group.
 fn key_of(call: &Call) -> Option<Bytes> {
     match call {
         Call::Get(request) => Some(request.key.clone()),
@@ -191,7 +173,13 @@ fn key_of(call: &Call) -> Option<Bytes> {
         Call::LatestCommitTs(request) => Some(request.key.clone()),
         Call::Settle(request) if request.cursor.is_empty() => Some(request.key.clone()),
         Call::Commit(request) => request.mutations.first().map(|first| first.key.clone()),
-        Call::BatchGet(_) | Call::Scan(_) | Call::DeleteRange(_) | Call::Settle(_) => None,
+        Call::BatchGet(request) => request.keys.first().cloned(),
+        Call::Scan(request) => {
+            let range = request.range.as_ref()?;
+            Some(range.end.as_ref().filter(|_| request.reverse).unwrap_or(&range.start).clone())
+        }
+        Call::DeleteRange(request) if request.cursor.is_empty() => Some(request.range.as_ref()?.start.clone()),
+        Call::DeleteRange(_) | Call::Settle(_) => None,
     }
 }
 
@@ -245,8 +233,6 @@ impl Kind {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicU64, Ordering};
-
     use super::*;
 
     fn answer(id: u64, value: Bytes) -> v1::SessionAnswer {
@@ -257,18 +243,19 @@ mod tests {
 
     /// Queues a response without using capacity.
     fn send(outbox: &Outbox, answer: v1::SessionAnswer) {
-        let capacity = Arc::clone(&outbox.capacity).try_acquire_many_owned(0).unwrap();
-        outbox.answers.send((answer, capacity)).unwrap();
+        let permit = Arc::clone(&outbox.unanswered).try_acquire_many_owned(0).unwrap();
+        outbox.answers.send(Queued { answer, charge: None, _unanswered: permit }).unwrap();
     }
 
     /// The number of responses in each message, given the response sizes.
     fn packed(sizes: &[usize]) -> Vec<usize> {
-        let (outbox, messages) = Outbox::new();
+        let (outbox, messages) = Outbox::new(1);
         for (id, bytes) in sizes.iter().enumerate() {
             send(&outbox, answer(id as u64, vec![7; *bytes].into()));
         }
         drop(outbox);
-        let messages: Vec<v1::SessionResponse> = futures::executor::block_on_stream(messages).collect();
+        let messages: Vec<v1::SessionResponse> =
+            futures::executor::block_on_stream(messages).map(|(message, _)| message).collect();
         let ids: Vec<u64> =
             messages.iter().flat_map(|message| message.answers.iter().map(|answer| answer.id)).collect();
         assert_eq!(ids, (0..sizes.len() as u64).collect::<Vec<_>>(), "every response once, in order");
@@ -282,8 +269,8 @@ mod tests {
             (vec![10; 3], vec![3]),
             (vec![10; 600], vec![256, 256, 88]),
             (vec![8 << 20; 3], vec![1, 1, 1]),
-            (vec![10, 8 << 20, 10, 10], vec![2, 2]),
-            (vec![300 << 10; 9], vec![4, 4, 1]),
+            (vec![10, 8 << 20, 10, 10], vec![1, 1, 2]),
+            (vec![300 << 10; 9], vec![3, 3, 3]),
         ];
         for (sizes, expect) in table {
             assert_eq!(packed(&sizes), expect, "{:?} ...", sizes.first());
@@ -292,91 +279,40 @@ mod tests {
 
     #[tokio::test]
     async fn ready_responses_are_sent_immediately() {
-        let (outbox, mut messages) = Outbox::new();
+        let (outbox, mut messages) = Outbox::new(1);
         for id in 1..3 {
             send(&outbox, answer(id, Bytes::new()));
-            assert_eq!(messages.next().await.unwrap().answers.len(), 1);
+            assert_eq!(messages.next().await.unwrap().0.answers.len(), 1);
         }
     }
 
     #[tokio::test]
-    async fn a_full_queue_blocks_new_calls_until_the_client_reads() {
-        let (outbox, mut messages) = Outbox::new();
-        let (value, runs) = (Bytes::from(vec![7; 1 << 20]), Arc::new(AtomicU64::new(0)));
-        let counted = Arc::clone(&runs);
-        let run = move |call: v1::SessionCall, _: Duration| {
-            counted.fetch_add(1, Ordering::SeqCst);
-            std::future::ready(answer(call.id, value.clone()))
-        };
-        let gets = |ids: std::ops::Range<u64>| -> Vec<v1::SessionCall> {
-            ids.map(|id| v1::SessionCall { id, call: Some(Call::Get(v1::GetRequest::default())) }).collect()
-        };
-        outbox.accept(gets(0..100), &run).await;
-        while runs.load(Ordering::SeqCst) < 100 {
-            tokio::task::yield_now().await;
-        }
-        assert_eq!(messages.answers.len(), 31, "each has a little more than 1 MiB");
-        let mut more = Box::pin(outbox.accept(gets(100..200), &run));
-        assert!(futures::poll!(&mut more).is_pending());
-        tokio::task::yield_now().await;
-        assert_eq!(runs.load(Ordering::SeqCst), 100, "no further call was accepted");
-        let mut answered = Vec::new();
-        let taking = async {
-            while answered.len() < 200 {
-                answered.extend(messages.next().await.unwrap().answers.iter().map(|answer| answer.id));
-            }
-        };
-        tokio::join!(more, taking);
-        answered.sort_unstable();
-        assert_eq!(answered, (0..200).collect::<Vec<_>>());
-        assert_eq!(outbox.capacity.available_permits(), QUEUE_BYTES as usize);
+    async fn calls_wait_until_the_client_reads_and_the_wait_counts_against_their_timeout() {
+        let (outbox, mut messages) = Outbox::new(1);
+        let run = |_, waited: Duration| std::future::ready((answer(waited.as_millis() as u64, Bytes::new()), None));
+        let mut accepting = Box::pin(outbox.accept(vec![v1::SessionCall::default(); 2], run));
+        assert!(futures::poll!(&mut accepting).is_pending());
+        tokio::time::sleep(Duration::from_millis(20)).await;
+        assert!(futures::poll!(&mut accepting).is_pending());
+        messages.next().await.unwrap();
+        accepting.await;
+        assert!(messages.next().await.unwrap().0.answers[0].id >= 20);
     }
 
-    #[tokio::test]
-    async fn queue_wait_counts_against_the_call_timeout() {
-        let (outbox, mut messages) = Outbox::new();
-        let full = Arc::clone(&outbox.capacity).try_acquire_many_owned(QUEUE_BYTES).unwrap();
-        let run = |call: v1::SessionCall, waited: Duration| {
-            std::future::ready(answer(waited.as_millis() as u64, call.id.to_string().into()))
-        };
-        let calls = vec![v1::SessionCall { id: 7, call: Some(Call::Put(v1::PutRequest::default())) }];
-        let held = Duration::from_millis(20);
-        tokio::join!(outbox.accept(calls, &run), async {
-            tokio::time::sleep(held).await;
-            drop(full);
-        });
-        assert!(u128::from(messages.next().await.unwrap().answers[0].id) >= held.as_millis());
-    }
-
-    #[tokio::test]
-    async fn a_full_queue_repeats_reads_but_never_writes() {
-        let table = [
-            (Call::Get(v1::GetRequest::default()), 2),
-            (Call::BatchGet(v1::BatchGetRequest::default()), 2),
-            (Call::Scan(v1::ScanRequest::default()), 2),
-            (Call::LatestCommitTs(v1::LatestCommitTsRequest::default()), 2),
-            (Call::Put(v1::PutRequest::default()), 1),
-            (Call::Delete(v1::DeleteRequest::default()), 1),
-            (Call::CompareAndSet(v1::CompareAndSetRequest::default()), 1),
-            (Call::DeleteRange(v1::DeleteRangeRequest::default()), 1),
-            (Call::Settle(v1::SettleRequest::default()), 1),
-            (Call::Commit(v1::TxnCommitRequest::default()), 1),
-        ];
-        for (call, expect) in table {
-            let (outbox, mut messages) = Outbox::new();
-            let full = Arc::clone(&outbox.capacity).try_acquire_many_owned(QUEUE_BYTES).unwrap();
-            let (runs, what) = (AtomicU64::new(0), format!("{call:?}"));
-            let run = |call: v1::SessionCall, _: Duration| {
-                runs.fetch_add(1, Ordering::SeqCst);
-                std::future::ready(answer(call.id, Bytes::new()))
-            };
-            let mut answering =
-                Box::pin(outbox.answer(v1::SessionCall { id: 7, call: Some(call) }, Duration::ZERO, run));
-            assert!(futures::poll!(&mut answering).is_pending(), "{what}");
-            drop(full);
-            answering.await;
-            assert_eq!(messages.next().await.unwrap().answers, [answer(7, Bytes::new())], "{what}");
-            assert_eq!(runs.load(Ordering::SeqCst), expect, "{what}");
+    #[test]
+    fn calls_on_several_keys_get_the_hint_for_the_key_that_routed_them() {
+        let range = || Some(v1::KeyRange { start: "a".into(), end: Some("z".into()) });
+        let scan = |reverse| Call::Scan(v1::ScanRequest { range: range(), reverse, ..Default::default() });
+        let delete = |cursor| Call::DeleteRange(v1::DeleteRangeRequest { range: range(), cursor, options: None });
+        let batch = Call::BatchGet(v1::BatchGetRequest { keys: vec!["k".into(), "b".into()], options: None });
+        for (call, key) in [
+            (scan(false), Some("a")),
+            (scan(true), Some("z")),
+            (delete(Bytes::new()), Some("a")),
+            (delete("cursor".into()), None),
+            (batch, Some("k")),
+        ] {
+            assert_eq!(key_of(&call), key.map(Bytes::from), "{call:?}");
         }
     }
 }

@@ -75,8 +75,7 @@ impl Txn for TxnService {
     }
 
     async fn commit(&self, request: Request<v1::TxnCommitRequest>) -> Result<Response<v1::TxnCommitResponse>, Status> {
-        let timeout = grpc_timeout(request.metadata());
-        let committed = self.front.run(drover_wire::Request::try_from(request.into_inner()), timeout).await;
+        let committed = self.front.run_unary(request).await;
         respond(committed.and_then(kv::commit))
     }
 

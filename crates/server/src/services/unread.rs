@@ -1,6 +1,8 @@
 //! Turns tonic's errors for oversized or malformed requests into definite errors, so that the client knows that the
 //! request did not run.
 
+use std::fmt::Display;
+
 use drover_kv::{Error, Reason};
 use drover_wire::error_to_status;
 use tonic::body::Body;
@@ -22,17 +24,21 @@ pub fn refusal(original: &Status) -> Option<Status> {
         return None;
     }
     let cause = original.message();
-    let (reason, what) = match original.code() {
-        Code::OutOfRange => {
-            (Reason::BatchTooLarge, "the message exceeds the request limits (limits.batch_bytes) and was not read")
-        }
-        Code::Internal if UNREADABLE.iter().any(|known| cause.starts_with(known)) => {
-            (Reason::InvalidArgument, "the message is not a valid request for this method and was not executed")
-        }
-        _ => return None,
-    };
-    let message = format!("{what}: {cause}; nothing was changed");
-    Some(error_to_status(&Error::definite(reason, message)))
+    match original.code() {
+        Code::OutOfRange => Some(oversized(cause)),
+        Code::Internal if UNREADABLE.iter().any(|known| cause.starts_with(known)) => Some(malformed(cause)),
+        _ => None,
+    }
+}
+
+pub(crate) fn oversized(cause: impl Display) -> Status {
+    let what = "the message exceeds the request limits (limits.batch_bytes) and was not read";
+    error_to_status(&Error::definite(Reason::BatchTooLarge, format!("{what}: {cause}; nothing was changed")))
+}
+
+pub(crate) fn malformed(cause: impl Display) -> Status {
+    let what = "the message is not a valid request for this method and was not executed";
+    error_to_status(&Error::definite(Reason::InvalidArgument, format!("{what}: {cause}; nothing was changed")))
 }
 
 /// Replaces a tonic decoding error in an HTTP response with its [`refusal`].

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod admission;
 mod bad_input;
 mod bad_start;
 mod bench_move;

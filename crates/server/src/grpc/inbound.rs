@@ -1,0 +1,126 @@
+//! Reads a call's messages, charging each as soon as its length is known.
+//!
+//! Waiting saves no memory, because HTTP/2 buffers a whole window of an unread stream. A message that does not fit is
+//! therefore refused unread. Only an established session may wait, and it is charged for its window meanwhile.
+
+use std::sync::Arc;
+
+use bytes::{Buf, Bytes};
+use drover_kv::{Error, Reason};
+use drover_wire::error_to_status;
+use drover_wire::proto::v1::SessionRequest;
+use futures::{StreamExt, stream};
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::{Frame, Incoming};
+use prost::Message;
+use tonic::Status;
+use tonic::body::Body;
+
+use super::connection::Connection;
+use super::outbound::{HEADER_BYTES, MIN_PROGRESS_BYTES};
+use crate::budget::Charge;
+use crate::services::{CallMemory, session, unread};
+
+/// The request messages of one call.
+pub(super) struct Messages {
+    connection: Arc<Connection>,
+    body: Incoming,
+    /// Received bytes that are not part of a message yet.
+    unread: Bytes,
+    may_wait: bool,
+}
+
+impl Messages {
+    pub(super) fn new(connection: Arc<Connection>, body: Incoming) -> Self {
+        Self { connection, body, unread: Bytes::new(), may_wait: false }
+    }
+
+    /// The body for a generated service. `memory` keeps the charge of the request.
+    pub(super) fn into_body(self, memory: Arc<CallMemory>) -> Body {
+        Body::new(StreamBody::new(stream::try_unfold((self, memory), |(mut messages, memory)| async move {
+            let Some((message, charge)) = messages.next().await? else { return Ok::<_, Status>(None) };
+            memory.set_request(charge);
+            Ok(Some((Frame::data(message), (messages, memory))))
+        })))
+    }
+
+    /// The decoded messages of a session.
+    pub(super) fn into_session(self) -> session::Requests {
+        stream::try_unfold(self, |mut messages| async move {
+            let Some((message, charge)) = messages.next().await? else { return Ok(None) };
+            let request = SessionRequest::decode(message.slice(HEADER_BYTES..)).map_err(unread::malformed)?;
+            let connection = &messages.connection;
+            let memory = CallMemory::new(Arc::clone(&connection.server.budget), Arc::clone(&connection.responses));
+            memory.set_request(charge);
+            messages.may_wait = true;
+            Ok(Some(((request, Some(memory)), messages)))
+        })
+        .boxed()
+    }
+
+    /// Reads the next message, including its header.
+    async fn next(&mut self) -> Result<Option<(Bytes, Charge)>, Status> {
+        if !self.has_data().await? {
+            return Ok(None);
+        }
+        let (connection, mut message) = (Arc::clone(&self.connection), Vec::new());
+        let server = &connection.server;
+        self.fill(&mut message, HEADER_BYTES).await?;
+        if message[0] != 0 {
+            return Err(unread::malformed("compression is not supported"));
+        }
+        let (length, limit) = ((&message[1..]).get_u32() as usize, server.message_bytes);
+        if length > limit {
+            return Err(unread::oversized(format!("it has {length} bytes, the limit is {limit} bytes")));
+        }
+        let (total, requests) = (HEADER_BYTES + length, &server.budget.requests);
+        let charge = match requests.try_charge(total) {
+            None if self.may_wait => Box::pin(wait_for_memory(&connection, total)).await,
+            charge => charge,
+        };
+        let charge = charge.ok_or_else(|| error_to_status(&requests.refuse()))?;
+        message.reserve_exact(length);
+        while message.len() < total {
+            let due = total.min(message.len() + MIN_PROGRESS_BYTES);
+            match tokio::time::timeout(server.slow_client_timeout, self.fill(&mut message, due)).await {
+                Ok(filled) => filled?,
+                Err(_) if requests.is_exhausted() => return Err(too_slow()),
+                Err(_) => {}
+            }
+        }
+        Ok(Some((message.into(), charge)))
+    }
+
+    /// Extends `message` to `length` bytes. Loses nothing if it is cancelled.
+    async fn fill(&mut self, message: &mut Vec<u8>, length: usize) -> Result<(), Status> {
+        while message.len() < length {
+            if !self.has_data().await? {
+                return Err(unread::malformed("the stream ends inside it"));
+            }
+            message.extend_from_slice(&self.unread.split_to(self.unread.len().min(length - message.len())));
+        }
+        Ok(())
+    }
+
+    /// Waits for more bytes. Returns false at the end of the stream.
+    async fn has_data(&mut self) -> Result<bool, Status> {
+        while self.unread.is_empty() {
+            let Some(frame) = self.body.frame().await else { return Ok(false) };
+            self.unread = frame.map_err(|error| Status::from_error(error.into()))?.into_data().unwrap_or_default();
+        }
+        Ok(true)
+    }
+}
+
+async fn wait_for_memory(connection: &Connection, bytes: usize) -> Option<Charge> {
+    let server = &connection.server;
+    let _waiting = connection.waiting_sessions.try_acquire().ok()?;
+    let _window = server.budget.backlog.try_charge(server.stream_window_bytes)?;
+    server.budget.requests.charge(bytes).await
+}
+
+fn too_slow() -> Status {
+    let message = "the request arrived too slowly while this node needed its memory (server.slow_client_timeout_ms); \
+                   nothing was changed, try again later";
+    error_to_status(&Error::definite(Reason::Overloaded, message))
+}
