@@ -140,9 +140,11 @@ async fn large_values_from_250_clients_stay_under_768_mib() {
     for n in 0..250 {
         clients.push(client_of(&cluster, NodeId(1 + n % 2)).await);
     }
-    for load in LOADS {
-        let began = std::time::Instant::now();
-        join_all(clients.iter().map(|client| transfer(client, load, &value))).await;
-        assert_bounded(&cluster, &format!("{load:?} for {:?}", began.elapsed()));
+    for load in &LOADS[..4] {
+        join_all(clients.iter().map(|client| transfer(client, *load, &value))).await;
+        assert_bounded(&cluster, &format!("{load:?}"));
     }
+    // These share two connections, whose windows must not fill up with refused requests.
+    join_all((0..120).map(|n| transfer(&clients[n % 2], Load::Put, &value))).await;
+    assert_bounded(&cluster, "Put");
 }
