@@ -27,9 +27,11 @@
 mod arrival;
 mod catalog;
 mod chunk_order;
+mod compared;
 mod contact;
 mod duties;
 mod group;
+mod horizon;
 mod leadership;
 mod link;
 mod membership;

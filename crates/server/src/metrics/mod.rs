@@ -9,6 +9,7 @@
 //! Names start with `drover_` and end in their unit. Labels have low cardinality (`group`, `peer`, `method`, `reason`)
 //! and never hold keys.
 
+mod admission;
 mod jobs;
 mod parking;
 mod process;
@@ -23,6 +24,7 @@ use prometheus::{
     TextEncoder,
 };
 
+pub(crate) use admission::PortMetrics;
 pub use jobs::JobMetrics;
 pub use parking::ParkingMetrics;
 pub use replica::{ReplicaMetrics, ReplicaSample};
@@ -56,6 +58,7 @@ pub struct Metrics {
     pub links: LinkMetrics,
     /// The node's hybrid logical clock.
     pub clock: ClockMetrics,
+    pub(crate) admission: admission::AdmissionMetrics,
     process: process::ProcessMetrics,
 }
 
@@ -170,6 +173,7 @@ impl Metrics {
             disk_stalled: families.gauge("drover_disk_stalled", "1 while a write or sync exceeds the stall timeout"),
             links: LinkMetrics::register(&families),
             clock: ClockMetrics::register(&families),
+            admission: admission::AdmissionMetrics::register(&families),
             process: process::ProcessMetrics::register(&families),
             registry,
         }

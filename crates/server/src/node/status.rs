@@ -46,6 +46,8 @@ pub struct NodeView {
     pub disk_stalled: watch::Receiver<bool>,
     /// Bytes that must stay free.
     pub disk_reserve_bytes: u64,
+    /// The size to which the Raft log may grow.
+    pub raftlog_max_bytes: u64,
     /// The entry point for client requests.
     pub front: Arc<Front>,
     /// The node's hybrid logical clock.
@@ -68,6 +70,7 @@ impl NodeView {
             disk_reserve_bytes: self.disk_reserve_bytes,
             disk_stalled: *self.disk_stalled.borrow(),
             clock_unix_ms: self.clock.wall().unix_ms(),
+            raftlog_max_bytes: self.raftlog_max_bytes,
             draining: self.front.is_draining(),
             replicas: self.directory.replicas().into_iter().map(|(id, replica)| replica_status(id, &replica)).collect(),
             error: String::new(),
