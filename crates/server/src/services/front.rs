@@ -168,6 +168,11 @@ impl Front {
         if self.parts.disk.borrow().refuses(space_use(request)) {
             return Err(disk_full());
         }
+        self.permit()
+    }
+
+    /// Counts a request against `max_requests` until the permit is dropped.
+    pub(super) fn permit(&self) -> Result<OwnedSemaphorePermit, Error> {
         Arc::clone(&self.permits).try_acquire_owned().map_err(|_| {
             let limit = self.parts.max_requests;
             let message =

@@ -9,7 +9,7 @@ use drover_hlc::PhysicalMs;
 use drover_keys::{CatalogVersion, ClusterId, End, GroupId, Interval, JobId, NodeId, RouteId};
 use drover_kv::Error;
 use drover_wire::proto::v1;
-use drover_wire::{Request, WireError, decode_key_range};
+use drover_wire::{Request, WireError, decode_key_range, decode_reservation};
 use prost::Message;
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 
@@ -162,6 +162,9 @@ pub(crate) fn unary_request(bytes: &[u8]) -> bool {
             });
             is_change(&request.request_id, request.actor, kind)
         }),
+        32 => read(bytes, |request: v1::ReserveRequest| {
+            decode_reservation(request.reservation.unwrap_or_default()).is_ok()
+        }),
         _ => false,
     }
 }
@@ -291,6 +294,15 @@ pub(crate) fn unary_requests() -> Vec<Vec<u8>> {
             options: [("max_pause_ms".to_owned(), "50".to_owned())].into(),
             request_id: id(),
             actor: actor(),
+            timeout_ms: 50,
+        }
+        .encode_to_vec(),
+        v1::ReserveRequest {
+            reservation: Some(v1::Reservation {
+                txn_id: id(),
+                ranges: vec![v1::KeyRange { start: key(), end: None }],
+                lease_ms: 50,
+            }),
             timeout_ms: 50,
         }
         .encode_to_vec(),

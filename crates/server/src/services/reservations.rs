@@ -23,6 +23,7 @@ impl Reservations for ReservationService {
         let deadline = now + (deadline.saturating_duration_since(now) / 2).min(Reservation::MAX_LEASE * 2);
         let granted = async {
             self.0.may_settle()?;
+            let _permit = self.0.permit()?;
             let reservation = decode_reservation(request.into_inner().reservation.unwrap_or_default())?;
             self.0.coordinator().reserve(reservation, deadline).await
         };
