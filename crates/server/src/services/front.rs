@@ -112,8 +112,8 @@ impl Front {
         Ok(answer)
     }
 
-    /// Like [`Front::run`], and returns the charge of a response that can be large. Requests have no `memory` if another
-    /// server than the node's received them.
+    /// Like [`Front::run`], and returns the charge of a response that can be large. Requests have no `memory` if
+    /// another server than the node's received them.
     pub(super) async fn run_within(
         &self,
         request: Result<Request, WireError>,

@@ -197,7 +197,7 @@ pub(crate) fn unary_requests() -> Vec<Vec<u8>> {
     let (key, actor, cluster_id) = (|| Bytes::from_static(b"k"), || "operator".to_owned(), CLUSTER.to_string());
     let put = v1::PutUpdate { value: "v".into(), ttl_ms: 6 };
     let mutation = v1::Mutation { key: key(), update: Some(v1::mutation::Update::Put(put.clone())) };
-    let requests: [Vec<u8>; 32] = [
+    let requests: [Vec<u8>; 33] = [
         v1::GetRequest { key: key(), options: None }.encode_to_vec(),
         v1::BatchGetRequest { keys: vec![key()], options: None }.encode_to_vec(),
         v1::PutRequest { key: key(), value: "v".into(), ttl_ms: 3, options: options() }.encode_to_vec(),

@@ -2,8 +2,8 @@
 //! Message size is bounded, because a client that cannot decode a message loses the stream and every call on it.
 //!
 //! A client may send calls faster than it reads responses. Responses count against the connection's memory, and the
-//! number of unanswered calls is bounded. At that bound the session accepts no calls, and HTTP/2 flow control eventually
-//! blocks the client.
+//! number of unanswered calls is bounded. At that bound the session accepts no calls, and HTTP/2 flow control
+//! eventually blocks the client.
 
 use std::pin::Pin;
 use std::sync::Arc;
