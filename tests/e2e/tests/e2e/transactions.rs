@@ -110,7 +110,8 @@ async fn a_changed_read_causes_a_conflict_and_a_retry() {
     assert_eq!(client.get("b").await.unwrap(), None);
     // Concurrent increments of the same counters each apply exactly once.
     let adding = (0..40).map(|n| {
-        let client = client.clone();
+        // They commit one after another, so the last one waits for all the others.
+        let client = client.with_deadline(TIMEOUT);
         let keys: &[&str] = if n % 2 == 0 { &["n"] } else { &["n", "zz"] };
         async move { add(&client, keys, 1).await.unwrap() }
     });
