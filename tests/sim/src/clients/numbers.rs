@@ -92,11 +92,13 @@ impl Worker {
     /// Runs a mix of gets, batch gets, scans and repeats of earlier snapshot reads.
     pub(super) async fn read(&mut self) -> Result<()> {
         let mut seen: Vec<SnapshotRead> = Vec::new();
+        // Start with a snapshot read and its repeat, so that a short run does not leave them to chance.
+        let mut opening = [5, 9].into_iter();
         while self.should_continue() {
             self.pause(20).await;
             let writer = self.random.random_range(0..WRITERS);
             let keys: Vec<String> = keys(writer).collect();
-            match self.random.random_range(0..10) {
+            match opening.next().unwrap_or_else(|| self.random.random_range(0..10)) {
                 0..5 => {
                     let key = keys[self.random.random_range(0..keys.len())].clone();
                     let began = now();
