@@ -150,26 +150,15 @@ async fn a_snapshot_ends_at_the_last_flush() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_write_stall_does_not_block_other_tasks() {
     let dir = tempfile::tempdir().unwrap();
-    let slow = StoreEnvOptions { background_bytes_per_second: 16 << 20, ..StoreEnvOptions::default() };
+    let slow = StoreEnvOptions {
+        background_bytes_per_second: 1 << 20,
+        write_buffer_bytes: 1 << 20,
+        ..StoreEnvOptions::default()
+    };
     let mut machine = Machine::bootstrapped(&StoreEnv::new(slow).unwrap(), dir.path()).await;
-    let handle = machine.handle.clone();
-    let mut applies = tokio::spawn(async move {
-        let mut noise = 1_u64;
-        // Use an incompressible value. A compressible one would flush too quickly to cause a stall.
-        let value: Vec<u8> = std::iter::repeat_with(|| {
-            noise = noise.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            noise.to_be_bytes()
-        })
-        .take(1 << 19)
-        .flatten()
-        .collect();
-        // Generate it once: on a busy machine, generating each value is slower than flushing it.
-        let value = bytes::Bytes::from(value);
-        for n in 1..=48 {
-            let put = WriteKind::Put { key: key("k"), value: value.clone(), ttl_ms: None };
-            machine.write(n * 10, put).await;
-        }
-    });
+    // Incompressible, so that it flushes slowly, and small enough to be applied on the worker.
+    let noise = std::iter::successors(Some(1_u64), |n| Some(n.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1)));
+    let value: bytes::Bytes = noise.take(1 << 15).flat_map(u64::to_be_bytes).collect();
     let ticks = Arc::new(AtomicU64::new(0));
     let ticker = tokio::spawn({
         let ticks = Arc::clone(&ticks);
@@ -180,25 +169,18 @@ async fn a_write_stall_does_not_block_other_tasks() {
             }
         }
     });
-    let makes_progress = async {
-        let is_stopped = || handle.store().stats().write_stopped;
-        loop {
-            let before = ticks.load(Ordering::Relaxed);
-            while is_stopped() {
-                if ticks.load(Ordering::Relaxed) > before + 5 {
-                    return;
-                }
-                tokio::task::yield_now().await;
+    let applies = tokio::spawn(async move {
+        for n in 1..=200 {
+            let (stalled, before) = (machine.handle.store().is_write_stalled(), ticks.load(Ordering::Relaxed));
+            machine.write(n * 10, WriteKind::Put { key: key("k"), value: value.clone(), ttl_ms: None }).await;
+            if stalled && ticks.load(Ordering::Relaxed) > before + 5 {
+                return;
             }
-            tokio::task::yield_now().await;
         }
-    };
-    tokio::select! {
-        () = makes_progress => {}
-        applied = &mut applies => panic!("no other task ran during the write stall: {applied:?}"),
-    }
-    ticker.abort();
+        panic!("no other task ran during a write stall");
+    });
     applies.await.unwrap();
+    ticker.abort();
 }
 
 #[tokio::test]

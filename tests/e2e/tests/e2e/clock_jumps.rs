@@ -6,7 +6,7 @@ use drover_client::Client;
 use drover_keys::{GroupId, NodeId};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
-use drover_testkit::preload::NORMAL_RATE;
+use drover_testkit::preload::{AHEAD, NORMAL_RATE};
 use drover_testkit::wait::wait_until;
 
 const DAY_MS: i64 = 86_400_000;
@@ -20,6 +20,7 @@ async fn lead_s(client: &Client) -> i64 {
 
 fn set_days_ahead(cluster: &Cluster, node: u64, days: i64) {
     cluster.node(NodeId(node)).faults().set_day(days * DAY_MS, NORMAL_RATE).unwrap();
+    std::thread::sleep(AHEAD);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -22,7 +22,7 @@ const SOURCE: &str = include_str!("preload.c");
 /// The normal clock rate, in millionths.
 pub const NORMAL_RATE: u64 = 1_000_000;
 /// Delay before a clock change takes effect, so that all threads see it in time.
-const AHEAD: Duration = Duration::from_millis(20);
+pub const AHEAD: Duration = Duration::from_millis(20);
 
 // Page offsets in eight-byte words. They must match preload.c.
 const DELAY_US: u64 = 0;
