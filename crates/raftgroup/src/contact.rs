@@ -23,6 +23,9 @@ use parking_lot::Mutex;
 
 use crate::group::{Group, GroupRaft};
 
+/// How often waiting work checks whether the replica has withdrawn or returned.
+pub(crate) const WITHDRAWAL_POLL: Duration = Duration::from_millis(250);
+
 /// The state that a replica shares with its network links. It works even while the Raft task is blocked on the disk.
 #[derive(Default)]
 pub(crate) struct Contact {
@@ -48,6 +51,19 @@ impl Contact {
 
     pub fn is_withdrawn(&self) -> bool {
         self.withdrawn.load(Ordering::Relaxed)
+    }
+
+    /// Waits for `work`, but returns `None` once `deadline` passes or the replica withdraws. Polling costs a short wait
+    /// nothing, unlike a notification.
+    pub async fn wait<T>(&self, deadline: Instant, work: impl Future<Output = T>) -> Option<T> {
+        let mut work = std::pin::pin!(work);
+        loop {
+            let until = deadline.min(Instant::now() + WITHDRAWAL_POLL);
+            match tokio::time::timeout_at(until.into(), &mut work).await {
+                Err(_) if until < deadline && !self.is_withdrawn() => {}
+                done => return done.ok(),
+            }
+        }
     }
 
     /// Whether `target` has acknowledged the entry `log_id` to this leader.

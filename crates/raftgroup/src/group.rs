@@ -122,6 +122,7 @@ impl Group {
         let leadership: LeadershipCell = Arc::default();
         let stats = Arc::new(GroupStats::default());
         let proposer = Proposer::start(ProposerParts {
+            contact: Arc::clone(&contact),
             raft: raft.clone(),
             leadership: Arc::clone(&leadership),
             timestamps: Arc::clone(&parts.timestamps),

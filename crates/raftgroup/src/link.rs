@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 use std::task::Poll;
-use std::time::Duration;
 
 use drover_rafttypes::{SnapshotDir, TypeConfig, Vote};
 use futures::{FutureExt, StreamExt, stream};
@@ -15,11 +14,8 @@ use openraft::raft::{
 use openraft::type_config::alias::SnapshotOf;
 use tokio::sync::Notify;
 
-use crate::contact::Contact;
+use crate::contact::{Contact, WITHDRAWAL_POLL};
 use crate::network::{AppendResponses, Link, RpcFuture, Sending};
-
-/// How often a paused replication stream checks whether the local disk has recovered.
-const RESUME_POLL: Duration = Duration::from_millis(100);
 
 /// The client for one replica, created by [`crate::AnyNetwork`].
 pub struct AnyLink {
@@ -106,7 +102,7 @@ impl RaftNetworkV2<TypeConfig> for AnyLink {
         let input = stream::unfold((input, Arc::clone(&self.contact)), |(mut input, contact)| async move {
             let request = input.next().await?;
             while contact.is_withdrawn() {
-                tokio::time::sleep(RESUME_POLL).await;
+                tokio::time::sleep(WITHDRAWAL_POLL).await;
             }
             Some((request, (input, contact)))
         });

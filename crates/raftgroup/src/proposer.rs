@@ -28,6 +28,7 @@ use openraft::impls::ProgressResponder;
 use openraft::raft::WriteRequest;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
+use crate::contact::Contact;
 use crate::group::{GroupRaft, LeadershipCell};
 use crate::leadership::Leadership;
 use crate::options::GroupOptions;
@@ -91,11 +92,13 @@ pub struct Proposer {
     capacity: [Arc<Semaphore>; 3],
     /// Capacity for new work, in bytes.
     max_bytes: u32,
+    contact: Arc<Contact>,
 }
 
 /// The pipeline's dependencies.
 pub struct ProposerParts {
     pub raft: GroupRaft,
+    pub contact: Arc<Contact>,
     pub leadership: LeadershipCell,
     pub timestamps: SharedTimestamps,
     pub options: Arc<GroupOptions>,
@@ -108,8 +111,9 @@ impl Proposer {
         let (queue, incoming) = mpsc::unbounded_channel();
         let max_bytes = parts.options.max_inflight_bytes;
         let capacity = Lane::ALL.map(|lane| Arc::new(Semaphore::new(lane.capacity(max_bytes) as usize)));
+        let contact = Arc::clone(&parts.contact);
         tokio::spawn(Pipeline { parts, last_ts: Timestamp::ZERO, last_term: 0 }.run(incoming));
-        Self { queue, capacity, max_bytes }
+        Self { queue, capacity, max_bytes, contact }
     }
 
     /// Proposes one write and waits until it is applied.
@@ -121,9 +125,11 @@ impl Proposer {
         // A write that exceeds its lane's capacity takes all of it and runs alone.
         let size = u32::try_from(bytes + 256).unwrap_or(u32::MAX).min(lane.capacity(self.max_bytes));
         let capacity = Arc::clone(&self.capacity[lane as usize]).acquire_many_owned(size);
-        let capacity = tokio::time::timeout_at(deadline.into(), capacity)
+        let capacity = self
+            .contact
+            .wait(deadline, capacity)
             .await
-            .map_err(|_| {
+            .ok_or_else(|| {
                 let message = "the group has too many writes in flight; nothing happened, try again later";
                 Error::definite(Reason::Overloaded, message).retry_after_ms(50)
             })?
@@ -133,14 +139,18 @@ impl Proposer {
         self.queue
             .send(Queued { op, bytes, stage: Arc::clone(&stage), reply, _permit: capacity })
             .map_err(|_| stopped())?;
-        match tokio::time::timeout_at(deadline.into(), outcome).await {
-            Ok(Ok(result)) => result,
-            Ok(Err(_)) => Err(unknown("the replica stopped before the write completed")),
-            Err(_) if stage.compare_exchange(QUEUED, CANCELLED, Ordering::SeqCst, Ordering::SeqCst).is_ok() => Err(
-                Error::definite(Reason::Timeout, "the deadline passed before the write was proposed; nothing happened"),
-            ),
-            Err(_) => Err(unknown("the deadline passed while the write was being replicated")),
-        }
+        let cause = match self.contact.wait(deadline, outcome).await {
+            Some(Ok(result)) => return result,
+            Some(Err(_)) => return Err(unknown("the replica stopped before the write completed")),
+            None if self.contact.is_withdrawn() => "the leader's disk stalled",
+            None => "the deadline passed",
+        };
+        Err(match stage.compare_exchange(QUEUED, CANCELLED, Ordering::SeqCst, Ordering::SeqCst) {
+            Ok(_) => {
+                Error::definite(Reason::Timeout, format!("{cause} before the write was proposed; nothing happened"))
+            }
+            Err(_) => unknown(&format!("{cause} while the write was being replicated")),
+        })
     }
 }
 

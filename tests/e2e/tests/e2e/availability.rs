@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use drover_client::Interval;
+use drover_client::{Client, Interval, RetryPolicy};
 use drover_keys::NodeId;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::{TIMEOUT, http_get};
@@ -109,11 +109,14 @@ async fn a_node_with_a_stalled_disk_gives_up_its_groups_and_recovers() {
     let builder = builder.set("limits.batch_bytes", 1 << 20).set("limits.value_bytes", 512 << 10);
     let cluster = builder.set("storage.raftlog_queue_bytes", 1 << 20).start().await.unwrap();
     lead_all(&cluster, FAULTY).await;
-    let client = cluster.client().await.unwrap().with_deadline(TIMEOUT);
+    // Without idempotency keys no node retries, so only the stalled leader can end these writes early.
+    let builder = Client::builder().endpoints([cluster.node(NodeId(2)).grpc_address()]).only_these_endpoints();
+    let client = builder.retry(RetryPolicy::never()).deadline(2 * TIMEOUT).connect().await.unwrap();
     cluster.node(FAULTY).faults().hang_syncs(".raftlog").unwrap();
     // These fill the log's queue, which blocks the Raft task of every group that appends.
     let puts = (0..6).map(|n| client.put(format!("big{n}"), vec![0; 512 << 10]));
-    futures::future::try_join_all(puts).await.unwrap();
+    let results = tokio::time::timeout(TIMEOUT, join_all(puts)).await.unwrap();
+    assert!(results.iter().all(|result| result.as_ref().err().is_none_or(|error| error.is_unknown())), "{results:?}");
     wait_stalled(&cluster, true).await;
     wait_deposed(&cluster, FAULTY).await;
     assert_serves(&cluster, &[1, 2, 3]).await;
