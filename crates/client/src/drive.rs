@@ -233,6 +233,10 @@ impl Inner {
 
     /// Waits for an in-flight permit. Fails if no time is left, since a call sent too late can only end unknown.
     async fn admit(&self, deadline: Instant) -> Result<tokio::sync::SemaphorePermit<'_>, Error> {
+        if Instant::now() >= deadline {
+            let message = "the deadline passed before the call was sent; nothing was sent or changed; use a longer one";
+            return Err(Error::definite(Reason::Timeout, message));
+        }
         let permit = match self.in_flight.try_acquire() {
             Ok(permit) => Some(permit),
             Err(_) => tokio::time::timeout_at(deadline, self.in_flight.acquire()).await.ok().and_then(Result::ok),

@@ -33,7 +33,8 @@ impl Group {
         }
         let message = format!(
             "not_after {} is more than {horizon_ms} ms ahead (limits.not_after_horizon_ms), and no outcome is recorded \
-             for this idempotency key; this request changed nothing; give new writes an earlier not_after",
+             for this idempotency key; this request changed nothing; give new writes an earlier not_after, or raise \
+             the setting: the CLI and the Rust client need their timeout plus two minutes",
             idempotency.not_after
         );
         Err(Error::definite(Reason::InvalidArgument, message))

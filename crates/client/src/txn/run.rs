@@ -91,7 +91,8 @@ impl Client {
             last_conflict = Some(conflict);
             tokio::time::sleep(pause).await;
         };
-        let message = format!("{} (after {} runs)", conflict.message, conflicts.runs);
+        let unit = if conflicts.runs == 1 { "run" } else { "runs" };
+        let message = format!("{} (after {} {unit})", conflict.message, conflicts.runs);
         Err(Error { message, ..conflict }.into())
     }
 

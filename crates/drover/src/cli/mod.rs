@@ -71,7 +71,7 @@ pub struct Global {
     /// Name to record in the audit log [default: $USER]
     #[arg(long, global = true, env = "DROVER_ACTOR", value_name = "NAME")]
     pub actor: Option<String>,
-    /// Timeout per request, including retries: 500ms, 10s, 2m
+    /// Timeout per request or transaction, including retries: 500ms, 10s, 2m
     #[arg(long, global = true, default_value = "10s", value_parser = notation::parse_duration, value_name = "DURATION")]
     pub timeout: Duration,
 }

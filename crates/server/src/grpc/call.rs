@@ -18,7 +18,8 @@ use super::outbound::{self, Outbound};
 use super::peer::is_internal;
 use crate::services::{CallMemory, check_cluster_header, grpc_timeout, session, unread};
 
-/// Cap on the part of a gRPC timeout that is left for the response to reach the client.
+/// Cap on the part of a gRPC timeout that is left for the response to reach the client. A long timeout
+/// leaves a sixteenth instead, since the call may have waited behind uploads before its headers arrived.
 const MAX_MARGIN: Duration = Duration::from_millis(250);
 
 pub(super) async fn serve(
@@ -39,7 +40,7 @@ async fn within_deadline(
     check_cluster_header(connection.server.cluster, head.metadata())?;
     // The service times out first, since only it knows whether anything changed. The client's own timer comes last.
     let backstop = grpc_timeout(head.metadata()).map(|timeout| {
-        let margin = (timeout / 5).min(MAX_MARGIN);
+        let margin = (timeout / 5).min(MAX_MARGIN.max(timeout / 16));
         head.set_timeout(timeout - margin);
         timeout - margin / 2
     });

@@ -57,8 +57,8 @@ impl Reversion {
     fn error(&self, evidence: &str) -> NodeError {
         NodeError::Failed(format!(
             "{evidence}: the data directory was restored from an older copy, or the disk lost synced writes (recorded \
-             in {}); the other nodes are unchanged; remove this node from the cluster and add a new one with \
-             `drover node join`",
+             in {}); the other nodes are unchanged; replace this node with `drover node join`, then `drover group \
+             add-replica` and `remove-replica` for each of its groups, then `drover node remove`",
             self.marker.display()
         ))
     }

@@ -51,7 +51,7 @@ impl StallMonitor {
             match (was_stalled, stalled) {
                 (false, true) => tracing::warn!(
                     timeout = ?self.timeout,
-                    "the disk is stalled: a write or sync has not completed; this node leaves its groups to the other \
+                    "the disk is stalled: a write or sync has not completed; this node leaves its groups to any other \
                      voters until it does; check the disk"
                 ),
                 (true, false) => tracing::info!("the disk responds again"),
