@@ -49,6 +49,7 @@ mod suspend;
 mod throttle;
 mod timestamps;
 mod transfer;
+mod write_queue;
 
 pub use duties::{GrantSource, granted};
 pub use group::{Group, GroupParts, GroupRaft, OpenError};

@@ -7,11 +7,7 @@
 //! Several timestamp requests may be in flight, overlapping the fsync of earlier entries. The task handles their
 //! responses in request order. If a batch gets timestamps below those of an entry already in the log, it requests new
 //! ones.
-//!
-//! Writes wait in one of three lanes, each with its own capacity. Steps that keep or release locks overtake new work,
-//! so that overload neither aborts prepared transactions nor prolongs their locks.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, Instant};
@@ -26,7 +22,7 @@ use futures::{FutureExt, StreamExt, future::BoxFuture};
 use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
 use openraft::raft::WriteRequest;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use crate::contact::Contact;
 use crate::group::{GroupRaft, LeadershipCell};
@@ -36,53 +32,10 @@ use crate::pending::{Footprint, Ticket};
 use crate::stats::GroupStats;
 use crate::step::reached;
 use crate::timestamps::SharedTimestamps;
-
-const QUEUED: u8 = 0;
-const PROPOSED: u8 = 1;
-const CANCELLED: u8 = 2;
+use crate::write_queue::{CANCELLED, Lane, PROPOSED, QUEUED, Queue, Queued};
 
 /// How long to keep waiting for an entry's result after the leadership that proposed it has ended.
 const GRACE_AFTER_LEADERSHIP: Duration = Duration::from_secs(1);
-
-/// The priority of a write, highest first.
-#[derive(Clone, Copy)]
-enum Lane {
-    Heartbeat,
-    /// Steps that end a transaction.
-    Settling,
-    New,
-}
-
-impl Lane {
-    const ALL: [Lane; 3] = [Lane::Heartbeat, Lane::Settling, Lane::New];
-
-    fn of(kind: &WriteKind) -> Self {
-        match kind {
-            WriteKind::Txn(step) if matches!(**step, TxnWrite::Heartbeat(_)) => Lane::Heartbeat,
-            WriteKind::Txn(step) if step.ends_a_transaction() => Lane::Settling,
-            _ => Lane::New,
-        }
-    }
-
-    /// The lane's capacity in bytes, given that of new work.
-    fn capacity(self, max_bytes: u32) -> u32 {
-        match self {
-            Lane::Heartbeat | Lane::Settling => max_bytes.div_ceil(4),
-            Lane::New => max_bytes,
-        }
-    }
-}
-
-/// A write in the pipeline.
-struct Queued {
-    op: WriteOp,
-    /// The bytes that apply will write for it, roughly.
-    bytes: usize,
-    stage: Arc<AtomicU8>,
-    reply: oneshot::Sender<Result<Outcome, Error>>,
-    /// The write's share of the pipeline's capacity, released when the write completes.
-    _permit: OwnedSemaphorePermit,
-}
 
 /// Submits writes to the pipeline.
 #[derive(Clone)]
@@ -189,59 +142,6 @@ impl Batch {
 fn unblock(leadership: &Leadership, ticket: Ticket) {
     if guards::on(Guard::UnproposedIsRemoved) {
         leadership.pending.remove(ticket);
-    }
-}
-
-/// Writes that are not part of an entry yet.
-#[derive(Default)]
-struct Queue {
-    /// Writes received from the channel and not yet counted in `bytes`.
-    arrived: Vec<Queued>,
-    /// One queue per lane.
-    waiting: [VecDeque<Queued>; 3],
-    /// The bytes in `waiting`.
-    bytes: usize,
-    /// The number of operations in the entries in flight.
-    in_flight: usize,
-}
-
-impl Queue {
-    fn enqueue_arrived(&mut self) {
-        for write in self.arrived.drain(..) {
-            self.bytes += write.bytes;
-            self.waiting[Lane::of(&write.op.kind) as usize].push_back(write);
-        }
-    }
-
-    fn len(&self) -> usize {
-        self.waiting.iter().map(VecDeque::len).sum()
-    }
-
-    fn fills_entry(&self, options: &GroupOptions) -> bool {
-        self.len() >= options.max_entry_ops || self.bytes >= options.max_entry_bytes as usize
-    }
-
-    /// Whether to start an entry now, given `entries` in flight, of which `requested` still wait for timestamps.
-    fn may_begin(&self, requested: usize, entries: usize, options: &GroupOptions) -> bool {
-        let free = requested < options.max_timestamp_requests && entries < options.max_entries_inflight;
-        let large = self.len() >= self.in_flight || self.fills_entry(options);
-        free && large && self.len() > 0
-    }
-
-    /// Takes one entry's worth of writes, skipping cancelled ones.
-    fn entry(&mut self, options: &GroupOptions) -> Vec<Queued> {
-        let (mut writes, mut bytes) = (Vec::new(), 0);
-        while bytes < options.max_entry_bytes as usize
-            && writes.len() < options.max_entry_ops
-            && let Some(write) = self.waiting.iter_mut().find_map(VecDeque::pop_front)
-        {
-            self.bytes -= write.bytes;
-            if write.stage.load(Ordering::SeqCst) == QUEUED {
-                bytes += write.bytes;
-                writes.push(write);
-            }
-        }
-        writes
     }
 }
 
@@ -553,68 +453,5 @@ pub(crate) async fn propose_control(
             Err(Error::definite(Reason::Internal, format!("unexpected apply reply to a command: {other:?}")))
         }
         ProposalOutcome::Refused(error) | ProposalOutcome::Unknown(error) => Err(error),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use drover_keys::CatalogVersion;
-
-    use super::*;
-
-    fn queue(waiting: usize, in_flight: usize) -> Queue {
-        let capacity = Arc::new(Semaphore::new(waiting));
-        let write = || {
-            let kind = WriteKind::Put { key: "k".into(), value: "value".into(), ttl_ms: None };
-            let op = WriteOp { kind, observed_version: Some(CatalogVersion(1)), idempotency: None };
-            let stage = Arc::new(AtomicU8::new(QUEUED));
-            let capacity = Arc::clone(&capacity).try_acquire_owned().unwrap();
-            Queued { op, bytes: 6, stage, reply: oneshot::channel().0, _permit: capacity }
-        };
-        let mut queue = Queue { arrived: (0..waiting).map(|_| write()).collect(), in_flight, ..Queue::default() };
-        queue.enqueue_arrived();
-        queue
-    }
-
-    #[test]
-    fn an_entry_starts_when_full_or_as_large_as_those_in_flight() {
-        let options = GroupOptions {
-            max_entry_ops: 8,
-            max_entries_inflight: 3,
-            max_timestamp_requests: 2,
-            ..GroupOptions::default()
-        };
-        let table = [
-            // Queued writes, operations in flight, timestamp requests, entries in flight, expected result.
-            (0, 0, 0, 0, false),
-            (1, 0, 0, 0, true),
-            (1, 1, 1, 1, true),
-            (1, 2, 0, 2, false),
-            (2, 2, 0, 2, true),
-            (5, 6, 0, 2, false),
-            (8, 16, 0, 2, true),
-            (8, 16, 0, 3, false),
-            (8, 16, 2, 2, false),
-        ];
-        for (waiting, in_flight, requested, entries, begun) in table {
-            let row = format!("{waiting} waiting, {in_flight} in {entries} entries in flight, {requested} requested");
-            assert_eq!(queue(waiting, in_flight).may_begin(requested, entries, &options), begun, "{row}");
-        }
-        let few_bytes = GroupOptions { max_entry_bytes: 12, ..options };
-        assert!(queue(2, 9).may_begin(0, 1, &few_bytes), "two payloads of six bytes fill an entry");
-        assert!(!queue(1, 9).may_begin(0, 1, &few_bytes));
-    }
-
-    #[test]
-    fn an_entry_respects_its_limit_and_skips_cancelled_writes() {
-        let options = GroupOptions { max_entry_ops: 3, ..GroupOptions::default() };
-        let mut queue = queue(5, 0);
-        queue.waiting[Lane::New as usize][1].stage.store(CANCELLED, Ordering::SeqCst);
-        assert!(queue.fills_entry(&options));
-        assert_eq!(queue.entry(&options).len(), 3);
-        assert_eq!((queue.len(), queue.bytes), (1, 6));
-        assert!(!queue.fills_entry(&options));
-        assert_eq!(queue.entry(&options).len(), 1);
-        assert_eq!((queue.len(), queue.bytes), (0, 0));
     }
 }
