@@ -7,6 +7,7 @@ use drover_hlc::PhysicalMs;
 use drover_keys::{CatalogVersion, GroupId, Interval, JobId, NodeId};
 
 use crate::job::SplitJob;
+use crate::placement::Placement;
 use crate::row::{AuditEvent, CatalogRow, Meta, RequestRecord};
 use crate::{
     CatalogChange, CatalogSettings, CompatNode, CompatState, GroupDescriptor, NodeEntry, RemovedNode, RequestId,
@@ -35,6 +36,7 @@ pub(crate) struct Contents {
     pub(crate) request_ids: BTreeMap<RequestId, u64>,
     /// Live jobs and retained ended jobs.
     pub(crate) jobs: BTreeMap<JobId, Arc<SplitJob>>,
+    pub(crate) placement: Placement,
 }
 
 impl Catalog {
@@ -115,6 +117,16 @@ impl Catalog {
     /// Looks up a job.
     pub fn job(&self, id: JobId) -> Option<&Arc<SplitJob>> {
         self.contents.as_ref()?.jobs.get(&id)
+    }
+
+    /// Whether a job has exclusive use of any key of `interval`.
+    pub fn is_held_by_job(&self, interval: &Interval) -> bool {
+        self.contents.as_ref().is_some_and(|contents| contents.overlapping_job(interval).is_some())
+    }
+
+    /// Whether the reply to a request is recorded, so that a retry changes nothing.
+    pub fn has_applied(&self, request: RequestId) -> bool {
+        self.contents.as_ref().is_some_and(|contents| contents.recorded(request).is_some())
     }
 
     /// The id below which every job has ended.
@@ -205,6 +217,7 @@ impl Contents {
             .chain(self.audit.iter().cloned().map(CatalogRow::Audit))
             .chain(self.requests.iter().cloned().map(CatalogRow::Request))
             .chain(self.jobs.values().cloned().map(CatalogRow::Job))
+            .chain(self.placement.rows())
     }
 
     /// Applies a row change in memory. Skips routes, because the route map is replaced as a whole.
@@ -223,6 +236,11 @@ impl Contents {
                     self.requests.push_back(record.clone());
                 }
                 CatalogRow::Job(job) => drop(self.jobs.insert(job.id, job.clone())),
+                CatalogRow::Policy(policy) => self.placement.policy = Some(policy.clone()),
+                CatalogRow::Placement(id, group) => drop(self.placement.groups.insert(*id, group.clone())),
+                CatalogRow::RemovedGroup(id) => drop(self.placement.removed_groups.insert(*id)),
+                CatalogRow::Decommission(node) => drop(self.placement.decommissioning.insert(*node)),
+                CatalogRow::Boundary(key) => drop(self.placement.boundaries.insert(key.clone())),
             },
             CatalogChange::Delete(key) => match key {
                 RowKey::Route(_) => {}
@@ -235,7 +253,11 @@ impl Contents {
                     }
                 }
                 RowKey::Job(job) => drop(self.jobs.remove(job)),
-                RowKey::Meta | RowKey::RemovedNode(_) | RowKey::Group(_) => {
+                RowKey::Group(id) => drop(self.groups.remove(id)),
+                RowKey::Placement(id) => drop(self.placement.groups.remove(id)),
+                RowKey::Decommission(node) => drop(self.placement.decommissioning.remove(node)),
+                RowKey::Boundary(key) => drop(self.placement.boundaries.remove(key)),
+                RowKey::Meta | RowKey::RemovedNode(_) | RowKey::Policy | RowKey::RemovedGroup(_) => {
                     unreachable!("these rows are never deleted")
                 }
             },

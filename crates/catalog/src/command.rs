@@ -9,7 +9,9 @@ use drover_keys::{CatalogVersion, GroupId, Interval, JobEpoch, JobId, NodeId, Re
 
 use crate::job::{JobEvent, JobOptions, MAX_FAILURE_REASON_BYTES};
 use crate::node::{check_addresses, check_capabilities};
-use crate::{CatalogRefusal, CatalogSettings, Route, Version};
+use crate::{
+    CatalogRefusal, CatalogSettings, MAX_PLAN_REASON_BYTES, PLACEMENT_SINCE, PlacementCommand, Planned, Route, Version,
+};
 
 /// Maximum length of an actor name.
 pub const MAX_ACTOR_BYTES: usize = 128;
@@ -131,6 +133,17 @@ pub enum CatalogCommandKind {
         /// The event to apply.
         event: JobEvent,
     },
+    /// Creates a cluster that manages itself: like `Bootstrap`, with balance mode `full`.
+    Found {
+        /// The initial configuration.
+        bootstrap: Box<Bootstrap>,
+        /// The first cluster version, which is that of the founder's build.
+        version: Version,
+    },
+    /// Changes the policy, or the lifecycle of a group or node.
+    Placement(PlacementCommand),
+    /// Applies a command of the planner, unless it is stale.
+    Planned(Box<Planned>),
 }
 
 /// Starts a job that moves a range to another group.
@@ -212,8 +225,26 @@ impl CatalogCommand {
         if self.actor.is_empty() || self.actor.len() > MAX_ACTOR_BYTES {
             return Err(CatalogRefusal::Actor { bytes: self.actor.len() });
         }
-        match &self.kind {
-            CatalogCommandKind::Bootstrap(bootstrap) => bootstrap.check(),
+        self.kind.check()
+    }
+}
+
+impl CatalogCommandKind {
+    fn check(&self) -> Result<(), CatalogRefusal> {
+        match self {
+            CatalogCommandKind::Found { version, .. } if *version < PLACEMENT_SINCE => {
+                Err(CatalogRefusal::ClusterVersionTooLow { required: PLACEMENT_SINCE, have: Some(*version) })
+            }
+            CatalogCommandKind::Bootstrap(bootstrap) | CatalogCommandKind::Found { bootstrap, .. } => bootstrap.check(),
+            CatalogCommandKind::Planned(planned) if planned.reason.len() > MAX_PLAN_REASON_BYTES => {
+                Err(CatalogRefusal::LongReason { bytes: planned.reason.len() })
+            }
+            CatalogCommandKind::Planned(planned) => match planned.kind {
+                CatalogCommandKind::Planned(_) => {
+                    Err(CatalogRefusal::BadCommand { why: "a planned command contains another".to_owned() })
+                }
+                _ => planned.kind.check(),
+            },
             CatalogCommandKind::RegisterNode(node) => {
                 check_addresses(&node.address, &node.admin_address)?;
                 check_capabilities(&node.capabilities)
@@ -229,6 +260,7 @@ impl CatalogCommand {
             | CatalogCommandKind::Freeze
             | CatalogCommandKind::Unfreeze
             | CatalogCommandKind::ReadCompat
+            | CatalogCommandKind::Placement(_)
             | CatalogCommandKind::StartJob(_) => Ok(()),
             CatalogCommandKind::JobEvent { event: JobEvent::Fail { why }, .. }
                 if why.len() > MAX_FAILURE_REASON_BYTES =>
@@ -238,9 +270,7 @@ impl CatalogCommand {
             CatalogCommandKind::JobEvent { .. } => Ok(()),
         }
     }
-}
 
-impl CatalogCommandKind {
     /// Whether this is a heartbeat. Heartbeats record neither an audit event nor a reply for retries.
     pub fn is_heartbeat(&self) -> bool {
         matches!(self, CatalogCommandKind::Heartbeat(_))
@@ -258,6 +288,9 @@ impl CatalogCommandKind {
             | CatalogCommandKind::AddReplica { .. }
             | CatalogCommandKind::RemoveReplicas { .. }
             | CatalogCommandKind::StartJob(_)
+            | CatalogCommandKind::Found { .. }
+            | CatalogCommandKind::Placement(_)
+            | CatalogCommandKind::Planned(_)
             | CatalogCommandKind::JobEvent { .. } => true,
             CatalogCommandKind::SplitRange { .. }
             | CatalogCommandKind::DrainNode { .. }
@@ -281,6 +314,9 @@ impl CatalogCommandKind {
         match self {
             CatalogCommandKind::AddReplica { .. } | CatalogCommandKind::RemoveReplicas { .. } => Some(CHANGES_REPLICAS),
             CatalogCommandKind::StartJob(_) => Some(MOVES_RANGES),
+            CatalogCommandKind::Found { .. } | CatalogCommandKind::Placement(_) | CatalogCommandKind::Planned(_) => {
+                None
+            }
             // A change that has started must finish, even if an older node has since returned.
             CatalogCommandKind::PromoteReplica { .. }
             | CatalogCommandKind::DropReplica { .. }
@@ -315,6 +351,9 @@ impl CatalogCommandKind {
             | CatalogCommandKind::Unfreeze
             | CatalogCommandKind::ReadCompat => None,
             CatalogCommandKind::StartJob(_) => Some(MOVES_SINCE),
+            CatalogCommandKind::Found { .. } | CatalogCommandKind::Placement(_) | CatalogCommandKind::Planned(_) => {
+                Some(PLACEMENT_SINCE)
+            }
             // Starting the job already required the version, and the cluster version never decreases.
             CatalogCommandKind::JobEvent { .. } => None,
         }

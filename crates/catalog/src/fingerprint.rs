@@ -13,7 +13,7 @@ use drover_keys::{End, Interval, NodeId};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::job::{HandoverTerms, JobEvent};
-use crate::{Bootstrap, CatalogCommand, CatalogCommandKind as Kind, Route, RouteState, Version};
+use crate::{Bootstrap, CatalogCommand, CatalogCommandKind as Kind, PlacementCommand, Route, RouteState, Version};
 
 /// Hashes a command's operation and actor.
 pub(crate) fn of_command(command: &CatalogCommand) -> u128 {
@@ -101,6 +101,39 @@ impl Canonical {
                 self.numbers([job.0, epoch.is_some().into(), epoch.map_or(0, |epoch| epoch.0)]);
                 self.event(event);
             }
+            Kind::Found { bootstrap, .. } => {
+                self.tag(16);
+                self.bootstrap(bootstrap);
+            }
+            Kind::Placement(command) => {
+                self.tag(17);
+                self.placement(command);
+            }
+            Kind::Planned(planned) => {
+                self.tag(18);
+                self.numbers([planned.term, planned.policy_revision]);
+                self.kind(&planned.kind);
+            }
+        }
+    }
+
+    fn placement(&mut self, command: &PlacementCommand) {
+        match command {
+            PlacementCommand::SetPolicy { setting, value } => {
+                self.numbers([1, *value]);
+                self.field(setting.name().as_bytes());
+            }
+            // The leader chooses the nodes of an unpinned group, and may choose others for a retry.
+            PlacementCommand::CreateGroup { pinned: false, .. } => self.numbers([2]),
+            PlacementCommand::CreateGroup { pinned: true, nodes, .. } => {
+                self.numbers([3]);
+                self.nodes(nodes);
+            }
+            PlacementCommand::ActivateGroup { group } => self.numbers([4, group.0]),
+            PlacementCommand::RetireGroup { group, on } => self.numbers([5, group.0, (*on).into()]),
+            PlacementCommand::RemoveGroup { group } => self.numbers([6, group.0]),
+            PlacementCommand::PinGroup { group, on } => self.numbers([7, group.0, (*on).into()]),
+            PlacementCommand::Decommission { node, on } => self.numbers([8, node.0, (*on).into()]),
         }
     }
 

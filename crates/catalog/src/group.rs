@@ -46,12 +46,37 @@ pub enum ReplicaState {
     Leaving,
 }
 
+/// The only replica of a group that is being founded.
+const FOUNDER: Replica = Replica { id: ReplicaId(1), role: ReplicaRole::Voter, state: ReplicaState::Joining };
+
 impl GroupDescriptor {
     /// Creates a group with an active replica on each of `voters`.
     pub fn new(id: GroupId, voters: &BTreeSet<NodeId>) -> Self {
         let replica = |n| Replica { id: ReplicaId(n), role: ReplicaRole::Voter, state: ReplicaState::Active };
         let replicas = voters.iter().copied().zip((1..).map(replica)).collect();
         Self { id, replicas, next_replica: ReplicaId(voters.len() as u64 + 1) }
+    }
+
+    /// Creates a group that `node` has yet to found. Its only replica is both joining and a voter, until the group's
+    /// first leader promotes it.
+    pub fn founding(id: GroupId, node: NodeId) -> Self {
+        Self { id, replicas: [(node, FOUNDER)].into(), next_replica: ReplicaId(2) }
+    }
+
+    /// The node that is to found the group, until the group has reported that it runs.
+    pub fn founder(&self) -> Option<NodeId> {
+        let (node, replica) = self.replicas.first_key_value()?;
+        (*replica == FOUNDER && self.replicas.len() == 1 && self.next_replica == ReplicaId(2)).then_some(*node)
+    }
+
+    /// The tombstone of a removed group in a [`crate::Topology`]: every replica id is allocated and none is listed.
+    pub fn tombstone(id: GroupId) -> Self {
+        Self { id, replicas: BTreeMap::new(), next_replica: ReplicaId(u64::MAX) }
+    }
+
+    /// Whether this is the tombstone of a removed group.
+    pub fn is_tombstone(&self) -> bool {
+        *self == Self::tombstone(self.id)
     }
 
     /// The nodes with an active replica.
@@ -75,6 +100,9 @@ impl GroupDescriptor {
     /// # Errors
     /// The first violated invariant.
     pub fn validate(&self) -> Result<(), String> {
+        if self.founder().is_some() {
+            return Ok(());
+        }
         let mut ids = BTreeSet::new();
         for (node, replica) in &self.replicas {
             if replica.id == ReplicaId(0) || replica.id >= self.next_replica {

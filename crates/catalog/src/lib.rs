@@ -39,6 +39,8 @@ pub mod job;
 mod load;
 mod membership;
 mod node;
+mod placement;
+mod policy;
 mod refusal;
 mod reply;
 mod routes;
@@ -56,6 +58,10 @@ pub use group::{GroupDescriptor, Replica, ReplicaRole, ReplicaState};
 pub use load::InvalidCatalog;
 pub use membership::{MembershipStep, RaftMembership, next_membership_step};
 pub use node::{MAX_ADDRESS_BYTES, MAX_CAPABILITIES, MAX_CAPABILITY_BYTES, NodeEntry, Presence, RemovedNode};
+pub use placement::{
+    GroupPlacement, GroupState, MAX_PLAN_REASON_BYTES, PLACEMENT_SINCE, PLANNER_ACTOR, PlacementCommand, Planned,
+};
+pub use policy::{BalanceMode, Policy, PolicySetting, PolicyUnit};
 pub use refusal::CatalogRefusal;
 pub use reply::{CatalogReply, CompatNode, CompatOutcome, CompatState, Freeze, Split};
 pub use routes::{DeltaError, Route, RouteDelta, RouteMap, RouteMapError, RouteState};

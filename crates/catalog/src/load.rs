@@ -6,6 +6,7 @@ use drover_keys::{CatalogVersion, GroupId, JobId, NodeId, StoreId};
 
 use crate::catalog::{Catalog, Contents};
 use crate::node::{check_addresses, check_capabilities};
+use crate::placement::Placement;
 use crate::row::CatalogRow;
 use crate::{RouteMap, RouteMapError, RouteState, Version};
 
@@ -50,7 +51,7 @@ impl Catalog {
         let (mut meta, mut routes, mut any) = (None, Vec::new(), false);
         let (mut deltas, mut audit, mut requests) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         let (mut nodes, mut removed, mut groups) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        let mut jobs = BTreeMap::new();
+        let (mut jobs, mut placement) = (BTreeMap::new(), Placement::default());
         for row in rows {
             any = true;
             match row {
@@ -63,6 +64,11 @@ impl Catalog {
                 CatalogRow::Audit(event) => drop(audit.insert(event.seq, event)),
                 CatalogRow::Request(record) => drop(requests.insert(record.seq, record)),
                 CatalogRow::Job(job) => drop(jobs.insert(job.id, job)),
+                CatalogRow::Policy(policy) => placement.policy = Some(policy),
+                CatalogRow::Placement(id, group) => drop(placement.groups.insert(id, group)),
+                CatalogRow::RemovedGroup(id) => drop(placement.removed_groups.insert(id)),
+                CatalogRow::Decommission(node) => drop(placement.decommissioning.insert(node)),
+                CatalogRow::Boundary(key) => drop(placement.boundaries.insert(key)),
             }
         }
         let Some(meta) = meta else { return if any { Err(InvalidCatalog::NoMeta) } else { Ok(Self::default()) } };
@@ -77,6 +83,7 @@ impl Catalog {
             request_ids: requests.values().map(|record| (record.id, record.seq)).collect(),
             requests: requests.into_values().collect(),
             jobs,
+            placement,
         };
         let catalog = Self { contents: Some(contents) };
         catalog.validate()?;
@@ -100,6 +107,7 @@ impl Contents {
         self.validate_routes()?;
         self.validate_groups()?;
         self.validate_nodes()?;
+        self.validate_placement()?;
         self.validate_logs()?;
         self.validate_jobs()?;
         self.validate_compat()
@@ -162,6 +170,25 @@ impl Contents {
         Ok(())
     }
 
+    fn validate_placement(&self) -> Result<(), InvalidCatalog> {
+        let Placement { groups, removed_groups, decommissioning, .. } = &self.placement;
+        if let Some(&group) = groups.keys().find(|group| !self.groups.contains_key(group)) {
+            return Err(InvalidCatalog::Group { group, why: "it has a placement but does not exist".to_owned() });
+        }
+        for &group in removed_groups {
+            check_allocated("group", group.0, self.meta.next_group.0)?;
+            if self.groups.contains_key(&group) {
+                return Err(InvalidCatalog::Group { group, why: "it exists and has a tombstone".to_owned() });
+            }
+        }
+        match decommissioning.iter().find(|node| !self.nodes.contains_key(node)) {
+            Some(&node) => {
+                Err(InvalidCatalog::Node { node, why: "it is decommissioning but does not exist".to_owned() })
+            }
+            None => Ok(()),
+        }
+    }
+
     fn validate_logs(&self) -> Result<(), InvalidCatalog> {
         let Contents { meta, .. } = self;
         let versions: VecDeque<u64> = self.deltas.iter().map(|delta| delta.version.0).collect();
@@ -187,7 +214,8 @@ impl Contents {
             check_allocated("shard", record.shard.0, self.meta.next_shard.0)?;
             record.validate().map_err(invalid)?;
             for group in [record.source, record.target] {
-                if !self.groups.contains_key(&group) {
+                let removed_later = record.phase.has_ended() && self.placement.removed_groups.contains(&group);
+                if !self.groups.contains_key(&group) && !removed_later {
                     return Err(invalid(format!("it names group {group}, which does not exist")));
                 }
             }

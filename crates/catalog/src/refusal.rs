@@ -6,7 +6,7 @@ use drover_keys::{CatalogVersion, GroupId, JobId, NodeId, ReplicaId, RouteId, St
 
 use crate::command::MAX_ACTOR_BYTES;
 use crate::job::{JobRefusal, MAX_FAILURE_REASON_BYTES};
-use crate::{ReplicaState, RequestId, Version};
+use crate::{GroupState, ReplicaState, RequestId, Version};
 
 /// Why the catalog refused a command. Nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -169,6 +169,31 @@ pub enum CatalogRefusal {
     /// The replica id does not match, or the replica's state does not allow this step.
     #[error("replica {replica} of group {group} on node {node} {why}; nothing was changed; reload the group")]
     WrongReplica { group: GroupId, node: NodeId, replica: ReplicaId, why: &'static str },
+
+    /// A placement or planner command is malformed.
+    #[error("{why}; nothing was changed")]
+    BadCommand { why: String },
+    /// The node is being emptied.
+    #[error(
+        "node {node} is being decommissioned; nothing was changed; choose another node or run `drover node \
+         decommission --undo {node}`"
+    )]
+    NodeDecommissioning { node: NodeId },
+    /// The group's lifecycle state does not allow the command.
+    #[error("group {group} is {}, not {}; nothing was changed; run `drover group list`", .state.name(), .expected.name())]
+    WrongGroupState { group: GroupId, state: GroupState, expected: GroupState },
+    /// The default group cannot be removed.
+    #[error("group 1 holds the catalog and can never be removed; nothing was changed")]
+    DefaultGroup,
+    /// No other group could take the routes.
+    #[error("group {group} is the last active data group; nothing was changed; run `drover group create` first")]
+    LastGroup { group: GroupId },
+    /// A route or a running job names the group.
+    #[error("{by} still needs group {group}; nothing was changed")]
+    GroupInUse { group: GroupId, by: String },
+    /// The state that the planner assumed has changed.
+    #[error("{changed} has changed since the action was planned; nothing was changed")]
+    StalePlan { changed: String },
 
     /// A node that is live or holds a replica lacks a required capability.
     #[error(

@@ -57,6 +57,11 @@ pub enum CatalogReply {
         /// The resulting state.
         state: CompatState,
     },
+    /// A command with no other result was applied.
+    Done {
+        /// False if the catalog was already in the requested state.
+        changed: bool,
+    },
 }
 
 /// The result of splitting a route.

@@ -8,8 +8,8 @@ use drover_keys::{CatalogVersion, GroupId, JobId, NodeId, RouteId, ShardId};
 
 use crate::job::SplitJob;
 use crate::{
-    CatalogReply, CatalogSettings, Freeze, GroupDescriptor, NodeEntry, RemovedNode, RequestId, Route, RouteDelta,
-    Version,
+    CatalogReply, CatalogSettings, Freeze, GroupDescriptor, GroupPlacement, NodeEntry, Policy, RemovedNode, RequestId,
+    Route, RouteDelta, Version,
 };
 
 /// One row to write or to delete.
@@ -42,6 +42,16 @@ pub enum CatalogRow {
     Request(Arc<RequestRecord>),
     /// A live or ended move job.
     Job(Arc<SplitJob>),
+    /// The balance policy.
+    Policy(Policy),
+    /// The intent for a group.
+    Placement(GroupId, GroupPlacement),
+    /// The tombstone of a removed group.
+    RemovedGroup(GroupId),
+    /// A node that is being emptied and removed.
+    Decommission(NodeId),
+    /// A route boundary that the planner made.
+    Boundary(Bytes),
 }
 
 /// The key of a catalog row.
@@ -65,6 +75,16 @@ pub enum RowKey {
     Request(u64),
     /// A job, by id.
     Job(JobId),
+    /// The single policy row.
+    Policy,
+    /// A group's placement, by id.
+    Placement(GroupId),
+    /// A group tombstone, by id.
+    RemovedGroup(GroupId),
+    /// A decommissioning node, by id.
+    Decommission(NodeId),
+    /// A boundary, by key.
+    Boundary(Bytes),
 }
 
 /// The catalog's singleton state: settings, counters and versions.
@@ -145,6 +165,11 @@ impl CatalogRow {
             CatalogRow::Audit(event) => RowKey::Audit(event.seq),
             CatalogRow::Request(record) => RowKey::Request(record.seq),
             CatalogRow::Job(job) => RowKey::Job(job.id),
+            CatalogRow::Policy(_) => RowKey::Policy,
+            CatalogRow::Placement(group, _) => RowKey::Placement(*group),
+            CatalogRow::RemovedGroup(group) => RowKey::RemovedGroup(*group),
+            CatalogRow::Decommission(node) => RowKey::Decommission(*node),
+            CatalogRow::Boundary(key) => RowKey::Boundary(key.clone()),
         }
     }
 }

@@ -14,7 +14,7 @@ pub struct Topology {
     pub revision: u64,
     /// The addresses of each node.
     pub nodes: BTreeMap<NodeId, NodeAddresses>,
-    /// The desired replicas of each group.
+    /// The desired replicas of each group, and the [tombstones](GroupDescriptor::tombstone) of removed groups.
     pub groups: BTreeMap<GroupId, GroupDescriptor>,
 }
 
@@ -46,6 +46,13 @@ pub enum HostingStep {
         /// The replica id.
         replica: ReplicaId,
     },
+    /// Open the first replica of a new group, and initialize the group with it as the only voter.
+    Found {
+        /// The replica's group.
+        group: GroupId,
+        /// The replica id.
+        replica: ReplicaId,
+    },
     /// Stop a replica and delete its data, because the group has permanently removed it.
     Destroy {
         /// The replica's group.
@@ -70,10 +77,11 @@ impl Catalog {
             address: entry.address.clone(),
             admin_address: entry.admin_address.clone(),
         };
+        let groups = self.groups().cloned().chain(self.removed_groups().map(GroupDescriptor::tombstone));
         Topology {
             revision: self.revision(),
             nodes: self.nodes().map(|entry| (entry.id, addresses(entry))).collect(),
-            groups: self.groups().map(|group| (group.id, group.clone())).collect(),
+            groups: groups.map(|group| (group.id, group)).collect(),
         }
     }
 }
@@ -95,6 +103,9 @@ pub fn hosting_steps(node: NodeId, have: &BTreeMap<GroupId, Holding>, topology: 
             // The topology predates the replica's destruction.
             (Some(listed), None) if gone.is_some_and(|gone| listed.id <= gone) && guards::on(Guard::GoneStaysGone) => {
                 None
+            }
+            (Some(listed), None) if descriptor.founder().is_some() => {
+                Some(HostingStep::Found { group, replica: listed.id })
             }
             (Some(listed), None) if listed.state == ReplicaState::Joining || !guards::on(Guard::VotersNotReopened) => {
                 Some(HostingStep::Open { group, replica: listed.id })
@@ -217,6 +228,7 @@ mod tests {
                                     have.insert(group, Holding::Gone(replica));
                                 }
                                 HostingStep::Lost { .. } => {}
+                                HostingStep::Found { .. } => prop_assert!(false, "the group already runs"),
                             }
                         }
                     }

@@ -47,7 +47,7 @@ impl Client {
     pub async fn status(&self) -> Result<GetStatusResponse, Error> {
         self.read_any_node(|node, _| {
             let mut cluster = node.cluster();
-            async move { cluster.get_status(GetStatusRequest {}).await }
+            async move { cluster.get_status(GetStatusRequest::default()).await }
         })
         .await
     }

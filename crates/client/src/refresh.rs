@@ -191,7 +191,7 @@ async fn identify(nodes: &[Arc<Node>]) {
 }
 
 async fn fetch_identity(node: &Node) {
-    let Ok(response) = bounded(node.cluster().get_node_status(GetNodeStatusRequest {})).await else { return };
+    let Ok(response) = bounded(node.cluster().get_node_status(GetNodeStatusRequest::default())).await else { return };
     let response = response.into_inner();
     if !response.cluster_id.is_empty() {
         node.set_cluster_id(response.cluster_id);
@@ -237,7 +237,7 @@ async fn with_advertised(
 /// Whether a node can be reached at an address that it does not advertise.
 async fn is_reachable_elsewhere(nodes: &[Arc<Node>], id: NodeId) -> bool {
     for node in nodes.iter().filter(|node| node.id() == Some(id)) {
-        let result = bounded(node.cluster().get_node_status(GetNodeStatusRequest {})).await;
+        let result = bounded(node.cluster().get_node_status(GetNodeStatusRequest::default())).await;
         if result.is_ok_and(|response| response.into_inner().node.is_some_and(|status| status.node_id == id.0)) {
             return true;
         }

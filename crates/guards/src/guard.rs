@@ -284,6 +284,13 @@ guards! {
     QuorumStays:
         "drover-catalog" "apply::tests::groups::a_group_is_not_left_without_a_live_majority",
         "drover-raftgroup::integration" "members::h25_a_voter_set_without_a_live_quorum_is_refused";
+    /// H25: a group would be removed while it serves a range, or while one is moving to it.
+    RemoveOnlyUnusedGroup:
+        "drover-catalog" "apply::tests::placement::a_group_is_removed_only_when_no_route_or_job_names_it";
+    /// H26: a command of the planner would apply after a pause, a failover or a change of its group.
+    PlanIsCurrent:
+        "drover-catalog" "apply::tests::placement::a_stale_planned_command_is_refused",
+        "drover-fsm::integration" "catalog::a_planned_command_of_an_earlier_term_is_refused";
 
     // Software versions.
 

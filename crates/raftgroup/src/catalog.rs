@@ -25,6 +25,9 @@ impl Group {
         let leadership = self.leadership()?;
         let mut command = decode_catalog_command(command)?;
         command.now = self.timestamps.timestamps(1, deadline).await?.physical();
+        // Apply would refuse the command too, but by then it is in a log that older builds cannot read.
+        let allowed = self.fsm.catalog().borrow().check_loggable(&command.kind);
+        allowed.map_err(|refusal| catalog_refusal_to_error(&refusal))?;
         let crash = MoveCrash::in_catalog(&command.kind);
         let command = Command::Catalog(Box::new(command)).encode(leadership.term)?;
         reached(crash.point(Moment::Unproposed)).await;

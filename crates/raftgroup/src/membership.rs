@@ -136,6 +136,10 @@ impl Group {
             false => plan.known().borrow().groups.get(&self.id).cloned(),
         };
         let Some(wanted) = wanted else { return Ok(false) };
+        // A new group must apply its empty grant before it reports that it runs, because moves may follow at once.
+        if wanted.founder().is_some() && !self.fsm.state().bootstrapped {
+            return Ok(false);
+        }
         // A leader that was deposed without noticing has a stale membership and could report a current voter as
         // removed. After the proof, it sees every member that the group had when it read the catalog.
         if guards::on(Guard::MembersProven) {

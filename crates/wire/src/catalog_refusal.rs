@@ -11,6 +11,7 @@ fn reason(refusal: &CatalogRefusal) -> Reason {
     match refusal {
         CatalogRefusal::NotBootstrapped => Reason::Unavailable,
         CatalogRefusal::BadBootstrap { .. }
+        | CatalogRefusal::BadCommand { .. }
         | CatalogRefusal::Actor { .. }
         | CatalogRefusal::KeyOutside { .. }
         | CatalogRefusal::KeyAtBoundary { .. }
@@ -22,9 +23,9 @@ fn reason(refusal: &CatalogRefusal) -> Reason {
         | CatalogRefusal::Capabilities { .. }
         | CatalogRefusal::NothingToRemove { .. } => Reason::InvalidArgument,
         CatalogRefusal::RequestReused { .. } => Reason::IdempotencyReused,
-        CatalogRefusal::StaleVersion { .. } | CatalogRefusal::Job(JobRefusal::OtherEpoch { .. }) => {
-            Reason::VersionMismatch
-        }
+        CatalogRefusal::StaleVersion { .. }
+        | CatalogRefusal::StalePlan { .. }
+        | CatalogRefusal::Job(JobRefusal::OtherEpoch { .. }) => Reason::VersionMismatch,
         CatalogRefusal::Job(JobRefusal::Unknown { .. }) => Reason::UnknownJob,
         CatalogRefusal::UnknownRoute { .. } => Reason::UnknownRoute,
         CatalogRefusal::KeyTooLarge { .. } => Reason::KeyTooLarge,
@@ -54,6 +55,11 @@ fn reason(refusal: &CatalogRefusal) -> Reason {
         | CatalogRefusal::CapabilityMissing { .. }
         | CatalogRefusal::ClusterVersionTooLow { .. }
         | CatalogRefusal::WrongReplica { .. }
+        | CatalogRefusal::NodeDecommissioning { .. }
+        | CatalogRefusal::WrongGroupState { .. }
+        | CatalogRefusal::DefaultGroup
+        | CatalogRefusal::LastGroup { .. }
+        | CatalogRefusal::GroupInUse { .. }
         | CatalogRefusal::NoClusterVersion => Reason::FailedPrecondition,
     }
 }

@@ -21,10 +21,15 @@ pub fn encode_topology(topology: &Topology) -> v1::Topology {
         replicas: encode_replicas(group),
         next_replica_id: group.next_replica.0,
     };
+    // Programs built for release 0.2 require every entry of `groups` to have an active replica.
+    let (removed, groups): (Vec<_>, Vec<_>) = topology.groups.values().partition(|group| group.is_tombstone());
+    let (founding, running): (Vec<_>, Vec<_>) = groups.into_iter().partition(|group| group.founder().is_some());
     v1::Topology {
         revision: topology.revision,
         nodes: topology.nodes.iter().map(node).collect(),
-        groups: topology.groups.values().map(group).collect(),
+        groups: running.into_iter().map(group).collect(),
+        founding_groups: founding.into_iter().map(group).collect(),
+        removed_groups: removed.iter().map(|group| group.id.0).collect(),
     }
 }
 
@@ -57,8 +62,9 @@ pub fn decode_topology(topology: v1::Topology) -> Result<Topology, WireError> {
         }
     }
     let mut groups = BTreeMap::new();
-    for group in topology.groups {
-        let group = decode_group(group)?;
+    let removed = topology.removed_groups.into_iter().map(|id| Ok(GroupDescriptor::tombstone(GroupId(id))));
+    for group in topology.groups.into_iter().chain(topology.founding_groups).map(decode_group).chain(removed) {
+        let group = group?;
         let id = group.id;
         if groups.insert(id, group).is_some() {
             return Err(WireError::Malformed("groups of a topology"));

@@ -5,13 +5,14 @@ use std::collections::{BTreeMap, VecDeque};
 use drover_hlc::PhysicalMs;
 use drover_keys::{CatalogVersion, GroupId, JobId, NodeId, RouteId, ShardId};
 
-use super::{AuditNote, Decision, MAX_ID, PendingReply, Plan, Planner};
+use super::{AuditNote, Decision, Evaluator, MAX_ID, PendingReply, Plan};
 use crate::catalog::Contents;
 use crate::node::check_addresses;
+use crate::placement::Placement;
 use crate::row::{CatalogRow, Meta};
 use crate::{
-    Bootstrap, CatalogChange, CatalogRefusal, CatalogReply, GroupDescriptor, NodeEntry, RouteMap, RouteState, Version,
-    fingerprint,
+    BalanceMode, Bootstrap, CatalogChange, CatalogRefusal, CatalogReply, GroupDescriptor, NodeEntry, Policy,
+    PolicySetting, RouteMap, RouteState, Version, fingerprint,
 };
 
 impl Bootstrap {
@@ -85,7 +86,7 @@ fn check_id(what: &str, id: u64) -> Result<(), String> {
 }
 
 /// Plans the creation of a cluster from a validated bootstrap command.
-pub(super) fn create(bootstrap: &Bootstrap, now: PhysicalMs) -> Decision {
+pub(super) fn create(bootstrap: &Bootstrap, now: PhysicalMs) -> Plan {
     let version = CatalogVersion::FIRST;
     let above = |ids: &mut dyn Iterator<Item = u64>| ids.max().unwrap_or(0) + 1;
     let meta = Meta {
@@ -126,8 +127,9 @@ pub(super) fn create(bootstrap: &Bootstrap, now: PhysicalMs) -> Decision {
         requests: VecDeque::new(),
         request_ids: BTreeMap::new(),
         jobs: BTreeMap::new(),
+        placement: Placement::default(),
     };
-    Decision::Execute(Box::new(Plan {
+    Plan {
         created: Some(created),
         routes: None,
         meta,
@@ -135,10 +137,17 @@ pub(super) fn create(bootstrap: &Bootstrap, now: PhysicalMs) -> Decision {
         note: Some(AuditNote { action: "bootstrap", subject: "cluster".to_owned(), details }),
         visible: true,
         pending_reply: PendingReply::Ready(CatalogReply::Bootstrapped { version }),
-    }))
+    }
 }
 
-impl Planner<'_> {
+/// Plans the creation of a cluster that manages itself. Older builds cannot read its log, so it starts at `version`.
+pub(super) fn found(bootstrap: &Bootstrap, version: Version, now: PhysicalMs) -> Plan {
+    let mut plan = create(bootstrap, now);
+    (plan.meta.cluster_version, plan.meta.high_water) = (Some(version), version);
+    plan.put(CatalogRow::Policy(Policy::default().with(PolicySetting::Mode, BalanceMode::Full as u64)))
+}
+
+impl Evaluator<'_> {
     /// Handles a repeated bootstrap. Every node may try to create its configured cluster, and the first one wins.
     pub(super) fn bootstrap_again(&self, bootstrap: &Bootstrap) -> Result<Decision, CatalogRefusal> {
         if fingerprint::of_bootstrap(bootstrap) != self.contents.meta.bootstrap {

@@ -8,7 +8,7 @@
 //! The high-water mark follows the cluster version, and the catalog refuses nodes below the mark. Neither value ever
 //! decreases, because logs may already contain entries that the cluster version allowed.
 
-use super::{AuditNote, Decision, PendingReply, Planner};
+use super::{AuditNote, Decision, Evaluator, PendingReply};
 use crate::catalog::Contents;
 use crate::{CatalogRefusal, CompatOutcome, Freeze, NodeEntry, Version};
 
@@ -52,7 +52,7 @@ impl Contents {
     }
 }
 
-impl Planner<'_> {
+impl Evaluator<'_> {
     pub(super) fn freeze(&self) -> Result<Decision, CatalogRefusal> {
         let meta = &self.contents.meta;
         let version = meta.cluster_version.ok_or(CatalogRefusal::NoClusterVersion)?;

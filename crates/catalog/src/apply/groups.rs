@@ -7,14 +7,14 @@ use std::collections::BTreeSet;
 use drover_guards::{self as guards, Guard};
 use drover_keys::{GroupId, NodeId, ReplicaId};
 
-use super::{AuditNote, Decision, PendingReply, Planner};
+use super::{AuditNote, Decision, Evaluator, PendingReply, Plan};
 use crate::row::CatalogRow;
 use crate::{CatalogRefusal, CatalogReply, GroupDescriptor, MOVES_RANGES, Replica, ReplicaRole, ReplicaState};
 
-impl Planner<'_> {
+impl Evaluator<'_> {
     pub(super) fn add_replica(&self, group: GroupId, node: NodeId) -> Result<Decision, CatalogRefusal> {
         let descriptor = self.group(group)?;
-        let entry = self.node(node)?;
+        self.node(node)?;
         if descriptor.replicas.contains_key(&node) {
             return Err(CatalogRefusal::AlreadyReplica { group, node });
         }
@@ -23,12 +23,7 @@ impl Planner<'_> {
         if let Some(joining) = descriptor.nodes_in(ReplicaState::Joining).next() {
             return Err(CatalogRefusal::ChangeUnderWay { group, node: joining, state: ReplicaState::Joining });
         }
-        if entry.live(self.now, &self.contents.meta.settings).is_none() {
-            return Err(CatalogRefusal::NodeNotLive { node });
-        }
-        if entry.draining {
-            return Err(CatalogRefusal::NodeDraining { node });
-        }
+        self.check_accepts_replicas(node)?;
         // Every replica of a group that takes part in a move must support moves.
         if self.contents.jobs.values().any(|job| !job.phase.has_ended() && job.groups().contains(&group)) {
             self.check_capability_of(std::iter::once(node), MOVES_RANGES)?;
@@ -37,7 +32,23 @@ impl Planner<'_> {
         let mut next = descriptor.clone();
         next.next_replica = ReplicaId(id.0 + 1);
         next.replicas.insert(node, Replica { id, role: ReplicaRole::Learner, state: ReplicaState::Joining });
-        self.decide_group(next, "add-replica", format!("replica {id} joins on node {node}"))
+        let plan = self.change_group(&next, "add-replica", format!("replica {id} joins on node {node}"));
+        self.note_replica_change(plan, &next).decided()
+    }
+
+    /// Refuses a node that is not live, or that an operator wants to keep free of new replicas.
+    pub(super) fn check_accepts_replicas(&self, node: NodeId) -> Result<(), CatalogRefusal> {
+        let entry = self.node(node)?;
+        if entry.live(self.now, &self.contents.meta.settings).is_none() {
+            return Err(CatalogRefusal::NodeNotLive { node });
+        }
+        if entry.draining {
+            return Err(CatalogRefusal::NodeDraining { node });
+        }
+        if self.contents.placement.decommissioning.contains(&node) {
+            return Err(CatalogRefusal::NodeDecommissioning { node });
+        }
+        Ok(())
     }
 
     pub(super) fn remove_replicas(&self, group: GroupId, nodes: &BTreeSet<NodeId>) -> Result<Decision, CatalogRefusal> {
@@ -47,6 +58,9 @@ impl Planner<'_> {
         }
         if let Some(&node) = nodes.iter().find(|node| !descriptor.replicas.contains_key(node)) {
             return Err(CatalogRefusal::NotAReplica { group, node });
+        }
+        if descriptor.founder().is_some() {
+            return Err(CatalogRefusal::LastReplica { group });
         }
         let cancels_join = descriptor.nodes_in(ReplicaState::Joining).eq(nodes.iter().copied());
         if !cancels_join {
@@ -60,7 +74,8 @@ impl Planner<'_> {
         }
         let list: Vec<String> = nodes.iter().map(|node| format!("{} on node {node}", next.replicas[node].id)).collect();
         let suffix = if cancels_join { ", which was joining" } else { "" };
-        self.decide_group(next, "remove-replicas", format!("replica {} leaves{suffix}", list.join(", ")))
+        let plan = self.change_group(&next, "remove-replicas", format!("replica {} leaves{suffix}", list.join(", ")));
+        self.note_replica_change(plan, &next).decided()
     }
 
     pub(super) fn promote(&self, group: GroupId, node: NodeId, id: ReplicaId) -> Result<Decision, CatalogRefusal> {
@@ -74,7 +89,7 @@ impl Planner<'_> {
                     let mut next = descriptor.clone();
                     let active = Replica { id, role: ReplicaRole::Voter, state: ReplicaState::Active };
                     next.replicas.insert(node, active);
-                    self.decide_group(next, "promote-replica", format!("replica {id} on node {node} votes"))
+                    self.change_group(&next, "promote-replica", format!("replica {id} on node {node} votes")).decided()
                 }
             },
             Some(_) | None => wrong("does not exist"),
@@ -92,7 +107,7 @@ impl Planner<'_> {
                 ReplicaState::Leaving => {
                     let mut next = descriptor.clone();
                     next.replicas.remove(&node);
-                    self.decide_group(next, "drop-replica", format!("replica {id} on node {node} is gone"))
+                    self.change_group(&next, "drop-replica", format!("replica {id} on node {node} is gone")).decided()
                 }
             },
             Some(_) | None if id != ReplicaId(0) && id < descriptor.next_replica => {
@@ -120,19 +135,14 @@ impl Planner<'_> {
         self.contents.groups.get(&group).ok_or(CatalogRefusal::UnknownGroup { group })
     }
 
-    fn decide_group(
-        &self,
-        next: GroupDescriptor,
-        action: &'static str,
-        details: String,
-    ) -> Result<Decision, CatalogRefusal> {
+    fn change_group(&self, next: &GroupDescriptor, action: &'static str, details: String) -> Plan {
         let note = AuditNote { action, subject: format!("group {}", next.id), details };
         let pending_reply = PendingReply::Ready(CatalogReply::Group(next.clone()));
-        self.plan(pending_reply, Some(note)).put(CatalogRow::Group(next)).decided()
+        self.plan(pending_reply, Some(note)).put(CatalogRow::Group(next.clone()))
     }
 }
 
-fn check_idle(descriptor: &GroupDescriptor) -> Result<(), CatalogRefusal> {
+pub(super) fn check_idle(descriptor: &GroupDescriptor) -> Result<(), CatalogRefusal> {
     match descriptor.in_change() {
         Some((node, state)) => Err(CatalogRefusal::ChangeUnderWay { group: descriptor.id, node, state }),
         None => Ok(()),

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
 use drover_keys::{CatalogVersion, End, GroupId, Interval, JobEpoch, JobId, RouteId, ShardId};
 
-use super::{AuditNote, Decision, PendingReply, Plan, Planner, format_key};
+use super::{AuditNote, Decision, Evaluator, PendingReply, Plan, format_key};
 use crate::job::{
     JOB_HISTORY, JOB_HISTORY_MS, JobContext, JobEvent, JobOptions, JobPhase, JobRefusal, MAX_LIVE_JOBS, NewJob,
     SplitJob,
@@ -14,7 +14,7 @@ use crate::job::{
 use crate::row::CatalogRow;
 use crate::{CatalogChange, CatalogRefusal, CatalogReply, Route, RouteDelta, RouteState, RowKey, StartJob};
 
-impl Planner<'_> {
+impl Evaluator<'_> {
     pub(super) fn start_job(&self, start: &StartJob) -> Result<Decision, CatalogRefusal> {
         let StartJob { expected_version, route: id, interval, target, options } = start;
         let meta = &self.contents.meta;
@@ -32,7 +32,7 @@ impl Planner<'_> {
             let (keys, wanted) = (format_interval(&route.interval), format_interval(interval));
             return Err(CatalogRefusal::IntervalOutside { route: *id, keys, wanted });
         }
-        self.group(*target)?;
+        self.check_move_target(*target)?;
         if *target == route.group {
             return Err(CatalogRefusal::SameGroup { group: *target });
         }
@@ -64,6 +64,7 @@ impl Planner<'_> {
         let mut plan = self.plan(PendingReply::Ready(CatalogReply::Job(Box::new(job.clone()))), Some(note));
         plan.meta.next_job = JobId(job.id.0 + 1);
         plan.meta.next_shard = ShardId(job.shard.0 + 1);
+        self.note_boundaries(&mut plan, interval);
         let pruned = if guards::on(Guard::JobHistoryBounded) { self.jobs_to_prune() } else { Vec::new() };
         plan.rows.extend(pruned.into_iter().map(|id| CatalogChange::Delete(RowKey::Job(id))));
         plan.put(CatalogRow::Job(Arc::new(job))).decided()

@@ -1,6 +1,6 @@
 //! Applies commands: a pure function from a catalog and a command to a new catalog, a reply and the rows to write.
 //!
-//! A [`Planner`] first evaluates the command without side effects. It returns a refusal, a reply that needs no change,
+//! An [`Evaluator`] first checks the command without side effects. It returns a refusal, a reply that needs no change,
 //! or a [`Plan`]. Executing a plan cannot fail, so a refusal never changes anything.
 
 mod bootstrap;
@@ -8,6 +8,8 @@ mod compat;
 mod groups;
 mod jobs;
 mod nodes;
+mod placement;
+mod planned;
 mod routes;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -23,7 +25,7 @@ use crate::catalog::{Catalog, Contents};
 use crate::row::{AuditEvent, CatalogRow, Meta, RequestRecord};
 use crate::{
     CatalogChange, CatalogCommand, CatalogCommandKind as Kind, CatalogRefusal, CatalogReply, CompatOutcome, NodeEntry,
-    RouteMap, RowKey, Version, fingerprint,
+    Planned, RouteMap, RowKey, fingerprint,
 };
 
 /// Exclusive upper bound on ids chosen by a command, so that counters never overflow.
@@ -70,10 +72,12 @@ enum PendingReply {
 }
 
 /// Evaluates commands against a catalog at a fixed time.
-struct Planner<'a> {
+struct Evaluator<'a> {
     contents: &'a Contents,
     actor: &'a str,
     now: PhysicalMs,
+    /// Set if the command comes from the planner rather than from an operator or a node.
+    planned: Option<&'a Planned>,
 }
 
 impl Catalog {
@@ -108,11 +112,24 @@ impl Catalog {
         self.dry_run(command)
     }
 
+    /// Checks that every build that may read the log understands a command. The leader calls this before proposing.
+    ///
+    /// # Errors
+    /// If the cluster version is too low, or not known yet.
+    pub fn check_loggable(&self, kind: &Kind) -> Result<(), CatalogRefusal> {
+        match &self.contents {
+            Some(contents) => contents.check_cluster_version(kind),
+            None if kind.required_version().is_none() || matches!(kind, Kind::Found { .. }) => Ok(()),
+            None => Err(CatalogRefusal::NotBootstrapped),
+        }
+    }
+
     fn decide(&self, command: &CatalogCommand) -> Result<Decision, CatalogRefusal> {
         command.check()?;
         let Some(contents) = &self.contents else {
             return match &command.kind {
-                Kind::Bootstrap(bootstrap) => Ok(bootstrap::create(bootstrap, command.now)),
+                Kind::Bootstrap(bootstrap) => bootstrap::create(bootstrap, command.now).decided(),
+                Kind::Found { bootstrap, version } => bootstrap::found(bootstrap, *version, command.now).decided(),
                 _ => Err(CatalogRefusal::NotBootstrapped),
             };
         };
@@ -125,33 +142,10 @@ impl Catalog {
             };
         }
         let now = contents.meta.clock.max(command.now);
-        let planner = Planner { contents, actor: &command.actor, now };
-        if let Some(required) = command.kind.required_version() {
-            planner.check_cluster_version(required)?;
-        }
-        if let Some(capability) = command.kind.required_capability() {
-            planner.check_capability(capability)?;
-        }
-        match &command.kind {
-            Kind::Bootstrap(bootstrap) => planner.bootstrap_again(bootstrap),
-            Kind::SplitRange { expected_version, route, key } => planner.split(*expected_version, *route, key),
-            Kind::RegisterNode(node) => planner.register(node),
-            Kind::Heartbeat(heartbeat) => planner.heartbeat(heartbeat),
-            Kind::DrainNode { node, on } => planner.drain(*node, *on),
-            Kind::RemoveNode { node } => planner.remove_node(*node),
-            Kind::AddReplica { group, node } => planner.add_replica(*group, *node),
-            Kind::RemoveReplicas { group, nodes } => planner.remove_replicas(*group, nodes),
-            Kind::PromoteReplica { group, node, replica } => planner.promote(*group, *node, *replica),
-            Kind::DropReplica { group, node, replica } => planner.drop_replica(*group, *node, *replica),
-            Kind::Freeze => planner.freeze(),
-            Kind::Unfreeze => planner.unfreeze(),
-            Kind::ReadCompat => planner.read_compat(),
-            Kind::StartJob(start) => planner.start_job(start),
-            Kind::JobEvent { job, epoch, event } => planner.job_event(*job, *epoch, event),
-        }
+        Evaluator { contents, actor: &command.actor, now, planned: None }.evaluate(&command.kind)
     }
 
-    /// Executes a plan. Cannot fail, because the planner has run all checks.
+    /// Executes a plan. Cannot fail, because the evaluator has run all checks.
     fn execute(&mut self, command: &CatalogCommand, plan: Plan) -> (CatalogReply, Vec<CatalogChange>) {
         let Plan { created, routes, meta, rows, note, visible, pending_reply } = plan;
         if created.is_some() {
@@ -182,6 +176,17 @@ impl Catalog {
 }
 
 impl Contents {
+    /// Refuses a command that builds at the cluster version may not understand, since nodes can still roll back to
+    /// them. A freeze pins that version even if every node runs a newer build.
+    fn check_cluster_version(&self, kind: &Kind) -> Result<(), CatalogRefusal> {
+        match kind.required_version() {
+            Some(required) if !self.at_least(required) && guards::on(Guard::ClusterVersionReached) => {
+                Err(CatalogRefusal::ClusterVersionTooLow { required, have: self.meta.cluster_version })
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
     fn build_reply(&self, pending_reply: PendingReply) -> CatalogReply {
         let (cluster_version, high_water) = (self.meta.cluster_version, self.meta.high_water);
         match pending_reply {
@@ -231,7 +236,33 @@ impl Contents {
     }
 }
 
-impl Planner<'_> {
+impl Evaluator<'_> {
+    fn evaluate(&self, kind: &Kind) -> Result<Decision, CatalogRefusal> {
+        self.contents.check_cluster_version(kind)?;
+        if let Some(capability) = kind.required_capability() {
+            self.check_capability(capability)?;
+        }
+        match kind {
+            Kind::Bootstrap(bootstrap) | Kind::Found { bootstrap, .. } => self.bootstrap_again(bootstrap),
+            Kind::SplitRange { expected_version, route, key } => self.split(*expected_version, *route, key),
+            Kind::RegisterNode(node) => self.register(node),
+            Kind::Heartbeat(heartbeat) => self.heartbeat(heartbeat),
+            Kind::DrainNode { node, on } => self.drain(*node, *on),
+            Kind::RemoveNode { node } => self.remove_node(*node),
+            Kind::AddReplica { group, node } => self.add_replica(*group, *node),
+            Kind::RemoveReplicas { group, nodes } => self.remove_replicas(*group, nodes),
+            Kind::PromoteReplica { group, node, replica } => self.promote(*group, *node, *replica),
+            Kind::DropReplica { group, node, replica } => self.drop_replica(*group, *node, *replica),
+            Kind::Freeze => self.freeze(),
+            Kind::Unfreeze => self.unfreeze(),
+            Kind::ReadCompat => self.read_compat(),
+            Kind::StartJob(start) => self.start_job(start),
+            Kind::JobEvent { job, epoch, event } => self.job_event(*job, *epoch, event),
+            Kind::Placement(command) => self.placement(command),
+            Kind::Planned(planned) => self.planned(planned),
+        }
+    }
+
     /// Starts a plan that only advances the clock.
     fn plan(&self, pending_reply: PendingReply, note: Option<AuditNote>) -> Plan {
         Plan {
@@ -242,15 +273,6 @@ impl Planner<'_> {
             note,
             visible: true,
             pending_reply,
-        }
-    }
-
-    /// Refuses a command that builds at the cluster version may not understand, since nodes can still roll back to
-    /// them. A freeze pins that version even if every node runs a newer build.
-    fn check_cluster_version(&self, required: Version) -> Result<(), CatalogRefusal> {
-        match self.contents.at_least(required) || !guards::on(Guard::ClusterVersionReached) {
-            true => Ok(()),
-            false => Err(CatalogRefusal::ClusterVersionTooLow { required, have: self.contents.meta.cluster_version }),
         }
     }
 

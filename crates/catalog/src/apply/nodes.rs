@@ -3,14 +3,14 @@
 use drover_guards::{self as guards, Guard};
 use drover_keys::NodeId;
 
-use super::{AuditNote, Decision, MAX_ID, PendingReply, Planner};
+use super::{AuditNote, Decision, Evaluator, MAX_ID, PendingReply};
 use crate::row::CatalogRow;
 use crate::{
     CatalogChange, CatalogRefusal, CatalogReply, Heartbeat, NodeEntry, Presence, RegisterNode, RemovedNode, RowKey,
     Version,
 };
 
-impl Planner<'_> {
+impl Evaluator<'_> {
     pub(super) fn register(&self, request: &RegisterNode) -> Result<Decision, CatalogRefusal> {
         self.check_version(request.version)?;
         let id = self.assign_node_id(request)?;
@@ -114,6 +114,9 @@ impl Planner<'_> {
         let note = AuditNote { action: "remove-node", subject: format!("node {node}"), details };
         let mut plan = self.plan(PendingReply::Ready(CatalogReply::Removed { node }), Some(note));
         plan.rows.push(CatalogChange::Delete(RowKey::Node(node)));
+        if self.contents.placement.decommissioning.contains(&node) {
+            plan.rows.push(CatalogChange::Delete(RowKey::Decommission(node)));
+        }
         plan.put(CatalogRow::RemovedNode(RemovedNode { id: node, store, at: self.now })).decided()
     }
 

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use drover_keys::{CatalogVersion, End, Interval, RouteId};
 
-use super::{AuditNote, Decision, PendingReply, Planner, format_key};
+use super::{AuditNote, Decision, Evaluator, PendingReply, format_key};
 use crate::row::CatalogRow;
 use crate::{CatalogRefusal, CatalogReply, Route, RouteDelta, RouteMap, Split};
 
-impl Planner<'_> {
+impl Evaluator<'_> {
     pub(super) fn split(&self, expected: CatalogVersion, id: RouteId, key: &Bytes) -> Result<Decision, CatalogRefusal> {
         let meta = &self.contents.meta;
         if expected != meta.version {
@@ -38,6 +38,7 @@ impl Planner<'_> {
         plan.meta.version = version;
         plan.meta.next_route = RouteId(right.id.0 + 1);
         plan.routes = Some(routes);
+        self.forget_boundary(&mut plan, key);
         plan.put(CatalogRow::Route(left))
             .put(CatalogRow::Route(right))
             .put(CatalogRow::Delta(Arc::new(delta)))

@@ -163,7 +163,7 @@ impl Prepared<'_> {
                 writes.iter().map(|op| self.write(op)).collect::<Result<_, _>>().map(ApplyReply::Writes)
             }
             Body::Command { command: Command::Catalog(command), .. } => {
-                Ok(ApplyReply::Control(self.catalog_command(entry.log_id.index, command)))
+                Ok(ApplyReply::Control(self.catalog_command(entry_term, entry.log_id.index, command)))
             }
             Body::Command { command: Command::Move(command), .. } => {
                 self.move_step(entry.log_id.index, command).map(ApplyReply::Control)

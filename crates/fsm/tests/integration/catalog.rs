@@ -6,7 +6,8 @@ use bytes::Bytes;
 use drover_catalog::job::JobOptions;
 use drover_catalog::{
     Bootstrap, BootstrapNode, CatalogCommand, CatalogCommandKind, CatalogRefusal, CatalogReply, CatalogRow,
-    CatalogSettings, MOVES_RANGES, MOVES_SINCE, RegisterNode, RequestId, Route, RouteState, StartJob,
+    CatalogSettings, MOVES_RANGES, MOVES_SINCE, PLACEMENT_SINCE, Planned, RegisterNode, RequestId, Route, RouteState,
+    StartJob,
 };
 use drover_fsm::{Command, catalog_rows, decode_catalog_row};
 use drover_hlc::PhysicalMs;
@@ -68,6 +69,19 @@ fn the_catalog_recovers_from_its_flushed_rows() {
     let replica = Replica::open_group(&env, &path, GroupId::DEFAULT);
     assert_eq!(replica.catalog, flushed, "unflushed entries must be replayed from the log");
     assert_eq!(replica.catalog.routes().unwrap().count(), 7);
+}
+
+#[test]
+fn a_planned_command_of_an_earlier_term_is_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut replica = Replica::open_group(&env(), &dir.path().join("store"), GroupId::DEFAULT);
+    let CatalogCommandKind::Bootstrap(bootstrap) = create() else { unreachable!() };
+    let found = CatalogCommandKind::Found { bootstrap, version: PLACEMENT_SINCE };
+    catalog_reply(replica.command(command(1, found))).unwrap();
+    let planned = |term| CatalogCommandKind::Planned(Box::new(Planned::new(term, 0, String::new(), split(1, 1, 10))));
+    let late = catalog_reply(replica.command(command(2, planned(0))));
+    assert!(matches!(late, Err(CatalogRefusal::StalePlan { .. })), "{late:?}");
+    catalog_reply(replica.command(command(3, planned(1)))).unwrap();
 }
 
 #[test]

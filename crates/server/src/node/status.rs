@@ -71,6 +71,7 @@ impl NodeView {
             disk_stalled: *self.disk_stalled.borrow(),
             clock_unix_ms: self.clock.wall().unix_ms(),
             raftlog_max_bytes: self.raftlog_max_bytes,
+            zone: String::new(),
             draining: self.front.is_draining(),
             replicas: self.directory.replicas().into_iter().map(|(id, replica)| replica_status(id, &replica)).collect(),
             error: String::new(),
@@ -225,6 +226,6 @@ fn replica_status(id: GroupId, replica: &Replica) -> v1::ReplicaStatus {
         learners: metrics.membership_config.membership().learner_ids().collect(),
         state_bytes: sample.state_bytes,
         follower_lag: follower_lag.filter_map(|(node, matched)| Some((*node, lag(matched)?))).collect(),
-        error: String::new(),
+        ..Default::default()
     }
 }

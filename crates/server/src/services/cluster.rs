@@ -229,7 +229,7 @@ impl Cluster for ClusterService {
                 };
                 let mut message = encode_topology(&next);
                 if only_nodes {
-                    message.groups.clear();
+                    message = v1::Topology { revision: message.revision, nodes: message.nodes, ..Default::default() };
                 }
                 Some((Ok(message), (newest, next.revision, Some(next))))
             }

@@ -114,7 +114,8 @@ impl Nodes {
         let pending = relays.map(|(_, address)| async {
             let mut client = self.client(address).ok()?;
             // Double the timeout, because the peer also waits for nodes that it cannot reach.
-            let answer = tokio::time::timeout(2 * STATUS_TIMEOUT, client.get_status(v1::GetStatusRequest {})).await;
+            let answer =
+                tokio::time::timeout(2 * STATUS_TIMEOUT, client.get_status(v1::GetStatusRequest::default())).await;
             answer.ok()?.ok().map(Response::into_inner)
         });
         let answers = futures::future::join_all(pending).await.into_iter().flatten();
@@ -151,7 +152,8 @@ impl Nodes {
             Ok(client) => client,
             Err(error) => return unknown(node, address, error),
         };
-        let pending = tokio::time::timeout(STATUS_TIMEOUT, client.get_node_status(v1::GetNodeStatusRequest {})).await;
+        let pending =
+            tokio::time::timeout(STATUS_TIMEOUT, client.get_node_status(v1::GetNodeStatusRequest::default())).await;
         match pending.map(|answer| answer.map(Response::into_inner)) {
             Ok(Ok(v1::GetNodeStatusResponse { cluster_id, .. })) if cluster_id != self.cluster.to_string() => {
                 unknown(node, address, format!("it belongs to another cluster ({cluster_id})"))

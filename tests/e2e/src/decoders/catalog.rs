@@ -162,6 +162,12 @@ pub(super) fn topology_seeds() -> Vec<Vec<u8>> {
     let shrinking =
         vec![replica(1, true, State::Active), replica(2, true, State::Leaving), replica(3, false, State::Leaving)];
     let groups = vec![group(1, growing), group(2, shrinking)];
-    let topology = v1::Topology { revision: 5, nodes: vec![node(1), node(2)], groups };
+    let topology = v1::Topology {
+        revision: 5,
+        nodes: vec![node(1), node(2)],
+        groups,
+        removed_groups: vec![99],
+        founding_groups: Vec::new(),
+    };
     vec![topology.encode_to_vec(), v1::Topology::default().encode_to_vec()]
 }

@@ -364,7 +364,7 @@ impl Cluster {
     /// # Errors
     /// If the node does not respond.
     pub async fn status(&self, from: NodeId) -> Result<pb::GetStatusResponse, ClusterError> {
-        let call = async { self.admin(from).await?.get_status(pb::GetStatusRequest {}).await };
+        let call = async { self.admin(from).await?.get_status(pb::GetStatusRequest::default()).await };
         Ok(call.await.map_err(|status| call_error(from, status))?.into_inner())
     }
 
@@ -373,7 +373,7 @@ impl Cluster {
     /// # Errors
     /// If the node does not respond.
     pub async fn node_status(&self, node: NodeId) -> Result<pb::NodeStatus, ClusterError> {
-        let call = async { self.admin(node).await?.get_node_status(pb::GetNodeStatusRequest {}).await };
+        let call = async { self.admin(node).await?.get_node_status(pb::GetNodeStatusRequest::default()).await };
         let response = call.await.map_err(|status| call_error(node, status))?.into_inner();
         response.node.ok_or_else(|| call_error(node, tonic::Status::internal("the response has no node status")))
     }

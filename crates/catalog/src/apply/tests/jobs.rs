@@ -29,11 +29,11 @@ pub(super) fn some_interval(a: Vec<u8>, b: Vec<u8>) -> Interval {
     Interval::new(low, end).unwrap()
 }
 
-fn event(job: u64, epoch: u64, event: JobEvent) -> Kind {
+pub(super) fn event(job: u64, epoch: u64, event: JobEvent) -> Kind {
     Kind::JobEvent { job: JobId(job), epoch: Some(JobEpoch(epoch)), event }
 }
 
-fn operator_event(job: u64, event: JobEvent) -> Kind {
+pub(super) fn operator_event(job: u64, event: JobEvent) -> Kind {
     Kind::JobEvent { job: JobId(job), epoch: None, event }
 }
 

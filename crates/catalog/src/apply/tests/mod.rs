@@ -4,6 +4,7 @@ mod compat;
 mod groups;
 mod jobs;
 mod nodes;
+mod placement;
 mod properties;
 mod requests;
 mod routes;

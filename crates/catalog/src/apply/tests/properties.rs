@@ -2,6 +2,7 @@ use drover_keys::ReplicaId;
 use proptest::prelude::*;
 
 use super::*;
+use crate::{PlacementCommand, PolicySetting};
 
 /// A generated action. Ids are small so that most refer to existing objects.
 #[derive(Debug, Clone)]
@@ -27,6 +28,20 @@ fn any_key() -> impl Strategy<Value = Vec<u8>> {
 
 fn any_version() -> impl Strategy<Value = Version> + Clone {
     (1u16..3).prop_map(|minor| Version::new(1, minor))
+}
+
+fn any_placement() -> impl Strategy<Value = PlacementCommand> {
+    (0..7, (1u64..5).prop_map(GroupId), (1u64..5).prop_map(NodeId), any::<bool>()).prop_map(|(n, group, node, on)| {
+        match n {
+            0 => PlacementCommand::SetPolicy { setting: PolicySetting::Mode, value: node.0 },
+            1 => PlacementCommand::CreateGroup { founder: node, nodes: [node].into(), pinned: on },
+            2 => PlacementCommand::ActivateGroup { group },
+            3 => PlacementCommand::RetireGroup { group, on },
+            4 => PlacementCommand::RemoveGroup { group },
+            5 => PlacementCommand::PinGroup { group, on },
+            _ => PlacementCommand::Decommission { node, on },
+        }
+    })
 }
 
 fn any_kind() -> impl Strategy<Value = Kind> {
@@ -55,6 +70,7 @@ fn any_kind() -> impl Strategy<Value = Kind> {
         4 => in_group.prop_map(|(g, n, r)| {
             Kind::DropReplica { group: GroupId(g), node: NodeId(n), replica: ReplicaId(r) }
         }),
+        8 => any_placement().prop_map(Kind::Placement),
         1 => Just(Kind::Freeze),
         1 => Just(Kind::Unfreeze),
         1 => Just(Kind::ReadCompat),

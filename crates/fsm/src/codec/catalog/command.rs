@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use drover_catalog::{
-    Bootstrap, BootstrapNode, CatalogCommand, CatalogCommandKind, Heartbeat, RegisterNode, RequestId,
+    Bootstrap, BootstrapNode, CatalogCommand, CatalogCommandKind, Heartbeat, Planned, RegisterNode, RequestId,
 };
 use drover_keys::{CatalogVersion, GroupId, NodeId, ReplicaId, RouteId, StoreId};
 use drover_wire::proto::storage::v1 as pb;
@@ -11,9 +11,10 @@ use pb::catalog_command::Kind;
 
 use super::job;
 use super::parts::{
-    bytes16, decode_routes, decode_settings, decode_version, encode_route, encode_settings, encode_version, map,
-    missing, set, time,
+    bytes16, decode_group, decode_routes, decode_settings, decode_version, encode_group, encode_route, encode_settings,
+    encode_version, map, missing, set, time,
 };
+use super::placement::{self, encode_nodes};
 
 /// Encodes a catalog command.
 pub fn encode(command: &CatalogCommand) -> pb::CatalogCommand {
@@ -67,7 +68,7 @@ fn encode_kind(kind: &CatalogCommandKind) -> Kind {
             Kind::AddReplica(pb::AddReplica { group_id: group.0, node_id: node.0 })
         }
         CatalogCommandKind::RemoveReplicas { group, nodes } => {
-            Kind::RemoveReplicas(pb::RemoveReplicas { group_id: group.0, node_ids: numbers(nodes) })
+            Kind::RemoveReplicas(pb::RemoveReplicas { group_id: group.0, node_ids: encode_nodes(nodes) })
         }
         CatalogCommandKind::PromoteReplica { group, node, replica } => {
             Kind::PromoteReplica(encode_step(*group, *node, *replica))
@@ -80,6 +81,12 @@ fn encode_kind(kind: &CatalogCommandKind) -> Kind {
         CatalogCommandKind::ReadCompat => Kind::ReadCompat(pb::ReadCompat {}),
         CatalogCommandKind::StartJob(start) => Kind::StartJob(job::encode_start(start)),
         CatalogCommandKind::JobEvent { job, epoch, event } => Kind::JobEvent(job::encode_event(*job, *epoch, event)),
+        CatalogCommandKind::Found { bootstrap, version } => Kind::Found(pb::FoundCatalog {
+            bootstrap: Some(encode_bootstrap(bootstrap)),
+            version: Some(encode_version(*version)),
+        }),
+        CatalogCommandKind::Placement(command) => Kind::Placement(placement::encode_command(command)),
+        CatalogCommandKind::Planned(planned) => Kind::Planned(Box::new(encode_planned(planned))),
     }
 }
 
@@ -130,6 +137,12 @@ fn decode_kind(kind: Kind) -> Result<CatalogCommandKind, String> {
         Kind::ReadCompat(pb::ReadCompat {}) => CatalogCommandKind::ReadCompat,
         Kind::StartJob(start) => CatalogCommandKind::StartJob(job::decode_start(start)?),
         Kind::JobEvent(event) => job::decode_event(event)?,
+        Kind::Found(found) => CatalogCommandKind::Found {
+            bootstrap: Box::new(decode_bootstrap(found.bootstrap.ok_or_else(missing("the bootstrap"))?)?),
+            version: decode_version(found.version)?,
+        },
+        Kind::Placement(command) => CatalogCommandKind::Placement(placement::decode_command(command)?),
+        Kind::Planned(planned) => CatalogCommandKind::Planned(Box::new(decode_planned(*planned)?)),
     })
 }
 
@@ -137,13 +150,30 @@ fn encode_step(group: GroupId, node: NodeId, replica: ReplicaId) -> pb::ReplicaS
     pb::ReplicaStep { group_id: group.0, node_id: node.0, replica_id: replica.0 }
 }
 
-fn numbers(nodes: &BTreeSet<NodeId>) -> Vec<u64> {
-    nodes.iter().map(|node| node.0).collect()
+fn encode_planned(planned: &Planned) -> pb::PlannedCommand {
+    pb::PlannedCommand {
+        term: planned.term,
+        policy_revision: planned.policy_revision,
+        groups: planned.groups.iter().map(encode_group).collect(),
+        replaces: planned.replaces.map(|node| node.0),
+        reason: planned.reason.clone(),
+        command: Some(Box::new(pb::CatalogCommand { kind: Some(encode_kind(&planned.kind)), ..Default::default() })),
+    }
+}
+
+fn decode_planned(message: pb::PlannedCommand) -> Result<Planned, String> {
+    let kind = message.command.and_then(|command| command.kind).ok_or_else(missing("the planned command"))?;
+    let mut planned = Planned::new(message.term, message.policy_revision, message.reason, decode_kind(kind)?);
+    planned.groups = message.groups.into_iter().map(decode_group).collect::<Result<_, _>>()?;
+    planned.replaces = message.replaces.map(NodeId);
+    Ok(planned)
 }
 
 fn encode_bootstrap(bootstrap: &Bootstrap) -> pb::BootstrapCatalog {
-    let group =
-        |(id, voters): (&GroupId, &BTreeSet<NodeId>)| pb::BootstrapGroup { group_id: id.0, voters: numbers(voters) };
+    let group = |(id, voters): (&GroupId, &BTreeSet<NodeId>)| pb::BootstrapGroup {
+        group_id: id.0,
+        voters: encode_nodes(voters),
+    };
     let node = |(id, node): (&NodeId, &BootstrapNode)| pb::BootstrapNode {
         node_id: id.0,
         address: node.address.clone(),

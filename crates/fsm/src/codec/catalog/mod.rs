@@ -7,6 +7,7 @@
 pub mod command;
 mod job;
 mod parts;
+mod placement;
 mod reply;
 pub mod row;
 #[cfg(test)]

@@ -36,6 +36,7 @@ pub(super) fn encode(reply: &CatalogReply) -> pb::CatalogReply {
         CatalogReply::Group(group) => Reply::Group(encode_group(group)),
         CatalogReply::Job(job) => Reply::Job(job::encode(job)),
         CatalogReply::Compat { outcome, state } => Reply::Compat(encode_compat(*outcome, state)),
+        CatalogReply::Done { changed } => Reply::Done(*changed),
     };
     pb::CatalogReply { reply: Some(reply) }
 }
@@ -66,6 +67,7 @@ pub(super) fn decode(reply: Option<pb::CatalogReply>) -> Result<CatalogReply, St
         Reply::Group(group) => CatalogReply::Group(decode_group(group)?),
         Reply::Job(job) => CatalogReply::Job(Box::new(job::decode(job)?)),
         Reply::Compat(compat) => decode_compat(compat)?,
+        Reply::Done(changed) => CatalogReply::Done { changed },
     })
 }
 
@@ -176,6 +178,7 @@ mod tests {
             (CatalogReply::Heard { cluster_version, high_water }, vec![34, 12, 10, 4, 8, 1, 16, 2, 18, 4, 8, 1, 16, 2]),
             (CatalogReply::Drain { node, on: true, changed: true }, vec![42, 6, 8, 1, 16, 1, 24, 1]),
             (CatalogReply::Removed { node }, vec![50, 2, 8, 1]),
+            (CatalogReply::Done { changed: false }, vec![80, 0]),
         ];
         for (reply, golden) in table.into_iter().chain(compat) {
             assert_eq!(encode(&reply).encode_to_vec(), golden, "{reply:?}");

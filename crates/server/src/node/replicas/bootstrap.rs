@@ -1,32 +1,36 @@
-//! Founds the groups of a new cluster from the `[bootstrap]` configuration.
+//! Founds groups: those of a new cluster's configuration, and those that the catalog creates later.
 //!
-//! The voter with the lowest node id initializes each group. It must not found the group a second time after losing its
-//! data directory.
+//! One voter initializes each group: the one with the lowest node id, or the catalog's founder. It must not found the
+//! group a second time after losing its data directory.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use drover_catalog::Topology;
+use drover_catalog::{GroupDescriptor, Topology};
 use drover_keys::{GroupId, NodeId, ReplicaId};
-use drover_raftgroup::Group;
+use drover_raftgroup::{Group, ReplicaPlan};
 use drover_rafttypes::Node;
 use tokio_util::sync::CancellationToken;
 
 use super::Replicas;
 use crate::config::{BootstrapGroup, Config};
 use crate::node::catalog;
+use crate::node::membership::CatalogPlan;
 
 /// How long the sole voter of a new group waits for a rejection from peers that know another store id for its node.
 /// Peers try to connect at least once per second.
 const REJECTION_WAIT: Duration = Duration::from_millis(1_500);
+/// Timeout for one read of the catalog, and the delay before the next attempt.
+const CATALOG_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// This node's replicas in the bootstrap configuration.
 pub fn founding(config: &Config) -> impl Iterator<Item = (GroupId, ReplicaId)> {
     let node = config.node.id;
     config.bootstrap.groups.iter().filter_map(move |group| {
         let voters = group.replicas.iter().copied().collect();
-        let created = drover_catalog::GroupDescriptor::new(group.id, &voters);
+        let created = GroupDescriptor::new(group.id, &voters);
         created.replicas.get(&node).map(|replica| (group.id, replica.id))
     })
 }
@@ -73,11 +77,43 @@ impl Replicas {
             }
         }
     }
+
+    /// Initializes an empty replica as its group's only voter if the catalog names it as the founder. It asks the
+    /// catalog's leader, because a cached topology may predate a founding that this directory has lost. A group gets a
+    /// second replica or a range only after it stops naming a founder.
+    pub(super) async fn found_if_asked(
+        self: Arc<Self>,
+        group: Arc<Group>,
+        replica: ReplicaId,
+        stop: CancellationToken,
+    ) {
+        let founding = GroupDescriptor::founding(group.id(), self.node);
+        if founding.replicas[&self.node].id != replica {
+            return;
+        }
+        let topology = &self.parts.caches.topology;
+        let plan = CatalogPlan::new(group.id(), self.node, Arc::clone(&self.parts.coordinator), topology);
+        let address_if_founder = async {
+            loop {
+                let wanted = plan.wanted(Instant::now() + CATALOG_TIMEOUT).await;
+                if let (Ok(wanted), Some(me)) = (wanted, topology.current().nodes.get(&self.node)) {
+                    return (wanted.as_ref() == Some(&founding)).then(|| me.address.clone());
+                }
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
+        };
+        if let Some(Some(address)) = stop.run_until_cancelled(address_if_founder).await
+            && let Err(error) = group.initialize([(self.node.0, Node::new(address, replica))].into()).await
+            && !stop.is_cancelled()
+        {
+            tracing::error!(group = %group.id(), %error, "the group cannot be founded");
+        }
+    }
 }
 
 /// The initial voters of a bootstrap group, with their addresses.
 pub(super) fn voters(config: &Config, group: &BootstrapGroup) -> BTreeMap<u64, Node> {
-    let created = drover_catalog::GroupDescriptor::new(group.id, &group.replicas.iter().copied().collect());
+    let created = GroupDescriptor::new(group.id, &group.replicas.iter().copied().collect());
     let member = |(node, replica): (&NodeId, &drover_catalog::Replica)| {
         let known = config.bootstrap.node(*node).map(|node| node.grpc.as_str().to_owned());
         (node.0, Node::new(known.unwrap_or_default(), replica.id))

@@ -55,7 +55,9 @@ impl Replicas {
     /// Runs one step. Returns false if the group needs another pass.
     async fn run_step(self: &Arc<Self>, step: HostingStep, stop: &CancellationToken) -> bool {
         match step {
-            HostingStep::Open { group, replica } => {
+            // Only the registered data directory may found a group: a wiped one cannot know that it already did.
+            HostingStep::Found { .. } if !*self.parts.registered.borrow() => false,
+            HostingStep::Open { group, replica } | HostingStep::Found { group, replica } => {
                 tracing::info!(%group, %replica, "adding a local replica");
                 let opened = self.add(group, replica, stop).await;
                 opened.inspect_err(|why| tracing::error!(%group, %why, "cannot add the replica; will retry")).is_ok()

@@ -116,6 +116,8 @@ impl Replicas {
             && !group.has_history()
         {
             tasks.spawn(Arc::clone(&self).found(Arc::clone(&group), record.id, voters.clone(), stop.clone()));
+        } else if record.state == RecordState::Held && !group.has_history() {
+            tasks.spawn(Arc::clone(&self).found_if_asked(Arc::clone(&group), record.id, stop.clone()));
         }
         let grants = catalog::founding_grants(id, Arc::clone(&self.parts.coordinator));
         tasks.spawn(Arc::clone(&group).run_duties(grants, stop.clone()));

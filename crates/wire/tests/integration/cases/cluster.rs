@@ -31,6 +31,7 @@ fn replica(role: Role) -> ReplicaStatus {
         // A single map entry keeps the encoding deterministic.
         follower_lag: [(2, 1)].into(),
         error: "e".into(),
+        ..ReplicaStatus::default()
     }
 }
 
@@ -48,19 +49,16 @@ fn node() -> NodeStatus {
         replicas: vec![replica(Role::Leader)],
         error: "e".into(),
         last_timestamp: 600,
-        disk_reserve_bytes: 0,
-        disk_stalled: false,
-        clock_unix_ms: 0,
-        raftlog_max_bytes: 0,
+        ..NodeStatus::default()
     }
 }
 
 fn status() -> Vec<Case> {
     let with = |role| NodeStatus { replicas: vec![replica(role)], ..NodeStatus::default() };
     vec![
-        case("GetStatusRequest/empty", GetStatusRequest {}),
+        case("GetStatusRequest/empty", GetStatusRequest::default()),
         case("GetStatusResponse/one", GetStatusResponse { cluster_id: "0f".into(), nodes: vec![node()] }),
-        case("GetNodeStatusRequest/empty", GetNodeStatusRequest {}),
+        case("GetNodeStatusRequest/empty", GetNodeStatusRequest::default()),
         case("GetNodeStatusResponse/one", GetNodeStatusResponse { node: Some(node()), cluster_id: "0f".into() }),
         case("NodeStatus/follower", with(Role::Follower)),
         case("NodeStatus/candidate", with(Role::Candidate)),
@@ -68,6 +66,7 @@ fn status() -> Vec<Case> {
         case("NodeStatus/stopped", with(Role::Stopped)),
         case("NodeStatus/stalled", NodeStatus { disk_stalled: true, clock_unix_ms: 300, ..NodeStatus::default() }),
         case("NodeStatus/log", NodeStatus { raftlog_max_bytes: 300, ..NodeStatus::default() }),
+        case("NodeStatus/zone", NodeStatus { zone: "a".into(), ..NodeStatus::default() }),
         case("NodeRoom/log", NodeRoom { raftlog_max_bytes: 300, ..NodeRoom::default() }),
         case("NodeStatus/reserve", NodeStatus { disk_reserve_bytes: 300, ..NodeStatus::default() }),
         case("TransferLeaderRequest/all", TransferLeaderRequest { group_id: 2, to_node: 3, timeout_ms: 300 }),

@@ -20,7 +20,10 @@ pub fn cases() -> Vec<Case> {
             replicas: vec![replica(1, State::Active), replica(2, State::Leaving), replica(3, State::Joining)],
             next_replica_id: 14,
         }],
+        ..Default::default()
     };
+    let founding = GroupTopology { group_id: 3, replicas: vec![replica(1, State::Joining)], next_replica_id: 2 };
+    let changing = Topology { founding_groups: vec![founding], removed_groups: vec![4], ..Default::default() };
     let register = RegisterNodeRequest {
         store_id: vec![7; 16].into(),
         grpc_address: "a:1".into(),
@@ -39,6 +42,7 @@ pub fn cases() -> Vec<Case> {
             WatchTopologyRequest { known_revision: 4, cluster_id: "0f".into(), only_nodes: true },
         ),
         case("Topology/all_states", topology),
+        case("Topology/new_and_removed_groups", changing),
         case("RegisterNodeRequest/named", register),
         case("RegisterNodeResponse/both", RegisterNodeResponse { node_id: 3, cluster_id: "0f".into() }),
     ]

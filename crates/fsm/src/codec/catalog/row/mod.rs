@@ -4,7 +4,10 @@
 //! key = 1                       the single metadata row
 //!     | 2 | start of the route  routes, in key order
 //!     | tag (1) | number (8, BE)
-//!         3 delta version, 4 node, 5 removed node, 6 group, 7 audit event, 8 request record, 9 job
+//!         3 delta version, 4 node, 5 removed node, 6 group, 7 audit event, 8 request record, 9 job,
+//!         11 group placement, 12 removed group, 13 decommissioning node
+//!     | 10                      the balance policy
+//!     | 14 | key                a boundary that the planner made
 //! ```
 //!
 //! Tags match the protobuf field numbers and are never reused. Encoded keys sort in [`RowKey`] order.
@@ -24,7 +27,7 @@ use super::parts::{
     bytes16, decode_freeze, decode_group, decode_known_version, decode_route, decode_routes, decode_settings,
     decode_version, encode_freeze, encode_group, encode_route, encode_settings, encode_version, missing, set, time,
 };
-use super::{job, reply};
+use super::{job, placement, reply};
 use crate::ApplyError;
 
 /// Encodes a row's storage key.
@@ -40,6 +43,11 @@ pub fn encode_key(key: &RowKey) -> Vec<u8> {
         RowKey::Audit(seq) => numbered(7, *seq),
         RowKey::Request(seq) => numbered(8, *seq),
         RowKey::Job(job) => numbered(9, job.0),
+        RowKey::Policy => vec![10],
+        RowKey::Placement(group) => numbered(11, group.0),
+        RowKey::RemovedGroup(group) => numbered(12, group.0),
+        RowKey::Decommission(node) => numbered(13, node.0),
+        RowKey::Boundary(key) => [&[14][..], key].concat(),
     }
 }
 
@@ -75,6 +83,11 @@ pub fn encode(row: &CatalogRow) -> Bytes {
             reply: Some(reply::encode(&record.reply)),
         }),
         CatalogRow::Job(job) => Row::Job(job::encode(job)),
+        CatalogRow::Policy(policy) => Row::Policy(placement::encode_policy(policy)),
+        CatalogRow::Placement(group, row) => Row::Placement(placement::encode_placement(*group, row)),
+        CatalogRow::RemovedGroup(group) => Row::RemovedGroup(group.0),
+        CatalogRow::Decommission(node) => Row::Decommission(node.0),
+        CatalogRow::Boundary(key) => Row::Boundary(key.clone()),
     };
     pb::CatalogRow { row: Some(row) }.encode_to_vec().into()
 }
@@ -127,6 +140,11 @@ fn decode_row(row: Row) -> Result<CatalogRow, String> {
             reply: reply::decode(request.reply)?,
         })),
         Row::Job(job) => CatalogRow::Job(Arc::new(job::decode(job)?)),
+        Row::Policy(policy) => placement::decode_policy(&policy)?,
+        Row::Placement(row) => placement::decode_placement(row)?,
+        Row::RemovedGroup(group) => CatalogRow::RemovedGroup(GroupId(group)),
+        Row::Decommission(node) => CatalogRow::Decommission(NodeId(node)),
+        Row::Boundary(key) => CatalogRow::Boundary(key),
     })
 }
 
