@@ -25,7 +25,7 @@ use crate::catalog::{Catalog, Contents};
 use crate::row::{AuditEvent, CatalogRow, Meta, RequestRecord};
 use crate::{
     CatalogChange, CatalogCommand, CatalogCommandKind as Kind, CatalogRefusal, CatalogReply, CompatOutcome, NodeEntry,
-    Planned, RouteMap, RowKey, fingerprint,
+    Planned, RouteMap, RowKey, Version, fingerprint,
 };
 
 /// Exclusive upper bound on ids chosen by a command, so that counters never overflow.
@@ -118,7 +118,7 @@ impl Catalog {
     /// If the cluster version is too low, or not known yet.
     pub fn check_loggable(&self, kind: &Kind) -> Result<(), CatalogRefusal> {
         match &self.contents {
-            Some(contents) => contents.check_cluster_version(kind),
+            Some(contents) => contents.check_cluster_version(kind.required_version()),
             None if kind.required_version().is_none() || matches!(kind, Kind::Found { .. }) => Ok(()),
             None => Err(CatalogRefusal::NotBootstrapped),
         }
@@ -178,8 +178,8 @@ impl Catalog {
 impl Contents {
     /// Refuses a command that builds at the cluster version may not understand, since nodes can still roll back to
     /// them. A freeze pins that version even if every node runs a newer build.
-    fn check_cluster_version(&self, kind: &Kind) -> Result<(), CatalogRefusal> {
-        match kind.required_version() {
+    fn check_cluster_version(&self, required: Option<Version>) -> Result<(), CatalogRefusal> {
+        match required {
             Some(required) if !self.at_least(required) && guards::on(Guard::ClusterVersionReached) => {
                 Err(CatalogRefusal::ClusterVersionTooLow { required, have: self.meta.cluster_version })
             }
@@ -238,7 +238,7 @@ impl Contents {
 
 impl Evaluator<'_> {
     fn evaluate(&self, kind: &Kind) -> Result<Decision, CatalogRefusal> {
-        self.contents.check_cluster_version(kind)?;
+        self.contents.check_cluster_version(kind.required_version())?;
         if let Some(capability) = kind.required_capability() {
             self.check_capability(capability)?;
         }

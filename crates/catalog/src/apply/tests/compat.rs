@@ -158,8 +158,7 @@ fn a_freeze_pins_the_version_and_allows_rollback() {
 fn a_newer_command_requires_its_cluster_version() {
     let check = |world: &World, required| {
         let contents = world.catalog.contents.as_ref().unwrap();
-        let now = PhysicalMs::new(world.now).unwrap();
-        super::super::Planner { contents, actor: "admin", now }.check_cluster_version(required)
+        contents.check_cluster_version(Some(required))
     };
     let too_low = |have| Err(CatalogRefusal::ClusterVersionTooLow { required: V2, have });
     assert_eq!(check(&World::new(), V2), too_low(None));
