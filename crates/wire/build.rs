@@ -9,6 +9,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "drover/v1/cluster.proto",
         "drover/v1/compat.proto",
         "drover/v1/distribution.proto",
+        "drover/v1/init.proto",
         "drover/v1/internal.proto",
         "drover/v1/statistics.proto",
         "drover/v1/txn.proto",

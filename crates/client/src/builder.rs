@@ -1,7 +1,10 @@
+use std::sync::Arc;
 use std::time::Duration;
 
-use drover_kv::{Error, Limits};
+use drover_keys::ClusterId;
+use drover_kv::{Error, Limits, Reason};
 
+use crate::node::{ClusterPin, Node, normalize};
 use crate::{Client, RetryPolicy};
 
 /// Whether retryable writes carry an idempotency key.
@@ -26,6 +29,7 @@ pub struct ClientBuilder {
     pub(crate) settle_window: Duration,
     pub(crate) connect_timeout: Duration,
     pub(crate) limits: Option<Limits>,
+    expected_cluster: Option<ClusterId>,
 }
 
 impl Default for ClientBuilder {
@@ -40,6 +44,7 @@ impl Default for ClientBuilder {
             settle_window: Duration::from_secs(120),
             connect_timeout: Duration::from_secs(5),
             limits: None,
+            expected_cluster: None,
         }
     }
 }
@@ -112,11 +117,37 @@ impl ClientBuilder {
         self
     }
 
+    /// Makes any other cluster refuse this client. Default: the cluster that it reaches first.
+    #[must_use]
+    pub fn expect_cluster(mut self, cluster: ClusterId) -> Self {
+        self.expected_cluster = Some(cluster);
+        self
+    }
+
     /// Connects and fetches the routes.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` for a malformed endpoint, `UNAVAILABLE` if no endpoint responds in time. Definite.
+    /// `INVALID_ARGUMENT` for a malformed endpoint, `UNAVAILABLE` if no endpoint responds in time, `WRONG_CLUSTER` if
+    /// the endpoints belong to several clusters or not to the expected one. Definite.
     pub async fn connect(self) -> Result<Client, Error> {
         Client::start(self).await
+    }
+
+    /// The distinct endpoints, of which there is at least one, and the pin that they share.
+    pub(crate) fn seeds(&self) -> Result<(Vec<Arc<Node>>, ClusterPin), Error> {
+        let mut nodes: Vec<Arc<Node>> = Vec::with_capacity(self.endpoints.len());
+        let cluster_pin = ClusterPin::default();
+        if let Some(cluster) = self.expected_cluster {
+            cluster_pin.set(&cluster.to_string());
+        }
+        for address in &self.endpoints {
+            if !nodes.iter().any(|node| node.address() == normalize(address)) {
+                nodes.push(Node::new(address, None, self.connect_timeout, &cluster_pin)?);
+            }
+        }
+        if nodes.is_empty() {
+            return Err(Error::definite(Reason::InvalidArgument, "no endpoint was given; specify at least one node"));
+        }
+        Ok((nodes, cluster_pin))
     }
 }

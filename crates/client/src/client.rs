@@ -13,7 +13,7 @@ use drover_wire::proto::v1::settle_response::Verdict;
 use tokio::time::Instant;
 
 use crate::drive::{Inner, PendingCall, malformed};
-use crate::node::{ClusterPin, Node, normalize};
+use crate::node::ClusterPin;
 use crate::range_delete::{self, RangeProgress};
 use crate::request::{read_options, write_call};
 use crate::topology::Topology;
@@ -113,16 +113,7 @@ impl Client {
     }
 
     pub(crate) async fn start(settings: ClientBuilder) -> Result<Client, Error> {
-        let mut nodes: Vec<Arc<Node>> = Vec::with_capacity(settings.endpoints.len());
-        let cluster_pin = ClusterPin::default();
-        for address in &settings.endpoints {
-            if !nodes.iter().any(|node| node.address() == normalize(address)) {
-                nodes.push(Node::new(address, None, settings.connect_timeout, &cluster_pin)?);
-            }
-        }
-        if nodes.is_empty() {
-            return Err(Error::definite(Reason::InvalidArgument, "no endpoint was given; specify at least one node"));
-        }
+        let (nodes, cluster_pin) = settings.seeds()?;
         let learned = refresh::initial_topology(&nodes, &settings, &cluster_pin);
         let (topology, complete) = tokio::time::timeout(settings.connect_timeout, learned).await.map_err(|_| {
             Error::definite(Reason::Unavailable, "no endpoint responded in time; nothing was sent or changed")

@@ -180,7 +180,7 @@ fn was_not_sent(status: &Status) -> bool {
     causes.any(|cause| cause.is::<tonic::ConnectError>())
 }
 
-fn timeout_error(node: &Node, limit: Duration) -> Error {
+pub(crate) fn timeout_error(node: &Node, limit: Duration) -> Error {
     let message = format!("{} did not respond within {} ms", node.address(), limit.as_millis());
     Error::unknown(Reason::TimeoutIndefinite, message)
 }

@@ -51,6 +51,7 @@ mod builder;
 mod client;
 mod cluster;
 mod drive;
+mod init;
 mod jobs;
 mod membership;
 mod node;
@@ -81,6 +82,7 @@ pub use drover_wire::proto::v1::{
     group_replica::State as ReplicaState, replica_status::Role, route::State as RouteState,
     route_event::Event as RouteEventKind, split_job::Phase as JobPhase,
 };
+pub use init::Initialized;
 pub use jobs::{JobAction, JobFilter, JobWatch, MoveRequest, MoveWhat, has_ended};
 pub use membership::{CompatAction, NewNode};
 pub use range_delete::RangeProgress;

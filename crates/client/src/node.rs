@@ -11,6 +11,7 @@ use drover_wire::proto::v1::SessionAnswer;
 use drover_wire::proto::v1::cluster_client::ClusterClient;
 use drover_wire::proto::v1::compat_client::CompatClient;
 use drover_wire::proto::v1::distribution_client::DistributionClient;
+use drover_wire::proto::v1::init_client::InitClient;
 use drover_wire::proto::v1::reservations_client::ReservationsClient;
 use drover_wire::proto::v1::session_call::Call;
 use drover_wire::proto::v1::txn_client::TxnClient;
@@ -159,6 +160,10 @@ impl Node {
     pub(crate) fn set_cluster_id(&self, cluster_id: String) {
         // The first reported id wins.
         let _ = self.cluster_id.set(cluster_id);
+    }
+
+    pub(crate) fn init(&self) -> InitClient<Link> {
+        InitClient::new(self.link.clone())
     }
 
     pub(crate) fn cluster(&self) -> ClusterClient<Link> {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use drover_keys::NodeId;
 use drover_kv::{Error, Reason};
 use drover_wire::proto::v1::{GetNodeStatusRequest, Route, Topology as NodeMap, WatchTopologyRequest};
+use drover_wire::status_to_error;
 use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
@@ -166,19 +167,25 @@ async fn first_routes(nodes: &[Arc<Node>]) -> Result<(Arc<Node>, Vec<Route>), Er
             match bounded(all_routes(node, false, CALL_TIMEOUT_MS)).await {
                 Ok(routes) => Ok((Arc::clone(node), routes.routes)),
                 Err(status) if status.code() == Code::Unimplemented => Ok((Arc::clone(node), Vec::new())),
-                Err(status) => Err(format!("{}: {}", node.address(), describe(&status))),
+                Err(status) => Err((node.address(), status)),
             }
         })
     });
     let mut calls: Vec<_> = calls.collect();
-    let mut failures = Vec::new();
+    let (mut failures, mut all_foreign) = (Vec::new(), true);
     while !calls.is_empty() {
         let (result, _, rest) = futures::future::select_all(calls).await;
         match result {
             Ok(first) => return Ok(first),
-            Err(failure) => failures.push(failure),
+            Err((address, status)) => {
+                all_foreign &= status_to_error(&status).reason == Reason::WrongCluster;
+                failures.push(format!("{address}: {}", describe(&status)));
+            }
         }
         calls = rest;
+    }
+    if all_foreign {
+        return Err(Error::definite(Reason::WrongCluster, failures.join("; ")));
     }
     let message = format!("no endpoint responded ({}); nothing was sent or changed", failures.join("; "));
     Err(Error::definite(Reason::Unavailable, message))

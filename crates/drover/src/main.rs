@@ -45,7 +45,7 @@ fn main() -> ExitCode {
         Err(error) => return cli::report_parse_error(&error),
     };
     match drover.command {
-        Command::Server(args) => server_cmd::run(args),
+        Command::Server(args) => server_cmd::run(args, drover.global.expect_cluster),
         Command::Dev(args) => dev::run(args),
         Command::Client(command) => cli::run(&drover.global, command),
     }

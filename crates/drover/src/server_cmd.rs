@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use clap::{Arg, ArgAction, ArgMatches, Args, FromArgMatches, value_parser};
-use drover_server::config::{self, Config, Setting, Sources};
-use drover_server::datadir::DataDir;
+use drover_keys::ClusterId;
+use drover_server::config::{self, SHORT_FLAGS, Setting, ShortFlag, Sources, Startup};
 use drover_server::lifecycle::{Shutdown, abort_on_panic, init_logging, raise_open_files};
 use drover_server::node::{self, Stopped};
+use drover_server::start::{self, StartOptions};
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
 
 use crate::cli::{UsageError, format_error};
@@ -40,6 +41,7 @@ pub struct ServerArgs {
     /// Clock offset in milliseconds, for testing.
     shift_clock: Option<i64>,
     flags: Vec<(&'static str, String)>,
+    short_flags: Vec<(&'static ShortFlag, String)>,
 }
 
 impl Args for ServerArgs {
@@ -53,7 +55,7 @@ impl Args for ServerArgs {
         let found = Arg::new(FOUND)
             .long(FOUND)
             .action(ArgAction::SetTrue)
-            .help("Create a new cluster with this node as a founding member; use on the first start only");
+            .help("Create the cluster that [bootstrap] describes; use on the first start only");
         let parent = Arg::new(EXIT_WITH_PARENT)
             .long(EXIT_WITH_PARENT)
             .value_name("PID")
@@ -69,6 +71,7 @@ impl Args for ServerArgs {
             .after_help(
                 "Settings can also come from the configuration file or the environment; see docs/configuration.md.",
             )
+            .args(SHORT_FLAGS.iter().map(short_arg))
             .args([file, found, parent, shift])
             .args(config::all().map(setting_arg))
     }
@@ -83,12 +86,14 @@ impl FromArgMatches for ServerArgs {
         let given = |setting: &'static Setting| {
             matches.get_one::<String>(setting.path).map(|text| (setting.path, text.clone()))
         };
+        let short = |flag: &'static ShortFlag| matches.get_one::<String>(flag.name).map(|text| (flag, text.clone()));
         Ok(Self {
             file: matches.get_one::<PathBuf>(CONFIG).cloned(),
             found: matches.get_flag(FOUND),
             parent: matches.get_one::<u32>(EXIT_WITH_PARENT).copied(),
             shift_clock: matches.get_one::<i64>(SHIFT_CLOCK).copied(),
             flags: config::all().filter_map(given).collect(),
+            short_flags: SHORT_FLAGS.iter().filter_map(short).collect(),
         })
     }
 
@@ -96,6 +101,10 @@ impl FromArgMatches for ServerArgs {
         *self = Self::from_arg_matches(matches)?;
         Ok(())
     }
+}
+
+fn short_arg(flag: &ShortFlag) -> Arg {
+    Arg::new(flag.name).long(flag.name).value_name(flag.value_name).help(flag.help).conflicts_with(flag.path)
 }
 
 fn setting_arg(setting: &'static Setting) -> Arg {
@@ -109,8 +118,8 @@ fn setting_arg(setting: &'static Setting) -> Arg {
 }
 
 /// Runs a node until a signal stops it.
-pub fn run(args: ServerArgs) -> ExitCode {
-    match serve(args) {
+pub fn run(args: ServerArgs, expect_cluster: Option<ClusterId>) -> ExitCode {
+    match serve(args, expect_cluster) {
         Ok(code) => code,
         Err(error) => {
             eprintln!("drover server: {}", format_error(&error));
@@ -119,7 +128,7 @@ pub fn run(args: ServerArgs) -> ExitCode {
     }
 }
 
-fn serve(args: ServerArgs) -> anyhow::Result<ExitCode> {
+fn serve(args: ServerArgs, expect_cluster: Option<ClusterId>) -> anyhow::Result<ExitCode> {
     if let Some(parent) = args.parent {
         exit_with_parent(parent)?;
     }
@@ -131,14 +140,21 @@ fn serve(args: ServerArgs) -> anyhow::Result<ExitCode> {
         }
     };
     let sources = Sources { file: args.file, env, flags: args.flags };
-    let config = match Config::load(&sources) {
-        Ok(config) => config,
+    let startup = match Startup::load(&sources, &args.short_flags) {
+        Ok(Startup::WithoutIds(_)) if args.found => {
+            eprintln!(
+                "drover server: --found needs node.id, cluster.id and [bootstrap]; nothing was started. Omit it, and \
+                 run `drover init` if the node asks for it"
+            );
+            return Ok(ExitCode::from(USAGE));
+        }
+        Ok(startup) => startup,
         Err(error) => {
             eprintln!("drover server: {error}");
             return Ok(ExitCode::from(USAGE));
         }
     };
-    init_logging(&config.log)?;
+    init_logging(startup.log())?;
     abort_on_panic();
     match raise_open_files() {
         Ok(Some(files)) if files < FEW_OPEN_FILES => {
@@ -155,20 +171,12 @@ fn serve(args: ServerArgs) -> anyhow::Result<ExitCode> {
         tracing::warn!(ms, "the clock of this node is shifted; for testing only");
         node::shift_clock(ms);
     }
-    let may_be_new = args.found || !node::founds(&config);
-    let data = DataDir::open(&config.node.data_dir, config.cluster.id, config.node.id, may_be_new)?;
-    tracing::info!(
-        version = env!("CARGO_PKG_VERSION"),
-        cluster = %config.cluster.id,
-        node = %config.node.id,
-        store = %data.store_id(),
-        new_directory = data.created(),
-        "starting"
-    );
+    let mut options = StartOptions::default();
+    (options.found, options.expect_cluster) = (args.found, expect_cluster);
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().context("cannot start threads")?;
     let ended = runtime.block_on(async {
-        let shutdown = Shutdown::on_signals(config.server.drain_timeout).context("cannot listen for signals")?;
-        anyhow::Ok(node::run(config, data, shutdown).await?)
+        let shutdown = Shutdown::on_signals(startup.server().drain_timeout).context("cannot listen for signals")?;
+        anyhow::Ok(start::run(startup, options, shutdown).await?)
     });
     // Any remaining task either missed the drain deadline or is safe to drop.
     runtime.shutdown_timeout(Duration::from_secs(1));

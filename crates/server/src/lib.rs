@@ -4,12 +4,13 @@
 //!
 //! [`node::run`] takes a [`config::Config`] and a locked [`datadir::DataDir`], builds the node, and runs the gRPC
 //! [`services`] until [`lifecycle::Shutdown`] stops it. The other modules monitor free space ([`disk`]), serve health
-//! and metrics over HTTP ([`admin`], [`metrics`]), and bind the ports ([`listen`]).
+//! and metrics over HTTP ([`admin`], [`metrics`]), and bind the ports ([`listen`]). [`start::run`] opens the
+//! directory first, and founds or joins a cluster if the node has no ids.
 //!
 //! # Formats
 //!
-//! This crate defines the `identity`, `replicas`, `nodes` and `promise` files (see [`datadir`]). Lower layers define
-//! the other files on disk.
+//! This crate defines the `identity`, `replicas`, `nodes`, `promise` and `start.toml` files (see [`datadir`]). Lower
+//! layers define the other files on disk.
 //!
 //! # Invariants
 //!
@@ -34,3 +35,4 @@ pub mod listen;
 pub mod metrics;
 pub mod node;
 pub mod services;
+pub mod start;

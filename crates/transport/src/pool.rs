@@ -12,6 +12,7 @@ use futures::{StreamExt, TryStreamExt};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
+use tokio_util::sync::CancellationToken;
 
 use crate::CallError;
 use crate::identities::PeerIdentities;
@@ -37,6 +38,8 @@ pub struct PeerPool {
     stats: Mutex<BTreeMap<NodeId, Arc<PeerStats>>>,
     /// A fatal error, set when a peer reports that this node's data directory was replaced.
     pub(crate) replaced: watch::Sender<Option<Error>>,
+    /// Cancelled by the first handshake from a node of another cluster.
+    pub(crate) other_cluster: CancellationToken,
     pub(crate) leaving: Leaving,
     pub(crate) snapshot_rate: RateLimit,
     pub(crate) transfers: TransferLocks,
@@ -50,6 +53,7 @@ impl PeerPool {
             transfers: TransferLocks::default(),
             leaving: Leaving::default(),
             replaced: watch::Sender::new(None),
+            other_cluster: CancellationToken::new(),
             me: Arc::new(options),
             identities: Arc::new(identities),
             peers: RwLock::default(),
@@ -67,6 +71,11 @@ impl PeerPool {
     /// having lost its votes and its log, it would otherwise start from scratch alongside its former cluster.
     pub fn replaced(&self) -> watch::Receiver<Option<Error>> {
         self.replaced.subscribe()
+    }
+
+    /// Completes once a node of another cluster has looked for one of its peers at this node's address.
+    pub async fn called_by_other_cluster(&self) {
+        self.other_cluster.cancelled().await;
     }
 
     /// The identities of the peers' data directories.

@@ -118,6 +118,9 @@ impl Internal for InternalServer {
             }
         };
         let peer = accepted.map_err(|error| {
+            if error.reason == Reason::WrongCluster {
+                self.pool.other_cluster.cancel();
+            }
             self.report_refusal(request.node_id, &error);
             status(error)
         })?;

@@ -466,8 +466,14 @@ mod tests {
     #[test]
     fn settle_succeeds_only_if_the_write_applied() {
         use super::super::output::tests::Captured;
-        let global =
-            Global { endpoints: Vec::new(), json: false, hex: false, timeout: Duration::from_secs(1), actor: None };
+        let global = Global {
+            endpoints: Vec::new(),
+            json: false,
+            hex: false,
+            timeout: Duration::from_secs(1),
+            actor: None,
+            expect_cluster: None,
+        };
         let table = [
             (Settled::Applied { commit_ts: Timestamp::from_raw(65_537) }, Exit::Done, "it happened, at 1.1\n"),
             (Settled::CompareFailed, Exit::No, "its comparison failed; nothing was written\n"),

@@ -21,6 +21,7 @@ mod dump;
 mod exit;
 mod failure;
 mod group;
+mod init;
 mod interrupt;
 mod job;
 mod join;
@@ -41,7 +42,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use drover_client::{Client, ClientBuilder, Reason};
+use drover_client::{Client, ClientBuilder, ClusterId, Error, Reason};
 pub use exit::{EXIT_CODES, UsageError};
 use exit::{Exit, exit_for, usage_error};
 pub use failure::format_error;
@@ -62,6 +63,9 @@ pub struct Global {
         value_name = "HOST:PORT,..."
     )]
     pub endpoints: Vec<String>,
+    /// Refuse any cluster with another id
+    #[arg(long, global = true, env = "DROVER_EXPECT_CLUSTER", value_name = "ID")]
+    pub expect_cluster: Option<ClusterId>,
     /// Print results and failures as JSON
     #[arg(long, global = true)]
     pub json: bool,
@@ -87,23 +91,36 @@ impl Global {
         self.actor.clone().or_else(user).unwrap_or_else(|| "unnamed".to_owned())
     }
 
+    fn builder(&self) -> ClientBuilder {
+        let builder = Client::builder().endpoints(&self.endpoints).deadline(self.timeout).connect_timeout(self.timeout);
+        match self.expect_cluster {
+            Some(cluster) => builder.expect_cluster(cluster),
+            None => builder,
+        }
+    }
+
     async fn connect(&self) -> anyhow::Result<Client> {
-        let builder = Client::builder().endpoints(&self.endpoints).deadline(self.timeout);
-        connect(builder.connect_timeout(self.timeout)).await
+        connect(self.builder()).await
     }
 }
 
-/// Connects to the cluster. An invalid endpoint is a usage error, because nothing was sent.
 async fn connect(builder: ClientBuilder) -> anyhow::Result<Client> {
-    builder.connect().await.map_err(|error| match error.reason {
+    builder.connect().await.map_err(endpoint_error)
+}
+
+/// An invalid endpoint is a usage error, because nothing was sent.
+fn endpoint_error(error: Error) -> anyhow::Error {
+    match error.reason {
         Reason::InvalidArgument => UsageError(error.message).into(),
         _ => error.into(),
-    })
+    }
 }
 
 /// The commands that talk to a cluster.
 #[derive(Debug, Subcommand)]
 pub enum Command {
+    /// Found a cluster from the nodes that wait for one; safe to repeat
+    Init,
     /// Read and write keys
     #[command(subcommand)]
     Kv(kv::Command),
@@ -154,6 +171,7 @@ pub fn run(global: &Global, command: Command) -> ExitCode {
 async fn dispatch(global: &Global, command: Command) -> anyhow::Result<Exit> {
     let mut output = Output::stdout();
     let end = match command {
+        Command::Init => init::run(global, &mut output).await,
         Command::Kv(command) => kv::run(global, command, &mut output).await,
         Command::Load(args) => load::run(global, args, &mut output).await,
         Command::Dump(args) => dump::run(global, args, &mut output).await,

@@ -21,6 +21,7 @@ mod kubernetes;
 mod read;
 pub mod render;
 mod rules;
+mod startup;
 mod table;
 mod tiling;
 mod value;
@@ -32,26 +33,28 @@ pub use bytesize::ByteSize;
 pub use error::{ConfigError, Origin, Problem};
 use read::Reader;
 pub use read::Sources;
+pub use startup::{SHORT_FLAGS, ShortFlag, Startup, WithoutIds};
 pub use table::{
     Bootstrap, Cluster, Config, Disk, Limits, Log, Node, Oracle, Raft, SECTIONS, Section, Server, Setting, Storage, all,
 };
 pub use tiling::TilingError;
-pub use value::{Address, Addresses, Kind, LogFilter, LogFormat, ReadMode};
+pub use value::{Address, Addresses, Kind, LogFilter, LogFormat, ReadMode, Zone};
+
+/// The text of the configuration file, if there is one.
+fn read_file(sources: &Sources) -> Result<Option<String>, ConfigError> {
+    let Some(path) = &sources.file else { return Ok(None) };
+    let text = std::fs::read_to_string(path);
+    text.map(Some).map_err(|error| ConfigError::Unreadable { path: path.clone(), reason: error.to_string() })
+}
 
 impl Config {
-    /// Loads the configuration from the file, variables and flags.
+    /// Loads the configuration from the file, variables and flags. It must set the ids; see [`Startup`].
     ///
     /// # Errors
     /// If the file cannot be read or any setting is invalid.
     pub fn load(sources: &Sources) -> Result<Self, ConfigError> {
-        match &sources.file {
-            None => Self::from_text(None, sources),
-            Some(path) => {
-                let text = std::fs::read_to_string(path)
-                    .map_err(|error| ConfigError::Unreadable { path: path.clone(), reason: error.to_string() })?;
-                Self::from_text(Some((path, &text)), sources)
-            }
-        }
+        let text = read_file(sources)?;
+        Self::from_text(sources.file.as_deref().zip(text.as_deref()), sources)
     }
 
     pub(crate) fn from_text(file: Option<(&Path, &str)>, sources: &Sources) -> Result<Self, ConfigError> {

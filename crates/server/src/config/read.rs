@@ -9,6 +9,7 @@ use toml::de::{DeTable, DeValue};
 
 use super::error::{Origin, Problem};
 use super::kubernetes::is_service_link;
+use super::startup::SHORT_FLAGS;
 use super::table::{self, SECTIONS, Setting};
 use super::value::{Kind, SettingValue};
 
@@ -38,6 +39,8 @@ pub(super) struct Reader<'i> {
     invalid: BTreeSet<&'static str>,
     /// Known settings and sections that closely match an unknown name.
     suggested: BTreeSet<String>,
+    /// Required settings that may be missing.
+    optional: &'static [&'static str],
     /// False if the file has a TOML syntax error.
     is_parsed: bool,
 }
@@ -52,15 +55,31 @@ impl<'i> Reader<'i> {
             problems: Vec::new(),
             invalid: BTreeSet::new(),
             suggested: BTreeSet::new(),
+            optional: &[],
             is_parsed: true,
         };
         reader.read_file();
         reader.read_variables(&sources.env);
         for (path, text) in &sources.flags {
             let flag = table::find(path).map_or_else(|| (*path).to_owned(), Setting::flag);
-            reader.set_raw(path, Origin::Flag(flag), Raw::Text(text.clone()));
+            reader.set_flag(path, flag, text);
         }
         reader
+    }
+
+    /// Overrides a setting with the value of a flag.
+    pub fn set_flag(&mut self, path: &'static str, flag: String, text: &str) {
+        self.set_raw(path, Origin::Flag(flag), Raw::Text(text.to_owned()));
+    }
+
+    /// Whether any source has the setting.
+    pub fn is_given(&self, path: &str) -> bool {
+        self.origins.contains_key(path)
+    }
+
+    /// Accepts placeholders for these required settings.
+    pub fn allow_missing(&mut self, paths: &'static [&'static str]) {
+        self.optional = paths;
     }
 
     /// Records a problem with a setting or part of one.
@@ -123,6 +142,7 @@ impl<'i> Reader<'i> {
             None => match (setting.default, T::absent()) {
                 (Some(default), _) => self.take_text(path, default),
                 (None, Some(absent)) => Some(absent),
+                (None, None) if self.optional.contains(&path) => None,
                 (None, None) => {
                     self.report_missing(path);
                     None
@@ -283,8 +303,10 @@ impl<'i> Reader<'i> {
 /// Explains how to supply a missing setting.
 fn missing(setting: &Setting) -> String {
     let (section, field) = setting.section_and_field();
+    let short = SHORT_FLAGS.iter().find(|flag| flag.path == setting.path);
+    let short = short.map(|flag| format!("--{} or ", flag.name)).unwrap_or_default();
     format!(
-        "set {field} in section [{section}] of the file, set the variable {}, or pass --{}",
+        "set {field} in section [{section}] of the file, set the variable {}, or pass {short}--{}",
         setting.variable(),
         setting.flag()
     )

@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use super::read::range_text;
+use super::startup::IDS;
 use super::table::{SECTIONS, Section, Setting};
 use super::value::Kind;
 
@@ -19,7 +20,8 @@ const PAGE_HEAD: &str = "\
 <!-- Generated from crates/server/src/config/table.rs by DROVER_UPDATE_DOCS=1 scripts/cargo test -p drover-server -->
 
 `drover server` takes each setting from the first source below that has it, or uses the default.
-[drover.example.toml](drover.example.toml) is a complete file.
+[drover.example.toml](drover.example.toml) is a complete file. Only `node.data_dir` is required; the common settings
+also have [short flags](operations.md#flags).
 
 | source | example for `raft.heartbeat_ms` |
 |---|---|
@@ -85,6 +87,7 @@ fn reference_section(out: &mut String, section: &Section) {
     for setting in section.settings {
         let default = match (setting.default, setting.required) {
             (Some(default), _) => format!("`{default}`"),
+            (None, true) if IDS.contains(&setting.path) => "from the data directory".to_owned(),
             (None, true) => "required".to_owned(),
             (None, false) => "none".to_owned(),
         };

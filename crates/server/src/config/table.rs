@@ -11,7 +11,7 @@ use drover_keys::{ClusterId, NodeId};
 
 use super::bootstrap::{BootstrapGroup, BootstrapNode, RouteSpec};
 use super::read::Reader;
-use super::value::{Address, Addresses, Kind, LogFilter, LogFormat, ReadMode, SettingValue};
+use super::value::{Address, Addresses, Kind, LogFilter, LogFormat, ReadMode, SettingValue, Zone};
 
 /// One setting.
 #[derive(Debug)]
@@ -158,7 +158,8 @@ const DAY: u64 = 24 * 60 * MINUTE;
 settings! {
     /// Identity, data directory and addresses of this node.
     node: Node {
-        /// Node id. Unique in the cluster, never reused, and recorded in the data directory.
+        /// Node id. Unique in the cluster, never reused, and recorded in the data directory. Set both this and
+        /// `cluster.id`, or neither.
         "id" => id: NodeId, example "1", range 1..=u64::MAX;
         /// Data directory. Created if missing and locked by one process at a time.
         "data_dir" => data_dir: PathBuf, example "\"/var/lib/drover\"";
@@ -171,19 +172,22 @@ settings! {
         "admin_listen" => admin_listen: SocketAddr, default "127.0.0.1:7401";
         /// Advertised HTTP address. Defaults to this node's entry in `bootstrap.nodes`, then to `admin_listen`.
         "admin_advertise" => admin_advertise: Option<Address>;
+        /// Failure domain, such as a rack or an availability zone. The planner spreads each group's replicas over
+        /// zones. Up to 63 letters, digits, dots, dashes and underscores.
+        "zone" => zone: Option<Zone>;
     }
 
     /// The cluster that this node belongs to.
     cluster: Cluster {
         /// Cluster id, chosen at random at creation and the same on all nodes. Nodes reject peers with another id.
         "id" => id: ClusterId, example "\"6e1f0a5c3b7d4d0f9a2c8e4b71d35f60\"";
-        /// gRPC addresses of nodes in the cluster to join; one must be reachable at startup. Replaces `[bootstrap]`.
-        /// `drover node join` writes this setting.
+        /// gRPC addresses of nodes in the cluster to join, or in the one that `drover init` will found. May include
+        /// this node. Replaces `[bootstrap]`.
         "join" => join: Addresses;
     }
 
     /// Initial layout of the cluster, the same on all founding nodes. Replicas and routes apply only when the cluster
-    /// is founded.
+    /// is founded. Optional; needs `node.id` and `cluster.id`.
     bootstrap: Bootstrap {
         /// Nodes, each with an `id` and the advertised `grpc` and `admin` addresses.
         "nodes" => nodes: Vec<BootstrapNode>, example "\

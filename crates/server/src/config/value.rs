@@ -218,6 +218,26 @@ impl Address {
     pub fn as_str(&self) -> &str {
         &self.0
     }
+
+    /// Whether only this host can reach the address. Does not resolve names.
+    pub(crate) fn is_loopback(&self) -> bool {
+        match self.0.parse::<SocketAddr>() {
+            Ok(socket) => socket.ip().to_canonical().is_loopback(),
+            Err(_) => self.host_and_port().0.eq_ignore_ascii_case("localhost"),
+        }
+    }
+
+    pub(super) fn port(&self) -> u16 {
+        self.host_and_port().1.parse().expect("an address has a valid port")
+    }
+
+    pub(super) fn with_port(&self, port: u16) -> Self {
+        Self(format!("{}:{port}", self.host_and_port().0))
+    }
+
+    fn host_and_port(&self) -> (&str, &str) {
+        self.0.rsplit_once(':').expect("an address has a port")
+    }
 }
 
 impl fmt::Display for Address {
@@ -310,6 +330,37 @@ impl<T: SettingValue> SettingValue for Option<T> {
 
     fn magnitude(&self) -> Option<u64> {
         self.as_ref().and_then(T::magnitude)
+    }
+}
+
+/// The name of a failure domain.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(try_from = "String")]
+pub struct Zone(String);
+
+impl Zone {
+    /// The name.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl TryFrom<String> for Zone {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        match (1..=63).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_alphanumeric() || b".-_".contains(&b)) {
+            true => Ok(Self(text)),
+            false => Err(format!("{text:?} is not a zone: write 1 to 63 letters, digits, dots, dashes or underscores")),
+        }
+    }
+}
+
+impl SettingValue for Zone {
+    const KIND: Kind = Kind::Text("name");
+
+    fn from_text(text: &str) -> Result<Self, String> {
+        text.to_owned().try_into()
     }
 }
 

@@ -4,6 +4,8 @@
 //! LOCK            held by the process that uses the directory
 //! identity        the owner of the directory (format in `identity.rs`)
 //! identity.new    the identity, until the first start has recorded the replicas
+//! identity.pending  the store id, while the node waits for a cluster (see `pending.rs`)
+//! start.toml      the role and addresses of a node without configured ids (format in `record.rs`)
 //! raftlog/        the Raft log of all groups
 //! groups/<id>/    the store of one replica
 //! snapshots/      snapshots in transit
@@ -17,7 +19,7 @@
 //! # Invariants
 //!
 //! - A process locks the directory before reading anything, and holds the lock until it drops the [`DataDir`].
-//! - The identity is written first and never changes. Opening refuses, without modifying it, a directory that belongs
+//! - The identity precedes all data and never changes. Opening refuses, without modifying it, a directory that belongs
 //!   to another node or cluster, has a newer format, or has data but no identity.
 //! - `identity.new` becomes `identity` once the log and the `replicas` file exist. If either is missing after that, the
 //!   node has lost it, and its votes with it.
@@ -25,6 +27,8 @@
 mod error;
 mod identity;
 mod lock;
+mod pending;
+mod record;
 pub(crate) mod replicas;
 
 use std::fs;
@@ -37,6 +41,8 @@ use drover_raftlog::LogDir;
 pub use error::DataDirError;
 pub use identity::{DIRECTORY_FORMAT, Identity, IdentityError};
 pub use lock::DirLock;
+pub(crate) use pending::Opened;
+pub(crate) use record::{Role, StartRecord};
 pub use replicas::{RecordState, ReplicaRecord, ReplicaRecords};
 
 use crate::durable;
@@ -56,7 +62,7 @@ const PROMISE: &str = "promise";
 pub struct NewDataDir {
     root: PathBuf,
     store: StoreId,
-    _lock: DirLock,
+    lock: DirLock,
 }
 
 impl NewDataDir {
@@ -74,8 +80,8 @@ impl NewDataDir {
         if read_identity(root)?.is_some() {
             return Err(DataDirError::Taken { root: root.to_owned() });
         }
-        refuse_foreign(root)?;
-        Ok(Self { root: root.to_owned(), store: StoreId(rand::random()), _lock: lock })
+        refuse_foreign(root, &[])?;
+        Ok(Self { root: root.to_owned(), store: StoreId(rand::random()), lock })
     }
 
     /// The random id of the directory.
@@ -116,7 +122,7 @@ impl DataDir {
         let (identity, created) = match read_identity(root)? {
             Some(identity) => (identity, false),
             None => {
-                refuse_foreign(root)?;
+                refuse_foreign(root, &[])?;
                 if !may_be_new {
                     return Err(DataDirError::NothingToGoOnWith { root: root.to_owned() });
                 }
@@ -124,12 +130,19 @@ impl DataDir {
             }
         };
         identity.check_owner(cluster, node).map_err(|error| DataDirError::identity(root, error))?;
+        Self { root: root.to_owned(), identity, created, may_be_new, _lock: lock }.with_layout()
+    }
+
+    /// Creates the missing subdirectories.
+    fn with_layout(self) -> Result<Self, DataDirError> {
+        let root = &self.root;
+        let failed = |doing| move |source| DataDirError::Io { doing, path: root.clone(), source };
         for dir in [RAFTLOG, GROUPS, SNAPSHOTS] {
             durable::create_dir_all(&root.join(dir)).map_err(failed("create subdirectories in"))?;
         }
         // A killed process may have created or renamed an entry without syncing it.
         durable::sync_dir(root).map_err(failed("sync"))?;
-        Ok(Self { root: root.to_owned(), identity, created, may_be_new, _lock: lock })
+        Ok(self)
     }
 
     /// The path of the directory.
@@ -340,7 +353,11 @@ pub(crate) fn render_nodes(addresses: &[String]) -> String {
 }
 
 fn read_identity(root: &Path) -> Result<Option<Identity>, DataDirError> {
-    for name in [IDENTITY, NEW_IDENTITY] {
+    read_first_identity(root, &[IDENTITY, NEW_IDENTITY])
+}
+
+fn read_first_identity(root: &Path, names: &[&str]) -> Result<Option<Identity>, DataDirError> {
+    for name in names {
         let path = root.join(name);
         match fs::read(&path) {
             Ok(bytes) => {
@@ -355,7 +372,7 @@ fn read_identity(root: &Path) -> Result<Option<Identity>, DataDirError> {
 
 /// Writes a new identity into an empty directory.
 fn create_identity(root: &Path, cluster: ClusterId, node: NodeId) -> Result<Identity, DataDirError> {
-    refuse_foreign(root)?;
+    refuse_foreign(root, &[])?;
     write_identity(root, cluster, node, StoreId(rand::random()))
 }
 
@@ -368,8 +385,8 @@ fn write_identity(root: &Path, cluster: ClusterId, node: NodeId, store: StoreId)
     }
 }
 
-/// Checks that a directory without an identity holds only files that a first start may leave.
-fn refuse_foreign(root: &Path) -> Result<(), DataDirError> {
+/// Checks that a directory without an identity holds only files that a first start may leave, or `allowed` ones.
+fn refuse_foreign(root: &Path, allowed: &[&str]) -> Result<(), DataDirError> {
     let failed = |doing, path: &Path| {
         let path = path.to_owned();
         move |source: io::Error| DataDirError::Io { doing, path, source }
@@ -378,7 +395,7 @@ fn refuse_foreign(root: &Path) -> Result<(), DataDirError> {
     let ours = [DirLock::FILE, "identity.new.tmp", "lost+found"];
     for entry in fs::read_dir(root).map_err(failed("list", root))? {
         let name = entry.map_err(failed("list", root))?.file_name();
-        if !ours.iter().any(|ours| name == *ours) {
+        if !ours.iter().chain(allowed).any(|ours| name == *ours) {
             return Err(DataDirError::NoIdentity { root: root.to_owned(), found: name.to_string_lossy().into_owned() });
         }
     }

@@ -22,7 +22,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
-pub use peer::{connect_to_peer, peer_endpoint};
+pub use peer::{connect_to_peer, is_from_peer, peer_endpoint};
 
 use crate::budget::Budget;
 use crate::config::Config;

@@ -36,7 +36,7 @@ pub(super) fn is_internal<B>(request: &Request<B>) -> bool {
 }
 
 /// Whether a call claims to come from a node.
-pub(super) fn is_from_peer<B>(request: &Request<B>) -> bool {
+pub fn is_from_peer<B>(request: &Request<B>) -> bool {
     let agent = request.headers().get(USER_AGENT);
     is_internal(request) || agent.is_some_and(|agent| agent.as_bytes().starts_with(NODE_AGENT.as_bytes()))
 }

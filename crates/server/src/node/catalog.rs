@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use drover_catalog::{
     Bootstrap, BootstrapNode, Catalog, CatalogCommand, CatalogCommandKind, CatalogRow, CatalogSettings, ReplicaState,
-    RequestId, Route, RouteState, Topology,
+    RequestId, Route, RouteState, Topology, Version,
 };
 use drover_coordinator::{Coordinator, RouteCache};
 use drover_fsm::{Grant, encode_catalog_command};
@@ -265,10 +265,11 @@ pub fn founding_grants(group: GroupId, coordinator: Arc<Coordinator>) -> GrantSo
 }
 
 /// The command that creates the catalog of a new cluster. Once it is applied, routes come only from the catalog.
+/// With a `version`, the cluster starts at that version and balances itself.
 ///
 /// # Errors
 /// If the configuration does not yield a valid command.
-pub fn creation(config: &Config) -> Result<CatalogCommand, Error> {
+pub fn creation(config: &Config, version: Option<Version>) -> Result<CatalogCommand, Error> {
     let bootstrap = &config.bootstrap;
     let routes = bootstrap.assigned_routes().into_iter().map(|route| Route {
         id: route.route,
@@ -285,17 +286,21 @@ pub fn creation(config: &Config) -> Result<CatalogCommand, Error> {
         max_key_bytes: u32::try_from(config.limits.key_bytes.0).unwrap_or(u32::MAX),
         ..CatalogSettings::default()
     };
+    let bootstrap = Box::new(Bootstrap {
+        settings,
+        routes: routes.collect(),
+        groups: bootstrap.groups.iter().map(|g| (g.id, g.replicas.iter().copied().collect())).collect(),
+        nodes: nodes.collect::<BTreeMap<_, _>>(),
+    });
     let command = CatalogCommand {
         // Every node and attempt uses the same id, so the command takes effect once.
         request_id: RequestId(config.cluster.id.0),
         actor: "bootstrap".to_owned(),
         now: PhysicalMs::default(),
-        kind: CatalogCommandKind::Bootstrap(Box::new(Bootstrap {
-            settings,
-            routes: routes.collect(),
-            groups: bootstrap.groups.iter().map(|g| (g.id, g.replicas.iter().copied().collect())).collect(),
-            nodes: nodes.collect::<BTreeMap<_, _>>(),
-        })),
+        kind: match version {
+            Some(version) => CatalogCommandKind::Found { bootstrap, version },
+            None => CatalogCommandKind::Bootstrap(bootstrap),
+        },
     };
     encode_catalog_command(&command).map(|_| command)
 }

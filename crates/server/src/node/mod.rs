@@ -16,6 +16,7 @@ mod leftovers;
 mod locks;
 mod membership;
 mod peers;
+mod ports;
 mod presence;
 mod replicas;
 mod reversion;
@@ -40,19 +41,20 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 
-use crate::admin::{AdminServer, ReadinessReport, ReadinessSlot};
+use crate::admin::ReadinessReport;
 use crate::budget::Budget;
 use crate::config::Config;
-use crate::datadir::{DataDir, DataDirError};
+use crate::datadir::{DataDir, DataDirError, Role, StartRecord};
 use crate::disk::DiskWatch;
 use crate::lifecycle::{Drain, Ended, Shutdown};
-use crate::listen::{ListenError, listen_for_nodes};
-use crate::metrics::Metrics;
+use crate::listen::ListenError;
 use crate::services::{Front, FrontParts, Nodes};
+use crate::start::Member;
 
 pub use build::version as build_version;
 pub use clock::{NodeClock, SystemClock, shift_clock};
 pub use environment::{Environment, OpenLog};
+pub(crate) use ports::Ports;
 pub use presence::CAPABILITIES;
 pub use status::NodeView;
 
@@ -143,29 +145,25 @@ pub fn run_in(
     shutdown: Shutdown,
     environment: Environment,
 ) -> BoxFuture<'static, Result<Stopped, NodeError>> {
-    run_node(config, data, shutdown, environment).boxed()
+    async move {
+        let ports = Ports::open(&config).await?;
+        run_node(config, data, None, ports, shutdown, environment).await
+    }
+    .boxed()
 }
 
-async fn run_node(
+/// Runs a node on open ports. It has a `record` if it first started without configured ids.
+pub(crate) async fn run_node(
     config: Config,
     data: DataDir,
+    record: Option<StartRecord>,
+    ports: Ports,
     shutdown: Shutdown,
     environment: Environment,
 ) -> Result<Stopped, NodeError> {
     let Environment { wall, clock_lead, open_log, stores_in_step, observe } = environment;
     let started = Instant::now();
-    let stop = CancellationToken::new();
-    let admin = match is_simulated() {
-        true => None,
-        false => Some(AdminServer::bind(config.node.admin_listen).await?),
-    };
-    let grpc = listen_for_nodes("node.grpc_listen", config.node.grpc_listen).await?;
-    let metrics = Arc::new(Metrics::new());
-    let readiness = Arc::new(ReadinessSlot::new());
-    let admin = admin.map(|admin| {
-        let (readiness, metrics) = (Arc::clone(&readiness), Arc::clone(&metrics));
-        tokio::spawn(admin.serve(readiness, metrics, stop.clone().cancelled_owned()))
-    });
+    let Ports { grpc, admin, metrics, readiness, stop } = ports;
 
     let watch = DiskWatch::start(data.root().to_owned(), config.disk.reserve_bytes.0, config.disk.check_interval)
         .map_err(|source| NodeError::Io { what: "cannot measure the free space of the data directory", source })?;
@@ -224,6 +222,11 @@ async fn run_node(
         max_commit: config.txn.max_deadline,
         disk: watch.subscribe(),
     });
+    let member = Member::new(&data, record, Arc::clone(&front));
+    if member.role() == Some(Role::Unconfirmed) {
+        let watching = Arc::clone(&member).watch(Arc::clone(&peers), caches.topology.subscribe());
+        tokio::spawn(stop.clone().run_until_cancelled_owned(watching));
+    }
     let (stalled, disk_stalled) = tokio::sync::watch::channel(false);
     let monitor = StallMonitor {
         log: Arc::clone(&log),
@@ -237,6 +240,7 @@ async fn run_node(
         node: config.node.id,
         grpc_address: config.advertised_grpc().as_str().to_owned(),
         admin_address: config.advertised_admin().as_str().to_owned(),
+        zone: config.node.zone.as_ref().map(|zone| zone.as_str().to_owned()).unwrap_or_default(),
         started,
         directory: Arc::clone(&directory),
         records: Arc::clone(&records),
@@ -277,7 +281,7 @@ async fn run_node(
         grpc,
         Arc::clone(&nodes),
         Arc::clone(&service),
-        Arc::clone(&peers),
+        Arc::clone(&member),
         budget,
         stop.clone(),
     )?;
@@ -295,6 +299,7 @@ async fn run_node(
         reversion: reversion.clone(),
         time: TimeParts { oracle, timestamps, wall, voter_clocks: nodes.clone(), clock_lead },
         stores_in_step,
+        sole_founder: member.role().is_some_and(|role| role != Role::Joiner),
     };
     let (replaced, pool) = (parts.peers.replaced(), Arc::clone(&parts.peers));
     let replicas = Arc::new(Replicas::new(&config, seeds(&config, &data), parts)?);
@@ -459,7 +464,7 @@ const SERVICES: [&str; 7] = [
     "drover.v1.Compat",
 ];
 
-async fn set_health(health: &tonic_health::server::HealthReporter, ready: bool) {
+pub(crate) async fn set_health(health: &tonic_health::server::HealthReporter, ready: bool) {
     let status = if ready { tonic_health::ServingStatus::Serving } else { tonic_health::ServingStatus::NotServing };
     for service in SERVICES {
         health.set_service_status(service, status).await;

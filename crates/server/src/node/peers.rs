@@ -79,6 +79,11 @@ impl PeerService {
         self.calls.wait().await;
     }
 
+    /// The connections to the other nodes.
+    pub fn pool(&self) -> Arc<PeerPool> {
+        Arc::clone(&self.peers)
+    }
+
     /// Free space of this node.
     pub fn disk(&self) -> watch::Receiver<DiskState> {
         self.disk.clone()

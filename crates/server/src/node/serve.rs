@@ -11,6 +11,7 @@ use drover_wire::proto;
 use drover_wire::proto::v1::cluster_server::ClusterServer;
 use drover_wire::proto::v1::compat_server::CompatServer;
 use drover_wire::proto::v1::distribution_server::DistributionServer;
+use drover_wire::proto::v1::init_server::InitServer;
 use drover_wire::proto::v1::kv_server::KvServer;
 use drover_wire::proto::v1::reservations_server::ReservationsServer;
 use drover_wire::proto::v1::txn_server::TxnServer;
@@ -33,6 +34,7 @@ use crate::listen::Incoming;
 use crate::metrics::{Metrics, follow_total};
 use crate::services::reservations::ReservationService;
 use crate::services::{ClusterService, CompatService, DistributionService, KvService, Nodes, TxnService};
+use crate::start::Member;
 
 /// Spawns the gRPC server, which runs until `stop`.
 ///
@@ -43,10 +45,11 @@ pub fn start(
     incoming: Incoming,
     nodes: Arc<Nodes>,
     peer_service: Arc<PeerService>,
-    peers: Arc<PeerPool>,
+    member: Arc<Member>,
     budget: Arc<Budget>,
     stop: CancellationToken,
 ) -> Result<(JoinHandle<()>, HealthReporter), NodeError> {
+    let peers = peer_service.pool();
     let front = Arc::clone(&nodes.view().front);
     let view_front = Arc::clone(&front);
     let txn_front = Arc::clone(&front);
@@ -81,6 +84,7 @@ pub fn start(
         .add_service(txn)
         .add_service(reservations)
         .add_service(internal)
+        .add_service(InitServer::from_arc(member))
         .add_service(health_service)
         .add_service(reflection)
         .add_service(reflection_alpha);

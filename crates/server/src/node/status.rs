@@ -18,7 +18,7 @@ use crate::admin::{Check, Readiness};
 use crate::datadir::{RecordState, ReplicaRecords};
 use crate::disk::DiskState;
 use crate::metrics::ReplicaSample;
-use crate::services::Front;
+use crate::services::{DISPUTED, Front};
 
 use super::NodeClock;
 use super::topology::TopologyCache;
@@ -32,6 +32,8 @@ pub struct NodeView {
     pub grpc_address: String,
     /// The HTTP address for health and metrics.
     pub admin_address: String,
+    /// The failure domain; empty if none is set.
+    pub zone: String,
     /// When the process started.
     pub started: Instant,
     /// The runtime state of the local replicas.
@@ -71,7 +73,7 @@ impl NodeView {
             disk_stalled: *self.disk_stalled.borrow(),
             clock_unix_ms: self.clock.wall().unix_ms(),
             raftlog_max_bytes: self.raftlog_max_bytes,
-            zone: String::new(),
+            zone: self.zone.clone(),
             draining: self.front.is_draining(),
             replicas: self.directory.replicas().into_iter().map(|(id, replica)| replica_status(id, &replica)).collect(),
             error: String::new(),
@@ -90,6 +92,9 @@ impl Readiness for NodeView {
                 false => Check::new("routes", false, "the catalog is not known yet"),
             },
         ];
+        if self.front.is_disputed() {
+            checks.push(Check::new("start", false, DISPUTED));
+        }
         if *self.disk_stalled.borrow() {
             checks.push(Check::new("disk", false, "stalled: a write or sync has exceeded disk.stall_timeout_ms"));
         }

@@ -18,6 +18,11 @@ use crate::budget::Charge;
 use crate::disk::{DiskState, SpaceUse};
 use crate::metrics::Metrics;
 
+/// Why a founder refuses clients.
+pub(crate) const DISPUTED: &str = "this node founded a new cluster in an empty data directory, but a node of another \
+    cluster has called its address, so it refuses clients. Restart it on its real directory, or on an empty one with \
+    --join; to keep the new cluster, run `drover init`";
+
 /// The dependencies and limits of a [`Front`].
 pub struct FrontParts {
     /// Runs the requests.
@@ -39,6 +44,7 @@ pub struct Front {
     parts: FrontParts,
     permits: Arc<Semaphore>,
     draining: AtomicBool,
+    disputed: AtomicBool,
     drained: CancellationToken,
 }
 
@@ -46,7 +52,8 @@ impl Front {
     /// Creates a front that accepts requests immediately.
     pub fn new(parts: FrontParts) -> Arc<Self> {
         let permits = Arc::new(Semaphore::new(parts.max_requests));
-        Arc::new(Self { parts, permits, draining: AtomicBool::new(false), drained: CancellationToken::new() })
+        let (draining, disputed) = Default::default();
+        Arc::new(Self { parts, permits, draining, disputed, drained: CancellationToken::new() })
     }
 
     /// The coordinator.
@@ -78,6 +85,15 @@ impl Front {
     /// Whether requests are refused because the node is stopping.
     pub fn is_draining(&self) -> bool {
         self.draining.load(Ordering::SeqCst)
+    }
+
+    /// Sets whether requests are refused with [`DISPUTED`].
+    pub(crate) fn set_disputed(&self, disputed: bool) {
+        self.disputed.store(disputed, Ordering::SeqCst);
+    }
+
+    pub(crate) fn is_disputed(&self) -> bool {
+        self.disputed.load(Ordering::SeqCst)
     }
 
     /// A token that is cancelled once the drain finishes and streams may close.
@@ -162,9 +178,7 @@ impl Front {
     }
 
     fn admit(&self, request: &Request) -> Result<OwnedSemaphorePermit, Error> {
-        if self.is_draining() {
-            return Err(stopping());
-        }
+        self.may_settle()?;
         if self.parts.disk.borrow().refuses(space_use(request)) {
             return Err(disk_full());
         }
@@ -204,8 +218,11 @@ impl Front {
     /// request may free space or unblock others.
     ///
     /// # Errors
-    /// [`Reason::ShuttingDown`]; definite.
+    /// [`Reason::ShuttingDown`], or [`Reason::FailedPrecondition`] if the node needs `drover init`; definite.
     pub fn may_settle(&self) -> Result<(), Error> {
+        if self.is_disputed() {
+            return Err(Error::definite(Reason::FailedPrecondition, format!("nothing happened: {DISPUTED}")));
+        }
         if self.is_draining() { Err(stopping()) } else { Ok(()) }
     }
 
@@ -214,11 +231,8 @@ impl Front {
     /// # Errors
     /// [`Reason::ShuttingDown`], [`Reason::DiskFull`]; definite.
     pub fn may_write(&self) -> Result<(), Error> {
-        match (self.is_draining(), self.parts.disk.borrow().full) {
-            (true, _) => Err(stopping()),
-            (false, true) => Err(disk_full()),
-            (false, false) => Ok(()),
-        }
+        self.may_settle()?;
+        if self.parts.disk.borrow().full { Err(disk_full()) } else { Ok(()) }
     }
 
     /// The deadline of a call, from the request's `timeout_ms` (0 if unset) and the gRPC timeout `transport`.

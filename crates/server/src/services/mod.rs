@@ -22,7 +22,7 @@ pub use cluster::ClusterService;
 pub use compat::CompatService;
 pub(crate) use distribution::check_cluster_header;
 pub use distribution::{DistributionService, require_cluster};
-pub(crate) use front::grpc_timeout;
+pub(crate) use front::{DISPUTED, grpc_timeout};
 pub use front::{Front, FrontParts, disk_full};
 pub use kv::KvService;
 pub(crate) use memory::CallMemory;

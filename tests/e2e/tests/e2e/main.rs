@@ -42,6 +42,7 @@ mod routes;
 mod serializable;
 mod shell;
 mod space;
+mod start;
 mod transactions;
 mod transactions_bad_input;
 mod txn_crashes;

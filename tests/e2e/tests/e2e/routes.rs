@@ -309,10 +309,11 @@ async fn route_sizes_reflect_written_data() {
 }
 
 /// The services that a node lists by reflection, in alphabetical order.
-const SERVICES: [&str; 9] = [
+const SERVICES: &[&str] = &[
     "drover.v1.Cluster",
     "drover.v1.Compat",
     "drover.v1.Distribution",
+    "drover.v1.Init",
     "drover.v1.Internal",
     "drover.v1.Kv",
     "drover.v1.Reservations",

@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicBool;
 
 use drover_keys::{ClusterId, GroupId, NodeId, escape};
 
-use super::{Cluster, ClusterError, Node, Port, TIMEOUT};
+use super::{Cluster, ClusterError, Node, TIMEOUT};
 use crate::net::Proxies;
 use crate::preload;
 
@@ -21,14 +21,14 @@ pub enum Split {
 /// Describes a cluster before it starts.
 #[derive(Debug, Clone)]
 pub struct ClusterBuilder {
-    nodes: u64,
-    data_groups: u64,
+    pub(super) nodes: u64,
+    pub(super) data_groups: u64,
     split: Split,
-    settings: BTreeMap<String, toml::Value>,
+    pub(super) settings: BTreeMap<String, toml::Value>,
     node_settings: BTreeMap<NodeId, BTreeMap<String, toml::Value>>,
     with_proxies: bool,
     with_preload: bool,
-    first_port: Option<u16>,
+    pub(super) first_port: Option<u16>,
 }
 
 impl Default for ClusterBuilder {
@@ -123,35 +123,26 @@ impl ClusterBuilder {
     /// # Errors
     /// If a port cannot be reserved or a file cannot be written.
     pub fn prepare(self) -> Result<Cluster, ClusterError> {
+        let mut cluster = self.empty()?;
+        cluster.nodes = (1..=cluster.builder.nodes).map(|id| cluster.new_node(NodeId(id))).collect::<Result<_, _>>()?;
+        let cluster_id = ClusterId(rand::random());
+        for node in &cluster.nodes {
+            cluster.builder.write_config(cluster.builder.config(cluster_id, &cluster.nodes, node), node)?;
+        }
+        Ok(cluster)
+    }
+
+    /// Creates a cluster without nodes.
+    pub(super) fn empty(self) -> Result<Cluster, ClusterError> {
         let dir = tempfile::Builder::new().prefix("drover-test-").tempdir();
         let dir = dir.map_err(ClusterError::io("creating a temporary directory"))?;
         let links = self.with_proxies.then(|| Arc::new(Proxies::default()));
-        let port = || self.first_port.map_or_else(Port::take, |first| Port::first_free(first..u16::MAX));
         let library =
             self.with_preload.then(|| preload::build(dir.path())).transpose().map_err(ClusterError::Preload)?;
-        let mut nodes = Vec::new();
-        for id in (1..=self.nodes).map(NodeId) {
-            let mut node = Node::new(id, dir.path(), port()?, port()?);
-            if let Some(links) = &links {
-                node.set_proxy(port()?, Arc::clone(links));
-                let serving = links.serve(id.0, &node.grpc_address(), node.grpc_listen());
-                serving.map_err(ClusterError::io(format!("opening {}", node.grpc_address())))?;
-            }
-            if let Some(library) = &library {
-                node.set_preload(library)?;
-            }
-            nodes.push(node);
-        }
-        let cluster_id = ClusterId(rand::random());
-        for node in &nodes {
-            let text = self.config(cluster_id, &nodes, node);
-            write(node.config_path(), &text)?;
-        }
-        let (settings, data_groups) = (self.settings, self.data_groups);
-        Ok(Cluster { dir: Some(dir), nodes, links, settings, data_groups, failed: AtomicBool::new(false) })
+        Ok(Cluster { dir: Some(dir), nodes: Vec::new(), links, library, builder: self, failed: AtomicBool::new(false) })
     }
 
-    fn config(&self, cluster_id: ClusterId, nodes: &[Node], node: &Node) -> String {
+    fn config(&self, cluster_id: ClusterId, nodes: &[Node], node: &Node) -> toml::Table {
         let mut root = toml::Table::new();
         put(&mut root, "node.id", int(node.id().0));
         put(&mut root, "node.data_dir", node.data_dir().display().to_string().into());
@@ -161,11 +152,16 @@ impl ClusterBuilder {
         put(&mut root, "bootstrap.nodes", nodes.iter().map(bootstrap_node).collect::<Vec<_>>().into());
         put(&mut root, "bootstrap.groups", self.bootstrap_groups(nodes).into());
         put(&mut root, "bootstrap.routes", self.bootstrap_routes().into());
+        root
+    }
+
+    /// Writes a node's configuration file: `root` and the overridden settings.
+    pub(super) fn write_config(&self, mut root: toml::Table, node: &Node) -> Result<(), ClusterError> {
         let own = self.node_settings.get(&node.id()).into_iter().flatten();
         for (path, value) in self.settings.iter().chain(own) {
             put(&mut root, path, value.clone());
         }
-        root.to_string()
+        write(node.config_path(), &root.to_string())
     }
 
     fn bootstrap_groups(&self, nodes: &[Node]) -> Vec<toml::Value> {

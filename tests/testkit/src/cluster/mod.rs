@@ -6,6 +6,7 @@
 
 mod binary;
 mod builder;
+mod growing;
 mod http;
 mod leftovers;
 mod logs;
@@ -55,7 +56,7 @@ pub enum ClusterError {
         source: std::io::Error,
     },
     /// A new node was refused, or did not get the next node id.
-    #[error("drover node join: {0}")]
+    #[error("the node did not join: {0}")]
     Refused(String),
     /// The preload library could not be set up.
     #[error("{0:#}")]
@@ -110,9 +111,9 @@ pub struct Cluster {
     dir: Option<tempfile::TempDir>,
     nodes: Vec<Node>,
     links: Option<Arc<Proxies>>,
-    /// Settings shared by all nodes.
-    settings: BTreeMap<String, toml::Value>,
-    data_groups: u64,
+    /// The preload library, if the nodes load it.
+    library: Option<PathBuf>,
+    builder: ClusterBuilder,
     failed: AtomicBool,
 }
 
@@ -197,8 +198,29 @@ impl Cluster {
         Ok(id)
     }
 
+    fn next_id(&self) -> NodeId {
+        NodeId(self.nodes.iter().map(|node| node.id().0).max().unwrap_or(0) + 1)
+    }
+
+    /// Reserves a node's ports, and sets up its proxy and preload library.
+    fn new_node(&self, id: NodeId) -> Result<Node, ClusterError> {
+        let first_port = self.builder.first_port;
+        let (grpc, admin) = Port::take_pair(first_port)?;
+        let mut node = Node::new(id, self.dir(), grpc, admin);
+        if let Some(links) = &self.links {
+            let port = first_port.map_or_else(Port::take, |first| Port::first_free(first..u16::MAX))?;
+            node.set_proxy(port, Arc::clone(links));
+            let serving = links.serve(id.0, &node.grpc_address(), node.grpc_listen());
+            serving.map_err(ClusterError::io(format!("opening {}", node.grpc_address())))?;
+        }
+        if let Some(library) = &self.library {
+            node.set_preload(library)?;
+        }
+        Ok(node)
+    }
+
     async fn admit(&self) -> Result<Node, ClusterError> {
-        let next = NodeId(self.nodes.iter().map(|node| node.id().0).max().unwrap_or(0) + 1);
+        let next = self.next_id();
         let node = Node::new(next, self.dir(), Port::take()?, Port::take()?);
         let arguments = ["node", "join", "--json", "--timeout", "60s", "--endpoints", &self.endpoints().join(",")];
         let mut command = tokio::process::Command::new(drover_binary()?);
@@ -211,13 +233,13 @@ impl Cluster {
             let why = format!("{response}{}", String::from_utf8_lossy(&output.stderr));
             return Err(ClusterError::Refused(why));
         }
-        builder::add_settings(node.config_path(), &self.settings)?;
+        builder::add_settings(node.config_path(), &self.builder.settings)?;
         Ok(node)
     }
 
-    /// The data groups.
+    /// The initial data groups.
     pub fn data_groups(&self) -> Vec<GroupId> {
-        (0..self.data_groups).map(|n| GroupId(GroupId::DEFAULT.0 + 1 + n)).collect()
+        (0..self.builder.data_groups).map(|n| GroupId(GroupId::DEFAULT.0 + 1 + n)).collect()
     }
 
     /// The default group and the data groups.

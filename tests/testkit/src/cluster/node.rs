@@ -45,6 +45,8 @@ pub struct Node {
     binary: Mutex<Option<PathBuf>>,
     /// Whether the next start passes `--found`.
     founds: AtomicBool,
+    /// The flags that follow `--data`. `None` if the configuration file names the directory.
+    flags: Mutex<Option<Vec<String>>>,
     /// The clock offset for the next start, in milliseconds.
     clock_shift: AtomicI64,
     /// The crash point for the next start.
@@ -78,6 +80,7 @@ impl Node {
             log_path: dir.join(format!("node-{id}.log")),
             binary: Mutex::new(None),
             founds: AtomicBool::new(true),
+            flags: Mutex::default(),
             clock_shift: AtomicI64::new(0),
             crash_point: Mutex::default(),
             points_path: dir.join(format!("node-{id}.points")),
@@ -176,6 +179,21 @@ impl Node {
         self.founds.store(founds, Ordering::Relaxed);
     }
 
+    /// Makes later starts pass the configuration file, `--data` and these flags.
+    pub fn set_flags(&self, flags: &[&str]) {
+        *self.flags() = None;
+        self.add_flags(flags);
+    }
+
+    /// Like [`Node::set_flags`], but keeps the current flags.
+    pub fn add_flags(&self, flags: &[&str]) {
+        self.flags().get_or_insert_default().extend(flags.iter().map(|&flag| flag.to_owned()));
+    }
+
+    fn flags(&self) -> std::sync::MutexGuard<'_, Option<Vec<String>>> {
+        self.flags.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+    }
+
     /// Sets the clock offset for later starts, in milliseconds.
     pub fn shift_clock(&self, ms: i64) {
         self.clock_shift.store(ms, Ordering::Relaxed);
@@ -217,6 +235,9 @@ impl Node {
         let chosen = self.binary.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone();
         let mut command = Command::new(chosen.map_or_else(drover_binary, Ok)?);
         command.arg("server").arg("--config").arg(&self.config_path);
+        if let Some(flags) = &*self.flags() {
+            command.arg("--data").arg(&self.data_dir).args(flags);
+        }
         if self.founds.load(Ordering::Relaxed) {
             command.arg("--found");
         }
@@ -376,6 +397,16 @@ impl Node {
         })
         .await?;
         ready.map_err(|status| ClusterError::Exited { node: self.id, status, log: logs::tail(&self.log_path) })
+    }
+
+    /// Waits until the most recent process has logged `part`. It may have exited.
+    ///
+    /// # Errors
+    /// If `timeout` expires.
+    pub async fn wait_log(&self, part: &str, timeout: Duration) -> Result<(), ClusterError> {
+        let (what, since) = (format!("{part:?} in the log of node {}", self.id), self.lock().log_before);
+        let logged = async || self.log()[since..].contains(part).then_some(()).ok_or("not yet");
+        Ok(wait_until(&what, timeout, logged).await?)
     }
 
     /// The log so far.

@@ -39,6 +39,19 @@ impl Port {
         Self::first_free((first..RANGE.end).chain(RANGE.start..first))
     }
 
+    /// Reserves a free port and the next one: the lowest from `first` upwards, or random ones.
+    pub(super) fn take_pair(first: Option<u16>) -> Result<(Self, Self), PortError> {
+        let preferred = first.map_or_else(|| rand::random_range(RANGE)..RANGE.end, |first| first..u16::MAX);
+        let mut candidates = preferred.chain(RANGE);
+        loop {
+            let port = Self::first_free(&mut candidates)?;
+            match Self::first_free(std::iter::once(port.number + 1)) {
+                Err(PortError::None) => {}
+                next => return Ok((port, next?)),
+            }
+        }
+    }
+
     /// Reserves `count` consecutive free ports.
     ///
     /// # Errors

@@ -26,8 +26,7 @@ impl Target {
         match system {
             System::Drover => {
                 let keys = if keyed { IdempotencyKeys::On } else { IdempotencyKeys::Off };
-                let builder = Client::builder().endpoints(&global.endpoints).deadline(global.timeout);
-                let client = connect(builder.connect_timeout(global.timeout).idempotency_keys(keys)).await?;
+                let client = connect(global.builder().idempotency_keys(keys)).await?;
                 Ok(Target::Drover(client))
             }
             System::Etcd => Ok(Target::Etcd(Etcd::connect(&global.endpoints, global.timeout).await?)),

@@ -47,6 +47,10 @@ impl Replicas {
     ) {
         let id = group.id();
         let may_found = async {
+            // The cluster id was generated for this directory, so no other directory has founded the group.
+            if self.parts.sole_founder {
+                return true;
+            }
             if voters.len() == 1 {
                 // A sole voter needs no peer's vote, so give peers time to reject a replaced data directory.
                 tokio::time::sleep(REJECTION_WAIT).await;

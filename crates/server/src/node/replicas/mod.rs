@@ -72,6 +72,8 @@ pub struct ReplicaParts {
     pub time: TimeParts,
     /// Whether stores compact only during explicit flushes, for deterministic simulation.
     pub stores_in_step: bool,
+    /// Whether this node founded the cluster alone, under an id that it generated.
+    pub sole_founder: bool,
 }
 
 /// Clocks and timestamp sources.
@@ -128,6 +130,7 @@ impl Replicas {
             max_open_files: u32::try_from(storage.max_open_files).unwrap_or(u32::MAX),
             in_step: parts.stores_in_step,
         })?;
+        let version = parts.sole_founder.then(super::build_version).transpose().map_err(NodeError::Failed)?;
         let joins = config.bootstrap.groups.is_empty();
         Ok(Self {
             node: config.node.id,
@@ -140,8 +143,8 @@ impl Replicas {
             },
             migrator: config.migrator_options(),
             disk: parts.service.disk(),
+            creation: if joins { None } else { Some(catalog::creation(config, version)?) },
             parts,
-            creation: if joins { None } else { Some(catalog::creation(config)?) },
             founders: config.bootstrap.groups.iter().map(|group| (group.id, voters(config, group))).collect(),
             seeds,
             opened: Mutex::default(),

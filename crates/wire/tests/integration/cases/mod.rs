@@ -4,6 +4,7 @@ mod cluster;
 mod compat;
 mod distribution;
 mod group;
+mod init;
 mod internal;
 mod jobs;
 mod kv;
@@ -32,6 +33,7 @@ pub struct Case {
 pub fn all() -> Vec<Case> {
     let files = [
         kv::cases(),
+        init::cases(),
         internal::cases(),
         group::cases(),
         moving::cases(),

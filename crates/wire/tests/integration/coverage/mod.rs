@@ -12,6 +12,7 @@ use prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorSet};
 /// The files whose messages must be covered. Nested messages from other files are also traversed.
 const FILES: &[&str] = &[
     "drover/v1/kv.proto",
+    "drover/v1/init.proto",
     "drover/v1/internal.proto",
     "drover/v1/distribution.proto",
     "drover/v1/cluster.proto",

@@ -1,0 +1,75 @@
+//! Founds a cluster. There is none to connect to yet, so this is a method of the builder.
+
+use std::time::Duration;
+
+use drover_keys::ClusterId;
+use drover_kv::{Error, Reason};
+use drover_wire::proto::v1::{GetNodeStatusRequest, InitClusterRequest, InitClusterResponse};
+use tokio::time::Instant;
+use tonic::{Code, Status};
+
+use crate::ClientBuilder;
+use crate::cluster::{node_error, timeout_error};
+use crate::node::Node;
+use crate::retry::sticky;
+
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+
+/// The result of [`ClientBuilder::init_cluster`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Initialized {
+    /// The id of the cluster.
+    pub cluster: ClusterId,
+    /// Whether this call founded it. Also false if it did so in an attempt whose response was lost.
+    pub created: bool,
+}
+
+impl ClientBuilder {
+    /// Founds a cluster from the nodes that wait for one, or returns the existing cluster. It starts serving shortly
+    /// after. Nodes that are still starting get the first half of the [deadline](Self::deadline) to appear.
+    ///
+    /// # Errors
+    /// `UNAVAILABLE` if a node of the join list does not respond, `FAILED_PRECONDITION` if the lists differ or an
+    /// existing cluster uses the founder's address, `WRONG_CLUSTER` if the nodes belong to several clusters or not to
+    /// the expected one. Unknown if a response was lost; retrying is safe.
+    pub async fn init_cluster(self) -> Result<Initialized, Error> {
+        let (mut nodes, _) = self.seeds()?;
+        let began = Instant::now();
+        let mut last = Error::definite(Reason::Unavailable, "nothing was sent");
+        loop {
+            let (node, remaining) = (&nodes[0], self.deadline.saturating_sub(began.elapsed()));
+            let error = match tokio::time::timeout(remaining, attempt(node)).await {
+                Ok(Ok(InitClusterResponse { cluster_id, created })) => {
+                    let cluster = cluster_id.parse().map_err(|why: String| Error::unknown(Reason::Internal, why))?;
+                    return Ok(Initialized { cluster, created });
+                }
+                Ok(Err(status)) => node_error(node, &status),
+                Err(_) => timeout_error(node, remaining),
+            };
+            // A later attempt could be cut off, which would turn a definite error into an unknown outcome.
+            let retries = (error.is_transient() || error.is_unknown()) && began.elapsed() < self.deadline / 2;
+            last = sticky(&last, error);
+            if !retries {
+                return Err(last);
+            }
+            // Stay with a node that may have founded: an endpoint with another join list would found again.
+            if !last.is_unknown() {
+                nodes.rotate_left(1);
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+}
+
+async fn attempt(node: &Node) -> Result<InitClusterResponse, Status> {
+    match node.init().init_cluster(InitClusterRequest::default()).await {
+        // Release 0.2 lacks the service, and its nodes always belong to a cluster.
+        Err(status) if status.code() == Code::Unimplemented => {
+            let cluster_id =
+                node.cluster().get_node_status(GetNodeStatusRequest::default()).await?.into_inner().cluster_id;
+            Ok(InitClusterResponse { cluster_id, created: false })
+        }
+        response => response.map(tonic::Response::into_inner),
+    }
+}

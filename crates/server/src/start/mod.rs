@@ -1,0 +1,218 @@
+//! Starts a node, and finds its ids if the configuration has none.
+//!
+//! # Model
+//!
+//! A directory with an identity resumes as that node. With an empty one, the node waits (`waiting`, served by `port`)
+//! until it has registered with a cluster (`join`) or may found one (`decide`). A founder is node 1 and the only voter
+//! of groups 1 and 2. From then on, `member` responds to `drover init`.
+//!
+//! # Invariants
+//!
+//! - Writing the identity commits a founding or a join. The store id and the role are durable before it, so the next
+//!   start repeats or finishes an interrupted one.
+//! - Only a node on loopback without a join list founds a cluster without `drover init`.
+//! - Of the nodes that share a join list, only the one whose address sorts first can found.
+
+mod decide;
+mod error;
+mod join;
+mod member;
+mod port;
+mod probe;
+mod waiting;
+
+use drover_guards::{Place, crash_point};
+use drover_keys::{ClusterId, GroupId, Interval, NodeId};
+use drover_seams::blocking;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+
+pub use error::StartError;
+pub(crate) use member::Member;
+
+use crate::config::{Address, Bootstrap, BootstrapGroup, BootstrapNode, Config, RouteSpec, Startup, WithoutIds};
+use crate::datadir::{DataDir, NewDataDir, Opened, Role, StartRecord};
+use crate::lifecycle::Shutdown;
+use crate::node::{self, Environment, Ports, Stopped};
+use waiting::{Outcome, Waiting};
+
+const FOUNDER: NodeId = NodeId(1);
+const FIRST_DATA_GROUP: GroupId = GroupId(2);
+
+/// The arguments of a start that are not settings.
+#[derive(Debug, Clone, Copy, Default)]
+#[non_exhaustive]
+pub struct StartOptions {
+    /// Whether a node that `[bootstrap]` lists as a founder may use an empty directory.
+    pub found: bool,
+    /// The only cluster that the node may serve or join.
+    pub expect_cluster: Option<ClusterId>,
+}
+
+/// Opens the data directory and runs its node until shutdown. Needs a multi-threaded runtime.
+///
+/// # Errors
+/// If the node cannot start or hits a fatal error.
+pub fn run(
+    startup: Startup,
+    options: StartOptions,
+    shutdown: Shutdown,
+) -> BoxFuture<'static, Result<Stopped, StartError>> {
+    match startup {
+        Startup::WithIds(config) => with_ids(config, options, shutdown).boxed(),
+        Startup::WithoutIds(given) => without_ids(given, options.expect_cluster, shutdown).boxed(),
+    }
+}
+
+async fn with_ids(config: Config, options: StartOptions, shutdown: Shutdown) -> Result<Stopped, StartError> {
+    check_expected(config.cluster.id, options.expect_cluster)?;
+    let may_be_new = options.found || !node::founds(&config);
+    let data = blocking::here(|| DataDir::open(&config.node.data_dir, config.cluster.id, config.node.id, may_be_new))?;
+    log_start(&config, &data);
+    Ok(node::run(config, data, shutdown).await?)
+}
+
+async fn without_ids(
+    given: WithoutIds,
+    expected: Option<ClusterId>,
+    shutdown: Shutdown,
+) -> Result<Stopped, StartError> {
+    let root = given.config.node.data_dir.clone();
+    let opened = blocking::here(|| Opened::open(&root))?;
+    let saved = blocking::here(|| StartRecord::load(&root))?;
+    match &opened {
+        Opened::Owned(data) => check_owned(&given.config.cluster.join.0, data, saved.as_ref(), expected).await?,
+        Opened::Empty(_) => check_empty(&given, saved.as_ref(), expected)?,
+    }
+    let WithoutIds { mut config, has_addresses } = given;
+    if let Some(saved) = saved.clone() {
+        saved.restore(&mut config, has_addresses);
+    }
+    // Bind first, so that an unusable address is never saved.
+    let mut ports = Ports::open(&config).await?;
+    let (data, record) = match opened {
+        Opened::Owned(data) => {
+            let record = saved.as_ref().map(|saved| StartRecord::new(saved.role, &config));
+            if let Some(changed) = record.as_ref().filter(|_| record != saved) {
+                blocking::here(|| changed.save(&root))?;
+            }
+            (data, record)
+        }
+        Opened::Empty(empty) => tokio::select! {
+            biased;
+            () = shutdown.requested() => {
+                ports.stop.cancel();
+                return Ok(Stopped::Drained);
+            }
+            claimed = claim(&config, empty, expected, &mut ports) => claimed.map(|(data, record)| (data, Some(record)))?,
+        },
+    };
+    (config.cluster.id, config.node.id) = (data.identity().cluster, data.identity().node);
+    if record.as_ref().is_some_and(|record| record.role != Role::Joiner) {
+        config.bootstrap = initial_layout(&config);
+    }
+    log_start(&config, &data);
+    Ok(node::run_node(config, data, record, ports, shutdown, Environment::machine()).await?)
+}
+
+fn check_expected(found: ClusterId, expected: Option<ClusterId>) -> Result<(), StartError> {
+    match expected {
+        Some(expected) if expected != found => Err(StartError::UnexpectedCluster { found, expected }),
+        Some(_) | None => Ok(()),
+    }
+}
+
+/// Checks that the arguments fit the node that owns the directory.
+async fn check_owned(
+    join: &[Address],
+    data: &DataDir,
+    saved: Option<&StartRecord>,
+    expected: Option<ClusterId>,
+) -> Result<(), StartError> {
+    let (own, known_nodes) = (data.identity().cluster, data.known_nodes().len());
+    check_expected(own, expected)?;
+    if saved.is_none() && known_nodes == 0 && join.is_empty() {
+        return Err(StartError::NeedsConfiguration);
+    }
+    // A node that first ran without `--join` has its own cluster, and would seem to have joined the other.
+    if known_nodes <= 1 || saved.is_some_and(|saved| saved.join != join) {
+        let clusters = decide::clusters(&probe::all(join).await);
+        if let Some(&other) = clusters.first().filter(|_| !clusters.contains(&own)) {
+            return Err(StartError::JoinsOtherCluster { own, other });
+        }
+    }
+    Ok(())
+}
+
+/// Checks that the arguments can lead an empty directory to a cluster.
+fn check_empty(given: &WithoutIds, saved: Option<&StartRecord>, expected: Option<ClusterId>) -> Result<(), StartError> {
+    let join = &given.config.cluster.join.0;
+    let is_remote = !join.is_empty() && !join.iter().any(Address::is_loopback);
+    if is_remote && !given.has_addresses && saved.is_none() {
+        return Err(StartError::Unreachable);
+    }
+    match expected {
+        Some(expected) if join.is_empty() && saved.is_none_or(|saved| saved.join.is_empty()) => {
+            Err(StartError::UnexpectedlyEmpty { expected })
+        }
+        Some(_) | None => Ok(()),
+    }
+}
+
+/// Waits until the node has joined a cluster or may found one, and writes its identity.
+async fn claim(
+    config: &Config,
+    empty: NewDataDir,
+    expected: Option<ClusterId>,
+    ports: &mut Ports,
+) -> Result<(DataDir, StartRecord), StartError> {
+    let root = &config.node.data_dir;
+    let mut record = StartRecord::new(Role::Joiner, config);
+    blocking::here(|| record.save(root))?;
+    let waiting = Waiting::new(config, empty.store_id(), expected);
+    ports.readiness.set(waiting.clone());
+    let outcome = tokio::select! {
+        outcome = waiting.outcome(config) => outcome?,
+        never = port::serve(ports, &waiting) => match never {},
+    };
+    let (cluster, node) = match outcome {
+        Outcome::Joined(cluster, node) => (cluster, node),
+        Outcome::Found(role) => {
+            record.role = role;
+            blocking::here(|| record.save(root))?;
+            (ClusterId(rand::random()), FOUNDER)
+        }
+    };
+    crash_point(Place::StartDecided);
+    let data = blocking::here(|| empty.into_owned(cluster, node))?;
+    crash_point(Place::StartClaimed);
+    match outcome {
+        Outcome::Joined(..) => tracing::info!(%cluster, %node, "joined the cluster"),
+        Outcome::Found(_) => {
+            tracing::info!(%cluster, "founded a new cluster; add nodes with --join {}", config.advertised_grpc());
+        }
+    }
+    waiting.finish(cluster, outcome);
+    Ok((data, record))
+}
+
+/// The layout that a founder creates. Like a `[bootstrap]` section, it has no effect once the groups exist.
+fn initial_layout(config: &Config) -> Bootstrap {
+    Bootstrap {
+        nodes: vec![BootstrapNode { id: FOUNDER, grpc: config.advertised_grpc(), admin: config.advertised_admin() }],
+        groups: [GroupId::DEFAULT, FIRST_DATA_GROUP].map(|id| BootstrapGroup { id, replicas: vec![FOUNDER] }).into(),
+        routes: vec![RouteSpec { interval: Interval::all(), group: FIRST_DATA_GROUP }],
+    }
+}
+
+fn log_start(config: &Config, data: &DataDir) {
+    tracing::info!(
+        version = env!("CARGO_PKG_VERSION"),
+        cluster = %config.cluster.id,
+        node = %config.node.id,
+        store = %data.store_id(),
+        new_directory = data.created(),
+        address = %config.advertised_grpc(),
+        "starting"
+    );
+}

@@ -1,0 +1,84 @@
+//! Serves the gRPC port of a waiting node: `Init`, health checks, and an explanation for every other call.
+
+use std::convert::Infallible;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use drover_kv::Reason;
+use drover_wire::proto::v1::init_server::InitServer;
+use drover_wire::{CLUSTER_HEADER, error_to_status};
+use hyper::server::conn::http2;
+use hyper::service::service_fn;
+use hyper::{Request, Response};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use tokio::net::TcpStream;
+use tokio_util::sync::CancellationToken;
+use tonic::body::Body;
+use tonic::service::Routes;
+use tower::ServiceExt;
+
+use super::waiting::Waiting;
+use crate::connections::{ConnectionLimits, Connections, Slot};
+use crate::grpc::is_from_peer;
+use crate::listen::{Incoming, accept};
+use crate::node::{Ports, set_health};
+
+/// The largest request. None of the available calls has a payload.
+const MESSAGE_BYTES: usize = 1 << 10;
+/// How long calls may continue after the wait has ended. A health watch would never end by itself.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Accepts connections until it is dropped. They then close gracefully, and new ones queue for the node's own server.
+pub(super) async fn serve(ports: &mut Ports, waiting: &Arc<Waiting>) -> Infallible {
+    let Incoming::Tcp(listener) = &ports.grpc else { unreachable!("simulated nodes have configured ids") };
+    let (health, health_service) = tonic_health::server::health_reporter();
+    set_health(&health, false).await;
+    let init = InitServer::from_arc(Arc::clone(waiting)).max_decoding_message_size(MESSAGE_BYTES);
+    let routes = Routes::new(init).add_service(health_service.max_decoding_message_size(MESSAGE_BYTES)).prepare();
+    let connections =
+        Connections::new(0, ConnectionLimits::of_process().reserved, ports.metrics.admission.port("grpc"));
+    let ended = CancellationToken::new();
+    let _end_on_drop = ended.clone().drop_guard();
+    loop {
+        let stream = accept(listener).await;
+        if let Some(slot) = connections.admit().await {
+            tokio::spawn(connection(stream, slot, routes.clone(), Arc::clone(waiting), ended.clone()));
+        }
+    }
+}
+
+async fn connection(stream: TcpStream, slot: Slot, routes: Routes, waiting: Arc<Waiting>, ended: CancellationToken) {
+    let service = service_fn(move |request: Request<hyper::body::Incoming>| {
+        call(request.map(Body::new), routes.clone(), Arc::clone(&waiting))
+    });
+    let mut serving = pin!(http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), service));
+    let result = tokio::select! {
+        result = &mut serving => result,
+        () = slot.replaced() => Ok(()),
+        () = ended.cancelled() => {
+            serving.as_mut().graceful_shutdown();
+            tokio::time::timeout(CLOSE_TIMEOUT, serving).await.unwrap_or(Ok(()))
+        }
+    };
+    if let Err(error) = result {
+        tracing::debug!(%error, "a connection failed");
+    }
+}
+
+async fn call(request: Request<Body>, routes: Routes, waiting: Arc<Waiting>) -> Result<Response<Body>, Infallible> {
+    let path = request.uri().path();
+    if path.starts_with("/drover.v1.Init/") || path.starts_with("/grpc.health.v1.Health/") {
+        return routes.oneshot(request).await;
+    }
+    // Other waiting nodes call only `Init` here.
+    if is_from_peer(&request) {
+        waiting.record_call();
+    }
+    let mut error = waiting.unavailable();
+    // With this reason, a client of the previous node at this address knows that its session's calls were not read.
+    if request.headers().contains_key(CLUSTER_HEADER) {
+        error.reason = Reason::WrongCluster;
+    }
+    Ok(error_to_status(&error).into_http())
+}

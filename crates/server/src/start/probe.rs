@@ -1,0 +1,58 @@
+//! Asks the nodes of a join list whether they belong to a cluster.
+
+use std::error::Error;
+use std::time::Duration;
+
+use drover_keys::StoreId;
+use drover_wire::proto::v1;
+use drover_wire::proto::v1::cluster_client::ClusterClient;
+use drover_wire::proto::v1::init_client::InitClient;
+use tonic::{Code, Status};
+
+use super::decide::{Candidate, Probe, State};
+use crate::config::Address;
+use crate::grpc::connect_to_peer;
+
+/// Timeout for resolving a name, connecting and getting the response.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Probes the addresses concurrently, and returns the results in the same order.
+pub(super) async fn all(addresses: &[Address]) -> Vec<Probe> {
+    let probes = addresses.iter().map(|address| async move {
+        let state = match tokio::time::timeout(TIMEOUT, state(address)).await {
+            Ok(state) => state.unwrap_or_else(State::Silent),
+            Err(_) => State::Silent("timed out".to_owned()),
+        };
+        Probe { address: address.clone(), state }
+    });
+    futures::future::join_all(probes).await
+}
+
+async fn state(address: &Address) -> Result<State, String> {
+    let channel = connect_to_peer(address.as_str()).await.map_err(|error| root_cause(&error))?;
+    let message = |status: Status| status.message().to_owned();
+    let response = match InitClient::new(channel.clone()).get_start_state(v1::GetStartStateRequest {}).await {
+        // Release 0.2 lacks the service, and its nodes always belong to a cluster.
+        Err(status) if status.code() == Code::Unimplemented => {
+            let status = ClusterClient::new(channel).get_node_status(v1::GetNodeStatusRequest::default()).await;
+            return status.map_err(message)?.get_ref().cluster_id.parse().map(State::Member);
+        }
+        response => response.map_err(message)?.into_inner(),
+    };
+    if !response.cluster_id.is_empty() {
+        return response.cluster_id.parse().map(State::Member);
+    }
+    Ok(State::Empty(Candidate {
+        store: StoreId(response.store_id.as_ref().try_into().map_err(|_| "its store id is not 16 bytes long")?),
+        address: response.grpc_address.parse()?,
+        join: response.join.iter().map(|address| address.parse()).collect::<Result<_, _>>()?,
+    }))
+}
+
+/// The innermost message. The outer ones say only "transport error".
+pub(super) fn root_cause(mut error: &dyn Error) -> String {
+    while let Some(source) = error.source() {
+        error = source;
+    }
+    error.to_string()
+}
