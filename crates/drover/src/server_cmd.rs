@@ -104,7 +104,12 @@ impl FromArgMatches for ServerArgs {
 }
 
 fn short_arg(flag: &ShortFlag) -> Arg {
-    Arg::new(flag.name).long(flag.name).value_name(flag.value_name).help(flag.help).conflicts_with(flag.path)
+    Arg::new(flag.name)
+        .long(flag.name)
+        .value_name(flag.value_name)
+        .help(flag.help)
+        .help_heading("Common settings")
+        .conflicts_with(flag.path)
 }
 
 fn setting_arg(setting: &'static Setting) -> Arg {

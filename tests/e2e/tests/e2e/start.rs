@@ -238,6 +238,7 @@ async fn contradictory_flags_start_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "deep tier"]
 async fn a_wiped_founder_refuses_clients_once_an_old_peer_calls() {
     const DISPUTED: &str = "to keep the new cluster, run `drover init`";
     let mut cluster = Cluster::builder().start_alone(None).await.unwrap();
@@ -264,7 +265,13 @@ async fn a_wiped_founder_refuses_clients_once_an_old_peer_calls() {
     wait_until("the dispute", TIMEOUT, is_saved).await.unwrap();
     assert!(connected.get("k").await.unwrap_err().message.contains(DISPUTED));
     founder.add_flags(&["--join", &peer.grpc_address()]);
-    assert_exits(founder, 5, "Use an empty directory to join that cluster").await;
+    // The node starts anyway if the peer is too slow to report its cluster.
+    let exits = async || {
+        founder.restart().unwrap();
+        founder.wait_log("Use an empty directory to join that cluster", TIMEOUT / 6).await
+    };
+    wait_until("the join to be refused", TIMEOUT, exits).await.unwrap();
+    assert_eq!(founder.wait_exit(TIMEOUT).await.unwrap().code(), Some(5));
 
     peer.kill().unwrap();
     founder.set_flags(&[]);
