@@ -10,5 +10,6 @@ mod kill;
 mod moving;
 mod read_cost;
 mod reads;
+mod sizes;
 mod space;
 mod support;
