@@ -171,6 +171,23 @@ impl Group {
         quorum.into_iter().chain(last_leader_message).min()
     }
 
+    /// Returns the time since each other voter or learner last responded, omitting those that have not responded to
+    /// this leadership. Empty unless this replica leads.
+    pub fn follower_silence(&self) -> BTreeMap<NodeId, Duration> {
+        use openraft::Instant as _;
+        let Ok(leadership) = self.leadership() else { return BTreeMap::new() };
+        // openraft sees responses to entries, but not to probes.
+        let acknowledged = self.raft.metrics().borrow_watched().heartbeat.clone();
+        let responses = self.contact.responses.lock();
+        let others = acknowledged.into_iter().flatten().filter(|(node, _)| *node != self.node.0);
+        let silences = others.filter_map(|(node, acknowledged)| {
+            let responded = responses.get(&node).filter(|at| **at >= leadership.began).map(Instant::elapsed);
+            let acknowledged = acknowledged.map(|at| at.into_inner().elapsed());
+            Some((NodeId(node), responded.into_iter().chain(acknowledged).min()?))
+        });
+        silences.collect()
+    }
+
     fn is_sole_voter(&self) -> bool {
         self.is_quorum(|node| node == self.node)
     }

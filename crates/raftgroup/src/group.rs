@@ -24,6 +24,7 @@ use tokio_util::sync::CancellationToken;
 use crate::arrival;
 use crate::contact::Contact;
 use crate::leadership::Leadership;
+use crate::load::Request;
 use crate::network::{AnyNetwork, Sending, Streams};
 use crate::options::GroupOptions;
 use crate::proposer::{self, Proposer, ProposerParts};
@@ -166,7 +167,7 @@ impl Group {
         }
         let (began, ended) = (Arc::clone(&self.leadership), Arc::clone(&self.leadership));
         let (led, left) = (self.led.clone(), self.led.clone());
-        let group = self.id;
+        let (group, load_window) = (self.id, self.options.load_window);
         // A restarted leader's stored vote still names it as leader, but it must not lead until it wins a new term.
         let before_start = self.history;
         self.raft.run();
@@ -186,7 +187,7 @@ impl Group {
                     if let Some(before) = began.swap(None) {
                         before.over.cancel();
                     }
-                    began.store(Some(Leadership::begin(leader)));
+                    began.store(Some(Leadership::begin_measuring(leader, load_window)));
                     led.send_replace(Some(leader.term));
                 }
             },
@@ -359,6 +360,7 @@ impl Group {
             op.kind = WriteKind::DeleteRange { interval: bounded.interval, resume };
         }
         drop(turn);
+        self.record_load(&Request::write(&op.kind));
         let known = self.known_leader();
         let compared = matches!(op.kind, WriteKind::CompareAndSet { .. }).then(|| op.kind.record_key().clone());
         let is_recorded = op.idempotency.is_some();

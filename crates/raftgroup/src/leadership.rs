@@ -1,13 +1,16 @@
 //! The in-memory state of a leader: its term and that term's pending writes. None of it outlives the leadership.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use drover_kv::{Error, Reason};
 use openraft::impls::leader_id_std::LeaderId;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::chunk_order::ChunkOrder;
+use crate::load::LoadRecorder;
 use crate::pending::PendingRegistry;
 use crate::reservations::Reservations;
 use crate::throttle::Throttle;
@@ -27,6 +30,10 @@ pub struct Leadership {
     pub(crate) reservations: Reservations,
     /// Range copy chunks in flight.
     pub(crate) chunks: ChunkOrder,
+    /// When this replica began to lead.
+    pub(crate) began: Instant,
+    /// The load served in this term, unless statistics are disabled.
+    pub(crate) load: Option<Mutex<LoadRecorder>>,
     /// Cancelled when the leadership ends, which fails all waiting reads.
     pub over: CancellationToken,
     /// The number of running leadership transfers. No entry is admitted while it is nonzero.
@@ -46,6 +53,10 @@ impl Drop for AdmissionHold {
 impl Leadership {
     /// Starts a leadership with no pending writes.
     pub fn begin(leader_id: LeaderId<u64, u64>) -> Arc<Self> {
+        Self::begin_measuring(leader_id, None)
+    }
+
+    pub(crate) fn begin_measuring(leader_id: LeaderId<u64, u64>, load_window: Option<Duration>) -> Arc<Self> {
         Arc::new(Self {
             term: leader_id.term,
             leader_id,
@@ -53,6 +64,8 @@ impl Leadership {
             throttle: Throttle::default(),
             reservations: Reservations::default(),
             chunks: ChunkOrder::default(),
+            began: Instant::now(),
+            load: load_window.map(|window| Mutex::new(LoadRecorder::new(window, leader_id.term))),
             over: CancellationToken::new(),
             holds: watch::Sender::new(0),
         })
@@ -81,7 +94,7 @@ impl Leadership {
     ///
     /// # Errors
     /// [`Reason::NotLeader`] or [`Reason::Timeout`], both definite: `work` is a wait and has no effect.
-    pub async fn wait<T>(&self, deadline: std::time::Instant, work: impl Future<Output = T>) -> Result<T, Error> {
+    pub async fn wait<T>(&self, deadline: Instant, work: impl Future<Output = T>) -> Result<T, Error> {
         tokio::select! {
             biased;
             done = work => Ok(done),

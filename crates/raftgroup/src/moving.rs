@@ -46,6 +46,10 @@ impl Group {
                     leadership.chunks.turn(command.job, &chunk.rows, applied, self.fsm.applied_log_id(), deadline);
                 Some(leadership.wait(deadline, turn).await?)
             }
+            MoveStep::Activate(_) => {
+                self.record_arrival(&leadership, command.job);
+                None
+            }
             _ => None,
         };
         let changed = self.move_command(&leadership, &Command::Move(Box::new(command)), turn, deadline).await?;

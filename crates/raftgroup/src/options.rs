@@ -86,6 +86,8 @@ pub struct GroupOptions {
     pub learner_max_lag: u64,
     /// How long a leadership transfer may block admission while the target catches up.
     pub transfer_catch_up: Duration,
+    /// The length of each window in which a leader measures load. `None` disables the measurement.
+    pub load_window: Option<Duration>,
 }
 
 impl GroupOptions {
@@ -134,6 +136,7 @@ impl Default for GroupOptions {
             snapshot_timeout: Duration::from_secs(600),
             learner_max_lag: 1_000,
             transfer_catch_up: Duration::from_millis(500),
+            load_window: Some(Duration::from_secs(10)),
         }
     }
 }

@@ -23,6 +23,7 @@ use tokio::sync::SemaphorePermit;
 use crate::arrival;
 use crate::group::Group;
 use crate::leadership::Leadership;
+use crate::load::Request;
 use crate::pending::{PendingWrite, first_per_entry};
 use crate::step::reached;
 
@@ -88,6 +89,7 @@ impl Group {
             ReadOp::Get { key, read_ts } => self.get(&key, read_ts, observed, deadline).await,
             ReadOp::LatestCommitTs { key } => {
                 self.admit_read(&Scope::Key(&key), None, deadline).await?;
+                self.record_load(&Request::get(&key, None));
                 Ok(ReadReply::LatestCommitTs(
                     self.fsm.latest_commit_ts(&key, observed).map_err(|error| self.read_error(error))?,
                 ))
@@ -98,13 +100,17 @@ impl Group {
                     if keys.len() > MAX_INLINE_KEYS { Some(self.bulk_read_turn(deadline).await?) } else { None };
                 let limits = &self.options.limits;
                 let versions = read_store(keys.len(), 0, || self.fsm.batch_get(&keys, read_ts, observed, limits));
-                Ok(ReadReply::BatchGet { versions: versions.map_err(|error| self.read_error(error))? })
+                let versions = versions.map_err(|error| self.read_error(error))?;
+                self.record_load(&Request::batch_get(&keys, &versions));
+                Ok(ReadReply::BatchGet { versions })
             }
             ReadOp::Scan(request) => {
                 self.admit_read(&Scope::Interval(&request.interval), Some(request.read_ts), deadline).await?;
                 let _turn = self.bulk_read_turn(deadline).await?;
                 let page = blocking::here(|| self.fsm.scan(&request, observed));
-                Ok(ReadReply::Scan(page.map_err(|error| self.read_error(error))?))
+                let page = page.map_err(|error| self.read_error(error))?;
+                self.record_load(&Request::scan(&request, &page));
+                Ok(ReadReply::Scan(page))
             }
             ReadOp::Refresh(request) => {
                 self.admit_read(&Scope::Reads(&request.reads), Some(request.commit_ts), deadline).await?;
@@ -112,6 +118,7 @@ impl Group {
                 let _turn = self.validation_turn(keys > MAX_INLINE_KEYS || intervals > 0, deadline).await?;
                 let refresh = || self.fsm.refresh(&request, self.options.validation, observed);
                 let unchanged = read_store(keys, intervals, refresh);
+                self.record_load(&Request::refresh(&request.reads));
                 unchanged.map_err(|error| self.read_error(error))?;
                 Ok(ReadReply::Refreshed)
             }
@@ -158,6 +165,7 @@ impl Group {
             && let ReadOutcome::Version(version) =
                 self.fsm.get(key, At::Latest, observed).map_err(|error| self.read_error(error))?
         {
+            self.record_load(&Request::get(key, version.as_ref()));
             return Ok(ReadReply::Get { version, read_ts: None });
         }
         let at = self.timestamps.timestamps(1, deadline).await?;
@@ -173,6 +181,7 @@ impl Group {
     ) -> Result<ReadReply, Error> {
         self.admit_read(&Scope::Key(key), Some(at), deadline).await?;
         let version = self.snapshot_get(key, at, observed)?;
+        self.record_load(&Request::get(key, version.as_ref()));
         Ok(ReadReply::Get { version, read_ts: Some(at) })
     }
 

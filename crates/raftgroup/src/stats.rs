@@ -13,6 +13,7 @@ pub struct GroupStats {
     slowed_us: AtomicU64,
     swept_versions: AtomicU64,
     suspensions: AtomicU64,
+    load: AtomicU64,
 }
 
 /// [`GroupStats`] at one moment.
@@ -67,6 +68,15 @@ impl GroupStats {
 
     pub(crate) fn suspended(&self) {
         self.suspensions.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn add_load(&self, units: u64) {
+        self.load.fetch_add(units, Ordering::Relaxed);
+    }
+
+    /// Units of load served as leader: one for each client request, plus one for each 4 KiB.
+    pub fn load(&self) -> u64 {
+        self.load.load(Ordering::Relaxed)
     }
 
     /// Returns the current counter values.

@@ -6,6 +6,7 @@ mod checksums;
 mod duties;
 mod leader_transfer;
 mod leases;
+mod load;
 mod members;
 mod reads_and_writes;
 mod slow_writers;
