@@ -105,7 +105,7 @@ fn reference_section(out: &mut String, section: &Section) {
 /// Formats a value as a TOML literal.
 fn as_toml(setting: &Setting, text: &str) -> String {
     match setting.kind {
-        Kind::Number => text.to_owned(),
+        Kind::Number | Kind::Choice(["true", "false"]) => text.to_owned(),
         _ => format!("\"{text}\""),
     }
 }

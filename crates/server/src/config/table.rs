@@ -372,6 +372,15 @@ group = 3
         "failed_copy_kept_ms" => failed_copy_kept: Duration, default "1h", range 0..=30 * DAY;
     }
 
+    /// Load and size statistics, which group leaders keep. Use the same values on all nodes.
+    statistics: Statistics {
+        /// Whether leaders measure their routes. Without it, `drover route hot` shows no figures, and nothing is split
+        /// or merged automatically.
+        "enabled" => enabled: bool, default "true";
+        /// Length of each of the six windows over which load is measured.
+        "window_ms" => window: Duration, default "10s", range 100..=10 * MINUTE;
+    }
+
     /// The timestamp oracle, which runs on the leader of group 1.
     oracle: Oracle {
         /// How far ahead of the clock the timestamp ceiling is set. After a failover, timestamps may lead the clock by

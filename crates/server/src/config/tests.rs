@@ -60,8 +60,8 @@ fn flags_override_variables_and_variables_override_the_file() {
         let (variable, flag) = (setting.variable(), setting.flag());
         // The origin of the error shows which source won. Empty text is invalid for every setting.
         let header = format!("[{section}]\n");
-        let file = without(&example, section, field).replacen(&header, &format!("{header}{field} = false\n"), 1);
-        let line = line_of(&file, &format!("{field} = false"));
+        let file = without(&example, section, field).replacen(&header, &format!("{header}{field} = 0.5\n"), 1);
+        let line = line_of(&file, &format!("{field} = 0.5"));
         let in_file = Origin::File { path: "node.toml".into(), line, column: 1 };
         let in_value = Origin::File { path: "node.toml".into(), line, column: field.len() + 4 };
         type Given<'a> = (&'a [(&'a str, &'a str)], &'a [(&'static str, &'a str)], &'a [Origin]);
@@ -174,6 +174,8 @@ fn values_of_the_wrong_form_or_out_of_range_are_refused_with_line_and_field() {
         ("# heartbeat_ms = \"100ms\"", "heartbeat_ms = 1.5", "raft.heartbeat_ms: expected a number of milliseconds"),
         ("# heartbeat_ms = \"100ms\"", "heartbeat_ms = 1", "raft.heartbeat_ms: 1ms is out of range: 10ms to 1m"),
         ("# heartbeat_ms = \"100ms\"", "heartbeat_ms = -5", "raft.heartbeat_ms: \"-5\" is not a duration"),
+        ("# enabled = true", "enabled = \"no\"", "statistics.enabled: expected true or false without quotes"),
+        ("# window_ms = \"10s\"", "window_ms = 0", "statistics.window_ms: 0s is out of range"),
         ("# key_bytes = \"4KiB\"", "key_bytes = \"1MiB\"", "limits.key_bytes: 1MiB is out of range: 1 bytes to 64KiB"),
         ("# key_bytes = \"4KiB\"", "key_bytes = \"long\"", "limits.key_bytes: \"long\" is not a size"),
         (

@@ -116,6 +116,19 @@ fn scalar_text(value: &Spanned<DeValue<'_>>, kind: Kind) -> Result<String, Strin
     }
 }
 
+impl SettingValue for bool {
+    const KIND: Kind = Kind::Choice(&["true", "false"]);
+
+    fn from_text(text: &str) -> Result<Self, String> {
+        text.parse().map_err(|_| format!("{text:?} is neither true nor false"))
+    }
+
+    fn from_toml(value: &Spanned<DeValue<'_>>) -> Result<Self, Vec<BadValue>> {
+        let message = || format!("expected true or false without quotes, found {}", value.as_ref().type_str());
+        value.as_ref().as_bool().ok_or_else(|| vec![BadValue::new(value.span(), message())])
+    }
+}
+
 impl SettingValue for u64 {
     const KIND: Kind = Kind::Number;
 

@@ -75,6 +75,7 @@ pub struct ReplicaMetrics {
     is_stalled: IntGaugeVec,
     proposed_entries: IntCounterVec,
     proposed_operations: IntCounterVec,
+    load: IntCounterVec,
     leadership_proofs: IntCounterVec,
     waited_reads: IntCounterVec,
     held_requests: IntCounterVec,
@@ -134,6 +135,7 @@ impl ReplicaMetrics {
                 "Entries with writes proposed as leader",
             ),
             proposed_operations: counter("drover_replica_proposed_operations_total", "Writes proposed as leader"),
+            load: counter("drover_replica_load_total", "Client requests served as leader, plus one for each 4 KiB"),
             leadership_proofs: counter(
                 "drover_replica_leadership_proofs_total",
                 "Proofs of leadership for reads and timestamps",
@@ -218,6 +220,11 @@ impl ReplicaMetrics {
         ] {
             follow_total(&counter.with_label_values(&[group.to_string()]), total);
         }
+    }
+
+    /// Updates the total load that a replica has served.
+    pub fn observe_load(&self, group: GroupId, total: u64) {
+        follow_total(&self.load.with_label_values(&[group.to_string()]), total);
     }
 
     /// Sets the number of key ranges that hold stray rows. `None` means that the scan failed, and removes the series.

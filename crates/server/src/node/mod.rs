@@ -22,6 +22,7 @@ mod replicas;
 mod reversion;
 mod serve;
 mod stall;
+mod statistics;
 mod status;
 mod strays;
 mod topology;
@@ -56,6 +57,7 @@ pub use clock::{NodeClock, SystemClock, shift_clock};
 pub use environment::{Environment, OpenLog};
 pub(crate) use ports::Ports;
 pub use presence::CAPABILITIES;
+pub(crate) use statistics::StatisticsReporter;
 pub use status::NodeView;
 
 // Name in release 0.2.

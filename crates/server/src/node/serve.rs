@@ -126,6 +126,9 @@ pub fn export(
             if let Replica::Running(group) = replica {
                 running.insert(id);
                 metrics.replicas.observe(id, &sample(&group));
+                if group.options().load_window.is_some() {
+                    metrics.replicas.observe_load(id, group.stats().load());
+                }
                 metrics.replicas.observe_strays(id, strays.of(id, group.fsm()));
             }
         }

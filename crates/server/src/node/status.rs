@@ -216,6 +216,7 @@ fn replica_status(id: GroupId, replica: &Replica) -> v1::ReplicaStatus {
     let last_log_index = sample.last_log_index;
     // A follower's lag is unknown until it has responded to the new leader.
     let lag = |matched: &Option<LogId>| matched.map(|matched| last_log_index.saturating_sub(index(Some(matched))));
+    let silences = group.follower_silence().into_iter();
     let follower_lag = metrics.replication.iter().flatten();
     v1::ReplicaStatus {
         group_id: id.0,
@@ -231,6 +232,7 @@ fn replica_status(id: GroupId, replica: &Replica) -> v1::ReplicaStatus {
         learners: metrics.membership_config.membership().learner_ids().collect(),
         state_bytes: sample.state_bytes,
         follower_lag: follower_lag.filter_map(|(node, matched)| Some((*node, lag(matched)?))).collect(),
+        follower_silence_ms: silences.map(|(node, time)| (node.0, time.as_millis() as u64)).collect(),
         ..Default::default()
     }
 }

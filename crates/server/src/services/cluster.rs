@@ -129,18 +129,19 @@ fn replica_digest(node: NodeId, result: Result<GroupReply, Failure>) -> v1::Repl
 impl Cluster for ClusterService {
     async fn get_status(
         &self,
-        _request: tonic::Request<v1::GetStatusRequest>,
+        request: tonic::Request<v1::GetStatusRequest>,
     ) -> Result<Response<v1::GetStatusResponse>, Status> {
-        let nodes = self.nodes.all().await;
+        let nodes = self.nodes.fetch_all(request.get_ref().statistics).await;
         Ok(Response::new(v1::GetStatusResponse { cluster_id: self.cluster.to_string(), nodes }))
     }
 
     async fn get_node_status(
         &self,
-        _request: tonic::Request<v1::GetNodeStatusRequest>,
+        request: tonic::Request<v1::GetNodeStatusRequest>,
     ) -> Result<Response<v1::GetNodeStatusResponse>, Status> {
         let cluster_id = self.cluster.to_string();
-        Ok(Response::new(v1::GetNodeStatusResponse { node: Some(self.nodes.view().status()), cluster_id }))
+        let node = self.nodes.local(request.get_ref().statistics).await;
+        Ok(Response::new(v1::GetNodeStatusResponse { node: Some(node), cluster_id }))
     }
 
     async fn transfer_leader(

@@ -11,7 +11,7 @@ use tonic::Response;
 use tonic::transport::Channel;
 
 use crate::grpc::peer_endpoint;
-use crate::node::NodeView;
+use crate::node::{NodeView, StatisticsReporter};
 
 /// Timeout for a status request to another node.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -28,6 +28,7 @@ pub struct Nodes {
     configured: BTreeMap<NodeId, String>,
     /// Cached clients, by address.
     clients: Mutex<BTreeMap<String, ClusterClient<Channel>>>,
+    statistics: StatisticsReporter,
 }
 
 impl Nodes {
@@ -38,7 +39,13 @@ impl Nodes {
         configured: impl IntoIterator<Item = (NodeId, String)>,
     ) -> Arc<Self> {
         let configured = configured.into_iter().collect();
-        Arc::new(Self { cluster, view, configured, clients: Mutex::default() })
+        Arc::new(Self {
+            cluster,
+            view,
+            configured,
+            clients: Mutex::default(),
+            statistics: StatisticsReporter::default(),
+        })
     }
 
     /// The view of the local node.
@@ -70,17 +77,32 @@ impl Nodes {
         let endpoint = peer_endpoint(address).map_err(|error| error.to_string())?;
         let endpoint = endpoint.connect_timeout(STATUS_TIMEOUT);
         let endpoint = endpoint.http2_keep_alive_interval(KEEP_ALIVE).keep_alive_timeout(KEEP_ALIVE);
-        let client = ClusterClient::new(net::connect_lazy(endpoint));
+        let client =
+            ClusterClient::new(net::connect_lazy(endpoint)).max_decoding_message_size(drover_wire::MAX_MESSAGE_BYTES);
         clients.insert(address.to_owned(), client.clone());
         Ok(client)
     }
 
     /// The status of every node, ordered by id.
     pub async fn all(&self) -> Vec<v1::NodeStatus> {
+        self.fetch_all(false).await
+    }
+
+    /// Like [`Nodes::all`], but each group's leader adds its load and size statistics.
+    pub async fn all_with_statistics(&self) -> Vec<v1::NodeStatus> {
+        self.fetch_all(true).await
+    }
+
+    /// The status of this node.
+    pub(super) async fn local(&self, statistics: bool) -> v1::NodeStatus {
+        if statistics { self.statistics.status(&self.view).await } else { self.view.status() }
+    }
+
+    pub(super) async fn fetch_all(&self, statistics: bool) -> Vec<v1::NodeStatus> {
         let others = self.others();
-        let pending = others.iter().map(|(node, address)| self.fetch_status(*node, address));
-        let mut nodes = futures::future::join_all(pending).await;
-        nodes.push(self.view.status());
+        let pending = others.iter().map(|(node, address)| self.fetch_status(*node, address, statistics));
+        let (mut nodes, local) = futures::join!(futures::future::join_all(pending), self.local(statistics));
+        nodes.push(local);
         nodes.sort_by_key(|node| node.node_id);
         nodes
     }
@@ -132,7 +154,7 @@ impl Nodes {
             let address = others.get(node);
             async move {
                 match address {
-                    Some(address) => self.fetch_status(*node, address).await,
+                    Some(address) => self.fetch_status(*node, address, false).await,
                     None if *node == self.view.node => self.view.status(),
                     None => unknown(*node, "", "its address is not known".to_owned()),
                 }
@@ -147,13 +169,14 @@ impl Nodes {
         self.statuses(nodes).await
     }
 
-    async fn fetch_status(&self, node: NodeId, address: &str) -> v1::NodeStatus {
+    async fn fetch_status(&self, node: NodeId, address: &str, statistics: bool) -> v1::NodeStatus {
         let mut client = match self.client(address) {
             Ok(client) => client,
             Err(error) => return unknown(node, address, error),
         };
+        let timeout = if statistics { STATUS_TIMEOUT + StatisticsReporter::TIMEOUT } else { STATUS_TIMEOUT };
         let pending =
-            tokio::time::timeout(STATUS_TIMEOUT, client.get_node_status(v1::GetNodeStatusRequest::default())).await;
+            tokio::time::timeout(timeout, client.get_node_status(v1::GetNodeStatusRequest { statistics })).await;
         match pending.map(|answer| answer.map(Response::into_inner)) {
             Ok(Ok(v1::GetNodeStatusResponse { cluster_id, .. })) if cluster_id != self.cluster.to_string() => {
                 unknown(node, address, format!("it belongs to another cluster ({cluster_id})"))
@@ -164,7 +187,7 @@ impl Nodes {
                 None => unknown(node, address, "the response is empty".to_owned()),
             },
             Ok(Err(status)) => unknown(node, address, status.message().to_owned()),
-            Err(_) => unknown(node, address, format!("no response within {} s", STATUS_TIMEOUT.as_secs())),
+            Err(_) => unknown(node, address, format!("no response within {} s", timeout.as_secs_f32())),
         }
     }
 }

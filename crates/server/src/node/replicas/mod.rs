@@ -229,6 +229,7 @@ fn group_options(config: &Config, promised_ms: u64) -> GroupOptions {
             max_keys: config.txn.max_validated_keys,
         },
         txn_max_age: config.txn.max_age,
+        load_window: config.statistics.enabled.then_some(config.statistics.window),
         ..GroupOptions::default()
     }
 }

@@ -7,7 +7,7 @@ use drover_wire::proto::v1::*;
 use super::{Case, case};
 
 pub fn cases() -> Vec<Case> {
-    [status(), digests(), nodes(), replicas(), audit()].into_iter().flatten().collect()
+    [status(), statistics(), digests(), nodes(), replicas(), audit()].into_iter().flatten().collect()
 }
 
 fn request_id() -> prost::bytes::Bytes {
@@ -51,6 +51,29 @@ fn node() -> NodeStatus {
         last_timestamp: 600,
         ..NodeStatus::default()
     }
+}
+
+fn statistics() -> Vec<Case> {
+    let split = || Some(SplitPoint { key: "b".into(), load_below: Some(1), bytes_below: 2 });
+    let route = RouteStatistics {
+        route_id: 1,
+        start: "a".into(),
+        end: Some("c".into()),
+        load: Some(3),
+        bytes: Some(4),
+        load_split: split(),
+        size_split: split(),
+        tail_split: split(),
+        hot_key: Some(HotKey { key: "b".into(), load: 2, split: split() }),
+        recent_load: Some(0),
+    };
+    let statistics = Some(GroupStatistics { load: Some(3), bytes: Some(4), routes: vec![route], complete: true });
+    let leader = ReplicaStatus { statistics, follower_silence_ms: [(2, 5)].into(), ..ReplicaStatus::default() };
+    vec![
+        case("GetStatusRequest/statistics", GetStatusRequest { statistics: true }),
+        case("GetNodeStatusRequest/statistics", GetNodeStatusRequest { statistics: true }),
+        case("ReplicaStatus/statistics", leader),
+    ]
 }
 
 fn status() -> Vec<Case> {

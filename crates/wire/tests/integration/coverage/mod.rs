@@ -17,6 +17,7 @@ const FILES: &[&str] = &[
     "drover/v1/distribution.proto",
     "drover/v1/cluster.proto",
     "drover/v1/compat.proto",
+    "drover/v1/statistics.proto",
     "drover/v1/txn.proto",
 ];
 
