@@ -62,6 +62,7 @@ mod retry;
 mod routes;
 mod scan;
 mod session;
+mod statistics;
 mod topology;
 mod txn;
 
@@ -83,12 +84,15 @@ pub use drover_wire::proto::v1::{
     route_event::Event as RouteEventKind, split_job::Phase as JobPhase,
 };
 pub use init::Initialized;
+/// Load and size statistics, generated from `proto/drover/v1/statistics.proto`.
+pub use drover_wire::proto::v1::{GroupStatistics, HotKey, RouteStatistics, SplitPoint};
 pub use jobs::{JobAction, JobFilter, JobWatch, MoveRequest, MoveWhat, has_ended};
 pub use membership::{CompatAction, NewNode};
 pub use range_delete::RangeProgress;
 pub use retry::{Class, Decision, History, RetryPolicy, decide};
 pub use routes::{RouteWatch, Routes};
 pub use scan::{Page, Scan, ScanQuery};
+pub use statistics::HotRoute;
 pub use txn::{
     PreparedPage, PreparedTransaction, Snapshot, Transaction, TransactionContents, TransactionOptions,
     TransactionStatus,

@@ -1,7 +1,7 @@
 //! Size estimates that include unflushed rows.
 //!
 //! Table files are measured through their indexes, without reading rows. The bindings offer no such estimate for
-//! memtables, so those are scanned once; the node's write buffer limit bounds that scan. Sizes are uncompressed, so that
+//! memtables, so those are scanned once; the node's write buffer limit bounds that scan. Sizes are uncompressed, so
 //! a flush does not change them.
 
 use drover_keys::{Interval, ShardId};

@@ -32,6 +32,7 @@ mod notation;
 mod output;
 mod records;
 mod route;
+mod route_hot;
 mod settle;
 mod shell;
 mod status;

@@ -21,6 +21,8 @@ use super::{Global, job};
 pub enum Command {
     /// List all routes, with their sizes and the catalog version at which their groups acquired them
     List,
+    /// Show the busiest routes, with their load, size and hot keys
+    Hot(super::route_hot::Args),
     /// Show a key's route and the ownership recorded in its group's log
     Show {
         /// The key to look up
@@ -101,6 +103,7 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
             let routes = global.connect().await?.list_routes(true).await?;
             printer.list(output, routes.version, &routes.routes)?;
         }
+        Command::Hot(args) => super::route_hot::run(global, args, output).await?,
         Command::Show { key } => {
             let key = printer.notation.parse(&key)?;
             let client = global.connect().await?;

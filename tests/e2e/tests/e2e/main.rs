@@ -43,6 +43,7 @@ mod serializable;
 mod shell;
 mod space;
 mod start;
+mod statistics;
 mod transactions;
 mod transactions_bad_input;
 mod txn_crashes;

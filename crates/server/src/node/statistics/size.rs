@@ -39,7 +39,7 @@ impl<'a> Sizes<'a> {
         Interval::new(interval.start().clone(), end).map_or(0, |part| self.bytes(&part))
     }
 
-    /// A key that leaves at least a quarter of the interval's `bytes` on each side. The search fixes one byte of the key
+    /// A key that leaves at least a quarter of the interval's `bytes` on each side. The search fixes one key byte
     /// after another until it is within 5% of the middle, so it reads no rows and finds a short key.
     pub fn middle(&self, interval: &Interval, bytes: u64, max_key_bytes: usize) -> Option<Bytes> {
         if bytes == 0 {

@@ -1,0 +1,107 @@
+//! `drover route hot`: the busiest routes.
+
+use std::io;
+use std::num::NonZeroUsize;
+
+use bytesize::ByteSize;
+use drover_client::{HotKey, HotRoute, RouteStatistics, SplitPoint};
+use serde_json::{Value, json};
+
+use super::Global;
+use super::notation::Notation;
+use super::output::Output;
+
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Maximum number of routes to show
+    #[arg(long, value_name = "N", default_value = "20")]
+    limit: NonZeroUsize,
+}
+
+pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Result<()> {
+    let routes = global.connect().await?.hot_routes().await?;
+    let (shown, notation) = (&routes[..routes.len().min(args.limit.get())], global.notation());
+    let total = routes.len();
+    let unknown = routes.iter().filter(|hot| load(hot).is_none()).count();
+    if global.json {
+        let shown: Vec<Value> = shown.iter().map(|hot| json_route(hot, notation)).collect();
+        return Ok(output.json(&json!({ "routes": shown, "total_routes": total, "unknown_routes": unknown }))?);
+    }
+    table(output, shown, notation)?;
+    if shown.iter().any(|hot| !hot.complete && load(hot).is_some()) {
+        output.line("~ marks an early estimate: the group has a new leader or a new range")?;
+    }
+    if shown.len() < total {
+        output.line(&format!("showing {} of {total} routes; raise --limit for more", shown.len()))?;
+    }
+    if unknown > 0 {
+        output.line(&format!("the load of {unknown} of {total} routes is unknown: no leader has reported it"))?;
+    }
+    Ok(())
+}
+
+fn load(hot: &HotRoute) -> Option<u64> {
+    hot.statistics.as_ref()?.load
+}
+
+fn table(output: &mut Output, routes: &[HotRoute], notation: Notation) -> io::Result<()> {
+    let rows = routes.iter().map(|hot| {
+        let (route, statistics) = (&hot.route, hot.statistics.clone().unwrap_or_default());
+        let early = if hot.complete { "" } else { "~" };
+        vec![
+            route.route_id.to_string(),
+            notation.format(&route.start),
+            route.end.as_ref().map_or_else(|| "-".to_owned(), |end| notation.format(end)),
+            route.group_id.to_string(),
+            or_unknown(hot.leader),
+            or_unknown(statistics.recent_load),
+            or_unknown(statistics.load.map(|load| format!("{early}{load}"))),
+            or_unknown(statistics.bytes.map(ByteSize)),
+            pattern(&statistics, notation),
+        ]
+    });
+    output.table(&["route", "start", "end", "group", "leader", "now/s", "average/s", "size", "pattern"], rows.collect())
+}
+
+fn or_unknown(figure: Option<impl ToString>) -> String {
+    figure.map_or_else(|| "?".to_owned(), |figure| figure.to_string())
+}
+
+fn pattern(statistics: &RouteStatistics, notation: Notation) -> String {
+    match (&statistics.hot_key, &statistics.load_split, &statistics.tail_split) {
+        (Some(hot), _, _) => format!("hot key {} ({}/s)", notation.format(&hot.key), hot.load),
+        (_, Some(split), _) => format!("divides at {}", notation.format(&split.key)),
+        (_, _, Some(tail)) => format!("sequential at {}", notation.format(&tail.key)),
+        (None, None, None) => "-".to_owned(),
+    }
+}
+
+fn json_route(hot: &HotRoute, notation: Notation) -> Value {
+    let with_key = |mut object: Value, name: &str, key: &[u8]| {
+        notation.add_json(object.as_object_mut().expect("keys are added only to objects"), name, key);
+        object
+    };
+    let split = |split: SplitPoint| {
+        with_key(json!({ "load_below": split.load_below, "bytes_below": split.bytes_below }), "key", &split.key)
+    };
+    let hot_key = |hot: HotKey| with_key(json!({ "load": hot.load, "split": hot.split.map(split) }), "key", &hot.key);
+    let (route, statistics) = (&hot.route, hot.statistics.clone().unwrap_or_default());
+    let object = json!({
+        "route": route.route_id,
+        "group": route.group_id,
+        "leader": hot.leader.map(|node| node.0),
+        "recent_load": statistics.recent_load,
+        "load": statistics.load,
+        "complete": hot.complete,
+        "bytes": statistics.bytes,
+        "load_split": statistics.load_split.map(split),
+        "size_split": statistics.size_split.map(split),
+        "tail_split": statistics.tail_split.map(split),
+        "hot_key": statistics.hot_key.map(hot_key),
+    });
+    let object = with_key(object, "start", &route.start);
+    match &route.end {
+        Some(end) => with_key(object, "end", end),
+        None => object,
+    }
+}
