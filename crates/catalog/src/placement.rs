@@ -45,7 +45,7 @@ pub struct Planned {
     pub policy_revision: u64,
     /// The groups that the command concerns.
     pub groups: Vec<GroupDescriptor>,
-    /// For an added replica, the node whose replica it replaces.
+    /// For an added replica, the node whose replica it replaces. For a removal, the node whose replica is rebuilt.
     pub replaces: Option<NodeId>,
     /// The rule and its figures, for the audit log.
     pub reason: String,
@@ -96,7 +96,8 @@ pub struct GroupPlacement {
     pub pinned: bool,
     /// Whether the planner created the group, and so may remove it.
     pub automatic: bool,
-    /// The nodes of a new replica and of the replica that it replaces, until one of them starts to leave.
+    /// The nodes of a new replica and of the replica that it replaces, until the join is cancelled or any voter starts
+    /// to leave. The same node twice is a rebuild: its replica was removed first, and the group is owed a voter.
     pub replacement: Option<(NodeId, NodeId)>,
 }
 

@@ -89,7 +89,9 @@ impl Evaluator<'_> {
                     let mut next = descriptor.clone();
                     let active = Replica { id, role: ReplicaRole::Voter, state: ReplicaState::Active };
                     next.replicas.insert(node, active);
-                    self.change_group(&next, "promote-replica", format!("replica {id} on node {node} votes")).decided()
+                    let plan =
+                        self.change_group(&next, "promote-replica", format!("replica {id} on node {node} votes"));
+                    self.note_promotion(plan, group).decided()
                 }
             },
             Some(_) | None => wrong("does not exist"),

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
-use drover_keys::Interval;
+use drover_keys::{GroupId, Interval};
 
 use super::{Decision, Evaluator, Plan};
 use crate::{BalanceMode, CatalogChange, CatalogRefusal, CatalogRow, GroupDescriptor, Planned, ReplicaState, RowKey};
@@ -34,12 +34,24 @@ impl Evaluator<'_> {
         let before = self.contents.placement.group(next.id);
         let mut placement = before.clone();
         placement.pinned |= self.planned.is_none() && self.contents.placement.policy().mode() == BalanceMode::Full;
-        let started =
-            next.nodes_in(ReplicaState::Joining).next().zip(self.planned.and_then(|planned| planned.replaces));
-        let stays = |node| next.replicas.get(node).is_some_and(|replica| replica.state != ReplicaState::Leaving);
-        let replacement = started.or(before.replacement);
-        placement.replacement = replacement.as_ref().filter(|(new, old)| stays(new) && stays(old)).copied();
+        let joining = next.nodes_in(ReplicaState::Joining).next();
+        let stays = |node| next.replicas.get(&node).is_some_and(|replica| replica.state != ReplicaState::Leaving);
+        let voter_leaves = self.contents.groups[&next.id].nodes_in(ReplicaState::Active).any(|node| !stays(node));
+        placement.replacement = match (self.planned.and_then(|planned| planned.replaces), before.replacement) {
+            (Some(old), _) => joining.map_or(Some((old, old)), |new| stays(old).then_some((new, old))),
+            (None, Some((new, old))) if !voter_leaves && (new == old || stays(new)) => Some((new, old)),
+            (None, _) => None,
+        };
         if placement == *before { plan } else { plan.put(CatalogRow::Placement(next.id, placement)) }
+    }
+
+    /// Ends a rebuild, because the group has gained a voter.
+    pub(super) fn note_promotion(&self, plan: Plan, group: GroupId) -> Plan {
+        let mut placement = self.contents.placement.group(group).clone();
+        match placement.replacement.take_if(|(new, old)| new == old) {
+            Some(_) => plan.put(CatalogRow::Placement(group, placement)),
+            None => plan,
+        }
     }
 
     /// Records who makes the boundaries of a job that moves `moved`.
