@@ -1,0 +1,182 @@
+//! Describes what the planner sees of one node, group or route, and what it does about it.
+
+use std::time::Duration;
+
+use bytesize::ByteSize;
+use drover_catalog::{Catalog, Policy, PolicySetting, ReplicaState, Route};
+use drover_keys::escape;
+
+use crate::cluster::{Cluster, Group, Node};
+use crate::figures::Figures;
+use crate::round::Round;
+use crate::targets::summarize;
+use crate::{Observations, Rule, Step, Subject, rules};
+
+/// The lines of `drover balance why`: state, figures, candidates and decisions. `None` if `subject` does not exist.
+pub fn explain(
+    catalog: &Catalog,
+    policy: &Policy,
+    observations: &Observations,
+    now: Duration,
+    subject: Subject,
+) -> Option<Vec<String>> {
+    let cluster = Cluster::new(catalog, policy, observations, now);
+    let round = Round::new(&cluster);
+    let (mut lines, related): (_, Vec<Subject>) = match subject {
+        Subject::Node(id) => {
+            let node = cluster.find_node(id)?;
+            (describe_node(&round, node), node.groups.iter().copied().map(Subject::Group).collect())
+        }
+        Subject::Group(id) => {
+            let group = cluster.groups.get(&id)?;
+            (describe_group(&round, group), group.routes.iter().map(|route| Subject::Route(route.id)).collect())
+        }
+        Subject::Route(id) => {
+            let route = catalog.routes()?.route(id)?;
+            (describe_route(&cluster, route), vec![Subject::Group(route.group)])
+        }
+        Subject::Cluster => {
+            (vec![format!("nodes: {}, groups: {}", cluster.nodes.len(), cluster.groups.len())], Vec::new())
+        }
+    };
+    let (plan, described) = (rules::run(&cluster), lines.len());
+    for action in plan.actions.iter().filter(|action| concerns(&action.step, subject)) {
+        lines.push(format!("next ({}): {}, because {}", action.rule.name(), action.step, action.reason));
+    }
+    for blocked in &plan.blocked {
+        if [subject, blocked.subject].contains(&Subject::Cluster)
+            || blocked.subject == subject
+            || related.contains(&blocked.subject)
+        {
+            lines.push(format!("waiting ({}): {}: {}", blocked.rule.name(), blocked.subject, blocked.reason));
+        }
+    }
+    if lines.len() == described {
+        lines.push(format!("no rule of mode {} asks for a change", policy.mode()));
+    }
+    Some(lines)
+}
+
+fn concerns(step: &Step, subject: Subject) -> bool {
+    match (subject, step) {
+        (Subject::Cluster, _) => true,
+        (Subject::Group(id), _) => step.groups().contains(&id),
+        (Subject::Node(id), Step::AddReplica { node, replaces, .. }) => *node == id || *replaces == Some(id),
+        (Subject::Node(id), Step::RemoveReplica { node, .. } | Step::RemoveNode { node }) => *node == id,
+        (Subject::Node(id), Step::TransferLeader { from, to, .. }) => [*from, *to].contains(&id),
+        (Subject::Node(id), Step::CreateGroup { nodes, .. }) => nodes.contains(&id),
+        (Subject::Route(id), Step::Move { route, .. }) => *route == id,
+        (Subject::Route(id), Step::MoveIntoNeighbour { route, neighbour, .. }) => [*route, *neighbour].contains(&id),
+        (Subject::Route(id), Step::MergeRoutes { left, right, .. }) => [*left, *right].contains(&id),
+        (Subject::Node(_) | Subject::Route(_), _) => false,
+    }
+}
+
+fn describe_node(round: &Round, node: &Node) -> Vec<String> {
+    let cluster = round.cluster;
+    let mut lines = vec![match round.check_node(node, 0, Rule::ReplicaBalance) {
+        Ok(()) if node.is_warming => {
+            format!("node {} has restarted, and balancing skips it for leader_cooldown", node.id)
+        }
+        Ok(()) => format!("node {} is live and accepts replicas", node.id),
+        Err(why) => format!("node {} {why}", node.id),
+    }];
+    if let Some(status) = node.status {
+        lines.push(format!("zone: {}", if status.zone.is_empty() { "not set" } else { &status.zone }));
+        lines.push(format!(
+            "disk: {} used, {} free",
+            ByteSize(status.disk_used_bytes),
+            ByteSize(status.disk_free_bytes)
+        ));
+    } else if let Some(record) = cluster.observations.nodes.get(&node.id) {
+        let limit = cluster.policy.duration(PolicySetting::DeadAfter);
+        lines.push(format!("silent for {} s; dead_after is {} s", record.silence.as_secs(), limit.as_secs()));
+    }
+    let compared = |count: fn(&Node) -> usize| {
+        let counts = cluster.nodes.iter().filter(|other| other.status.is_some()).map(count);
+        match counts.clone().min().zip(counts.max()) {
+            Some((low, high)) => format!("{} (live nodes have {low} to {high})", count(node)),
+            None => count(node).to_string(),
+        }
+    };
+    lines.push(format!("replicas: {}", compared(|node| node.groups.len())));
+    lines.push(format!("leaders: {}", compared(|node| node.leads.len())));
+    lines.push(node.load.map_or("load: unknown".to_owned(), |load| format!("load: {load}/s")));
+    lines
+}
+
+fn describe_group(round: &Round, group: &Group) -> Vec<String> {
+    let (cluster, policy) = (round.cluster, round.cluster.policy);
+    let pinned =
+        if group.placement.pinned { " and pinned, so it is not resized, balanced, split or merged" } else { "" };
+    let limits = Figures {
+        bytes: Some(policy.get(PolicySetting::GroupBytes)),
+        load: Some(policy.get(PolicySetting::GroupLoad)),
+    };
+    let mut lines = vec![
+        format!("group {} is {}{pinned}", group.id, group.placement.state.name()),
+        format!("routes: {}, {} (limits: {limits})", group.routes.len(), group.figures),
+    ];
+    for (node, replica) in &group.descriptor.replicas {
+        let role = match replica.state {
+            ReplicaState::Joining => "joining",
+            ReplicaState::Leaving => "leaving",
+            ReplicaState::Active if group.leader == Some(*node) => "leader",
+            ReplicaState::Active => "voter",
+        };
+        let health = match (group.live.contains(node), group.failed.contains(node)) {
+            (true, _) => "live",
+            (_, true) => "failed",
+            _ => "not responding",
+        };
+        lines.push(format!("replica on node {node}: {role}, {health}"));
+    }
+    for (what, since, setting) in [
+        ("the leader", group.record.leader_moved, PolicySetting::LeaderCooldown),
+        ("a replica", group.record.replica_moved, PolicySetting::GroupCooldown),
+        ("a range", group.record.range_moved, PolicySetting::GroupCooldown),
+    ] {
+        lines.extend(cluster.check_cooldown(since, setting).err().map(|left| format!("{what} was moved; {left}")));
+    }
+    if let Ok(bytes) = group.replica_bytes() {
+        let spare = cluster.nodes.iter().filter(|node| !group.descriptor.replicas.contains_key(&node.id));
+        let rejection =
+            |node: &Node| Some(format!("node {} {}", node.id, round.check_node(node, bytes, Rule::Disk).err()?));
+        lines.push(format!("rejected for a new replica: {}", summarize(spare.filter_map(rejection), "no node")));
+    }
+    lines
+}
+
+fn describe_route(cluster: &Cluster, route: &Route) -> Vec<String> {
+    let group = &cluster.groups[&route.group];
+    let mut lines = vec![
+        format!("route {} covers {}: {}", route.id, route.interval, group.record.route_figures(route)),
+        format!("it is in group {}: {}", group.id, group.figures),
+    ];
+    if let Some(statistics) = group.record.route_statistics(route) {
+        lines.extend(
+            statistics.hot_key.iter().map(|hot| format!("key \"{}\" takes a load of {}/s", escape(&hot.key), hot.load)),
+        );
+        for (what, point) in [
+            ("load", &statistics.load_split),
+            ("size", &statistics.size_split),
+            ("sequential inserts", &statistics.tail_split),
+        ] {
+            lines.extend(
+                point.iter().map(|point| format!("a split for {what} would cut at \"{}\"", escape(&point.key))),
+            );
+        }
+    }
+    let mut bounds = [route.interval.start()].into_iter().chain(route.interval.end().as_key());
+    if !bounds.any(|key| cluster.catalog.is_automatic_boundary(key)) {
+        lines.push("the planner made neither of its boundaries, so it does not merge it".to_owned());
+    }
+    for ((left, right), time) in
+        cluster.observations.cold.iter().filter(|((left, right), _)| [*left, *right].contains(&route.id))
+    {
+        let (time, limit) = (time.as_secs(), cluster.policy.duration(PolicySetting::MergeAfter).as_secs());
+        lines
+            .push(format!("routes {left} and {right} have been small and idle for {time} s; merge_after is {limit} s"));
+    }
+    lines
+}

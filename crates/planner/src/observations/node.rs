@@ -1,0 +1,52 @@
+//! What the planner has seen of one node.
+
+use std::time::Duration;
+
+use drover_catalog::NodeEntry;
+use drover_wire::proto::v1;
+
+/// The polls in a row that a node must miss before it can be dead, however short `dead_after` is.
+const MIN_MISSED_POLLS: u32 = 3;
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct NodeRecord {
+    /// The last answer, without its replicas.
+    pub last_status: Option<v1::NodeStatus>,
+    /// The time since the last heartbeat, answer to a poll or response to a leader.
+    pub silence: Duration,
+    /// Whether the node's uptime dates from a restart rather than from joining the cluster.
+    pub has_restarted: bool,
+    missed_polls: u32,
+    /// The catalog time of the last heartbeat. Only changes count, because catalog time jumps after an outage.
+    renewed_ms: Option<u64>,
+}
+
+impl NodeRecord {
+    pub(super) fn observe_heartbeat(&mut self, entry: &NodeEntry, elapsed: Duration) {
+        let renewed_ms = Some(entry.presence.as_ref().map_or(0, |presence| presence.renewed.unix_ms()));
+        self.silence = if renewed_ms == self.renewed_ms { self.silence + elapsed } else { Duration::ZERO };
+        self.renewed_ms = renewed_ms;
+    }
+
+    pub(super) fn observe_poll(&mut self, answer: Option<&v1::NodeStatus>) {
+        let Some(status) = answer else {
+            self.missed_polls = self.missed_polls.saturating_add(1);
+            return;
+        };
+        self.has_restarted |= match &self.last_status {
+            Some(last) => status.uptime_ms < last.uptime_ms,
+            None => !status.replicas.is_empty(),
+        };
+        (self.missed_polls, self.silence) = (0, Duration::ZERO);
+        self.last_status = Some(v1::NodeStatus { replicas: Vec::new(), ..status.clone() });
+    }
+
+    /// The answer to the last poll.
+    pub fn status(&self) -> Option<&v1::NodeStatus> {
+        self.last_status.as_ref().filter(|_| self.missed_polls == 0)
+    }
+
+    pub fn is_dead(&self, dead_after: Duration) -> bool {
+        self.missed_polls >= MIN_MISSED_POLLS && self.silence >= dead_after
+    }
+}

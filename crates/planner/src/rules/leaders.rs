@@ -1,0 +1,189 @@
+//! Evens out leader counts, and then swaps leaders to even out load.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use drover_catalog::PolicySetting;
+use drover_keys::GroupId;
+
+use super::assignment::{Choice, assign};
+use crate::cluster::{Cluster, Group, Node};
+use crate::figures::{GAIN_PERCENT, is_below};
+use crate::observations::Attempt;
+use crate::round::Round;
+use crate::{Rule, Step, Subject};
+
+/// The limit on transfers per round. A cluster with more nodes gets one per node.
+const TRANSFERS: usize = 16;
+/// A successor that is further behind would keep writes waiting while it catches up.
+const MAX_LAG_ENTRIES: u64 = 1_000;
+/// The default group goes only to a node whose clock is this close to its leader's.
+const MAX_CLOCK_OFFSET_MS: u64 = 2_000;
+
+#[derive(Clone, Copy)]
+struct Transfer<'a> {
+    group: &'a Group<'a>,
+    from: &'a Node<'a>,
+    to: &'a Node<'a>,
+}
+
+pub(super) fn run(round: &mut Round) {
+    let cluster = round.cluster;
+    let limit = TRANSFERS.max(cluster.nodes.len());
+    let is_data = |transfer: Transfer| transfer.group.id != GroupId::DEFAULT;
+    let mut wanted = even_counts(cluster, is_data);
+    let ready = if wanted.is_empty() {
+        // Moving the default group restarts the planner, so it is the last resort, and its chain runs whole.
+        wanted = even_counts(cluster, |_| true);
+        if wanted.iter().all(|transfer| check_ready(round, *transfer).is_ok()) { wanted.clone() } else { Vec::new() }
+    } else {
+        even_counts(cluster, |transfer| is_data(transfer) && check_ready(round, transfer).is_ok())
+    };
+    let need = |Transfer { from, to, .. }: Transfer| {
+        format!(
+            "leader counts are uneven: node {} has {} and node {} has {}",
+            from.id,
+            from.leads.len(),
+            to.id,
+            to.leads.len()
+        )
+    };
+    for transfer in ready.iter().take(limit) {
+        propose(round, Rule::LeaderBalance, *transfer, need(*transfer));
+    }
+    if ready.is_empty() {
+        let obstacle =
+            |transfer: &Transfer| check_ready(round, *transfer).err().map(|why| format!("{}; {why}", need(*transfer)));
+        if let Some(reason) = wanted.iter().find_map(obstacle) {
+            round.block(Rule::LeaderBalance, Subject::Cluster, reason);
+        }
+        // A swap starts cooldowns, which would delay the transfers that are waiting.
+        if wanted.is_empty() || !wanted.iter().copied().all(is_data) {
+            even_load(round);
+        }
+    }
+}
+
+fn propose(round: &mut Round, rule: Rule, Transfer { group, from, to }: Transfer, need: String) {
+    round.propose(
+        rule,
+        Subject::Group(group.id),
+        need,
+        Ok(Step::TransferLeader { group: group.id, from: from.id, to: to.id }),
+    );
+}
+
+/// The transfers that the group allows, now or after a wait. A node with a full or stalled disk sheds its leaderships
+/// by itself, so it neither gives nor takes.
+fn transfers<'a>(cluster: &'a Cluster<'a>, group: &'a Group<'a>) -> impl Iterator<Item = Transfer<'a>> {
+    let leader = group.leader.filter(|_| cluster.manages(group)).map(|node| cluster.node(node));
+    let leader = leader.filter(|node| node.status.is_some_and(|status| !status.disk_full && !status.disk_stalled));
+    group.members.iter().filter_map(move |node| {
+        let (from, to) = (leader?, cluster.node(*node));
+        let offset_ms = from.status?.clock_unix_ms.abs_diff(to.status?.clock_unix_ms);
+        let can_lead = to.unfit.is_none()
+            && group.live.contains(node)
+            && (group.id != GroupId::DEFAULT || offset_ms <= MAX_CLOCK_OFFSET_MS);
+        (from.id != to.id && can_lead).then_some(Transfer { group, from, to })
+    })
+}
+
+fn check_ready(round: &Round, Transfer { group, to, .. }: Transfer) -> Result<(), String> {
+    let cluster = round.cluster;
+    // The previous term's planner may have just moved this leader.
+    cluster.check_cooldown(group.record.leader_moved.or(Some(Duration::ZERO)), PolicySetting::LeaderCooldown)?;
+    cluster.check_backoff(Attempt::Transfer(group.id, to.id))?;
+    group.check_quorum()?;
+    if to.is_warming {
+        return Err(format!("node {} has just restarted", to.id));
+    }
+    if round.has_acted(group) || group.is_changing() || group.is_moving() {
+        return Err(format!("group {} is changing", group.id));
+    }
+    let lag = group.record.leader.as_ref().and_then(|(_, leader)| leader.follower_lag.get(&to.id.0));
+    if lag.is_none_or(|lag| *lag > MAX_LAG_ENTRIES) {
+        return Err(format!("the replica of group {} on node {} is behind", group.id, to.id));
+    }
+    if group.id == GroupId::DEFAULT { check_term_may_end(round) } else { Ok(()) }
+}
+
+fn check_term_may_end(round: &Round) -> Result<(), String> {
+    let cluster = round.cluster;
+    let is_busy =
+        |group: &Group| group.is_changing() || group.is_moving() || group.leader.is_none() || !group.failed.is_empty();
+    if !round.plan.actions.is_empty() || cluster.groups.values().any(is_busy) {
+        return Err("the leadership of group 1 moves only after all other work".to_owned());
+    }
+    // No planner remembers that the leadership has bounced back before. Uptimes outlast terms, so a wait in proportion
+    // to them grows with each attempt, and is short after a restart.
+    let uptime_ms = cluster.nodes.iter().filter_map(|node| node.status).map(|status| status.uptime_ms).min();
+    match uptime_ms.is_some_and(|ms| 2 * cluster.now >= Duration::from_millis(ms)) {
+        true => Ok(()),
+        false => Err("the leadership of group 1 has moved too recently".to_owned()),
+    }
+}
+
+/// The transfers, among those allowed, that make the counts as even as possible.
+fn even_counts<'a>(cluster: &'a Cluster<'a>, allows: impl Fn(Transfer) -> bool) -> Vec<Transfer<'a>> {
+    let choice = |group: &'a Group<'a>| {
+        let successors =
+            transfers(cluster, group).filter(|transfer| allows(*transfer)).map(|transfer| transfer.to.index);
+        Some((group, Choice { leader: cluster.node(group.leader?).index, successors: successors.collect() }))
+    };
+    let (groups, choices): (Vec<_>, Vec<_>) = cluster.groups.values().filter_map(choice).unzip();
+    let owners = assign(cluster.nodes.iter().map(|node| node.leads.len()).collect(), &choices);
+    let moved = groups.into_iter().zip(choices).zip(owners).filter(|((_, choice), owner)| choice.leader != *owner);
+    moved
+        .map(|((group, choice), owner)| Transfer {
+            group,
+            from: &cluster.nodes[choice.leader],
+            to: &cluster.nodes[owner],
+        })
+        .collect()
+}
+
+/// Pairs busy nodes with idler ones. Each node takes part in one exchange a round.
+fn even_load(round: &mut Round) {
+    let cluster = round.cluster;
+    // Small loads are mostly noise.
+    let matters = |load: &u64| !is_below(*load, GAIN_PERCENT, cluster.policy.get(PolicySetting::GroupLoad));
+    let mut busy: Vec<(u64, &Node)> =
+        cluster.nodes.iter().filter_map(|node| Some((node.load.filter(matters)?, node))).collect();
+    busy.sort_by_key(|(load, _)| Reverse(*load));
+    let mut paired = BTreeSet::new();
+    for (load, node) in busy {
+        let is_free = |out: &Transfer| !paired.contains(&out.from.id) && !paired.contains(&out.to.id);
+        let exchanges = offers(round, node, is_free).into_iter().flat_map(|out| {
+            // Without a group in return, the two nodes must merely trade their counts.
+            let gift = (node.leads.len() > out.to.leads.len()).then_some(None);
+            let swaps = offers(round, out.to, |back| back.to.id == node.id).into_iter().map(Some);
+            gift.into_iter().chain(swaps).filter_map(move |back| Some((peak_after(out, back)?, out, back)))
+        });
+        let best = exchanges.min_by_key(|(peak, ..)| *peak);
+        if let Some((peak, out, back)) = best.filter(|(peak, ..)| is_below(*peak, 100 - GAIN_PERCENT, load)) {
+            let need = format!(
+                "node {} has a load of {load}/s; shared with node {}, it is at most {peak}/s",
+                node.id, out.to.id
+            );
+            for transfer in [out].into_iter().chain(back) {
+                propose(round, Rule::LoadBalance, transfer, need.clone());
+            }
+            paired.extend([node.id, out.to.id]);
+        }
+    }
+}
+
+/// The transfers away from `node` that may be made for load.
+fn offers<'a>(round: &Round<'a>, node: &Node, is_wanted: impl Fn(&Transfer) -> bool) -> Vec<Transfer<'a>> {
+    let cluster = round.cluster;
+    let groups = node.leads.iter().filter(|id| **id != GroupId::DEFAULT && !round.splitting.contains(id));
+    let all = groups.flat_map(|id| transfers(cluster, &cluster.groups[id]));
+    all.filter(|transfer| is_wanted(transfer) && check_ready(round, *transfer).is_ok()).collect()
+}
+
+/// The higher of the two nodes' loads after an exchange.
+fn peak_after(out: Transfer, back: Option<Transfer>) -> Option<u64> {
+    let shifted = out.group.figures.load?.checked_sub(back.map_or(Some(0), |back| back.group.figures.load)?)?;
+    Some(out.from.load?.saturating_sub(shifted).max(out.to.load?.saturating_add(shifted)))
+}

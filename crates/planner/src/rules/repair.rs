@@ -1,0 +1,86 @@
+//! Replaces replicas that have failed or whose nodes are leaving, and removes the emptied nodes.
+
+use drover_keys::{GroupId, NodeId};
+
+use crate::cluster::Group;
+use crate::round::{Proposal, Round};
+use crate::{Rule, Step, Subject};
+
+pub(super) fn replace_failed(round: &mut Round) {
+    let cluster = round.cluster;
+    let mut groups: Vec<&Group> =
+        cluster.groups.values().filter(|group| !group.failed.is_empty() && can_start(round, group)).collect();
+    groups.sort_by_key(|group| (group.live_voters(), group.id));
+    for group in groups {
+        // A stopped replica comes first, because it can be rebuilt without a spare node.
+        let failed = group.voters().filter(|node| group.failed.contains(node)).map(|node| cluster.node(node));
+        let Some(node) = failed.min_by_key(|node| node.unfit.is_some()) else { continue };
+        let cause = match node.is_dead {
+            true => format!("node {} is dead", node.id),
+            false => format!("the replica on node {} has stopped", node.id),
+        };
+        let need = format!("{cause}, and {} of {} voters are live", group.live_voters(), group.voters().count());
+        let proposal = replacement(round, group, node.id, Rule::Repair);
+        let must_rebuild = proposal.is_err()
+            && round.check_change_budget(Rule::Rebuild).is_ok()
+            && group.replica_bytes().is_ok_and(|bytes| round.check_node(node, bytes, Rule::Rebuild).is_ok());
+        match round.removal(group, node.id) {
+            Ok(step) if must_rebuild => round.propose(Rule::Rebuild, Subject::Group(group.id), need, Ok(step)),
+            _ => round.propose(Rule::Repair, Subject::Group(group.id), need, proposal),
+        };
+    }
+}
+
+/// A wiped node returns under a new id, and its old id can never come back.
+pub(super) fn remove_superseded_nodes(round: &mut Round) {
+    let nodes = &round.cluster.nodes;
+    for node in nodes.iter().filter(|node| node.is_dead && node.groups.is_empty() && !node.is_decommissioning) {
+        if let Some(heir) =
+            nodes.iter().find(|other| other.status.is_some() && other.entry.address == node.entry.address)
+        {
+            let need = format!("node {} is dead and empty, and node {} has its address", node.id, heir.id);
+            round.propose(Rule::Repair, Subject::Node(node.id), need, Ok(Step::RemoveNode { node: node.id }));
+        }
+    }
+}
+
+pub(super) fn decommission(round: &mut Round) {
+    let cluster = round.cluster;
+    let mut replicas = Vec::new();
+    for node in cluster.nodes.iter().filter(|node| node.is_decommissioning) {
+        if node.groups.is_empty() {
+            let need = format!("node {} is being decommissioned and holds no replicas", node.id);
+            round.propose(Rule::Decommission, Subject::Node(node.id), need, Ok(Step::RemoveNode { node: node.id }));
+        }
+        replicas.extend(
+            cluster.groups_on(node).filter(|group| group.members.contains(&node.id)).map(|group| (group, node.id)),
+        );
+    }
+    replicas.sort_by_key(|(group, node)| {
+        (group.live.contains(node), group.id == GroupId::DEFAULT && group.leader == Some(*node))
+    });
+    for (group, node) in replicas {
+        if can_start(round, group) {
+            let need = format!("node {node} is being decommissioned");
+            round.propose(
+                Rule::Decommission,
+                Subject::Node(node),
+                need,
+                replacement(round, group, node, Rule::Decommission),
+            );
+        }
+    }
+}
+
+/// A leaving replica is no obstacle: the group may need the new one to complete that removal.
+fn can_start(round: &Round, group: &Group) -> bool {
+    !round.has_acted(group) && group.joining().is_none() && group.placement.replacement.is_none()
+}
+
+fn replacement(round: &Round, group: &Group, old: NodeId, rule: Rule) -> Proposal {
+    if round.cluster.surplus(group) > 0 && !round.cluster.is_stalled(group) {
+        round.check_change_budget(rule)?;
+        return round.removal(group, old);
+    }
+    round.addition(group, Some(old), rule)
+}
