@@ -48,11 +48,16 @@ pub fn check_decommission(
     now: Duration,
     node: NodeId,
 ) -> Result<(), String> {
-    let cluster = Cluster::new(catalog, catalog.policy(), observations, now);
+    let mut cluster = Cluster::new(catalog, catalog.policy(), observations, now);
+    let index = known_node(&cluster, node)?.index;
+    let was_target = cluster.nodes[index].unfit.replace("is being decommissioned").is_none();
+    cluster.nodes[index].is_decommissioning = true;
     let mut round = Round::new(&cluster);
-    for group in cluster.groups_on(known_node(&cluster, node)?) {
+    for group in cluster.groups.values() {
         let is_doomed = group.placement.state == GroupState::Retiring && group.is_empty();
-        if is_doomed || !group.members.contains(&node) {
+        // Other leaving nodes may have counted on this one.
+        let is_affected = group.members.contains(&node) || (was_target && !group.is_lost());
+        if is_doomed || !is_affected {
             continue;
         }
         if group.is_lost() {
@@ -62,13 +67,13 @@ pub fn check_decommission(
             ));
         }
         let mut members = group.members.clone();
-        let leaving = group.members.iter().filter(|id| **id == node || cluster.node(**id).is_decommissioning);
+        let leaving = group.members.iter().filter(|id| cluster.node(**id).is_decommissioning);
         for old in leaving.skip(cluster.surplus(group)) {
             let new = round.choose_node(group, &members, Some(*old), Rule::Decommission).map_err(|why| {
                 let shrink = match cluster.manages(group) {
                     _ if group.members.len() == 1 => String::new(),
                     true => ", or keep fewer replicas with `drover balance set replicas N`".to_owned(),
-                    false => format!(", or run `drover group remove-replica {} {node}`", group.id),
+                    false => format!(", or run `drover group remove-replica {} {old}`", group.id),
                 };
                 format!("{why}; add a node with free disk space{shrink}")
             })?;

@@ -17,7 +17,7 @@ pub(super) fn replace_failed(round: &mut Round) {
         let Some(node) = failed.min_by_key(|node| node.unfit.is_some()) else { continue };
         let cause = match node.is_dead {
             true => format!("node {} is dead", node.id),
-            false => format!("the replica on node {} has stopped", node.id),
+            false => format!("the replica on node {} is stopped, lost or stalled", node.id),
         };
         let need = format!("{cause}, and {} of {} voters are live", group.live_voters(), group.voters().count());
         let proposal = replacement(round, group, node.id, Rule::Repair);

@@ -1,0 +1,9 @@
+//! Runs the planner against a real catalog and simulated nodes.
+#![allow(clippy::unwrap_used)]
+
+mod balance;
+mod hazards;
+mod ranges;
+mod replicas;
+mod requests;
+mod world;
