@@ -6,6 +6,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed={}", root.display());
     let files = [
         "drover/v1/kv.proto",
+        "drover/v1/balance.proto",
         "drover/v1/cluster.proto",
         "drover/v1/compat.proto",
         "drover/v1/distribution.proto",

@@ -134,6 +134,7 @@ impl Canonical {
             PlacementCommand::RemoveGroup { group } => self.numbers([6, group.0]),
             PlacementCommand::PinGroup { group, on } => self.numbers([7, group.0, (*on).into()]),
             PlacementCommand::Decommission { node, on } => self.numbers([8, node.0, (*on).into()]),
+            PlacementCommand::TransferLeader { group, to } => self.numbers([9, group.0, to.0]),
         }
     }
 

@@ -33,6 +33,8 @@ pub enum PlacementCommand {
     PinGroup { group: GroupId, on: bool },
     /// Starts or stops emptying a node in order to remove it.
     Decommission { node: NodeId, on: bool },
+    /// Audits a leader transfer that the planner is about to request. Leaders are not catalog state.
+    TransferLeader { group: GroupId, to: NodeId },
 }
 
 /// A command of the planner, with the state that it assumed. It is refused if that state has changed.

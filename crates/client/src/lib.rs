@@ -47,6 +47,7 @@
 //!
 //! This crate knows nothing about Raft, storage or how a node finds the owner of a key.
 
+mod balance;
 mod builder;
 mod client;
 mod cluster;
@@ -66,6 +67,7 @@ mod statistics;
 mod topology;
 mod txn;
 
+pub use balance::BalanceSubject;
 pub use builder::{ClientBuilder, IdempotencyKeys};
 pub use client::{BatchGot, Client, CompareAndSet, Settled, WriteAnswer, WriteOptions};
 pub use cluster::{DigestComparison, Leadership};
@@ -83,9 +85,11 @@ pub use drover_wire::proto::v1::{
     group_replica::State as ReplicaState, replica_status::Role, route::State as RouteState,
     route_event::Event as RouteEventKind, split_job::Phase as JobPhase,
 };
-pub use init::Initialized;
+/// Messages of the planner, generated from `proto/drover/v1/balance.proto`.
+pub use drover_wire::proto::v1::{BalancePlan, BalancePolicy, BalanceSetting, BlockedAction, PlannedAction};
 /// Load and size statistics, generated from `proto/drover/v1/statistics.proto`.
 pub use drover_wire::proto::v1::{GroupStatistics, HotKey, RouteStatistics, SplitPoint};
+pub use init::Initialized;
 pub use jobs::{JobAction, JobFilter, JobWatch, MoveRequest, MoveWhat, has_ended};
 pub use membership::{CompatAction, NewNode};
 pub use range_delete::RangeProgress;

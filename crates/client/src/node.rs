@@ -8,6 +8,7 @@ use drover_keys::NodeId;
 use drover_kv::{Error, Reason};
 use drover_seams::net;
 use drover_wire::proto::v1::SessionAnswer;
+use drover_wire::proto::v1::balance_client::BalanceClient;
 use drover_wire::proto::v1::cluster_client::ClusterClient;
 use drover_wire::proto::v1::compat_client::CompatClient;
 use drover_wire::proto::v1::distribution_client::DistributionClient;
@@ -164,6 +165,10 @@ impl Node {
 
     pub(crate) fn init(&self) -> InitClient<Link> {
         InitClient::new(self.link.clone())
+    }
+
+    pub(crate) fn balance(&self) -> BalanceClient<Link> {
+        BalanceClient::new(self.link.clone()).max_decoding_message_size(crate::session::MAX_MESSAGE_BYTES)
     }
 
     pub(crate) fn cluster(&self) -> ClusterClient<Link> {

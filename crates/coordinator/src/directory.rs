@@ -46,7 +46,7 @@ impl GroupDirectory {
         self.local.write().remove(&group)
     }
 
-    /// Records the nodes that hold a replica of `group`.
+    /// Records the nodes that hold a replica of `group`. A group without any was removed.
     pub fn set_members(&self, group: GroupId, nodes: Vec<NodeId>) {
         self.members.write().insert(group, nodes.into());
     }
@@ -79,15 +79,16 @@ impl GroupDirectory {
         self.members.read().get(&group).cloned().unwrap_or_default()
     }
 
-    /// The ids of all known groups.
+    /// The ids of all known groups, except removed ones.
     pub fn groups(&self) -> Vec<GroupId> {
-        self.members.read().keys().copied().collect()
+        self.members.read().iter().filter(|(_, nodes)| !nodes.is_empty()).map(|(group, _)| *group).collect()
     }
 
     /// Returns the running local replica of `group` to serve a request.
     ///
     /// # Errors
-    /// [`Reason::Unavailable`], [`Reason::ReplicaStopped`] or [`Reason::NotLeader`] if there is none.
+    /// [`Reason::Unavailable`], [`Reason::ReplicaStopped`] or [`Reason::NotLeader`] if there is none, and
+    /// [`Reason::RouteMoved`] if the group was removed.
     pub fn serving(&self, group: GroupId) -> Result<Arc<Group>, Error> {
         match self.replica(group) {
             Some(Replica::Running(replica)) => Ok(replica),
@@ -98,6 +99,10 @@ impl GroupDirectory {
             Some(Replica::Stopped(why)) => {
                 let message = format!("the replica of group {group} on this node has stopped: {why}");
                 Err(Error::definite(Reason::ReplicaStopped, message))
+            }
+            // The caller's map is stale. This reason makes it fetch newer routes instead of trying other replicas.
+            None if self.members.read().get(&group).is_some_and(|nodes| nodes.is_empty()) => {
+                Err(Error::definite(Reason::RouteMoved, format!("group {group} was removed; nothing happened")))
             }
             None => {
                 let message = format!("this node has no replica of group {group}; nothing happened");

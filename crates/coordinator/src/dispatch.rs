@@ -13,7 +13,7 @@ use rand::Rng;
 
 use crate::attempt_timeout::AttemptTimeout;
 use crate::leaders::Leaders;
-use crate::retry::{Failure, Next, Repeat, Suspicion, at_deadline, decide, parking_rejected};
+use crate::retry::{Failure, Next, Repeat, Suspicion, at_deadline, decide, parking_rejected, preserve_unknown};
 use crate::{GroupDirectory, RouteCache};
 
 const MIN_BACKOFF: Duration = Duration::from_millis(2);
@@ -154,20 +154,22 @@ impl Dispatcher {
         attempts: &mut Attempts,
         deadline: Instant,
     ) -> Result<GroupReply, CallError> {
-        let mut members = self.directory.members(group);
-        if members.is_empty() && !self.routes.is_known() {
+        if !self.routes.is_known() && self.directory.members(group).is_empty() {
             let message = "this node has not loaded the catalog yet; nothing happened, retry or use another node";
             return Err(CallError::Misrouted(Error::definite(Reason::Unavailable, message)));
-        }
-        if members.is_empty() {
-            let error = Error::definite(Reason::UnknownGroup, format!("there is no group {group}; nothing happened"));
-            return Err(CallError::Misrouted(error));
         }
         let mut hint: Option<Hint> = None;
         let mut followed = 0;
         let mut pause = MIN_BACKOFF;
         let mut timeouts = 0_u32;
         loop {
+            // The members may change, and the group may be removed, while the request is in flight.
+            let members = self.directory.members(group);
+            if members.is_empty() {
+                let error =
+                    Error::definite(Reason::UnknownGroup, format!("there is no group {group}; nothing happened"));
+                return Err(CallError::Misrouted(preserve_unknown(attempts.unknown, error)));
+            }
             let now = Instant::now();
             if now >= deadline {
                 return Err(CallError::Failed(attempts.at_deadline()));
@@ -228,9 +230,6 @@ impl Dispatcher {
                         self.leaders.suspect(group, target, Suspicion::NotLeading, now);
                         hint = None;
                     }
-                    // Membership may change while the request is in flight.
-                    let present = self.directory.members(group);
-                    members = if present.is_empty() { members } else { present };
                     // Follow a new hint immediately, but only twice in a row: two replicas may point at each other.
                     if hint.is_some() && followed < 2 {
                         followed += 1;

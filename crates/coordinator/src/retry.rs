@@ -171,7 +171,7 @@ pub fn parking_rejected(unknown: bool, error: Error) -> Error {
 }
 
 /// After an attempt with an unknown outcome, only a result from apply is definite.
-fn preserve_unknown(unknown: bool, error: Error) -> Error {
+pub(crate) fn preserve_unknown(unknown: bool, error: Error) -> Error {
     let from_apply = matches!(error.reason, Reason::IdempotencySettled | Reason::IdempotencyReused);
     if !unknown || from_apply || !guards::on(Guard::UnknownSticks) {
         return error;

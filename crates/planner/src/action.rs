@@ -228,7 +228,7 @@ impl Action {
 
         let expected_version = catalog.routes()?.version();
         let kind = match self.step.clone() {
-            Step::TransferLeader { .. } => return None,
+            Step::TransferLeader { group, to, .. } => Kind::Placement(PlacementCommand::TransferLeader { group, to }),
             Step::AddReplica { group, node, .. } => Kind::AddReplica { group, node },
             Step::RemoveReplica { group, node } => Kind::RemoveReplicas { group, nodes: [node].into() },
             Step::CreateGroup { founder, nodes } => {

@@ -21,6 +21,9 @@ impl Evaluator<'_> {
             PlacementCommand::RemoveGroup { group } => self.remove_group(*group),
             PlacementCommand::PinGroup { group, on } => self.pin_group(*group, *on),
             PlacementCommand::Decommission { node, on } => self.decommission(*node, *on),
+            PlacementCommand::TransferLeader { group, to } => self.group(*group).map(|_| {
+                self.audited("transfer-leader", format!("group {group}"), &format!("requested, to node {to}"), false)
+            }),
         }?
         .decided()
     }

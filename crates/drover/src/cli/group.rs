@@ -1,12 +1,16 @@
-//! `drover group`: leadership, membership and digests of a group.
+//! `drover group`: the lifecycle, leadership, membership and digests of a group.
 
+use std::ops::ControlFlow::{Break, Continue};
 use std::time::Duration;
 
 use clap::Subcommand;
-use drover_client::{Client, ClusterStatus, DigestComparison, GroupId, GroupInfo, GroupReplica, NodeId, ReplicaState};
+use drover_client::{
+    Client, ClusterStatus, DigestComparison, Error, GroupId, GroupInfo, GroupReplica, NodeId, Reason, ReplicaState,
+};
 use indicatif::ProgressBar;
 use serde_json::json;
 
+use super::balance::wait_for_planner;
 use super::exit::Exit;
 use super::interrupt::change;
 use super::notation::format_hex;
@@ -25,6 +29,32 @@ pub enum Command {
     },
     /// List the groups and the replicas that the catalog assigns to them
     List,
+    /// Create an empty group, and wait until ranges can move to it
+    Create {
+        /// Put the replicas on these nodes and pin the group [default: the planner chooses]
+        #[arg(long, value_delimiter = ',', value_name = "NODE,...")]
+        nodes: Vec<NodeId>,
+        /// Return as soon as the catalog records the change
+        #[arg(long)]
+        no_wait: bool,
+    },
+    /// Move a group's ranges to other groups, and wait until it is removed
+    Remove {
+        group: GroupId,
+        /// Return as soon as the catalog records the change
+        #[arg(long)]
+        no_wait: bool,
+        /// Cancel the removal; ranges that have moved stay where they are
+        #[arg(long)]
+        undo: bool,
+    },
+    /// Keep the planner from rebalancing a group; it still repairs it
+    Pin {
+        group: GroupId,
+        /// Let the planner rebalance the group again
+        #[arg(long)]
+        undo: bool,
+    },
     /// Add a replica on a node, and wait until it becomes a voter
     AddReplica {
         group: GroupId,
@@ -58,7 +88,27 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
             Ok(Exit::Done)
         }
         Command::List => {
-            print_groups(global.json, output, &client.groups().await?)?;
+            print_groups(global.json, output, &client.groups().await?, true)?;
+            Ok(Exit::Done)
+        }
+        Command::Create { nodes, no_wait } => {
+            let group = change(check_advice(), client.create_group(&nodes, &global.actor())).await?;
+            let state = if no_wait { "creating" } else { wait_while(&client, group, "creating").await? };
+            print_state(global.json, output, group, state)?;
+            Ok(if no_wait || state == "active" { Exit::Done } else { Exit::No })
+        }
+        Command::Remove { group, no_wait, undo } => {
+            change(check_advice(), client.remove_group(group, !undo, &global.actor())).await?;
+            let state = if no_wait && !undo { "retiring" } else { wait_while(&client, group, "retiring").await? };
+            print_state(global.json, output, group, state)?;
+            Ok(if no_wait || undo || state == "removed" { Exit::Done } else { Exit::No })
+        }
+        Command::Pin { group, undo } => {
+            let changed = change(Settle::Again, client.pin_group(group, !undo, &global.actor())).await?;
+            match global.json {
+                true => output.json(&json!({ "group": group.0, "pinned": !undo, "changed": changed }))?,
+                false => output.line(&format!("group {group} is {}pinned", if undo { "not " } else { "" }))?,
+            }
             Ok(Exit::Done)
         }
         Command::AddReplica { group, node, no_wait } => {
@@ -80,7 +130,7 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
                     end = Exit::No;
                 }
             }
-            print_groups(global.json, output, &[info])?;
+            print_groups(global.json, output, &[info], !no_wait)?;
             Ok(end)
         }
         Command::RemoveReplica { group, nodes, no_wait } => {
@@ -93,7 +143,7 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
                 let gone = |info: &GroupInfo| leaving.iter().all(|id| replica(info, *id).is_none());
                 info = wait_for_change(&client, group, &what, gone).await?;
             }
-            print_groups(global.json, output, &[info])?;
+            print_groups(global.json, output, &[info], !no_wait)?;
             Ok(Exit::Done)
         }
         Command::Digests { group } => {
@@ -101,6 +151,30 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
             print_digests(global.json, output, &comparison)?;
             Ok(if comparison.equal { Exit::Done } else { Exit::No })
         }
+    }
+}
+
+fn group_state(group: &GroupInfo) -> &'static str {
+    match group {
+        GroupInfo { creating: true, .. } => "creating",
+        GroupInfo { retiring: true, .. } => "retiring",
+        _ => "active",
+    }
+}
+
+/// Waits until a group leaves `state`, and returns the next one.
+async fn wait_while(client: &Client, group: GroupId, state: &str) -> Result<&'static str, Error> {
+    let poll = async || {
+        let now = client.groups().await?.iter().find(|info| info.group_id == group.0).map_or("removed", group_state);
+        Ok(if now == state { Continue(format!("group {group} is {state}")) } else { Break(now) })
+    };
+    wait_for_planner(client, poll).await
+}
+
+fn print_state(as_json: bool, output: &mut Output, group: GroupId, state: &str) -> std::io::Result<()> {
+    match as_json {
+        true => output.json(&json!({ "group": group.0, "state": state })),
+        false => output.line(&format!("group {group} is {state}")),
     }
 }
 
@@ -127,7 +201,10 @@ async fn wait_for_change(
     let spinner = ProgressBar::new_spinner();
     loop {
         let found = match client.groups().await {
-            Ok(groups) => groups.into_iter().find(|info| info.group_id == group.0),
+            Ok(groups) => match groups.into_iter().find(|info| info.group_id == group.0) {
+                None => return Err(Error::definite(Reason::UnknownGroup, format!("group {group} was removed")).into()),
+                found => found,
+            },
             // The change continues even if a poll fails.
             Err(error) if error.is_transient() => None,
             Err(error) => return Err(error.into()),
@@ -149,7 +226,8 @@ fn max_lag(status: &ClusterStatus, group: GroupId) -> Option<u64> {
     replicas.flat_map(|replica| replica.follower_lag.values()).copied().max()
 }
 
-fn print_groups(as_json: bool, output: &mut Output, groups: &[GroupInfo]) -> std::io::Result<()> {
+/// `listed` says that the groups come from a listing. The reply to a change has no state or pin.
+fn print_groups(as_json: bool, output: &mut Output, groups: &[GroupInfo], listed: bool) -> std::io::Result<()> {
     let state = |replica: &GroupReplica| match replica.state() {
         ReplicaState::Joining => "joining",
         ReplicaState::Active => "active",
@@ -167,7 +245,13 @@ fn print_groups(as_json: bool, output: &mut Output, groups: &[GroupInfo]) -> std
         };
         let group = |group: &GroupInfo| {
             let replicas: Vec<_> = group.replicas.iter().map(replica).collect();
-            json!({ "group": group.group_id, "leader": group.leader, "replicas": replicas })
+            json!({
+                "group": group.group_id,
+                "leader": group.leader,
+                "replicas": replicas,
+                "state": listed.then_some(group_state(group)),
+                "pinned": listed.then_some(group.pinned),
+            })
         };
         let groups: Vec<_> = groups.iter().map(group).collect();
         return output.json(&json!({ "groups": groups }));
@@ -179,7 +263,9 @@ fn print_groups(as_json: bool, output: &mut Output, groups: &[GroupInfo]) -> std
         };
         let replicas: Vec<String> = group.replicas.iter().map(shown).collect();
         let leader = if group.leader == 0 { "?".to_owned() } else { group.leader.to_string() };
-        vec![group.group_id.to_string(), leader, replicas.join(", ")]
+        let flags = [(group.creating, " [creating]"), (group.retiring, " [retiring]"), (group.pinned, " [pinned]")];
+        let flags: String = flags.into_iter().filter_map(|(set, flag)| set.then_some(flag)).collect();
+        vec![group.group_id.to_string(), leader, replicas.join(", ") + &flags]
     });
     output.table(&["group", "leader", "replicas on nodes"], rows.collect())
 }

@@ -15,6 +15,7 @@
 //! - With `--json`, failures are JSON objects too ([`failure`]).
 //! - Any command can parse the keys and values that another prints ([`notation`]).
 
+mod balance;
 mod bench;
 mod compat;
 mod dump;
@@ -131,7 +132,10 @@ pub enum Command {
     Dump(dump::Args),
     /// Show nodes, groups and leaders
     Status,
-    /// Manage the replicas and leadership of groups
+    /// Control automatic repair and balancing
+    #[command(subcommand)]
+    Balance(balance::Command),
+    /// Create and remove groups, and manage their replicas and leadership
     #[command(subcommand)]
     Group(group::Command),
     /// Manage the nodes of the cluster
@@ -177,6 +181,7 @@ async fn dispatch(global: &Global, command: Command) -> anyhow::Result<Exit> {
         Command::Load(args) => load::run(global, args, &mut output).await,
         Command::Dump(args) => dump::run(global, args, &mut output).await,
         Command::Status => status::run(global, &mut output).await,
+        Command::Balance(command) => balance::run(global, command, &mut output).await,
         Command::Group(command) => group::run(global, command, &mut output).await,
         Command::Node(command) => node::run(global, command, &mut output).await,
         Command::Compat(command) => compat::run(global, command, &mut output).await,

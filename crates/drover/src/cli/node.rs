@@ -1,10 +1,13 @@
 //! `drover node` and `drover audit`: the catalog's nodes and its audit log.
 
+use std::ops::ControlFlow::{Break, Continue};
+
 use clap::{Args, Subcommand};
-use drover_client::{AuditEvent, NodeId, RegisteredNode};
+use drover_client::{AuditEvent, Client, Error, NodeId, RegisteredNode};
 use serde_json::json;
 
 use super::Global;
+use super::balance::wait_for_planner;
 use super::compat::{format_time, format_version};
 use super::exit::Exit;
 use super::interrupt::change;
@@ -22,6 +25,17 @@ pub enum Command {
         /// The node's id
         node: NodeId,
         /// Allow new replicas again
+        #[arg(long)]
+        undo: bool,
+    },
+    /// Move a node's replicas to other nodes, and wait until it is removed
+    Decommission {
+        /// The node's id
+        node: NodeId,
+        /// Return as soon as the catalog records the change
+        #[arg(long)]
+        no_wait: bool,
+        /// Cancel, and keep the node in the cluster
         #[arg(long)]
         undo: bool,
     },
@@ -52,6 +66,18 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
                 }
             }
         }
+        Command::Decommission { node, no_wait, undo } => {
+            change(check_advice(), client.decommission_node(node, !undo, &global.actor())).await?;
+            let (leaving, waits) = (no_wait && !undo, !no_wait && !undo);
+            let removed = waits && wait_for_removal(&client, node).await?;
+            match global.json {
+                true => output.json(&json!({ "node": node.0, "decommissioning": leaving, "removed": removed }))?,
+                false if removed => output.line(&format!("node {node} was emptied and removed"))?,
+                false if leaving => output.line(&format!("node {node} is decommissioning; see `drover node list`"))?,
+                false => output.line(&format!("node {node} stays in the cluster"))?,
+            }
+            return Ok(if waits && !removed { Exit::No } else { Exit::Done });
+        }
         Command::Remove { node } => {
             change(check_advice(), client.remove_node(node, &global.actor())).await?;
             match global.json {
@@ -61,6 +87,19 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
         }
     }
     Ok(Exit::Done)
+}
+
+/// Waits for a decommissioning node to be removed. Returns false if that was cancelled.
+async fn wait_for_removal(client: &Client, node: NodeId) -> Result<bool, Error> {
+    let poll = async || {
+        Ok(match client.nodes().await?.iter().find(|entry| entry.node_id == node.0) {
+            Some(entry) if entry.decommissioning => {
+                Continue(format!("node {node}: {} replicas left", entry.groups.len()))
+            }
+            found => Break(found.is_none()),
+        })
+    };
+    wait_for_planner(client, poll).await
 }
 
 /// Advises how to check whether a change to a node took effect.
@@ -77,6 +116,7 @@ fn list(as_json: bool, output: &mut Output, nodes: &[RegisteredNode]) -> std::io
                 "admin": node.admin_address,
                 "live": node.live,
                 "draining": node.draining,
+                "decommissioning": node.decommissioning,
                 "version": node.version.as_ref().map(|version| format_version(Some(version))),
                 "capabilities": node.capabilities,
                 "renewed_unix_ms": node.renewed_unix_ms,
@@ -88,6 +128,8 @@ fn list(as_json: bool, output: &mut Output, nodes: &[RegisteredNode]) -> std::io
     }
     let rows = nodes.iter().map(|node| {
         let state = match (node.version.is_some(), node.live, node.draining) {
+            (_, true, _) if node.decommissioning => "decommissioning",
+            _ if node.decommissioning => "silent, decommissioning",
             (false, _, _) => "never registered",
             (true, false, _) => "silent",
             (true, true, true) => "draining",

@@ -1,26 +1,51 @@
 //! `drover status`: nodes, groups and leaders at a glance.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use drover_client::{ClusterStatus, NodeStatus, ReplicaStatus, Role};
+use drover_client::{BalancePolicy, Client, ClusterStatus, Error, NodeStatus, ReplicaStatus, Role};
 use indicatif::HumanBytes;
 use serde_json::{Value, json};
 
-use super::Global;
 use super::exit::Exit;
 use super::output::Output;
+use super::{Global, balance};
+
+/// How long to wait for the policy. The rest of the status needs no catalog, and matters most when that is down.
+const POLICY_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub async fn run(global: &Global, output: &mut Output) -> anyhow::Result<Exit> {
-    show(global.json, output, &global.connect().await?.status().await?)?;
+    show(global.json, output, &fetch(&global.connect().await?).await?)?;
     Ok(Exit::Done)
 }
 
+/// What `status` shows.
+pub struct Report {
+    status: ClusterStatus,
+    /// `None` if the catalog did not respond, or no node runs release 0.3.
+    policy: Option<BalancePolicy>,
+}
+
+/// Asks the cluster for its status.
+pub async fn fetch(client: &Client) -> Result<Report, Error> {
+    // Ask in turn, so that the second request avoids the nodes that the first found to be down.
+    let status = client.status().await?;
+    let policy = tokio::time::timeout(POLICY_TIMEOUT, client.balance_policy()).await;
+    Ok(Report { status, policy: policy.ok().and_then(Result::ok) })
+}
+
 /// Prints nodes, groups and leaders.
-pub fn show(as_json: bool, output: &mut Output, status: &ClusterStatus) -> std::io::Result<()> {
+pub fn show(as_json: bool, output: &mut Output, Report { status, policy }: &Report) -> std::io::Result<()> {
+    let warnings = warnings(status);
     if as_json {
-        return output.json(&status_json(status));
+        let mut object = status_json(status);
+        (object["balance"], object["warnings"]) = (json!(policy.as_ref().map(balance::policy_json)), json!(warnings));
+        return output.json(&object);
     }
     output.line(&format!("cluster {}", status.cluster_id))?;
+    output
+        .line(policy.as_ref().map_or("the balance policy is unknown; run `drover balance show`", balance::summary))?;
+    warnings.iter().try_for_each(|warning| output.line(&format!("warning: {warning}")))?;
     output.line("")?;
     output.table(
         &["node", "address", "version", "uptime", "disk used", "disk free", "state"],
@@ -31,6 +56,19 @@ pub fn show(as_json: bool, output: &mut Output, status: &ClusterStatus) -> std::
         &["group", "node", "role", "term", "leader", "last", "committed", "applied", "flushed", "state size", "lag"],
         replica_rows(&status.nodes),
     )
+}
+
+/// Names the groups that one failure would stop.
+fn warnings(status: &ClusterStatus) -> Vec<String> {
+    let warning = |(voters, risk): (usize, &str)| {
+        let leaders = status.nodes.iter().flat_map(|node| &node.replicas).filter(|one| one.role() == Role::Leader);
+        let groups: BTreeSet<u64> = leaders.filter(|one| one.voters.len() == voters).map(|one| one.group_id).collect();
+        let list = groups.iter().map(u64::to_string).collect::<Vec<_>>().join(", ");
+        let subject = if groups.len() == 1 { format!("group {list} has") } else { format!("groups {list} have") };
+        (!groups.is_empty()).then(|| format!("{subject} {risk}; three replicas on three nodes tolerate one"))
+    };
+    let risks = [(1, "one voter, which tolerates no failure"), (2, "two voters, which tolerate no failure")];
+    risks.into_iter().filter_map(warning).collect()
 }
 
 fn node_row(node: &NodeStatus) -> Vec<String> {
@@ -53,7 +91,7 @@ fn node_row(node: &NodeStatus) -> Vec<String> {
         uptime(node.uptime_ms),
         HumanBytes(node.disk_used_bytes).to_string(),
         HumanBytes(node.disk_free_bytes).to_string(),
-        state.to_owned(),
+        if node.zone.is_empty() { state.to_owned() } else { format!("{state} (zone {})", node.zone.escape_debug()) },
     ]
 }
 
@@ -129,6 +167,7 @@ fn node_json(node: &NodeStatus) -> Value {
         "node_id": node.node_id,
         "grpc_address": node.grpc_address,
         "admin_address": node.admin_address,
+        "zone": (!node.zone.is_empty()).then_some(&node.zone),
         "version": node.version,
         "uptime_ms": node.uptime_ms,
         "disk_used_bytes": node.disk_used_bytes,

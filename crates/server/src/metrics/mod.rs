@@ -12,6 +12,7 @@
 mod admission;
 mod jobs;
 mod parking;
+mod planner;
 mod process;
 mod replica;
 mod requests;
@@ -44,6 +45,8 @@ pub struct Metrics {
     pub parking: ParkingMetrics,
     /// Move jobs.
     pub jobs: JobMetrics,
+    /// The planner.
+    pub(crate) planner: planner::PlannerMetrics,
     /// Abnormal exits of job drivers.
     pub failed_drivers: IntCounter,
     /// Local replicas.
@@ -164,6 +167,7 @@ impl Metrics {
             samplers: Mutex::new(Vec::new()),
             requests: RequestMetrics::register(&families),
             parking: ParkingMetrics::register(&families),
+            planner: planner::PlannerMetrics::register(&families),
             jobs: JobMetrics::register(&families),
             failed_drivers: families
                 .counter("drover_migration_failed_drivers_total", "Abnormal exits of move job drivers on this node"),

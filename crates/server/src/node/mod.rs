@@ -16,6 +16,7 @@ mod leftovers;
 mod locks;
 mod membership;
 mod peers;
+pub(crate) mod planner;
 mod ports;
 mod presence;
 mod replicas;
@@ -278,10 +279,11 @@ pub(crate) async fn run_node(
     );
     let configured = config.bootstrap.nodes.iter().map(|node| (node.id, node.grpc.as_str().to_owned()));
     let nodes = Nodes::new(config.cluster.id, view, configured);
+    let planner = planner::PlannerDriver::new(Arc::clone(&nodes), config.job_options());
     let (server, health) = serve::start(
         &config,
         grpc,
-        Arc::clone(&nodes),
+        Arc::clone(&planner),
         Arc::clone(&service),
         Arc::clone(&member),
         budget,
@@ -298,6 +300,7 @@ pub(crate) async fn run_node(
         coordinator: Arc::clone(front.coordinator()),
         caches: caches.clone(),
         registered,
+        planner,
         reversion: reversion.clone(),
         time: TimeParts { oracle, timestamps, wall, voter_clocks: nodes.clone(), clock_lead },
         stores_in_step,
@@ -456,8 +459,9 @@ struct Node {
 const HEALTH_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The service names in the gRPC health service. The empty name is the whole node.
-const SERVICES: [&str; 7] = [
+const SERVICES: [&str; 8] = [
     "",
+    "drover.v1.Balance",
     "drover.v1.Kv",
     "drover.v1.Txn",
     "drover.v1.Reservations",

@@ -8,6 +8,7 @@ use drover_keys::{GroupId, NodeId};
 use drover_raftlog::NodeLog;
 use drover_transport::{InternalServer, PeerPool};
 use drover_wire::proto;
+use drover_wire::proto::v1::balance_server::BalanceServer;
 use drover_wire::proto::v1::cluster_server::ClusterServer;
 use drover_wire::proto::v1::compat_server::CompatServer;
 use drover_wire::proto::v1::distribution_server::DistributionServer;
@@ -23,6 +24,7 @@ use tonic::service::Routes;
 use tonic_health::server::HealthReporter;
 
 use super::peers::PeerService;
+use super::planner::PlannerDriver;
 use super::status::sample;
 use super::strays::Strays;
 use super::{NodeClock, NodeError};
@@ -32,8 +34,9 @@ use crate::disk::DiskState;
 use crate::grpc::GrpcServer;
 use crate::listen::Incoming;
 use crate::metrics::{Metrics, follow_total};
+use crate::services::balance::BalanceService;
 use crate::services::reservations::ReservationService;
-use crate::services::{ClusterService, CompatService, DistributionService, KvService, Nodes, TxnService};
+use crate::services::{ClusterService, CompatService, DistributionService, KvService, TxnService};
 use crate::start::Member;
 
 /// Spawns the gRPC server, which runs until `stop`.
@@ -43,13 +46,15 @@ use crate::start::Member;
 pub fn start(
     config: &Config,
     incoming: Incoming,
-    nodes: Arc<Nodes>,
+    planner: Arc<PlannerDriver>,
     peer_service: Arc<PeerService>,
     member: Arc<Member>,
     budget: Arc<Budget>,
     stop: CancellationToken,
 ) -> Result<(JoinHandle<()>, HealthReporter), NodeError> {
     let peers = peer_service.pool();
+    let nodes = Arc::clone(&planner.nodes);
+    let balance = BalanceServer::new(BalanceService { nodes: Arc::clone(&nodes), planner });
     let front = Arc::clone(&nodes.view().front);
     let view_front = Arc::clone(&front);
     let txn_front = Arc::clone(&front);
@@ -78,6 +83,7 @@ pub fn start(
     let (reflection, reflection_alpha) =
         (described().build_v1().map_err(build_error)?, described().build_v1alpha().map_err(build_error)?);
     let routes = Routes::new(kv)
+        .add_service(balance)
         .add_service(cluster)
         .add_service(distribution)
         .add_service(compat)

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drover_catalog::job::{JobEvent, JobOptions};
-use drover_catalog::{CatalogCommand, CatalogCommandKind, RequestId};
+use drover_catalog::{CatalogCommand, CatalogCommandKind, PlacementCommand, RequestId};
 use drover_hlc::PhysicalMs;
 use drover_keys::{CatalogVersion, ClusterId, End, GroupId, Interval, JobId, NodeId, RouteId};
 use drover_kv::Error;
@@ -16,7 +16,7 @@ use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use super::distribution::{actor, check_cluster, request_id};
 use super::front::grpc_timeout;
 use super::job_list::{JobFilter, decode_token, encode_token};
-use super::{jobs, membership, txn};
+use super::{jobs, membership, policy_text, txn};
 
 /// Whether the bytes are a `grpc-timeout` header.
 ///
@@ -165,6 +165,16 @@ pub(crate) fn unary_request(bytes: &[u8]) -> bool {
         32 => read(bytes, |request: v1::ReserveRequest| {
             decode_reservation(request.reservation.unwrap_or_default()).is_ok()
         }),
+        33 => read(bytes, |request: v1::SetPolicyRequest| {
+            let kind = policy_text::parse(&request.name, &request.value).map(|(setting, value)| {
+                assert_eq!(
+                    policy_text::parse(setting.name(), &policy_text::format(setting, value)),
+                    Ok((setting, value))
+                );
+                CatalogCommandKind::Placement(PlacementCommand::SetPolicy { setting, value })
+            });
+            is_change(&request.request_id, request.actor, kind)
+        }),
         _ => false,
     }
 }
@@ -306,6 +316,8 @@ pub(crate) fn unary_requests() -> Vec<Vec<u8>> {
             timeout_ms: 50,
         }
         .encode_to_vec(),
+        v1::SetPolicyRequest { name: "dead_after".into(), value: "5m".into(), request_id: id(), ..Default::default() }
+            .encode_to_vec(),
     ];
     (0u8..).zip(requests).map(|(call, request)| [&[call][..], &request].concat()).collect()
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use drover_catalog::{
-    CatalogCommandKind, CatalogRefusal, CatalogReply, CatalogRow, GroupDescriptor, RegisterNode, Version,
+    CatalogCommandKind, CatalogRefusal, CatalogReply, CatalogRow, GroupDescriptor, GroupState, RegisterNode, Version,
 };
 use drover_coordinator::Coordinator;
 use drover_guards::{self as guards, Guard};
@@ -55,6 +55,7 @@ pub async fn list_nodes(
         }
     }
     let rows = coordinator.read_catalog(CatalogPart::Nodes, u32::MAX, deadline).await?;
+    let leaving: Vec<_> = rows.iter().filter(|row| matches!(row, CatalogRow::Decommission(_))).cloned().collect();
     let node = |row| {
         let CatalogRow::Node(node) = row else { return None };
         let live = node.live(meta.clock, &meta.settings).is_some();
@@ -67,6 +68,7 @@ pub async fn list_nodes(
             capabilities: presence.map(|presence| presence.capabilities.iter().cloned().collect()).unwrap_or_default(),
             renewed_unix_ms: presence.map_or(0, |presence| presence.renewed.unix_ms()),
             draining: node.draining,
+            decommissioning: leaving.contains(&CatalogRow::Decommission(node.id)),
             grpc_address: node.address,
             admin_address: node.admin_address,
             groups,
@@ -100,8 +102,19 @@ pub async fn list_groups(
     coordinator: &Coordinator,
     request: &v1::ListGroupsRequest,
 ) -> Result<v1::ListGroupsResponse, Error> {
-    let groups = groups(coordinator, deadline(request.timeout_ms)).await?;
-    Ok(v1::ListGroupsResponse { groups: groups.iter().map(|group| group_info(coordinator, group)).collect() })
+    let mut groups = BTreeMap::new();
+    for row in coordinator.read_catalog(CatalogPart::Groups, u32::MAX, deadline(request.timeout_ms)).await? {
+        if let CatalogRow::Group(group) = &row {
+            groups.insert(group.id, group_info(coordinator, group));
+        } else if let CatalogRow::Placement(id, placement) = &row
+            && let Some(info) = groups.get_mut(id)
+        {
+            info.creating = placement.state == GroupState::Creating;
+            info.retiring = placement.state == GroupState::Retiring;
+            info.pinned = placement.pinned;
+        }
+    }
+    Ok(v1::ListGroupsResponse { groups: groups.into_values().collect() })
 }
 
 fn group_info(coordinator: &Coordinator, group: &GroupDescriptor) -> v1::GroupInfo {
@@ -110,6 +123,7 @@ fn group_info(coordinator: &Coordinator, group: &GroupDescriptor) -> v1::GroupIn
         group_id: group.id.0,
         leader: believed.filter(|node| group.replicas.contains_key(node)).map_or(0, |node| node.0),
         replicas: encode_replicas(group),
+        ..Default::default()
     }
 }
 

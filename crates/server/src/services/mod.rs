@@ -1,5 +1,6 @@
 //! The client-facing gRPC services, built on the coordinator.
 
+pub(crate) mod balance;
 mod cluster;
 mod compat;
 mod copy_time;
@@ -12,6 +13,7 @@ mod kv;
 mod membership;
 mod memory;
 mod nodes;
+mod policy_text;
 pub(crate) mod reservations;
 pub(crate) mod session;
 mod space;

@@ -1,14 +1,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use drover_keys::{ClusterId, NodeId};
+use drover_kv::{Error, Reason};
 use drover_seams::net;
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::cluster_client::ClusterClient;
+use drover_wire::{CLUSTER_HEADER, status_to_error};
 use parking_lot::Mutex;
-use tonic::Response;
 use tonic::transport::Channel;
+use tonic::{Code, Request, Response, Status};
 
 use crate::grpc::peer_endpoint;
 use crate::node::{NodeView, StatisticsReporter};
@@ -26,8 +28,8 @@ pub struct Nodes {
     view: NodeView,
     /// The configured node addresses, used until the catalog is known.
     configured: BTreeMap<NodeId, String>,
-    /// Cached clients, by address.
-    clients: Mutex<BTreeMap<String, ClusterClient<Channel>>>,
+    /// Cached channels, by address.
+    channels: Mutex<BTreeMap<String, Channel>>,
     statistics: StatisticsReporter,
 }
 
@@ -43,7 +45,7 @@ impl Nodes {
             cluster,
             view,
             configured,
-            clients: Mutex::default(),
+            channels: Mutex::default(),
             statistics: StatisticsReporter::default(),
         })
     }
@@ -61,7 +63,7 @@ impl Nodes {
             _ => topology.nodes.iter().map(|(node, addresses)| (*node, addresses.address.clone())).collect(),
         };
         others.remove(&self.view.node);
-        self.clients.lock().retain(|address, _| others.values().any(|other| other == address));
+        self.channels.lock().retain(|address, _| others.values().any(|other| other == address));
         others
     }
 
@@ -70,17 +72,48 @@ impl Nodes {
     /// # Errors
     /// If `address` is invalid.
     pub fn client(&self, address: &str) -> Result<ClusterClient<Channel>, String> {
-        let mut clients = self.clients.lock();
-        if let Some(client) = clients.get(address) {
-            return Ok(client.clone());
+        Ok(ClusterClient::new(self.channel(address)?).max_decoding_message_size(drover_wire::MAX_MESSAGE_BYTES))
+    }
+
+    /// Calls the client API of another node, naming this cluster in case another has taken over the address.
+    ///
+    /// # Errors
+    /// The node's error, or an unknown outcome if it does not respond by `deadline`.
+    pub(crate) async fn call<Q, R, F: Future<Output = Result<Response<R>, Status>>>(
+        &self,
+        node: NodeId,
+        message: Q,
+        deadline: Instant,
+        call: impl FnOnce(Channel, Request<Q>) -> F,
+    ) -> Result<R, Error> {
+        let channel = self.others().get(&node).and_then(|address| self.channel(address).ok()).ok_or_else(|| {
+            Error::definite(
+                Reason::Unavailable,
+                format!("the address of node {node} is not known; nothing was changed"),
+            )
+        })?;
+        let mut request = Request::new(message);
+        request.metadata_mut().insert(CLUSTER_HEADER, self.cluster.to_string().parse().expect("an id is ASCII"));
+        match tokio::time::timeout_at(deadline.into(), call(channel, request)).await {
+            Ok(Ok(response)) => Ok(response.into_inner()),
+            Ok(Err(status)) if status.code() == Code::Unimplemented => {
+                let message = format!("node {node} runs an older release; nothing was changed; upgrade it first");
+                Err(Error::definite(Reason::FailedPrecondition, message))
+            }
+            Ok(Err(status)) => Err(status_to_error(&status)),
+            Err(_) => Err(Error::unknown(Reason::Unavailable, format!("node {node} did not respond in time"))),
+        }
+    }
+
+    fn channel(&self, address: &str) -> Result<Channel, String> {
+        let mut channels = self.channels.lock();
+        if let Some(channel) = channels.get(address) {
+            return Ok(channel.clone());
         }
         let endpoint = peer_endpoint(address).map_err(|error| error.to_string())?;
         let endpoint = endpoint.connect_timeout(STATUS_TIMEOUT);
         let endpoint = endpoint.http2_keep_alive_interval(KEEP_ALIVE).keep_alive_timeout(KEEP_ALIVE);
-        let client =
-            ClusterClient::new(net::connect_lazy(endpoint)).max_decoding_message_size(drover_wire::MAX_MESSAGE_BYTES);
-        clients.insert(address.to_owned(), client.clone());
-        Ok(client)
+        Ok(channels.entry(address.to_owned()).or_insert(net::connect_lazy(endpoint)).clone())
     }
 
     /// The status of every node, ordered by id.

@@ -16,19 +16,19 @@ use tokio::process::{Child, ChildStdout, Command};
 use crate::registered::all_can_move;
 
 /// The exit code and output of a command.
-struct CommandResult {
-    code: i32,
-    out: String,
-    err: String,
+pub struct CommandResult {
+    pub code: i32,
+    pub out: String,
+    pub err: String,
 }
 
 /// Runs `drover` commands against these nodes.
-struct Cli {
+pub struct Cli {
     endpoints: String,
 }
 
 impl Cli {
-    fn of(cluster: &Cluster) -> Self {
+    pub fn of(cluster: &Cluster) -> Self {
         Self { endpoints: cluster.endpoints().join(",") }
     }
 
@@ -39,14 +39,14 @@ impl Cli {
         command
     }
 
-    async fn run(&self, line: &str) -> CommandResult {
+    pub async fn run(&self, line: &str) -> CommandResult {
         let output = self.command(line).output().await.unwrap();
         let text = |bytes| String::from_utf8(bytes).unwrap();
         CommandResult { code: output.status.code().unwrap(), out: text(output.stdout), err: text(output.stderr) }
     }
 
     /// Runs a command that must succeed, and returns its output.
-    async fn text(&self, line: &str) -> String {
+    pub async fn text(&self, line: &str) -> String {
         let result = self.run(line).await;
         assert_eq!((result.code, result.err.as_str()), (0, ""), "{line}: {}", result.out);
         result.out
@@ -58,7 +58,7 @@ impl Cli {
         text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
     }
 
-    async fn json(&self, line: &str) -> Value {
+    pub async fn json(&self, line: &str) -> Value {
         let mut objects = self.objects(line).await;
         assert_eq!(objects.len(), 1, "{line}: {objects:?}");
         objects.remove(0)

@@ -18,6 +18,7 @@ mod decoders;
 mod determinism;
 mod disk_full;
 mod drain;
+mod elastic;
 mod examples;
 mod interrupted_snapshot;
 mod job_control;

@@ -131,6 +131,12 @@ async fn upgrade_and_roll_back((old, old_version): Build, (new, new_version): Bu
             replace_and_move(id, &new).await;
         }
         versions(&client, &[(1, new_version), (2, new_version), (3, new_version)]).await;
+        if old_version == "0.2" {
+            // If either reached the log, the old binary could not replay it.
+            let set = client.set_balance_policy("mode", "full", ACTOR).await.unwrap_err();
+            let create = client.create_group(&[], ACTOR).await.unwrap_err();
+            assert!([set, create].iter().all(|error| error.message.contains("requires version 0.3")));
+        }
         assert_version(old_version).await;
 
         // Roll back completely before unfreezing, so that the cluster version cannot rise.
@@ -165,6 +171,9 @@ async fn upgrade_and_roll_back((old, old_version): Build, (new, new_version): Bu
         node.set_binary(new.clone());
         node.start().unwrap();
         cluster.wait_ready(TIMEOUT).await.unwrap();
+        // The restarts have left the leaders uneven, and the planner leaves them so.
+        assert_eq!(client.balance_policy().await.unwrap().mode, "off");
+        assert_eq!(crate::elastic::planner_actions(&client).await, [""; 0]);
         stop.cancel();
     };
     let transfers = bank.run(vec![writers.clone()], Vec::new(), &report, &stop);

@@ -321,7 +321,9 @@ impl Cluster {
     pub async fn assert_replicas_equal(&self) -> Result<(), ClusterError> {
         let running = self.nodes.iter().find(|node| node.state() == NodeState::Running);
         let from = running.map(Node::id).ok_or(ClusterError::State { node: NodeId(0), state: NodeState::Down })?;
-        for group in self.groups() {
+        let client = self.client_of(from).await?;
+        let groups = wait_until("the list of groups", TIMEOUT, async || client.groups().await).await?;
+        for group in groups.iter().map(|group| GroupId(group.group_id)) {
             self.wait_caught_up(group, TIMEOUT).await?;
             let what = format!("digests of group {group} at one log index");
             let response = wait_until(&what, TIMEOUT, async || {

@@ -29,9 +29,15 @@ pub struct Bank {
 pub struct BankReport {
     transfers: AtomicUsize,
     audits: AtomicUsize,
+    errors: parking_lot::Mutex<Vec<Error>>,
 }
 
 impl BankReport {
+    /// The errors of transfers since the last call.
+    pub fn take_errors(&self) -> Vec<Error> {
+        std::mem::take(&mut self.errors.lock())
+    }
+
     /// Number of acknowledged transfers.
     pub fn transfers(&self) -> usize {
         self.transfers.load(Ordering::SeqCst)
@@ -103,7 +109,10 @@ impl Bank {
                 for n in (task..).step_by(step).take_while(|_| !stop.is_cancelled()) {
                     match self.transfer(&client, n).await {
                         Ok(_) => drop(report.transfers.fetch_add(1, Ordering::SeqCst)),
-                        Err(error) => assert!(error.is_unknown() || error.reason != Reason::Internal, "{error}"),
+                        Err(error) => {
+                            assert!(error.is_unknown() || error.reason != Reason::Internal, "{error}");
+                            report.errors.lock().push(error);
+                        }
                     }
                 }
             });

@@ -77,7 +77,7 @@ impl<'a> Session<'a> {
             Action::Commit => self.commit(output).await,
             Action::Abort => self.abort(output),
             Action::Status => {
-                let seen = self.interrupts.run_cancellable(self.client.status()).await.ok_or(Interrupted)??;
+                let seen = self.interrupts.run_cancellable(status::fetch(&self.client)).await.ok_or(Interrupted)??;
                 status::show(self.global.json, output, &seen)?;
                 Ok(Exit::Done)
             }

@@ -3,7 +3,7 @@
 use std::io::IsTerminal;
 use std::time::Duration;
 
-use drover_client::{Client, ClusterStatus, Error};
+use drover_client::{Client, Error};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::super::exit::{Exit, exit_for};
@@ -51,7 +51,7 @@ impl Watch {
             polls += 1;
             let woken = tokio::select! {
                 biased;
-                seen = client.status() => { self.show(global, output, polls, seen)?; Woken::Time }
+                seen = status::fetch(client) => { self.show(global, output, polls, seen)?; Woken::Time }
                 () = interrupts.next() => Woken::Interrupt,
                 () = enter(self.interactive) => Woken::Enter,
             };
@@ -79,7 +79,7 @@ impl Watch {
         global: &Global,
         output: &mut Output,
         polls: u64,
-        seen: Result<ClusterStatus, Error>,
+        seen: Result<status::Report, Error>,
     ) -> anyhow::Result<()> {
         let clears = self.interactive && !global.json && std::io::stdout().is_terminal();
         if clears {

@@ -8,6 +8,7 @@ use drover_catalog::{
 use drover_keys::{CatalogVersion, GroupId, NodeId, ReplicaId, RouteId, StoreId};
 use drover_wire::proto::storage::v1 as pb;
 use pb::catalog_command::Kind;
+use prost::Message;
 
 use super::job;
 use super::parts::{
@@ -154,7 +155,7 @@ fn encode_planned(planned: &Planned) -> pb::PlannedCommand {
     pb::PlannedCommand {
         term: planned.term,
         policy_revision: planned.policy_revision,
-        groups: planned.groups.iter().map(encode_group).collect(),
+        groups: planned.groups.iter().map(|group| encode_group(group).encode_to_vec().into()).collect(),
         replaces: planned.replaces.map(|node| node.0),
         reason: planned.reason.clone(),
         command: Some(Box::new(pb::CatalogCommand { kind: Some(encode_kind(&planned.kind)), ..Default::default() })),
@@ -164,7 +165,8 @@ fn encode_planned(planned: &Planned) -> pb::PlannedCommand {
 fn decode_planned(message: pb::PlannedCommand) -> Result<Planned, String> {
     let kind = message.command.and_then(|command| command.kind).ok_or_else(missing("the planned command"))?;
     let mut planned = Planned::new(message.term, message.policy_revision, message.reason, decode_kind(kind)?);
-    planned.groups = message.groups.into_iter().map(decode_group).collect::<Result<_, _>>()?;
+    let group = |bytes| decode_group(pb::CatalogGroup::decode(bytes).map_err(|error| error.to_string())?);
+    planned.groups = message.groups.into_iter().map(group).collect::<Result<_, _>>()?;
     planned.replaces = message.replaces.map(NodeId);
     Ok(planned)
 }
@@ -206,7 +208,6 @@ fn decode_bootstrap(bootstrap: pb::BootstrapCatalog) -> Result<Bootstrap, String
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use prost::Message;
 
     use drover_catalog::{CatalogSettings, Route, RouteState, Version};
     use drover_hlc::PhysicalMs;

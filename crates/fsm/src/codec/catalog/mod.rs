@@ -16,7 +16,7 @@ mod strategies;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drover_catalog::{Catalog, CatalogCommand, CatalogReply, CatalogRow};
+use drover_catalog::{Catalog, CatalogCommand, CatalogReply, CatalogRow, GroupPlacement, Policy};
 use drover_kv::{Error, Reason};
 use drover_wire::CatalogPart;
 use drover_wire::proto::storage::v1 as pb;
@@ -43,15 +43,26 @@ pub fn decode_catalog_command(bytes: Bytes) -> Result<CatalogCommand, Error> {
     })
 }
 
-/// Returns up to `limit` rows from `part` of `catalog`, as stored key-value pairs.
+/// Returns up to `limit` rows from `part` of `catalog`, as stored key-value pairs. Placement rows follow the
+/// rows that they concern. Defaults are left out, so there are none below cluster version 0.3.
 pub fn catalog_rows(catalog: &Catalog, part: CatalogPart, limit: usize) -> Vec<(Bytes, Bytes)> {
     let stored = |row: CatalogRow| (Bytes::from(row::encode_key(&row.key())), row::encode(&row));
     match part {
         CatalogPart::Meta => {
-            catalog.meta().map(|meta| stored(CatalogRow::Meta(Box::new(meta.clone())))).into_iter().collect()
+            let meta = catalog.meta().map(|meta| CatalogRow::Meta(Box::new(meta.clone())));
+            let policy = Some(catalog.policy().clone()).filter(|policy| *policy != Policy::default());
+            meta.into_iter().chain(policy.map(CatalogRow::Policy)).map(stored).take(limit.max(1)).collect()
         }
-        CatalogPart::Nodes => catalog.nodes().cloned().map(CatalogRow::Node).map(stored).take(limit).collect(),
-        CatalogPart::Groups => catalog.groups().cloned().map(CatalogRow::Group).map(stored).take(limit).collect(),
+        CatalogPart::Nodes => {
+            let leaving = catalog.nodes().map(|node| node.id).filter(|node| catalog.is_decommissioning(*node));
+            let rows = catalog.nodes().cloned().map(CatalogRow::Node).chain(leaving.map(CatalogRow::Decommission));
+            rows.map(stored).take(limit).collect()
+        }
+        CatalogPart::Groups => {
+            let placed = catalog.groups().filter(|group| *catalog.placement(group.id) != GroupPlacement::default());
+            let placed = placed.map(|group| CatalogRow::Placement(group.id, catalog.placement(group.id).clone()));
+            catalog.groups().cloned().map(CatalogRow::Group).chain(placed).map(stored).take(limit).collect()
+        }
         CatalogPart::Audit => {
             let newest = catalog.audit().rev().take(limit).cloned();
             let mut rows: Vec<_> = newest.map(|event| stored(CatalogRow::Audit(Arc::new(event)))).collect();

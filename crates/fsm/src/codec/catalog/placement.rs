@@ -21,6 +21,9 @@ pub(super) fn encode_command(command: &PlacementCommand) -> pb::PlacementCommand
         PlacementCommand::RemoveGroup { group } => Command::RemoveGroup(group.0),
         PlacementCommand::PinGroup { group, on } => Command::PinGroup(flag(group.0, on)),
         PlacementCommand::Decommission { node, on } => Command::Decommission(flag(node.0, on)),
+        PlacementCommand::TransferLeader { group, to } => {
+            Command::TransferLeader(pb::LeaderTransfer { group_id: group.0, to_node: to.0 })
+        }
     };
     pb::PlacementCommand { command: Some(command) }
 }
@@ -39,6 +42,9 @@ pub(super) fn decode_command(message: pb::PlacementCommand) -> Result<PlacementC
         Command::RemoveGroup(id) => PlacementCommand::RemoveGroup { group: GroupId(id) },
         Command::PinGroup(flag) => PlacementCommand::PinGroup { group: GroupId(flag.id), on: flag.on },
         Command::Decommission(flag) => PlacementCommand::Decommission { node: NodeId(flag.id), on: flag.on },
+        Command::TransferLeader(pb::LeaderTransfer { group_id, to_node }) => {
+            PlacementCommand::TransferLeader { group: GroupId(group_id), to: NodeId(to_node) }
+        }
     })
 }
 
@@ -130,6 +136,7 @@ mod tests {
             placement(RemoveGroup { group: GROUP }, &[40, 3]),
             placement(PinGroup { group: GROUP, on: true }, &[50, 4, 8, 3, 16, 1]),
             placement(Decommission { node: NODE, on: false }, &[58, 2, 8, 4]),
+            placement(TransferLeader { group: GROUP, to: NODE }, &[66, 4, 8, 3, 16, 4]),
             (
                 Kind::Planned(Box::new(planned)),
                 21,

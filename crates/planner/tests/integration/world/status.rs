@@ -106,6 +106,7 @@ impl World {
             size_split: point(below.partition_point(|sum| 2 * sum.bytes < total.bytes)),
             tail_split: tail.and_then(|tail| point(tail - range.start)),
             hot_key,
+            ..Default::default()
         }
     }
 }

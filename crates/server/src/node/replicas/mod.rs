@@ -35,6 +35,7 @@ use tokio_util::sync::CancellationToken;
 use super::catalog::CatalogCaches;
 use super::endpoint::RpcTracker;
 use super::peers::PeerService;
+use super::planner::PlannerDriver;
 use super::reversion::Reversion;
 use super::{NodeError, catalog, millis};
 use crate::config::{Config, ReadMode};
@@ -66,6 +67,8 @@ pub struct ReplicaParts {
     pub caches: CatalogCaches,
     /// Whether the catalog has accepted this node's registration, and so its data directory.
     pub registered: tokio::sync::watch::Receiver<bool>,
+    /// Runs on the leader of the default group.
+    pub planner: Arc<PlannerDriver>,
     /// Receives evidence that the data directory has lost entries.
     pub reversion: Reversion,
     /// Clocks and timestamp sources.

@@ -106,6 +106,7 @@ impl Replicas {
             });
             let migrator = Migrator::new(cluster, self.migrator.clone());
             tasks.spawn(migrator.run(Arc::clone(&group), stop.clone()));
+            tasks.spawn(Arc::clone(&self.parts.planner).run(Arc::clone(&group), stop.clone()));
             if let Some(creation) = &self.creation {
                 tasks.spawn(catalog::create(Arc::clone(&group), creation.clone(), stop.clone()));
             }

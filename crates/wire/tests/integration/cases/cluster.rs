@@ -108,6 +108,7 @@ fn digests() -> Vec<Case> {
 
 fn nodes() -> Vec<Case> {
     let registered = RegisteredNode {
+        decommissioning: false,
         node_id: 1,
         grpc_address: "a:1".into(),
         admin_address: "a:2".into(),
@@ -133,7 +134,7 @@ fn nodes() -> Vec<Case> {
 
 fn group() -> GroupInfo {
     let replica = GroupReplica { node_id: 1, replica_id: 2, votes: true, state: State::Active.into() };
-    GroupInfo { group_id: 2, replicas: vec![replica], leader: 1 }
+    GroupInfo { group_id: 2, replicas: vec![replica], leader: 1, ..Default::default() }
 }
 
 fn replicas() -> Vec<Case> {

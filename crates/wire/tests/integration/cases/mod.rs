@@ -1,5 +1,6 @@
 //! One value for each case of `golden.txt`.
 
+mod balance;
 mod cluster;
 mod compat;
 mod distribution;
@@ -32,6 +33,7 @@ pub struct Case {
 /// Every case.
 pub fn all() -> Vec<Case> {
     let files = [
+        balance::cases(),
         kv::cases(),
         init::cases(),
         internal::cases(),

@@ -1,7 +1,9 @@
 //! The demo that `scripts/demo` runs. It loads a real data set into a three-node cluster, kills a data group's leader
 //! during the load, and verifies every record. It then moves half of that group's data to another group under traffic,
-//! kills the default group's leader during the move, and verifies everything again.
+//! kills the default group's leader during the move, and lets a fourth node join and take load. It then verifies
+//! everything again.
 
+mod growth;
 mod histogram;
 mod moving;
 mod outage;
@@ -13,8 +15,8 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
-/// Loads a data set into a three-node cluster and moves a range under traffic. Kills a leader during each step, and
-/// verifies every record.
+/// Loads a data set into a three-node cluster and moves a range under traffic. Kills a leader during each step, adds a
+/// fourth node, and verifies every record.
 #[derive(Debug, Parser)]
 struct Args {
     /// File of `key;value` lines, such as Debian's UnicodeData.txt.

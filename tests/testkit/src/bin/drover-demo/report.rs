@@ -5,6 +5,7 @@ use drover_keys::{GroupId, NodeId};
 use drover_testkit::ledger::Audit;
 use drover_testkit::workload::LoadReport;
 
+use crate::growth::Growth;
 use crate::histogram;
 use crate::moving::MoveOutcome;
 
@@ -26,7 +27,9 @@ pub struct Report {
     pub audit: Audit,
     /// The results of the move.
     pub moved: MoveOutcome,
-    /// The ledger audit after the move.
+    /// What the fourth node took over.
+    pub growth: Growth,
+    /// The ledger audit after the move and the join.
     pub audit_after_move: Audit,
     /// For each group: whether the digests of all replicas are equal, and over how many rows.
     pub digests: Vec<(GroupId, bool, u64)>,
@@ -90,7 +93,8 @@ impl Report {
         for flaw in seen.flaws.described.iter().chain(&flaws.described) {
             writeln!(f, "               {flaw}")?;
         }
-        writeln!(f, "verified       records after the move: {}", self.audit_after_move)
+        writeln!(f, "{}", self.growth)?;
+        writeln!(f, "verified       records through node {}: {}", self.growth.node, self.audit_after_move)
     }
 }
 

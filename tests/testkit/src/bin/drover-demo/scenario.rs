@@ -18,10 +18,10 @@ use drover_testkit::workload::{Load, LoadReport};
 use indicatif::{ProgressBar, ProgressStyle};
 use tokio_util::sync::CancellationToken;
 
-use crate::Args;
 use crate::moving::{self, Half};
 use crate::outage::OutageWatch;
 use crate::report::Report;
+use crate::{Args, growth};
 
 /// Keys and values of the data set.
 pub type Records = Vec<(Bytes, Bytes)>;
@@ -30,15 +30,15 @@ pub type Records = Vec<(Bytes, Bytes)>;
 pub async fn run(args: &Args) -> Result<bool> {
     let rows = read_rows(args)?;
     print_line(&format!("{} records from {}", rows.len(), args.data.display()))?;
-    let cluster = start(&rows).await?;
-    let outcome = run_steps(args, &cluster, &rows).await;
+    let mut cluster = start(&rows).await?;
+    let outcome = run_steps(args, &mut cluster, &rows).await;
     if !matches!(outcome, Ok(true)) {
         cluster.mark_failed();
     }
     outcome
 }
 
-async fn run_steps(args: &Args, cluster: &Cluster, rows: &Records) -> Result<bool> {
+async fn run_steps(args: &Args, cluster: &mut Cluster, rows: &Records) -> Result<bool> {
     let client = client(&cluster.endpoints()).connect().await?;
     let group = busiest_group(&client.routes().await?, rows);
     let victim = cluster.leader(group, TIMEOUT).await?;
@@ -59,10 +59,11 @@ async fn run_steps(args: &Args, cluster: &Cluster, rows: &Records) -> Result<boo
 
     let half = half_of(cluster, &client.routes().await?, group, rows)?;
     let moved = moving::move_half(cluster, &client, &half, args.page_megabytes).await?;
+    let growth = growth::add_node(cluster, &client, rows).await?;
     for group in cluster.groups() {
         cluster.wait_caught_up(group, TIMEOUT).await?;
     }
-    let reader = other_node(cluster, moved.killed);
+    let reader = growth.node;
     let mut found = read_back(cluster, reader, rows.len()).await?;
     found.retain(|key, _| !key.starts_with(&half.pages));
     let report = Report {
@@ -74,6 +75,7 @@ async fn run_steps(args: &Args, cluster: &Cluster, rows: &Records) -> Result<boo
         read,
         audit,
         moved,
+        growth,
         audit_after_move: ledger.audit(&found),
         digests: compare(cluster, reader).await?,
     };
@@ -111,7 +113,8 @@ async fn start(rows: &Records) -> Result<Cluster> {
     let mut keys: Vec<&Bytes> = rows.iter().map(|(key, _)| key).collect();
     keys.sort_unstable();
     let cuts = [1, 2].map(|n| keys[keys.len() * n / 3].to_vec());
-    let cluster = Cluster::builder().nodes(3).data_groups(3).split(Split::At(cuts.into())).start().await?;
+    let builder = Cluster::builder().set("statistics.window_ms", 1_000);
+    let cluster = builder.nodes(3).data_groups(3).split(Split::At(cuts.into())).start().await?;
     bar.finish_with_message("cluster ready: 3 nodes, 3 data groups");
     Ok(cluster)
 }

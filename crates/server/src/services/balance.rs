@@ -1,0 +1,296 @@
+//! `drover.v1.Balance`. Calls that need the planner's observations run on the leader of the default group.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use drover_catalog::{
+    Catalog, CatalogCommand, CatalogCommandKind, CatalogRefusal, CatalogReply, CatalogRow, PLACEMENT_SINCE,
+    PlacementCommand, Policy, PolicySetting, RequestId, Version,
+};
+use drover_keys::{GroupId, NodeId, RouteId};
+use drover_kv::{Error, Reason};
+use drover_planner::{Subject, check_decommission, check_retire, explain, place_group, plan};
+use drover_wire::proto::v1::balance_client::BalanceClient;
+use drover_wire::proto::v1::balance_server::Balance;
+use drover_wire::proto::v1::{self, explain_request};
+use drover_wire::{CatalogPart, WireError, catalog_refusal_to_error, error_to_status};
+use tonic::metadata::MetadataValue;
+use tonic::transport::Channel;
+use tonic::{Request, Response, Status};
+
+use super::distribution::{actor, deadline, request_id, unexpected_reply};
+use super::{Nodes, policy_text};
+use crate::node::planner::{Inputs, PlannerDriver};
+
+/// Marks a forwarded request, which is not forwarded again.
+const FORWARDED: &str = "drover-forwarded";
+/// Delay before looking for the leader again.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+
+type Reply<T> = Result<Response<T>, Status>;
+type Leader = BalanceClient<Channel>;
+
+/// `drover.v1.Balance`.
+pub(crate) struct BalanceService {
+    pub(crate) nodes: Arc<Nodes>,
+    pub(crate) planner: Arc<PlannerDriver>,
+}
+
+impl BalanceService {
+    /// Runs `local` if this node leads the default group, and otherwise sends the request there with `remote`.
+    async fn on_leader<Q: Clone, R, L: Future<Output = Result<R, Error>>, F: Future<Output = Reply<R>>>(
+        &self,
+        request: Request<Q>,
+        timeout_ms: u32,
+        local: impl Fn(Q, Instant) -> L,
+        remote: impl Fn(Leader, Request<Q>) -> F,
+    ) -> Result<R, Error> {
+        let (view, deadline) = (self.nodes.view(), deadline(timeout_ms));
+        if request.metadata().contains_key(FORWARDED) {
+            return local(request.into_inner(), deadline).await;
+        }
+        let message = request.into_inner();
+        let forward = |channel, mut request: Request<Q>| {
+            request.metadata_mut().insert(FORWARDED, MetadataValue::from_static("1"));
+            remote(Leader::new(channel), request)
+        };
+        loop {
+            // This read waits out an election and finds the leader.
+            self.read_policy(deadline).await?;
+            let result = match view.front.coordinator().dispatcher().believed_leader(GroupId::DEFAULT) {
+                Some(leader) if leader != view.node => {
+                    self.nodes.call(leader, message.clone(), deadline, &forward).await
+                }
+                Some(_) | None => local(message.clone(), deadline).await,
+            };
+            if !matches!(&result, Err(error) if error.reason == Reason::NotLeader && !error.is_unknown()) {
+                return result;
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+
+    async fn read_policy(&self, deadline: Instant) -> Result<(Policy, Option<Version>), Error> {
+        let (mut policy, mut cluster_version) = (Policy::default(), None);
+        for row in self.nodes.view().front.coordinator().read_catalog(CatalogPart::Meta, u32::MAX, deadline).await? {
+            match row {
+                CatalogRow::Meta(meta) => cluster_version = meta.cluster_version,
+                CatalogRow::Policy(row) => policy = row,
+                _ => {}
+            }
+        }
+        Ok((policy, cluster_version))
+    }
+
+    async fn policy(&self, request: v1::GetPolicyRequest) -> Result<v1::BalancePolicy, Error> {
+        let (policy, cluster_version) = self.read_policy(deadline(request.timeout_ms)).await?;
+        let setting = |&setting: &PolicySetting| v1::BalanceSetting {
+            name: setting.name().to_owned(),
+            value: policy_text::format(setting, policy.get(setting)),
+            number: policy.get(setting),
+            description: setting.about().to_owned(),
+        };
+        Ok(v1::BalancePolicy {
+            mode: policy.mode().to_string(),
+            paused: policy.is_paused(),
+            settings: PolicySetting::ALL.iter().map(setting).collect(),
+            available: cluster_version >= Some(PLACEMENT_SINCE),
+        })
+    }
+
+    async fn set(&self, request: v1::SetPolicyRequest) -> Result<v1::BalanceChange, Error> {
+        let (setting, value) = policy_text::parse(&request.name, &request.value)?;
+        let (id, command) = (request_id(&request.request_id)?, PlacementCommand::SetPolicy { setting, value });
+        changed(self.propose(id, request.actor, command, deadline(request.timeout_ms)).await?)
+    }
+
+    async fn pin(&self, request: v1::ChangeGroupRequest) -> Result<v1::BalanceChange, Error> {
+        let id = request_id(&request.request_id)?;
+        let command = PlacementCommand::PinGroup { group: GroupId(request.group_id), on: !request.undo };
+        changed(self.propose(id, request.actor, command, deadline(request.timeout_ms)).await?)
+    }
+
+    async fn dry_run(&self, request: v1::GetPlanRequest, deadline: Instant) -> Result<v1::BalancePlan, Error> {
+        let mode = (!request.mode.is_empty()).then(|| policy_text::parse("mode", &request.mode)).transpose()?;
+        let Inputs { catalog, observations, now, .. } = &*self.planner.fresh_inputs(deadline).await?;
+        let mut policy = catalog.policy().clone();
+        policy.values.extend(mode);
+        let plan = plan(catalog, &policy, observations, *now);
+        let actions = plan.actions.into_iter().map(|action| v1::PlannedAction {
+            rule: action.rule.name().to_owned(),
+            kind: action.step.name().to_owned(),
+            action: action.step.to_string(),
+            reason: action.reason,
+        });
+        let blocked = plan.blocked.into_iter().map(|blocked| v1::BlockedAction {
+            rule: blocked.rule.name().to_owned(),
+            subject: blocked.subject.to_string(),
+            reason: blocked.reason,
+        });
+        let (mode, paused) = (policy.mode().to_string(), policy.is_paused());
+        Ok(v1::BalancePlan { mode, paused, actions: actions.collect(), blocked: blocked.collect() })
+    }
+
+    async fn why(&self, request: v1::ExplainRequest, deadline: Instant) -> Result<v1::Explanation, Error> {
+        let (subject, unknown) = match request.subject.ok_or(WireError::Missing("subject"))? {
+            explain_request::Subject::NodeId(id) => {
+                (Subject::Node(NodeId(id)), CatalogRefusal::UnknownNode { node: NodeId(id) })
+            }
+            explain_request::Subject::GroupId(id) => {
+                (Subject::Group(GroupId(id)), CatalogRefusal::UnknownGroup { group: GroupId(id) })
+            }
+            explain_request::Subject::RouteId(id) => {
+                (Subject::Route(RouteId(id)), CatalogRefusal::UnknownRoute { route: RouteId(id) })
+            }
+        };
+        let Inputs { catalog, observations, now, .. } = &*self.planner.fresh_inputs(deadline).await?;
+        let lines = explain(catalog, catalog.policy(), observations, *now, subject);
+        Ok(v1::Explanation { lines: lines.ok_or_else(|| catalog_refusal_to_error(&unknown))? })
+    }
+
+    async fn create(
+        &self,
+        request: v1::CreateGroupRequest,
+        deadline: Instant,
+    ) -> Result<v1::CreateGroupResponse, Error> {
+        let id = request_id(&request.request_id)?;
+        let named: BTreeSet<NodeId> = request.node_ids.iter().copied().map(NodeId).collect();
+        if named.len() < request.node_ids.len() {
+            let message = "a node is named twice, but holds at most one replica of a group; nothing was changed";
+            return Err(Error::definite(Reason::InvalidArgument, message));
+        }
+        let create = |(founder, nodes)| PlacementCommand::CreateGroup { founder, nodes, pinned: !named.is_empty() };
+        let mut command = create((named.first().copied().unwrap_or(NodeId(0)), named.clone()));
+        let Inputs { catalog, observations, now, .. } = &*self.planner.fresh_inputs(deadline).await?;
+        if !catalog.has_applied(id) {
+            if !named.is_empty() {
+                check(catalog, id, &command)?;
+            }
+            command = create(place_group(catalog, observations, *now, &named).map_err(refusal)?);
+        }
+        match self.propose(id, request.actor, command, deadline).await? {
+            CatalogReply::Group(group) => Ok(v1::CreateGroupResponse { group_id: group.id.0 }),
+            other => Err(unexpected_reply(&other)),
+        }
+    }
+
+    async fn retire(&self, request: v1::ChangeGroupRequest, deadline: Instant) -> Result<v1::BalanceChange, Error> {
+        let (id, group) = (request_id(&request.request_id)?, GroupId(request.group_id));
+        let command = PlacementCommand::RetireGroup { group, on: !request.undo };
+        let Inputs { catalog, observations, now, .. } = &*self.planner.fresh_inputs(deadline).await?;
+        if check(catalog, id, &command)? && !request.undo {
+            check_retire(catalog, observations, *now, group).map_err(refusal)?;
+        }
+        changed(self.propose(id, request.actor, command, deadline).await?)
+    }
+
+    async fn decommission(
+        &self,
+        request: v1::DecommissionNodeRequest,
+        deadline: Instant,
+    ) -> Result<v1::BalanceChange, Error> {
+        let (id, node) = (request_id(&request.request_id)?, NodeId(request.node_id));
+        let command = PlacementCommand::Decommission { node, on: !request.undo };
+        // The inputs stay locked until the command has applied, so two requests cannot count on each other's node.
+        let Inputs { catalog, observations, now, .. } = &*self.planner.fresh_inputs(deadline).await?;
+        if check(catalog, id, &command)? && !request.undo {
+            check_decommission(catalog, observations, *now, node).map_err(refusal)?;
+        }
+        changed(self.propose(id, request.actor, command, deadline).await?)
+    }
+
+    async fn propose(
+        &self,
+        id: RequestId,
+        named: String,
+        command: PlacementCommand,
+        deadline: Instant,
+    ) -> Result<CatalogReply, Error> {
+        // A leader that runs release 0.2 must not be sent the command.
+        let (_, have) = self.read_policy(deadline).await?;
+        if have < Some(PLACEMENT_SINCE) {
+            return Err(catalog_refusal_to_error(&CatalogRefusal::ClusterVersionTooLow {
+                required: PLACEMENT_SINCE,
+                have,
+            }));
+        }
+        self.nodes.view().front.change_catalog(id, actor(named), CatalogCommandKind::Placement(command), deadline).await
+    }
+}
+
+/// Returns the catalog's refusal of `command`, or else whether it is a new change that the planner should check too.
+fn check(catalog: &Catalog, request_id: RequestId, command: &PlacementCommand) -> Result<bool, Error> {
+    if catalog.has_applied(request_id) {
+        return Ok(false);
+    }
+    let kind = CatalogCommandKind::Placement(command.clone());
+    let command = CatalogCommand { request_id, actor: actor(String::new()), now: catalog.clock(), kind };
+    let (reply, _) = catalog.dry_run(&command).map_err(|refusal| catalog_refusal_to_error(&refusal))?;
+    Ok(reply != CatalogReply::Done { changed: false })
+}
+
+fn refusal(why: String) -> Error {
+    Error::definite(Reason::FailedPrecondition, why + "; nothing was changed")
+}
+
+fn changed(reply: CatalogReply) -> Result<v1::BalanceChange, Error> {
+    match reply {
+        CatalogReply::Done { changed } => Ok(v1::BalanceChange { changed }),
+        other => Err(unexpected_reply(&other)),
+    }
+}
+
+fn respond<T>(result: Result<T, Error>) -> Reply<T> {
+    result.map(Response::new).map_err(|error| error_to_status(&error))
+}
+
+#[tonic::async_trait]
+impl Balance for BalanceService {
+    async fn get_policy(&self, request: Request<v1::GetPolicyRequest>) -> Reply<v1::BalancePolicy> {
+        respond(self.policy(request.into_inner()).await)
+    }
+
+    async fn set_policy(&self, request: Request<v1::SetPolicyRequest>) -> Reply<v1::BalanceChange> {
+        respond(self.set(request.into_inner()).await)
+    }
+
+    async fn get_plan(&self, request: Request<v1::GetPlanRequest>) -> Reply<v1::BalancePlan> {
+        let timeout_ms = request.get_ref().timeout_ms;
+        let local = |request, deadline| self.dry_run(request, deadline);
+        let remote = |mut leader: Leader, request| async move { leader.get_plan(request).await };
+        respond(self.on_leader(request, timeout_ms, local, remote).await.map_err(Error::for_read))
+    }
+
+    async fn explain(&self, request: Request<v1::ExplainRequest>) -> Reply<v1::Explanation> {
+        let timeout_ms = request.get_ref().timeout_ms;
+        let local = |request, deadline| self.why(request, deadline);
+        let remote = |mut leader: Leader, request| async move { leader.explain(request).await };
+        respond(self.on_leader(request, timeout_ms, local, remote).await.map_err(Error::for_read))
+    }
+
+    async fn create_group(&self, request: Request<v1::CreateGroupRequest>) -> Reply<v1::CreateGroupResponse> {
+        let timeout_ms = request.get_ref().timeout_ms;
+        let local = |request, deadline| self.create(request, deadline);
+        let remote = |mut leader: Leader, request| async move { leader.create_group(request).await };
+        respond(self.on_leader(request, timeout_ms, local, remote).await)
+    }
+
+    async fn remove_group(&self, request: Request<v1::ChangeGroupRequest>) -> Reply<v1::BalanceChange> {
+        let timeout_ms = request.get_ref().timeout_ms;
+        let local = |request, deadline| self.retire(request, deadline);
+        let remote = |mut leader: Leader, request| async move { leader.remove_group(request).await };
+        respond(self.on_leader(request, timeout_ms, local, remote).await)
+    }
+
+    async fn pin_group(&self, request: Request<v1::ChangeGroupRequest>) -> Reply<v1::BalanceChange> {
+        respond(self.pin(request.into_inner()).await)
+    }
+
+    async fn decommission_node(&self, request: Request<v1::DecommissionNodeRequest>) -> Reply<v1::BalanceChange> {
+        let timeout_ms = request.get_ref().timeout_ms;
+        let local = |request, deadline| self.decommission(request, deadline);
+        let remote = |mut leader: Leader, request| async move { leader.decommission_node(request).await };
+        respond(self.on_leader(request, timeout_ms, local, remote).await)
+    }
+}

@@ -1,0 +1,133 @@
+//! What the planner does, and leaves alone, over real processes.
+
+use std::time::Duration;
+
+use drover_client::{Client, GroupInfo, NodeId, Role};
+use drover_testkit::Cluster;
+use drover_testkit::cluster::TIMEOUT;
+use drover_testkit::traffic::value;
+use drover_testkit::wait::wait_until;
+
+use super::{QUICK, nodes_of, planner_actions, set_policy, settled};
+use crate::cli::Cli;
+use crate::registered::all_live;
+
+async fn wait_leaders(client: &Client, wanted: [usize; 3], timeout: Duration) {
+    wait_until("even leader counts", timeout, async || {
+        let nodes = client.status().await.unwrap().nodes;
+        let counts: Vec<usize> =
+            nodes.iter().map(|node| node.replicas.iter().filter(|one| one.role() == Role::Leader).count()).collect();
+        if counts == wanted { Ok(()) } else { Err(format!("{counts:?}")) }
+    })
+    .await
+    .unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_planner_only_shows_its_plan_while_it_is_off_or_paused() {
+    let mut cluster = Cluster::builder().nodes(1).data_groups(1).start().await.unwrap();
+    cluster.join().await.unwrap();
+    let (client, cli) = (cluster.client().await.unwrap(), Cli::of(&cluster));
+    set_policy(&client, QUICK).await;
+    let shows = async |line: &str, words: &str| {
+        let found = async || Some(cli.text(line).await).filter(|text| !text.contains(words)).map_or(Ok(()), Err);
+        wait_until(words, TIMEOUT, found).await.unwrap();
+    };
+    shows("status", "repair and balancing are off").await;
+    shows("balance plan --mode full", "node 2").await;
+    shows("balance plan", "nothing to start in mode off").await;
+    for line in ["balance pause", "balance set mode full", "group pin 2"] {
+        cli.text(line).await;
+    }
+    shows("balance plan", "node 2").await;
+    shows("balance why group 2", "pinned").await;
+    assert_eq!(cli.json("balance show").await["paused"], true);
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(planner_actions(&client).await, [""; 0]);
+
+    cli.text("balance resume").await;
+    let groups = settled(&client, "group 1 to grow", |groups| nodes_of(&groups[0]) == [1, 2]).await;
+    assert_eq!(nodes_of(&groups[1]), [1]);
+    shows("status", "group 1 has two voters, which tolerate no failure").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn default_timers_even_out_the_leaders_within_three_minutes_of_a_rolling_restart() {
+    let cluster = Cluster::builder().data_groups(11).start().await.unwrap();
+    let client = cluster.client().await.unwrap();
+    all_live(&client, 3).await;
+    set_policy(&client, &[("mode", "full")]).await;
+    for node in cluster.node_ids() {
+        crate::upgrade::replace(&cluster, node, &None).await;
+    }
+    wait_leaders(&client, [4; 3], Duration::from_secs(180)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn an_hour_with_all_nodes_stopped_causes_no_repair() {
+    let mut cluster = Cluster::builder().data_groups(1).start().await.unwrap();
+    cluster.join().await.unwrap();
+    let client = cluster.client().await.unwrap();
+    all_live(&client, 4).await;
+    set_policy(&client, QUICK).await;
+    set_policy(&client, &[("mode", "repair")]).await;
+    cluster.kill_all().unwrap();
+    for node in [1, 2, 4].map(|id| cluster.node(NodeId(id))) {
+        node.shift_clock(3_600_000);
+        node.start().unwrap();
+    }
+    cluster.wait_ready(TIMEOUT).await.unwrap();
+    all_live(&client, 3).await;
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    assert_eq!(planner_actions(&client).await, [""; 0]);
+    // Only the timer held the repair back.
+    set_policy(&client, &[("dead_after", "5s")]).await;
+    settled(&client, "the repair", |groups| groups.iter().all(|group| nodes_of(group) == [1, 2, 4])).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn replicas_spread_over_zones() {
+    let mut cluster = Cluster::builder().start_alone(Some("a")).await.unwrap();
+    let client = cluster.client().await.unwrap();
+    set_policy(&client, QUICK).await;
+    for zone in ["a", "a", "b", "c"] {
+        cluster.add_node(Some(zone)).await.unwrap();
+    }
+    let spread = |groups: &[GroupInfo]| groups.iter().all(|group| matches!(nodes_of(group)[..], [_, 4, 5]));
+    settled(&client, "one replica in each zone", spread).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_large_group_splits_and_merges_again_once_it_is_small() {
+    let cluster = Cluster::builder().set("statistics.window_ms", 300).start_alone(None).await.unwrap();
+    let client = cluster.client().await.unwrap();
+    for n in 0..600 {
+        client.put(format!("k{:03}", n * 77 % 600), value(10_000)).await.unwrap();
+    }
+    let rows = cluster.all_rows(NodeId(1)).await.unwrap();
+    set_policy(&client, QUICK).await;
+    set_policy(&client, &[("group_bytes", "2MiB"), ("merge_after", "2s")]).await;
+    wait_until("three routes", 2 * TIMEOUT, async || {
+        let routes = client.routes().await.unwrap().routes;
+        if routes.len() >= 3 { Ok(()) } else { Err(format!("{:?}", client.balance_plan(None).await)) }
+    })
+    .await
+    .unwrap();
+    assert!(cluster.all_rows(NodeId(1)).await.unwrap() == rows);
+
+    set_policy(&client, &[("group_bytes", "1GiB")]).await;
+    wait_until("one route", 3 * TIMEOUT, async || {
+        let routes = client.routes().await.unwrap().routes;
+        if routes.len() == 1 { Ok(()) } else { Err(format!("{routes:?} {:?}", client.balance_plan(None).await)) }
+    })
+    .await
+    .unwrap();
+    let owner = client.routes().await.unwrap().routes[0].group_id;
+    let no_empty_group = |groups: &[GroupInfo]| groups.iter().all(|group| [1, 2, owner].contains(&group.group_id));
+    settled(&client, "the planner to remove its empty groups", no_empty_group).await;
+    assert!(cluster.all_rows(NodeId(1)).await.unwrap() == rows);
+}
