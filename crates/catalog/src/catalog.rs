@@ -197,7 +197,7 @@ impl Contents {
 
     /// The job that holds a range overlapping `interval`, if any.
     pub(crate) fn overlapping_job(&self, interval: &Interval) -> Option<&SplitJob> {
-        self.jobs.values().map(Arc::as_ref).find(|job| job.holds_range() && job.interval.overlaps(interval))
+        self.jobs.values().map(Arc::as_ref).find(|job| job.holds(&self.routes, interval))
     }
 
     /// The recorded reply to this request, if any.

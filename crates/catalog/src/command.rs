@@ -124,6 +124,26 @@ pub enum CatalogCommandKind {
     ReadCompat,
     /// Starts a job that moves a range to another group.
     StartJob(StartJob),
+    /// Starts a job that moves a whole route into the shard of an adjacent route in another group.
+    StartMerge {
+        /// The route map version that the caller last read.
+        expected_version: CatalogVersion,
+        /// The route that moves.
+        route: RouteId,
+        /// The route that stays. The job holds it too.
+        neighbour: RouteId,
+        /// The pause and rate limits.
+        options: JobOptions,
+    },
+    /// Merges adjacent routes of one shard. Their group must have joined them, or the merged route cannot move.
+    MergeRoutes {
+        /// The route map version that the caller read *before* the join.
+        expected_version: CatalogVersion,
+        /// The route that grows.
+        left: RouteId,
+        /// The route that disappears.
+        right: RouteId,
+    },
     /// Applies an event to a job.
     JobEvent {
         /// The job id.
@@ -261,6 +281,8 @@ impl CatalogCommandKind {
             | CatalogCommandKind::Unfreeze
             | CatalogCommandKind::ReadCompat
             | CatalogCommandKind::Placement(_)
+            | CatalogCommandKind::StartMerge { .. }
+            | CatalogCommandKind::MergeRoutes { .. }
             | CatalogCommandKind::StartJob(_) => Ok(()),
             CatalogCommandKind::JobEvent { event: JobEvent::Fail { why }, .. }
                 if why.len() > MAX_FAILURE_REASON_BYTES =>
@@ -288,6 +310,7 @@ impl CatalogCommandKind {
             | CatalogCommandKind::AddReplica { .. }
             | CatalogCommandKind::RemoveReplicas { .. }
             | CatalogCommandKind::StartJob(_)
+            | CatalogCommandKind::StartMerge { .. }
             | CatalogCommandKind::Found { .. }
             | CatalogCommandKind::Placement(_)
             | CatalogCommandKind::Planned(_)
@@ -297,6 +320,7 @@ impl CatalogCommandKind {
             | CatalogCommandKind::RemoveNode { .. }
             | CatalogCommandKind::Freeze
             | CatalogCommandKind::Unfreeze
+            | CatalogCommandKind::MergeRoutes { .. }
             | CatalogCommandKind::ReadCompat => false,
         }
     }
@@ -313,7 +337,7 @@ impl CatalogCommandKind {
     pub fn required_capability(&self) -> Option<&'static str> {
         match self {
             CatalogCommandKind::AddReplica { .. } | CatalogCommandKind::RemoveReplicas { .. } => Some(CHANGES_REPLICAS),
-            CatalogCommandKind::StartJob(_) => Some(MOVES_RANGES),
+            CatalogCommandKind::StartJob(_) | CatalogCommandKind::StartMerge { .. } => Some(MOVES_RANGES),
             CatalogCommandKind::Found { .. } | CatalogCommandKind::Placement(_) | CatalogCommandKind::Planned(_) => {
                 None
             }
@@ -329,6 +353,7 @@ impl CatalogCommandKind {
             | CatalogCommandKind::RemoveNode { .. }
             | CatalogCommandKind::Freeze
             | CatalogCommandKind::Unfreeze
+            | CatalogCommandKind::MergeRoutes { .. }
             | CatalogCommandKind::ReadCompat => None,
         }
     }
@@ -351,6 +376,7 @@ impl CatalogCommandKind {
             | CatalogCommandKind::Unfreeze
             | CatalogCommandKind::ReadCompat => None,
             CatalogCommandKind::StartJob(_) => Some(MOVES_SINCE),
+            CatalogCommandKind::StartMerge { .. } | CatalogCommandKind::MergeRoutes { .. } => Some(PLACEMENT_SINCE),
             CatalogCommandKind::Found { .. } | CatalogCommandKind::Placement(_) | CatalogCommandKind::Planned(_) => {
                 Some(PLACEMENT_SINCE)
             }

@@ -96,6 +96,14 @@ impl Canonical {
                 // Exclude the options. The gateway node fills in defaults, and a retry may reach a node with different
                 // ones.
             }
+            Kind::StartMerge { expected_version, route, neighbour, options: _ } => {
+                self.tag(30);
+                self.numbers([expected_version.0, route.0, neighbour.0]);
+            }
+            Kind::MergeRoutes { expected_version, left, right } => {
+                self.tag(31);
+                self.numbers([expected_version.0, left.0, right.0]);
+            }
             Kind::JobEvent { job, epoch, event } => {
                 self.tag(15);
                 self.numbers([job.0, epoch.is_some().into(), epoch.map_or(0, |epoch| epoch.0)]);
@@ -343,6 +351,11 @@ mod tests {
         let event = |epoch, event| Kind::JobEvent { job: JobId(1), epoch, event };
         let mut kinds =
             vec![Kind::StartJob(start(2, "b")), Kind::StartJob(start(3, "b")), Kind::StartJob(start(2, "c"))];
+        for (left, right) in [(RouteId(1), RouteId(2)), (RouteId(2), RouteId(1))] {
+            let (expected_version, options) = (CatalogVersion(1), JobOptions::default());
+            kinds.push(Kind::StartMerge { expected_version, route: left, neighbour: right, options });
+            kinds.push(Kind::MergeRoutes { expected_version, left, right });
+        }
         kinds.push(event(Some(JobEpoch(0)), JobEvent::Begin));
         kinds.extend(events.into_iter().map(|one| event(None, one)));
         kinds

@@ -47,7 +47,9 @@ pub enum CatalogRefusal {
     KeyAtBoundary { holder: RouteId, key: String },
 
     /// A job is moving part or all of the route.
-    #[error("job {job} is moving keys of route {route}; nothing was changed; retry after the job ends")]
+    #[error(
+        "job {job} is moving keys of route {route}, or merging into it; nothing was changed; retry after the job ends"
+    )]
     RouteInMove { route: RouteId, job: JobId },
     /// The interval to move is not within the route.
     #[error(
@@ -55,11 +57,21 @@ pub enum CatalogRefusal {
          list`"
     )]
     IntervalOutside { route: RouteId, keys: String, wanted: String },
+    /// The routes of a merge are not adjacent in the given order.
+    #[error(
+        "route {right} does not start where route {left} ends; nothing was changed; name adjacent routes in key order"
+    )]
+    NotAdjacent { left: RouteId, right: RouteId },
+    /// The routes of a merge do not share a shard yet.
+    #[error("routes {left} and {right} are in different shards; nothing was changed; use `drover route merge`")]
+    DifferentShards { left: RouteId, right: RouteId },
     /// The target group already serves the range.
     #[error("group {group} already serves the range; nothing was changed")]
     SameGroup { group: GroupId },
     /// Another job is moving an overlapping range.
-    #[error("job {job} is moving keys of {interval}; nothing was changed; retry after the job ends")]
+    #[error(
+        "job {job} is moving keys of {interval}, or merging into them; nothing was changed; retry after the job ends"
+    )]
     RangeInMove { interval: String, job: JobId },
     /// The limit on live jobs is reached.
     #[error("{live} jobs are running, which is the limit; nothing was changed; retry after one ends")]

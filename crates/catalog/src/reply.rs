@@ -16,6 +16,13 @@ pub enum CatalogReply {
     },
     /// A route was split.
     Split(Box<Split>),
+    /// Two routes were merged.
+    Merged {
+        /// The new route map version.
+        version: CatalogVersion,
+        /// The route that holds the keys of both.
+        route: Box<Route>,
+    },
     /// A node is registered.
     Registered {
         /// The node id.

@@ -105,7 +105,7 @@ impl MoveCrash {
 
 fn move_entry_of(step: &MoveStep) -> MoveEntry {
     match step {
-        MoveStep::PrepareImport { .. } => MoveEntry::PrepareImport,
+        MoveStep::PrepareImport { .. } | MoveStep::PrepareMerge { .. } => MoveEntry::PrepareImport,
         MoveStep::ArmMigration { .. } => MoveEntry::Arm,
         MoveStep::ImportChunk(Chunk { close: Some(_), .. }) => MoveEntry::LastChunk,
         MoveStep::ImportChunk(Chunk { rows: ChunkRows::Copied { kind: RowKind::Version, from, .. }, .. })

@@ -52,6 +52,7 @@ pub mod fuzzing;
 pub mod gate;
 mod group_dir;
 mod handle;
+mod join;
 mod machine;
 pub mod moving;
 mod ownership;
@@ -78,6 +79,7 @@ pub use error::{ApplyError, ReadError};
 pub use fingerprint::txn_fingerprint;
 pub use group_dir::StoreHome;
 pub use handle::{ExpectedContents, FsmHandle, gc_rules};
+pub use join::{JoinRefusal, join_intervals};
 pub use machine::{FlushReporter, FsmStateMachine};
 pub use ownership::OwnershipChange;
 pub use read::{

@@ -16,7 +16,7 @@ use tracing::Level;
 use crate::apply::{Body, DecodedEntry};
 use crate::codec::command::{Command, Grant, MoveCommand, TimedWrite};
 use crate::moving::MoveStep;
-use crate::state::GroupState;
+use crate::state::{GroupState, OwnedInterval};
 
 /// The log target that enables the per-key lines.
 const WRITES: &str = "drover_fsm::writes";
@@ -63,6 +63,12 @@ impl OwnershipChange {
             floor: Timestamp::ZERO,
             sum: RowChecksum::default(),
         }
+    }
+
+    /// Describes the interval that a join produced.
+    pub(crate) fn joined(index: u64, joined: OwnedInterval) -> Self {
+        let OwnedInterval { interval, route, shard, acquired_version, .. } = joined;
+        Self { step: "join-intervals", ..Self::granted(index, &Grant { interval, route, shard, acquired_version }) }
     }
 
     /// Describes a move step that changed the state.

@@ -26,6 +26,14 @@ pub struct OwnedInterval {
     pub txn_horizon: Timestamp,
 }
 
+impl OwnedInterval {
+    /// Whether `right` is adjacent, and equal except for its bounds and safe point, like the pieces that a move cuts.
+    pub fn continues_in(&self, right: &OwnedInterval) -> bool {
+        OwnedInterval { interval: self.interval.clone(), safe_point: self.safe_point, ..right.clone() } == *self
+            && self.interval.end().as_key() == Some(right.interval.start())
+    }
+}
+
 /// The upper bound on the timestamps that the oracle may issue.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct OracleCeiling {
@@ -150,11 +158,7 @@ impl GroupState {
 
     /// Whether two owned intervals are adjacent, unpinned, and equal except for their bounds and safe points.
     fn can_coalesce(&self, left: &OwnedInterval, right: &OwnedInterval) -> bool {
-        let (interval, safe_point) = (left.interval.clone(), left.safe_point);
-        OwnedInterval { interval, safe_point, ..right.clone() } == *left
-            && left.interval.end().as_key() == Some(right.interval.start())
-            && !self.moves.is_pinned(&left.interval)
-            && !self.moves.is_pinned(&right.interval)
+        left.continues_in(right) && !self.moves.is_pinned(&left.interval) && !self.moves.is_pinned(&right.interval)
     }
 
     /// Returns the safe point at which the intervals split by an abandoned move can coalesce, or `None` if there are no

@@ -554,6 +554,37 @@ guards! {
         "drover-raftgroup::integration" "slow_writers::only_writes_to_the_range_are_throttled_and_none_is_refused",
         "drover-migrator::integration" "moves::h34_an_outrun_copy_throttles_the_writers_and_catches_up";
 
+    // Merges.
+
+    /// H53: dropping a copy would also delete the rows of the neighbour that shares its shard.
+    DropByInterval:
+        "drover-fsm::integration" "moving::merge::h53_dropping_a_copy_in_any_phase_keeps_the_neighbours_rows";
+    /// H53: a joined interval would look for the rows of one side in the shard of the other.
+    JoinOneShard:
+        "drover-fsm" "join::tests::gaps_other_shards_and_pins_refuse_a_join";
+    /// H53: a merged route would send the keys of one side to a group or shard that does not hold them.
+    MergeOneShard:
+        "drover-catalog" "apply::tests::merge::invalid_merges_are_refused";
+    /// H54: a joined interval would accept stale maps and timestamps that one of its sides refused.
+    JoinTakesMaximum:
+        "drover-fsm" "join::tests::a_join_takes_each_bound_from_the_higher_side_and_is_idempotent",
+        "drover-fsm::integration" "moving::merge::h54_a_write_delayed_past_a_move_and_a_merge_is_refused";
+    /// H55: a join would raise a safe point above the snapshot of a transaction that holds a lock.
+    JoinBehindLocks:
+        "drover-fsm::integration" "moving::merge::h55_a_join_waits_for_an_old_lock_on_either_side";
+    /// H55: a join would change the bounds and the safe point of a range that is being copied.
+    JoinUnpinned:
+        "drover-fsm" "join::tests::gaps_other_shards_and_pins_refuse_a_join";
+    /// H56: the pieces left by an abandoned move would never coalesce, so their route could not move again.
+    JoinAllPieces:
+        "drover-fsm" "join::tests::h56_a_join_includes_every_piece_of_a_cut_interval";
+    /// H56: the neighbour could leave while a job moves a route into its shard.
+    NeighbourHeld:
+        "drover-catalog" "apply::tests::merge::a_merging_job_holds_its_neighbour_until_it_ends_or_starts_over";
+    /// H27: a replica that applies a range's release and its return in one batch would read the released rows.
+    BatchSeesDeletes:
+        "drover-fsm::integration" "moving::merge::h27_a_release_and_a_merge_back_replay_in_one_batch";
+
     // Structural guards. Disabling one introduces the bug that a type, a format or an order of steps normally rules
     // out.
 

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use rocksdb::WriteBatch;
 
 use crate::bounds::PhysicalRange;
-use crate::cursor::{MergedCursor, OverlayCursor};
+use crate::cursor::{MaskedCursor, MergedCursor, OverlayCursor};
 use crate::engine::{self, Family, handle};
 use crate::error::StoreError;
 use crate::lock::{LockVisit, visit_lock};
@@ -43,6 +43,8 @@ pub struct Batch<'a> {
     tracker: Overlay,
     /// Ranges to delete at commit, before the batch's other writes.
     deleted_ranges: Vec<(Family, PhysicalRange)>,
+    /// The deleted ranges of versions, locks and records. Reads ignore the committed rows in them.
+    hidden: Vec<PhysicalRange>,
     tracking: Vec<Tracking>,
     /// Upper bound on the timestamps of all committed versions.
     max_commit_ts: Timestamp,
@@ -76,6 +78,7 @@ impl<'a> Batch<'a> {
             meta: Overlay::new(),
             tracker: Overlay::new(),
             deleted_ranges: Vec::new(),
+            hidden: Vec::new(),
             tracking: Vec::new(),
             max_commit_ts: Timestamp::MAX,
             absent_record: Mutex::default(),
@@ -103,7 +106,7 @@ impl<'a> Batch<'a> {
     ) -> Result<Option<(Timestamp, Stored)>, StoreError> {
         let prefix = key_prefix(shard, key);
         let own = self.own_version(&prefix, at)?;
-        if own.as_ref().is_some_and(|(commit_ts, _)| *commit_ts == at) {
+        if own.as_ref().is_some_and(|(commit_ts, _)| *commit_ts == at) || self.is_hidden(&prefix) {
             return Ok(own);
         }
         let base = self.base.version(&prefix, at)?;
@@ -111,6 +114,10 @@ impl<'a> Batch<'a> {
             (Some(own), Some(base)) => Some(if own.0 >= base.0 { own } else { base }),
             (own, base) => own.or(base),
         })
+    }
+
+    fn is_hidden(&self, key: &[u8]) -> bool {
+        self.hidden.iter().any(|range| range.contains(key))
     }
 
     fn own_version(&self, prefix: &[u8], at: Timestamp) -> Result<Option<(Timestamp, Stored)>, StoreError> {
@@ -134,7 +141,7 @@ impl<'a> Batch<'a> {
         visit: &mut Visit<'_>,
     ) -> Result<(), StoreError> {
         let range = PhysicalRange::new(shard, interval);
-        let under = self.base.rows(Family::Data, &range, Caching::Fill);
+        let under = MaskedCursor { rows: self.base.rows(Family::Data, &range, Caching::Fill), hidden: &self.hidden };
         let mut rows = MergedCursor { over: OverlayCursor::new(&self.data), under };
         scan::forward(&mut rows, &range, at, &mut |key, version| scan::visit_version(visit, key, version))
     }
@@ -239,11 +246,12 @@ impl<'a> Batch<'a> {
         match kind {
             RowKind::Record => match self.records.get(row) {
                 Some(own) => Ok(own.clone()),
-                None if *self.absent_record.lock() == row => Ok(None),
+                None if *self.absent_record.lock() == row || self.is_hidden(row) => Ok(None),
                 None => self.base.get(Family::Records, row),
             },
             RowKind::Version => match self.data.get(row) {
                 Some(own) => Ok(Some(Bytes::copy_from_slice(own))),
+                None if self.is_hidden(row) => Ok(None),
                 None => self.base.get(Family::Data, row),
             },
         }
@@ -271,16 +279,19 @@ impl<'a> Batch<'a> {
         Ok(change)
     }
 
-    /// Deletes all versions, locks and records in an interval, or in the whole shard with [`Interval::all`]. The caller
-    /// must not read or write the interval again in this batch.
+    /// Deletes all versions, locks and records in an interval, or in the whole shard with [`Interval::all`]. Later
+    /// writes to the interval in this batch are kept.
     pub fn delete_range(&mut self, shard: ShardId, interval: &Interval) {
         let range = PhysicalRange::new(shard, interval);
-        let is_outside = |key: &Vec<u8>| *key < range.lower || !range.ends_after(key);
+        let is_outside = |key: &Vec<u8>| !range.contains(key);
         self.data.retain(|key, _| is_outside(key));
         self.locks.retain(|key, _| is_outside(key));
         self.records.retain(|key, _| is_outside(key));
         self.deleted_ranges
             .extend([Family::Data, Family::Locks, Family::Records].map(|family| (family, range.clone())));
+        if guards::on(Guard::BatchSeesDeletes) {
+            self.hidden.push(range);
+        }
     }
 
     // Name in release 0.2.
@@ -318,7 +329,7 @@ impl<'a> Batch<'a> {
                 }
             }
             // The batch's own writes shadow committed locks.
-            match own.peek().is_some_and(|(own, _)| own.as_slice() == key) {
+            match own.peek().is_some_and(|(own, _)| own.as_slice() == key) || self.is_hidden(key) {
                 true => Ok(ControlFlow::Continue(())),
                 false => visit_lock(key, Some(Bytes::copy_from_slice(value)), visit),
             }
@@ -414,6 +425,7 @@ impl<'a> Batch<'a> {
     fn get(&self, family: Family, overlay: &Overlay, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         match overlay.get(key) {
             Some(own) => Ok(own.clone()),
+            None if family == Family::Locks && self.is_hidden(key) => Ok(None),
             None => self.base.get(family, key),
         }
     }

@@ -39,6 +39,11 @@ impl PhysicalRange {
         self.upper.clone().unwrap_or_else(|| vec![u8::MAX; HIGHEST_KEY_BYTES])
     }
 
+    /// Whether `key` is in the range.
+    pub fn contains(&self, key: &[u8]) -> bool {
+        self.lower.as_slice() <= key && self.ends_after(key)
+    }
+
     /// Whether `key` is below the upper bound.
     pub fn ends_after(&self, key: &[u8]) -> bool {
         self.upper.as_deref().is_none_or(|upper| key < upper)

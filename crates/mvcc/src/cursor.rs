@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, btree_map};
 
+use crate::bounds::PhysicalRange;
 use crate::engine::RawIter;
 use crate::error::StoreError;
 
@@ -64,6 +65,42 @@ impl Cursor for OverlayCursor<'_> {
 
     fn status(&self) -> Result<(), StoreError> {
         Ok(())
+    }
+}
+
+/// A cursor that skips the rows in some ranges.
+pub(crate) struct MaskedCursor<'b, C> {
+    pub rows: C,
+    pub hidden: &'b [PhysicalRange],
+}
+
+impl<C: Cursor> MaskedCursor<'_, C> {
+    fn skip_hidden(&mut self) {
+        while let Some(range) =
+            self.hidden.iter().find(|range| self.rows.entry().is_some_and(|(key, _)| range.contains(key)))
+        {
+            self.rows.seek(&range.end());
+        }
+    }
+}
+
+impl<C: Cursor> Cursor for MaskedCursor<'_, C> {
+    fn seek(&mut self, target: &[u8]) {
+        self.rows.seek(target);
+        self.skip_hidden();
+    }
+
+    fn next(&mut self) {
+        self.rows.next();
+        self.skip_hidden();
+    }
+
+    fn entry(&self) -> Option<(&[u8], &[u8])> {
+        self.rows.entry()
+    }
+
+    fn status(&self) -> Result<(), StoreError> {
+        self.rows.status()
     }
 }
 

@@ -16,6 +16,7 @@ fn reason(refusal: &CatalogRefusal) -> Reason {
         | CatalogRefusal::KeyOutside { .. }
         | CatalogRefusal::KeyAtBoundary { .. }
         | CatalogRefusal::IntervalOutside { .. }
+        | CatalogRefusal::NotAdjacent { .. }
         | CatalogRefusal::BadJobOptions { .. }
         | CatalogRefusal::LongReason { .. }
         | CatalogRefusal::Job(JobRefusal::NoEpoch { .. })
@@ -38,6 +39,7 @@ fn reason(refusal: &CatalogRefusal) -> Reason {
         | CatalogRefusal::RouteInMove { .. }
         | CatalogRefusal::RangeInMove { .. }
         | CatalogRefusal::SameGroup { .. }
+        | CatalogRefusal::DifferentShards { .. }
         | CatalogRefusal::TooManyJobs { .. }
         | CatalogRefusal::NoQuorum { .. }
         | CatalogRefusal::Job(JobRefusal::WrongPhase { .. } | JobRefusal::Route { .. })

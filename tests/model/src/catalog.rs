@@ -8,7 +8,7 @@ use bytes::Bytes;
 use drover_catalog::job::{JobEvent, JobOptions, SplitJob};
 use drover_catalog::{
     Bootstrap, BootstrapNode, Catalog, CatalogCommand, CatalogCommandKind, CatalogSettings, MOVES_RANGES, RegisterNode,
-    RequestId, Route, RouteState, StartJob, Version,
+    RequestId, Route, RouteMap, RouteState, StartJob, Version,
 };
 use drover_hlc::PhysicalMs;
 use drover_keys::{CatalogVersion, End, GroupId, Interval, JobEpoch, JobId, NodeId, RouteId, ShardId, StoreId};
@@ -148,6 +148,27 @@ impl ModelCatalog {
         self.run(CatalogCommandKind::StartJob(start))
     }
 
+    /// Starts a job that moves the range into the shard of the key beside it.
+    pub fn start_merge(&mut self) -> bool {
+        self.run(CatalogCommandKind::StartMerge {
+            expected_version: self.version(),
+            route: self.route().id,
+            neighbour: self.map().route_of(&beside()).id,
+            options: JobOptions::default(),
+        })
+    }
+
+    /// Merges the routes of the two keys.
+    pub fn merge_routes(&mut self, expected_version: CatalogVersion, keys: [Bytes; 2]) -> bool {
+        let [left, right] = keys.map(|key| self.map().route_of(&key).id);
+        self.run(CatalogCommandKind::MergeRoutes { expected_version, left, right })
+    }
+
+    /// The route map.
+    pub fn map(&self) -> &RouteMap {
+        self.catalog.routes().expect("the catalog is bootstrapped")
+    }
+
     /// Applies a job event and returns whether the catalog accepted it.
     pub fn job_event(&mut self, job: JobId, epoch: Option<JobEpoch>, event: JobEvent) -> bool {
         self.run(CatalogCommandKind::JobEvent { job, epoch, event })
@@ -180,7 +201,7 @@ impl ModelCatalog {
 
     /// The route of the key that clients use.
     pub fn route(&self) -> &Route {
-        self.catalog.routes().expect("the catalog is bootstrapped").route_of(&key())
+        self.map().route_of(&key())
     }
 
     /// All routes.

@@ -102,8 +102,9 @@ impl World {
         let now = Timestamp::from_raw(self.clock);
         let fresh = Timestamp::from_raw(self.clock + 1);
         let routes = self.routes(scenario);
-        // One route held both keys before the move split it.
-        let undivided = Route { group: GROUPS[0], observed: Some(CatalogVersion::FIRST) };
+        // One route held both keys before the move split it, and holds them again after a merge.
+        let version = if scenario.merges { self.catalog.version() } else { CatalogVersion::FIRST };
+        let undivided = Route { group: GROUPS[0], observed: Some(version) };
         let both = scenario.beside.then_some((undivided, Scope::Both));
         for (route, scope) in routes.iter().map(|route| (*route, Scope::Key)).chain(both) {
             if self.budget.writes > 0 {

@@ -8,8 +8,8 @@ use drover_fsm::gate::txn::{LockStatus, Requester};
 use drover_fsm::gate::{composed, conditions, floor, idempotency, owner, txn};
 use drover_fsm::moving::{MoveRefusal, MoveStep, Stop, apply_step, note_tracked, tracked_ranges};
 use drover_fsm::{
-    GroupState, MoveCommand, OwnedInterval, ReadError, admit, advance_safe_point, gc_rules, may_become_visible,
-    recheck_snapshot,
+    GroupState, MoveCommand, OwnedInterval, ReadError, admit, advance_safe_point, gc_rules, join_intervals,
+    may_become_visible, recheck_snapshot,
 };
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
@@ -322,6 +322,13 @@ impl Group {
             Ok::<_, std::convert::Infallible>(rows.oldest_lock(shard, interval).map_or(to, |lock| lock.min(to)))
         };
         let Ok(_) = advance_safe_point(&mut self.state, to, oldest);
+    }
+
+    /// Joins the owned intervals that cover `interval`, and returns whether they are now one.
+    pub fn join(&mut self, interval: &Interval) -> bool {
+        let oldest = |shard, part: &Interval| Ok::<_, std::convert::Infallible>(self.rows.oldest_lock(shard, part));
+        let Ok(joined) = join_intervals(&mut self.state, interval, oldest);
+        joined.is_ok()
     }
 
     /// Collects all eligible garbage.

@@ -1,4 +1,4 @@
-//! A model of a range move, explored exhaustively by the `stateright` model checker.
+//! A model of range moves and merges, explored exhaustively by the `stateright` model checker.
 //!
 //! Production code makes the decisions: the catalog and its commands (`drover_catalog::Catalog`), the job and its next
 //! step (`SplitJob`, `next_step`), the effect of each step on a group (`drover_fsm::moving::apply_step`), the gates
@@ -25,6 +25,7 @@ pub mod client;
 pub mod ghost;
 pub mod group;
 pub mod liveness;
+pub mod merge;
 pub mod migrator;
 pub mod network;
 pub mod properties;
@@ -59,6 +60,8 @@ impl MoveModel {
 pub const DONE: &str = "a job is done";
 /// Some reachable state has an abandoned job.
 pub const ABANDONED: &str = "a job is abandoned";
+/// Some reachable state has the range back in one route with its left neighbour.
+pub const MERGED: &str = "the routes are merged";
 
 fn any_job_is(world: &World, phase: JobPhase) -> bool {
     world.catalog.jobs().any(|job| job.phase == phase)
@@ -106,6 +109,15 @@ impl Model for MoveModel {
         }
         if self.scenario.losses == 0 && self.scenario.strays == 0 {
             properties.push(Property::always(properties::COPY_EQUAL, |_, world| properties::copy_equal(world)));
+        }
+        if self.scenario.merges {
+            properties.extend([
+                Property::always(properties::MOVABLE, |_, world| properties::movable(world)),
+                Property::always(properties::NO_STRAY_ROWS, |_, world| properties::no_stray_rows(world)),
+                Property::sometimes(MERGED, |_, world: &World| {
+                    world.catalog.route().interval.contains(&catalog::beside())
+                }),
+            ]);
         }
         if self.scenario.abandons {
             properties.push(Property::sometimes(ABANDONED, |_, world| any_job_is(world, JobPhase::Abandoned)));

@@ -1,6 +1,7 @@
 //! The migrator observes the job, the source and the target, calls the production `next_step`, and sends the resulting
 //! messages. It is stateless, so a crash loses nothing and any number of migrators can run concurrently.
 
+use drover_catalog::RouteMap;
 use drover_catalog::job::{BaseChecksum, Handover, HandoverTerms, JobEvent, JobStep, Observed, SplitJob, next_step};
 use drover_fsm::MoveCommand;
 use drover_fsm::moving::{Activation, Chunk, ChunkRows, MoveStep, SourceJob};
@@ -29,6 +30,8 @@ pub const FAIR: Conditions = Conditions { pause_fits: true, overrun: false, fail
 pub struct View<'a> {
     /// The job as last observed, which may be stale.
     pub job: &'a SplitJob,
+    /// The current routes.
+    pub routes: &'a RouteMap,
     /// The leader of the source.
     pub source: &'a Group,
     /// The replica of the source that the copy is read from.
@@ -90,10 +93,7 @@ impl View<'_> {
         let SplitJob { source, target, interval, .. } = job;
         match step {
             JobStep::Event(event) => self.event(event.clone()),
-            JobStep::PrepareImport => {
-                let (interval, shard) = (interval.clone(), job.shard);
-                self.send(*target, MoveStep::PrepareImport { interval, shard, source: *source })
-            }
+            JobStep::PrepareImport => self.send(*target, MoveStep::prepare(job, self.routes)),
             JobStep::Arm => self.send(*source, MoveStep::ArmMigration { interval: interval.clone(), target: *target }),
             JobStep::CopyVersions => self.copy(RowKind::Version),
             JobStep::CopyRecords => self.copy(RowKind::Record),

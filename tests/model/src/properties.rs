@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use drover_catalog::RouteState;
 use drover_catalog::job::SplitJob;
-use drover_fsm::moving::ImportPhase;
+use drover_fsm::moving::{ImportPhase, MovedRows};
 use drover_hlc::Timestamp;
 use drover_keys::ShardId;
 use drover_kv::Update;
@@ -38,6 +38,10 @@ pub const NO_UNSAFE_SETTLE: &str = "no write whose record is gone is settled";
 /// No migrator orders a group to activate an unclosed copy or to release a range that it serves. The group would refuse
 /// as a last line of defence, and the job would never end.
 pub const STEPS_IN_ORDER: &str = "no step precedes its prerequisites";
+/// The owned intervals of every route can coalesce into one, which a move of the whole route requires.
+pub const MOVABLE: &str = "every route can move";
+/// A group stores only the rows that it owns or imports, so a merge copies into an empty interval.
+pub const NO_STRAY_ROWS: &str = "no group holds stray rows";
 
 fn holder(world: &World) -> (&Shared<Group>, ShardId, Timestamp) {
     let route = world.catalog.route();
@@ -144,4 +148,21 @@ pub fn copy_equal(world: &World) -> bool {
 pub fn no_orphaned_lock(world: &World) -> bool {
     let over = !world.has_open_txn();
     !over || GROUPS.iter().all(|group| world.group(*group).state.locks == 0)
+}
+
+/// Checks [`MOVABLE`].
+pub fn movable(world: &World) -> bool {
+    let mut owners =
+        world.catalog.routes().filter_map(|route| world.group(route.group).state.owner_of(&route.interval));
+    owners.all(|pieces| pieces.windows(2).all(|pair| pair[0].continues_in(&pair[1])))
+}
+
+/// Checks [`NO_STRAY_ROWS`].
+pub fn no_stray_rows(world: &World) -> bool {
+    world.groups.iter().all(|group| {
+        let mut rest = group.rows.clone();
+        group.state.owned.iter().for_each(|owned| rest.empty(owned.shard, &owned.interval));
+        group.state.moves.imports.iter().for_each(|import| rest.empty(import.shard, &import.interval));
+        rest.is_empty()
+    })
 }

@@ -238,6 +238,11 @@ impl Rows {
         })
     }
 
+    /// Whether there are no rows or locks.
+    pub fn is_empty(&self) -> bool {
+        self.rows.is_empty() && self.locks.is_empty()
+    }
+
     /// Whether a shard holds anything.
     pub fn holds(&self, shard: ShardId) -> bool {
         self.rows.keys().any(|(of, _)| *of == shard) || self.locks.keys().any(|(of, _)| *of == shard)

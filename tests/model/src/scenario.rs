@@ -85,6 +85,10 @@ pub struct Scenario {
     pub dead_rows: bool,
     /// Groups receive steps that no correct migrator sends.
     pub faulty_steps: bool,
+    /// The range starts in the second group and merges back. A job with epochs left may start over in any phase.
+    pub merges: bool,
+    /// The range may also merge with its right neighbour.
+    pub joins_right: bool,
     /// The build that the nodes run.
     pub build: Build,
 }
@@ -126,6 +130,8 @@ pub const QUIET: Scenario = Scenario {
     slow_reads: 0,
     dead_rows: false,
     faulty_steps: false,
+    merges: false,
+    joins_right: false,
     build: Build::Current,
 };
 
@@ -294,8 +300,39 @@ pub const UNABLE: Scenario = Scenario { name: "unable", writes: 1, build: Build:
 /// The operator requests a move in a cluster that is then downgraded to a build without moves.
 pub const ROLLED_BACK: Scenario = Scenario { name: "rolled-back", build: Build::RolledBack, ..UNABLE };
 
+/// A range merges back into the shard that it left, while clients use old maps and timestamps.
+pub const MERGE: Scenario = Scenario {
+    name: "merge",
+    merges: true,
+    writes: 1,
+    low_timestamps: true,
+    old_maps: true,
+    reads: true,
+    beside: true,
+    ..QUIET
+};
+
+/// A merge is abandoned or starts over in any phase, with duplicate messages and garbage collection.
+pub const MERGE_EPOCHS: Scenario = Scenario {
+    name: "merge-epochs",
+    merges: true,
+    duplicates: true,
+    epochs: 2,
+    abandons: true,
+    collections: 1,
+    ..QUIET
+};
+
+/// A lock holds back the safe point of one side of a merge, and the range then moves again.
+pub const MERGE_LOCKS: Scenario =
+    Scenario { name: "merge-locks", merges: true, attempts: 1, collections: 1, jobs: 2, ..QUIET };
+
+/// Merges on both sides of the range race with a later job, which may be abandoned.
+pub const MERGE_JOBS: Scenario =
+    Scenario { name: "merge-jobs", merges: true, joins_right: true, jobs: 2, abandons: true, ..QUIET };
+
 /// The scenarios that the tests run.
-pub const SMALL: [Scenario; 25] = [
+pub const SMALL: [Scenario; 29] = [
     QUIET,
     CLIENTS,
     COPY,
@@ -321,6 +358,10 @@ pub const SMALL: [Scenario; 25] = [
     MISSTEPS,
     UNABLE,
     ROLLED_BACK,
+    MERGE,
+    MERGE_EPOCHS,
+    MERGE_LOCKS,
+    MERGE_JOBS,
 ];
 
 /// Scenarios that are too slow for tests but can be explored completely.

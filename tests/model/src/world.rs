@@ -10,6 +10,7 @@ use crate::catalog::{GROUPS, ModelCatalog, key};
 use crate::client::{Request, Txn};
 use crate::ghost::{Ghost, stored};
 use crate::group::Group;
+use crate::merge::{MergeStep, Side};
 use crate::migrator::{Conditions, FAIR, View};
 use crate::network::{Message, MessageId, Network};
 use crate::rows::version_row;
@@ -63,6 +64,8 @@ pub struct World {
     pub txn: Txn,
     /// The timestamp of a two-part scan that has read its first part.
     pub scan: Option<Timestamp>,
+    /// The map version at which the last join succeeded, and its side.
+    pub joined: Option<(CatalogVersion, Side)>,
     /// The history that the checks use.
     pub ghost: Shared<Ghost>,
     /// The remaining action budget.
@@ -106,6 +109,8 @@ pub enum Action {
     CatchUp,
     /// A group removes its markers of ended jobs.
     Forget(GroupId),
+    /// A step of a merge.
+    Merge(MergeStep),
 }
 
 /// The index of a group in [`World::groups`].
@@ -114,12 +119,12 @@ pub fn index_of(group: GroupId) -> usize {
 }
 
 impl World {
-    /// The initial state, before the first step of the first job.
+    /// The initial state, before the first step of the first job. With merges, the range has already moved away.
     pub fn new(scenario: &Scenario) -> Self {
         let mut catalog = ModelCatalog::new(scenario.build);
         let mut groups = GROUPS.map(|id| Group::new(&catalog, id));
         let mut ghost = Ghost::default();
-        let scope = if scenario.beside { Scope::Both } else { Scope::Key };
+        let scope = if scenario.beside || scenario.merges { Scope::Both } else { Scope::Key };
         for at in 1..=u64::from(scenario.versions) {
             let (at, version) = (Timestamp::from_raw(at), Some(catalog.version()));
             groups[0].write(scope, version, at, &stored(true)).expect("the first writes are accepted");
@@ -127,7 +132,7 @@ impl World {
         }
         assert!(catalog.start_job() || scenario.build != Build::Current, "the first job is accepted");
         let [first, second] = groups.map(Shared::new);
-        Self {
+        let mut world = Self {
             catalog: Shared::new(catalog),
             lagging: scenario.lagging.then(|| first.clone()),
             groups: [first, second],
@@ -137,6 +142,7 @@ impl World {
             clock: u64::from(scenario.versions) + 1,
             txn: Txn::default(),
             scan: None,
+            joined: None,
             ghost: Shared::new(ghost),
             budget: Budget {
                 writes: scenario.writes,
@@ -151,7 +157,12 @@ impl World {
                 compares: scenario.compares,
                 slow_reads: scenario.slow_reads,
             },
+        };
+        if scenario.merges {
+            while world.fair_step(scenario.chunk) {}
+            assert!(world.start_job(scenario), "the merge is accepted");
         }
+        world
     }
 
     /// Returns the group with this id.
@@ -164,6 +175,7 @@ impl World {
         let replica = self.lagging.as_ref().filter(|_| lagging && job.source == GROUPS[0]);
         View {
             job,
+            routes: self.catalog.map(),
             source,
             replica: replica.unwrap_or(source),
             target: self.group(job.target),
@@ -217,6 +229,9 @@ impl World {
         }
         if self.budget.collections > 0 {
             actions.extend(GROUPS.map(Action::Collect));
+        }
+        if scenario.merges {
+            self.merge_steps(scenario, actions);
         }
         if scenario.horizons {
             actions.extend(GROUPS.map(Action::Forget));
@@ -319,7 +334,7 @@ impl World {
             }
             Action::Start => {
                 next.budget.jobs -= 1;
-                next.catalog.update(ModelCatalog::start_job).then_some(())?;
+                next.start_job(scenario).then_some(())?;
             }
             Action::Collect(group) => {
                 next.budget.collections -= 1;
@@ -338,6 +353,7 @@ impl World {
                     }
                 });
             }
+            Action::Merge(step) => next.merge_step(*step)?,
             Action::CatchUp => next.lagging = Some(self.groups[0].clone()),
             Action::Forget(group) => {
                 let horizon = self.catalog.horizon();

@@ -15,12 +15,11 @@ use crate::row::CatalogRow;
 use crate::{CatalogChange, CatalogRefusal, CatalogReply, Route, RouteDelta, RouteState, RowKey, StartJob};
 
 impl Evaluator<'_> {
-    pub(super) fn start_job(&self, start: &StartJob) -> Result<Decision, CatalogRefusal> {
+    /// Starts a move into the shard of `neighbour`, or else into a new shard.
+    pub(super) fn start_job(&self, start: &StartJob, neighbour: Option<&Route>) -> Result<Decision, CatalogRefusal> {
         let StartJob { expected_version, route: id, interval, target, options } = start;
         let meta = &self.contents.meta;
-        if *expected_version != meta.version {
-            return Err(CatalogRefusal::StaleVersion { expected: *expected_version, current: meta.version });
-        }
+        self.check_map_version(*expected_version)?;
         options.check().map_err(|why| CatalogRefusal::BadJobOptions { why })?;
         let limit = meta.settings.max_key_bytes;
         let bounds = [Some(interval.start()), interval.end().as_key()];
@@ -53,17 +52,20 @@ impl Evaluator<'_> {
             from_route: *id,
             source: route.group,
             target: *target,
-            shard: meta.next_shard,
+            shard: neighbour.map_or(meta.next_shard, |neighbour| neighbour.shard),
             options: *options,
             actor: self.actor.to_owned(),
             now: self.now,
         });
-        let details =
+        let mut details =
             format!("{} of route {id} from group {} to group {target}", format_interval(interval), route.group);
+        if let Some(neighbour) = neighbour {
+            details += &format!(", into the shard of route {}", neighbour.id);
+        }
         let note = AuditNote { action: "start-job", subject: format!("job {}", job.id), details };
         let mut plan = self.plan(PendingReply::Ready(CatalogReply::Job(Box::new(job.clone()))), Some(note));
         plan.meta.next_job = JobId(job.id.0 + 1);
-        plan.meta.next_shard = ShardId(job.shard.0 + 1);
+        plan.meta.next_shard = meta.next_shard.max(ShardId(job.shard.0 + 1));
         self.note_boundaries(&mut plan, interval);
         let pruned = if guards::on(Guard::JobHistoryBounded) { self.jobs_to_prune() } else { Vec::new() };
         plan.rows.extend(pruned.into_iter().map(|id| CatalogChange::Delete(RowKey::Job(id))));
@@ -107,7 +109,7 @@ impl Evaluator<'_> {
             _ => self.job_route(job, &next).into_iter().collect(),
         };
         if !changed.is_empty() {
-            self.change_routes(&mut plan, changed);
+            self.change_routes(&mut plan, Vec::new(), changed);
         }
         plan.put(CatalogRow::Job(Arc::new(next))).decided()
     }
@@ -149,10 +151,10 @@ impl Evaluator<'_> {
         (next != *route && !after.phase.has_ended()).then_some(next)
     }
 
-    fn change_routes(&self, plan: &mut Plan, upserted: Vec<Route>) {
+    pub(super) fn change_routes(&self, plan: &mut Plan, removed: Vec<RouteId>, upserted: Vec<Route>) {
         let version = CatalogVersion(self.contents.meta.version.0 + 1);
-        let delta = RouteDelta { version, removed: Vec::new(), upserted: upserted.clone() };
-        plan.routes = Some(self.contents.routes.apply(&delta).expect("the new routes cover the original route"));
+        let delta = RouteDelta { version, removed, upserted: upserted.clone() };
+        plan.routes = Some(self.contents.routes.apply(&delta).expect("the new routes cover the old ones"));
         plan.meta.version = version;
         plan.rows.extend(upserted.into_iter().map(|route| CatalogChange::Put(CatalogRow::Route(route))));
         plan.rows.push(CatalogChange::Put(CatalogRow::Delta(Arc::new(delta))));

@@ -7,6 +7,7 @@ mod bootstrap;
 mod compat;
 mod groups;
 mod jobs;
+mod merge;
 mod nodes;
 mod placement;
 mod planned;
@@ -256,7 +257,11 @@ impl Evaluator<'_> {
             Kind::Freeze => self.freeze(),
             Kind::Unfreeze => self.unfreeze(),
             Kind::ReadCompat => self.read_compat(),
-            Kind::StartJob(start) => self.start_job(start),
+            Kind::StartJob(start) => self.start_job(start, None),
+            Kind::StartMerge { expected_version, route, neighbour, options } => {
+                self.start_merge(*expected_version, *route, *neighbour, *options)
+            }
+            Kind::MergeRoutes { expected_version, left, right } => self.merge_routes(*expected_version, *left, *right),
             Kind::JobEvent { job, epoch, event } => self.job_event(*job, *epoch, event),
             Kind::Placement(command) => self.placement(command),
             Kind::Planned(planned) => self.planned(planned),

@@ -12,17 +12,13 @@ use crate::{CatalogRefusal, CatalogReply, Route, RouteDelta, RouteMap, Split};
 impl Evaluator<'_> {
     pub(super) fn split(&self, expected: CatalogVersion, id: RouteId, key: &Bytes) -> Result<Decision, CatalogRefusal> {
         let meta = &self.contents.meta;
-        if expected != meta.version {
-            return Err(CatalogRefusal::StaleVersion { expected, current: meta.version });
-        }
+        self.check_map_version(expected)?;
         let limit = meta.settings.max_key_bytes;
         if key.len() > limit as usize {
             return Err(CatalogRefusal::KeyTooLarge { bytes: key.len(), limit });
         }
         let route = self.contents.routes.holder(id, key)?;
-        if let Some(job) = self.contents.overlapping_job(&route.interval) {
-            return Err(CatalogRefusal::RouteInMove { route: id, job: job.id });
-        }
+        self.check_not_held(route)?;
         let part = |start: &Bytes, end| Interval::new(start.clone(), end).expect("the key lies inside");
         let left = Route { interval: part(route.interval.start(), End::Key(key.clone())), ..route.clone() };
         let interval = part(key, route.interval.end().clone());
@@ -43,6 +39,18 @@ impl Evaluator<'_> {
             .put(CatalogRow::Route(right))
             .put(CatalogRow::Delta(Arc::new(delta)))
             .decided()
+    }
+
+    pub(super) fn check_map_version(&self, expected: CatalogVersion) -> Result<(), CatalogRefusal> {
+        let current = self.contents.meta.version;
+        if expected == current { Ok(()) } else { Err(CatalogRefusal::StaleVersion { expected, current }) }
+    }
+
+    pub(super) fn check_not_held(&self, route: &Route) -> Result<(), CatalogRefusal> {
+        match self.contents.overlapping_job(&route.interval) {
+            Some(job) => Err(CatalogRefusal::RouteInMove { route: route.id, job: job.id }),
+            None => Ok(()),
+        }
     }
 }
 

@@ -8,8 +8,11 @@ mod options;
 mod progress;
 mod step;
 
+use drover_guards::{self as guards, Guard};
 use drover_hlc::{PhysicalMs, Timestamp};
 use drover_keys::{CatalogVersion, GroupId, Interval, JobEpoch, JobId, RouteId, ShardId};
+
+use crate::{Route, RouteMap};
 
 #[cfg(test)]
 pub(crate) use lifecycle::tests::all_events;
@@ -364,6 +367,18 @@ impl SplitJob {
     /// Whether the job has exclusive use of its range.
     pub fn holds_range(&self) -> bool {
         !self.phase.has_ended() && !self.range_is_free
+    }
+
+    /// The adjacent routes whose shard receives the copy. Only a merge has any, since a plain move takes a new shard.
+    pub fn neighbours<'a>(&self, routes: &'a RouteMap) -> impl Iterator<Item = &'a Route> {
+        let after = self.interval.end().as_key().map(|end| routes.route_of(end));
+        routes.route_before(self.interval.start()).into_iter().chain(after).filter(|route| route.shard == self.shard)
+    }
+
+    /// Whether the job keeps other commands from any key of `interval`, in its range or in its neighbours.
+    pub fn holds(&self, routes: &RouteMap, interval: &Interval) -> bool {
+        let in_neighbour = || self.neighbours(routes).any(|route| route.interval.overlaps(interval));
+        self.holds_range() && (self.interval.overlaps(interval) || (guards::on(Guard::NeighbourHeld) && in_neighbour()))
     }
 
     /// Whether the catalog has assigned the range to the target. After that the job cannot roll back.

@@ -135,6 +135,11 @@ impl RouteMap {
         self.tiles.get(self.tiles.find(key))
     }
 
+    /// The route that covers the keys just below `key`, or `None` for the empty key.
+    pub fn route_before(&self, key: &bytes::Bytes) -> Option<&Route> {
+        self.intersecting(&Interval::new("", End::Key(key.clone())).ok()?).next_back()
+    }
+
     /// Finds a route by id. This is a linear scan: operators use ids, but data requests are routed by key.
     pub fn route(&self, id: RouteId) -> Option<&Route> {
         self.routes().find(|route| route.id == id)

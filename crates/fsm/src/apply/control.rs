@@ -1,11 +1,11 @@
-//! Applies control commands: grants, the oracle ceiling, safe points, horizons and record removal.
+//! Applies control commands: grants, the oracle ceiling, safe points, horizons, joins and record removal.
 
 use std::ops::ControlFlow;
 
 use drover_guards::{self as guards, Guard};
 use drover_hlc::{PhysicalMs, Timestamp};
 use drover_keys::{Interval, ShardId};
-use drover_mvcc::RecordKind;
+use drover_mvcc::{Batch, RecordKind};
 use drover_rafttypes::ControlReply;
 
 use super::Prepared;
@@ -13,11 +13,13 @@ use crate::ApplyError;
 use crate::codec::command::{Command, Grant, RecordName, TxnRecordName};
 use crate::codec::record::OutcomeRecord;
 use crate::codec::txn::{Lock, TxnMarker, TxnRecord};
+use crate::join::join_intervals;
+use crate::ownership::OwnershipChange;
 use crate::state::{GroupState, OracleCeiling, OwnedInterval};
 
 impl Prepared<'_> {
-    /// Applies a control command from an entry appended in `term`.
-    pub(super) fn control(&mut self, command: &Command, term: u64) -> Result<ControlReply, ApplyError> {
+    /// Applies a control command from the entry at `index`, appended in `term`.
+    pub(super) fn control(&mut self, command: &Command, index: u64, term: u64) -> Result<ControlReply, ApplyError> {
         let state = &mut self.state;
         match command {
             Command::Write(_) | Command::Catalog(_) | Command::Move(_) => {
@@ -30,6 +32,7 @@ impl Prepared<'_> {
             Command::GrantRange(grants) => Ok(grant_range(state, grants)),
             Command::SetCeiling(physical) => Ok(set_ceiling(state, *physical, term)),
             Command::AdvanceSafePoint(to) => self.advance_safe_point(*to),
+            Command::JoinIntervals(interval) => self.join_intervals(index, interval),
             Command::AdvanceTxnHorizon(to) => Ok(advance_txn_horizon(state, *to)),
             Command::RemoveTxnRecords(names) => self.remove_txn_records(names),
             Command::AdvanceRecordHorizon(to) => Ok(raise(&mut state.record_horizon, *to)),
@@ -42,19 +45,19 @@ impl Prepared<'_> {
     fn advance_safe_point(&mut self, to: Timestamp) -> Result<ControlReply, ApplyError> {
         let batch = &self.batch;
         advance_safe_point(&mut self.state, to, |shard, interval| {
-            let mut oldest = Ok(to);
-            batch.scan_locks(shard, interval, &mut |_, lock| match (Lock::decode(lock), &oldest) {
-                (Ok(lock), Ok(so_far)) => {
-                    oldest = Ok(lock.start_ts.min(*so_far));
-                    ControlFlow::Continue(())
-                }
-                (Err(error), _) => {
-                    oldest = Err(error);
-                    ControlFlow::Break(())
-                }
-                (Ok(_), Err(_)) => ControlFlow::Break(()),
-            })?;
-            oldest
+            Ok(oldest_lock(batch, shard, interval)?.map_or(to, |oldest| oldest.min(to)))
+        })
+    }
+
+    fn join_intervals(&mut self, index: u64, interval: &Interval) -> Result<ControlReply, ApplyError> {
+        let batch = &self.batch;
+        Ok(match join_intervals(&mut self.state, interval, |shard, part| oldest_lock(batch, shard, part))? {
+            Ok(Some(joined)) => {
+                self.changes.push(OwnershipChange::joined(index, joined));
+                ControlReply::Done
+            }
+            Ok(None) => ControlReply::AlreadyDone,
+            Err(refusal) => ControlReply::Refused(refusal.to_string()),
         })
     }
 
@@ -107,6 +110,16 @@ impl Prepared<'_> {
         }
         Ok(reply)
     }
+}
+
+/// Returns the lowest start timestamp among the locks in an interval of a shard.
+fn oldest_lock(batch: &Batch<'_>, shard: ShardId, interval: &Interval) -> Result<Option<Timestamp>, ApplyError> {
+    let (mut oldest, mut decoded) = (None, Ok(()));
+    batch.scan_locks(shard, interval, &mut |_, lock| {
+        decoded = Lock::decode(lock).map(|lock| oldest = oldest.into_iter().chain([lock.start_ts]).min());
+        if decoded.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    })?;
+    decoded.map(|()| oldest)
 }
 
 /// Raises the safe point of each owned interval towards `to`, skipping intervals pinned by a move. A safe point never

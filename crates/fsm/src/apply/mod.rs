@@ -169,7 +169,7 @@ impl Prepared<'_> {
                 self.move_step(entry.log_id.index, command).map(ApplyReply::Control)
             }
             Body::Command { command, .. } => {
-                let reply = self.control(command, entry_term)?;
+                let reply = self.control(command, entry.log_id.index, entry_term)?;
                 if let (Command::GrantRange(grants), ControlReply::Done) = (command, &reply) {
                     let granted = grants.iter().map(|grant| OwnershipChange::granted(entry.log_id.index, grant));
                     self.changes.extend(granted);

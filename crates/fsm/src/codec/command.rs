@@ -97,6 +97,8 @@ pub enum Command {
     Move(Box<MoveCommand>),
     /// Drops the retirement markers of jobs below this id. All of those jobs have ended.
     AdvanceJobHorizon(JobId),
+    /// Joins the owned intervals that cover this one. Since cluster version 0.3.
+    JoinIntervals(Interval),
 }
 
 impl Command {
@@ -142,6 +144,7 @@ impl Command {
             }),
             Command::Move(command) => Body::Move(moving::encode(command)),
             Command::AdvanceJobHorizon(job) => Body::AdvanceJobHorizon(pb::AdvanceJobHorizon { job_id: job.0 }),
+            Command::JoinIntervals(interval) => Body::JoinIntervals(encode_range(interval)),
             Command::Catalog(command) => {
                 command.check().map_err(|refusal| Error::definite(Reason::InvalidArgument, refusal.to_string()))?;
                 Body::Catalog(catalog::command::encode(command))
@@ -198,6 +201,9 @@ impl Command {
             Body::Move(command) if command.step.is_none() => return Err(ApplyError::UnknownEntry { index }),
             Body::Move(command) => Command::Move(Box::new(moving::decode(command).map_err(bad)?)),
             Body::AdvanceJobHorizon(advance) => Command::AdvanceJobHorizon(JobId(advance.job_id)),
+            Body::JoinIntervals(range) => {
+                Command::JoinIntervals(decode_range(Some(range)).map_err(|e| bad(e.to_string()))?)
+            }
             Body::Catalog(command) if command.kind.is_none() => return Err(ApplyError::UnknownEntry { index }),
             Body::Catalog(command) => Command::Catalog(Box::new(catalog::command::decode(command).map_err(bad)?)),
         };
@@ -310,11 +316,11 @@ mod tests {
     fn unknown_formats_and_types_are_distinguished_from_corruption() {
         let decode = |bytes: &'static [u8]| Command::decode(5, &CommandBytes(bytes.into())).unwrap_err();
         assert!(matches!(decode(&[8, 2, 16, 4, 0x4a, 0]), ApplyError::UnknownFormat { index: 5, format: 2, known: 1 }));
-        // This build knows neither body field 15 nor a move without a step.
-        assert!(matches!(decode(&[8, 1, 16, 4, 0x7a, 0]), ApplyError::UnknownEntry { index: 5 }));
+        // This build knows neither body field 100 nor a move without a step.
+        assert!(matches!(decode(&[8, 1, 16, 4, 0xa2, 6, 0]), ApplyError::UnknownEntry { index: 5 }));
         assert!(matches!(decode(&[8, 1, 16, 4, 0x6a, 0]), ApplyError::UnknownEntry { index: 5 }));
         // A catalog command of an unknown kind, and one without a request id.
-        assert!(matches!(decode(&[8, 1, 0x52, 3, 0xfa, 1, 0]), ApplyError::UnknownEntry { index: 5 }));
+        assert!(matches!(decode(&[8, 1, 0x52, 3, 0xa2, 6, 0]), ApplyError::UnknownEntry { index: 5 }));
         assert!(matches!(decode(&[8, 1, 0x52, 2, 0x72, 0]), ApplyError::BadEntry { .. }));
         // An operation of an unknown kind, first truncated and then complete.
         assert!(matches!(decode(&[8, 1, 0x1a, 6, 10, 4, 8, 3, 0x8a, 1]), ApplyError::BadEntry { .. }));

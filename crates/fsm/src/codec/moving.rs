@@ -26,6 +26,11 @@ pub fn encode(command: &MoveCommand) -> pb::MoveCommand {
             shard_id: shard.0,
             source_group_id: source.0,
         }),
+        MoveStep::PrepareMerge { interval, shard, source } => Step::PrepareMerge(pb::PrepareImport {
+            range: Some(encode_range(interval)),
+            shard_id: shard.0,
+            source_group_id: source.0,
+        }),
         MoveStep::ArmMigration { interval, target } => {
             Step::ArmMigration(pb::ArmMigration { range: Some(encode_range(interval)), target_group_id: target.0 })
         }
@@ -72,6 +77,11 @@ pub fn decode_move_command(bytes: Bytes) -> Result<MoveCommand, Error> {
 pub fn decode(message: pb::MoveCommand) -> Result<MoveCommand, String> {
     let step = match message.step.ok_or("the move command has no step")? {
         Step::PrepareImport(prepare) => MoveStep::PrepareImport {
+            interval: range(prepare.range)?,
+            shard: ShardId(prepare.shard_id),
+            source: GroupId(prepare.source_group_id),
+        },
+        Step::PrepareMerge(prepare) => MoveStep::PrepareMerge {
             interval: range(prepare.range)?,
             shard: ShardId(prepare.shard_id),
             source: GroupId(prepare.source_group_id),
@@ -343,7 +353,9 @@ mod tests {
         let range = [10, 6, 10, 1, b'a', 18, 1, b'b'];
         let sum_bytes = [0x22, 20, 9, 1, 0, 0, 0, 0, 0, 0, 0, 17, 2, 0, 0, 0, 0, 0, 0, 0, 24, 3];
         let prepare = MoveStep::PrepareImport { interval: interval("a", "b"), shard: ShardId(9), source: GroupId(3) };
-        let table: [(MoveStep, Vec<u8>); 11] = [
+        let merge = MoveStep::PrepareMerge { interval: interval("a", "b"), shard: ShardId(9), source: GroupId(3) };
+        let table: [(MoveStep, Vec<u8>); 12] = [
+            (merge, [&[0x6a, 12][..], &range, &[16, 9, 24, 3]].concat()),
             (prepare, [&[0x1a, 12][..], &range, &[16, 9, 24, 3]].concat()),
             (
                 MoveStep::ArmMigration { interval: interval("a", "b"), target: GroupId(4) },
@@ -374,6 +386,8 @@ mod tests {
         }
         let horizon = Command::AdvanceJobHorizon(JobId(9));
         assert_eq!(horizon.encode(4).unwrap().0, [8, 1, 16, 4, 0x72, 2, 8, 9].as_slice());
+        let join = Command::JoinIntervals(interval("a", "b"));
+        assert_eq!(join.encode(4).unwrap().0, [&[8, 1, 16, 4, 0x7a][..], &range[1..]].concat());
     }
 
     fn any_kind() -> impl Strategy<Value = RowKind> {

@@ -110,7 +110,10 @@ impl<R: MovedRows> Work<'_, R> {
         }
         match step {
             MoveStep::PrepareImport { interval, shard, source } => {
-                self.prepare_import(ImportJob::begun(job, epoch, interval.clone(), *shard, *source))
+                self.prepare_import(ImportJob::begun(job, epoch, interval.clone(), *shard, *source), check_fresh_shard)
+            }
+            MoveStep::PrepareMerge { interval, shard, source } => {
+                self.prepare_import(ImportJob::begun(job, epoch, interval.clone(), *shard, *source), check_neighbour)
             }
             MoveStep::ArmMigration { interval, target } => {
                 self.arm(SourceJob::armed(job, epoch, interval.clone(), *target, index))
@@ -178,7 +181,11 @@ impl<R: MovedRows> Work<'_, R> {
         changed
     }
 
-    fn prepare_import(&mut self, import: ImportJob) -> Changed<R::Error> {
+    fn prepare_import(
+        &mut self,
+        import: ImportJob,
+        check_shard: fn(&GroupState, &ImportJob) -> Result<(), MoveRefusal>,
+    ) -> Changed<R::Error> {
         let ImportJob { job, epoch, .. } = import;
         if let Some(known) = self.state.moves.import(job) {
             let same_range = (&known.interval, known.source) == (&import.interval, import.source);
@@ -189,9 +196,8 @@ impl<R: MovedRows> Work<'_, R> {
                 }
                 // A later epoch restarts the copy in a new shard, so discard the old copy.
                 true if epoch > known.epoch => {
-                    let old_shard = known.shard;
-                    self.check_shard(import.shard)?;
-                    self.rows.empty(old_shard, &Interval::all());
+                    check_shard(self.state, &import)?;
+                    drop_copy(self.rows, known);
                     Ok(self.save_import(import, true))
                 }
                 true => self.import(job, epoch).and(Err(MoveRefusal::Differs { job }.into())),
@@ -209,16 +215,9 @@ impl<R: MovedRows> Work<'_, R> {
         if let Some(other) = state.moves.arriving(&import.interval).next() {
             return Err(MoveRefusal::Overlap { interval: interval(), other: other.job }.into());
         }
-        self.check_shard(import.shard)?;
+        check_shard(state, &import)?;
         self.state.moves.imports.push(import);
         Ok(true)
-    }
-
-    fn check_shard(&self, shard: ShardId) -> Result<(), MoveRefusal> {
-        let owned = self.state.owned.iter().map(|owned| owned.shard);
-        let mut used = owned.chain(self.state.moves.imports.iter().map(|import| import.shard));
-        let is_used = used.any(|used| used == shard) && guards::on(Guard::FreshShard);
-        if is_used { Err(MoveRefusal::ShardInUse { shard: shard.0 }) } else { Ok(()) }
     }
 
     fn arm(&mut self, armed: SourceJob) -> Changed<R::Error> {
@@ -315,7 +314,7 @@ impl<R: MovedRows> Work<'_, R> {
             self.end_source(&source);
         } else if self.state.moves.import(job).is_some() {
             let import = self.import(job, epoch)?;
-            self.rows.empty(import.shard, &Interval::all());
+            drop_copy(self.rows, &import);
             self.state.moves.retire(job);
         } else {
             self.state.moves.retire(job);
@@ -338,5 +337,30 @@ impl<R: MovedRows> Work<'_, R> {
 
     fn track(&mut self) {
         self.rows.set_tracking(tracked_ranges(self.state));
+    }
+}
+
+fn check_fresh_shard(state: &GroupState, import: &ImportJob) -> Result<(), MoveRefusal> {
+    let owned = state.owned.iter().map(|owned| owned.shard);
+    let mut used = owned.chain(state.moves.imports.iter().map(|other| other.shard));
+    let is_used = used.any(|used| used == import.shard) && guards::on(Guard::FreshShard);
+    if is_used { Err(MoveRefusal::ShardInUse { shard: import.shard.0 }) } else { Ok(()) }
+}
+
+fn check_neighbour(state: &GroupState, import: &ImportJob) -> Result<(), MoveRefusal> {
+    let ImportJob { interval, shard, .. } = import;
+    let precedes = |left: &Interval, right: &Interval| left.end().as_key() == Some(right.start());
+    let mut of_shard = state.owned.iter().filter(|owned| owned.shard == *shard);
+    match of_shard.any(|owned| precedes(&owned.interval, interval) || precedes(interval, &owned.interval)) {
+        true => Ok(()),
+        false => Err(MoveRefusal::NoNeighbour { interval: interval.to_string(), shard: shard.0 }),
+    }
+}
+
+/// Deletes the rows of a copy. The rest of its shard may hold owned intervals and other copies.
+fn drop_copy(rows: &mut impl MovedRows, import: &ImportJob) {
+    match guards::on(Guard::DropByInterval) {
+        true => rows.empty(import.shard, &import.interval),
+        false => rows.empty(import.shard, &Interval::all()),
     }
 }

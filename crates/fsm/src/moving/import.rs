@@ -145,7 +145,7 @@ impl ImportJob {
     }
 
     /// Returns the frontier for the chunk's kind of row. The frontier is valid because an import starts with an empty
-    /// shard and tracked writes come last. Returns `None` for tracked writes, which arrive in write order and may
+    /// interval and tracked writes come last. Returns `None` for tracked writes, which arrive in write order and may
     /// already exist here.
     pub(crate) fn frontier(&self, rows: &ChunkRows) -> Option<Frontier> {
         match rows {

@@ -1,6 +1,6 @@
 //! A group's state for incoming and outgoing range moves, and the pure functions that apply each step to it.
 //!
-//! Guards and grants belong to a job and a shard, never to an interval. Only [`MoveStep::PrepareImport`] and
+//! Guards and grants belong to a job and a shard, never to an interval. Only the target's prepare step and
 //! [`MoveStep::ArmMigration`] create a job's state. Every step that ends a job marks it as retired, and a retired job
 //! refuses all further steps. Each step carries the job's epoch, and the group refuses steps from older epochs. A
 //! deposed driver or a delayed message therefore cannot lift a guard that the current driver relies on, or set one
@@ -44,7 +44,7 @@ pub struct Released {
 pub struct Moves {
     /// Outgoing ranges. Their intervals are disjoint.
     pub sources: Vec<SourceJob>,
-    /// Incoming ranges. Each has its own shard.
+    /// Incoming ranges. Their intervals are disjoint and not owned. Only merges share a shard.
     pub imports: Vec<ImportJob>,
     /// Retired jobs at or above the horizon.
     pub retired: BTreeSet<JobId>,
@@ -78,6 +78,9 @@ pub enum MoveRefusal {
     /// The shard is already in use.
     #[error("shard {shard} is in use in this group")]
     ShardInUse { shard: u64 },
+    /// The shard of a merge is not that of an adjacent owned interval.
+    #[error("this group owns no interval of shard {shard} next to {interval}")]
+    NoNeighbour { interval: String, shard: u64 },
     /// The group already owns all or part of the interval to import.
     #[error("all or part of {interval} is already owned by this group")]
     Owned { interval: String },

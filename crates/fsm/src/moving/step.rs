@@ -1,6 +1,8 @@
 //! The steps of a move, as recorded in the source's and the target's logs.
 
 use bytes::Bytes;
+use drover_catalog::RouteMap;
+use drover_catalog::job::SplitJob;
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, GroupId, Interval, RouteId, ShardId};
 use drover_mvcc::{RawRow, RowChecksum, RowKind};
@@ -10,6 +12,8 @@ use drover_mvcc::{RawRow, RowChecksum, RowKind};
 pub enum MoveStep {
     /// Target: reserves an unowned shard for the copy.
     PrepareImport { interval: Interval, shard: ShardId, source: GroupId },
+    /// Target: like `PrepareImport`, but uses the shard of an adjacent owned interval. Since cluster version 0.3.
+    PrepareMerge { interval: Interval, shard: ShardId, source: GroupId },
     /// Source: starts tracking every row written to the interval, and suspends garbage collection there.
     ArmMigration { interval: Interval, target: GroupId },
     /// Target: imports one chunk of the copy.
@@ -31,10 +35,20 @@ pub enum MoveStep {
 }
 
 impl MoveStep {
+    /// Returns the step that prepares a job's copy on its target.
+    pub fn prepare(job: &SplitJob, routes: &RouteMap) -> Self {
+        let (interval, shard, source) = (job.interval.clone(), job.shard, job.source);
+        match job.neighbours(routes).next() {
+            Some(_) => MoveStep::PrepareMerge { interval, shard, source },
+            None => MoveStep::PrepareImport { interval, shard, source },
+        }
+    }
+
     /// Returns the display name.
     pub fn name(&self) -> &'static str {
         match self {
             MoveStep::PrepareImport { .. } => "prepare-import",
+            MoveStep::PrepareMerge { .. } => "prepare-merge",
             MoveStep::ArmMigration { .. } => "arm-migration",
             MoveStep::ImportChunk(_) => "import-chunk",
             MoveStep::ApplyWriteFence => "apply-write-fence",

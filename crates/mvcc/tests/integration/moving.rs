@@ -440,3 +440,34 @@ fn orphaned_rows_are_detected_in_every_column_family() {
     assert_eq!(strays(&kept), 1, "the tracker of a finished job");
     assert_eq!(store.snapshot().strays(&kept, &[(SHARD, JOB)]).unwrap(), 0);
 }
+
+#[test]
+fn every_read_of_a_batch_sees_its_range_deletion() {
+    let fixture = Fixture::new();
+    let mut batch = fixture.store.batch();
+    for name in ["b", "c", "d", "e"] {
+        batch.put_version(SHARD, &key(name), ts(5), &value("old")).unwrap();
+        batch.put_record(SHARD, name.as_bytes(), RecordKind::Idempotency, b"id", "old".into()).unwrap();
+        batch.put_lock(SHARD, &key(name), "old".into());
+    }
+    batch.commit().unwrap();
+    let copy = fixture.store.snapshot().export(RowKind::Version, SHARD, &Interval::point("d"), ts(0), b"", budget(999));
+    let mut batch = fixture.store.batch();
+    batch.delete_range(SHARD, &interval("c", Some("e")));
+    for (name, kept) in [("b", true), ("c", false), ("e", true)] {
+        assert_eq!(batch.newest(SHARD, &key(name)).unwrap().is_some(), kept);
+        assert_eq!(batch.lock(SHARD, &key(name)).unwrap().is_some(), kept);
+        assert_eq!(batch.record(SHARD, name.as_bytes(), RecordKind::Idempotency, b"id").unwrap().is_some(), kept);
+    }
+    assert_eq!(batch.import(SHARD, &copy.unwrap().rows[0], false).unwrap().rows, 1, "the row replaces nothing");
+    let mut seen = Vec::new();
+    let mut note = |name: Bytes| {
+        seen.push(name);
+        std::ops::ControlFlow::Continue(())
+    };
+    batch.scan_visible(SHARD, &Interval::all(), ts(9), &mut |name, _, _| note(name)).unwrap();
+    batch.scan_locks(SHARD, &Interval::all(), &mut |name, _| note(name)).unwrap();
+    assert_eq!(seen, ["b", "d", "e", "b", "e"], "versions, then locks");
+    batch.commit().unwrap();
+    assert_eq!((versions(&fixture.store, "c"), versions(&fixture.store, "d")), (vec![], vec![5]));
+}

@@ -177,3 +177,26 @@ fn no_move_starts_if_a_node_lacks_support() {
 fn no_move_starts_while_the_cluster_can_downgrade_to_a_build_without_moves() {
     check(scenario::ROLLED_BACK);
 }
+
+#[test]
+fn a_merge_with_stale_clients_is_safe() {
+    check(scenario::MERGE);
+}
+
+#[test]
+#[ignore = "deep tier"]
+fn abandoning_or_restarting_a_merge_is_safe() {
+    check(scenario::MERGE_EPOCHS);
+}
+
+#[test]
+#[ignore = "deep tier"]
+fn a_merge_with_an_old_lock_is_safe() {
+    check(scenario::MERGE_LOCKS);
+}
+
+#[test]
+#[ignore = "deep tier"]
+fn a_merge_that_races_with_a_later_job_is_safe() {
+    check(scenario::MERGE_JOBS);
+}

@@ -37,7 +37,7 @@ pub(super) fn operator_event(job: u64, event: JobEvent) -> Kind {
     Kind::JobEvent { job: JobId(job), epoch: None, event }
 }
 
-fn terms() -> HandoverTerms {
+pub(super) fn terms() -> HandoverTerms {
     let at = Timestamp::from_raw;
     HandoverTerms { floor_ts: at(50), history_start: at(10), txn_horizon: at(11), record_horizon: at(12) }
 }

@@ -3,6 +3,7 @@
 mod compat;
 mod groups;
 mod jobs;
+mod merge;
 mod nodes;
 mod placement;
 mod properties;

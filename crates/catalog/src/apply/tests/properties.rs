@@ -74,6 +74,8 @@ fn any_kind() -> impl Strategy<Value = Kind> {
         1 => Just(Kind::Freeze),
         1 => Just(Kind::Unfreeze),
         1 => Just(Kind::ReadCompat),
+        3 => (1u64..4, 1u64..5, 1u64..5).prop_map(|(version, left, right)| merge::merge(version, left, right)),
+        1 => (1u64..4, 1u64..5, 1u64..5).prop_map(|(version, route, into)| merge::start_merge(version, route, into)),
         3 => (any_key(), any_key(), 1u64..4, 1u64..4, 1u64..8).prop_map(|(start, end, group, route, version)| {
             jobs::start(version, route, jobs::some_interval(start, end), group)
         }),
@@ -139,10 +141,10 @@ proptest! {
             };
             prop_assert_eq!(&predicted_outcome, &outcome);
             prop_assert!(would_change || world.catalog == before);
-            let is_split = matches!(command.kind, Kind::SplitRange { .. });
+            let changes_map = matches!(command.kind, Kind::SplitRange { .. } | Kind::MergeRoutes { .. });
             let changed = world.catalog != before;
-            prop_assert_eq!(world.version().0 - version.0, u64::from(is_split && changed));
-            prop_assert!(!is_split || !changed || outcome.is_ok());
+            prop_assert_eq!(world.version().0 - version.0, u64::from(changes_map && changed));
+            prop_assert!(!changes_map || !changed || outcome.is_ok());
             let compat = |catalog: &Catalog| {
                 let state = catalog.compat().unwrap();
                 (state.cluster_version, state.high_water)

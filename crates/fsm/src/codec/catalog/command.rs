@@ -81,6 +81,19 @@ fn encode_kind(kind: &CatalogCommandKind) -> Kind {
         CatalogCommandKind::Unfreeze => Kind::Unfreeze(pb::UnfreezeVersion {}),
         CatalogCommandKind::ReadCompat => Kind::ReadCompat(pb::ReadCompat {}),
         CatalogCommandKind::StartJob(start) => Kind::StartJob(job::encode_start(start)),
+        CatalogCommandKind::StartMerge { expected_version, route, neighbour, options } => {
+            Kind::StartMerge(pb::StartMerge {
+                expected_version: expected_version.0,
+                route_id: route.0,
+                neighbour_id: neighbour.0,
+                options: Some(job::encode_options(options)),
+            })
+        }
+        CatalogCommandKind::MergeRoutes { expected_version, left, right } => Kind::MergeRoutes(pb::MergeRoutes {
+            expected_version: expected_version.0,
+            left_id: left.0,
+            right_id: right.0,
+        }),
         CatalogCommandKind::JobEvent { job, epoch, event } => Kind::JobEvent(job::encode_event(*job, *epoch, event)),
         CatalogCommandKind::Found { bootstrap, version } => Kind::Found(pb::FoundCatalog {
             bootstrap: Some(encode_bootstrap(bootstrap)),
@@ -137,6 +150,17 @@ fn decode_kind(kind: Kind) -> Result<CatalogCommandKind, String> {
         Kind::Unfreeze(pb::UnfreezeVersion {}) => CatalogCommandKind::Unfreeze,
         Kind::ReadCompat(pb::ReadCompat {}) => CatalogCommandKind::ReadCompat,
         Kind::StartJob(start) => CatalogCommandKind::StartJob(job::decode_start(start)?),
+        Kind::StartMerge(start) => CatalogCommandKind::StartMerge {
+            expected_version: CatalogVersion(start.expected_version),
+            route: RouteId(start.route_id),
+            neighbour: RouteId(start.neighbour_id),
+            options: job::decode_options(start.options)?,
+        },
+        Kind::MergeRoutes(merge) => CatalogCommandKind::MergeRoutes {
+            expected_version: CatalogVersion(merge.expected_version),
+            left: RouteId(merge.left_id),
+            right: RouteId(merge.right_id),
+        },
         Kind::JobEvent(event) => job::decode_event(event)?,
         Kind::Found(found) => CatalogCommandKind::Found {
             bootstrap: Box::new(decode_bootstrap(found.bootstrap.ok_or_else(missing("the bootstrap"))?)?),
@@ -216,6 +240,23 @@ mod tests {
     use super::super::strategies::any_command;
     use super::*;
     use crate::state::tests::interval;
+
+    #[test]
+    fn golden_bytes_of_merges() {
+        let (expected_version, left, right) = (CatalogVersion(1), RouteId(2), RouteId(3));
+        let options = drover_catalog::job::JobOptions { max_pause_ms: 4, max_bytes_per_second: 5 };
+        let start = CatalogCommandKind::StartMerge { expected_version, route: left, neighbour: right, options };
+        let merge = CatalogCommandKind::MergeRoutes { expected_version, left, right };
+        let table = [
+            (start, vec![0xf2, 1, 12, 8, 1, 16, 2, 24, 3, 34, 4, 8, 4, 16, 5]),
+            (merge, vec![0xfa, 1, 6, 8, 1, 16, 2, 24, 3]),
+        ];
+        for (kind, golden) in table {
+            let mut bytes = Vec::new();
+            encode_kind(&kind).encode(&mut bytes);
+            assert_eq!(bytes, golden);
+        }
+    }
 
     #[test]
     fn golden_bytes_of_every_kind() {

@@ -203,11 +203,11 @@ fn decode_copy_time(copied: &pb::JobCopyTime) -> CopyTime {
     CopyTime { bytes: copied.bytes, ms: copied.ms }
 }
 
-fn encode_options(options: &JobOptions) -> pb::JobOptions {
+pub(super) fn encode_options(options: &JobOptions) -> pb::JobOptions {
     pb::JobOptions { max_pause_ms: options.max_pause_ms, max_bytes_per_second: options.max_bytes_per_second }
 }
 
-fn decode_options(options: Option<pb::JobOptions>) -> Result<JobOptions, String> {
+pub(super) fn decode_options(options: Option<pb::JobOptions>) -> Result<JobOptions, String> {
     let pb::JobOptions { max_pause_ms, max_bytes_per_second } = options.ok_or_else(missing("the job options field"))?;
     Ok(JobOptions { max_pause_ms, max_bytes_per_second })
 }

@@ -20,6 +20,9 @@ pub(super) fn encode(reply: &CatalogReply) -> pb::CatalogReply {
             left: Some(encode_route(&split.left)),
             right: Some(encode_route(&split.right)),
         }),
+        CatalogReply::Merged { version, route } => {
+            Reply::Merged(pb::MergedReply { version: version.0, route: Some(encode_route(route)) })
+        }
         CatalogReply::Registered { node, cluster_version, high_water } => Reply::Registered(pb::RegisteredReply {
             node_id: node.0,
             cluster_version: cluster_version.map(encode_version),
@@ -51,6 +54,9 @@ pub(super) fn decode(reply: Option<pb::CatalogReply>) -> Result<CatalogReply, St
             left: route(split.left)?,
             right: route(split.right)?,
         })),
+        Reply::Merged(merged) => {
+            CatalogReply::Merged { version: CatalogVersion(merged.version), route: Box::new(route(merged.route)?) }
+        }
         Reply::Registered(reply) => CatalogReply::Registered {
             node: NodeId(reply.node_id),
             cluster_version: decode_known_version(reply.cluster_version)?,
@@ -167,9 +173,11 @@ mod tests {
             let reply = CatalogReply::Compat { outcome, state: state.clone() };
             (reply, [&[66, 41, 8, number][..], &state_bytes].concat())
         });
+        let merged = CatalogReply::Merged { version, route: Box::new(left.clone()) };
         let split = Split { version, left: left.clone(), right: left };
         let table = [
             (CatalogReply::Bootstrapped { version }, vec![10, 2, 8, 1]),
+            (merged, [&[0x7a, 20, 8, 1, 18][..], &route].concat()),
             (CatalogReply::Split(Box::new(split)), [&[18, 38, 8, 1, 18][..], &route, &[26], &route].concat()),
             (
                 CatalogReply::Registered { node, cluster_version, high_water },

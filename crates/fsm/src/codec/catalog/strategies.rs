@@ -114,6 +114,17 @@ fn any_kind() -> impl Strategy<Value = CatalogCommandKind> {
         Just(Kind::Freeze),
         Just(Kind::Unfreeze),
         Just(Kind::ReadCompat),
+        (any::<[u64; 3]>(), any_options()).prop_map(|(n, options)| Kind::StartMerge {
+            expected_version: CatalogVersion(n[0]),
+            route: RouteId(n[1]),
+            neighbour: RouteId(n[2]),
+            options,
+        }),
+        any::<[u64; 3]>().prop_map(|n| Kind::MergeRoutes {
+            expected_version: CatalogVersion(n[0]),
+            left: RouteId(n[1]),
+            right: RouteId(n[2]),
+        }),
         (any::<[u64; 3]>(), any_route(), any_options()).prop_map(|(n, route, options)| Kind::StartJob(StartJob {
             expected_version: CatalogVersion(n[0]),
             route: RouteId(n[1]),
@@ -266,6 +277,8 @@ fn any_reply() -> impl Strategy<Value = CatalogReply> {
         (any::<u64>(), any_route(), any_route()).prop_map(|(version, left, right)| {
             CatalogReply::Split(Box::new(Split { version: CatalogVersion(version), left, right }))
         }),
+        (any::<u64>(), any_route())
+            .prop_map(|(n, route)| CatalogReply::Merged { version: CatalogVersion(n), route: Box::new(route) }),
         (node(), versions()).prop_map(|(node, (cluster_version, high_water))| CatalogReply::Registered {
             node,
             cluster_version,

@@ -20,6 +20,9 @@ pub const BUDGET: ExportBudget = ExportBudget { bytes: 120, scanned_bytes: 400 }
 pub struct Move {
     pub source: Replica,
     pub target: Replica,
+    pub job: JobId,
+    /// The catalog version of the cutover.
+    pub version: CatalogVersion,
     pub epoch: u64,
     /// The checksum of the source's rows when its tracker was armed.
     pub base: Option<RowChecksum>,
@@ -40,7 +43,7 @@ impl Move {
         let source = Replica::bootstrapped(dirs[0].path());
         let mut target = Replica::open_group(&env(), &dirs[1].path().join("store"), GroupId(4));
         assert_eq!(target.control(Command::GrantRange(Vec::new())), ControlReply::Done);
-        Self { source, target, epoch: 1, base: None, _dirs: dirs }
+        Self { source, target, job: JOB, version: CatalogVersion(8), epoch: 1, base: None, _dirs: dirs }
     }
 
     pub fn begun() -> Self {
@@ -63,7 +66,7 @@ impl Move {
     }
 
     pub fn move_command(&self, step: MoveStep) -> MoveCommand {
-        MoveCommand { job: JOB, epoch: JobEpoch(self.epoch), step }
+        MoveCommand { job: self.job, epoch: JobEpoch(self.epoch), step }
     }
 
     pub fn command(&self, step: MoveStep) -> Command {
@@ -79,18 +82,18 @@ impl Move {
     }
 
     pub fn armed_at(&self) -> u64 {
-        self.source.state.moves.source(JOB).unwrap().armed_at
+        self.source.state.moves.source(self.job).unwrap().armed_at
     }
 
     /// Copies the next chunk. Returns false if all versions and records were already copied.
     pub fn copy_chunk(&mut self) -> bool {
-        let import = self.target.state.moves.import(JOB).unwrap();
+        let import = self.target.state.moves.import(self.job).unwrap();
         let (kind, from) = match (&import.versions, &import.records) {
             (versions, _) if !versions.done => (RowKind::Version, versions.cursor.clone()),
             (_, records) if !records.done => (RowKind::Record, records.cursor.clone()),
             _ => return false,
         };
-        let source = self.source.state.moves.source(JOB).unwrap();
+        let source = self.source.state.moves.source(self.job).unwrap();
         let snapshot = self.source.store.snapshot();
         let exported = snapshot.export(kind, source.shard, &moving(), source.safe_point, &from, BUDGET).unwrap();
         let rows = ChunkRows::Copied { kind, from, to: exported.cursor, done: exported.done, rows: exported.rows };
@@ -101,10 +104,10 @@ impl Move {
 
     /// Copies one chunk of tracked writes. Returns whether more remain.
     pub fn copy_tracked(&mut self, close: Option<RowChecksum>) -> bool {
-        let from = self.target.state.moves.import(JOB).unwrap().tracked;
-        let source = self.source.state.moves.source(JOB).unwrap();
+        let from = self.target.state.moves.import(self.job).unwrap().tracked;
+        let source = self.source.state.moves.source(self.job).unwrap();
         let (snapshot, marks) = (self.source.store.snapshot(), CopyMarks::default());
-        let exported = snapshot.export_tracked(source.shard, JOB, from, &marks, BUDGET).unwrap();
+        let exported = snapshot.export_tracked(source.shard, self.job, from, &marks, BUDGET).unwrap();
         let rows = ChunkRows::Tracked { from, to: exported.next, rows: exported.rows };
         let close = close.filter(|_| exported.done);
         let chunk = Chunk { armed_at: self.armed_at(), rows, close };
@@ -114,7 +117,7 @@ impl Move {
 
     /// Scans the source to compute the base checksum.
     pub fn scan(&mut self) {
-        let source = self.source.state.moves.source(JOB).unwrap();
+        let source = self.source.state.moves.source(self.job).unwrap();
         let sum = self.source.store.snapshot().checksum(source.shard, &moving(), source.safe_point).unwrap();
         self.base = Some(sum.minus(source.change));
     }
@@ -127,7 +130,7 @@ impl Move {
         }
         assert!(is_done(&self.at_source(MoveStep::ApplyWriteFence)));
         assert!(is_done(&self.at_source(MoveStep::Seal)));
-        let expected = self.base.unwrap().plus(self.source.state.moves.source(JOB).unwrap().change);
+        let expected = self.base.unwrap().plus(self.source.state.moves.source(self.job).unwrap().change);
         while self.copy_tracked(Some(expected)) {}
     }
 
@@ -135,7 +138,7 @@ impl Move {
         let owned = self.source.state.owner_of(&moving()).unwrap()[0].clone();
         MoveStep::Activate(Activation {
             route: RouteId(7),
-            acquired_version: CatalogVersion(8),
+            acquired_version: self.version,
             floor_ts: ts(floor_ts),
             history_start: owned.history_start.max(owned.safe_point),
             txn_horizon: owned.txn_horizon,
@@ -146,11 +149,11 @@ impl Move {
     pub fn cut_over(&mut self, floor_ts: u64) {
         assert_eq!(self.at_source(MoveStep::ArmReadFence), ControlReply::Done);
         assert_eq!(self.at_target(self.activation(floor_ts)), ControlReply::Done);
-        assert_eq!(self.at_source(MoveStep::Release { version: CatalogVersion(8) }), ControlReply::Done);
+        assert_eq!(self.at_source(MoveStep::Release { version: self.version }), ControlReply::Done);
     }
 
     pub fn phase(&self) -> ImportPhase {
-        self.target.state.moves.import(JOB).unwrap().phase
+        self.target.state.moves.import(self.job).unwrap().phase
     }
 }
 
