@@ -14,7 +14,7 @@ pub struct Span {
     pub version: u64,
     /// The index of the entry that granted the range.
     pub from: u64,
-    /// The index of the entry that released it.
+    /// The index of the entry that released it, or joined it with a neighbour.
     pub until: Option<u64>,
 }
 
@@ -33,7 +33,7 @@ pub fn check_entries(reported: &[(u64, Change)], clocks_agree: bool) -> Entries 
     let mut found = Entries::default();
     found.changes = deduplicate(reported, &mut found.problems);
     found.spans = spans(&found.changes, &mut found.problems);
-    two_since_one_version(&found.spans, &mut found.problems);
+    two_since_one_version(&found.spans, &found.changes, &mut found.problems);
     for active in found.changes.iter().filter(|change| change.step == "activate-range") {
         match handed_over(active, &found.changes, clocks_agree) {
             Ok(()) => found.moves_compared += 1,
@@ -81,6 +81,17 @@ fn spans(changes: &[Change], problems: &mut Vec<String>) -> Vec<Span> {
                 let (start, end) = (start.clone(), end.clone());
                 spans.push(Span { group: *group, start, end, version: *version, from: *index, until: None });
             }
+            "join-intervals" => {
+                let mut parts: Vec<&mut Span> = spans.iter_mut().filter(|span| is_met(span)).collect();
+                parts.sort_by(|one, other| one.start.cmp(&other.start));
+                let reached = parts.iter().try_fold(start, |at, part| (part.start == *at).then_some(&part.end));
+                if reached != Some(end) || parts.iter().map(|part| part.version).max() != Some(*version) {
+                    problems.push(format!("group {group} joins {} at {index} but owns {parts:?}", range(change)));
+                }
+                parts.into_iter().for_each(|part| part.until = Some(*index));
+                let (start, end) = (start.clone(), end.clone());
+                spans.push(Span { group: *group, start, end, version: *version, from: *index, until: None });
+            }
             "release-range" => match spans.iter().position(is_met) {
                 Some(at) if spans[at].version == *version => {
                     let whole = spans.remove(at);
@@ -104,11 +115,17 @@ fn spans(changes: &[Change], problems: &mut Vec<String>) -> Vec<Span> {
     spans
 }
 
-fn two_since_one_version(spans: &[Span], problems: &mut Vec<String>) {
+fn two_since_one_version(spans: &[Span], changes: &[Change], problems: &mut Vec<String>) {
+    // A joined span continues the version of one of its parts.
+    let is_joined = |span: &Span| {
+        changes
+            .iter()
+            .any(|change| (change.group, change.index) == (span.group, span.from) && change.step == "join-intervals")
+    };
     for (n, one) in spans.iter().enumerate() {
         let same =
             |other: &&Span| other.version == one.version && overlap((&one.start, &one.end), (&other.start, &other.end));
-        let others = spans[n + 1..].iter().filter(same);
+        let others = spans[n + 1..].iter().filter(same).filter(|other| other.group != one.group || !is_joined(other));
         problems.extend(others.map(|other| format!("two owners at one version: {one:?} and {other:?}")));
     }
 }
@@ -215,6 +232,20 @@ pub(super) mod tests {
             (3, text("c"), text("f"), None),
         ];
         assert_eq!(spans, expect);
+    }
+
+    #[test]
+    fn a_join_must_cover_owned_spans_and_take_their_highest_version() {
+        let joined = |range, version| {
+            problems(vec![
+                change(2, 1, "grant-range", ("", "c"), 1),
+                change(2, 2, "grant-range", ("c", "f"), 5),
+                change(2, 3, "join-intervals", range, version),
+                change(2, 4, "release-range", ("b", "d"), version),
+            ])
+        };
+        assert_eq!(joined(("", "f"), 5), Vec::<String>::new());
+        assert!(joined(("", "f"), 1)[0].contains("joins") && joined(("", "g"), 5)[0].contains("joins"));
     }
 
     #[test]
