@@ -13,6 +13,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "drover/v1/init.proto",
         "drover/v1/internal.proto",
         "drover/v1/statistics.proto",
+        "drover/v1/merge.proto",
         "drover/v1/txn.proto",
         "drover/storage/v1/raft.proto",
         "drover/storage/v1/catalog.proto",

@@ -103,7 +103,10 @@ pub fn has_ended(phase: Phase) -> bool {
 }
 
 /// Encodes move options as name-value pairs.
-fn encode_options(max_pause: Option<Duration>, max_bytes_per_second: Option<u64>) -> HashMap<String, String> {
+pub(crate) fn encode_options(
+    max_pause: Option<Duration>,
+    max_bytes_per_second: Option<u64>,
+) -> HashMap<String, String> {
     let pause = max_pause.map(|pause| ("max_pause_ms".to_owned(), pause.as_millis().to_string()));
     let rate = max_bytes_per_second.map(|rate| ("max_bytes_per_second".to_owned(), rate.to_string()));
     pause.into_iter().chain(rate).collect()

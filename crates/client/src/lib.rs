@@ -55,6 +55,7 @@ mod drive;
 mod init;
 mod jobs;
 mod membership;
+mod merge;
 mod node;
 mod range_delete;
 mod refresh;
@@ -79,11 +80,11 @@ pub use drover_kv::{
 /// Cluster status and administration messages, generated from `proto/drover/v1/`.
 pub use drover_wire::proto::v1::{
     AuditEvent, CompatFreeze, CompatResponse, GetRouteOwnershipResponse, GetStatusResponse as ClusterStatus, GroupInfo,
-    GroupReplica, MovePlan, MoveRefusal, NodeRoom, NodeStatus, Ownership, RegisteredNode, ReplicaDigest, ReplicaStatus,
-    Route, RouteDelta, RouteEvent, RouteSnapshotPart, SoftwareVersion, SplitJob, SplitJobCopyTime, SplitJobFailure,
-    SplitJobPause, SplitJobProgress, SplitJobStatus, SplitRangeResponse, compat_response::Outcome as CompatOutcome,
-    group_replica::State as ReplicaState, replica_status::Role, route::State as RouteState,
-    route_event::Event as RouteEventKind, split_job::Phase as JobPhase,
+    GroupReplica, MergeMove, MergePlan, MovePlan, MoveRefusal, NodeRoom, NodeStatus, Ownership, RegisteredNode,
+    ReplicaDigest, ReplicaStatus, Route, RouteDelta, RouteEvent, RouteSnapshotPart, SoftwareVersion, SplitJob,
+    SplitJobCopyTime, SplitJobFailure, SplitJobPause, SplitJobProgress, SplitJobStatus, SplitRangeResponse,
+    compat_response::Outcome as CompatOutcome, group_replica::State as ReplicaState, replica_status::Role,
+    route::State as RouteState, route_event::Event as RouteEventKind, split_job::Phase as JobPhase,
 };
 /// Messages of the planner, generated from `proto/drover/v1/balance.proto`.
 pub use drover_wire::proto::v1::{BalancePlan, BalancePolicy, BalanceSetting, BlockedAction, PlannedAction};
@@ -92,6 +93,7 @@ pub use drover_wire::proto::v1::{GroupStatistics, HotKey, RouteStatistics, Split
 pub use init::Initialized;
 pub use jobs::{JobAction, JobFilter, JobWatch, MoveRequest, MoveWhat, has_ended};
 pub use membership::{CompatAction, NewNode};
+pub use merge::{MergeOptions, MergeProgress};
 pub use range_delete::RangeProgress;
 pub use retry::{Class, Decision, History, RetryPolicy, decide};
 pub use routes::{RouteWatch, Routes};

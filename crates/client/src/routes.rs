@@ -57,7 +57,7 @@ pub(crate) async fn all_routes(node: &Node, with_sizes: bool, timeout_ms: u32) -
     // During rapid splits each page may come from a different map version. A watch's initial snapshot is consistent.
     let mut map = snapshot(node).await?;
     if with_sizes {
-        // These pages are newer than the snapshot, so they contain each of its routes or the routes it split into.
+        // These pages are newer than the snapshot, so its routes may have been split or merged.
         let (mut details, mut next) = (Vec::new(), Some(Bytes::new()));
         while let Some(start) = next {
             let further = page(start).await?;
@@ -86,7 +86,7 @@ async fn snapshot(node: &Node) -> Result<Routes, Status> {
 }
 
 /// Merges into each route the size, acquired version and leader of the newer routes that start inside it, since it may
-/// have been split. Both slices are in key order.
+/// have been split. A merged route counts towards its first part. Both slices are in key order.
 fn merge_details(routes: &mut [Route], details: &[Route]) {
     for route in routes {
         let first = details.partition_point(|other| other.start < route.start);

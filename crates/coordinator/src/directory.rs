@@ -146,6 +146,9 @@ impl GroupDirectory {
                     let facts = group.observe_move(job, deadline).await?;
                     Ok(GroupReply::MoveFacts(encode_move_facts(&facts)))
                 }
+                GroupOp::JoinIntervals { interval } => {
+                    group.join_intervals(interval, deadline).await.map(GroupReply::Moved)
+                }
                 GroupOp::ForgetJobs { below } => group.forget_jobs(below, deadline).await.map(GroupReply::Moved),
                 GroupOp::SlowWriters { job, epoch, bytes_per_second, duration_ms } => {
                     let duration = Duration::from_millis(duration_ms.into());

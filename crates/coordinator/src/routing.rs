@@ -178,6 +178,7 @@ fn new_write_bytes(op: &GroupOp) -> Option<usize> {
         | GroupOp::ObserveMove { .. }
         | GroupOp::SumRange { .. }
         | GroupOp::ForgetJobs { .. }
+        | GroupOp::JoinIntervals { .. }
         | GroupOp::SlowWriters { .. } => None,
     }
 }

@@ -7,7 +7,7 @@ use drover_catalog::job::BaseChecksum;
 use drover_fsm::moving::{ChunkRows, ExportRequest, ExportRows, Exported, ImportJob, MoveFacts, MoveStep};
 use drover_fsm::{Command, MoveCommand, MoveCrash, MoveView, ReadError};
 use drover_guards::Moment;
-use drover_keys::JobId;
+use drover_keys::{Interval, JobId};
 use drover_kv::{Error, Reason};
 use drover_mvcc::ExportBudget;
 use drover_rafttypes::ControlReply;
@@ -65,6 +65,16 @@ impl Group {
     pub async fn forget_jobs(&self, below: JobId, deadline: Instant) -> Result<bool, Error> {
         let leadership = self.leadership()?;
         self.move_command(&leadership, &Command::AdvanceJobHorizon(below), None, deadline).await
+    }
+
+    /// Joins the owned intervals that cover `interval`, and returns whether anything changed. The caller must have
+    /// checked that the cluster version allows merges.
+    ///
+    /// # Errors
+    /// As for [`Group::move_step`].
+    pub async fn join_intervals(&self, interval: Interval, deadline: Instant) -> Result<bool, Error> {
+        let leadership = self.leadership()?;
+        self.move_command(&leadership, &Command::JoinIntervals(interval), None, deadline).await
     }
 
     async fn move_command(

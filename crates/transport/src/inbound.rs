@@ -190,6 +190,7 @@ fn may_change(request: &v1::GroupRequest) -> bool {
     use v1::group_request::Body;
     match request.body {
         Some(Body::Write(_) | Body::Catalog(_) | Body::MoveStep(_) | Body::ForgetJobs(_)) => true,
+        Some(Body::JoinIntervals(_)) => true,
         Some(
             Body::Get(_)
             | Body::BatchGet(_)

@@ -45,6 +45,8 @@ pub enum GroupOp {
     SumRange { job: JobId, armed_at: u64 },
     /// Drops the retirement markers of jobs below this id, which have ended in every group. Leader only.
     ForgetJobs { below: JobId },
+    /// Joins the owned intervals that cover this one. Leader only, since cluster version 0.3.
+    JoinIntervals { interval: Interval },
     /// Temporarily throttles writes to an outgoing range. Leader only; the throttle is kept in memory.
     SlowWriters {
         /// The job that is moving the range.
@@ -147,8 +149,8 @@ pub enum GroupReply {
     Catalog(Bytes),
     /// Response to [`GroupOp::ReadCatalog`]: the stored key and value of each row.
     CatalogRows(Vec<(Bytes, Bytes)>),
-    /// Response to [`GroupOp::MoveStep`], [`GroupOp::ForgetJobs`] and [`GroupOp::SlowWriters`]: whether anything was
-    /// changed.
+    /// Response to [`GroupOp::MoveStep`], [`GroupOp::ForgetJobs`], [`GroupOp::JoinIntervals`] and
+    /// [`GroupOp::SlowWriters`]: whether anything was changed.
     Moved(bool),
     /// Response to [`GroupOp::ObserveMove`]: an encoded `drover.v1.MoveFacts`.
     MoveFacts(Bytes),
@@ -199,6 +201,7 @@ pub fn encode_group_request(call: &GroupCall) -> v1::GroupRequest {
         GroupOp::SumRange { job, armed_at } => {
             (None, Body::SumRange(v1::GroupSumRange { job_id: job.0, armed_at: *armed_at }))
         }
+        GroupOp::JoinIntervals { interval } => (None, Body::JoinIntervals(encode_range(interval))),
         GroupOp::ForgetJobs { below } => (None, Body::ForgetJobs(v1::GroupForgetJobs { below: below.0 })),
         GroupOp::SlowWriters { job, epoch, bytes_per_second, duration_ms } => {
             let (bytes_per_second, duration_ms) = (*bytes_per_second, *duration_ms);
@@ -265,6 +268,7 @@ pub fn decode_group_request(request: v1::GroupRequest) -> Result<GroupCall, Wire
         Body::MoveStep(command) => GroupOp::MoveStep { command },
         Body::ObserveMove(v1::GroupObserveMove { job_id }) => GroupOp::ObserveMove { job: JobId(job_id) },
         Body::SumRange(v1::GroupSumRange { job_id, armed_at }) => GroupOp::SumRange { job: JobId(job_id), armed_at },
+        Body::JoinIntervals(range) => GroupOp::JoinIntervals { interval: decode_range(Some(range))? },
         Body::ForgetJobs(v1::GroupForgetJobs { below }) => GroupOp::ForgetJobs { below: JobId(below) },
         Body::SlowWriters(v1::GroupSlowWriters { job_id, epoch, bytes_per_second, duration_ms }) => {
             GroupOp::SlowWriters { job: JobId(job_id), epoch: JobEpoch(epoch), bytes_per_second, duration_ms }

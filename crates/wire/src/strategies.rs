@@ -227,6 +227,7 @@ pub fn group_call() -> impl Strategy<Value = GroupCall> {
         any::<u64>().prop_map(|job| GroupOp::ObserveMove { job: JobId(job) }),
         any::<(u64, u64)>().prop_map(|(job, armed_at)| GroupOp::SumRange { job: JobId(job), armed_at }),
         any::<u64>().prop_map(|below| GroupOp::ForgetJobs { below: JobId(below) }),
+        interval().prop_map(|interval| GroupOp::JoinIntervals { interval }),
         any::<(u64, u64, u64, u32)>().prop_map(|(job, epoch, bytes_per_second, duration_ms)| {
             GroupOp::SlowWriters { job: JobId(job), epoch: JobEpoch(epoch), bytes_per_second, duration_ms }
         }),

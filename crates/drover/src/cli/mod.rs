@@ -34,6 +34,7 @@ mod output;
 mod records;
 mod route;
 mod route_hot;
+mod route_merge;
 mod settle;
 mod shell;
 mod status;

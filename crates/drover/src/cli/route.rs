@@ -62,6 +62,8 @@ pub enum Command {
         #[command(flatten)]
         options: MoveArgs,
     },
+    /// Merge two adjacent routes, first moving the smaller one if necessary. Run it again to resume
+    Merge(super::route_merge::Args),
     /// Print the routes, then every change, until interrupted
     Watch {
         /// Resume after this catalog version [default: start with the current routes]
@@ -136,6 +138,7 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
             };
             return run_move(global, MoveParams { route, expect_version, group, options }, what, output).await;
         }
+        Command::Merge(args) => return super::route_merge::run(global, args, output).await,
         Command::Split { options, .. } if !options.is_empty() => {
             let why = "--max-pause, --max-rate, --dry-run and --wait apply only to a move: add --to-group";
             return Err(UsageError(why.to_owned()).into());
@@ -293,9 +296,9 @@ async fn watch(
     }
 }
 
-struct Printer {
-    notation: Notation,
-    json: bool,
+pub(super) struct Printer {
+    pub(super) notation: Notation,
+    pub(super) json: bool,
 }
 
 impl Printer {
@@ -325,7 +328,7 @@ impl Printer {
         Value::Object(object)
     }
 
-    fn list(&self, output: &mut Output, version: CatalogVersion, routes: &[Route]) -> std::io::Result<()> {
+    pub(super) fn list(&self, output: &mut Output, version: CatalogVersion, routes: &[Route]) -> std::io::Result<()> {
         if self.json {
             let routes: Vec<Value> = routes.iter().map(|route| self.json_route(route)).collect();
             return output.json(&json!({ "version": version.0, "routes": routes }));

@@ -39,8 +39,8 @@ impl Driver {
         match step {
             JobStep::Event(event) => self.timed(measures, self.event(job, event)).await?,
             JobStep::PrepareImport => {
-                let (interval, shard, source) = (job.interval.clone(), job.shard, job.source);
-                self.step(job, job.target, MoveStep::PrepareImport { interval, shard, source }).await?;
+                let prepare = catalog.borrow().routes().map(|routes| MoveStep::prepare(job, routes));
+                self.step(job, job.target, prepare.ok_or_else(|| missing_state(job))?).await?;
             }
             JobStep::Arm => {
                 let (interval, target) = (job.interval.clone(), job.target);

@@ -459,7 +459,7 @@ struct Node {
 const HEALTH_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The service names in the gRPC health service. The empty name is the whole node.
-const SERVICES: [&str; 8] = [
+const SERVICES: [&str; 9] = [
     "",
     "drover.v1.Balance",
     "drover.v1.Kv",
@@ -467,6 +467,7 @@ const SERVICES: [&str; 8] = [
     "drover.v1.Reservations",
     "drover.v1.Cluster",
     "drover.v1.Distribution",
+    "drover.v1.Merge",
     "drover.v1.Compat",
 ];
 

@@ -250,6 +250,7 @@ fn space_use(op: &GroupOp) -> SpaceUse {
         | GroupOp::ObserveMove { .. }
         | GroupOp::SumRange { .. }
         | GroupOp::ForgetJobs { .. }
+        | GroupOp::JoinIntervals { .. }
         | GroupOp::SlowWriters { .. }
         | GroupOp::Read { .. }
         | GroupOp::Digest { .. }

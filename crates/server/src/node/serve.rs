@@ -14,6 +14,7 @@ use drover_wire::proto::v1::compat_server::CompatServer;
 use drover_wire::proto::v1::distribution_server::DistributionServer;
 use drover_wire::proto::v1::init_server::InitServer;
 use drover_wire::proto::v1::kv_server::KvServer;
+use drover_wire::proto::v1::merge_server::MergeServer;
 use drover_wire::proto::v1::reservations_server::ReservationsServer;
 use drover_wire::proto::v1::txn_server::TxnServer;
 use parking_lot::Mutex;
@@ -35,6 +36,7 @@ use crate::grpc::GrpcServer;
 use crate::listen::Incoming;
 use crate::metrics::{Metrics, follow_total};
 use crate::services::balance::BalanceService;
+use crate::services::merge::MergeService;
 use crate::services::reservations::ReservationService;
 use crate::services::{ClusterService, CompatService, DistributionService, KvService, TxnService};
 use crate::start::Member;
@@ -64,6 +66,7 @@ pub fn start(
         .max_encoding_message_size(usize::MAX);
     let cluster = ClusterService::new(config.cluster.id, Arc::clone(&nodes), Arc::clone(&front), Arc::clone(&peers));
     let cluster = ClusterServer::new(cluster).max_decoding_message_size(message_bytes);
+    let merge = MergeServer::new(MergeService::new(Arc::clone(&front), Arc::clone(&nodes), config.job_options()));
     let distribution =
         DistributionService::new(config.cluster.id, Arc::clone(&view_front), nodes, config.job_options());
     let distribution = DistributionServer::new(distribution).max_decoding_message_size(message_bytes);
@@ -86,6 +89,7 @@ pub fn start(
         .add_service(balance)
         .add_service(cluster)
         .add_service(distribution)
+        .add_service(merge)
         .add_service(compat)
         .add_service(txn)
         .add_service(reservations)

@@ -257,7 +257,7 @@ fn ownership(owned: &OwnershipFacts) -> v1::Ownership {
 }
 
 /// Encodes a route with its group's leader hint.
-fn route_message(front: &Front, route: &Route) -> v1::Route {
+pub(super) fn route_message(front: &Front, route: &Route) -> v1::Route {
     encode_route(route, front.coordinator().dispatcher().believed_leader(route.group))
 }
 

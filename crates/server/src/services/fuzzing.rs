@@ -16,7 +16,7 @@ use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use super::distribution::{actor, check_cluster, request_id};
 use super::front::grpc_timeout;
 use super::job_list::{JobFilter, decode_token, encode_token};
-use super::{jobs, membership, policy_text, txn};
+use super::{jobs, membership, merge, policy_text, txn};
 
 /// Whether the bytes are a `grpc-timeout` header.
 ///
@@ -175,6 +175,12 @@ pub(crate) fn unary_request(bytes: &[u8]) -> bool {
             });
             is_change(&request.request_id, request.actor, kind)
         }),
+        34 => {
+            read(bytes, |request: v1::PlanMergeRequest| merge::options(JobOptions::default(), &request.options).is_ok())
+        }
+        35 => read(bytes, |request: v1::AdvanceMergeRequest| {
+            merge::boundary(&request).is_ok() && merge::options(JobOptions::default(), &request.options).is_ok()
+        }),
         _ => false,
     }
 }
@@ -207,7 +213,7 @@ pub(crate) fn unary_requests() -> Vec<Vec<u8>> {
     let (key, actor, cluster_id) = (|| Bytes::from_static(b"k"), || "operator".to_owned(), CLUSTER.to_string());
     let put = v1::PutUpdate { value: "v".into(), ttl_ms: 6 };
     let mutation = v1::Mutation { key: key(), update: Some(v1::mutation::Update::Put(put.clone())) };
-    let requests: [Vec<u8>; 33] = [
+    let requests = [
         v1::GetRequest { key: key(), options: None }.encode_to_vec(),
         v1::BatchGetRequest { keys: vec![key()], options: None }.encode_to_vec(),
         v1::PutRequest { key: key(), value: "v".into(), ttl_ms: 3, options: options() }.encode_to_vec(),
@@ -318,6 +324,8 @@ pub(crate) fn unary_requests() -> Vec<Vec<u8>> {
         .encode_to_vec(),
         v1::SetPolicyRequest { name: "dead_after".into(), value: "5m".into(), request_id: id(), ..Default::default() }
             .encode_to_vec(),
+        v1::PlanMergeRequest { left_route_id: 1, right_route_id: 2, ..Default::default() }.encode_to_vec(),
+        v1::AdvanceMergeRequest { boundary: key(), actor: actor(), ..Default::default() }.encode_to_vec(),
     ];
     (0u8..).zip(requests).map(|(call, request)| [&[call][..], &request].concat()).collect()
 }

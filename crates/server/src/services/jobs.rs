@@ -71,14 +71,24 @@ impl Jobs {
         }
         let (id, actor) = (request_id(&request.request_id)?, actor(request.actor.clone()));
         let kind = CatalogCommandKind::StartJob(self.start_command(&request, deadline).await?);
-        // Check space before creating a job, but not for a retry of a request that was already applied.
-        let evaluated = self.evaluate_start(id, actor.clone(), kind.clone(), deadline).await?;
-        if let (CatalogReply::Job(job), true) = evaluated {
+        self.check_start(id, actor.clone(), kind.clone(), deadline).await?;
+        let job = self.execute(id, actor, kind, deadline).await?;
+        Ok(v1::StartSplitMigrationResponse { job: Some(job), plan: None })
+    }
+
+    /// Checks a command that starts a job, and the space for its copy. A retry of an applied request passes.
+    pub(super) async fn check_start(
+        &self,
+        id: RequestId,
+        actor: String,
+        kind: CatalogCommandKind,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        if let (CatalogReply::Job(job), true) = self.evaluate_start(id, actor, kind, deadline).await? {
             let size = self.size(job.source, &job.interval, deadline).await?;
             check_space(job.target, size, &self.target_space(job.target, None, deadline).await?.0)?;
         }
-        let job = self.execute(id, actor, kind, deadline).await?;
-        Ok(v1::StartSplitMigrationResponse { job: Some(job), plan: None })
+        Ok(())
     }
 
     /// Evaluates a start command without logging it. Returns the catalog's reply and whether the command would change
@@ -212,7 +222,12 @@ impl Jobs {
         }))
     }
 
-    async fn size(&self, source: GroupId, interval: &Interval, deadline: Instant) -> Result<RangeSize, Error> {
+    pub(super) async fn size(
+        &self,
+        source: GroupId,
+        interval: &Interval,
+        deadline: Instant,
+    ) -> Result<RangeSize, Error> {
         let facts = describe(&self.front, source, vec![interval.clone()], deadline).await?;
         let files = facts.iter().map(|facts| facts.approximate_bytes).sum();
         Ok(RangeSize { files, rows: facts.iter().map(|facts| facts.row_bytes).sum::<u64>().max(files) })
@@ -404,14 +419,14 @@ fn status(job: &SplitJob, progress: Option<&JobProgress>) -> v1::SplitJobStatus 
     v1::SplitJobStatus { job: Some(encode_job(job)), progress: progress.map(encode_job_progress) }
 }
 
-fn job_of(row: &CatalogRow) -> Option<&SplitJob> {
+pub(super) fn job_of(row: &CatalogRow) -> Option<&SplitJob> {
     match row {
         CatalogRow::Job(job) => Some(job),
         _ => None,
     }
 }
 
-fn all_jobs() -> CatalogPart {
+pub(super) fn all_jobs() -> CatalogPart {
     CatalogPart::Jobs { newest: JobId(u64::MAX) }
 }
 

@@ -12,6 +12,7 @@ mod jobs;
 mod kv;
 mod membership;
 mod memory;
+pub(crate) mod merge;
 mod nodes;
 mod policy_text;
 pub(crate) mod reservations;

@@ -107,6 +107,7 @@ pub(super) fn commands() -> Vec<stored::command::Body> {
     };
     let chunk = |rows, close| Step::ImportChunk(stored::ImportChunk { armed_at: 7, rows: Some(rows), close });
     let steps = [
+        Step::PrepareMerge(stored::PrepareImport { range: Some(whole_range()), shard_id: 9, source_group_id: 2 }),
         Step::PrepareImport(stored::PrepareImport { range: Some(whole_range()), shard_id: 9, source_group_id: 2 }),
         Step::ArmMigration(stored::ArmMigration { range: Some(whole_range()), target_group_id: 3 }),
         chunk(Rows::Copied(copied), None),
@@ -128,7 +129,7 @@ pub(super) fn commands() -> Vec<stored::command::Body> {
     ];
     let step = |step| stored::command::Body::Move(stored::MoveCommand { job_id: 5, epoch: 6, step: Some(step) });
     let horizon = stored::command::Body::AdvanceJobHorizon(stored::AdvanceJobHorizon { job_id: 5 });
-    steps.into_iter().map(step).chain([horizon]).collect()
+    steps.into_iter().map(step).chain([horizon, stored::command::Body::JoinIntervals(whole_range())]).collect()
 }
 
 /// Adds an outgoing move of the owned range and an incoming move to `state`.

@@ -53,7 +53,7 @@ impl Cli {
     }
 
     /// Runs a command with `--json`, and returns the objects that it prints.
-    async fn objects(&self, line: &str) -> Vec<Value> {
+    pub async fn objects(&self, line: &str) -> Vec<Value> {
         let text = self.text(&format!("{line} --json")).await;
         text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
     }
@@ -65,7 +65,7 @@ impl Cli {
     }
 
     /// Asserts that the cluster refuses the command and reports that nothing changed.
-    async fn refused(&self, line: &str, reason: &str) {
+    pub async fn refused(&self, line: &str, reason: &str) {
         for (line, as_json) in [(line.to_owned(), false), (format!("{line} --json"), true)] {
             let result = self.run(&line).await;
             assert_eq!(result.code, 4, "{line}: {}", result.err);

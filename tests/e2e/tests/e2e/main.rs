@@ -27,6 +27,7 @@ mod jobs_bad_input;
 mod large_responses;
 mod linearizable;
 mod membership;
+mod merges;
 mod move_crashes;
 mod move_failovers;
 mod move_scenarios;

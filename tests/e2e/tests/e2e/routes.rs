@@ -317,6 +317,7 @@ const SERVICES: &[&str] = &[
     "drover.v1.Init",
     "drover.v1.Internal",
     "drover.v1.Kv",
+    "drover.v1.Merge",
     "drover.v1.Reservations",
     "drover.v1.Txn",
     "grpc.health.v1.Health",

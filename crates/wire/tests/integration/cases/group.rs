@@ -120,6 +120,7 @@ fn others() -> Vec<Case> {
         call("GroupRequest/observe_move", GroupOp::ObserveMove { job: JobId(300) }),
         call("GroupRequest/sum_range", GroupOp::SumRange { job: JobId(300), armed_at: 400 }),
         call("GroupRequest/forget_jobs", GroupOp::ForgetJobs { below: JobId(300) }),
+        call("GroupRequest/join_intervals", GroupOp::JoinIntervals { interval: Interval::all() }),
         call("GroupRequest/slow_writers", {
             let (job, epoch) = (JobId(5), JobEpoch(3));
             GroupOp::SlowWriters { job, epoch, bytes_per_second: 300, duration_ms: 301 }

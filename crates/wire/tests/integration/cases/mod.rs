@@ -9,6 +9,7 @@ mod init;
 mod internal;
 mod jobs;
 mod kv;
+mod merge;
 mod moving;
 mod topology;
 mod txn;
@@ -41,6 +42,7 @@ pub fn all() -> Vec<Case> {
         moving::cases(),
         distribution::cases(),
         jobs::cases(),
+        merge::cases(),
         topology::cases(),
         cluster::cases(),
         compat::cases(),

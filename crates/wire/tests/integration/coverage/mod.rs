@@ -16,6 +16,7 @@ const FILES: &[&str] = &[
     "drover/v1/init.proto",
     "drover/v1/internal.proto",
     "drover/v1/distribution.proto",
+    "drover/v1/merge.proto",
     "drover/v1/cluster.proto",
     "drover/v1/compat.proto",
     "drover/v1/statistics.proto",

@@ -1,0 +1,127 @@
+//! `drover route merge`: runs the steps of a merge to the end.
+
+use std::time::Duration;
+
+use bytesize::ByteSize;
+use drover_client::{Client, Error, JobId, MergeMove, MergeOptions, MergePlan, MergeProgress, Reason, RouteId};
+use serde_json::{Value, json};
+
+use super::exit::Exit;
+use super::interrupt::change;
+use super::notation::parse_duration;
+use super::output::Output;
+use super::settle::Settle;
+use super::{Global, job, notice, route};
+
+/// Delay before asking a group again to join the routes.
+const JOIN_INTERVAL: Duration = Duration::from_millis(500);
+
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// The route that keeps its id; see `route list`
+    left: RouteId,
+    /// The route that starts where LEFT ends
+    right: RouteId,
+    /// Maximum write pause of each move [default: 100ms]
+    #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
+    max_pause: Option<Duration>,
+    /// Maximum bytes copied per second; 0 for no limit [default: the node's setting, normally 50MiB]
+    #[arg(long, value_name = "BYTES")]
+    max_rate: Option<ByteSize>,
+    /// Print the steps without running them; exit code 1 if the merge would be refused
+    #[arg(long)]
+    dry_run: bool,
+}
+
+pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Result<Exit> {
+    let client = global.connect().await?;
+    let mut options = MergeOptions::default();
+    (options.max_pause, options.max_bytes_per_second) = (args.max_pause, args.max_rate.map(|rate| rate.as_u64()));
+    match client.plan_merge(args.left, args.right, options).await {
+        Ok(plan) if args.dry_run => Ok(print_plan(global, &args, &plan, output).map(|()| Exit::Done)?),
+        Ok(plan) => {
+            let ended = merge(global, &client, &plan, options, output).await;
+            if !matches!(ended, Ok(Exit::Done)) {
+                notice(&format!(
+                    "finished steps are kept; to continue: drover route merge {} {}",
+                    args.left, args.right
+                ));
+            }
+            ended
+        }
+        Err(error) if args.dry_run && is_refusal(&error) => {
+            let (reason, message) = (error.reason.to_string(), error.message);
+            match global.json {
+                true => output.json(&json!({ "refusal": { "reason": reason, "message": message } }))?,
+                false => output.line(&format!("would be refused: {reason}: {message}"))?,
+            }
+            Ok(Exit::No)
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn is_refusal(error: &Error) -> bool {
+    matches!(error.reason, Reason::InvalidArgument | Reason::UnknownRoute | Reason::FailedPrecondition)
+}
+
+async fn merge(
+    global: &Global,
+    client: &Client,
+    plan: &MergePlan,
+    options: MergeOptions,
+    output: &mut Output,
+) -> anyhow::Result<Exit> {
+    let (notation, json, actor) = (global.notation(), global.json, global.actor());
+    let mut waiting = String::new();
+    loop {
+        match change(Settle::Check("route list".to_owned()), client.advance_merge(plan, options, &actor)).await? {
+            MergeProgress::Moving(job) => {
+                let exit =
+                    job::watch(client, &job::Printer { notation, json }, JobId(job.job_id), Some(*job), output).await?;
+                if exit != Exit::Done {
+                    return Ok(exit);
+                }
+            }
+            MergeProgress::Waiting(why) if why != waiting => {
+                match json {
+                    true => output.json(&json!({ "waiting": why }))?,
+                    false => output.line(&format!("waiting: {why}"))?,
+                }
+                output.flush()?;
+                waiting = why;
+            }
+            MergeProgress::Merged(version, merged) => {
+                route::Printer { notation, json }.list(output, version, &[merged])?;
+                return Ok(Exit::Done);
+            }
+            _ => tokio::time::sleep(JOIN_INTERVAL).await,
+        }
+    }
+}
+
+fn print_plan(global: &Global, args: &Args, plan: &MergePlan, output: &mut Output) -> std::io::Result<()> {
+    let job = (plan.job_id != 0).then_some(plan.job_id);
+    if global.json {
+        let hop = |hop: &MergeMove| {
+            json!({
+                "route": hop.route_id,
+                "source_group": hop.source_group,
+                "target_group": hop.target_group,
+                "approximate_bytes": hop.approximate_bytes,
+            })
+        };
+        let moves: Vec<Value> = plan.moves.iter().map(hop).collect();
+        return output.json(&json!({ "job": job, "moves": moves, "refusal": null }));
+    }
+    if let Some(job) = job {
+        output.line(&format!("would wait for job {job}, then move a route if their shards differ"))?;
+    }
+    for MergeMove { route_id, source_group, target_group, approximate_bytes } in &plan.moves {
+        let size = ByteSize(*approximate_bytes);
+        output.line(&format!(
+            "would move route {route_id} (about {size}) from group {source_group} to group {target_group}"
+        ))?;
+    }
+    output.line(&format!("would merge route {} into route {}", args.right, args.left))
+}
