@@ -241,7 +241,10 @@ impl Action {
             Step::Move { route, interval, target, .. } => {
                 Kind::StartJob(StartJob { expected_version, route, interval, target, options })
             }
-            Step::MoveIntoNeighbour { .. } | Step::MergeRoutes { .. } => return None,
+            Step::MoveIntoNeighbour { route, neighbour, .. } => {
+                Kind::StartMerge { expected_version, route, neighbour, options }
+            }
+            Step::MergeRoutes { left, right, .. } => Kind::MergeRoutes { expected_version, left, right },
             Step::AbandonJob { job } => {
                 Kind::JobEvent { job, epoch: Some(catalog.job(job)?.epoch), event: JobEvent::Abandon }
             }
