@@ -221,8 +221,8 @@ impl fmt::Display for Step {
 }
 
 impl Action {
-    /// The command for this action, or `None` for a leader transfer. `catalog` must be the one that was planned from:
-    /// the command is refused if the policy or the step's groups have changed since.
+    /// The command for this action, which is refused if the policy or the step's groups have changed. `catalog` must
+    /// be the one that was planned from; another may yield `None`. A leader transfer's command only audits it.
     pub fn command(&self, catalog: &Catalog, term: u64, options: JobOptions) -> Option<CatalogCommandKind> {
         use CatalogCommandKind as Kind;
 

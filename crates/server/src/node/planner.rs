@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use drover_catalog::job::JobOptions;
 use drover_catalog::{Catalog, CatalogCommand, PLANNER_ACTOR, PolicySetting, RequestId};
+use drover_coordinator::JoinOutcome;
 use drover_fsm::encode_catalog_command;
 use drover_hlc::PhysicalMs;
 use drover_keys::{GroupId, NodeId};
@@ -144,13 +145,19 @@ impl PlannerDriver {
 
     async fn start(&self, group: &Group, catalog: &Catalog, term: u64, action: &Action) -> Result<(), Error> {
         let deadline = Instant::now() + ACTION_TIMEOUT;
+        if let Step::MergeRoutes { left, right, .. } = action.step {
+            let route = |id| catalog.routes().and_then(|routes| routes.route(id)).expect("the plan names these routes");
+            let joined =
+                self.nodes.view().front.coordinator().join_intervals(route(left), route(right), deadline).await?;
+            if let JoinOutcome::Waiting(why) = joined {
+                return Err(Error::definite(Reason::FailedPrecondition, why));
+            }
+        }
         let command = CatalogCommand {
             request_id: RequestId(rand::rng().random()),
             actor: PLANNER_ACTOR.to_owned(),
             now: PhysicalMs::default(),
-            kind: action.command(catalog, term, self.job_options).ok_or_else(|| {
-                Error::definite(Reason::Internal, "the action does not fit the catalog; nothing was changed")
-            })?,
+            kind: action.command(catalog, term, self.job_options).expect("the action was planned from this catalog"),
         };
         group.catalog(encode_catalog_command(&command)?, deadline).await?;
         match action.step {

@@ -1,7 +1,7 @@
 //! Transfers between bank accounts, whose total must stay constant.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use drover_client::{Client, Transaction};
@@ -29,13 +29,13 @@ pub struct Bank {
 pub struct BankReport {
     transfers: AtomicUsize,
     audits: AtomicUsize,
-    errors: parking_lot::Mutex<Vec<Error>>,
+    errors: Mutex<Vec<Error>>,
 }
 
 impl BankReport {
     /// The errors of transfers since the last call.
     pub fn take_errors(&self) -> Vec<Error> {
-        std::mem::take(&mut self.errors.lock())
+        std::mem::take(&mut self.errors.lock().expect("no holder panics"))
     }
 
     /// Number of acknowledged transfers.
@@ -111,7 +111,7 @@ impl Bank {
                         Ok(_) => drop(report.transfers.fetch_add(1, Ordering::SeqCst)),
                         Err(error) => {
                             assert!(error.is_unknown() || error.reason != Reason::Internal, "{error}");
-                            report.errors.lock().push(error);
+                            report.errors.lock().expect("no holder panics").push(error);
                         }
                     }
                 }
