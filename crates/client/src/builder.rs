@@ -29,7 +29,7 @@ pub struct ClientBuilder {
     pub(crate) settle_window: Duration,
     pub(crate) connect_timeout: Duration,
     pub(crate) limits: Option<Limits>,
-    expected_cluster: Option<ClusterId>,
+    pub(crate) expected_cluster: Option<ClusterId>,
 }
 
 impl Default for ClientBuilder {

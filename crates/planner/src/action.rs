@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use drover_catalog::job::{JobEvent, JobOptions};
-use drover_catalog::{Catalog, CatalogCommandKind, MAX_PLAN_REASON_BYTES, PlacementCommand, Planned, StartJob};
+use drover_catalog::{
+    Catalog, CatalogCommandKind, MAX_PLAN_REASON_BYTES, PlacementCommand, Planned, PolicySetting, StartJob,
+};
 use drover_keys::{GroupId, Interval, JobId, NodeId, RouteId};
 
 /// The result of one round.
@@ -226,6 +228,9 @@ impl Action {
     pub fn command(&self, catalog: &Catalog, term: u64, options: JobOptions) -> Option<CatalogCommandKind> {
         use CatalogCommandKind as Kind;
 
+        // An overloaded group commits slowly. With the budget of a manual move, it could never split.
+        let max_pause_ms = u32::try_from(catalog.policy().get(PolicySetting::MaxPause)).unwrap_or(u32::MAX);
+        let options = JobOptions { max_pause_ms, ..options };
         let expected_version = catalog.routes()?.version();
         let kind = match self.step.clone() {
             Step::TransferLeader { group, to, .. } => Kind::Placement(PlacementCommand::TransferLeader { group, to }),

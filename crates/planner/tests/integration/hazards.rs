@@ -138,7 +138,7 @@ fn random_world(seed: u64) -> World {
 }
 
 fn settle(seed: u64) {
-    println!("seed {seed}");
+    eprintln!("seed {seed}");
     let mut world = random_world(seed);
     let (nodes, groups) = (world.machines.len() as u64, world.catalog.groups().count());
     let victim = world.rng.random_range(1..nodes);

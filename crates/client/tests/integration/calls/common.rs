@@ -381,7 +381,7 @@ impl Cluster for MockCluster {
             grpc_address: node.grpc_address.clone(),
             admin_address: String::new(),
         });
-        let topology = Topology { revision: 1, nodes: nodes.collect(), groups: Vec::new() };
+        let topology = Topology { revision: 1, nodes: nodes.collect(), ..Default::default() };
         Ok(Response::new(Box::pin(futures::stream::iter([Ok(topology)]).chain(futures::stream::pending()))))
     }
 

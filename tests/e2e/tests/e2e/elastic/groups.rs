@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use drover_client::{GroupId, NodeId};
+use drover_client::{GroupId, JobId, NodeId};
 use drover_guards::Place;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
@@ -54,6 +54,9 @@ async fn a_new_group_takes_over_the_ranges_of_a_removed_one() {
     assert!(tokio::time::timeout(Duration::from_millis(300), &mut read).await.is_err(), "it waits for newer routes");
     cluster.node(stale).arm(None, None).unwrap();
     assert_eq!(read.await.unwrap().unwrap().value, "v");
+
+    let job = client.job(JobId(1)).await.unwrap().job.unwrap();
+    assert_eq!((job.actor.as_str(), job.max_pause_ms), ("drover-planner", 5_000));
 
     // The configuration still lists group 2.
     cluster.node(NodeId(1)).restart().unwrap();

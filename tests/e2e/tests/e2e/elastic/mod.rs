@@ -9,8 +9,9 @@ use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
 
 const ACTOR: &str = "test";
-/// Timers that let a test see in seconds what takes minutes by default.
-const QUICK: &[(&str, &str)] = &[("interval", "300ms"), ("group_cooldown", "1s"), ("leader_cooldown", "1s")];
+/// Timers that let a test see in seconds what takes minutes by default, even on a busy machine.
+const QUICK: &[(&str, &str)] =
+    &[("interval", "300ms"), ("group_cooldown", "1s"), ("leader_cooldown", "1s"), ("max_pause", "5s")];
 
 async fn set_policy(client: &Client, settings: &[(&str, &str)]) {
     for (name, value) in settings {
