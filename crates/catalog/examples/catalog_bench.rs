@@ -1,7 +1,7 @@
 //! A micro-benchmark of a large catalog: `cargo run --release -p drover-catalog --example catalog_bench [ROUTES]`.
 //!
 //! Prints the time of a lookup (ns), of applying a single-split delta (µs) and of a split command (µs). The default is
-//! 100,000 routes.
+//! 100,000 routes. Also prints the time of a heartbeat (µs) in clusters with ten groups per node.
 #![allow(clippy::print_stdout, clippy::disallowed_methods)]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,13 +11,14 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drover_catalog::{
-    Bootstrap, BootstrapNode, Catalog, CatalogCommand, CatalogCommandKind, RequestId, Route, RouteDelta, RouteMap,
-    RouteState,
+    Bootstrap, BootstrapNode, Catalog, CatalogCommand, CatalogCommandKind, Heartbeat, PLACEMENT_SINCE, RegisterNode,
+    RequestId, Route, RouteDelta, RouteMap, RouteState,
 };
 use drover_hlc::PhysicalMs;
-use drover_keys::{CatalogVersion, End, GroupId, Interval, NodeId, RouteId, ShardId};
+use drover_keys::{CatalogVersion, End, GroupId, Interval, NodeId, RouteId, ShardId, StoreId};
 
 const LOOKUPS: u64 = 2_000_000;
+const HEARTBEATS: u64 = 500;
 const DELTAS: u64 = 10_000;
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -45,6 +46,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     print("delta of one split", spent, DELTAS, "µs", 1e6);
 
     splits(count)?;
+    [10, 100, 1_000].into_iter().try_for_each(heartbeats)?;
 
     let start = Instant::now();
     grown.validate()?;
@@ -82,6 +84,43 @@ fn splits(count: u64) -> Result<(), Box<dyn Error>> {
     }
     print("split command", spent, DELTAS, "µs", 1e6);
     println!("{:<28} {:>10.2}", "rows of a split command", rows as f64 / DELTAS as f64);
+    Ok(())
+}
+
+/// Measures a heartbeat as the state machine applies it: to a copy of the catalog, since readers hold the original.
+fn heartbeats(nodes: u64) -> Result<(), Box<dyn Error>> {
+    let node = |n| (NodeId(n), BootstrapNode { address: format!("n{n}:1"), admin_address: String::new() });
+    let group = |n| (GroupId(n), (n..n + 3).map(|n| NodeId(1 + n % nodes)).collect());
+    let bootstrap = Bootstrap {
+        routes: routes(10 * nodes)?,
+        groups: (1..=10 * nodes).map(group).collect(),
+        nodes: (1..=nodes).map(node).collect(),
+        ..Bootstrap::default()
+    };
+    let id = |n: u64| u128::from(n).to_be_bytes();
+    let command = |n, kind| CatalogCommand {
+        request_id: RequestId(id(n)),
+        actor: "bench".to_owned(),
+        now: PhysicalMs::default(),
+        kind,
+    };
+    let mut catalog = Catalog::default();
+    catalog.apply(&command(0, CatalogCommandKind::Bootstrap(Box::new(bootstrap))))?;
+    let (version, capabilities) =
+        (PLACEMENT_SINCE, BTreeSet::from(["catalog", "split", "replicas", "moves"].map(String::from)));
+    // Repeated registrations also fill the audit log.
+    for n in 1..=DELTAS {
+        let (node, BootstrapNode { address, admin_address }) = node(1 + n % nodes);
+        let (store, capabilities) = (StoreId(id(node.0)), capabilities.clone());
+        let register = RegisterNode { node: Some(node), store, address, admin_address, version, capabilities };
+        catalog.apply(&command(n, CatalogCommandKind::RegisterNode(register)))?;
+    }
+    let heartbeat = Heartbeat { node: NodeId(1), store: StoreId(id(1)), version, capabilities, serving: true };
+    let (heartbeat, start) = (command(0, CatalogCommandKind::Heartbeat(heartbeat)), Instant::now());
+    for _ in 0..HEARTBEATS {
+        black_box(catalog.clone().apply(&heartbeat)?);
+    }
+    print(&format!("heartbeat among {nodes} nodes"), start.elapsed(), HEARTBEATS, "µs", 1e6);
     Ok(())
 }
 

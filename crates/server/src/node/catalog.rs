@@ -65,7 +65,8 @@ pub async fn follow_replica(group: Arc<Group>, node: NodeId, caches: CatalogCach
     loop {
         let seen = Arc::clone(&catalog.borrow_and_update());
         caches.routes.follow(&seen);
-        if seen.is_bootstrapped() {
+        // Most changes are heartbeats, which leave the revision and the topology as they are.
+        if seen.revision() > caches.topology.current().revision {
             caches.topology.follow(seen.topology());
         }
         let up_to_date = is_current(&seen, &caches.topology.current(), node, group.last_contact());
