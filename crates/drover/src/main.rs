@@ -6,7 +6,7 @@ mod server_cmd;
 
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 
 /// RocksDB uses this allocator too. With the C library's, a node that moves a gigabyte uses 50% more memory.
 #[global_allocator]
@@ -37,6 +37,11 @@ enum Command {
     Dev(dev::DevArgs),
     #[command(flatten)]
     Client(cli::Command),
+}
+
+/// The definition of the whole command line.
+fn command() -> clap::Command {
+    Drover::command()
 }
 
 fn main() -> ExitCode {

@@ -15,6 +15,7 @@
 //! - With `--json`, failures are JSON objects too ([`failure`]).
 //! - Any command can parse the keys and values that another prints ([`notation`]).
 
+mod about;
 mod balance;
 mod bench;
 mod compat;
@@ -160,6 +161,8 @@ pub enum Command {
     Shell(shell::Args),
     /// Measure throughput and latency with closed-loop clients
     Bench(bench::Args),
+    #[command(flatten)]
+    About(about::Command),
 }
 
 /// Runs a command and returns its exit code.
@@ -192,6 +195,7 @@ async fn dispatch(global: &Global, command: Command) -> anyhow::Result<Exit> {
         Command::Txn(command) => txn::run(global, command, &mut output).await,
         Command::Shell(args) => shell::run(global, args, &mut output).await,
         Command::Bench(args) => bench::run(global, args, &mut output).await,
+        Command::About(command) => about::run(global, command, &mut output),
     }?;
     output.flush()?;
     Ok(end)
