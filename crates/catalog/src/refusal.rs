@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use drover_keys::advice::REPLACE_NODE;
 use drover_keys::{CatalogVersion, GroupId, JobId, NodeId, ReplicaId, RouteId, StoreId};
 
 use crate::command::MAX_ACTOR_BYTES;
@@ -107,7 +108,7 @@ pub enum CatalogRefusal {
     /// The node id is registered with a different data directory.
     #[error(
         "node {node} is registered with another data directory ({registered}, not {store}); nothing was changed. A \
-         node whose disk was wiped or replaced must join under a new id, after node {node} was removed"
+         node whose disk was wiped or replaced must join under a new id. {REPLACE_NODE}"
     )]
     OtherStore { node: NodeId, registered: StoreId, store: StoreId },
     /// The data directory is registered to a different node.
@@ -118,8 +119,9 @@ pub enum CatalogRefusal {
     StoreTaken { store: StoreId, node: NodeId },
     /// The node was removed.
     #[error(
-        "node {node} was removed from the cluster and ids are never reused; nothing was changed. Start with an empty \
-         data directory and a new id"
+        "node {node} was removed from the cluster and ids are never reused; nothing was changed. To join under a new \
+         id, start on an empty directory with `drover server --data DIR --listen ADDR --join ADDR` (no node.id, no \
+         --found)"
     )]
     NodeRemoved { node: NodeId },
     /// Another node uses the address.

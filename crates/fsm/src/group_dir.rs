@@ -19,6 +19,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use drover_keys::advice::REPLACE_REPLICA;
 use drover_mvcc::{GroupStore, StoreEnv};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -87,7 +88,7 @@ impl GroupDir {
             File::open(Path::new(".").join(parent))?.sync_all()?;
         }
         let dir = Self { env, root: root.to_owned(), next_snapshot: AtomicU64::new(1) };
-        let rebuild = "nothing was changed, replace this replica: drover group remove-replica, then add-replica";
+        let rebuild = format!("nothing was changed; {REPLACE_REPLICA}");
         let number = match dir.active()? {
             Some(number) if number == NONE || dir.store_path(number).is_dir() => number,
             Some(number) => {
@@ -158,8 +159,7 @@ impl GroupDir {
         parse_active(&bytes).map(Some).ok_or_else(|| {
             let text = String::from_utf8_lossy(&bytes);
             let why = format!(
-                "{} is damaged or from a newer version: it contains {text:?}; nothing was changed, replace this \
-                 replica: drover group remove-replica, then add-replica",
+                "{} is damaged or from a newer version: it contains {text:?}; nothing was changed; {REPLACE_REPLICA}",
                 path.display()
             );
             io::Error::new(io::ErrorKind::InvalidData, why)

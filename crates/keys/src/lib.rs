@@ -23,6 +23,8 @@
 //!
 //! This crate knows nothing about values, time (timestamps pass through as opaque `u64`), RocksDB or the wire protocol.
 
+pub mod advice;
+mod controls;
 mod error;
 mod ids;
 mod interval;
@@ -31,6 +33,7 @@ pub mod memcomparable;
 mod physical;
 mod text;
 
+pub use controls::{escape_controls, escape_json_controls, is_control};
 pub use error::DecodeError;
 pub use ids::{CatalogVersion, ClusterId, GroupId, JobEpoch, JobId, NodeId, ReplicaId, RouteId, ShardId, StoreId};
 pub use interval::{End, Interval, IntervalError};

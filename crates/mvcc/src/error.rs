@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use drover_keys::advice::REPLACE_REPLICA;
 use drover_keys::escape;
 
 /// An error from a store operation. Nothing was changed on disk unless the variant states otherwise. All of these
@@ -9,9 +10,7 @@ use drover_keys::escape;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
     /// Data on disk is corrupt. Discard this replica's store and rebuild it from its peers.
-    #[error(
-        "store is corrupt: {message}; nothing was changed; replace this replica: drover group remove-replica, then add-replica"
-    )]
+    #[error("store is corrupt: {message}; nothing was changed; {REPLACE_REPLICA}")]
     Corruption {
         /// Describes the corruption, including the file and offset, or the row.
         message: String,

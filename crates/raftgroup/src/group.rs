@@ -6,6 +6,7 @@ use arc_swap::ArcSwapOption;
 use drover_fsm::{Command, FsmHandle, FsmStateMachine};
 use drover_guards::{self as guards, Guard, Place};
 use drover_hlc::Timestamp;
+use drover_keys::advice::REPLACE_NODE;
 use drover_keys::{GroupId, JobId, NodeId};
 use drover_kv::{Error, Outcome, Reason, TxnWrite, WriteKind, WriteOp};
 use drover_raftlog::{GroupLog, GroupLogReader};
@@ -479,7 +480,8 @@ pub enum OpenError {
     /// The state machine has applied entries, and there is neither log nor vote: a replica that forgot its votes could
     /// vote twice.
     #[error(
-        "the Raft log of this replica is missing, but its state has applied up to index {applied}; restore the log, or remove the whole data directory and replace the node"
+        "the Raft log of this replica is missing, but its state has applied up to index {applied}; put the log back \
+         if it was only moved. {REPLACE_NODE}"
     )]
     LogMissing { applied: u64 },
     /// Recovery failed.

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use drover_keys::GroupId;
+use drover_keys::advice::REPLACE_NODE;
 
 /// The location of an error in the store, as far as it is known.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -54,7 +55,7 @@ impl fmt::Display for Place {
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum LogError {
     /// Files are corrupt or were written by a newer version. Nothing was changed. Rebuild this replica from its peers.
-    #[error("{place}: damaged: {detail}; nothing was changed; replace this replica's data from the other replicas")]
+    #[error("{place}: damaged: {detail}; nothing was changed. {REPLACE_NODE}")]
     Corrupt {
         /// Location of the corruption.
         place: Place,
@@ -65,7 +66,7 @@ pub enum LogError {
     /// peers.
     #[error(
         "{place}: truncated or damaged: the log ends here with batch {found}, but batch {durable} was durable; \
-         no readable data was changed; replace this replica's data from the other replicas"
+         no readable data was changed. {REPLACE_NODE}"
     )]
     CutOff {
         /// Location of the end of the log.

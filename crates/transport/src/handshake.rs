@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
+use drover_keys::advice::REPLACE_NODE;
 use drover_keys::{ClusterId, NodeId, StoreId};
 use drover_kv::{Error, Reason};
 use drover_wire::proto::v1;
@@ -38,12 +39,11 @@ pub(crate) fn replaced(me: &PeerOptions, request: &v1::HandshakeRequest) -> Opti
     (meant && recorded != me.store_id.0).then(|| {
         wrong_node(format!(
             "node {} has recorded a different data directory for node {} ({}, this one is {}): the disk of this \
-             node was wiped or replaced, and it must join under a new id after node {} is removed",
+             node was wiped or replaced, and it must join under a new id. {REPLACE_NODE}",
             request.node_id,
             me.node_id,
             StoreId(recorded),
-            me.store_id,
-            me.node_id
+            me.store_id
         ))
     })
 }
@@ -111,7 +111,7 @@ pub(crate) fn validate_store(identities: &PeerIdentities, peer: PeerName) -> Res
         Ok(Identity::Same) => Ok(()),
         Ok(Identity::Replaced { known }) => Err(wrong_node(format!(
             "the data directory of node {} was replaced: its store id is {}, expected {known}; a node that lost its \
-             data must join under a new id",
+             data must join under a new id. {REPLACE_NODE}",
             peer.node, peer.store
         ))),
         Err(error) => Err(Error::definite(

@@ -1,6 +1,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use drover_keys::advice::REPLACE_NODE;
+
 use super::identity::IdentityError;
 
 /// A failure to open a data directory. Its existing contents are unchanged.
@@ -29,7 +31,7 @@ pub enum DataDirError {
     /// The directory is not empty but has no identity file.
     #[error(
         "the data directory {} holds {found:?} but no identity file: it was not made by drover, or is damaged; use an empty \
-         directory (if a node lost its identity, replace the node by a new one); nothing was changed",
+         directory (if a node lost its identity, replace it); nothing was changed. {REPLACE_NODE}",
         root.display()
     )]
     NoIdentity {
@@ -52,7 +54,7 @@ pub enum DataDirError {
     #[error(
         "the data directory {} is empty, and [bootstrap] lists this node as a founder. If the cluster is new, start \
          each founder with --found this once. Otherwise this is not the node's directory: mount its disk, or replace \
-         the node with a new one; no group was founded",
+         the node; no group was founded. {REPLACE_NODE}",
         root.display()
     )]
     NothingToGoOnWith {
@@ -67,7 +69,7 @@ pub enum DataDirError {
     },
     /// The `replicas` file is missing or invalid.
     #[error(
-        "{}: {what}; restore it from the same directory, or replace the node by a new one; nothing was changed",
+        "{}: {what}; restore it from the same directory, or replace the node; nothing was changed. {REPLACE_NODE}",
         path.display()
     )]
     Replicas {
@@ -79,7 +81,8 @@ pub enum DataDirError {
     /// The Raft log is missing.
     #[error(
         "the Raft log of this node is missing from {} (or its DURABLE file is), but its replicas may have voted and \
-         acknowledged writes; restore the directory unchanged, or replace the node with a new one; nothing was changed",
+         acknowledged writes; restore the directory unchanged, or replace the node; nothing was changed. \
+         {REPLACE_NODE}",
         path.display()
     )]
     LogLost {

@@ -8,6 +8,7 @@
 //! In every version, `crc` is the CRC-32C of all preceding bytes, so a reader can distinguish corruption from a newer
 //! version.
 
+use drover_keys::advice::REPLACE_NODE;
 use drover_keys::{ClusterId, NodeId, StoreId};
 
 /// The directory format that this build writes. It refuses directories with a higher format.
@@ -33,7 +34,7 @@ pub struct Identity {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum IdentityError {
     /// The file is corrupt.
-    #[error("its identity file is damaged ({what}); the node must be replaced by a new one")]
+    #[error("its identity file is damaged ({what}). {REPLACE_NODE}")]
     Damaged {
         /// The check that failed.
         what: &'static str,

@@ -1,6 +1,9 @@
-use std::io::{self, IsTerminal};
+use std::io::{self, IsTerminal, Write};
 
-use tracing_subscriber::fmt;
+use drover_keys::{escape_controls, escape_json_controls};
+use tracing_subscriber::field::RecordFields;
+use tracing_subscriber::fmt::format::{DefaultFields, Writer};
+use tracing_subscriber::fmt::{self, FormatFields};
 use tracing_subscriber::util::TryInitError;
 use tracing_subscriber::{EnvFilter, Layer, Registry, layer::SubscriberExt, util::SubscriberInitExt};
 
@@ -11,15 +14,71 @@ use crate::config::{Log, LogFormat};
 #[error("cannot initialize logging: {0}")]
 pub struct LoggingError(#[from] TryInitError);
 
-/// Sends log events to standard error. Call it once per process.
+/// Sends log events to standard error, one per line, with control characters escaped. Call it once per process.
 ///
 /// # Errors
 /// If logging is already initialized.
 pub fn init_logging(log: &Log) -> Result<(), LoggingError> {
     let filter: EnvFilter = log.filter.to_env_filter();
-    let layer: Box<dyn Layer<Registry> + Send + Sync> = match log.format {
-        LogFormat::Text => fmt::layer().with_writer(io::stderr).with_ansi(io::stderr().is_terminal()).boxed(),
-        LogFormat::Json => fmt::layer().json().flatten_event(true).with_writer(io::stderr).boxed(),
-    };
+    let layer = layer(&log.format, io::stderr().is_terminal(), io::stderr);
     Ok(tracing_subscriber::registry().with(layer.with_filter(filter)).try_init()?)
+}
+
+fn layer<W: Write + 'static>(
+    format: &LogFormat,
+    colours: bool,
+    sink: impl Fn() -> W + Send + Sync + 'static,
+) -> Box<dyn Layer<Registry> + Send + Sync> {
+    match format {
+        LogFormat::Text => fmt::layer().fmt_fields(EscapedFields).with_writer(sink).with_ansi(colours).boxed(),
+        LogFormat::Json => fmt::layer().json().flatten_event(true).with_writer(move || EscapedJson(sink())).boxed(),
+    }
+}
+
+/// Formats the message and the fields of events and spans, which may hold text from clients.
+struct EscapedFields;
+
+impl<'w> FormatFields<'w> for EscapedFields {
+    fn format_fields<R: RecordFields>(&self, mut writer: Writer<'w>, fields: R) -> std::fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        writer.write_str(&escape_controls(&text, &[]))
+    }
+}
+
+/// Receives one whole event per write.
+struct EscapedJson<W>(W);
+
+impl<W: Write> Write for EscapedJson<W> {
+    fn write(&mut self, event: &[u8]) -> io::Result<usize> {
+        self.0.write_all(escape_json_controls(&String::from_utf8_lossy(event)).as_bytes())?;
+        Ok(event.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn control_characters_never_reach_the_log() {
+        let actor = "zoë\n\r\x1b[2J\x7f\u{9b}\u{202e}\u{2028}";
+        let [text, json] = [LogFormat::Text, LogFormat::Json].map(|format| {
+            let (file, path) = tempfile::NamedTempFile::new().unwrap().into_parts();
+            let layer = layer(&format, false, move || file.try_clone().unwrap());
+            tracing::subscriber::with_default(tracing_subscriber::registry().with(layer), || {
+                tracing::info_span!("request", %actor).in_scope(|| tracing::info!(%actor, "by {actor}"));
+            });
+            std::fs::read_to_string(path).unwrap()
+        });
+        for log in [&text, &json] {
+            assert!(!log.strip_suffix('\n').unwrap().contains(drover_keys::is_control), "{log:?}");
+        }
+        assert_eq!(text.matches(r"zoë\x0a\x0d").count(), 3, "{text}");
+        assert_eq!(serde_json::from_str::<serde_json::Value>(&json).unwrap()["actor"], actor);
+    }
 }

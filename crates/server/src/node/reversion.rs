@@ -7,6 +7,7 @@
 use std::path::{Path, PathBuf};
 
 use drover_keys::GroupId;
+use drover_keys::advice::REPLACE_NODE;
 use drover_seams::blocking;
 use tokio::sync::watch;
 
@@ -57,8 +58,7 @@ impl Reversion {
     fn error(&self, evidence: &str) -> NodeError {
         NodeError::Failed(format!(
             "{evidence}: the data directory was restored from an older copy, or the disk lost synced writes (recorded \
-             in {}); the other nodes are unchanged; replace this node with `drover node join`, then `drover group \
-             add-replica` and `remove-replica` for each of its groups, then `drover node remove`",
+             in {}); the other nodes are unchanged. {REPLACE_NODE}",
             self.marker.display()
         ))
     }

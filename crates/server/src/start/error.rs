@@ -1,4 +1,5 @@
 use drover_keys::ClusterId;
+use drover_keys::advice::REPLACE_NODE;
 
 use crate::datadir::DataDirError;
 use crate::listen::ListenError;
@@ -20,7 +21,7 @@ pub enum StartError {
     /// A node of an existing cluster called before this one could found a new cluster.
     #[error(
         "the data directory is empty, but a node of an existing cluster calls this address; no cluster was founded. \
-         Mount this node's disk, pass --join to join that cluster as a new node, or use another address"
+         Mount this node's disk, use another address, or replace the node. {REPLACE_NODE}"
     )]
     AddressInCluster,
     /// The node does not belong to the expected cluster.
@@ -34,7 +35,7 @@ pub enum StartError {
     /// The node can neither resume nor join the expected cluster.
     #[error(
         "the data directory is empty, but --expect-cluster is {expected}; no cluster was founded. Mount this node's \
-         disk, or pass --join to join as a new node"
+         disk, or replace the node. {REPLACE_NODE}"
     )]
     UnexpectedlyEmpty {
         /// The expected cluster.

@@ -45,7 +45,7 @@ fn conflicting_registrations_are_refused() {
         assert!(matches!(refusal, CatalogRefusal::BadNode { .. }), "{refusal}");
     }
     let wiped = world.run(with(RegisterNode { store: store(7), ..node(2, V1) })).unwrap_err().to_string();
-    assert!(wiped.contains("must join under a new id, after node 2 was removed"), "{wiped}");
+    assert!(wiped.contains("must join under a new id") && wiped.contains("node decommission"), "{wiped}");
 }
 
 #[test]

@@ -9,6 +9,7 @@ use std::time::Duration;
 use drover_catalog::{Holding, HostingStep, Topology, hosting_steps};
 use drover_coordinator::Replica;
 use drover_guards::{Place, crash_point};
+use drover_keys::advice::REPLACE_REPLICA;
 use drover_keys::{GroupId, ReplicaId};
 use drover_seams::blocking;
 use tokio_util::sync::CancellationToken;
@@ -73,9 +74,8 @@ impl Replicas {
             }
             HostingStep::Lost { group, replica } => {
                 let why = format!(
-                    "replica {replica} of group {group} is assigned to this node but its data is gone; remove it \
-                     (drover group remove-replica {group} {}) and add it again",
-                    self.node
+                    "replica {replica} of group {group} is assigned to this node but its data is gone; \
+                     {REPLACE_REPLICA}"
                 );
                 if self.parts.directory.replica(group).is_none() {
                     tracing::error!(%group, %why, "a replica is lost");
