@@ -4,7 +4,8 @@ use std::time::Duration;
 use drover_keys::{GroupId, NodeId};
 use drover_kv::{Error, Reason};
 use drover_wire::proto::v1::{
-    CompareDigestsRequest, GetStatusRequest, GetStatusResponse, ReplicaDigest, TransferLeaderRequest,
+    CompareDigestsRequest, GetNodeStatusRequest, GetStatusRequest, GetStatusResponse, GroupTopology, NodeStatus,
+    ReplicaDigest, TransferLeaderRequest, WatchTopologyRequest,
 };
 use drover_wire::status_to_error;
 use tokio::time::Instant;
@@ -48,6 +49,37 @@ impl Client {
         self.read_any_node(|node, _| {
             let mut cluster = node.cluster();
             async move { cluster.get_status(GetStatusRequest::default()).await }
+        })
+        .await
+    }
+
+    /// Asks the node at `address` for its own status, which works even if its peers cannot reach it.
+    ///
+    /// # Errors
+    /// Always definite.
+    pub async fn node_status(&self, address: &str) -> Result<NodeStatus, Error> {
+        let node = Node::new(address, None, self.deadline(), &self.inner.cluster_pin)?;
+        let mut cluster = node.cluster();
+        let response = tokio::time::timeout_at(self.due(), cluster.get_node_status(GetNodeStatusRequest::default()))
+            .await
+            .map_err(|_| timeout_error(&node, self.deadline()).for_read())?
+            .map_err(|status| node_error(&node, &status).for_read())?;
+        response.into_inner().node.ok_or_else(|| Error::definite(Reason::Internal, "the response contains no node"))
+    }
+
+    /// Returns the running groups and their replicas from one node's cache. Unlike [`Client::groups`], this works while
+    /// the catalog is unavailable, and may be out of date.
+    ///
+    /// # Errors
+    /// Always definite.
+    pub async fn cached_groups(&self) -> Result<Vec<GroupTopology>, Error> {
+        self.read_any_node(|node, _| {
+            let mut cluster = node.cluster();
+            async move {
+                let mut updates = cluster.watch_topology(WatchTopologyRequest::default()).await?.into_inner();
+                let first = updates.message().await?.ok_or_else(|| Status::unavailable("the node is stopping"))?;
+                Ok(Response::new(first.groups))
+            }
         })
         .await
     }

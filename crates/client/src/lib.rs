@@ -80,9 +80,9 @@ pub use drover_kv::{
 /// Cluster status and administration messages, generated from `proto/drover/v1/`.
 pub use drover_wire::proto::v1::{
     AuditEvent, CompatFreeze, CompatResponse, GetRouteOwnershipResponse, GetStatusResponse as ClusterStatus, GroupInfo,
-    GroupReplica, MergeMove, MergePlan, MovePlan, MoveRefusal, NodeRoom, NodeStatus, Ownership, RegisteredNode,
-    ReplicaDigest, ReplicaStatus, Route, RouteDelta, RouteEvent, RouteSnapshotPart, SoftwareVersion, SplitJob,
-    SplitJobCopyTime, SplitJobFailure, SplitJobPause, SplitJobProgress, SplitJobStatus, SplitRangeResponse,
+    GroupReplica, GroupTopology, MergeMove, MergePlan, MovePlan, MoveRefusal, NodeRoom, NodeStatus, Ownership,
+    RegisteredNode, ReplicaDigest, ReplicaStatus, Route, RouteDelta, RouteEvent, RouteSnapshotPart, SoftwareVersion,
+    SplitJob, SplitJobCopyTime, SplitJobFailure, SplitJobPause, SplitJobProgress, SplitJobStatus, SplitRangeResponse,
     compat_response::Outcome as CompatOutcome, group_replica::State as ReplicaState, replica_status::Role,
     route::State as RouteState, route_event::Event as RouteEventKind, split_job::Phase as JobPhase,
 };

@@ -30,6 +30,7 @@ pub mod durable;
 #[doc(hidden)]
 pub mod fuzzing;
 mod grpc;
+pub mod health;
 pub mod lifecycle;
 pub mod listen;
 pub mod metrics;

@@ -14,7 +14,7 @@ use tonic::transport::Channel;
 use tonic::{Response, Status};
 
 use super::distribution::check_cluster;
-use super::{Front, Nodes, membership};
+use super::{Front, Nodes, leaders, membership};
 
 /// Default timeout for a leadership transfer or a digest comparison.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -48,8 +48,8 @@ impl ClusterService {
     }
 
     /// A client for the leader of `group`, or `None` if this node leads it.
-    fn leader(&self, group: GroupId) -> Result<Option<ClusterClient<Channel>>, Error> {
-        let leader = self.front.coordinator().dispatcher().believed_leader(group);
+    async fn leader(&self, group: GroupId, timeout: Duration) -> Result<Option<ClusterClient<Channel>>, Error> {
+        let leader = leaders::find(&self.nodes, &[group], timeout).await.remove(&group);
         match leader {
             Some(leader) if leader == self.nodes.view().node => Ok(None),
             Some(leader) => match self.nodes.others().get(&leader).map(|address| self.nodes.client(address)) {
@@ -68,7 +68,7 @@ impl ClusterService {
     async fn transfer(&self, request: v1::TransferLeaderRequest) -> Result<v1::TransferLeaderResponse, Error> {
         let group = self.group(request.group_id)?;
         let timeout = timeout(request.timeout_ms);
-        if let Some(mut leader) = self.leader(group)? {
+        if let Some(mut leader) = self.leader(group, timeout / 4).await? {
             let forwarded = tonic::Request::new(request);
             // Use half of the timeout, so the client can try another node if this one cannot reach the leader.
             let result = tokio::time::timeout(timeout / 2, leader.transfer_leader(forwarded)).await;
@@ -242,7 +242,7 @@ impl Cluster for ClusterService {
         &self,
         request: tonic::Request<v1::ListGroupsRequest>,
     ) -> Result<Response<v1::ListGroupsResponse>, Status> {
-        let result = membership::list_groups(self.front.coordinator(), &request.into_inner()).await;
+        let result = membership::list_groups(self.front.coordinator(), &self.nodes, &request.into_inner()).await;
         result.map(Response::new).map_err(|error| error_to_status(&error))
     }
 

@@ -16,7 +16,7 @@ use drover_wire::{CatalogPart, catalog_refusal_to_error, encode_replicas};
 
 use super::compat::software_version;
 use super::distribution::{actor, check_cluster, request_id, unexpected_reply};
-use super::{Front, Nodes};
+use super::{Front, Nodes, leaders};
 
 /// Timeout for calls that specify none.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -97,13 +97,14 @@ pub async fn remove_node(front: &Front, request: v1::RemoveNodeRequest) -> Resul
     }
 }
 
-/// Lists the groups and their desired replicas.
+/// Lists the groups, their desired replicas and their leaders.
 pub async fn list_groups(
     coordinator: &Coordinator,
+    nodes: &Nodes,
     request: &v1::ListGroupsRequest,
 ) -> Result<v1::ListGroupsResponse, Error> {
-    let mut groups = BTreeMap::new();
-    for row in coordinator.read_catalog(CatalogPart::Groups, u32::MAX, deadline(request.timeout_ms)).await? {
+    let (mut groups, deadline) = (BTreeMap::new(), deadline(request.timeout_ms));
+    for row in coordinator.read_catalog(CatalogPart::Groups, u32::MAX, deadline).await? {
         if let CatalogRow::Group(group) = &row {
             groups.insert(group.id, group_info(coordinator, group));
         } else if let CatalogRow::Placement(id, placement) = &row
@@ -113,6 +114,12 @@ pub async fn list_groups(
             info.retiring = placement.state == GroupState::Retiring;
             info.pinned = placement.pinned;
         }
+    }
+    let ids: Vec<GroupId> = groups.keys().copied().collect();
+    let leaders = leaders::find(nodes, &ids, deadline.saturating_duration_since(Instant::now()) / 2).await;
+    for (id, info) in &mut groups {
+        let leader = leaders.get(id).filter(|node| info.replicas.iter().any(|replica| replica.node_id == node.0));
+        info.leader = leader.map_or(0, |node| node.0);
     }
     Ok(v1::ListGroupsResponse { groups: groups.into_values().collect() })
 }

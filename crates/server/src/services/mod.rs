@@ -10,6 +10,7 @@ pub(crate) mod fuzzing;
 mod job_list;
 mod jobs;
 mod kv;
+mod leaders;
 mod membership;
 mod memory;
 pub(crate) mod merge;

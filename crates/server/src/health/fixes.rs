@@ -1,0 +1,77 @@
+//! Chooses remedies that can work, given the balance policy, the majorities and the spare nodes.
+
+use drover_wire::proto::v1::{BalancePolicy, NodeStatus};
+
+use super::cluster::{Cluster, Group};
+
+/// The policy, if the cluster is known to have a planner. The manual commands work without one.
+fn planner<'a>(cluster: &Cluster<'a>) -> Option<&'a BalancePolicy> {
+    cluster.observed.policy.as_ref().filter(|policy| policy.available)
+}
+
+pub fn lost_majority(nodes: &str) -> String {
+    format!(
+        "bring back {nodes} with the same data (`drover server --data DIR`); if that data is lost, `drover load` a dump \
+         into a new cluster"
+    )
+}
+
+pub fn down_node(cluster: &Cluster, node: &NodeStatus) -> String {
+    let restart = "start it again with its usual `drover server` command";
+    let Some(replace) = replace_node(cluster, node.node_id) else { return restart.to_owned() };
+    let fix = match cluster.up.values().find(|other| other.grpc_address == node.grpc_address) {
+        Some(heir) => format!("node {} has its address now, so {replace}", heir.node_id),
+        None => format!("{restart}; if it is gone for good, {replace}"),
+    };
+    let has_replicas = cluster.groups.iter().any(|group| group.members.contains(&node.node_id));
+    let repairs = planner(cluster).filter(|policy| has_replicas && !policy.paused && policy.mode != "off");
+    match repairs.and_then(|policy| policy.settings.iter().find(|setting| setting.name == "dead_after")) {
+        Some(wait) => format!("{fix} (given a spare node, the planner replaces its replicas after {})", wait.value),
+        None => fix,
+    }
+}
+
+/// Offers to replace the node if `first` does not help.
+pub fn or_replace(first: &str, cluster: &Cluster, node: u64) -> String {
+    replace_node(cluster, node).map_or_else(|| first.to_owned(), |steps| format!("{first}; failing that, {steps}"))
+}
+
+/// The steps that take a node out of the cluster, or `None` if a missing majority rules that out.
+fn replace_node(cluster: &Cluster, node: u64) -> Option<String> {
+    let groups: Vec<&Group> = cluster.groups.iter().filter(|group| group.members.contains(&node)).collect();
+    if !groups.iter().copied().chain(cluster.groups.first()).all(|group| cluster.can_change(group)) {
+        return None;
+    }
+    let mut commands = Vec::new();
+    if let Some(policy) = planner(cluster).filter(|_| !groups.is_empty()) {
+        commands.extend(policy.paused.then(|| "`drover balance resume`".to_owned()));
+        commands.push(format!("`drover node decommission {node}`"));
+    } else {
+        for group in &groups {
+            let new = cluster.spare(group).map_or("NEW".to_owned(), |spare| spare.to_string());
+            commands
+                .extend(group.voters.contains(&node).then(|| format!("`drover group add-replica {} {new}`", group.id)));
+            commands.push(format!("`drover group remove-replica {} {node}`", group.id));
+        }
+        commands.push(format!("`drover node remove {node}`"));
+    }
+    let run = format!("run {}", commands.join(", then "));
+    if groups.iter().all(|group| !group.voters.contains(&node) || cluster.spare(group).is_some()) {
+        return Some(run);
+    }
+    let seed = &cluster.up.values().min_by_key(|seed| seed.node_id == node)?.grpc_address;
+    Some(format!("add a node with `drover server --data DIR --listen ADDR --join {seed}` and {run}"))
+}
+
+pub fn stopped_replica(cluster: &Cluster, group: &Group, node: u64) -> String {
+    let id = group.id;
+    if !cluster.can_change(group) {
+        return format!("repair the disk of node {node} and restart it; keep its files, because a majority is missing");
+    }
+    let replace = match planner(cluster).filter(|policy| policy.mode != "off") {
+        Some(policy) if policy.paused => "run `drover balance resume`, and the planner replaces it".to_owned(),
+        Some(_) => format!("the planner replaces it; `drover balance why group {id}` shows what it waits for"),
+        None => format!("run `drover group remove-replica {id} {node}`, then `drover group add-replica {id} {node}`"),
+    };
+    format!("if the disk is full or has failed, fix it and restart the node; otherwise {replace}")
+}

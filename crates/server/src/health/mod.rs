@@ -1,0 +1,161 @@
+//! The cluster's health: a verdict, the problems behind it, and what fixes each.
+//!
+//! [`assess`] is a pure function of an [`Observation`]. It needs only the nodes' statuses, because it matters most when
+//! the catalog is down. Anything that it could not check becomes a warning.
+
+mod cluster;
+mod fixes;
+mod problems;
+#[cfg(test)]
+mod tests;
+
+use std::cmp::Reverse;
+use std::fmt;
+
+use cluster::Cluster;
+pub(crate) use cluster::leader_of;
+use drover_wire::proto::v1::{BalancePolicy, GroupTopology, NodeStatus, SplitJob};
+use serde::Serialize;
+
+/// What an observer has learned about a cluster. `None` means that the request failed.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Observation {
+    /// Every node, as one of them sees it.
+    pub nodes: Vec<NodeStatus>,
+    /// The nodes that have an error in `nodes`, but responded to the observer.
+    pub reached_directly: Vec<NodeStatus>,
+    /// The running groups, which reveal those whose nodes are all down.
+    pub groups: Option<Vec<GroupTopology>>,
+    /// The balance policy.
+    pub policy: Option<BalancePolicy>,
+    /// The jobs in the failed phase.
+    pub failed_jobs: Option<Vec<SplitJob>>,
+    /// The observer's clock, which breaks a tie between the nodes' clocks.
+    pub clock_unix_ms: u64,
+}
+
+/// How well a cluster serves, from best to worst.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Verdict {
+    /// Nothing has failed.
+    Healthy,
+    /// Something has failed, but every group serves.
+    Degraded,
+    /// At least one group cannot serve reads or writes.
+    Unavailable,
+}
+
+impl fmt::Display for Verdict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Verdict::Healthy => "healthy",
+            Verdict::Degraded => "degraded",
+            Verdict::Unavailable => "unavailable",
+        })
+    }
+}
+
+/// The stable name of a problem.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum ProblemKind {
+    /// No node reported the cluster's status.
+    Unreachable,
+    /// Too few of a group's voters run.
+    NoMajority,
+    /// Enough voters run, but no majority follows one leader.
+    NoLeader,
+    /// Too few of a group's voters have space for writes.
+    NoSpace,
+    /// A node does not respond.
+    NodeDown,
+    /// A node responds to the observer, but not to a peer.
+    LinkDown,
+    /// A node's free space is below its reserve.
+    DiskFull,
+    /// A node's disk does not complete writes.
+    DiskStalled,
+    /// A node's clock disagrees with the others.
+    ClockWrong,
+    /// A replica has failed or lost its data.
+    ReplicaStopped,
+    /// A voter has not started, is far behind, or has no contact with its leader.
+    ReplicaLagging,
+    /// A move has failed.
+    MoveFailed,
+}
+
+impl ProblemKind {
+    /// The verdict of a cluster whose worst problem is this one.
+    pub fn verdict(self) -> Verdict {
+        match self {
+            Self::Unreachable | Self::NoMajority | Self::NoLeader | Self::NoSpace => Verdict::Unavailable,
+            _ => Verdict::Degraded,
+        }
+    }
+}
+
+/// One fault and its remedy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Problem {
+    /// The kind of fault.
+    pub kind: ProblemKind,
+    /// What is wrong, and where.
+    pub message: String,
+    /// What to do. Commands are in backquotes.
+    pub fix: String,
+}
+
+/// The result of [`assess`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Health {
+    /// The verdict of the worst problem.
+    pub verdict: Verdict,
+    /// The problems, worst first.
+    pub problems: Vec<Problem>,
+    /// Risks that do not affect the verdict.
+    pub warnings: Vec<String>,
+}
+
+impl Health {
+    /// The health of a cluster that could not be observed.
+    pub fn unreachable(why: &str) -> Self {
+        let message = format!("the cluster cannot be reached: {why}");
+        let fix = "name a running node in --endpoints, or start the nodes with `drover server --data DIR`; if they wait \
+                   for a new cluster, run `drover init`";
+        Self::new(vec![Problem { kind: ProblemKind::Unreachable, message, fix: fix.to_owned() }], Vec::new())
+    }
+
+    fn new(mut problems: Vec<Problem>, warnings: Vec<String>) -> Self {
+        problems.sort_by_key(|problem| Reverse(problem.kind.verdict()));
+        Self { verdict: problems.first().map_or(Verdict::Healthy, |worst| worst.kind.verdict()), problems, warnings }
+    }
+}
+
+/// Evaluates an observation.
+pub fn assess(observation: &Observation) -> Health {
+    let cluster = Cluster::new(observation);
+    Health::new(problems::find(&cluster), problems::warnings(&cluster))
+}
+
+/// What the planner does under `policy`, and how to make it do more.
+pub fn balance_summary(policy: &BalancePolicy) -> &'static str {
+    match policy.mode.as_str() {
+        _ if !policy.available => {
+            "repair and balancing are off; `drover balance set mode full` turns them on once the cluster version is 0.3"
+        }
+        _ if policy.paused => PAUSED,
+        "off" => "repair and balancing are off; turn them on with `drover balance set mode full`",
+        "repair" => "repair is on and balancing is off; turn it on with `drover balance set mode full`",
+        _ => "repair and balancing are on",
+    }
+}
+
+/// The summary of a paused planner.
+pub const PAUSED: &str = "the planner is paused and starts nothing, not even repairs; run `drover balance resume`";

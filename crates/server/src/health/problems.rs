@@ -1,0 +1,169 @@
+//! Finds problems and risks. A fault is reported once, at its cause: a node that is down has no lagging replicas.
+
+use std::time::Duration;
+
+use drover_keys::GroupId;
+use drover_wire::proto::v1::replica_status::Role;
+use drover_wire::proto::v1::{NodeStatus, SplitJob};
+
+use super::cluster::{Cluster, Group, MAX_CLOCK_OFFSET_MS};
+use super::{Problem, ProblemKind as Kind, balance_summary, fixes};
+
+/// The same limit as in a node's readiness check.
+const MAX_LAG_ENTRIES: u64 = 1_000;
+
+pub fn find(cluster: &Cluster) -> Vec<Problem> {
+    let silent = cluster.observed.nodes.iter().filter(|node| !node.error.is_empty());
+    let mut problems: Vec<_> = silent.map(|node| silent_node(cluster, node)).collect();
+    let clock = cluster.clock();
+    for node in cluster.up.values() {
+        problems.extend(disk(cluster, node));
+        problems.extend(clock.and_then(|clock| wrong_clock(node, clock)));
+    }
+    for group in &cluster.groups {
+        problems.extend(outage(cluster, group));
+        problems.extend(cluster.up.values().filter_map(|node| replica(cluster, group, node)));
+    }
+    problems.extend(cluster.observed.failed_jobs.iter().flatten().map(failed_move));
+    problems
+}
+
+fn silent_node(cluster: &Cluster, node: &NodeStatus) -> Problem {
+    let NodeStatus { node_id: id, grpc_address: address, error, .. } = node;
+    if cluster.up.contains_key(id) {
+        let message = format!("node {id} runs, but the node that was asked cannot reach it: {error}");
+        return Problem {
+            kind: Kind::LinkDown,
+            message,
+            fix: format!("repair the network between the nodes and {address}"),
+        };
+    }
+    let message = format!("node {id} ({address}) is down: {error}");
+    Problem { kind: Kind::NodeDown, message, fix: fixes::down_node(cluster, node) }
+}
+
+fn disk(cluster: &Cluster, node: &NodeStatus) -> Option<Problem> {
+    let (kind, state, fix) = match (node.disk_stalled, node.disk_full) {
+        (true, _) => (Kind::DiskStalled, "stalled", "check the device with `dmesg`; the node resumes when it responds"),
+        (_, true) => {
+            (Kind::DiskFull, "full", "free space, or restart with a lower `drover server --disk-reserve-bytes SIZE`")
+        }
+        _ => return None,
+    };
+    let message = format!("the disk of node {} is {state}", node.node_id);
+    Some(Problem { kind, message, fix: fixes::or_replace(fix, cluster, node.node_id) })
+}
+
+fn wrong_clock(node: &NodeStatus, agreed: u64) -> Option<Problem> {
+    let offset = offset(node.clock_unix_ms, agreed)?;
+    Some(Problem {
+        kind: Kind::ClockWrong,
+        message: format!("the clock of node {} is {offset} the others", node.node_id),
+        fix: "correct it on that machine, for example with `timedatectl set-ntp true`; no restart is needed".to_owned(),
+    })
+}
+
+/// Describes how `clock` differs from `agreed`, if it is known and too far off.
+fn offset(clock: u64, agreed: u64) -> Option<String> {
+    let (ms, direction) = (clock.abs_diff(agreed), if clock > agreed { "ahead of" } else { "behind" });
+    let time = humantime::format_duration(Duration::from_secs(ms / 1_000));
+    (clock != 0 && ms > MAX_CLOCK_OFFSET_MS).then(|| format!("{time} {direction}"))
+}
+
+fn outage(cluster: &Cluster, group: &Group) -> Option<Problem> {
+    let full: Vec<u64> = group.running.iter().copied().filter(|node| cluster.up[node].disk_full).collect();
+    let (kind, state, fix) = if group.voters.is_empty() {
+        (Kind::NoMajority, "has no running replica".to_owned(), fixes::lost_majority("its nodes"))
+    } else if !group.is_majority(group.running.len()) {
+        let state = format!("has no majority: {} of {} voters run", group.running.len(), group.voters.len());
+        (Kind::NoMajority, state, fixes::lost_majority(&list("node", group.voters.difference(&group.running))))
+    } else if !group.is_led() {
+        let nodes = list("node", &group.running);
+        let fix =
+            format!("wait a few seconds for an election; if `drover health` still fails, check the network of {nodes}");
+        (Kind::NoLeader, "has no leader".to_owned(), fix)
+    } else if !group.is_majority(group.running.len() - full.len()) {
+        (
+            Kind::NoSpace,
+            "has no majority with space for writes".to_owned(),
+            format!("free space on {}", list("node", &full)),
+        )
+    } else {
+        return None;
+    };
+    let role = if group.id == GroupId::DEFAULT.0 { ", which holds the catalog and issues all timestamps," } else { "" };
+    Some(Problem { kind, message: format!("group {}{role} {state}", group.id), fix })
+}
+
+fn replica(cluster: &Cluster, group: &Group, node: &NodeStatus) -> Option<Problem> {
+    let id = node.node_id;
+    let message = |state: &str| format!("the replica of group {} on node {id} {state}", group.id);
+    if let Some(stopped) = group.replicas.get(&id).filter(|replica| replica.role() == Role::Stopped) {
+        // The error may end in general advice, which the fix makes specific.
+        let cause = stopped.error.replace(&format!("; {}", drover_keys::advice::REPLACE_REPLICA), "");
+        let message = message(&format!("has stopped: {cause}"));
+        return Some(Problem { kind: Kind::ReplicaStopped, message, fix: fixes::stopped_replica(cluster, group, id) });
+    }
+    let (leader, status) =
+        group.leader.filter(|_| group.is_led() && group.voters.contains(&id) && !node.disk_stalled)?;
+    let (state, fix) = if !group.running.contains(&id) {
+        ("has not started".to_owned(), "wait for the node to open it, and check the node's log")
+    } else if !group.follows(id) {
+        (format!("has no contact with its leader, node {leader}"), "repair the network between the two nodes")
+    } else {
+        let unapplied = group.replicas[&id].committed_index.saturating_sub(group.replicas[&id].applied_index);
+        let lag = status.follower_lag.get(&id).copied().unwrap_or(0).max(unapplied);
+        let state = (lag > MAX_LAG_ENTRIES).then(|| format!("is {lag} entries behind"))?;
+        (state, "wait for it to catch up, and check the node's disk and network")
+    };
+    Some(Problem { kind: Kind::ReplicaLagging, message: message(&state), fix: fixes::or_replace(fix, cluster, id) })
+}
+
+fn failed_move(job: &SplitJob) -> Problem {
+    let SplitJob { job_id: id, source_group: source, target_group: target, .. } = job;
+    let why = job.failure.as_ref().map(|failure| format!(": {}", failure.why)).unwrap_or_default();
+    let cancel = if job.handed_over_version == 0 {
+        format!(", or cancel it with `drover job abandon {id}`")
+    } else {
+        String::new()
+    };
+    Problem {
+        kind: Kind::MoveFailed,
+        message: format!("job {id}, a move from group {source} to group {target}, has failed{why}"),
+        fix: format!("remove the cause and run `drover job retry {id}`{cancel}"),
+    }
+}
+
+pub fn warnings(cluster: &Cluster) -> Vec<String> {
+    let (observed, mut warnings) = (cluster.observed, Vec::new());
+    for (voters, risk) in [(1, "one voter, which tolerates no failure"), (2, "two voters, which tolerate no failure")] {
+        let groups: Vec<u64> =
+            cluster.groups.iter().filter(|one| one.voters.len() == voters).map(|one| one.id).collect();
+        if !groups.is_empty() {
+            let verb = if groups.len() == 1 { "has" } else { "have" };
+            warnings
+                .push(format!("{} {verb} {risk}; three replicas on three nodes tolerate one", list("group", &groups)));
+        }
+    }
+    match &observed.policy {
+        Some(policy) if policy.available && !policy.paused && policy.mode == "full" => {}
+        Some(policy) => warnings.push(balance_summary(policy).to_owned()),
+        None => warnings.push("the balance policy is unknown; run `drover balance show`".to_owned()),
+    }
+    if observed.groups.is_none() {
+        warnings.push("only the groups on responding nodes were checked; run `drover group list`".to_owned());
+    }
+    if observed.failed_jobs.is_none() {
+        warnings.push("moves were not checked; run `drover job list`".to_owned());
+    }
+    if let Some(offset) = cluster.clock().and_then(|clock| offset(observed.clock_unix_ms, clock)) {
+        warnings.push(format!("this machine's clock is {offset} the cluster's; correct the one that is wrong"));
+    }
+    warnings
+}
+
+/// "node 1" or "nodes 1, 2".
+fn list<'a>(noun: &str, ids: impl IntoIterator<Item = &'a u64>) -> String {
+    let ids: Vec<String> = ids.into_iter().map(u64::to_string).collect();
+    format!("{noun}{} {}", if ids.len() == 1 { "" } else { "s" }, ids.join(", "))
+}

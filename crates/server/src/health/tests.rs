@@ -1,0 +1,178 @@
+use drover_wire::proto::v1::replica_status::Role;
+use drover_wire::proto::v1::{BalanceSetting, GroupReplica, ReplicaStatus};
+
+use super::ProblemKind::*;
+use super::Verdict::*;
+use super::*;
+
+const NOW: u64 = 1_800_000_000_000;
+const HOUR: u64 = 3_600_000;
+
+/// A working cluster in mode `full`, whose groups have these voters. The first voter leads.
+fn cluster(nodes: u64, groups: &[&[u64]]) -> Observation {
+    let node = |node_id| {
+        let held = (1..).zip(groups).filter(|(_, voters)| voters.contains(&node_id));
+        let replicas = held.map(|(group_id, voters)| {
+            let role = if voters[0] == node_id { Role::Leader } else { Role::Follower }.into();
+            ReplicaStatus { group_id, role, term: 2, leader: voters[0], voters: voters.to_vec(), ..Default::default() }
+        });
+        let grpc_address = format!("n{node_id}:1");
+        NodeStatus { node_id, grpc_address, clock_unix_ms: NOW, replicas: replicas.collect(), ..Default::default() }
+    };
+    let listed = (1..).zip(groups).map(|(group_id, voters)| {
+        let replicas = voters.iter().map(|node| GroupReplica { node_id: *node, votes: true, ..Default::default() });
+        GroupTopology { group_id, replicas: replicas.collect(), ..Default::default() }
+    });
+    let settings = vec![BalanceSetting { name: "dead_after".into(), value: "5m".into(), ..Default::default() }];
+    Observation {
+        nodes: (1..=nodes).map(node).collect(),
+        reached_directly: Vec::new(),
+        groups: Some(listed.collect()),
+        policy: Some(BalancePolicy { mode: "full".into(), paused: false, available: true, settings }),
+        failed_jobs: Some(Vec::new()),
+        clock_unix_ms: NOW,
+    }
+}
+
+/// Both groups are on the first three nodes.
+fn nodes(count: u64) -> Observation {
+    cluster(count, &[&[1, 2, 3], &[1, 2, 3]])
+}
+
+impl Observation {
+    fn node(mut self, id: usize, change: impl FnOnce(&mut NodeStatus)) -> Self {
+        change(&mut self.nodes[id - 1]);
+        self
+    }
+
+    /// Changes the replica of group 2.
+    fn replica(self, node: usize, change: impl FnOnce(&mut ReplicaStatus)) -> Self {
+        self.node(node, |node| change(&mut node.replicas[1]))
+    }
+
+    fn down(self, id: usize) -> Self {
+        self.node(id, |node| (node.error, node.replicas) = ("refused".into(), Vec::new()))
+    }
+
+    fn cut_off(mut self, id: usize) -> Self {
+        self.reached_directly.push(self.nodes[id - 1].clone());
+        self.down(id)
+    }
+
+    fn stopped(self, node: usize) -> Self {
+        let error = format!("its data is gone; {}", drover_keys::advice::REPLACE_REPLICA);
+        self.replica(node, |one| {
+            *one = ReplicaStatus { group_id: 2, role: Role::Stopped.into(), error, ..Default::default() }
+        })
+    }
+
+    fn full(self, id: usize) -> Self {
+        self.node(id, |node| node.disk_full = true)
+    }
+
+    fn clock(self, id: usize, ms: u64) -> Self {
+        self.node(id, |node| node.clock_unix_ms = ms)
+    }
+
+    fn policy(mut self, change: impl FnOnce(&mut BalancePolicy)) -> Self {
+        change(self.policy.as_mut().unwrap());
+        self
+    }
+
+    fn off(self) -> Self {
+        self.policy(|policy| policy.mode = "off".into())
+    }
+
+    fn paused(self) -> Self {
+        self.policy(|policy| policy.paused = true)
+    }
+
+    fn without_catalog(self) -> Self {
+        Self { groups: None, policy: None, failed_jobs: None, ..self }
+    }
+
+    fn failed_move(self, handed_over_version: u64) -> Self {
+        Self { failed_jobs: Some(vec![SplitJob { job_id: 7, handed_over_version, ..Default::default() }]), ..self }
+    }
+}
+
+/// Each row has the expected problems, and text that the result contains or, after `!`, does not.
+fn check(verdict: Verdict, table: &[(Observation, &[ProblemKind], &str)]) {
+    for (row, (observed, kinds, part)) in table.iter().enumerate() {
+        let health = assess(observed);
+        let (found, text): (Vec<_>, _) = (health.problems.iter().map(|one| one.kind).collect(), format!("{health:?}"));
+        assert_eq!((health.verdict, &found[..]), (verdict, *kinds), "row {row}: {text}");
+        assert_eq!(text.contains(part.trim_start_matches('!')), !part.starts_with('!'), "row {row}, {part}: {text}");
+    }
+}
+
+#[test]
+fn risks_are_warnings_in_a_healthy_cluster() {
+    check(
+        Healthy,
+        &[
+            (nodes(4), &[], "warnings: []"),
+            (cluster(1, &[&[1], &[1]]), &[], "groups 1, 2 have one voter"),
+            (cluster(2, &[&[1, 2]]), &[], "group 1 has two voters, which tolerate no failure"),
+            (nodes(3).off(), &[], "repair and balancing are off"),
+            (nodes(3).paused(), &[], "drover balance resume"),
+            (nodes(3).without_catalog(), &[], "moves were not checked"),
+            (nodes(3).clock(2, 0).clock(3, NOW + 60_000), &[], "warnings: []"),
+            (cluster(1, &[&[1]]).clock(1, NOW + HOUR), &[], "this machine's clock is 1h behind"),
+            (nodes(4).replica(1, |one| one.follower_lag = [(3, 1_000), (4, 9_000)].into()), &[], "warnings: []"),
+        ],
+    );
+}
+
+#[test]
+fn a_fault_that_leaves_a_majority_degrades_and_has_a_fix_for_the_balance_mode() {
+    let deposed = |one: &mut ReplicaStatus| (one.role, one.term, one.leader) = (Role::Leader.into(), 1, 3);
+    check(
+        Degraded,
+        &[
+            (nodes(3).down(3), &[NodeDown], "--join n1:1` and run `drover node decommission 3`"),
+            (nodes(4).down(3), &[NodeDown], "for good, run `drover node decommission 3`"),
+            (nodes(4).down(3), &[NodeDown], "replaces its replicas after 5m"),
+            (nodes(4).down(3).off(), &[NodeDown], "!planner"),
+            (nodes(4).down(3).paused(), &[NodeDown], "resume`, then `drover node decommission 3`"),
+            (nodes(4).down(3).policy(|one| one.available = false), &[NodeDown], "add-replica 2 4`, then"),
+            (nodes(4).down(3).node(4, |one| one.grpc_address = "n3:1".into()), &[NodeDown], "!start it again"),
+            (nodes(4).down(3).full(4), &[NodeDown, DiskFull], "add a node"),
+            (nodes(4).down(4), &[NodeDown], "`drover node remove 4`"),
+            (nodes(3).cut_off(1).cut_off(2), &[LinkDown, LinkDown], "network"),
+            (nodes(3).stopped(3), &[ReplicaStopped], "!remove-replica"),
+            (nodes(3).stopped(3).paused(), &[ReplicaStopped], "otherwise run `drover balance resume`"),
+            (nodes(3).stopped(3).off(), &[ReplicaStopped], "remove-replica 2 3`, then `drover group add-replica 2 3`"),
+            (nodes(3).node(3, |one| one.replicas.truncate(1)), &[ReplicaLagging], "has not started"),
+            (nodes(3).replica(1, |one| one.follower_lag = [(3, 1_001)].into()), &[ReplicaLagging], "3 is 1001 entries"),
+            (nodes(3).replica(2, |one| one.committed_index = 2_000), &[ReplicaLagging], "2 is 2000 entries"),
+            (nodes(3).replica(3, deposed), &[ReplicaLagging], "3 has no contact with its leader, node 1"),
+            (nodes(3).full(2), &[DiskFull], "--disk-reserve-bytes"),
+            (nodes(3).node(2, |one| one.disk_stalled = true), &[DiskStalled], "decommission 2"),
+            (nodes(3).clock(1, NOW + HOUR), &[ClockWrong], "node 1 is 1h ahead"),
+            (cluster(2, &[&[1, 2]]).clock(2, NOW - HOUR), &[ClockWrong], "node 2 is 1h behind"),
+            (nodes(3).failed_move(0), &[MoveFailed], "retry 7`, or cancel it with `drover job abandon 7`"),
+            (nodes(3).failed_move(9), &[MoveFailed], "!abandon"),
+        ],
+    );
+}
+
+#[test]
+fn a_group_that_cannot_serve_makes_the_cluster_unavailable() {
+    let unheard = |one: &mut ReplicaStatus| one.follower_silence_ms = [(2, 6_000), (3, 6_000)].into();
+    check(
+        Unavailable,
+        &[
+            (nodes(3).down(1), &[NoLeader, NoLeader, NodeDown], "election"),
+            (nodes(3).replica(1, unheard), &[NoLeader], "group 2 has no leader"),
+            (nodes(4).down(2).down(3), &[NoMajority, NoMajority, NodeDown, NodeDown], "!decommission"),
+            (nodes(3).down(2).down(3).without_catalog(), &[NoMajority, NoMajority, NodeDown, NodeDown], "nodes 2, 3"),
+            (cluster(2, &[&[1], &[2]]).down(2), &[NoMajority, NodeDown], "group 2 has no majority: 0 of 1"),
+            (cluster(2, &[&[1], &[2]]).down(1).without_catalog(), &[NoMajority, NodeDown], "!node remove"),
+            (nodes(3).down(2).stopped(3).off(), &[NoMajority, NodeDown, ReplicaStopped], "!remove-replica"),
+            (cluster(1, &[&[1]]).node(1, |one| one.disk_stalled = true), &[NoMajority, DiskStalled], "catalog"),
+            (nodes(3).full(1).full(2), &[NoSpace, NoSpace, DiskFull, DiskFull], "free space on nodes 1, 2"),
+        ],
+    );
+    assert_eq!(Health::unreachable("refused").verdict, Unavailable);
+}
