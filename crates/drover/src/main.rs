@@ -6,7 +6,7 @@ mod server_cmd;
 
 use std::process::ExitCode;
 
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 /// RocksDB uses this allocator too. With the C library's, a node that moves a gigabyte uses 50% more memory.
 #[global_allocator]
@@ -21,7 +21,7 @@ static ALLOCATOR_OPTIONS: &u8 = &c"dirty_decay_ms:1000".to_bytes_with_nul()[0];
 
 /// A strongly consistent, range-sharded key-value service.
 #[derive(Debug, Parser)]
-#[command(name = "drover", version, about, after_help = cli::EXIT_CODES)]
+#[command(name = "drover", version, about)]
 struct Drover {
     #[command(flatten)]
     global: cli::Global,
@@ -41,13 +41,13 @@ enum Command {
 
 /// The definition of the whole command line.
 fn command() -> clap::Command {
-    Drover::command()
+    cli::help::describe(Drover::command())
 }
 
 fn main() -> ExitCode {
-    let drover = match Drover::try_parse() {
+    let drover = match command().try_get_matches().and_then(|matches| Drover::from_arg_matches(&matches)) {
         Ok(drover) => drover,
-        Err(error) => return cli::report_parse_error(&error),
+        Err(error) => return cli::report_parse_error(error),
     };
     match drover.command {
         Command::Server(args) => server_cmd::run(args, drover.global.expect_cluster),

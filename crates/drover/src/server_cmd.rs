@@ -14,9 +14,9 @@ use drover_server::node::{self, Stopped};
 use drover_server::start::{self, StartOptions};
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
 
-use crate::cli::{UsageError, format_error};
+use crate::cli::{UsageError, format_error, notice};
 
-/// Exit status if the node or cluster cannot start or continue: a local failure, as in `cli::EXIT_CODES`.
+/// Exit status if the node or cluster cannot start or continue: a local failure, as for the client commands.
 pub const FAILED: u8 = 5;
 /// Exit status for an invalid configuration, as for any other usage error.
 pub const USAGE: u8 = 2;
@@ -127,7 +127,7 @@ pub fn run(args: ServerArgs, expect_cluster: Option<ClusterId>) -> ExitCode {
     match serve(args, expect_cluster) {
         Ok(code) => code,
         Err(error) => {
-            eprintln!("drover server: {}", format_error(&error));
+            notice(&format!("drover server: {}", format_error(&error)));
             ExitCode::from(FAILED)
         }
     }
@@ -140,22 +140,22 @@ fn serve(args: ServerArgs, expect_cluster: Option<ClusterId>) -> anyhow::Result<
     let env = match variables(std::env::vars_os()) {
         Ok(env) => env,
         Err(error) => {
-            eprintln!("drover server: {error}");
+            notice(&format!("drover server: {error}"));
             return Ok(ExitCode::from(USAGE));
         }
     };
     let sources = Sources { file: args.file, env, flags: args.flags };
     let startup = match Startup::load(&sources, &args.short_flags) {
         Ok(Startup::WithoutIds(_)) if args.found => {
-            eprintln!(
+            notice(
                 "drover server: --found needs node.id, cluster.id and [bootstrap]; nothing was started. Omit it, and \
-                 run `drover init` if the node asks for it"
+                 run `drover init` if the node asks for it",
             );
             return Ok(ExitCode::from(USAGE));
         }
         Ok(startup) => startup,
         Err(error) => {
-            eprintln!("drover server: {error}");
+            notice(&format!("drover server: {error}"));
             return Ok(ExitCode::from(USAGE));
         }
     };

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Subcommand, ValueEnum};
 use drover_client::{BalancePlan, BalancePolicy, BalanceSubject, Client, Error, GroupId, NodeId, Reason, RouteId};
+use drover_server::health::{PAUSED, balance_summary};
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
 
@@ -15,13 +16,11 @@ use super::output::Output;
 use super::settle::Settle;
 use super::{Global, notice};
 
-const PAUSED: &str = "the planner is paused and starts nothing, not even repairs; run `drover balance resume`";
-
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Show the policy
     Show,
-    /// Change a setting of the policy, for example `mode full` or `dead_after 10m`
+    /// Change a setting of the policy
     Set {
         /// A name from `drover balance show`
         name: String,
@@ -80,19 +79,6 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
     Ok(Exit::Done)
 }
 
-/// What the planner does under `policy`, and how to make it do more.
-pub fn summary(policy: &BalancePolicy) -> &'static str {
-    match policy.mode.as_str() {
-        _ if !policy.available => {
-            "repair and balancing are off; `drover balance set mode full` turns them on once the cluster version is 0.3"
-        }
-        _ if policy.paused => PAUSED,
-        "off" => "repair and balancing are off; turn them on with `drover balance set mode full`",
-        "repair" => "repair is on and balancing is off; turn it on with `drover balance set mode full`",
-        _ => "repair and balancing are on",
-    }
-}
-
 /// The policy as one object. Sizes are in bytes and durations in milliseconds.
 pub fn policy_json(policy: &BalancePolicy) -> Value {
     let mut object: Value = policy.settings.iter().map(|setting| (setting.name.clone(), setting.number)).collect();
@@ -104,7 +90,7 @@ fn print_policy(as_json: bool, output: &mut Output, policy: BalancePolicy) -> st
     if as_json {
         return output.json(&policy_json(&policy));
     }
-    output.line(summary(&policy))?;
+    output.line(balance_summary(&policy))?;
     output.line("")?;
     let rows = policy.settings.into_iter().map(|setting| vec![setting.name, setting.value, setting.description]);
     output.table(&["setting", "value", "meaning"], rows.collect())

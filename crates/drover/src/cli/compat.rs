@@ -12,7 +12,7 @@ use super::settle::Settle;
 
 #[derive(Debug, Clone, Copy, Subcommand)]
 pub enum Command {
-    /// Show the cluster version, the high-water mark, any freeze, and the node versions
+    /// Show the cluster and node versions, high-water mark and any freeze
     Show,
     /// Pin the cluster version, so that nodes can be rolled back to it
     Freeze,
@@ -81,7 +81,7 @@ fn show(as_json: bool, output: &mut Output, state: &CompatResponse) -> std::io::
     output.line(&format!("nodes below {} are refused", format_version(state.high_water.as_ref())))?;
     if let Some(freeze) = &state.freeze {
         let (version, at) = (format_version(freeze.version.as_ref()), format_time(freeze.at_unix_ms));
-        output.line(&format!("frozen at {version} by {} at {at}", freeze.by))?;
+        output.line(&format!("frozen at {version} by {} at {at}", drover_keys::escape_controls(&freeze.by, &[])))?;
     }
     let rows = state.nodes.iter().map(|node| {
         vec![

@@ -3,6 +3,8 @@
 use std::io;
 use std::process::ExitCode;
 
+use clap::error::{ContextKind, ContextValue};
+use drover_keys::{escape_controls, is_control};
 use drover_kv::Error;
 
 /// Shown at the end of `drover --help`. A test checks that docs/cli.md matches.
@@ -10,7 +12,8 @@ pub const EXIT_CODES: &str = "\
 Exit codes:
   0  success
   1  negative result: key not found, comparison or verification failed, replicas differ,
-     move would be refused, job abandoned, transaction not found, settled write not applied
+     move would be refused, job abandoned, transaction not found, settled write not applied,
+     cluster degraded
   2  usage error, such as an invalid argument, empty key or invalid endpoint; nothing was sent
   3  the outcome is unknown: no response arrived, or Ctrl-C or SIGTERM interrupted the operation;
      it may have happened or may still happen
@@ -39,6 +42,10 @@ pub enum Exit {
 }
 
 impl Exit {
+    /// Every outcome.
+    pub const ALL: [Exit; 7] =
+        [Exit::Done, Exit::No, Exit::Usage, Exit::Unknown, Exit::Refused, Exit::Local, Exit::JobFailed];
+
     /// The exit code.
     pub fn code(self) -> u8 {
         match self {
@@ -63,6 +70,21 @@ impl From<Exit> for ExitCode {
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct UsageError(pub String);
+
+/// Escapes the control characters in the arguments that a clap error quotes.
+pub fn escape_arguments(mut error: clap::Error) -> clap::Error {
+    for kind in [ContextKind::InvalidArg, ContextKind::InvalidValue, ContextKind::InvalidSubcommand] {
+        if let Some(ContextValue::String(text)) = error.get(kind)
+            && text.contains(is_control)
+        {
+            let escaped = escape_controls(text, &[]).into_owned();
+            error.insert(kind, ContextValue::String(escaped));
+            // A tip may repeat the argument.
+            error.remove(ContextKind::Suggested);
+        }
+    }
+    error
+}
 
 /// Converts a clap error. Strips its `error: ` prefix, which the caller adds again.
 pub fn usage_error(error: &clap::Error) -> UsageError {
@@ -120,8 +142,7 @@ mod tests {
     fn help_and_docs_agree_on_exit_codes() {
         let page = include_str!("../../../../docs/cli.md");
         let help = EXIT_CODES.split_whitespace().collect::<Vec<_>>().join(" ");
-        let ends = [Exit::Done, Exit::No, Exit::Usage, Exit::Unknown, Exit::Refused, Exit::Local, Exit::JobFailed];
-        for code in ends.map(|end| end.code().to_string()).into_iter().chain(["130, 143".to_owned()]) {
+        for code in Exit::ALL.map(|end| end.code().to_string()).into_iter().chain(["130, 143".to_owned()]) {
             let listed = page.lines().find_map(|line| line.strip_prefix(&format!("| {code} | "))).unwrap();
             let meaning = listed.split(" | ").next().unwrap();
             assert!(help.contains(&format!(" {code} {meaning}")), "{code} {meaning}: {help}");

@@ -20,14 +20,16 @@ use super::{Global, notice};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Transfer a group's leadership to one of its voters, and wait until that node leads
+    /// Transfer a group's leadership to one of its voters
+    ///
+    /// Waits until that node leads.
     TransferLeader {
         group: GroupId,
         /// The new leader
         #[arg(long, value_name = "NODE")]
         to: NodeId,
     },
-    /// List the groups and the replicas that the catalog assigns to them
+    /// List the groups with their leaders and replicas
     List,
     /// Create an empty group, and wait until ranges can move to it
     Create {
@@ -38,7 +40,7 @@ pub enum Command {
         #[arg(long)]
         no_wait: bool,
     },
-    /// Move a group's ranges to other groups, and wait until it is removed
+    /// Move a group's ranges away, and wait until it is removed
     Remove {
         group: GroupId,
         /// Return as soon as the catalog records the change
@@ -48,7 +50,9 @@ pub enum Command {
         #[arg(long)]
         undo: bool,
     },
-    /// Keep the planner from rebalancing a group; it still repairs it
+    /// Keep the planner from rebalancing a group
+    ///
+    /// The planner still repairs it.
     Pin {
         group: GroupId,
         /// Let the planner rebalance the group again
@@ -63,7 +67,9 @@ pub enum Command {
         #[arg(long)]
         no_wait: bool,
     },
-    /// Remove replicas from nodes, and wait until they are gone; also cancels a joining replica
+    /// Remove replicas from nodes, and wait until they are gone
+    ///
+    /// Also cancels a joining replica.
     RemoveReplica {
         group: GroupId,
         #[arg(required = true)]
@@ -72,7 +78,9 @@ pub enum Command {
         #[arg(long)]
         no_wait: bool,
     },
-    /// Compare the digests of a group's replicas at one log index; exit code 1 if any is missing or differs
+    /// Compare the digests of a group's replicas at one log index
+    ///
+    /// The exit code is 1 if any is missing or differs.
     Digests { group: GroupId },
 }
 
@@ -262,7 +270,8 @@ fn print_groups(as_json: bool, output: &mut Output, groups: &[GroupInfo], listed
             _ => format!("{} ({})", replica.node_id, state(replica)),
         };
         let replicas: Vec<String> = group.replicas.iter().map(shown).collect();
-        let leader = if group.leader == 0 { "?".to_owned() } else { group.leader.to_string() };
+        let leader =
+            if group.leader == 0 { if listed { "none" } else { "-" }.to_owned() } else { group.leader.to_string() };
         let flags = [(group.creating, " [creating]"), (group.retiring, " [retiring]"), (group.pinned, " [pinned]")];
         let flags: String = flags.into_iter().filter_map(|(set, flag)| set.then_some(flag)).collect();
         vec![group.group_id.to_string(), leader, replicas.join(", ") + &flags]

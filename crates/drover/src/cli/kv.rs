@@ -38,13 +38,23 @@ pub enum Command {
         /// Expire the value after this long: 500ms, 10s, 2m, 1h
         #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
         ttl: Option<Duration>,
+        /// Take the key and the value literally, without escapes
+        #[arg(long)]
+        raw: bool,
     },
     /// Delete a key; succeeds even if the key is absent
     Delete { key: String },
-    /// Write or delete a key if its value is as expected; exit code 1 otherwise
+    /// Write or delete a key if its value is as expected
+    ///
+    /// The exit code is 1 if it is not.
     Cas(CasArgs),
     /// Print the keys and values in a range, one row per line
-    Scan(ScanArgs),
+    Scan {
+        #[command(flatten)]
+        range: RangeArgs,
+        #[command(flatten)]
+        options: ScanOptions,
+    },
     /// Count the keys in a range
     Count {
         #[command(flatten)]
@@ -53,7 +63,9 @@ pub enum Command {
         #[arg(long, value_name = "TIMESTAMP")]
         at: Option<Timestamp>,
     },
-    /// Delete the keys in a range, in batches; only each batch is atomic
+    /// Delete the keys in a range
+    ///
+    /// Keys are deleted in batches, and only each batch is atomic.
     DeleteRange {
         #[command(flatten)]
         range: RangeArgs,
@@ -61,7 +73,9 @@ pub enum Command {
         #[arg(long)]
         all: bool,
     },
-    /// Settle a write with an unknown outcome: report its result, or ensure that it never applies
+    /// Settle a write with an unknown outcome
+    ///
+    /// Reports its result, or ensures that it never applies.
     Settle(SettleArgs),
 }
 
@@ -87,14 +101,14 @@ impl SettleArgs {
 #[derive(Debug, Args)]
 pub struct ValueArgs {
     /// The value [default: raw bytes from standard input]
-    value: Option<String>,
+    pub value: Option<String>,
     /// Read the value from a file, as raw bytes
     #[arg(long, conflicts_with = "value", value_name = "PATH")]
-    file: Option<PathBuf>,
+    pub file: Option<PathBuf>,
 }
 
 impl ValueArgs {
-    fn read(&self, notation: Notation) -> anyhow::Result<Bytes> {
+    pub fn read(&self, notation: Notation) -> anyhow::Result<Bytes> {
         match (&self.value, &self.file) {
             (Some(value), _) => Ok(notation.parse(value)?),
             (None, Some(path)) => {
@@ -102,6 +116,9 @@ impl ValueArgs {
                 Ok(raw.into())
             }
             (None, None) => {
+                if std::io::stdin().is_terminal() {
+                    notice("reading the value from standard input; end it with Ctrl-D");
+                }
                 let mut raw = Vec::new();
                 std::io::stdin().read_to_end(&mut raw).context("cannot read standard input")?;
                 Ok(raw.into())
@@ -154,21 +171,31 @@ impl ExpectArgs {
 }
 
 #[derive(Debug, Args)]
-pub struct ScanArgs {
-    #[command(flatten)]
-    range: RangeArgs,
+pub struct ScanOptions {
     /// Scan in descending key order
     #[arg(long)]
-    reverse: bool,
+    pub reverse: bool,
     /// Maximum number of rows; 0 for no limit
     #[arg(long, default_value_t = 0, value_name = "ROWS")]
-    limit: u64,
+    pub limit: u64,
     /// Omit the values
     #[arg(long)]
-    keys_only: bool,
+    pub keys_only: bool,
+    /// Omit the keys, and print each value as `get` does; JSON keeps them
+    #[arg(long, conflicts_with = "keys_only")]
+    pub print_value_only: bool,
     /// Read as of this timestamp
     #[arg(long, value_name = "TIMESTAMP")]
-    at: Option<Timestamp>,
+    pub at: Option<Timestamp>,
+}
+
+/// Escapes the arguments of `put --raw`, so that they parse to their own bytes.
+pub fn literally(key: &str, value: ValueArgs, notation: Notation) -> Result<(String, ValueArgs), UsageError> {
+    if notation == Notation::Hex {
+        return Err(UsageError("--raw cannot be used with --hex; nothing was written".to_owned()));
+    }
+    let escaped = |text: &str| notation.format(text.as_bytes());
+    Ok((escaped(key), ValueArgs { value: value.value.as_deref().map(escaped), ..value }))
 }
 
 /// Converts a TTL to the milliseconds that requests carry.
@@ -188,7 +215,8 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
             };
             print_found(global, output, &key, found)
         }
-        Command::Put { key, value, ttl } => {
+        Command::Put { key, value, ttl, raw } => {
+            let (key, value) = if raw { literally(&key, value, notation)? } else { (key, value) };
             let kind =
                 WriteKind::Put { key: notation.parse_key(&key)?, value: value.read(notation)?, ttl_ms: ttl_ms(ttl) };
             write(global, kind, output).await
@@ -203,7 +231,7 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
             write(global, WriteKind::CompareAndSet { key: notation.parse_key(&args.key)?, expect, update }, output)
                 .await
         }
-        Command::Scan(args) => scan(global, &args, output).await,
+        Command::Scan { range, options } => scan(global, &range, &options, output).await,
         Command::Count { range, at } => {
             let interval = range.interval(notation)?;
             let spinner = ProgressBar::new_spinner().with_message("counting");
@@ -327,14 +355,14 @@ pub fn print_written(global: &Global, output: &mut Output, key: &[u8], response:
     }
 }
 
-async fn scan(global: &Global, args: &ScanArgs, output: &mut Output) -> anyhow::Result<Exit> {
+async fn scan(global: &Global, range: &RangeArgs, args: &ScanOptions, output: &mut Output) -> anyhow::Result<Exit> {
     let notation = global.notation();
     let query = ScanQuery {
         at: args.at,
         reverse: args.reverse,
         keys_only: args.keys_only,
         limit: args.limit,
-        ..ScanQuery::new(args.range.interval(notation)?)
+        ..ScanQuery::new(range.interval(notation)?)
     };
     let mut scan = global.connect().await?.scan(query);
     // On a terminal, the rows themselves show progress.
@@ -347,6 +375,8 @@ async fn scan(global: &Global, args: &ScanArgs, output: &mut Output) -> anyhow::
         for Entry { key, version } in &page.entries {
             match (global.json, args.keys_only) {
                 (true, keys_only) => output.json(&row_json(notation, key, version, keys_only))?,
+                (false, _) if args.print_value_only && global.hex => output.line(&format_hex(&version.value))?,
+                (false, _) if args.print_value_only => output.value_line(&version.value)?,
                 (false, true) => output.line(&notation.format(key))?,
                 (false, false) => output.line(&row_line(notation, key, &version.value))?,
             }

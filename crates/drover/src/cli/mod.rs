@@ -13,7 +13,8 @@
 //! - If an error or a signal stops a command while a change is in flight, the command reports the unknown outcome and
 //!   how to settle it ([`interrupt`], [`settle`]).
 //! - With `--json`, failures are JSON objects too ([`failure`]).
-//! - Any command can parse the keys and values that another prints ([`notation`]).
+//! - Commands parse the escapes that others print ([`notation`]), except those that take literal arguments ([`short`]).
+//! - All text leaves through [`output`] or [`notice`], which keep control characters from a terminal.
 
 mod about;
 mod balance;
@@ -23,6 +24,8 @@ mod dump;
 mod exit;
 mod failure;
 mod group;
+mod health;
+pub mod help;
 mod init;
 mod interrupt;
 mod job;
@@ -38,24 +41,26 @@ mod route_hot;
 mod route_merge;
 mod settle;
 mod shell;
+mod short;
 mod status;
+mod terminal;
 mod txn;
 
-use std::io::Write;
+use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use drover_client::{Client, ClientBuilder, ClusterId, Error, Reason};
-pub use exit::{EXIT_CODES, UsageError};
-use exit::{Exit, exit_for, usage_error};
+pub use exit::UsageError;
+use exit::{Exit, escape_arguments, exit_for, usage_error};
 pub use failure::format_error;
 use failure::{Syntax, print_failure, report_error};
 use notation::Notation;
 use output::Output;
 
 /// Options common to all commands.
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 pub struct Global {
     /// Comma-separated seed nodes; one reachable node is enough
     #[arg(
@@ -77,7 +82,7 @@ pub struct Global {
     #[arg(long, global = true)]
     pub hex: bool,
     /// Name to record in the audit log [default: $USER]
-    #[arg(long, global = true, env = "DROVER_ACTOR", value_name = "NAME")]
+    #[arg(long, global = true, env = "DROVER_ACTOR", hide_env_values = true, value_name = "NAME")]
     pub actor: Option<String>,
     /// Timeout per request or transaction, including retries: 500ms, 10s, 2m
     #[arg(long, global = true, default_value = "10s", value_parser = notation::parse_duration, value_name = "DURATION")]
@@ -125,19 +130,23 @@ fn endpoint_error(error: Error) -> anyhow::Error {
 pub enum Command {
     /// Found a cluster from the nodes that wait for one; safe to repeat
     Init,
-    /// Read and write keys
+    #[command(flatten)]
+    Short(short::Command),
+    /// All key commands, with escapes such as \xNN in their arguments
     #[command(subcommand)]
     Kv(kv::Command),
-    /// Import rows from a TSV, CSV or JSON lines file, or verify them
+    /// Import rows from a TSV, CSV or JSON file, or verify them
     Load(load::Args),
     /// Export a snapshot of a range to a file or standard output
     Dump(dump::Args),
-    /// Show nodes, groups and leaders
+    /// Show the cluster's health, problems, nodes and replicas
     Status,
+    /// Exit with 0 if healthy, 1 if degraded, or 4 if unavailable
+    Health,
     /// Control automatic repair and balancing
     #[command(subcommand)]
     Balance(balance::Command),
-    /// Create and remove groups, and manage their replicas and leadership
+    /// Manage groups, their replicas and their leaders
     #[command(subcommand)]
     Group(group::Command),
     /// Manage the nodes of the cluster
@@ -157,7 +166,7 @@ pub enum Command {
     /// Run, inspect and resolve transactions
     #[command(subcommand)]
     Txn(txn::Command),
-    /// Run key, transaction and status commands from a prompt or standard input
+    /// Run commands and transactions from a prompt or a script
     Shell(shell::Args),
     /// Measure throughput and latency with closed-loop clients
     Bench(bench::Args),
@@ -181,6 +190,9 @@ async fn dispatch(global: &Global, command: Command) -> anyhow::Result<Exit> {
     let mut output = Output::stdout();
     let end = match command {
         Command::Init => init::run(global, &mut output).await,
+        Command::Short(command) => kv::run(global, command.into_kv(short::Quoting::of(global))?, &mut output).await,
+        // The buffer is flushed on drop, where a closed pipe cannot replace the exit code.
+        Command::Health => return health::run(global, &mut output).await,
         Command::Kv(command) => kv::run(global, command, &mut output).await,
         Command::Load(args) => load::run(global, args, &mut output).await,
         Command::Dump(args) => dump::run(global, args, &mut output).await,
@@ -202,12 +214,16 @@ async fn dispatch(global: &Global, command: Command) -> anyhow::Result<Exit> {
 }
 
 /// Prints a parse error, or the help or version text, and returns the exit code.
-pub fn report_parse_error(error: &clap::Error) -> ExitCode {
+pub fn report_parse_error(error: clap::Error) -> ExitCode {
+    let error = escape_arguments(error);
     // Ignore write errors: the reader may have closed the stream.
     if error.use_stderr() && std::env::args_os().any(|argument| argument == "--json") {
-        let _ = print_failure(Syntax::Cli(&[]), &mut Output::stdout(), &usage_error(error).into(), Exit::Usage);
+        let _ = print_failure(Syntax::Cli(&[]), &mut Output::stdout(), &usage_error(&error).into(), Exit::Usage);
     }
-    let _ = error.print();
+    match error.use_stderr() {
+        true => notice(error.render().to_string().trim_end()),
+        false => drop(error.print()),
+    }
     u8::try_from(error.exit_code()).map_or(ExitCode::FAILURE, ExitCode::from)
 }
 
@@ -220,7 +236,10 @@ fn failed(global: &Global, error: &anyhow::Error) -> Exit {
     end
 }
 
-/// Prints a line to standard error, and ignores a closed stream.
-fn notice(line: &str) {
+/// Prints a message to standard error, and ignores a closed stream. Escapes control characters even without a terminal,
+/// because standard error is then usually a log.
+pub fn notice(message: &str) {
+    let line = drover_keys::escape_controls(message, &['\n']);
+    let line = if std::io::stderr().is_terminal() { terminal::readable(&line).into() } else { line };
     let _ = writeln!(std::io::stderr(), "{line}");
 }

@@ -18,7 +18,9 @@ use super::settle::Settle;
 pub enum Command {
     /// List the registered nodes
     List,
-    /// Register a new node and create its data directory and configuration file; start it with `drover server`
+    /// Register a new node without starting it
+    ///
+    /// Creates its data directory and configuration file for `drover server`.
     Join(super::join::JoinArgs),
     /// Stop placing new replicas on a node
     Drain {
@@ -28,7 +30,7 @@ pub enum Command {
         #[arg(long)]
         undo: bool,
     },
-    /// Move a node's replicas to other nodes, and wait until it is removed
+    /// Move a node's replicas away, and wait until it is removed
     Decommission {
         /// The node's id
         node: NodeId,

@@ -1,11 +1,13 @@
-//! Buffered output to standard output or a file.
+//! Buffered output to standard output or a file. A terminal gets no control characters except newline and tab.
 
 use std::io::{self, BufWriter, IsTerminal, Write};
 
 use comfy_table::presets::NOTHING;
 use comfy_table::{ContentArrangement, Table};
-use drover_keys::escape;
+use drover_keys::{escape, escape_controls, escape_json_controls, is_control};
 use serde::Serialize;
+
+use super::terminal::{Escaping, readable};
 
 /// The destination of a command's results. Methods return the sink's errors, including a broken pipe.
 pub struct Output {
@@ -16,9 +18,16 @@ pub struct Output {
 impl Output {
     /// Writes to standard output.
     pub fn stdout() -> Self {
-        let stdout = io::stdout();
-        let terminal = stdout.is_terminal();
-        Self { sink: BufWriter::new(Box::new(stdout)), terminal }
+        Self::file(io::stdout())
+    }
+
+    /// Writes to a file, which may be a terminal.
+    pub fn file(file: impl Write + IsTerminal + Send + 'static) -> Self {
+        if file.is_terminal() { Self::terminal(file) } else { Self::to(file) }
+    }
+
+    fn terminal(sink: impl Write + Send + 'static) -> Self {
+        Self { terminal: true, ..Self::to(Escaping::new(sink)) }
     }
 
     /// Writes to `sink`, which is never treated as a terminal.
@@ -26,9 +35,12 @@ impl Output {
         Self { sink: BufWriter::with_capacity(1 << 16, Box::new(sink)), terminal: false }
     }
 
-    /// Writes one line of text.
+    /// Writes one line of text, whose fields may be separated by tabs.
     pub fn line(&mut self, text: &str) -> io::Result<()> {
-        writeln!(self.sink, "{text}")
+        match self.terminal {
+            true => writeln!(self.sink, "{}", readable(&escape_controls(text, &['\t']))),
+            false => writeln!(self.sink, "{text}"),
+        }
     }
 
     /// Writes a value as raw bytes. On a terminal, escapes unprintable values and appends a newline.
@@ -37,23 +49,36 @@ impl Output {
             return self.sink.write_all(raw);
         }
         match std::str::from_utf8(raw) {
-            Ok(text) if !text.chars().any(|c| c.is_control() && c != '\n' && c != '\t') => self.line(text),
+            Ok(text) if !text.chars().any(|c| is_control(c) && c != '\n' && c != '\t') => writeln!(self.sink, "{text}"),
             _ => self.line(&escape(raw)),
         }
     }
 
+    /// Like [`Output::value`], but always appends a newline.
+    pub fn value_line(&mut self, raw: &[u8]) -> io::Result<()> {
+        self.value(raw)?;
+        if self.terminal { Ok(()) } else { self.line("") }
+    }
+
     /// Writes one line of JSON.
     pub fn json(&mut self, value: &impl Serialize) -> io::Result<()> {
+        if self.terminal {
+            return writeln!(self.sink, "{}", escape_json_controls(&serde_json::to_string(value)?));
+        }
         serde_json::to_writer(&mut self.sink, value)?;
         self.sink.write_all(b"\n")
     }
 
-    /// Writes a table with a header row.
+    /// Writes a table with a header row. Cells are escaped in a pipe too, so that none can forge a row.
     pub fn table(&mut self, head: &[&str], rows: Vec<Vec<String>>) -> io::Result<()> {
         let mut table = Table::new();
         table.load_preset(NOTHING).set_content_arrangement(ContentArrangement::Disabled);
         table.set_header(head.to_vec());
-        table.add_rows(rows);
+        let cell = |text: String| match escape_controls(&text, &[]) {
+            text if self.terminal => readable(&text),
+            text => text.into_owned(),
+        };
+        table.add_rows(rows.into_iter().map(|row| row.into_iter().map(cell)));
         table.to_string().lines().try_for_each(|line| self.line(line.trim_end()))
     }
 
@@ -63,7 +88,7 @@ impl Output {
     }
 }
 
-/// Writes raw bytes.
+/// Writes raw bytes, except to a terminal.
 impl Write for Output {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.sink.write(bytes)
@@ -107,7 +132,7 @@ pub mod tests {
 
     fn shown(terminal: bool, raw: &[u8]) -> Vec<u8> {
         let captured = Captured::default();
-        let mut output = Output { terminal, ..Output::to(captured.clone()) };
+        let mut output = if terminal { Output::terminal(captured.clone()) } else { Output::to(captured.clone()) };
         output.value(raw).unwrap();
         output.flush().unwrap();
         captured.bytes()

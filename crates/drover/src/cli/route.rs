@@ -19,7 +19,9 @@ use super::{Global, job};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// List all routes, with their sizes and the catalog version at which their groups acquired them
+    /// List all routes with their groups and sizes
+    ///
+    /// Also shows the catalog version at which each group acquired its route.
     List,
     /// Show the busiest routes, with their load, size and hot keys
     Hot(super::route_hot::Args),
@@ -28,7 +30,9 @@ pub enum Command {
         /// The key to look up
         key: String,
     },
-    /// Split a route within its group, without moving data or pausing traffic. With --to-group, move the right half
+    /// Split a route within its group
+    ///
+    /// Moves no data and pauses no traffic. With --to-group, also moves the right half.
     Split {
         /// Route id; see `route list`
         route: RouteId,
@@ -43,7 +47,9 @@ pub enum Command {
         #[command(flatten)]
         options: MoveArgs,
     },
-    /// Start moving all or part of a route to another group while it serves traffic; see `drover job`
+    /// Start moving all or part of a route to another group
+    ///
+    /// The range keeps serving traffic; see `drover job`.
     Move {
         /// Route id; see `route list`
         route: RouteId,
@@ -62,7 +68,9 @@ pub enum Command {
         #[command(flatten)]
         options: MoveArgs,
     },
-    /// Merge two adjacent routes, first moving the smaller one if necessary. Run it again to resume
+    /// Merge two adjacent routes
+    ///
+    /// First moves the smaller one if necessary. Run it again to resume.
     Merge(super::route_merge::Args),
     /// Print the routes, then every change, until interrupted
     Watch {

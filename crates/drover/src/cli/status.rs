@@ -1,51 +1,44 @@
-//! `drover status`: nodes, groups and leaders at a glance.
+//! `drover status`: health, nodes, groups and leaders at a glance.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::collections::BTreeMap;
 
-use drover_client::{BalancePolicy, Client, ClusterStatus, Error, NodeStatus, ReplicaStatus, Role};
+use drover_client::{ClusterStatus, NodeStatus, ReplicaStatus, Role};
+use drover_server::health::balance_summary;
 use indicatif::HumanBytes;
 use serde_json::{Value, json};
 
 use super::exit::Exit;
+use super::health::{self, Report};
 use super::output::Output;
 use super::{Global, balance};
 
-/// How long to wait for the policy. The rest of the status needs no catalog, and matters most when that is down.
-const POLICY_TIMEOUT: Duration = Duration::from_secs(2);
-
 pub async fn run(global: &Global, output: &mut Output) -> anyhow::Result<Exit> {
-    show(global.json, output, &fetch(&global.connect().await?).await?)?;
+    let report = health::connect_and_fetch(global).await;
+    if let Some(health) = report.as_ref().err().and_then(health::unreachable).filter(|_| !global.json) {
+        health::print(output, &health)?;
+    }
+    show(global.json, output, &report?)?;
     Ok(Exit::Done)
 }
 
-/// What `status` shows.
-pub struct Report {
-    status: ClusterStatus,
-    /// `None` if the catalog did not respond, or no node runs release 0.3.
-    policy: Option<BalancePolicy>,
-}
-
-/// Asks the cluster for its status.
-pub async fn fetch(client: &Client) -> Result<Report, Error> {
-    // Ask in turn, so that the second request avoids the nodes that the first found to be down.
-    let status = client.status().await?;
-    let policy = tokio::time::timeout(POLICY_TIMEOUT, client.balance_policy()).await;
-    Ok(Report { status, policy: policy.ok().and_then(Result::ok) })
-}
-
-/// Prints nodes, groups and leaders.
-pub fn show(as_json: bool, output: &mut Output, Report { status, policy }: &Report) -> std::io::Result<()> {
-    let warnings = warnings(status);
+/// Prints the verdict, then nodes, groups and leaders.
+pub fn show(as_json: bool, output: &mut Output, Report { status, policy, health }: &Report) -> std::io::Result<()> {
     if as_json {
         let mut object = status_json(status);
-        (object["balance"], object["warnings"]) = (json!(policy.as_ref().map(balance::policy_json)), json!(warnings));
+        object["balance"] = json!(policy.as_ref().map(balance::policy_json));
+        object["verdict"] = json!(health.verdict);
+        object["problems"] = json!(health.problems);
+        object["warnings"] = json!(health.warnings);
         return output.json(&object);
     }
+    health::print(output, health)?;
+    output.line("")?;
     output.line(&format!("cluster {}", status.cluster_id))?;
-    output
-        .line(policy.as_ref().map_or("the balance policy is unknown; run `drover balance show`", balance::summary))?;
-    warnings.iter().try_for_each(|warning| output.line(&format!("warning: {warning}")))?;
+    if let Some(summary) = policy.as_ref().map(balance_summary)
+        && !health.warnings.iter().any(|warning| warning == summary)
+    {
+        output.line(summary)?;
+    }
     output.line("")?;
     output.table(
         &["node", "address", "version", "uptime", "disk used", "disk free", "state"],
@@ -56,19 +49,6 @@ pub fn show(as_json: bool, output: &mut Output, Report { status, policy }: &Repo
         &["group", "node", "role", "term", "leader", "last", "committed", "applied", "flushed", "state size", "lag"],
         replica_rows(&status.nodes),
     )
-}
-
-/// Names the groups that one failure would stop.
-fn warnings(status: &ClusterStatus) -> Vec<String> {
-    let warning = |(voters, risk): (usize, &str)| {
-        let leaders = status.nodes.iter().flat_map(|node| &node.replicas).filter(|one| one.role() == Role::Leader);
-        let groups: BTreeSet<u64> = leaders.filter(|one| one.voters.len() == voters).map(|one| one.group_id).collect();
-        let list = groups.iter().map(u64::to_string).collect::<Vec<_>>().join(", ");
-        let subject = if groups.len() == 1 { format!("group {list} has") } else { format!("groups {list} have") };
-        (!groups.is_empty()).then(|| format!("{subject} {risk}; three replicas on three nodes tolerate one"))
-    };
-    let risks = [(1, "one voter, which tolerates no failure"), (2, "two voters, which tolerate no failure")];
-    risks.into_iter().filter_map(warning).collect()
 }
 
 fn node_row(node: &NodeStatus) -> Vec<String> {

@@ -47,7 +47,7 @@ pub enum Command {
         /// Key of the transaction's first write, where its outcome is recorded
         primary: String,
     },
-    /// Resolve the locks of a decided transaction, or roll back an expired one
+    /// Resolve a decided transaction's locks, or roll back an expired one
     Resolve {
         /// Transaction id: 32 hexadecimal digits
         id: TxnId,

@@ -58,7 +58,7 @@ pub fn run(args: DevArgs) -> ExitCode {
     match start(&args) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("drover dev: {}", cli::format_error(&error));
+            cli::notice(&format!("drover dev: {}", cli::format_error(&error)));
             let is_usage =
                 |cause: &(dyn std::error::Error + 'static)| cause.is::<UsageError>() || cause.is::<ConfigError>();
             ExitCode::from(if error.chain().any(is_usage) { server_cmd::USAGE } else { server_cmd::FAILED })

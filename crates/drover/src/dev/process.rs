@@ -82,7 +82,7 @@ impl NodeProcess {
         if let Some(child) = &self.child
             && let Err(error) = kill_process(Pid::from_child(child), Signal::TERM)
         {
-            eprintln!("drover dev: cannot send SIGTERM to node {}: {error}", self.spec.id);
+            crate::cli::notice(&format!("drover dev: cannot send SIGTERM to node {}: {error}", self.spec.id));
         }
     }
 
@@ -91,7 +91,7 @@ impl NodeProcess {
         if let Some(mut child) = self.child.take()
             && let Err(error) = child.kill().and_then(|()| child.wait())
         {
-            eprintln!("drover dev: cannot kill node {}: {error}", self.spec.id);
+            crate::cli::notice(&format!("drover dev: cannot kill node {}: {error}", self.spec.id));
         }
     }
 

@@ -13,32 +13,32 @@ use crate::memory::{Memory, SILENT};
 /// How long to wait for a request to reach the server.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-fn drover(server: SocketAddr, args: &[&str]) -> Command {
+pub fn drover(server: SocketAddr, args: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_drover"));
     command.args(args).env("DROVER_ENDPOINTS", server.to_string()).stdin(Stdio::null());
     command
 }
 
-fn run(server: SocketAddr, args: &[&str]) -> Output {
+pub fn run(server: SocketAddr, args: &[&str]) -> Output {
     drover(server, args).output().unwrap()
 }
 
-fn run_with_input(server: SocketAddr, args: &[&str], input: &[u8]) -> Output {
+pub fn run_with_input(server: SocketAddr, args: &[&str], input: &[u8]) -> Output {
     let mut child =
         drover(server, args).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     child.stdin.take().unwrap().write_all(input).unwrap();
     child.wait_with_output().unwrap()
 }
 
-fn code(output: &Output) -> i32 {
+pub fn code(output: &Output) -> i32 {
     output.status.code().unwrap()
 }
 
-fn out(output: &Output) -> &str {
+pub fn out(output: &Output) -> &str {
     std::str::from_utf8(&output.stdout).unwrap()
 }
 
-fn err(output: &Output) -> &str {
+pub fn err(output: &Output) -> &str {
     std::str::from_utf8(&output.stderr).unwrap()
 }
 

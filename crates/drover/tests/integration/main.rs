@@ -5,3 +5,5 @@
 mod command_line;
 mod dev;
 mod memory;
+mod short_commands;
+mod terminal;

@@ -20,6 +20,7 @@ mod disk_full;
 mod drain;
 mod elastic;
 mod examples;
+mod health;
 mod interrupted_snapshot;
 mod job_control;
 mod job_requests;

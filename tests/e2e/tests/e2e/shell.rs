@@ -235,6 +235,11 @@ async fn completion_history_and_watch_work_on_a_terminal() {
     shell.wait_for("poll 1, every 1h; ");
     shell.press(CTRL_C);
     shell.next();
+    // Ctrl-C ends a command of the command line, but not the shell.
+    shell.enter("drover route watch --json");
+    shell.wait_for("}\n");
+    shell.press(CTRL_C);
+    assert!(shell.next().contains("interrupted"));
     let watched = shell.run("watch status --every 1ms --times 3");
     assert!(watched.contains("poll 3 of 3, every 1ms") && !watched.contains("poll 4"), "{watched}");
     assert_eq!(shell.run("get alpha"), "1\n");

@@ -79,7 +79,7 @@ pub enum Keyed {
 /// Benchmarks other than the default client loop.
 #[derive(Debug, Clone, clap::Subcommand)]
 enum Benchmark {
-    /// Move a range back and forth between two groups under load, and report client latencies
+    /// Measure client latencies while a range moves back and forth
     Move(moves::Args),
 }
 

@@ -111,10 +111,11 @@ impl MoveReport {
         let mb = |bytes: u64| format!("{:.1}", bytes as f64 / MEGABYTE as f64);
         let took = self.loaded.took.as_secs_f64();
         output.line(&format!(
-            "loaded {} MB in {took:.1} s, {:.1} MB a second\n",
+            "loaded {} MB in {took:.1} s, {:.1} MB a second",
             mb(self.loaded.bytes),
             self.load_rate()
         ))?;
+        output.line("")?;
         let shown = |us: Option<u64>| us.map_or(NONE.to_owned(), ms);
         let moves = self.moves.iter().enumerate().map(|(n, moved)| {
             vec![

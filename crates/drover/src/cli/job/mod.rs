@@ -27,7 +27,9 @@ pub enum Command {
     List(ListArgs),
     /// Show a job and its progress
     Show { job: JobId },
-    /// Watch a job until it finishes or fails; exit code 1 if it is abandoned, 6 if it fails
+    /// Watch a job until it finishes or fails
+    ///
+    /// The exit code is 1 if it is abandoned, and 6 if it fails.
     Watch { job: JobId },
     /// Abandon a job; possible only before cutover
     Abandon { job: JobId },
@@ -37,7 +39,9 @@ pub enum Command {
     Pause { job: JobId },
     /// Resume a paused job
     Resume { job: JobId },
-    /// Change a running job's maximum write pause or copy rate, starting with its next step
+    /// Change a running job's maximum write pause or copy rate
+    ///
+    /// The change applies from the job's next step.
     Adjust {
         job: JobId,
         #[command(flatten)]
@@ -365,11 +369,12 @@ impl Printer {
         output.line(&format!("maximum write pause {pause} ms, copied at {limit}"))?;
         let (began, changed) = (format_time(job.created_unix_ms), format_time(job.changed_unix_ms));
         let took = Duration::from_millis(job.changed_unix_ms.saturating_sub(job.created_unix_ms));
+        let actor = drover_keys::escape_controls(&job.actor, &[]);
         output.line(&match has_ended(job.phase()) {
             true => {
-                format!("began {began} by {}, ended {changed} after {}", job.actor, humantime::format_duration(took))
+                format!("began {began} by {actor}, ended {changed} after {}", humantime::format_duration(took))
             }
-            false => format!("began {began} by {}, last changed {changed}", job.actor),
+            false => format!("began {began} by {actor}, last changed {changed}"),
         })?;
         let (epoch, starts, fences) = (job.epoch, job.starts, job.fences);
         output.line(&format!("epoch {epoch}, starts {starts}, fences {fences}"))?;

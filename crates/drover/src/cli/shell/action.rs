@@ -7,12 +7,14 @@ use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser};
 use drover_client::{Expectation, Idempotency, Interval, Timestamp, TxnId, Update};
 
-use super::super::exit::{UsageError, usage_error};
-use super::super::kv::ttl_ms;
-use super::super::notation::{self, Notation};
-use super::grammar::{CasArgs, Command, Line, RangeArgs, ScanArgs, Txn, Watch};
+use super::super::exit::{UsageError, escape_arguments, usage_error};
+use super::super::failure::format_error;
+use super::super::kv::{ScanOptions, ValueArgs, literally, ttl_ms};
+use super::super::notation::{Notation, RangeArgs};
+use super::super::short::{Bounds, Quoting, Read, Selection};
+use super::external;
+use super::grammar::{CasArgs, Command, Line, Txn, Watch};
 use super::state::Verb;
-use super::words;
 
 /// The parameters of a scan.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,6 +24,7 @@ pub struct Scan {
     /// Maximum number of rows; zero for no limit.
     pub limit: u64,
     pub keys_only: bool,
+    pub values_only: bool,
     pub at: Option<Timestamp>,
 }
 
@@ -72,47 +75,64 @@ pub enum Action {
         id: TxnId,
         force: bool,
     },
+    /// The arguments of a command that only the command line has.
+    External(Vec<String>),
     /// Help text to print.
     Help(String),
     Quit,
 }
 
 impl Action {
-    /// Parses a line. Returns `None` for an empty line or a comment.
+    #[cfg(test)]
+    pub fn parse(line: &str, notation: Notation) -> Result<Option<Action>, UsageError> {
+        Self::from_words(&super::line::split(line)?.1, notation)
+    }
+
+    /// Parses the words of a line, and reads its `--file`. Returns `None` if there are no words.
     ///
     /// # Errors
-    /// If the line is not a valid command.
-    pub fn parse(line: &str, notation: Notation) -> Result<Option<Action>, UsageError> {
-        if line.trim_start().starts_with('#') {
-            return Ok(None);
-        }
-        let words = words::split(line)?;
+    /// If they are not a valid command.
+    pub fn from_words(words: &[String], notation: Notation) -> Result<Option<Action>, UsageError> {
+        let words = external::without_prefix(words);
         match words.first() {
             None => return Ok(None),
             // clap treats the first word as a program path, and would accept `any/get.thing` as `get`.
             Some(name) if name.contains(['/', '.']) => return Err(UsageError(format!("there is no command {name:?}"))),
             Some(_) => {}
         }
-        match Line::try_parse_from(&words) {
-            Ok(line) => Action::of(line.command, notation).map(Some),
+        let parsed = if external::is_external(words) {
+            let matches = crate::command().no_binary_name(true).try_get_matches_from(words);
+            matches.map(|matches| external::check_input(&matches).map(|()| Action::External(words.to_vec())))
+        } else {
+            Line::try_parse_from(words).map(|line| Action::of(line.command, notation))
+        };
+        match parsed {
+            Ok(action) => action.map(Some),
             Err(help) if help.kind() == ErrorKind::DisplayHelp => Ok(Some(Action::Help(help.to_string()))),
-            Err(error) => Err(usage_error(&error)),
+            Err(error) => Err(usage_error(&escape_arguments(error))),
         }
     }
 
     fn of(command: Command, notation: Notation) -> Result<Action, UsageError> {
-        let bytes = |text: &str| notation.parse(text);
         Ok(match command {
-            Command::Get { key, at } => Action::Get { key: notation.parse_key(&key)?, at },
-            Command::Put { key, value, ttl } => {
-                let update = Update::Put { value: bytes(&value)?, ttl_ms: ttl_ms(ttl) };
+            Command::Get(args) => match args.read(Quoting::Notation) {
+                Read::Key(key, at) => Action::Get { key: notation.parse_key(&key)?, at },
+                Read::Count(range, at) => Action::Count { interval: range.interval(notation)?, at },
+                Read::Scan(range, options) => scan(range.interval(notation)?, options),
+            },
+            Command::Del(keys) => match keys.select_to_delete(Quoting::Notation)? {
+                Selection::Key(key) => Action::Update { key: notation.parse_key(&key)?, update: Update::Delete },
+                Selection::Range(range) => delete_range(range),
+            },
+            Command::Put { key, value, file, raw, ttl } => {
+                let value = ValueArgs { value, file };
+                let (key, value) = if raw { literally(&key, value, notation)? } else { (key, value) };
+                let update = Update::Put { value: read(&value, notation)?, ttl_ms: ttl_ms(ttl) };
                 Action::Update { key: notation.parse_key(&key)?, update }
             }
             Command::Delete { key } => Action::Update { key: notation.parse_key(&key)?, update: Update::Delete },
             Command::Cas(args) => cas(args, notation)?,
-            Command::Scan(ScanArgs { range, reverse, limit, keys_only, at }) => {
-                Action::Scan(Scan { interval: interval(range, notation)?, reverse, limit, keys_only, at })
-            }
+            Command::Scan { range, options } => scan(interval(range, notation)?, options),
             Command::Count { range, at } => Action::Count { interval: interval(range, notation)?, at },
             Command::Settle(args) => {
                 Action::Settle { key: notation.parse_key(&args.key)?, idempotency: args.idempotency() }
@@ -150,6 +170,7 @@ impl Action {
             Action::Status => Verb::Status,
             Action::WatchStatus { .. } => Verb::Watch,
             Action::TxnList | Action::TxnStatus { .. } | Action::TxnResolve { .. } => Verb::Txn,
+            Action::External(_) => Verb::External,
             Action::Help(_) => Verb::Help,
             Action::Quit => Verb::Quit,
         }
@@ -164,21 +185,38 @@ impl Action {
     }
 }
 
+fn read(value: &ValueArgs, notation: Notation) -> Result<Bytes, UsageError> {
+    value.read(notation).map_err(|error| UsageError(format_error(&error)))
+}
+
+fn scan(interval: Interval, ScanOptions { reverse, limit, keys_only, print_value_only, at }: ScanOptions) -> Action {
+    Action::Scan(Scan { interval, reverse, limit, keys_only, values_only: print_value_only, at })
+}
+
+fn delete_range(RangeArgs { start, end, prefix }: RangeArgs) -> Action {
+    let bounds = [("start", start), ("end", end), ("prefix", prefix)];
+    let flags = bounds.into_iter().filter_map(|(name, key)| Some(format!("--{name}={}", key?)));
+    Action::External(["kv", "delete-range"].map(String::from).into_iter().chain(flags).collect())
+}
+
 fn cas(args: CasArgs, notation: Notation) -> Result<Action, UsageError> {
     let flag = match (args.expect_version, args.expect_absent, args.expect_present) {
         (Some(version), _, _) => Some(Expectation::Version(version)),
         (None, true, _) => Some(Expectation::Absent),
         (None, false, true) => Some(Expectation::Present),
-        (None, false, false) => None,
-    };
-    let bytes = |text: &str| notation.parse(text);
-    let ttl_ms = ttl_ms(args.ttl);
-    let (expect, update) = match (flag, args.delete, args.first.as_deref(), args.second.as_deref()) {
-        (None, false, Some(expected), Some(new)) => {
-            (Expectation::Value(bytes(expected)?), Update::Put { value: bytes(new)?, ttl_ms })
+        (None, false, false) => {
+            args.expect_value.map(|text| notation.parse(&text)).transpose()?.map(Expectation::Value)
         }
-        (None, true, Some(expected), None) => (Expectation::Value(bytes(expected)?), Update::Delete),
-        (Some(expect), false, Some(new), None) => (expect, Update::Put { value: bytes(new)?, ttl_ms }),
+    };
+    let texts = args.first.iter().chain(&args.second).map(|text| notation.parse(text));
+    let file = args.file.map(|file| read(&ValueArgs { value: None, file: Some(file) }, notation));
+    let (mut values, ttl_ms) = (texts.chain(file), ttl_ms(args.ttl));
+    let (expect, update) = match (flag, args.delete, values.next(), values.next()) {
+        (None, false, Some(expected), Some(new)) => {
+            (Expectation::Value(expected?), Update::Put { value: new?, ttl_ms })
+        }
+        (None, true, Some(expected), None) => (Expectation::Value(expected?), Update::Delete),
+        (Some(expect), false, Some(new), None) => (expect, Update::Put { value: new?, ttl_ms }),
         (Some(expect), true, None, None) => (expect, Update::Delete),
         _ => {
             let forms = "cas KEY EXPECTED NEW, cas KEY EXPECTED --delete, cas KEY NEW --expect-absent (or another \
@@ -189,19 +227,21 @@ fn cas(args: CasArgs, notation: Notation) -> Result<Action, UsageError> {
     Ok(Action::Cas { key: notation.parse_key(&args.key)?, expect, update })
 }
 
-fn interval(range: RangeArgs, notation: Notation) -> Result<Interval, UsageError> {
-    let bound = |text: Option<String>| text.filter(|text| text != "-");
-    let RangeArgs { from, to, prefix } = range;
-    notation::RangeArgs { start: bound(from), end: bound(to), prefix }.interval(notation)
+fn interval(mut bounds: Bounds, notation: Notation) -> Result<Interval, UsageError> {
+    bounds.from.take_if(|key| key == "-");
+    bounds.to.take_if(|key| key == "-");
+    bounds.range(Quoting::Notation)?.interval(notation)
 }
 
 fn explain(names: &[String]) -> Result<String, UsageError> {
+    if let Some(flag) = names.iter().find(|name| name.starts_with('-')) {
+        return Err(UsageError(format!("there is no command {flag:?}")));
+    }
     if names.is_empty() {
         return Ok(Line::command().render_help().to_string());
     }
-    let args = names.iter().map(String::as_str).chain(["--help"]);
-    match Line::try_parse_from(args) {
-        Err(help) if help.kind() == ErrorKind::DisplayHelp => Ok(help.to_string()),
+    match Action::from_words(&[names, &["--help".to_owned()]].concat(), Notation::Escaped) {
+        Ok(Some(Action::Help(text))) => Ok(text),
         Ok(_) | Err(_) => Err(UsageError(format!("there is no command {:?}", names.join(" ")))),
     }
 }
@@ -222,7 +262,7 @@ mod tests {
 
     fn scan(start: &'static str, end: End) -> Scan {
         let interval = Interval::new(start, end).unwrap();
-        Scan { interval, reverse: false, limit: 0, keys_only: false, at: None }
+        Scan { interval, reverse: false, limit: 0, keys_only: false, values_only: false, at: None }
     }
 
     #[test]
@@ -289,6 +329,34 @@ mod tests {
     }
 
     #[test]
+    fn the_command_lines_names_and_flags_mean_the_same() {
+        for (line, same) in [
+            ("drover --json kv get a --timeout 1s", "get a"),
+            ("del a", "delete a"),
+            ("del a --prefix", "kv delete-range --prefix=a"),
+            ("get a --prefix", "scan a b"),
+            ("get a c --count-only", "count a c"),
+            ("kv scan --start a --end c", "scan a c"),
+            ("scan a --prefix", "scan --prefix a"),
+            ("kv cas k 2 --expect-value 1", "cas k 1 2"),
+            ("cas k 1 --file /dev/null", "cas k 1 ''"),
+            ("put k --file /dev/null", "put k ''"),
+            (r#"put --raw k '\"\n\'"#, r"put k \\\x22\\n\\"),
+            ("put k -- --json", r"put k \x2d-json"),
+            ("help route list", "route list --help"),
+        ] {
+            assert_eq!(parsed(line).unwrap(), parsed(same).unwrap(), "{line}");
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn arbitrary_lines_never_panic(line in r#"((kv|put|del|scan|help|--|--raw|--prefix|--actor|=|\\|'|"|.) ?){0,8}"#) {
+            let _ = parsed(&line);
+        }
+    }
+
+    #[test]
     fn invalid_commands_report_the_reason_and_usage() {
         let table = [
             ("frobnicate", "unrecognized subcommand 'frobnicate'"),
@@ -296,8 +364,17 @@ mod tests {
             ("bin/get a", "no command \"bin/get\""),
             ("get.exe a", "no command"),
             ("get", "<KEY>"),
-            ("get a b", "unexpected argument 'b'"),
-            ("put k", "Usage: put <KEY> <VALUE>"),
+            ("delete a b", "unexpected argument 'b'"),
+            ("del '' --prefix", "nothing was deleted"),
+            ("kv commit", "unrecognized subcommand"),
+            ("server --data d", "unrecognized subcommand"),
+            ("route frobnicate", "unrecognized subcommand"),
+            ("txn run", "name a file"),
+            ("load -", "name a file"),
+            ("put k --file /nowhere", "cannot read /nowhere"),
+            ("get a --endpoints=n:1", "one cluster"),
+            ("get a --timeout", "a value is required"),
+            ("put k", "Usage: put [OPTIONS] <KEY> <VALUE>"),
             ("put k v --ttl soon", "soon"),
             ("put k \\q", "unknown escape"),
             ("put k \"v", "is not closed"),

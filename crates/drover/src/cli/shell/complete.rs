@@ -1,6 +1,8 @@
 //! Tab completion.
 
 use super::super::notation::Notation;
+use super::super::terminal::readable;
+use super::external;
 use super::known::Known;
 use super::state::{State, Verb};
 use super::words::{Typed, typed, word};
@@ -27,7 +29,8 @@ impl Completion {
 
     /// All candidates that may follow `done`. Offers flags if `last` starts with `-`.
     fn offer(&self, done: &[String], last: &str) -> Vec<String> {
-        let tree = super::grammar::tree();
+        let done = external::without_prefix(done);
+        let tree = if external::is_external(done) { crate::command() } else { super::grammar::tree() };
         let Some((first, rest)) = done.split_first() else { return self.commands() };
         if first == "help" {
             let within = rest.iter().try_fold(&tree, |command, name| command.find_subcommand(name));
@@ -59,6 +62,9 @@ impl Completion {
         let allowed = Verb::ALL.into_iter().filter(|verb| self.state.permits(*verb).is_ok());
         let mut names: Vec<String> = allowed.map(|verb| verb.name().to_owned()).collect();
         names.push("exit".to_owned());
+        if self.state.permits(Verb::External).is_ok() {
+            names.extend(external::COMMANDS.into_iter().chain(["kv"]).map(String::from));
+        }
         names
     }
 
@@ -66,7 +72,9 @@ impl Completion {
     fn arguments(&self, command: &clap::Command, index: usize) -> Vec<String> {
         let Some(argument) = command.get_positionals().nth(index) else { return Vec::new() };
         match argument.get_id().as_str() {
-            "key" | "from" | "to" | "primary" => self.known.keys().map(|key| word(self.notation, key)).collect(),
+            "key" | "from" | "to" | "primary" => {
+                self.known.keys().map(|key| readable(&word(self.notation, key))).collect()
+            }
             "id" => self.known.txns().map(|id| id.to_string()).collect(),
             _ => Vec::new(),
         }
@@ -108,9 +116,9 @@ mod tests {
         let id = "1a".repeat(16);
         let (outside, writing, reading) = (State::Outside, State::Writing, State::Reading);
         let table: Vec<(State, &str, usize, Vec<&str>)> = vec![
-            (outside, "be", 0, vec!["begin"]),
+            (outside, "be", 0, vec!["begin", "bench"]),
             (writing, "be", 0, vec![]),
-            (outside, "co", 0, vec!["count"]),
+            (outside, "co", 0, vec!["count", "compat"]),
             (writing, "co", 0, vec!["count", "commit"]),
             (writing, "  p", 2, vec!["put"]),
             (reading, "p", 0, vec![]),
@@ -126,7 +134,8 @@ mod tests {
             (outside, "help st", 5, vec!["status"]),
             (outside, "help com", 5, vec!["commit"]),
             (outside, "help txn r", 9, vec!["resolve"]),
-            (outside, "get --", 4, vec!["--at"]),
+            (outside, "kv get --a", 7, vec!["--at"]),
+            (outside, "route l", 6, vec!["list"]),
             (outside, "scan --r", 5, vec!["--reverse"]),
             (outside, "scan a --reverse --r", 17, vec![]),
             (outside, "scan a --limit ", 15, vec![]),

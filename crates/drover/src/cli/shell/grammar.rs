@@ -1,17 +1,21 @@
 //! The shell's commands as clap definitions, used for parsing, help and completion.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use drover_client::{Timestamp, TxnId};
 
-use super::super::kv::SettleArgs;
+use super::super::kv::{ScanOptions, SettleArgs};
 use super::super::notation::parse_duration;
+use super::super::short::{Bounds, GetArgs, Keys};
 
 /// Shown at the end of `help`.
 const NOTES: &str = "\
-Keys and values are written as on the command line: \\xNN, \\\\, \\n, \\r, \\t and \\0 are escapes. Use \" or ' to \
-quote words that contain spaces; \\\" and \\' are literal quotes. Lines that begin with # are skipped.
+Keys and values are written as for `drover kv`: \\xNN, \\\\, \\n, \\r, \\t and \\0 are escapes. Use \" or ' to \
+quote words that contain spaces; \\\" and \\' are literal quotes. Lines that begin with # are skipped. In scan and \
+count, - means no bound.
+Other `drover` commands work too, such as `health`, `kv delete-range` and `route list --json`.
 get, scan, count, put, delete and cas run in the open transaction, if any. See `help COMMAND` for details.";
 
 /// Read and write keys, run transactions and inspect the cluster
@@ -25,31 +29,41 @@ pub struct Line {
 /// The commands. Those with a `drover kv` equivalent share its name.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Print the value of a key
-    Get {
-        key: String,
-        /// Read as of this timestamp; not allowed in a transaction
-        #[arg(long, value_name = "TIMESTAMP")]
-        at: Option<Timestamp>,
-    },
+    /// Print the value of a key, or the rows of a range
+    Get(GetArgs),
     /// Write a key
+    #[command(allow_negative_numbers = true, override_usage = "put [OPTIONS] <KEY> <VALUE>")]
     Put {
         key: String,
-        value: String,
+        #[arg(required_unless_present = "file")]
+        value: Option<String>,
+        /// Read the value from a file, as raw bytes
+        #[arg(long, conflicts_with = "value", value_name = "PATH")]
+        file: Option<PathBuf>,
+        /// Take the key and the value literally, without escapes
+        #[arg(long)]
+        raw: bool,
         /// Expire the value after this long: 500ms, 10s, 2m, 1h
         #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
         ttl: Option<Duration>,
     },
     /// Delete a key; succeeds even if the key is absent
     Delete { key: String },
+    /// Delete a key, or a range outside a transaction
+    Del(Keys),
     /// Write or delete a key if its value is as expected
     Cas(CasArgs),
     /// Print the keys and values in a range, one row per line
-    Scan(ScanArgs),
+    Scan {
+        #[command(flatten)]
+        range: Bounds,
+        #[command(flatten)]
+        options: ScanOptions,
+    },
     /// Count the keys in a range
     Count {
         #[command(flatten)]
-        range: RangeArgs,
+        range: Bounds,
         /// Read as of this timestamp; not allowed in a transaction
         #[arg(long, value_name = "TIMESTAMP")]
         at: Option<Timestamp>,
@@ -71,7 +85,7 @@ pub enum Command {
     Commit,
     /// Abort the open transaction and discard its writes
     Abort,
-    /// Show nodes, groups and leaders
+    /// Show the cluster's health, problems, nodes and replicas
     Status,
     /// Repeat a command at intervals
     #[command(subcommand)]
@@ -95,6 +109,12 @@ pub struct CasArgs {
     /// The value to write; omit with --delete
     #[arg(value_name = "NEW")]
     pub second: Option<String>,
+    /// Read NEW from a file, as raw bytes
+    #[arg(long, conflicts_with_all = ["second", "delete"], value_name = "PATH")]
+    pub file: Option<PathBuf>,
+    /// The key must have exactly this value
+    #[arg(long, group = "expect", value_name = "VALUE")]
+    pub expect_value: Option<String>,
     /// The key must have no value
     #[arg(long, group = "expect")]
     pub expect_absent: bool,
@@ -110,36 +130,6 @@ pub struct CasArgs {
     /// Expire the value after this long: 500ms, 10s, 2m, 1h
     #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
     pub ttl: Option<Duration>,
-}
-
-/// The key range of a command.
-#[derive(Debug, Args)]
-pub struct RangeArgs {
-    /// Start of the range, inclusive; - for no bound
-    pub from: Option<String>,
-    /// End of the range, exclusive; - for no bound
-    pub to: Option<String>,
-    /// All keys with this prefix
-    #[arg(long, value_name = "KEY", conflicts_with_all = ["from", "to"])]
-    pub prefix: Option<String>,
-}
-
-#[derive(Debug, Args)]
-pub struct ScanArgs {
-    #[command(flatten)]
-    pub range: RangeArgs,
-    /// Scan in descending key order
-    #[arg(long)]
-    pub reverse: bool,
-    /// Maximum number of rows; 0 for no limit
-    #[arg(long, default_value_t = 0, value_name = "ROWS")]
-    pub limit: u64,
-    /// Omit the values
-    #[arg(long)]
-    pub keys_only: bool,
-    /// Read as of this timestamp; not allowed in a transaction
-    #[arg(long, value_name = "TIMESTAMP")]
-    pub at: Option<Timestamp>,
 }
 
 /// Subcommands of `watch`.

@@ -10,6 +10,7 @@
 //!
 //! [`words`] splits a line, [`grammar`] parses the words into a command, and [`action::Action`] decodes its keys and
 //! values. [`state`] decides which actions are allowed while a transaction is open, and [`session`] executes them.
+//! [`mod@line`] takes out the flags that all commands share, and [`external`] runs the other `drover` commands.
 //!
 //! # Invariants
 //!
@@ -17,15 +18,18 @@
 //! - Ctrl-C cancels the current line or command, but never exits an interactive shell. An interrupted write has an
 //!   unknown outcome, and the message explains how to settle it. In a script, SIGTERM acts like Ctrl-C.
 //! - A script stops at the first line with a non-zero exit code, and exits with that code.
-//! - With `--json`, every command except `quit` prints one object, even on failure. `watch` prints one per poll.
+//! - With `--json`, each of the shell's own commands except `quit` prints one object, even on failure. `watch` prints
+//!   one per poll.
 
 mod action;
 mod complete;
 mod editor;
+mod external;
 mod grammar;
 mod history;
 mod interrupt;
 mod known;
+mod line;
 mod reads;
 mod script;
 mod session;
@@ -107,7 +111,7 @@ fn open_editor(args: &Args) -> anyhow::Result<Editor> {
 async fn run_interactive(
     global: &Global,
     mut editor: Editor,
-    mut session: Session<'_>,
+    mut session: Session,
     output: &mut Output,
 ) -> anyhow::Result<Exit> {
     if !global.json {
@@ -126,11 +130,14 @@ async fn run_interactive(
             Typed::End => break,
         };
         for line in lines.lines() {
+            session.set_options(global.clone());
             match perform(global, &mut session, line, output).await {
-                Ok(Flow::Continue(_)) => output.flush()?,
+                Ok(Flow::Continue(Exit::Done | Exit::No)) => output.flush()?,
+                // An external command has reported its own failure.
+                Ok(Flow::Continue(_)) => break,
                 Ok(Flow::Quit) => break 'lines,
                 Err(error) => {
-                    report_error(global, Syntax::Shell(global.notation()), output, &error, exit_for(&error))?;
+                    report_error(&session.global, Syntax::Shell(global.notation()), output, &error, exit_for(&error))?;
                     // Skip the remaining pasted lines, which may depend on the failed one.
                     break;
                 }
@@ -148,10 +155,11 @@ async fn run_interactive(
 async fn run_script(
     global: &Global,
     mut script: Script,
-    mut session: Session<'_>,
+    mut session: Session,
     output: &mut Output,
 ) -> anyhow::Result<Exit> {
     let end = loop {
+        session.set_options(global.clone());
         let done = match next_line(&mut script, &mut session).await {
             Ok(Some(line)) => perform(global, &mut session, &line, output).await,
             Ok(None) => Ok(Flow::Quit),
@@ -164,7 +172,7 @@ async fn run_script(
                 None => break Exit::Done,
                 Some(text) => {
                     let error = UsageError(format!("the script ends within a transaction: {text}")).into();
-                    report_error(global, Syntax::Shell(global.notation()), output, &error, Exit::Usage)?;
+                    report_error(&session.global, Syntax::Shell(global.notation()), output, &error, Exit::Usage)?;
                     break Exit::Usage;
                 }
             },
@@ -173,7 +181,7 @@ async fn run_script(
                 // `Done` here means a broken pipe, which is not reported.
                 if end != Exit::Done {
                     report_error(
-                        global,
+                        &session.global,
                         Syntax::Shell(global.notation()),
                         output,
                         &error.context(format!("line {}", script.number())),
@@ -191,12 +199,18 @@ async fn run_script(
     Ok(end)
 }
 
-async fn next_line(script: &mut Script, session: &mut Session<'_>) -> anyhow::Result<Option<String>> {
+async fn next_line(script: &mut Script, session: &mut Session) -> anyhow::Result<Option<String>> {
     session.interrupts.run_cancellable(script.next()).await.unwrap_or_else(|| Err(Interrupted.into()))
 }
 
-async fn perform(global: &Global, session: &mut Session<'_>, line: &str, output: &mut Output) -> anyhow::Result<Flow> {
-    match Action::parse(line, global.notation())? {
+async fn perform(global: &Global, session: &mut Session, line: &str, output: &mut Output) -> anyhow::Result<Flow> {
+    let (flags, words) = line::split(line)?;
+    let has_timeout = flags.timeout.is_some();
+    session.set_options(flags.over(global));
+    if has_timeout && session.open.is_some() {
+        return Err(UsageError("a transaction has one timeout; pass --timeout to `begin`".to_owned()).into());
+    }
+    match Action::from_words(&words, session.global.notation())? {
         None => Ok(Flow::Continue(Exit::Done)),
         Some(Action::Quit) => Ok(Flow::Quit),
         Some(action) => Ok(Flow::Continue(session.perform(action, output).await?)),

@@ -14,10 +14,11 @@ use super::session::Session;
 /// Collects the rows of a scan for its single JSON object.
 struct Rows {
     keys_only: bool,
+    values_only: bool,
     json: Vec<Value>,
 }
 
-impl Session<'_> {
+impl Session {
     /// Prints the value of a key.
     pub(super) async fn get(&mut self, key: Bytes, at: Option<Timestamp>, output: &mut Output) -> anyhow::Result<Exit> {
         self.known.key(&key);
@@ -52,8 +53,8 @@ impl Session<'_> {
 
     /// Prints the rows of a range, page by page.
     pub(super) async fn scan(&mut self, scan: Scan, output: &mut Output) -> anyhow::Result<Exit> {
-        let Scan { interval, reverse, limit, keys_only, at } = scan;
-        let mut rows = Rows { keys_only, json: Vec::new() };
+        let Scan { interval, reverse, limit, keys_only, values_only, at } = scan;
+        let mut rows = Rows { keys_only, values_only, json: Vec::new() };
         if let Some(open) = &self.open {
             let limit = usize::try_from(limit).unwrap_or(usize::MAX);
             let found =
@@ -94,6 +95,7 @@ impl Session<'_> {
         self.known.key(key);
         match (self.global.json, rows.keys_only) {
             (true, _) => rows.json.push(object),
+            (false, _) if rows.values_only => output.line(&self.format(value))?,
             (false, true) => output.line(&self.format(key))?,
             (false, false) => output.line(&kv::row_line(self.global.notation(), key, value))?,
         }
@@ -114,6 +116,6 @@ impl Session<'_> {
             }
         };
         let rows = self.interrupts.run_cancellable(counted).await.ok_or(Interrupted)??;
-        kv::print_count(self.global, output, rows)
+        kv::print_count(&self.global, output, rows)
     }
 }

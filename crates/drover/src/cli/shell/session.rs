@@ -8,7 +8,7 @@ use super::super::exit::{Exit, UsageError};
 use super::super::interrupt::interrupted_error;
 use super::super::output::Output;
 use super::super::settle::Settle;
-use super::super::{Global, kv, notice, status, txn};
+use super::super::{Global, health, kv, notice, status, txn};
 use super::action::Action;
 use super::interrupt::{Interrupted, Interrupts};
 use super::known::Known;
@@ -17,9 +17,10 @@ use super::transaction::{OpenTransaction, count};
 use super::watch::Watch;
 
 /// A cluster connection and at most one open transaction.
-pub struct Session<'a> {
+pub struct Session {
     pub(super) client: Client,
-    pub(super) global: &'a Global,
+    /// The options of the current line.
+    pub(super) global: Global,
     pub(super) open: Option<OpenTransaction>,
     /// Keys and transactions that the session has seen.
     pub known: Known,
@@ -29,10 +30,16 @@ pub struct Session<'a> {
     interactive: bool,
 }
 
-impl<'a> Session<'a> {
+impl Session {
     /// Creates a session with no open transaction.
-    pub fn new(client: Client, global: &'a Global, interrupts: Interrupts, interactive: bool) -> Self {
-        Self { client, global, open: None, known: Known::default(), interrupts, interactive }
+    pub fn new(client: Client, global: &Global, interrupts: Interrupts, interactive: bool) -> Self {
+        Self { client, global: global.clone(), open: None, known: Known::default(), interrupts, interactive }
+    }
+
+    /// Sets the options for the next action.
+    pub fn set_options(&mut self, global: Global) {
+        self.client = self.client.with_deadline(global.timeout);
+        self.global = global;
     }
 
     /// Whether a transaction is open.
@@ -70,20 +77,20 @@ impl<'a> Session<'a> {
             Action::Settle { key, idempotency } => {
                 let settled = self.interrupts.run_cancellable(self.client.settle(key, &idempotency)).await;
                 let settled = settled.unwrap_or_else(|| Err(interrupted_error())).map_err(repeatable)?;
-                kv::print_settled(self.global, output, settled)
+                kv::print_settled(&self.global, output, settled)
             }
             Action::Begin { read_only, at } => self.begin(read_only, at, output),
             Action::Show => self.show(output),
             Action::Commit => self.commit(output).await,
             Action::Abort => self.abort(output),
             Action::Status => {
-                let seen = self.interrupts.run_cancellable(status::fetch(&self.client)).await.ok_or(Interrupted)??;
+                let seen = self.interrupts.run_cancellable(health::fetch(&self.client)).await.ok_or(Interrupted)??;
                 status::show(self.global.json, output, &seen)?;
                 Ok(Exit::Done)
             }
             Action::WatchStatus { every, times } => {
                 let watch = Watch { every, times, interactive: self.interactive };
-                watch.run(&self.client, self.global, output, &mut self.interrupts).await
+                watch.run(&self.client, &self.global, output, &mut self.interrupts).await
             }
             Action::TxnList => self.txn_list(output).await,
             Action::TxnStatus { id, primary } => self.txn_status(id, primary, output).await,
@@ -93,8 +100,12 @@ impl<'a> Session<'a> {
                 txn::show_status(self.global.json, output, id, resolved)?;
                 Ok(Exit::Done)
             }
+            Action::External(words) => super::external::run(&self.global, &words, &mut self.interrupts).await,
             Action::Help(text) => {
-                self.print_result(output, text.trim_end(), json!({ "help": text }))?;
+                match self.global.json {
+                    true => output.json(&json!({ "help": text }))?,
+                    false => text.trim_end().lines().try_for_each(|line| output.line(line))?,
+                }
                 Ok(Exit::Done)
             }
             Action::Quit => return Ok(Exit::Done),

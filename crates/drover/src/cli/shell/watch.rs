@@ -1,6 +1,6 @@
 //! `watch status`: polls the cluster status.
 
-use std::io::IsTerminal;
+use std::io::{IsTerminal, Write};
 use std::time::Duration;
 
 use drover_client::{Client, Error};
@@ -9,7 +9,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use super::super::exit::{Exit, exit_for};
 use super::super::failure::{Syntax, report_error};
 use super::super::output::Output;
-use super::super::{Global, status};
+use super::super::{Global, health, status};
 use super::interrupt::{Interrupted, Interrupts};
 
 /// Moves the cursor to the top left and clears the screen.
@@ -51,7 +51,7 @@ impl Watch {
             polls += 1;
             let woken = tokio::select! {
                 biased;
-                seen = status::fetch(client) => { self.show(global, output, polls, seen)?; Woken::Time }
+                seen = health::fetch(client) => { self.show(global, output, polls, seen)?; Woken::Time }
                 () = interrupts.next() => Woken::Interrupt,
                 () = enter(self.interactive) => Woken::Enter,
             };
@@ -79,11 +79,14 @@ impl Watch {
         global: &Global,
         output: &mut Output,
         polls: u64,
-        seen: Result<status::Report, Error>,
+        seen: Result<health::Report, Error>,
     ) -> anyhow::Result<()> {
         let clears = self.interactive && !global.json && std::io::stdout().is_terminal();
         if clears {
-            output.line(&format!("{CLEAR}poll {polls}{}; press Enter or Ctrl-C to stop", self.pace()))?;
+            // `Output` would escape this sequence.
+            output.flush()?;
+            std::io::stdout().write_all(CLEAR.as_bytes())?;
+            output.line(&format!("poll {polls}{}; press Enter or Ctrl-C to stop", self.pace()))?;
         } else if polls > 1 && !global.json {
             output.line("")?;
         }

@@ -29,7 +29,15 @@ pub struct Typed {
 /// # Errors
 /// If a quote is not closed.
 pub fn split(line: &str) -> Result<Vec<String>, UsageError> {
-    let Lexed { words, quote, .. } = lex(line);
+    finish(lex(line, true))
+}
+
+/// Like [`split`], but a backslash is an ordinary character.
+pub fn split_literally(line: &str) -> Result<Vec<String>, UsageError> {
+    finish(lex(line, false))
+}
+
+fn finish(Lexed { words, quote, .. }: Lexed) -> Result<Vec<String>, UsageError> {
     match quote {
         None => Ok(words.into_iter().map(|word| word.text).collect()),
         Some(quote) => Err(UsageError(format!("a {quote} is not closed; write \\{quote} for a literal quote"))),
@@ -38,7 +46,7 @@ pub fn split(line: &str) -> Result<Vec<String>, UsageError> {
 
 /// Splits a partial line.
 pub fn typed(line: &str) -> Typed {
-    let Lexed { mut words, open, .. } = lex(line);
+    let Lexed { mut words, open, .. } = lex(line, true);
     let last = if open { words.pop() } else { None };
     let last = last.unwrap_or_else(|| Word { start: line.len(), text: String::new() });
     Typed { done: words.into_iter().map(|word| word.text).collect(), start: last.start, last: last.text }
@@ -66,14 +74,14 @@ struct Lexed {
     quote: Option<char>,
 }
 
-fn lex(line: &str) -> Lexed {
+fn lex(line: &str, escapes: bool) -> Lexed {
     let (mut words, mut quote) = (Vec::new(), None);
     let mut word: Option<Word> = None;
     let mut chars = line.char_indices().peekable();
     while let Some((start, c)) = chars.next() {
         let begun = || Word { start, text: String::new() };
         match (quote, c) {
-            (_, '\\') => {
+            (_, '\\') if escapes => {
                 let text = &mut word.get_or_insert_with(begun).text;
                 match chars.next_if(|(_, next)| matches!(next, '"' | '\'' | ' ' | '\\')) {
                     Some((_, '\\')) => text.push_str("\\\\"),

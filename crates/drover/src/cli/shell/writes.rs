@@ -13,7 +13,7 @@ use super::interrupt::Interrupted;
 use super::session::Session;
 use super::transaction::count;
 
-impl Session<'_> {
+impl Session {
     /// Puts or deletes.
     pub(super) async fn update(&mut self, key: Bytes, update: Update, output: &mut Output) -> anyhow::Result<Exit> {
         self.known.key(&key);
@@ -77,6 +77,6 @@ impl Session<'_> {
             .unwrap_or_else(|| Err(interrupted_error()))
             .map_err(|error| Settle::Write { key: key.clone(), idempotency }.add_to(error))?;
         output.flush()?;
-        kv::print_written(self.global, output, &key, response)
+        kv::print_written(&self.global, output, &key, response)
     }
 }

@@ -104,7 +104,7 @@ async fn watch(
                 restart_at = None;
                 for node in nodes.iter_mut().filter(|node| node.pid().is_none()) {
                     node.restart(options.launch)?;
-                    eprintln!("drover dev: restarted node {}", node.spec.id);
+                    crate::cli::notice(&format!("drover dev: restarted node {}", node.spec.id));
                 }
                 if all_ready {
                     announce.announce(&running(nodes), false)?;
@@ -124,7 +124,7 @@ fn reap(nodes: &mut [NodeProcess], all_ready: bool, restart: bool) -> anyhow::Re
         if !all_ready && !restart {
             bail!("node {id} exited before it was ready ({status}); {}", node.log_tail());
         }
-        eprintln!("drover dev: node {id} exited ({status}); {}", node.log_tail());
+        crate::cli::notice(&format!("drover dev: node {id} exited ({status}); {}", node.log_tail()));
     }
     if any && !restart && nodes.iter().all(|node| node.pid().is_none()) {
         bail!("all nodes have exited");
@@ -142,7 +142,7 @@ async fn stop(nodes: &mut [NodeProcess], signals: &mut Signals) {
     loop {
         for node in nodes.iter_mut() {
             if let Err(error) = node.reap() {
-                eprintln!("drover dev: {error:#}");
+                crate::cli::notice(&format!("drover dev: {error:#}"));
             }
         }
         if nodes.iter().all(|node| node.pid().is_none()) {
@@ -155,7 +155,11 @@ async fn stop(nodes: &mut [NodeProcess], signals: &mut Signals) {
         }
     }
     for node in nodes.iter_mut().filter(|node| node.pid().is_some()) {
-        eprintln!("drover dev: killing node {}; its log is {}", node.spec.id, node.spec.log.display());
+        crate::cli::notice(&format!(
+            "drover dev: killing node {}; its log is {}",
+            node.spec.id,
+            node.spec.log.display()
+        ));
         node.kill();
     }
 }

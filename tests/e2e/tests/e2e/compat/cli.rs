@@ -18,8 +18,11 @@ fn describe(binary: &Path, path: &[&str], inherited: &[String]) -> Vec<String> {
     let usage = help.lines().find_map(|line| line.strip_prefix("Usage: ")).unwrap();
     let mut facts = vec![usage.to_owned()];
     facts.extend(flags.iter().filter(|flag| !inherited.contains(flag)).map(|flag| format!("{name}: {flag}")));
-    let commands = help.lines().skip_while(|line| *line != "Commands:").skip(1);
-    for command in commands.map_while(|line| line.split_whitespace().next()).filter(|command| *command != "help") {
+    // The top level lists its commands under several headings.
+    let lists = help.split("\n\n").take_while(|section| !section.starts_with("Options:"));
+    let lists = lists.filter(|section| path.is_empty() || section.starts_with("Commands:"));
+    let commands = lists.flat_map(|section| section.lines().skip(1));
+    for command in commands.filter_map(|line| line.split_whitespace().next()).filter(|command| *command != "help") {
         facts.extend(describe(binary, &[path, &[command]].concat(), if path.is_empty() { &flags } else { inherited }));
     }
     facts

@@ -1,0 +1,78 @@
+//! `drover health`, and the verdict that opens `drover status`.
+
+use std::time::{Duration, SystemTime};
+
+use drover_client::{BalancePolicy, Client, ClusterStatus, Error, JobFilter, JobPhase, Reason};
+use drover_server::health::{Health, Observation, Verdict, assess};
+use futures::future::join_all;
+
+use super::Global;
+use super::exit::Exit;
+use super::output::Output;
+
+/// How long to wait for everything but the nodes' status, which needs no catalog and matters most when that is down.
+const DETAILS_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long to wait for a node that has already failed to respond to a peer.
+const SILENT_NODE_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// A cluster's status and what follows from it.
+pub struct Report {
+    pub status: ClusterStatus,
+    /// `None` if the catalog did not respond, or no node runs release 0.3.
+    pub policy: Option<BalancePolicy>,
+    pub health: Health,
+}
+
+pub async fn run(global: &Global, output: &mut Output) -> anyhow::Result<Exit> {
+    let health = match connect_and_fetch(global).await {
+        Ok(report) => report.health,
+        Err(error) => unreachable(&error).ok_or(error)?,
+    };
+    let printed = if global.json { output.json(&health) } else { print(output, &health) };
+    match health.verdict {
+        Verdict::Healthy => Ok(printed.map(|()| Exit::Done)?),
+        // A closed pipe counts as success, so it must not replace these codes.
+        Verdict::Degraded => Ok(Exit::No),
+        _ => Ok(Exit::Refused),
+    }
+}
+
+pub async fn connect_and_fetch(global: &Global) -> anyhow::Result<Report> {
+    Ok(fetch(&global.connect().await?).await?)
+}
+
+/// Observes the cluster.
+pub async fn fetch(client: &Client) -> Result<Report, Error> {
+    // Ask for the status first, so that the other requests avoid the nodes that this one found to be down.
+    let status = client.status().await?;
+    let within = |limit: Duration| client.with_deadline(limit.min(client.deadline()));
+    let (client, direct) = (within(DETAILS_TIMEOUT), &within(SILENT_NODE_TIMEOUT));
+    let silent = status.nodes.iter().filter(|node| !node.error.is_empty()).map(|node| async move {
+        direct.node_status(&node.grpc_address).await.ok().filter(|found| found.node_id == node.node_id)
+    });
+    let failed = JobFilter { phases: vec![JobPhase::Failed], ..JobFilter::default() };
+    let (policy, groups, jobs, reached) =
+        tokio::join!(client.balance_policy(), client.cached_groups(), client.jobs(&failed), join_all(silent));
+    let mut observed = Observation::default();
+    (observed.nodes, observed.policy, observed.groups) = (status.nodes.clone(), policy.ok(), groups.ok());
+    observed.reached_directly = reached.into_iter().flatten().collect();
+    observed.failed_jobs = jobs.ok().map(|jobs| jobs.into_iter().filter_map(|status| status.job).collect());
+    observed.clock_unix_ms = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as u64);
+    Ok(Report { status, health: assess(&observed), policy: observed.policy })
+}
+
+/// The verdict for a failed observation, unless the fault is in the command's arguments.
+pub fn unreachable(error: &anyhow::Error) -> Option<Health> {
+    let error = error.downcast_ref::<Error>().filter(|error| error.reason != Reason::WrongCluster)?;
+    Some(Health::unreachable(&error.message))
+}
+
+/// Prints the verdict, each problem with its fix, and the warnings.
+pub fn print(output: &mut Output, health: &Health) -> std::io::Result<()> {
+    output.line(&health.verdict.to_string())?;
+    for problem in &health.problems {
+        output.line(&format!("problem: {}", problem.message))?;
+        output.line(&format!("    fix: {}", problem.fix))?;
+    }
+    health.warnings.iter().try_for_each(|warning| output.line(&format!("warning: {warning}")))
+}

@@ -1,0 +1,199 @@
+//! `drover put`, `get`, `del` and `scan`, which follow etcdctl. Each translates into a `drover kv` command.
+
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStrExt;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use drover_client::Timestamp;
+
+use super::exit::UsageError;
+use super::notation::{RangeArgs, parse_duration};
+use super::{Global, kv};
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Write a key
+    #[command(allow_negative_numbers = true)]
+    Put {
+        /// The key, taken literally
+        key: OsString,
+        /// The value, taken literally [default: raw bytes from standard input]
+        value: Option<OsString>,
+        /// Read the value from a file, as raw bytes
+        #[arg(long, conflicts_with = "value", value_name = "PATH")]
+        file: Option<PathBuf>,
+        /// Expire the value after this long: 500ms, 10s, 2m, 1h
+        #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
+        ttl: Option<Duration>,
+    },
+    /// Print the value of a key, or the rows of a range
+    Get(GetArgs),
+    /// Delete a key or a range
+    ///
+    /// A range is deleted in batches, and only each batch is atomic.
+    Del(Keys),
+    /// Print the keys and values in a range, one row per line
+    Scan {
+        #[command(flatten)]
+        bounds: Bounds,
+        #[command(flatten)]
+        options: kv::ScanOptions,
+    },
+}
+
+/// How keys and values are written in the arguments.
+#[derive(Debug, Clone, Copy)]
+pub enum Quoting {
+    /// As their bytes.
+    Literal,
+    /// As for `drover kv`: with escapes, or in hexadecimal.
+    Notation,
+}
+
+impl Quoting {
+    /// The quoting on the command line.
+    pub fn of(global: &Global) -> Self {
+        if global.hex { Quoting::Notation } else { Quoting::Literal }
+    }
+
+    /// The argument as `drover kv` takes it.
+    fn text(self, argument: OsString) -> String {
+        match self {
+            Quoting::Literal => drover_keys::escape(argument.as_bytes()),
+            Quoting::Notation => argument.to_string_lossy().into_owned(),
+        }
+    }
+}
+
+/// A key, or a range that starts at it.
+#[derive(Debug, Args)]
+pub struct Keys {
+    /// The key, or the start of the range
+    #[arg(allow_negative_numbers = true)]
+    key: OsString,
+    /// End of the range, exclusive
+    #[arg(group = "range")]
+    range_end: Option<OsString>,
+    /// All keys that start with KEY
+    #[arg(long, group = "range")]
+    prefix: bool,
+    /// KEY and all keys after it
+    #[arg(long, group = "range")]
+    from_key: bool,
+}
+
+/// What [`Keys`] selects, as `drover kv` takes it.
+pub enum Selection {
+    Key(String),
+    Range(RangeArgs),
+}
+
+impl Keys {
+    pub fn select(self, quoting: Quoting) -> Selection {
+        let (key, end) = (quoting.text(self.key), self.range_end.map(|end| quoting.text(end)));
+        if self.prefix {
+            Selection::Range(RangeArgs { prefix: Some(key), ..RangeArgs::default() })
+        } else if self.from_key || end.is_some() {
+            Selection::Range(RangeArgs { start: Some(key), end, prefix: None })
+        } else {
+            Selection::Key(key)
+        }
+    }
+
+    /// Refuses an empty key, which may come from an unset variable in a script.
+    pub fn select_to_delete(self, quoting: Quoting) -> Result<Selection, UsageError> {
+        if self.key.is_empty() {
+            let why = "the key is empty; nothing was deleted; `drover kv delete-range --all` deletes everything";
+            return Err(UsageError(why.to_owned()));
+        }
+        Ok(self.select(quoting))
+    }
+}
+
+#[derive(Debug, Args)]
+#[command(mut_arg("keys_only", |flag| flag.requires("range")))]
+pub struct GetArgs {
+    #[command(flatten)]
+    keys: Keys,
+    #[command(flatten)]
+    options: kv::ScanOptions,
+    /// Print the number of keys in the range
+    #[arg(long, requires = "range", conflicts_with_all = ["limit", "keys_only", "print_value_only"])]
+    count_only: bool,
+}
+
+/// The reads that `get` stands for.
+pub enum Read {
+    Key(String, Option<Timestamp>),
+    Count(RangeArgs, Option<Timestamp>),
+    Scan(RangeArgs, kv::ScanOptions),
+}
+
+impl GetArgs {
+    pub fn read(self, quoting: Quoting) -> Read {
+        match self.keys.select(quoting) {
+            Selection::Key(key) => Read::Key(key, self.options.at),
+            Selection::Range(range) if self.count_only => Read::Count(range, self.options.at),
+            Selection::Range(range) => Read::Scan(range, self.options),
+        }
+    }
+}
+
+/// A range, by position or by the flags of `drover kv`.
+#[derive(Debug, Args)]
+pub struct Bounds {
+    /// Start of the range, inclusive
+    pub from: Option<OsString>,
+    /// End of the range, exclusive
+    pub to: Option<OsString>,
+    /// All keys that start with KEY, or with FROM
+    #[arg(long, value_name = "KEY", conflicts_with_all = ["to", "start", "end"])]
+    prefix: Option<Option<OsString>>,
+    /// The same as FROM
+    #[arg(long, value_name = "KEY", conflicts_with = "from")]
+    start: Option<OsString>,
+    /// The same as TO
+    #[arg(long, value_name = "KEY", conflicts_with = "to")]
+    end: Option<OsString>,
+}
+
+impl Bounds {
+    pub fn range(self, quoting: Quoting) -> Result<RangeArgs, UsageError> {
+        let text = |key: Option<OsString>| key.map(|key| quoting.text(key));
+        let Some(prefix) = self.prefix else {
+            return Ok(RangeArgs {
+                start: text(self.from.or(self.start)),
+                end: text(self.to.or(self.end)),
+                prefix: None,
+            });
+        };
+        match text(prefix.xor(self.from)) {
+            None => Err(UsageError("--prefix takes one key, and cannot be used with a range".to_owned())),
+            prefix => Ok(RangeArgs { prefix, ..RangeArgs::default() }),
+        }
+    }
+}
+
+impl Command {
+    /// The equivalent `drover kv` command.
+    pub fn into_kv(self, quoting: Quoting) -> Result<kv::Command, UsageError> {
+        Ok(match self {
+            Command::Put { key, value, file, ttl } => {
+                let value = kv::ValueArgs { value: value.map(|value| quoting.text(value)), file };
+                kv::Command::Put { key: quoting.text(key), value, ttl, raw: false }
+            }
+            Command::Get(args) => match args.read(quoting) {
+                Read::Key(key, at) => kv::Command::Get { key, at },
+                Read::Count(range, at) => kv::Command::Count { range, at },
+                Read::Scan(range, options) => kv::Command::Scan { range, options },
+            },
+            Command::Del(keys) => match keys.select_to_delete(quoting)? {
+                Selection::Key(key) => kv::Command::Delete { key },
+                Selection::Range(range) => kv::Command::DeleteRange { range, all: false },
+            },
+            Command::Scan { bounds, options } => kv::Command::Scan { range: bounds.range(quoting)?, options },
+        })
+    }
+}

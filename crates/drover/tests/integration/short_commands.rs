@@ -1,0 +1,85 @@
+//! `put`, `get`, `del` and `scan`, and the commands that need no cluster.
+
+use std::ffi::OsStr;
+use std::net::SocketAddr;
+use std::os::unix::ffi::OsStrExt;
+
+use crate::command_line::{code, drover, err, out, run, run_with_input};
+use crate::memory::Memory;
+
+fn ok(server: SocketAddr, line: &str) -> String {
+    let result = run(server, &line.split(' ').collect::<Vec<_>>());
+    assert_eq!(code(&result), 0, "{line}: {}", err(&result));
+    out(&result).to_owned()
+}
+
+#[test]
+fn arguments_are_literal_except_in_kv() {
+    let server = Memory::start();
+    let json = r#"{"a":"1\n\"2\"\\"}"#;
+    for put in ["put", "kv put --raw"] {
+        ok(server, &format!(r"{put} C:\new {json}"));
+        assert_eq!([ok(server, r"get C:\new"), ok(server, r"kv get C:\\new")], [json; 2]);
+        assert_eq!(ok(server, r"get C:\ --prefix --print-value-only"), format!("{json}\n"));
+        ok(server, r"del C:\new");
+        assert_eq!(code(&run(server, &["get", r"C:\new"])), 1);
+    }
+    ok(server, r"kv put k 1\n");
+    assert_eq!(ok(server, "get k"), "1\n");
+    assert_eq!(code(&run_with_input(server, &["put", "k"], b"\xff\n")), 0);
+    assert_eq!(ok(server, "get --hex 6b"), "ff0a\n");
+    assert_eq!(code(&drover(server, &["put"]).arg(OsStr::from_bytes(b"\xff")).arg("-5").output().unwrap()), 0);
+    assert_eq!(ok(server, r"kv get \xff"), "-5");
+}
+
+#[test]
+fn ranges_are_selected_as_in_etcdctl() {
+    let server = Memory::start();
+    for key in ["a", "b1", "b2", "c"] {
+        ok(server, &format!("put {key} v"));
+    }
+    for line in ["get b --prefix", "get --prefix b", "get b c", "scan b c", "scan --prefix b", "scan b --prefix"] {
+        assert_eq!(ok(server, line), "b1\tv\nb2\tv\n", "{line}");
+    }
+    // Two spaces make an empty argument.
+    for line in [
+        "del  --prefix",
+        "del  --from-key",
+        "del c a",
+        "del a c --prefix",
+        "put  v",
+        "get a --keys-only",
+        "scan --prefix",
+        "--hex kv put 61 62 --raw",
+    ] {
+        assert_eq!(code(&run(server, &line.split(' ').collect::<Vec<_>>())), 2, "{line}");
+    }
+    assert_eq!(ok(server, "get  --prefix --count-only"), "4\n");
+    ok(server, "del b --prefix");
+    assert_eq!(ok(server, "get a --from-key --keys-only"), "a\nc\n");
+    ok(server, "del a c");
+    assert_eq!(ok(server, "scan"), "c\tv\n");
+}
+
+#[test]
+fn the_shell_runs_other_commands_and_applies_flags_to_one_line() {
+    let script = "kv put a 1\nget 61 --hex\nget a\ndel a --prefix --json\ncount\nnode list\nput a 2\n";
+    let result = run_with_input(Memory::start(), &["shell"], script.as_bytes());
+    assert_eq!(out(&result).lines().skip(1).collect::<Vec<_>>(), ["31", "1", r#"{"batches":1,"deleted":1}"#, "0"]);
+    assert_eq!(code(&result), 4, "this server has no nodes to list: {}", err(&result));
+}
+
+#[test]
+fn the_program_describes_itself() {
+    let (server, dir) = (Memory::start(), tempfile::tempdir().unwrap());
+    assert_eq!(ok(server, "version"), ok(server, "--version"));
+    for shell in ["bash", "zsh", "fish"] {
+        assert!(ok(server, &format!("completion {shell}")).contains("transfer-leader"), "{shell}");
+    }
+    assert_eq!(code(&run(server, &["completion", "cmd"])), 2);
+    let pages = dir.path().join("man1");
+    assert_eq!(code(&run(server, &["man", pages.to_str().unwrap()])), 0);
+    assert!(std::fs::read_to_string(pages.join("drover-kv-delete.1")).unwrap().contains("drover kv delete greeting"));
+    assert!(pages.join("drover.1").exists() && !pages.join("drover-man.1").exists());
+    assert_eq!(code(&run(server, &["man", "/dev/null/man1"])), 5);
+}

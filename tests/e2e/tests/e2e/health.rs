@@ -1,0 +1,58 @@
+//! What operators see of a real cluster: verdicts, leaders and actors.
+
+use drover_client::{GroupId, NodeId};
+use drover_testkit::Cluster;
+use drover_testkit::cluster::TIMEOUT;
+use drover_testkit::wait::wait_until;
+
+use crate::cli::Cli;
+
+/// Waits until a command exits with `code`, opens with `verdict` and prints `part`.
+async fn shows(cli: &Cli, line: &str, code: i32, verdict: &str, part: &str) {
+    let shown = wait_until(line, TIMEOUT, async || {
+        let result = cli.run(line).await;
+        let matches = result.code == code && result.out.starts_with(verdict) && result.out.contains(part);
+        matches.then_some(()).ok_or(format!("{}: {}{}", result.code, result.out, result.err))
+    });
+    shown.await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_verdict_worsens_as_nodes_fail() {
+    let cluster = Cluster::builder().data_groups(1).start().await.unwrap();
+    let cli = Cli::of(&cluster);
+    shows(&cli, "health", 0, "healthy\n", "warning: repair and balancing are off").await;
+    cluster.node(NodeId(3)).kill().unwrap();
+    shows(&cli, "health", 1, "degraded\n", "problem: node 3 ").await;
+    shows(&cli, "status --json", 0, "{", r#""kind":"node_down""#).await;
+    cluster.node(NodeId(2)).stop().unwrap();
+    shows(&cli, "status", 0, "unavailable\n", "bring back nodes 2, 3").await;
+    cluster.kill_all().unwrap();
+    shows(&cli, "status", 4, "unavailable\n", "cannot be reached").await;
+    shows(&cli, "health --json", 4, r#"{"verdict":"unavailable""#, "unreachable").await;
+    assert_eq!(cli.run("health --endpoints nonsense").await.code, 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_without_replicas_names_and_transfers_leaders() {
+    let mut cluster = Cluster::builder().data_groups(1).start().await.unwrap();
+    let empty = cluster.add_node(None).await.unwrap();
+    let client = cluster.client_of(empty).await.unwrap();
+    for to in [2, 3] {
+        let named = wait_until("the new leader to be listed", TIMEOUT, async || {
+            client.transfer_leader(GroupId(2), NodeId(to)).await.map_err(|error| error.to_string())?;
+            let groups = client.groups().await.map_err(|error| error.to_string())?;
+            (groups[0].leader != 0 && groups[1].leader == to).then_some(()).ok_or(format!("{groups:?}"))
+        });
+        named.await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_actor_cannot_forge_a_row_of_the_audit_log() {
+    let cluster = Cluster::builder().nodes(1).data_groups(1).start().await.unwrap();
+    let (cli, actor) = (Cli::of(&cluster), "zoë\n\x1b[2J\u{202e}");
+    cluster.client().await.unwrap().with_deadline(TIMEOUT).drain_node(NodeId(1), true, actor).await.unwrap();
+    assert!(cli.text("audit").await.contains(r"zoë\x0a\x1b[2J\xe2\x80\xae"));
+    assert!(cli.objects("audit").await.iter().any(|event| event["actor"] == actor));
+}
