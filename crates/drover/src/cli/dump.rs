@@ -1,10 +1,12 @@
 //! `drover dump`: exports a range from one snapshot.
 
 use std::fs::{self, File};
+use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use drover_client::{Error, Reason, ScanQuery, Timestamp};
+use drover_records::spreadsheet::is_formula;
 use indicatif::ProgressBar;
 
 use super::exit::{Exit, UsageError};
@@ -26,6 +28,9 @@ pub struct Args {
     /// Write to a file
     #[arg(long, short, value_name = "PATH")]
     output: Option<PathBuf>,
+    /// Put an apostrophe before cells that a spreadsheet would run as formulas; CSV by default
+    #[arg(long)]
+    spreadsheet: bool,
 }
 
 impl Args {
@@ -34,6 +39,7 @@ impl Args {
             (Some(format), _) => Ok(format),
             (None, _) if json => Ok(Format::Jsonl),
             (None, Some(path)) => Format::of(path),
+            (None, None) if self.spreadsheet => Ok(Format::Csv),
             (None, None) => Ok(Format::Tsv),
         }
     }
@@ -78,18 +84,26 @@ impl<'a> Target<'a> {
 
 pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Result<Exit> {
     let format = args.format(global.json)?;
+    if args.spreadsheet && (format == Format::Jsonl || global.hex) {
+        return Err(UsageError("--spreadsheet applies only to CSV and TSV, without --hex".to_owned()).into());
+    }
     let query = ScanQuery { at: args.at, ..ScanQuery::new(args.range.interval(global.notation())?) };
     let mut scan = global.connect().await?.scan(query);
     let target = args.output.as_deref().map(Target::of);
-    let mut file = match &target {
-        Some(target) => Some(Output::to(target.create()?)),
-        None => None,
-    };
+    let file = target.as_ref().map(Target::create).transpose()?;
+    let terminal = file.as_ref().map_or_else(|| std::io::stdout().is_terminal(), File::is_terminal);
+    let mut file = file.map(Output::to);
     let mut writer = Writer::new(format, global.notation(), file.as_mut().unwrap_or(output));
+    (writer.spreadsheet, writer.terminal) = (args.spreadsheet, terminal);
+    let (is_plain_csv, mut formulas) = (format == Format::Csv && !args.spreadsheet && !global.hex, 0);
     let spinner = ProgressBar::new_spinner();
     let (mut rows, mut read_ts) = (0, args.at);
     while let Some(page) = scan.next_page().await.map_err(|error| explain(error, rows))? {
         page.entries.iter().try_for_each(|row| writer.row(row))?;
+        if is_plain_csv {
+            formulas +=
+                page.entries.iter().filter(|row| is_formula(&row.key) || is_formula(&row.version.value)).count();
+        }
         rows += page.count;
         read_ts = Some(page.read_ts);
         spinner.set_message(format!("{rows} rows"));
@@ -99,6 +113,12 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
     drop(file);
     target.map_or(Ok(()), Target::finish)?;
     spinner.finish_and_clear();
+    if formulas > 0 {
+        notice(&format!(
+            "warning: {formulas} row(s) have a cell that a spreadsheet would run as a formula; dump with --spreadsheet \
+             before opening the file in one"
+        ));
+    }
     let as_of = read_ts.map_or_else(String::new, |ts| format!(" as of {ts}"));
     notice(&format!("{rows} rows{as_of}"));
     Ok(Exit::Done)
@@ -146,6 +166,7 @@ mod tests {
             range: RangeArgs::default(),
             format,
             at: None,
+            spreadsheet: false,
             output: output.map(PathBuf::from),
         };
         assert_eq!(args(None, None).format(false).unwrap(), Format::Tsv);

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use drover_keys::{End, Interval, escape, unescape};
+pub use drover_records::parse_hex;
 use serde_json::{Map, Value};
 
 use super::exit::UsageError;
@@ -57,18 +58,6 @@ pub fn format_hex(raw: &[u8]) -> String {
         write!(out, "{byte:02x}").expect("writing to a string cannot fail");
         out
     })
-}
-
-/// Reads pairs of hexadecimal digits.
-pub fn parse_hex(text: &str) -> Result<Bytes, String> {
-    let digits: Option<Vec<u8>> = text.chars().map(|c| c.to_digit(16).map(|digit| digit as u8)).collect();
-    match digits {
-        Some(digits) if digits.len().is_multiple_of(2) => {
-            Ok(digits.chunks_exact(2).map(|pair| (pair[0] << 4) | pair[1]).collect())
-        }
-        Some(_) => Err("an odd number of hexadecimal digits".to_owned()),
-        None => Err("not hexadecimal digits".to_owned()),
-    }
 }
 
 /// The smallest key above every key that starts with `prefix`; unbounded if there is no such key.

@@ -27,6 +27,7 @@ mod job_requests;
 mod jobs_bad_input;
 mod large_responses;
 mod linearizable;
+mod load;
 mod membership;
 mod merges;
 mod move_crashes;

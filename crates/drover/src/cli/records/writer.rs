@@ -1,7 +1,8 @@
-//! Writes rows in the formats that the parent module reads.
+//! Writes rows in the formats that `drover load` reads.
 
 use csv::{QuoteStyle, WriterBuilder};
 use drover_client::Entry;
+use drover_records::spreadsheet::neutralize;
 
 use super::super::kv::{row_json, row_line};
 use super::super::notation::Notation;
@@ -12,6 +13,10 @@ use super::Format;
 pub struct Writer<'a> {
     notation: Notation,
     sink: Sink<'a>,
+    /// Whether to neutralize formulas.
+    pub spreadsheet: bool,
+    /// Whether the sink is a terminal, which must not receive control characters.
+    pub terminal: bool,
 }
 
 enum Sink<'a> {
@@ -29,7 +34,7 @@ impl<'a> Writer<'a> {
             Format::Csv => Sink::Csv(Box::new(WriterBuilder::new().quote_style(QuoteStyle::Always).from_writer(sink))),
             Format::Jsonl => Sink::Jsonl(sink),
         };
-        Self { notation, sink }
+        Self { notation, sink, spreadsheet: false, terminal: false }
     }
 
     /// Writes a row.
@@ -37,13 +42,14 @@ impl<'a> Writer<'a> {
     /// # Errors
     /// If writing to the sink fails.
     pub fn row(&mut self, Entry { key, version }: &Entry) -> std::io::Result<()> {
-        let value = &version.value;
+        let [key, value] =
+            &[key, &version.value].map(|cell| if self.spreadsheet { neutralize(cell) } else { cell.clone() });
         match (&mut self.sink, self.notation) {
             (Sink::Tsv(sink), notation) => sink.line(&row_line(notation, key, value)),
-            (Sink::Csv(sink), Notation::Escaped) => sink.write_record([key, value]).map_err(into_io_error),
-            (Sink::Csv(sink), Notation::Hex) => {
-                sink.write_record([Notation::Hex.format(key), Notation::Hex.format(value)]).map_err(into_io_error)
+            (Sink::Csv(sink), notation) if self.terminal || notation == Notation::Hex => {
+                sink.write_record([notation.format(key), notation.format(value)]).map_err(into_io_error)
             }
+            (Sink::Csv(sink), _) => sink.write_record([key, value]).map_err(into_io_error),
             (Sink::Jsonl(sink), notation) => sink.json(&row_json(notation, key, version, false)),
         }
     }
@@ -74,16 +80,27 @@ mod tests {
 
     use bytes::Bytes;
     use drover_client::{Timestamp, Versioned};
+    use drover_records::{Item, Reader};
     use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
 
     use super::super::super::output::tests::Captured;
-    use super::super::{Column, Layout, rows};
     use super::*;
 
     fn written(format: Format, notation: Notation, rows: &[(Vec<u8>, Vec<u8>)]) -> Vec<u8> {
+        written_with(format, notation, rows, |_| ())
+    }
+
+    fn written_with(
+        format: Format,
+        notation: Notation,
+        rows: &[(Vec<u8>, Vec<u8>)],
+        configure: fn(&mut Writer<'_>),
+    ) -> Vec<u8> {
         let captured = Captured::default();
         let mut output = Output::to(captured.clone());
         let mut writer = Writer::new(format, notation, &mut output);
+        configure(&mut writer);
         for (key, value) in rows {
             let (key, value) = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
             let version = Versioned { value, commit_ts: Timestamp::from_raw(65_537), expire_at: None };
@@ -93,45 +110,66 @@ mod tests {
         captured.bytes()
     }
 
-    fn read_back(format: Format, notation: Notation, text: Vec<u8>) -> Vec<(Vec<u8>, Vec<u8>)> {
-        let hex = notation == Notation::Hex;
-        let layout = Layout { format, key: Column::At(1), value: Column::At(2), header: false, raw: false, hex };
-        let read = rows(Cursor::new(text), &layout).unwrap().map(|row| row.unwrap().unwrap());
-        read.map(|row| (row.key.to_vec(), row.value.to_vec())).collect()
+    fn read_back(format: Format, hex: bool, spreadsheet: bool, text: Vec<u8>) -> Vec<(Vec<u8>, Vec<u8>)> {
+        let mut layout = format.layout();
+        (layout.hex, layout.spreadsheet) = (hex, spreadsheet);
+        let rows = Reader::new(Cursor::new(text), &layout).unwrap().filter_map(|item| match item.unwrap() {
+            Item::Row(row) => Some((row.key.to_vec(), row.value.to_vec())),
+            Item::Warning(_) => None,
+            Item::Malformed(problem) => panic!("{problem}"),
+        });
+        rows.collect()
     }
 
-    const FORMATS: [Format; 3] = [Format::Tsv, Format::Csv, Format::Jsonl];
+    /// Bytes that the reader's detection looks for.
+    fn special() -> Vec<Vec<u8>> {
+        let all = b"\"|,|;|\t|\n|\r|\\| |'|=|[|{|\0a\0|\xef\xbb\xbf|\xff\xfe|sep=|\"sep=|key|value|null|C:|PK\x03\x04";
+        all.split(|&byte| byte == b'|').map(<[u8]>::to_vec).collect()
+    }
+
+    fn cell(least: usize) -> impl Strategy<Value = Vec<u8>> {
+        let piece = prop_oneof![any::<u8>().prop_map(|byte| vec![byte]), proptest::sample::select(special())];
+        proptest::collection::vec(piece, least..6).prop_map(|pieces| pieces.concat())
+    }
+
+    fn assert_round_trip(rows: &[(Vec<u8>, Vec<u8>)]) {
+        for format in [Format::Tsv, Format::Csv, Format::Jsonl] {
+            for notation in [Notation::Escaped, Notation::Hex] {
+                let text = written(format, notation, rows);
+                assert_eq!(read_back(format, notation == Notation::Hex, false, text), rows, "{format:?} {notation:?}");
+            }
+        }
+        for format in [Format::Tsv, Format::Csv] {
+            let text = written_with(format, Notation::Escaped, rows, |writer| writer.spreadsheet = true);
+            assert_eq!(read_back(format, false, true, text.clone()), rows, "{format:?}");
+            let mut cells = read_back(format, false, false, text).into_iter().flat_map(<[_; 2]>::from);
+            assert!(!cells.any(|cell| drover_records::spreadsheet::is_formula(&cell)), "{rows:?}");
+        }
+    }
 
     proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
         #[test]
-        fn arbitrary_rows_round_trip_in_every_format(
-            rows in proptest::collection::vec(
-                (
-                    proptest::collection::vec(prop_oneof![any::<u8>(), Just(b'"'), Just(b','), Just(b'\n'), Just(b'\r')], 1..8),
-                    proptest::collection::vec(prop_oneof![any::<u8>(), Just(b'"'), Just(b'\t'), Just(b'\n'), Just(b'\\')], 0..8),
-                ),
-                0..8,
-            ),
-        ) {
-            for format in FORMATS {
-                for notation in [Notation::Escaped, Notation::Hex] {
-                    let text = written(format, notation, &rows);
-                    prop_assert_eq!(&read_back(format, notation, text), &rows, "{:?} {:?}", format, notation);
-                }
+        fn arbitrary_rows_round_trip_in_every_format(rows in proptest::collection::vec((cell(1), cell(0)), 0..8)) {
+            assert_round_trip(&rows);
+        }
+    }
+
+    #[test]
+    fn no_first_row_is_taken_for_a_mark_a_directive_or_a_header() {
+        for key in special() {
+            for value in special().into_iter().chain([Vec::new()]) {
+                assert_round_trip(&[(key.clone(), value)]);
             }
         }
     }
 
     #[test]
-    fn a_key_with_a_leading_byte_order_mark_round_trips() {
-        let rows = [(b"\xef\xbb\xbfk".to_vec(), b"\xef\xbb\xbf".to_vec())];
-        for format in FORMATS {
-            assert_eq!(
-                read_back(format, Notation::Escaped, written(format, Notation::Escaped, &rows)),
-                rows,
-                "{format:?}"
-            );
-        }
+    fn csv_on_a_terminal_has_no_control_characters() {
+        let rows = [(b"\x1b[2J".to_vec(), b"\r".to_vec())];
+        let text = written_with(Format::Csv, Notation::Escaped, &rows, |writer| writer.terminal = true);
+        assert_eq!(text, b"\"\\x1b[2J\",\"\\x0d\"\n");
     }
 
     #[test]

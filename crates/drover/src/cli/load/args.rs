@@ -1,0 +1,154 @@
+//! The flags of `drover load`.
+
+use std::path::PathBuf;
+
+use bytesize::ByteSize;
+use drover_records::{Column, Encoding, Layout};
+
+use crate::cli::exit::UsageError;
+use crate::cli::records::Format;
+
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// The file; `-` for standard input
+    pub(super) file: PathBuf,
+    /// Input format; jsonl also reads JSON arrays and etcdctl's JSON [default: inferred from the file extension]
+    #[arg(long, ignore_case = true)]
+    format: Option<Format>,
+    /// Column of the key, counted from 1, or its name with --header [default: 1]
+    #[arg(long, value_name = "COLUMN", conflicts_with = "key_field")]
+    key_column: Option<Column>,
+    /// Column of the value, counted from 1, or its name with --header [default: 2]
+    #[arg(long, value_name = "COLUMN", conflicts_with = "value_field")]
+    value_column: Option<Column>,
+    /// Field of the key in JSON [default: key]
+    #[arg(long, value_name = "FIELD")]
+    key_field: Option<String>,
+    /// Field of the value in JSON [default: value]
+    #[arg(long, value_name = "FIELD")]
+    value_field: Option<String>,
+    /// The first row, below any title, names the columns; if it has `key` and `value`, those are used
+    #[arg(long)]
+    header: bool,
+    /// Ignore this many lines at the start of the file
+    #[arg(long, value_name = "N")]
+    skip_lines: Option<u64>,
+    /// Character between columns, or `tab` [default: tab in TSV; detected in CSV]
+    #[arg(long, value_name = "CHARACTER", value_parser = parse_delimiter)]
+    delimiter: Option<u8>,
+    /// Encoding of a file without a byte-order mark, such as windows-1252 or utf-16le [default: utf-8]
+    #[arg(long, value_name = "NAME", value_parser = parse_encoding)]
+    encoding: Option<&'static Encoding>,
+    /// Take cells as literal bytes, including backslashes in TSV
+    #[arg(long)]
+    raw: bool,
+    /// Remove the apostrophes that `dump --spreadsheet` put before formulas
+    #[arg(long)]
+    spreadsheet: bool,
+    /// The input is from `etcdctl get -w json` [default: detected in JSON]
+    #[arg(long, conflicts_with_all = ["key_field", "value_field"])]
+    etcd: bool,
+    /// Maximum size of one row's text [default: 64MiB]
+    #[arg(long, value_name = "SIZE")]
+    max_row_bytes: Option<ByteSize>,
+    /// Maximum number of concurrent writes; 1 writes single rows in file order
+    #[arg(long, default_value_t = 256, value_parser = clap::value_parser!(u16).range(1..))]
+    pub(super) parallel: u16,
+    /// Compare the file with the cluster instead of writing. Keeps the file's keys in memory
+    #[arg(long)]
+    pub(super) verify: bool,
+    /// Check the file and show its first rows, without a cluster
+    #[arg(long, conflicts_with = "verify")]
+    pub(super) dry_run: bool,
+}
+
+impl Args {
+    pub(super) fn layout(&self, hex: bool) -> Result<Layout, UsageError> {
+        let format = match (self.format, Format::of(&self.file)) {
+            (Some(format), _) => format,
+            (None, _) if self.etcd => Format::Jsonl,
+            (None, Err(_)) if self.spreadsheet || self.delimiter.is_some() => Format::Csv,
+            // Only CSV has the quotes that come with other delimiters.
+            (None, Ok(Format::Tsv)) if self.delimiter.is_some_and(|delimiter| delimiter != b'\t') => Format::Csv,
+            (None, inferred) => inferred?,
+        };
+        let json = format == Format::Jsonl;
+        let fields = self.key_field.is_some() || self.value_field.is_some();
+        let columns = self.key_column.is_some() || self.value_column.is_some() || self.header;
+        let conflicts = [
+            (json && columns, "JSON lines have fields: use --key-field and --value-field"),
+            (json && self.delimiter.is_some(), "--delimiter applies only to TSV and CSV"),
+            (json && self.spreadsheet, "--spreadsheet applies only to TSV and CSV"),
+            (!json && fields, "TSV and CSV have columns: use --key-column and --value-column"),
+            (!json && self.etcd, "--etcd applies only to JSON"),
+            (hex && self.raw, "--raw cannot be combined with --hex"),
+            (hex && self.spreadsheet, "--spreadsheet cannot be combined with --hex"),
+        ];
+        if let Some((_, why)) = conflicts.into_iter().find(|(applies, _)| *applies) {
+            return Err(UsageError(format!("{why}; nothing was written")));
+        }
+        let mut layout = format.layout();
+        layout.key = self.key_column.clone().or(self.key_field.clone().map(Column::Named));
+        layout.value = self.value_column.clone().or(self.value_field.clone().map(Column::Named));
+        (layout.header, layout.skip_lines) = (self.header, self.skip_lines);
+        (layout.delimiter, layout.encoding) = (self.delimiter, self.encoding);
+        (layout.raw, layout.hex, layout.spreadsheet, layout.etcd) = (self.raw, hex, self.spreadsheet, self.etcd);
+        if let Some(size) = self.max_row_bytes {
+            layout.max_row_bytes = usize::try_from(size.0).unwrap_or(usize::MAX);
+        }
+        Ok(layout)
+    }
+}
+
+fn parse_delimiter(text: &str) -> Result<u8, &'static str> {
+    match text.as_bytes() {
+        b"tab" | b"\\t" => Ok(b'\t'),
+        [byte] if !b"\"\\\r\n".contains(byte) => Ok(*byte),
+        _ => Err("use `tab`, or one ASCII character other than a quote, a backslash or a line break"),
+    }
+}
+
+fn parse_encoding(name: &str) -> Result<&'static Encoding, &'static str> {
+    Encoding::for_label_no_replacement(name.as_bytes())
+        .ok_or("use a name such as utf-8, utf-16le, utf-16be, windows-1252, latin1, macintosh, shift_jis or gbk")
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        args: Args,
+    }
+
+    fn layout(line: &str, hex: bool) -> Option<Layout> {
+        Line::try_parse_from(format!("load {line}").split(' ')).ok()?.args.layout(hex).ok()
+    }
+
+    #[test]
+    fn options_that_do_not_fit_the_format_are_refused() {
+        for line in ["a.csv --header --key-column id", "- --format json --key-field id"] {
+            assert_eq!(layout(line, false).unwrap().key, Some(Column::Named("id".into())));
+        }
+        assert_eq!(layout("- --delimiter tab", false).unwrap().delimiter, Some(b'\t'));
+        for line in [
+            "-",
+            "a.jsonl --key-column 1",
+            "a.jsonl --delimiter ,",
+            "a.jsonl --spreadsheet",
+            "a.tsv --value-field v",
+            "a.csv --delimiter ab",
+            "a.csv --encoding klingon",
+            "a.csv --dry-run --verify",
+            "- --format csv --etcd",
+        ] {
+            assert_eq!(layout(line, false), None, "{line}");
+        }
+        assert!(layout("a.tsv", true).unwrap().hex);
+        assert_eq!(layout("a.tsv --raw", true), None);
+    }
+}

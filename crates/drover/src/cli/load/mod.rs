@@ -1,0 +1,77 @@
+//! `drover load`: imports rows from a file, checks the file, or verifies it against the cluster.
+
+mod args;
+mod batch;
+mod source;
+mod verify;
+mod write;
+
+use std::ops::ControlFlow;
+
+use anyhow::Context;
+pub use args::Args;
+use drover_kv::Limits;
+use drover_records::Row;
+use serde_json::json;
+use source::{Counts, Source};
+
+use super::exit::Exit;
+use super::output::Output;
+use super::{Global, notice};
+
+/// Maximum number of malformed or differing rows to report individually. The rest are only counted.
+const MAX_REPORTED: u64 = 20;
+/// A dry run shows this many rows.
+const PREVIEW_ROWS: usize = 10;
+/// Keys and values in a dry run are cut to this size.
+const PREVIEW_BYTES: usize = 200;
+
+pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Result<Exit> {
+    let mut source = Source::open(&args.file, args.layout(global.hex)?)?;
+    if args.verify {
+        return verify::run(global, &source, output).await;
+    }
+    if args.dry_run {
+        return dry_run(global, &source, output);
+    }
+    let client = global.connect().await?;
+    source.check().context("nothing was written")?;
+    let Counts { rows, malformed } = write::run(&client, source, args.parallel.into()).await?;
+    let written = rows - malformed;
+    match global.json {
+        true => output.json(&json!({ "rows": rows, "written": written, "malformed": malformed }))?,
+        false => output.line(&format!("{written} of {rows} rows written, {malformed} malformed"))?,
+    }
+    Ok(if malformed == 0 { Exit::Done } else { Exit::Local })
+}
+
+fn dry_run(global: &Global, source: &Source, output: &mut Output) -> anyhow::Result<Exit> {
+    let (limits, mut first, mut oversized) = (Limits::default(), Vec::new(), None);
+    let Counts { rows, malformed } = source.read(&source.bar(), |Row { line, key, value, .. }| {
+        if key.len() > limits.key_bytes || value.len() > limits.value_bytes {
+            oversized.get_or_insert(line);
+        }
+        if first.len() < PREVIEW_ROWS {
+            first.push((line, preview(global, &key), preview(global, &value)));
+        }
+        ControlFlow::Continue(())
+    })?;
+    if let Some(line) = oversized {
+        notice(&format!("warning: line {line}: the row needs a raised limits.key_bytes or limits.value_bytes"));
+    }
+    let valid = rows - malformed;
+    if global.json {
+        output.json(&json!({ "dry_run": true, "rows": rows, "valid": valid, "written": 0, "malformed": malformed }))?;
+    } else {
+        first.iter().try_for_each(|(line, key, value)| output.line(&format!("line {line}: {key}\t{value}")))?;
+        output.line(&format!("{valid} of {rows} rows would be written, {malformed} malformed"))?;
+    }
+    Ok(if malformed == 0 { Exit::Done } else { Exit::Local })
+}
+
+fn preview(global: &Global, bytes: &[u8]) -> String {
+    match bytes.len() {
+        0..=PREVIEW_BYTES => global.notation().format(bytes),
+        size => format!("{}... ({size} bytes)", global.notation().format(&bytes[..PREVIEW_BYTES])),
+    }
+}

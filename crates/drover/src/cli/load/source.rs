@@ -1,0 +1,102 @@
+//! The file or pipe to load. Shows progress, and reports warnings and malformed rows.
+
+use std::fs::File;
+use std::io::{Seek, SeekFrom};
+use std::ops::ControlFlow;
+use std::os::fd::AsFd;
+use std::path::Path;
+
+use anyhow::Context;
+use drover_records::{Error, Item, Layout, Reader, Row};
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+
+use super::MAX_REPORTED;
+use crate::cli::exit::UsageError;
+use crate::cli::notice;
+
+pub struct Source {
+    file: File,
+    /// The size of a regular file, which can be read twice.
+    size: Option<u64>,
+    layout: Layout,
+}
+
+/// The rows that were read.
+#[derive(Debug, Default, Clone, Copy)]
+pub struct Counts {
+    /// Includes the malformed ones.
+    pub rows: u64,
+    pub malformed: u64,
+}
+
+impl Source {
+    pub fn open(path: &Path, layout: Layout) -> anyhow::Result<Self> {
+        let file = match path.as_os_str() == "-" {
+            true => std::io::stdin().as_fd().try_clone_to_owned().map(File::from),
+            false => File::open(path),
+        };
+        let file = file.with_context(|| format!("cannot open {path:?}"))?;
+        let metadata = file.metadata()?;
+        anyhow::ensure!(!metadata.is_dir(), "{path:?} is a directory; load one file at a time");
+        Ok(Self { file, size: metadata.is_file().then_some(metadata.len()), layout })
+    }
+
+    /// Reads a regular file to its end and rewinds it, so that a refusal comes before any write.
+    pub fn check(&mut self) -> anyhow::Result<()> {
+        if self.size.is_some() {
+            let start = self.file.stream_position()?;
+            let bar = self.bar().with_message("checking");
+            for item in Reader::new(bar.wrap_read(self.file.try_clone()?), &self.layout).map_err(classify)? {
+                item?;
+            }
+            self.file.seek(SeekFrom::Start(start))?;
+        }
+        Ok(())
+    }
+
+    /// A progress bar for one pass over the source.
+    pub fn bar(&self) -> ProgressBar {
+        let bar = self.size.map_or_else(ProgressBar::new_spinner, |size| {
+            let style = ProgressStyle::with_template("{bar:30} {bytes}/{total_bytes} {msg} eta {eta}");
+            ProgressBar::new(size).with_style(style.expect("the template is a constant"))
+        });
+        bar.with_finish(ProgressFinish::AndClear)
+    }
+
+    /// Passes each valid row to `each`. Blocks.
+    pub fn read(&self, bar: &ProgressBar, mut each: impl FnMut(Row) -> ControlFlow<()>) -> anyhow::Result<Counts> {
+        let mut counts = Counts::default();
+        let report = |text: &str| bar.suspend(|| notice(text));
+        for item in Reader::new(bar.wrap_read(self.file.try_clone()?), &self.layout).map_err(classify)? {
+            match item? {
+                Item::Warning(problem) => {
+                    report(&format!("warning: {problem}"));
+                    continue;
+                }
+                Item::Malformed(problem) => {
+                    match counts.malformed {
+                        0..MAX_REPORTED => report(&problem.to_string()),
+                        MAX_REPORTED => report("further malformed lines are only counted"),
+                        _ => {}
+                    }
+                    counts.malformed += 1;
+                }
+                Item::Row(row) => {
+                    let ControlFlow::Continue(()) = each(row) else { break };
+                }
+            }
+            counts.rows += 1;
+            if counts.rows.is_multiple_of(1_000) {
+                bar.set_message(format!("{} rows", counts.rows));
+            }
+        }
+        Ok(counts)
+    }
+}
+
+fn classify(error: Error) -> anyhow::Error {
+    match error {
+        Error::NoColumn(why) => UsageError(why).into(),
+        error => error.into(),
+    }
+}

@@ -1,0 +1,83 @@
+//! `drover load --verify`: compares the last row of each key with the cluster.
+//!
+//! It keeps a 128-bit digest of each value, so it reads the source once and works on a pipe.
+
+use std::collections::HashMap;
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use drover_client::{Client, Error, Reason};
+use indicatif::{ProgressBar, ProgressFinish};
+use serde_json::json;
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::MAX_REPORTED;
+use super::batch::chunks;
+use super::source::{Counts, Source};
+use crate::cli::exit::Exit;
+use crate::cli::output::Output;
+use crate::cli::{Global, notice};
+
+struct Expected {
+    line: u64,
+    value_bytes: usize,
+    digest: u128,
+}
+
+pub async fn run(global: &Global, source: &Source, output: &mut Output) -> anyhow::Result<Exit> {
+    let client = global.connect().await?;
+    let mut last = HashMap::new();
+    let Counts { malformed, .. } = source.read(&source.bar(), |row| {
+        last.insert(row.key, Expected { line: row.line, value_bytes: row.value.len(), digest: xxh3_128(&row.value) });
+        ControlFlow::Continue(())
+    })?;
+    let mut rows: Vec<(&Bytes, &Expected)> = last.iter().collect();
+    rows.sort_unstable_by_key(|&(key, expected)| (expected.line, key));
+    let (keys, mut missing, mut different) = (rows.len() as u64, 0, 0);
+    let bar = ProgressBar::new(keys).with_finish(ProgressFinish::AndClear);
+    for batch in chunks(rows, |(key, expected)| key.len() + expected.value_bytes) {
+        let keys: Vec<Bytes> = batch.iter().map(|&(key, _)| key.clone()).collect();
+        for ((key, expected), found) in batch.into_iter().zip(values_of(&client, &keys).await?) {
+            let (count, what) = match found {
+                Some(value) if xxh3_128(&value) == expected.digest => continue,
+                Some(_) => (&mut different, "has a different value"),
+                None => (&mut missing, "has no value"),
+            };
+            *count += 1;
+            if missing + different <= MAX_REPORTED {
+                bar.suspend(|| notice(&format!("line {}: {} {what}", expected.line, global.notation().format(key))));
+            }
+        }
+        bar.inc(keys.len() as u64);
+    }
+    drop(bar);
+    match global.json {
+        true => {
+            output.json(&json!({ "keys": keys, "missing": missing, "different": different, "malformed": malformed }))?
+        }
+        false => output.line(&format!(
+            "{keys} keys compared: {missing} missing, {different} different; {malformed} malformed lines"
+        ))?,
+    }
+    Ok(match (missing + different, malformed) {
+        (0, 0) => Exit::Done,
+        (0, _) => Exit::Local,
+        _ => Exit::No,
+    })
+}
+
+/// Reads several keys, halving the batch whenever it is too large. Stored values may be larger than those in the file,
+/// and the cluster's response limit may be below the batch size.
+async fn values_of(client: &Client, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, Error> {
+    let (mut values, mut batch_size) = (Vec::with_capacity(keys.len()), keys.len());
+    while values.len() < keys.len() {
+        let rest = &keys[values.len()..];
+        let batch = &rest[..rest.len().min(batch_size)];
+        match client.batch_get(batch.to_vec(), None).await {
+            Ok(got) => values.extend(got.versions.into_iter().map(|version| version.map(|version| version.value))),
+            Err(error) if error.reason == Reason::BatchTooLarge && batch.len() > 1 => batch_size = batch.len() / 2,
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(values)
+}

@@ -1,0 +1,58 @@
+//! `load` and `dump` on files as people save them.
+
+use std::process::Command;
+
+use crate::memory::Memory;
+
+/// Runs a shell line in which `drover` talks to `endpoint`. Returns the exit code, the output and the errors.
+fn sh(endpoint: impl ToString, line: &str) -> (i32, String, String) {
+    let dir = tempfile::tempdir().unwrap();
+    let mut command = Command::new("sh");
+    command.args(["-c", &format!("drover() {{ \"$0\" \"$@\"; }}; {line}"), env!("CARGO_BIN_EXE_drover")]);
+    let ended = command.current_dir(&dir).env("DROVER_ENDPOINTS", endpoint.to_string()).output().unwrap();
+    let text = |bytes| String::from_utf8(bytes).unwrap();
+    (ended.status.code().unwrap(), text(ended.stdout), text(ended.stderr))
+}
+
+#[test]
+fn a_dry_run_needs_no_cluster_and_escapes_the_rows() {
+    let (code, out, err) = sh("nonsense", r"printf 'a;\033\nbad\n' >A.CSV; drover load A.CSV --dry-run");
+    assert_eq!((code, &*out), (5, "line 1: a\t\\x1b\n1 of 2 rows would be written, 1 malformed\n"), "{err}");
+}
+
+#[test]
+fn a_refused_file_writes_nothing_and_a_refused_pipe_reports_its_rows() {
+    let server = Memory::start();
+    for (load, report, count) in [
+        ("drover load a.csv", "nothing was written", "0\n"),
+        ("drover load - --format csv <a.csv", "nothing was written", "0\n"),
+        ("cat a.csv | drover load - --format csv", "2 rows were written", "2\n"),
+    ] {
+        let (code, _, err) = sh(server, &format!(r#"printf 'a,1\nb,2\nc,"3\nd,4\n' >a.csv; {load}"#));
+        assert!(code == 5 && err.contains(report) && err.contains("line 3: a quote"), "{err}");
+        assert_eq!(sh(server, "drover kv count").1, count);
+    }
+    let (code, out, _) = sh(server, r"printf 'a,0\nb,0\na,1\nc,3\n' | drover load - --format csv --verify");
+    assert_eq!((code, &*out), (1, "3 keys compared: 1 missing, 1 different; 0 malformed lines\n"));
+}
+
+#[test]
+fn a_lost_write_is_reported_as_unknown_and_later_rows_are_not_sent() {
+    let server = Memory::start_losing("lost");
+    let (code, _, err) =
+        sh(server, r"printf 'a,1\nlost,2\nc,3\n' | drover load - --format csv --parallel 1 --timeout 5s");
+    assert!(code == 3 && err.contains("complete before line 2; 1 more rows may have been written"), "{err}");
+    assert_eq!(sh(server, "drover kv count").1, "1\n");
+}
+
+#[test]
+fn a_csv_dump_warns_of_formulas_unless_they_are_neutralized() {
+    let server = Memory::start();
+    assert_eq!(sh(server, r"printf 'a,=1+1\nb,-5\n' | drover load - --format csv").0, 0);
+    let (_, out, err) = sh(server, "drover dump --format csv");
+    assert!(out == "\"a\",\"=1+1\"\n\"b\",\"-5\"\n" && err.contains("warning: 1 row(s)"), "{out}{err}");
+    let (_, out, err) = sh(server, "drover dump --spreadsheet");
+    assert!(out == "\"a\",\"'=1+1\"\n\"b\",\"'-5\"\n" && !err.contains("warning"), "{out}{err}");
+    assert_eq!(sh(server, "drover dump --spreadsheet | drover load - --spreadsheet --verify").0, 0);
+    assert_eq!(sh(server, "drover dump --spreadsheet --format jsonl").0, 2);
+}
