@@ -15,8 +15,8 @@ use crate::services::fuzzing as services;
 /// # Panics
 /// If an error has an empty message.
 pub fn configuration(bytes: &[u8]) -> bool {
-    let Ok(text) = std::str::from_utf8(bytes) else { return false };
-    match Config::from_text(Some((Path::new("drover.toml"), text)), &Sources::default()) {
+    let Ok(text) = crate::config::file::decode(bytes) else { return false };
+    match Config::from_text(Some((Path::new("drover.toml"), &text)), &Sources::default()) {
         Ok(_) => true,
         Err(error) => {
             assert!(!error.to_string().is_empty());

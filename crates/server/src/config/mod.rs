@@ -17,6 +17,7 @@
 
 mod bootstrap;
 mod error;
+pub(crate) mod file;
 mod kubernetes;
 mod read;
 pub mod render;
@@ -31,6 +32,7 @@ use std::path::Path;
 pub use bootstrap::{BootstrapGroup, BootstrapNode, BootstrapRoute, RouteSpec};
 pub use bytesize::ByteSize;
 pub use error::{ConfigError, Origin, Problem};
+use file::read_file;
 use read::Reader;
 pub use read::Sources;
 pub use startup::{SHORT_FLAGS, ShortFlag, Startup, WithoutIds};
@@ -39,13 +41,6 @@ pub use table::{
 };
 pub use tiling::TilingError;
 pub use value::{Address, Addresses, Kind, LogFilter, LogFormat, ReadMode, Zone};
-
-/// The text of the configuration file, if there is one.
-fn read_file(sources: &Sources) -> Result<Option<String>, ConfigError> {
-    let Some(path) = &sources.file else { return Ok(None) };
-    let text = std::fs::read_to_string(path);
-    text.map(Some).map_err(|error| ConfigError::Unreadable { path: path.clone(), reason: error.to_string() })
-}
 
 impl Config {
     /// Loads the configuration from the file, variables and flags. It must set the ids; see [`Startup`].

@@ -31,8 +31,11 @@ also have [short flags](operations.md#flags).
 
 - A **duration** is whole milliseconds, or text with a unit: `\"250ms\"`, `\"1m 30s\"`, `\"2h\"`, `\"7d\"`.
 - A **size** is whole bytes, or text with a unit: `\"64MiB\"` (powers of 1024), `\"1MB\"` (powers of 1000).
+- A **path** may start with `~/` for the home directory, unless it exists as written below a directory named `~`.
 - A **list of tables** is `[[section.field]]` in the file, and one TOML array in a variable or flag:
   `--bootstrap-groups '[{id = 1, replicas = [1, 2, 3]}]'`.
+
+The file is UTF-8, or UTF-16 with a byte-order mark, with any line breaks and at most 64 MiB.
 
 If the configuration is invalid, the node lists every problem with its file position, variable or flag, and exits.
 Unknown names are errors, including variables with a section prefix such as `DROVER_RAFT_HEARTBEAT`. The variables

@@ -200,7 +200,7 @@ impl SettingValue for PathBuf {
     const KIND: Kind = Kind::Text("path");
 
     fn from_text(text: &str) -> Result<Self, String> {
-        if text.is_empty() { Err("the path is empty".to_owned()) } else { Ok(PathBuf::from(text)) }
+        if text.is_empty() { Err("the path is empty".to_owned()) } else { super::file::expand_home(text.as_ref()) }
     }
 }
 
