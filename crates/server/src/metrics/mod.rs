@@ -6,8 +6,8 @@
 //! *Samplers* ([`Metrics::on_scrape`]) run before each scrape and copy in values that other components keep, such as
 //! the Raft log, the peer links and the kernel. They use [`follow_total`] for counters and `set` for gauges.
 //!
-//! Names start with `drover_` and end in their unit. Labels have low cardinality (`group`, `peer`, `method`, `reason`)
-//! and never hold keys.
+//! Names start with `drover_` and end in their base unit, except for the standard `process_` families. Labels have low
+//! cardinality (`group`, `peer`, `method`, `reason`) and never hold keys.
 
 mod admission;
 mod jobs;
@@ -16,6 +16,7 @@ mod planner;
 mod process;
 mod replica;
 mod requests;
+mod seconds;
 
 use drover_keys::NodeId;
 use parking_lot::Mutex;
@@ -200,8 +201,12 @@ impl Metrics {
             sample(self);
         }
         self.process.sample();
+        let mut families = self.registry.gather();
+        let in_seconds: Vec<_> = families.iter().filter_map(seconds::convert).collect();
+        families.extend(in_seconds);
+        families.sort_by(|a, b| a.name().cmp(b.name()));
         let mut out = Vec::new();
-        TextEncoder::new().encode(&self.registry.gather(), &mut out)?;
+        TextEncoder::new().encode(&families, &mut out)?;
         String::from_utf8(out).map_err(|error| prometheus::Error::Msg(error.to_string()))
     }
 }
@@ -293,7 +298,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_family_is_registered_once_with_the_drover_prefix() {
+    fn every_family_is_registered_once_with_a_known_prefix() {
         let metrics = Metrics::new();
         metrics.requests.start("Get").finish(Ok(()));
         metrics.requests.start("Get").finish(Err(drover_kv::Reason::Timeout));
@@ -301,7 +306,7 @@ mod tests {
         metrics.links.connected.with_label_values(&["2"]).set(1);
         let text = metrics.render().unwrap();
         for line in text.lines().filter(|line| !line.starts_with('#')) {
-            assert!(line.starts_with("drover_"), "{line}");
+            assert!(line.starts_with("drover_") || line.starts_with("process_"), "{line}");
         }
         for name in [
             "drover_request_seconds_bucket",
