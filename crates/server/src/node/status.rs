@@ -128,10 +128,12 @@ impl Readiness for NodeView {
 }
 
 /// A replica is ready if it is in contact with its group, knows a leader, has its initial grants, and is at most 1,000
-/// entries behind its commit index.
+/// entries behind the leader's commit index.
 fn ready(what: String, group: &Group) -> Check {
-    let sample = sample(group);
-    let lag = sample.committed_index.saturating_sub(sample.applied_index);
+    let metrics = group.raft().metrics().borrow_watched().clone();
+    // The local commit index ends with the local log, so it hides the entries that have not arrived.
+    let committed = index(metrics.cluster_committed).max(index(metrics.local_committed));
+    let lag = committed.saturating_sub(index(metrics.last_applied));
     // Allow time for a few elections. Knowing a leader is not enough: a vote stored before a restart also names one.
     let contact_timeout = std::time::Duration::from_millis(group.options().election_max_ms.saturating_mul(5));
     match group.last_contact() {

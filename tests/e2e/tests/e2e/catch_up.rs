@@ -3,7 +3,7 @@
 use drover_client::Client;
 use drover_keys::NodeId;
 use drover_testkit::Cluster;
-use drover_testkit::cluster::{ClusterBuilder, TIMEOUT};
+use drover_testkit::cluster::{ClusterBuilder, TIMEOUT, http_get};
 use drover_testkit::wait::wait_until;
 use futures::{StreamExt, TryStreamExt};
 use rand::rngs::StdRng;
@@ -119,4 +119,31 @@ async fn a_replica_killed_while_it_receives_a_snapshot_still_catches_up() {
     late.start().unwrap();
     late.wait_ready(TIMEOUT).await.unwrap();
     cluster.assert_replicas_equal().await.unwrap();
+}
+
+/// A rolling restart that went on here would leave the group unable to commit until the snapshot arrives.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_restarted_node_is_not_ready_while_it_is_far_behind_its_leader() {
+    let cluster = with_short_log().set("raft.snapshot_bytes_per_second", 64 << 10).start().await.unwrap();
+    let client = cluster.client_of(NodeId(1)).await.unwrap();
+    let lagging = cluster.node(NodeId(3));
+    lagging.terminate(TIMEOUT).await.unwrap();
+    for entry in 0..1_100 {
+        client.put("small", entry.to_string()).await.unwrap();
+    }
+    // Incompressible values make the snapshot take a minute.
+    let mut rng = StdRng::seed_from_u64(1);
+    for n in 0..16 {
+        let mut value = vec![0; 256 << 10];
+        rng.fill(&mut value[..]);
+        client.put(format!("large {n}"), value).await.unwrap();
+    }
+    write_past(&cluster, &client, 1_130).await;
+    lagging.start().unwrap();
+    let reports_lag = async || match http_get(&lagging.admin_address(), "/readyz").await {
+        Ok(response) if response.status == 503 && response.body.contains("entries behind") => Ok(()),
+        other => Err(format!("{other:?}")),
+    };
+    wait_until("the node to report its lag", TIMEOUT, reports_lag).await.unwrap();
 }
