@@ -1,0 +1,206 @@
+# Run with `promtool test rules`. Each alert waits before it fires, and ignores the healthy series beside the faulty one.
+rule_files: [alerts.yaml]
+
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="drover", instance="a"}', values: '0x30'}
+      - {series: 'up{job="drover", instance="b"}', values: '1x30'}
+    alert_rule_test:
+      - {alertname: DroverNodeDown, eval_time: 1m, exp_alerts: []}
+      - alertname: DroverNodeDown
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: drover, instance: a}
+            exp_annotations: {summary: "a does not respond. Run `drover status`."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'drover_build_info{job="drover", instance="a"}', values: '1x10 stale'}
+    alert_rule_test:
+      - {alertname: DroverNoNodes, eval_time: 12m, exp_alerts: []}
+      - alertname: DroverNoNodes
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations: {summary: "No node reports metrics. Check the nodes and the scrape configuration."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'drover_replica_is_leader{job="drover", instance="a", group="2"}', values: '0x30'}
+      - {series: 'drover_replica_is_leader{job="drover", instance="b", group="2"}', values: '0x30'}
+      - {series: 'drover_replica_is_leader{job="drover", instance="a", group="1"}', values: '1x30'}
+      - {series: 'drover_replica_is_leader{job="drover", instance="b", group="1"}', values: '0x30'}
+    alert_rule_test:
+      - {alertname: DroverNoLeader, eval_time: 0m, exp_alerts: []}
+      - alertname: DroverNoLeader
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: drover, group: "2"}
+            exp_annotations: {summary: "Group 2 has no leader. Run `drover status` and restore a majority."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'drover_replica_term{job="drover", instance="a", group="2"}', values: '1+1x30'}
+      - {series: 'drover_replica_term{job="drover", instance="a", group="1"}', values: '0x9 40x20'}
+    alert_rule_test:
+      - {alertname: DroverFrequentElections, eval_time: 9m, exp_alerts: []}
+      - alertname: DroverFrequentElections
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: drover, group: "2"}
+            exp_annotations: {summary: "Group 2 keeps changing leaders. Check disks and links."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'drover_planner_blocked{job="drover", instance="a", rule="repair"}', values: '2x14 stale'}
+      - {series: 'drover_planner_blocked{job="drover", instance="b", rule="repair"}', values: '_x16 2x14'}
+      - {series: 'drover_planner_blocked{job="drover-other", instance="c", rule="leader-balance"}', values: '1x30'}
+    alert_rule_test:
+      - {alertname: DroverRepairBlocked, eval_time: 9m, exp_alerts: []}
+      - alertname: DroverRepairBlocked
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: drover}
+            exp_annotations: {summary: "Lost replicas cannot be replaced. Run `drover balance plan` for the cause."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'drover_planner_actions_total{job="drover", instance="a", result="failed"}', values: '0+1x30'}
+      - {series: 'drover_planner_actions_total{job="drover-other", instance="c", result="started"}', values: '0+1x30'}
+    alert_rule_test:
+      - {alertname: DroverPlannerFailing, eval_time: 14m, exp_alerts: []}
+      - alertname: DroverPlannerFailing
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: drover}
+            exp_annotations: {summary: "The planner cannot start its actions. See the log of group 1's leader."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'drover_migration_jobs{job="drover", instance="a", state="failed"}', values: '1x30'}
+      - {series: 'drover_migration_jobs{job="drover-other", instance="c", state="running"}', values: '1x30'}
+    alert_rule_test:
+      - {alertname: DroverMoveFailed, eval_time: 4m, exp_alerts: []}
+      - alertname: DroverMoveFailed
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: drover}
+            exp_annotations: {summary: "A move has failed. Run `drover job list`."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'drover_request_errors_total{job="drover", instance="a", reason="UNAVAILABLE"}', values: '0+6x30'}
+      - {series: 'drover_request_seconds_count{job="drover", instance="a"}', values: '0+100x30'}
+      - {series: 'drover_request_errors_total{job="drover-other", instance="c", reason="TXN_CONFLICT"}', values: '0+50x30'}
+      - {series: 'drover_request_seconds_count{job="drover-other", instance="c"}', values: '0+100x30'}
+    alert_rule_test:
+      - {alertname: DroverRequestsFailing, eval_time: 4m, exp_alerts: []}
+      - alertname: DroverRequestsFailing
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: drover}
+            exp_annotations: {summary: "Over 5% of requests fail through no fault of the clients. Run `drover status`."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'drover_disk_full{job="drover", instance="a"}', values: '1x30'}
+      - {series: 'drover_disk_full{job="drover", instance="b"}', values: '0x30'}
+    alert_rule_test:
+      - {alertname: DroverDiskFull, eval_time: 0m, exp_alerts: []}
+      - alertname: DroverDiskFull
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: drover, instance: a}
+            exp_annotations: {summary: "a refuses writes. Free space or enlarge its disk."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'drover_disk_free_bytes{job="drover", instance="a"}', values: '14x30'}
+      - {series: 'drover_disk_free_bytes{job="drover", instance="b"}', values: '16x30'}
+      - {series: 'drover_disk_used_bytes{job="drover", instance="a"}', values: '86x30'}
+      - {series: 'drover_disk_used_bytes{job="drover", instance="b"}', values: '84x30'}
+    alert_rule_test:
+      - {alertname: DroverDiskFilling, eval_time: 9m, exp_alerts: []}
+      - alertname: DroverDiskFilling
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: drover, instance: a}
+            exp_annotations: {summary: "a has under 15% of its space left. Enlarge its disk or add a node."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'drover_disk_stalled{job="drover", instance="a"}', values: '1x30'}
+      - {series: 'drover_disk_stalled{job="drover", instance="b"}', values: '0x30'}
+    alert_rule_test:
+      - {alertname: DroverDiskStalled, eval_time: 0m, exp_alerts: []}
+      - alertname: DroverDiskStalled
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: drover, instance: a}
+            exp_annotations: {summary: "The disk of a does not respond. Check the device."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'drover_raftlog_write_seconds_total{job="drover", instance="a"}', values: '0+11x30'}
+      - {series: 'drover_raftlog_write_seconds_total{job="drover", instance="b"}', values: '0+9x30'}
+      - {series: 'drover_raftlog_fsyncs_total{job="drover", instance="a"}', values: '0+100x30'}
+      - {series: 'drover_raftlog_fsyncs_total{job="drover", instance="b"}', values: '0+100x30'}
+    alert_rule_test:
+      - {alertname: DroverDiskSlow, eval_time: 9m, exp_alerts: []}
+      - alertname: DroverDiskSlow
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: drover, instance: a}
+            exp_annotations: {summary: "Log syncs on a take over 100 ms. Check the load on its disk."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'drover_replica_is_stalled{job="drover", instance="a", group="2"}', values: '1x30'}
+      - {series: 'drover_replica_is_stalled{job="drover", instance="b", group="2"}', values: '0x30'}
+    alert_rule_test:
+      - {alertname: DroverWritesStalled, eval_time: 4m, exp_alerts: []}
+      - alertname: DroverWritesStalled
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: drover, instance: a, group: "2"}
+            exp_annotations: {summary: "Group 2 on a waits for compactions. Check storage.background_bytes_per_second."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'drover_replica_apply_lag_entries{job="drover", instance="a", group="2"}', values: '1001x30'}
+      - {series: 'drover_replica_apply_lag_entries{job="drover", instance="b", group="2"}', values: '1000x30'}
+    alert_rule_test:
+      - {alertname: DroverReplicaLagging, eval_time: 4m, exp_alerts: []}
+      - alertname: DroverReplicaLagging
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: drover, instance: a, group: "2"}
+            exp_annotations: {summary: "Group 2 on a applies entries too slowly. Check its CPU and disk."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'drover_clock_refused_total{job="drover", instance="a"}', values: '0+1x30'}
+      - {series: 'drover_clock_refused_total{job="drover", instance="b"}', values: '7x30'}
+    alert_rule_test:
+      - {alertname: DroverClockBehind, eval_time: 4m, exp_alerts: []}
+      - alertname: DroverClockBehind
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: drover, instance: a}
+            exp_annotations: {summary: "The clock of a is far behind the cluster. Check its time synchronization."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'process_open_fds{job="drover", instance="a"}', values: '81x30'}
+      - {series: 'process_open_fds{job="drover", instance="b"}', values: '81x30'}
+      - {series: 'process_max_fds{job="drover", instance="a"}', values: '100x30'}
+      - {series: 'process_max_fds{job="drover", instance="b"}', values: '100x30'}
+      - {series: 'drover_build_info{job="drover", instance="a"}', values: '1x30'}
+    alert_rule_test:
+      - {alertname: DroverFileDescriptorsLow, eval_time: 4m, exp_alerts: []}
+      - alertname: DroverFileDescriptorsLow
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: drover, instance: a}
+            exp_annotations: {summary: "a uses over 80% of its file descriptors. Raise the limit."}

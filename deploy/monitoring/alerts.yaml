@@ -1,0 +1,117 @@
+# Prometheus alert rules. Scrape each cluster as one job whose name contains "drover".
+groups:
+  - name: drover
+    rules:
+      - alert: DroverNodeDown
+        expr: up{job=~".*drover.*"} == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} does not respond. Run `drover status`."
+
+      - alert: DroverNoNodes
+        expr: absent(drover_build_info)
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "No node reports metrics. Check the nodes and the scrape configuration."
+
+      - alert: DroverNoLeader
+        expr: max by (job, group) (drover_replica_is_leader) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Group {{ $labels.group }} has no leader. Run `drover status` and restore a majority."
+
+      - alert: DroverFrequentElections
+        expr: max by (job, group) (changes(drover_replica_term[15m])) > 5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Group {{ $labels.group }} keeps changing leaders. Check disks and links."
+
+      - alert: DroverRepairBlocked
+        expr: sum by (job) (max_over_time(drover_planner_blocked{rule=~"repair|rebuild"}[2m])) > 0
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "Lost replicas cannot be replaced. Run `drover balance plan` for the cause."
+
+      - alert: DroverPlannerFailing
+        expr: sum by (job) (rate(drover_planner_actions_total{result="failed"}[5m])) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The planner cannot start its actions. See the log of group 1's leader."
+
+      - alert: DroverMoveFailed
+        expr: max by (job) (drover_migration_jobs{state="failed"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A move has failed. Run `drover job list`."
+
+      - alert: DroverRequestsFailing
+        expr: >-
+          sum by (job) (rate(drover_request_errors_total{reason=~"UNAVAILABLE|TIMEOUT|TIMEOUT_INDEFINITE|OVERLOADED|DISK_FULL|REPLICA_STOPPED|INTERNAL"}[5m]))
+          / sum by (job) (rate(drover_request_seconds_count[5m])) > 0.05
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "Over 5% of requests fail through no fault of the clients. Run `drover status`."
+
+      - alert: DroverDiskFull
+        expr: drover_disk_full == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} refuses writes. Free space or enlarge its disk."
+
+      - alert: DroverDiskFilling
+        expr: drover_disk_free_bytes / (drover_disk_free_bytes + drover_disk_used_bytes) < 0.15
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has under 15% of its space left. Enlarge its disk or add a node."
+
+      - alert: DroverDiskStalled
+        expr: drover_disk_stalled == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} does not respond. Check the device."
+
+      - alert: DroverDiskSlow
+        expr: rate(drover_raftlog_write_seconds_total[5m]) / (rate(drover_raftlog_fsyncs_total[5m]) > 0) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Log syncs on {{ $labels.instance }} take over 100 ms. Check the load on its disk."
+
+      - alert: DroverWritesStalled
+        expr: drover_replica_is_stalled == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Group {{ $labels.group }} on {{ $labels.instance }} waits for compactions. Check storage.background_bytes_per_second."
+
+      - alert: DroverReplicaLagging
+        expr: drover_replica_apply_lag_entries > 1000
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Group {{ $labels.group }} on {{ $labels.instance }} applies entries too slowly. Check its CPU and disk."
+
+      - alert: DroverClockBehind
+        expr: rate(drover_clock_refused_total[5m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The clock of {{ $labels.instance }} is far behind the cluster. Check its time synchronization."
+
+      - alert: DroverFileDescriptorsLow
+        expr: process_open_fds / process_max_fds > 0.8 and on (job, instance) drover_build_info
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses over 80% of its file descriptors. Raise the limit."
