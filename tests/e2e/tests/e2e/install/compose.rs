@@ -1,0 +1,46 @@
+//! The image's default command, and the Compose file.
+
+use super::image::{self, Image};
+use super::sandbox::{Sandbox, wait_success};
+use super::{run, strings, text, try_run, yaml};
+
+#[tokio::test]
+#[cfg_attr(not(feature = "root-tests"), ignore = "needs root")]
+async fn the_image_serves_alone_and_in_the_compose_cluster_as_root() {
+    let sandbox = Sandbox::new();
+    let image = Image::build(&sandbox);
+    let mut alone = sandbox.host("alone", image.user, Some(&image.volume));
+    alone.start(&image.argv(&image.default_args));
+    assert!(alone.drover("init").starts_with("founded cluster"));
+    alone.drover("kv put greeting hello");
+    alone.stop();
+
+    let file = yaml("deploy/compose.yaml").remove(0);
+    let mut services = file["services"].as_object().unwrap().clone();
+    assert!(services.values().all(|service| service["image"] == image::NAME));
+    let init = image.argv(&strings(&services.remove("init").unwrap()["command"]));
+    let mut volumes = file["volumes"].as_object().unwrap().clone();
+    let mut nodes = Vec::new();
+    for (name, service) in &services {
+        let (volume, path) = text(&service["volumes"][0]).split_once(':').unwrap();
+        assert!(volumes.remove(volume).is_some(), "{name} needs a volume of its own");
+        let mut host = sandbox.host(name, image.user, Some(path));
+        host.start(&image.argv(&strings(&service["command"])));
+        let mut check = strings(&service["healthcheck"]["test"]);
+        assert_eq!(check.remove(0), "CMD");
+        wait_success(host.http_probe(name, 7401, "/healthz")).await;
+        try_run(&mut host.command(&check)).expect_err("a node without a cluster is not healthy");
+        nodes.push((host, check));
+    }
+    let client = sandbox.host("init", image.user, None);
+    assert!(run(&mut client.command(&init)).starts_with("founded cluster"));
+    for (host, check) in &nodes {
+        wait_success(host.command(check)).await;
+    }
+    assert!(run(&mut client.command(&init)).contains("already exists"));
+
+    // Like a client of a published port, this one reaches a node but cannot resolve the advertised names.
+    let outsider = sandbox.host("outsider", image.user, Some("/etc"));
+    outsider.drover(&format!("--endpoints={}:7400 kv put greeting hello", nodes[1].0.address));
+    assert_eq!(outsider.drover(&format!("--endpoints={}:7400 kv get greeting", nodes[2].0.address)), "hello");
+}

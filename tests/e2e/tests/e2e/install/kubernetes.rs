@@ -1,0 +1,114 @@
+//! Plays the kubelet and the StatefulSet controller for the Kubernetes manifest.
+
+use std::process::Command;
+
+use serde_json::Value;
+
+use super::image::{self, Image};
+use super::sandbox::{Host, Sandbox, wait_output, wait_success};
+use super::{items, run, strings, text, try_run, yaml};
+
+const NAMESPACE: &str = "shop";
+/// What a pod would get with service links enabled.
+const SERVICE_LINKS: [(&str, &str); 4] = [
+    ("DROVER_CLIENT_SERVICE_HOST", "192.0.2.200"),
+    ("DROVER_CLIENT_SERVICE_PORT_GRPC", "7400"),
+    ("DROVER_CLIENT_PORT", "tcp://192.0.2.200:7400"),
+    ("DROVER_CLIENT_PORT_7400_TCP_PROTO", "tcp"),
+];
+
+fn spec(kind: &str, name: &str) -> Value {
+    let mut objects = yaml("deploy/kubernetes.yaml").into_iter();
+    objects.find(|object| object["kind"] == kind && object["metadata"]["name"] == name).unwrap()["spec"].take()
+}
+
+/// Creates a pod of a workload, and returns it with its command line.
+fn pod<'a>(sandbox: &'a Sandbox, image: &Image, workload: &Value, name: &str) -> (Host<'a>, Vec<String>) {
+    let spec = &workload["template"]["spec"];
+    let container = &spec["containers"][0];
+    assert_eq!(spec["securityContext"]["runAsUser"], image.user);
+    let domain = workload["serviceName"].as_str().map(|service| format!(".{service}.{NAMESPACE}.svc"));
+    let volume = container["volumeMounts"][0]["mountPath"].as_str();
+    let mut host = sandbox.host(&format!("{name}{}", domain.unwrap_or_default()), image.user, volume);
+    host.env.extend(SERVICE_LINKS.map(|(name, value)| (name.to_owned(), value.to_owned())));
+    let mut args = strings(&container["args"]);
+    for variable in items(&container["env"]) {
+        let value = match text(&variable["valueFrom"]["fieldRef"]["fieldPath"]) {
+            "metadata.name" => name,
+            "metadata.namespace" => NAMESPACE,
+            other => panic!("this test cannot provide {other}"),
+        };
+        let variable = text(&variable["name"]);
+        args.iter_mut().for_each(|arg| *arg = arg.replace(&format!("$({variable})"), value));
+        host.env.push((variable.to_owned(), value.to_owned()));
+    }
+    (host, image.argv(&args))
+}
+
+fn probe(pod: &Host<'_>, set: &Value, kind: &str) -> Command {
+    let container = &set["template"]["spec"]["containers"][0];
+    let get = &container[kind]["httpGet"];
+    let port = items(&container["ports"]).find(|port| port["name"] == get["port"]).unwrap();
+    pod.http_probe(&pod.address, port["containerPort"].as_u64().unwrap(), text(&get["path"]))
+}
+
+/// Whether the output of `drover group list --json` has three active replicas in every group.
+fn is_replicated(list: &str) -> bool {
+    let list: Value = serde_json::from_str(list).unwrap();
+    let active = |group: &Value| items(&group["replicas"]).filter(|replica| replica["state"] == "active").count();
+    items(&list["groups"]).map(active).min() == Some(3)
+}
+
+#[test]
+fn the_objects_select_the_nodes_and_let_them_meet_before_they_are_ready() {
+    let (set, job) = (spec("StatefulSet", "drover"), spec("Job", "drover-init"));
+    let (peers, clients) = (spec("Service", text(&set["serviceName"])), spec("Service", "drover-client"));
+    let budget = spec("PodDisruptionBudget", "drover");
+    let labels = [&set["selector"]["matchLabels"], &budget["selector"]["matchLabels"]];
+    for selector in labels.into_iter().chain([&peers["selector"], &clients["selector"]]) {
+        assert_eq!(*selector, set["template"]["metadata"]["labels"]);
+        assert_ne!(*selector, job["template"]["metadata"]["labels"]);
+    }
+    assert_eq!(budget["maxUnavailable"], 1);
+    assert_eq!(set["podManagementPolicy"], "Parallel");
+    assert_eq!(peers["clusterIP"], "None");
+    assert_eq!(peers["publishNotReadyAddresses"], true);
+    let [node, init] = [&set, &job].map(|workload| &workload["template"]["spec"]["containers"][0]);
+    assert_eq!([text(&node["image"]), text(&init["image"])], [image::NAME; 2]);
+    assert_eq!(node["volumeMounts"][0]["name"], set["volumeClaimTemplates"][0]["metadata"]["name"]);
+    for port in items(&peers["ports"]).chain(items(&clients["ports"])) {
+        assert!(items(&node["ports"]).any(|own| own["name"] == port["name"] && own["containerPort"] == port["port"]));
+    }
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "root-tests"), ignore = "needs root")]
+async fn the_stateful_set_starts_and_serves_through_a_rolling_update_as_root() {
+    let sandbox = Sandbox::new();
+    let image = Image::build(&sandbox);
+    let set = spec("StatefulSet", "drover");
+    let start = |ordinal: usize| {
+        let (mut host, argv) = pod(&sandbox, &image, &set, &format!("drover-{ordinal}"));
+        host.start(&argv);
+        host
+    };
+    let mut pods: Vec<Host<'_>> = (0..set["replicas"].as_u64().unwrap() as usize).map(start).collect();
+    for pod in &pods {
+        wait_success(probe(pod, &set, "livenessProbe")).await;
+        try_run(&mut probe(pod, &set, "readinessProbe")).expect_err("a node without a cluster is not ready");
+    }
+    let (job, init) = pod(&sandbox, &image, &spec("Job", "drover-init"), "drover-init");
+    assert!(run(&mut job.command(&init)).starts_with("founded cluster"));
+    wait_output(pods[0].command(&["drover", "group", "list", "--json"]), is_replicated).await;
+
+    for ordinal in (0..pods.len()).rev() {
+        pods.remove(ordinal).stop();
+        pods[0].drover(&format!("kv put without-{ordinal} written"));
+        pods.insert(ordinal, start(ordinal));
+        wait_success(probe(&pods[ordinal], &set, "readinessProbe")).await;
+    }
+    for (ordinal, pod) in pods.iter().enumerate() {
+        assert_eq!(pod.drover(&format!("kv get without-{ordinal}")), "written");
+    }
+    assert!(run(&mut job.command(&init)).contains("already exists"));
+}

@@ -1,0 +1,145 @@
+//! The alert rules and the dashboard.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::process::Command;
+
+use drover_keys::{GroupId, NodeId};
+use drover_kv::Reason;
+use drover_testkit::Cluster;
+use drover_testkit::cluster::{TIMEOUT, http_get};
+use drover_testkit::wait::wait_until;
+use serde_json::{Value, json};
+
+use super::{in_checkout, items, output, read, run, text, yaml};
+use crate::cli::Cli;
+
+/// The label names of each metric.
+type Exported<'a> = BTreeMap<&'a str, BTreeSet<&'a str>>;
+
+fn alerts() -> Vec<Value> {
+    items(&yaml("deploy/monitoring/alerts.yaml")[0]["groups"])
+        .flat_map(|group| items(&group["rules"]))
+        .cloned()
+        .collect()
+}
+
+fn dashboard() -> Value {
+    serde_json::from_str(&read(in_checkout("deploy/monitoring/dashboard.json"))).unwrap()
+}
+
+fn targets() -> Vec<Value> {
+    items(&dashboard()["panels"]).flat_map(|panel| items(&panel["targets"])).cloned().collect()
+}
+
+/// Every shipped query, with the text that shows its labels.
+fn queries() -> Vec<(String, String)> {
+    let pair = |query: &Value, template: &Value| (text(query).to_owned(), template.to_string());
+    let mut all: Vec<_> = alerts().iter().map(|rule| pair(&rule["expr"], &rule["annotations"])).collect();
+    all.extend(targets().iter().map(|target| pair(&target["expr"], &target["legendFormat"])));
+    let dashboard = dashboard();
+    let variables = items(&dashboard["templating"]["list"]).filter(|variable| variable["type"] == "query");
+    all.extend(variables.map(|variable| pair(&variable["query"], &Value::Null)));
+    all
+}
+
+/// The metric and label names in a query or a sample: all words but strings, numbers, functions and keywords.
+fn names(query: &str) -> impl Iterator<Item = &str> {
+    let is_boundary = |c: char| !c.is_ascii_alphanumeric() && c != '_';
+    let words = query.split('"').step_by(2).flat_map(move |code| code.split_inclusive(is_boundary));
+    words.filter(|word| !word.ends_with('(')).map(move |word| word.trim_end_matches(is_boundary)).filter(|word| {
+        word.starts_with(char::is_lowercase) && !["sum", "max", "by", "on", "and", "or", "bool"].contains(word)
+    })
+}
+
+fn exported(scrape: &str) -> Exported<'_> {
+    // Prometheus adds one metric and two labels.
+    let samples = scrape.lines().filter(|line| !line.starts_with('#')).chain(["up"]);
+    samples.map(names).map(|mut names| (names.next().unwrap(), names.chain(["job", "instance"]).collect())).collect()
+}
+
+/// The names that are neither a metric nor a label of one of the query's metrics.
+fn unknown<'a>(query: &'a str, template: &'a str, exported: &Exported<'_>) -> Vec<&'a str> {
+    let labels: BTreeSet<&str> = names(query).filter_map(|name| exported.get(name)).flatten().copied().collect();
+    let shown = template.split("{{").skip(1).map(|rest| rest.split_once("}}").unwrap().0.trim());
+    let used = names(query).chain(shown.map(|label| label.trim_start_matches("$labels.")));
+    used.filter(|name| !exported.contains_key(name) && !labels.contains(name)).collect()
+}
+
+#[test]
+fn a_misspelled_metric_or_label_is_found() {
+    let exported = exported("a_total{group=\"1\"} 3\nb{peer=\"2\"} 1\n");
+    let query = "sum by (group, peer) (rate(a_total{job=\"x\", grop=\"1\"}[5m])) / c";
+    assert_eq!(unknown(query, "{{ $labels.group }} {{node}}", &exported), ["peer", "grop", "c", "node"]);
+}
+
+#[test]
+fn promtool_accepts_all_queries_and_every_alert_passes_its_test() {
+    let promtool = |verb, file| run(Command::new("promtool").args([verb, "rules"]).arg(file));
+    promtool("check", in_checkout("deploy/monitoring/alerts.yaml"));
+    promtool("test", in_checkout("deploy/monitoring/alerts.test.yaml"));
+    let tests = read(in_checkout("deploy/monitoring/alerts.test.yaml"));
+    let manual = read(in_checkout("docs/monitoring.md"));
+    for rule in alerts() {
+        let name = text(&rule["alert"]);
+        assert!(tests.contains(name) && manual.contains(name), "{name} needs a test and a line in the manual");
+    }
+
+    let as_rule = |(n, target): (usize, &Value)| {
+        let query = text(&target["expr"]).replace("$__rate_interval", "1m");
+        json!({ "record": format!("panel_{n}"), "expr": query })
+    };
+    let rules: Vec<Value> = targets().iter().enumerate().map(as_rule).collect();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, json!({ "groups": [{ "name": "dashboard", "rules": rules }] }).to_string()).unwrap();
+    promtool("check", file.path().to_owned());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_exports_every_metric_and_label_that_the_alerts_and_the_dashboard_use() {
+    // Some series appear with their first event: a planner action, a failed request, a repair without a spare node.
+    let mut cluster = Cluster::builder().start_alone(None).await.unwrap();
+    let cli = Cli::of(&cluster);
+    cli.text("balance set interval 300ms").await;
+    for _ in 0..2 {
+        cluster.add_node(None).await.unwrap();
+    }
+    let client = cluster.client().await.unwrap();
+    crate::elastic::settled(&client, "three replicas", |all| all.iter().all(|group| group.replicas.len() == 3)).await;
+    cluster.node(NodeId(3)).kill().unwrap();
+    cluster.leader(GroupId::DEFAULT, TIMEOUT).await.unwrap();
+    cli.text("balance set dead_after 1s --timeout 1m").await;
+    assert_eq!(cli.run("kv get key --at 9999999999999.0 --timeout 1m").await.code, 4);
+    let scrapes = wait_until("a blocked repair", TIMEOUT, async || {
+        let mut scrapes = Vec::new();
+        for node in &cluster.nodes()[..2] {
+            scrapes.push(http_get(&node.admin_address(), "/metrics").await.map_err(|error| error.to_string())?.body);
+        }
+        let from_leader = ["drover_planner_blocked{rule=\"repair\"}", "drover_migration_jobs{state=\"failed\"}"];
+        let all = scrapes.concat();
+        if from_leader.iter().all(|series| all.contains(series)) { Ok(scrapes) } else { Err(all) }
+    });
+    let scrapes = scrapes.await.unwrap();
+
+    let all = scrapes.concat();
+    let exported = exported(&all);
+    for (query, template) in queries() {
+        assert_eq!(unknown(&query, &template, &exported), [""; 0], "{query}");
+        for reason in query.split("reason=~\"").skip(1).flat_map(|rest| rest.split('"').next().unwrap().split('|')) {
+            assert!(Reason::ALL.iter().any(|known| known.as_str() == reason), "{reason}");
+        }
+    }
+
+    let file = cluster.dir().join("metrics");
+    fs::write(&file, &scrapes[0]).unwrap();
+    let lint = output(Command::new("promtool").args(["check", "metrics"]).stdin(File::open(file).unwrap()));
+    let problems = String::from_utf8(lint.stderr).unwrap();
+    let unconventional: BTreeSet<&str> = problems.lines().filter_map(|line| line.split(' ').next()).collect();
+    let kept_for_compatibility = [
+        "drover_clock_ahead_ms",
+        "drover_clock_last_seen_unix_ms",
+        "drover_raftlog_write_microseconds_total",
+        "drover_replica_slowed_microseconds_total",
+    ];
+    assert_eq!(unconventional, kept_for_compatibility.into(), "{problems}");
+}
