@@ -129,9 +129,6 @@ async fn a_restarted_node_is_not_ready_while_it_is_far_behind_its_leader() {
     let client = cluster.client_of(NodeId(1)).await.unwrap();
     let lagging = cluster.node(NodeId(3));
     lagging.terminate(TIMEOUT).await.unwrap();
-    for entry in 0..1_100 {
-        client.put("small", entry.to_string()).await.unwrap();
-    }
     // Incompressible values make the snapshot take a minute.
     let mut rng = StdRng::seed_from_u64(1);
     for n in 0..16 {
@@ -139,7 +136,10 @@ async fn a_restarted_node_is_not_ready_while_it_is_far_behind_its_leader() {
         rng.fill(&mut value[..]);
         client.put(format!("large {n}"), value).await.unwrap();
     }
-    write_past(&cluster, &client, 1_130).await;
+    for entry in 0..1_100 {
+        client.put("small", entry.to_string()).await.unwrap();
+    }
+    write_past(&cluster, &client, 100).await;
     lagging.start().unwrap();
     let reports_lag = async || match http_get(&lagging.admin_address(), "/readyz").await {
         Ok(response) if response.status == 503 && response.body.contains("entries behind") => Ok(()),
