@@ -92,7 +92,7 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
     let target = args.output.as_deref().map(Target::of);
     let file = target.as_ref().map(Target::create).transpose()?;
     let terminal = file.as_ref().map_or_else(|| std::io::stdout().is_terminal(), File::is_terminal);
-    let mut file = file.map(Output::to);
+    let mut file = file.map(Output::file);
     let mut writer = Writer::new(format, global.notation(), file.as_mut().unwrap_or(output));
     (writer.spreadsheet, writer.terminal) = (args.spreadsheet, terminal);
     let (is_plain_csv, mut formulas) = (format == Format::Csv && !args.spreadsheet && !global.hex, 0);
