@@ -17,7 +17,7 @@ use crate::workload::Kind;
 /// A predefined set of runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Tier {
-    /// Four workloads with five fault sets each, and the liveness faults; under 25 minutes.
+    /// Four workloads with five fault sets each, the liveness faults and the planner; under 25 minutes.
     Ci,
     /// Every workload with every fault that the guarantees cover.
     Nightly,
@@ -32,6 +32,14 @@ const NIGHTLY_WORKLOADS: [&[Kind]; 3] = [
     &[Kind::Append, Kind::Expiry, Kind::Counter, Kind::LongFork, Kind::Clear],
     &[Kind::Bank, Kind::Register, Kind::Set, Kind::Monotonic, Kind::Delete],
     &[Kind::Wr, Kind::Predicate, Kind::Stale, Kind::Settle, Kind::Once],
+];
+
+/// Faults that the nightly tier injects while the planner works.
+const WITH_PLANNER: [[Fault; 2]; 4] = [
+    [Fault::Kill, Fault::Partition],
+    [Fault::Pause, Fault::Clock],
+    [Fault::Power, Fault::Loss],
+    [Fault::Snapshot, Fault::Split],
 ];
 
 /// The runs of a tier.
@@ -49,7 +57,7 @@ pub fn cells(tier: Tier, seed: u64, time_s: Option<u64>) -> Vec<Test> {
         ..Test::default()
     };
     let covered = || Fault::ALL.iter().copied().filter(|fault| fault.is_covered());
-    use Fault::{Kill, Move, Partition};
+    use Fault::{Kill, Move, Partition, Planner};
     let mut cells: Vec<Test> = match tier {
         Tier::Ci => {
             let faults: [&[Fault]; 5] = [&[], &[Kill], &[Partition], &[Move], &[Move, Kill]];
@@ -63,16 +71,24 @@ pub fn cells(tier: Tier, seed: u64, time_s: Option<u64>) -> Vec<Test> {
                 net: Some("loopback".to_owned()),
                 ..cell(&[Kind::Append], &[fault], 25)
             });
-            safety.chain(liveness).collect()
+            let planner = Test {
+                rate: 30,
+                clients: 4,
+                net: Some("loopback".to_owned()),
+                ..cell(&[Kind::Append, Kind::Bank], &[Planner, Kill, Partition], 40)
+            };
+            safety.chain(liveness).chain([planner]).collect()
         }
         Tier::Nightly => {
             let composed = [&[][..], &[Move, Move], &[Move, Kill, Partition]].map(<[Fault]>::to_vec);
-            let faults: Vec<Vec<Fault>> = composed.into_iter().chain(covered().map(|fault| vec![fault])).collect();
+            let planned = WITH_PLANNER.map(|[one, other]| vec![Planner, one, other]);
+            let faults: Vec<Vec<Fault>> =
+                composed.into_iter().chain(planned).chain(covered().map(|fault| vec![fault])).collect();
             let of_kinds = NIGHTLY_WORKLOADS.iter().flat_map(|kinds| faults.iter().map(move |faults| (*kinds, faults)));
             of_kinds.map(|(kinds, faults)| cell(kinds, faults, 60)).collect()
         }
         Tier::Soak => {
-            let faults: Vec<Fault> = covered().filter(|fault| !fault.checks_liveness()).collect();
+            let faults: Vec<Fault> = covered().filter(|fault| !fault.checks_liveness() && *fault != Planner).collect();
             // A short outage should recover from the log and a long one from a snapshot. Copies use many chunks, which
             // can be reordered.
             let settings = ["raft.log_retention_entries=20", "migration.streams=4", "migration.chunk_bytes=64KiB"];
@@ -238,9 +254,10 @@ mod tests {
     #[test]
     fn tiers_have_the_documented_cells() {
         let ci = cells(Tier::Ci, 1, None);
-        assert_eq!(ci.len(), 23);
+        assert_eq!(ci.len(), 24);
         assert!(ci.iter().map(|test| test.time_s).sum::<u64>() <= 25 * 60 / 3 * 2);
         let nightly = cells(Tier::Nightly, 1, None);
+        assert_eq!(nightly.len(), 153);
         for kind in Kind::ALL {
             let with = |faults: &[Fault]| {
                 let expect = if NIGHTLY_WORKLOADS[2].contains(&kind) {
@@ -265,7 +282,7 @@ mod tests {
         let soak = cells(Tier::Soak, 1, Some(5));
         assert_eq!((soak.len(), soak[0].time_s, soak[0].workloads.len()), (1, 5, Kind::ALL.len()));
         assert_eq!([&ci, &nightly, &soak].map(|cells| requires_move_coverage(cells)), [false, true, false]);
-        assert_eq!(ci.iter().map(|test| test.seed).collect::<Vec<_>>(), (1..=23).collect::<Vec<_>>());
+        assert_eq!(ci.iter().map(|test| test.seed).collect::<Vec<_>>(), (1..=24).collect::<Vec<_>>());
         // Cell names become directory names.
         assert!(nightly.iter().chain(&soak).all(|test| test.name().len() <= 64));
     }
@@ -273,7 +290,7 @@ mod tests {
     #[test]
     fn cells_are_chosen_by_name_and_an_unknown_name_is_refused() {
         let all = || cells(Tier::Ci, 1, None);
-        assert_eq!(choose(all(), Some("bank-")).unwrap().len(), 5);
+        assert_eq!(choose(all(), Some("set-")).unwrap().len(), 5);
         assert!(choose(all(), Some("typo")).is_err());
     }
 
@@ -281,7 +298,7 @@ mod tests {
     async fn cells_that_did_not_run_count_as_failed() {
         let (paths, stop) = (Paths { drover: "".into(), store: "".into(), work: "".into() }, CancellationToken::new());
         stop.cancel();
-        assert_eq!(run_all(&cells(Tier::Ci, 1, None), &paths, &stop).await.unwrap(), 23);
+        assert_eq!(run_all(&cells(Tier::Ci, 1, None), &paths, &stop).await.unwrap(), 24);
     }
 
     /// Returns the results of an empty run.

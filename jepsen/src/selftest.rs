@@ -85,9 +85,20 @@ const DISORDER: Mutant = Mutant {
     steps: &["oracle.proven"],
     ..BASE
 };
+/// Splits and merges ranges through the planner.
+const PLANNED: Mutant = Mutant {
+    workload: Kind::Append,
+    nemeses: &[Fault::Planner],
+    nodes: 5,
+    time_s: 30,
+    rate: 30,
+    net: Some("loopback"),
+    tries: 3,
+    ..BASE
+};
 
-/// The mutants, at least one per guard. In a list of guards, the last is under test and the others mask it. The first
-/// row is the exception: it disables all read validation together.
+/// The mutants, at least one per guard that is not in `WITHOUT_MUTANT` below. In a list of guards, the last is under
+/// test and the others mask it. The first row is the exception: it disables all read validation together.
 ///
 /// - Mutants without a probe depend on chance, and some probes depend on timing. A starved machine can miss
 ///   `OwnerGate`, `TxnRefreshAtCommitTimestamp` and `LateAnswersAreOld`. It can also fail the control runs of
@@ -432,6 +443,8 @@ pub const MUTANTS: &[Mutant] = &[
         ..LIGHT_PROBED
     },
     Mutant { guards: "WipedPeerRefused", probes: &["wiped"], ..LIGHT_PROBED },
+    Mutant { guards: "DropByInterval", workload: Kind::Bank, ..PLANNED },
+    Mutant { guards: "JoinTakesMaximum", expected: "ownership", ..PLANNED },
     Mutant { guards: "AbsentVersion", probes: &["no-version"], ..LIGHT_PROBED },
     Mutant {
         guards: "TxnFinishOfTheAttempt",
@@ -643,12 +656,13 @@ mod tests {
         }
     }
 
-    /// No nemesis provokes the faults that these guards prevent.
-    const MERGE_GUARDS: [Guard; 9] = [
-        Guard::DropByInterval,
+    /// Guards that only their witness tests cover. The planner checks the same conditions before it proposes a command,
+    /// or the harm needs an interleaving that no nemesis forces.
+    const WITHOUT_MUTANT: [Guard; 9] = [
+        Guard::RemoveOnlyUnusedGroup,
+        Guard::PlanIsCurrent,
         Guard::JoinOneShard,
         Guard::MergeOneShard,
-        Guard::JoinTakesMaximum,
         Guard::JoinBehindLocks,
         Guard::JoinUnpinned,
         Guard::JoinAllPieces,
@@ -657,11 +671,12 @@ mod tests {
     ];
 
     #[test]
-    fn every_guard_has_its_own_mutant() {
+    fn every_guard_has_its_own_mutant_or_is_listed() {
         let under_test =
             |mutant: &Mutant| mutant.guards.strip_prefix(mutant.masking).map(|rest| rest.trim_matches(','));
-        for guard in Guard::ALL.iter().filter(|guard| !MERGE_GUARDS.contains(guard)) {
-            assert!(MUTANTS.iter().any(|mutant| under_test(mutant) == Some(guard.name())), "{}", guard.name());
+        for guard in Guard::ALL {
+            let has_mutant = MUTANTS.iter().any(|mutant| under_test(mutant) == Some(guard.name()));
+            assert_ne!(has_mutant, WITHOUT_MUTANT.contains(guard), "{}", guard.name());
         }
         for mutant in MUTANTS {
             assert!(mutant.masking.is_empty() || !mutant.expected.is_empty(), "{}", mutant.guards);

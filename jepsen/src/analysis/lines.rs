@@ -18,6 +18,8 @@ const FAILED: (&str, &[Fault]) =
     ("Input/output error", &[Fault::Power, Fault::WriteError, Fault::SyncError, Fault::ReadError]);
 /// Faults that stop replicas by failing a system call.
 const STOPS: &[Fault] = &[Fault::WriteError, Fault::SyncError, Fault::ReadError];
+/// Faults that add and remove replicas.
+const CHANGES_MEMBERS: &[Fault] = &[Fault::Membership, Fault::Replace, Fault::Damage, Fault::Planner];
 
 /// Startup warnings, which are expected in any run.
 const STARTUP_WARNINGS: [&str; 2] = [
@@ -37,6 +39,7 @@ const EXPECTED: [(&str, &[Fault]); 13] = [
         TORN,
         &[
             Fault::Kill,
+            Fault::Planner,
             Fault::PartialPartition,
             Fault::Snapshot,
             Fault::CrashTxn,
@@ -54,11 +57,11 @@ const EXPECTED: [(&str, &[Fault]); 13] = [
     ("this node's clock is far ahead of the timestamps", &[Fault::Clock]),
     ("this machine's clock is far behind the oracle's", &[Fault::Clock]),
     // The leader was removed or lost leadership.
-    ("has to forward request to", &[Fault::Membership, Fault::Replace, Fault::Damage]),
+    ("has to forward request to", CHANGES_MEMBERS),
     // A replica is removed during a digest comparison or range checksum.
-    ("its store still has readers", &[Fault::Membership, Fault::Replace, Fault::Damage]),
+    ("its store still has readers", CHANGES_MEMBERS),
     // Two membership changes overlap.
-    ("is already undergoing a configuration change", &[Fault::Membership, Fault::Replace, Fault::Damage]),
+    ("is already undergoing a configuration change", CHANGES_MEMBERS),
 ];
 
 /// Like [`EXPECTED`], but only on a node with a disk fault, and only until it is healed. On any other node these lines

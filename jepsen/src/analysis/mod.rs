@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use crate::check::{self, Finding, Valid, Verdict};
 use crate::cluster::Exit;
 use crate::event::{Event, Process, operations};
-use crate::nemesis::{BOTH, NOT_REPLACED, Outcome, SECOND, WRONG, points};
+use crate::nemesis::{BOTH, NOT_REPLACED, Outcome, SECOND, WRONG, Work, points};
 use crate::ownership::Ownership;
 use crate::run::{Comparisons, Facts, Interventions, Test};
 use crate::workload::Kind;
@@ -32,7 +32,7 @@ use coverage::{crashes_at_steps, crashes_in_phase, in_flight_at_cutover, not_cov
 use fault_free::{disruptions, is_fault_free};
 use lines::is_expected;
 use liveness::not_live;
-use required::never_happened;
+use required::{never_happened, planner_work};
 
 /// Problem prefix: a node did not detect corrupted data.
 pub const UNNOTICED: &str = "undetected corruption:";
@@ -108,6 +108,9 @@ pub struct Results {
     /// The number of crash points reached, and the number that this run's nemeses can arm.
     #[serde(default)]
     pub steps_covered: [u64; 2],
+    /// How often the planner did each kind of work.
+    #[serde(default)]
+    pub planner: BTreeMap<Work, u64>,
     /// The result of the ownership check on the node logs.
     #[serde(default)]
     pub ownership: Option<Ownership>,
@@ -190,6 +193,7 @@ pub fn analyze(test: &Test, facts: &Facts, history: &[Event]) -> Result<Results>
         steps_covered: [crashed_at.len() as u64, of_all as u64],
         crashed_at,
         not_come_to,
+        planner: planner_work(history),
         ownership: facts.ownership.clone(),
     })
 }

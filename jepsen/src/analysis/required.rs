@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Actions;
 use crate::event::Event;
-use crate::nemesis::Fault;
+use crate::nemesis::{AUDIT, Fault, Work};
 use crate::run::Test;
 
 /// Reports the requested faults, targets and probes that never happened.
@@ -13,7 +13,27 @@ pub(super) fn never_happened(test: &Test, nemeses: &BTreeMap<String, Actions>, h
     let faults = test.nemeses.iter().filter(unsuccessful).map(|fault| format!("{} never happened", fault.name()));
     let targets = without_action("target", &test.targets, history);
     let probes = without_action("probe", &test.probes, history);
-    faults.chain(targets).chain(probes).chain(never_shrunk(history)).collect()
+    faults.chain(targets).chain(probes).chain(never_shrunk(history)).chain(never_planned(test, history)).collect()
+}
+
+/// Counts the planner's work.
+pub(super) fn planner_work(history: &[Event]) -> BTreeMap<Work, u64> {
+    let mut counts = BTreeMap::new();
+    for event in history.iter().filter(|event| event.f == AUDIT) {
+        if let Ok(work) = serde_json::from_value(event.value["work"].clone()) {
+            *counts.entry(work).or_default() += 1;
+        }
+    }
+    counts
+}
+
+/// Reports the kinds of work that the planner should have done and did not.
+fn never_planned(test: &Test, history: &[Event]) -> Option<String> {
+    let done = planner_work(history);
+    let missing: Vec<_> =
+        Work::ON_NODES.iter().chain(Work::ON_RANGES).filter(|work| !done.contains_key(work)).collect();
+    (test.nemeses.contains(&Fault::Planner) && !missing.is_empty())
+        .then(|| format!("the audit log lacks this work of the planner: {missing:?}"))
 }
 
 /// Reports a run that added replicas but never removed one.
@@ -39,6 +59,16 @@ mod tests {
     use super::*;
     use crate::analysis::actions;
     use crate::event::Recorder;
+
+    #[test]
+    fn the_planner_must_do_every_kind_of_work() {
+        let (test, recorder) = (Test { nemeses: vec![Fault::Planner], ..Test::default() }, Recorder::new());
+        for work in Work::ON_NODES.iter().chain(Work::ON_RANGES) {
+            assert!(never_planned(&test, &recorder.history()).unwrap().contains(&format!("[{work:?}")));
+            recorder.nemesis(AUDIT, json!({"work": work}));
+        }
+        assert_eq!(never_planned(&test, &recorder.history()), None);
+    }
 
     #[test]
     fn targets_probes_and_replica_removals_must_happen() {

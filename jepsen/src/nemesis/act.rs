@@ -112,6 +112,7 @@ impl Nemesis {
             | Fault::LateTxn
             | Fault::LateMove
             | Fault::Probe
+            | Fault::Planner
             | Fault::StaleRoutes => Ok(Attempt::skipped("this fault is dispatched elsewhere")),
             _ => self.partition(fault, owner, rng).await,
         }

@@ -78,6 +78,8 @@ faults! {
     Clock: "clock";
     /// Adds and removes replicas.
     Membership: "membership";
+    /// Makes the planner repair, rebalance, split and merge continually.
+    Planner: "planner";
     /// Keeps a node down until the log is purged and it needs a snapshot.
     Snapshot: "snapshot";
     /// Crashes a node at a transaction step. Uses crash points.

@@ -11,6 +11,7 @@ mod liveness;
 mod marker;
 mod members;
 mod partition;
+mod planner;
 mod preload_faults;
 mod probe;
 mod replace;
@@ -39,6 +40,7 @@ pub use fault::Fault;
 pub use jobs::{BOTH, LONGER_PAUSE, SECOND, UNWATCHED, assist_job};
 pub use liveness::LOG_QUEUE_BYTES;
 pub use marker::{FaultMarker, HealMarker};
+pub use planner::{AUDIT, Work, prepare_planner, stop_planner};
 pub use probe::{Probe, WRONG};
 pub use replace::NOT_REPLACED;
 pub use target::Target;
@@ -120,9 +122,12 @@ pub struct Pace {
     pub rest_ms: (u64, u64),
 }
 
-impl Default for Pace {
-    fn default() -> Self {
-        Self { hold_ms: (1_500, 4_000), rest_ms: (1_000, 3_000) }
+impl Pace {
+    /// Returns the pace of a run with these faults. The planner needs longer rests: it starts no split or merge while a
+    /// node is silent, and each election restarts its timers or statistics.
+    pub fn of(faults: &[Fault]) -> Self {
+        let rest_ms = if faults.contains(&Fault::Planner) { (4_000, 10_000) } else { (1_000, 3_000) };
+        Self { hold_ms: (1_500, 4_000), rest_ms }
     }
 }
 
@@ -162,6 +167,9 @@ impl Nemesis {
     /// Injects and heals a fault until `stop`. `number` distinguishes nemeses of the same kind.
     pub async fn run(self, fault: Fault, number: usize, seed: u64, stop: CancellationToken) {
         let mut rng = StdRng::seed_from_u64(seed.wrapping_mul(31).wrapping_add(number as u64 * 1_000_003));
+        if fault == Fault::Planner {
+            return self.provoke_planner(number, &mut rng, &stop).await;
+        }
         let owner = format!("{}-{number}", fault.name());
         let rest_ms = if fault.is_brief() { SHORT_REST_MS } else { self.pace.rest_ms };
         while self.rest(rest_ms, &mut rng, &stop).await {

@@ -5,10 +5,9 @@ use std::sync::atomic::Ordering;
 use drover_client::{GroupId, JobFilter};
 use rand::Rng;
 use rand::rngs::StdRng;
-use rand::seq::{IndexedRandom, SliceRandom};
+use rand::seq::{IndexedRandom, IteratorRandom, SliceRandom};
 
 use super::Nemesis;
-use crate::cluster::DATA_GROUPS;
 
 /// A selection of nodes by count or current role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,13 +74,16 @@ impl Nemesis {
         let mut nodes = self.cluster.nodes();
         nodes.shuffle(rng);
         let count = nodes.len();
-        let group = GroupId(2 + rng.random_range(0..DATA_GROUPS));
         let chosen = match target {
             Target::One => Some(nodes[..1].to_vec()),
             Target::Minority => Some(nodes[..(count - 1) / 2].to_vec()),
             Target::Majority => Some(nodes[..count / 2 + 1].to_vec()),
             Target::All => Some(nodes),
-            Target::Leader => self.cluster.leader(&self.client, group).await.map(|node| vec![node]),
+            Target::Leader => {
+                let groups = self.client.groups().await.ok()?.into_iter().map(|group| GroupId(group.group_id));
+                let group = groups.filter(|group| *group != GroupId::DEFAULT).choose(rng)?;
+                self.cluster.leader(&self.client, group).await.map(|node| vec![node])
+            }
             Target::DefaultLeader => self.cluster.leader(&self.client, GroupId::DEFAULT).await.map(|node| vec![node]),
             Target::Coordinator => {
                 let coordinators = self.recorder.coordinators();

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
-use drover_client::{Client, JobAction, JobFilter, JobId, JobPhase, PreparedPage, SplitJob};
+use drover_client::{Client, GroupId, JobAction, JobFilter, JobId, JobPhase, PreparedPage, SplitJob};
 use drover_testkit::cluster::leftover_lines;
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
@@ -16,6 +16,8 @@ use crate::nemesis::assist_job;
 
 /// Interval between replica comparisons under load.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(2);
+/// Timeout for listing the groups before such a comparison.
+const LIST_TIMEOUT: Duration = Duration::from_millis(500);
 /// Problem prefix: a finished move or transaction left state behind.
 pub const LEFT: &str = "leftover state";
 /// Problem prefix: replicas have diverged.
@@ -170,10 +172,14 @@ pub struct Comparisons {
 pub(super) async fn compare_while_busy(client: Client, halt: CancellationToken) -> (Vec<String>, Comparisons) {
     let client = client.with_deadline(Duration::from_secs(5));
     let (mut problems, mut comparisons) = (Vec::new(), Comparisons::default());
-    for group in Cluster::groups().into_iter().cycle() {
+    let mut groups = Cluster::groups();
+    for turn in 0.. {
         if halt.run_until_cancelled(tokio::time::sleep(COMPARE_INTERVAL)).await.is_none() || problems.len() > 3 {
             break;
         }
+        // Groups that have a majority can be compared while the catalog has none.
+        groups = list_groups(&client.with_deadline(LIST_TIMEOUT)).await.unwrap_or(groups);
+        let group = groups[turn % groups.len()];
         comparisons.asked += 1;
         // Replicas may not respond during faults. One restored from a snapshot has no digest for earlier entries.
         let Ok(answer) = client.compare_digests(group).await else { continue };
@@ -191,7 +197,11 @@ pub(super) async fn compare_while_busy(client: Client, halt: CancellationToken) 
 /// Checks that the replicas of every group hold the same data.
 pub(super) async fn compare_replicas(client: &Client, healed: Instant, facts: &mut Facts) {
     let until = until(healed);
-    for group in Cluster::groups() {
+    let groups = match list_groups(&client.with_deadline(READY_TIMEOUT)).await {
+        Ok(groups) => groups,
+        Err(error) => return facts.problems.push(format!("the groups cannot be listed: {error}")),
+    };
+    for group in groups {
         loop {
             let seen = match client.with_deadline(Duration::from_secs(30)).compare_digests(group).await {
                 Ok(answer) if answer.equal => break,
@@ -210,6 +220,12 @@ pub(super) async fn compare_replicas(client: &Client, healed: Instant, facts: &m
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
     }
+}
+
+/// Lists the current groups. The initial ones are never removed, so they count even if the catalog omits them.
+async fn list_groups(client: &Client) -> Result<Vec<GroupId>> {
+    let listed = client.groups().await?.into_iter().map(|group| GroupId(group.group_id));
+    Ok(listed.chain(Cluster::groups()).collect::<BTreeSet<_>>().into_iter().collect())
 }
 
 #[cfg(test)]

@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use crate::analysis::{self, Results};
 use crate::cluster::{Cluster, Exit, Plan, READY_TIMEOUT};
 use crate::event::{Event, Recorder};
-use crate::nemesis::{Fault, HealMarker, Nemesis, Pace, Probe, Target};
+use crate::nemesis::{Fault, HealMarker, Nemesis, Pace, Probe, Target, prepare_planner, stop_planner};
 use crate::net::Net;
 use crate::ownership::{self, Ownership};
 use crate::routes::{self, Maps, Row};
@@ -106,12 +106,20 @@ impl Test {
         self.nemeses.iter().any(|fault| fault.checks_liveness())
     }
 
-    /// Rejects a liveness check that would have no healthy majority.
+    /// Rejects a liveness check that would have no healthy majority, and a run in which the planner cannot work.
     fn validate(&self) -> Result<()> {
         for fault in self.nemeses.iter().filter(|fault| fault.checks_liveness()) {
             let (name, least) = (fault.name(), if *fault == Fault::PartialPartition { 5 } else { 3 });
             ensure!(self.nemeses.len() == 1, "{name} checks liveness; run it without other faults");
             ensure!(self.nodes >= least && self.nodes % 2 == 1, "{name} needs an odd number of nodes, {least} or more");
+        }
+        if self.nemeses.contains(&Fault::Planner) {
+            use Fault::{Damage, Membership, Planner, Probe, Replace};
+            let placing =
+                self.nemeses.iter().filter(|fault| [Planner, Membership, Replace, Damage, Probe].contains(fault));
+            ensure!(placing.count() == 1, "run planner once, and without membership, replace, damage and probe");
+            ensure!(self.nodes >= 5, "planner needs 5 or more nodes");
+            ensure!(self.at_once.is_none(), "planner lasts for the whole run; omit --at-once");
         }
         Ok(())
     }
@@ -276,6 +284,10 @@ async fn drive(
         let filled = set_up(*kind, &client.with_deadline(READY_TIMEOUT)).await;
         filled.map_err(|error| anyhow!("{} could not be set up: {error}", kind.name()))?;
     }
+    let has_planner = test.nemeses.contains(&Fault::Planner);
+    if has_planner {
+        prepare_planner(&client, test.seed).await?;
+    }
     let (halt, healed) = (stop.child_token(), CancellationToken::new());
     let traffic = Arc::default();
     let mut clients = JoinSet::new();
@@ -325,7 +337,7 @@ async fn drive(
             probes: test.probes.iter().filter_map(|name| Probe::by_name(name)).collect(),
             turns: Arc::default(),
             is_alone: test.nemeses.len() == 1,
-            pace: Pace::default(),
+            pace: Pace::of(&test.nemeses),
             hot: Arc::clone(&hot),
             tried: Arc::default(),
             traffic: Arc::clone(&traffic),
@@ -345,6 +357,9 @@ async fn drive(
     if is_lost {
         healed.cancel();
         bail!("nodes exited unexpectedly; skipping the remaining checks");
+    }
+    if has_planner && let Err(why) = stop_planner(&client).await {
+        facts.problems.push(format!("{why:#}"));
     }
     // Keep the clients running briefly after recovery, so that they meet any deferred work.
     tokio::time::sleep(Duration::from_secs(1)).await;
@@ -437,6 +452,13 @@ mod tests {
         assert!(is_valid(vec![Fault::StalledDisk], 3));
         assert!(!is_valid(vec![Fault::StalledDisk, Fault::Kill], 3));
         assert_eq!([3, 5, 6].map(|nodes| is_valid(vec![Fault::PartialPartition], nodes)), [false, true, false]);
+    }
+
+    #[test]
+    fn the_planner_needs_spare_nodes_and_sole_control_of_replicas() {
+        let is_valid =
+            |other, nodes| Test { nemeses: vec![Fault::Planner, other], nodes, ..Test::default() }.validate().is_ok();
+        assert!(is_valid(Fault::Kill, 5) && !is_valid(Fault::Kill, 3) && !is_valid(Fault::Replace, 5));
     }
 
     #[test]

@@ -82,7 +82,10 @@ pub(super) async fn run_nemeses(
         loop {
             match tokio::time::timeout(UNDO_TIME, working.join_next()).await {
                 Ok(None) => break,
+                Ok(Some(Err(error))) if error.is_cancelled() => {}
                 Ok(Some(ended)) => ended.context("a nemesis task failed")?,
+                // An interrupted run does not wait for the planner's remaining work.
+                Err(_) if stop.is_cancelled() && test.nemeses.contains(&Fault::Planner) => working.abort_all(),
                 // Healing now would let the cluster pass the check without serving during the fault.
                 Err(_) if test.checks_liveness() => {}
                 // A replacement needs a quorum, so restart the nodes that other nemeses left down.

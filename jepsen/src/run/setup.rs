@@ -36,6 +36,11 @@ pub(super) fn settings(test: &Test) -> Result<BTreeMap<String, toml::Value>> {
         set("raft.purge_batch_entries", 1.into());
         set("storage.flush_interval_ms", "300ms".into());
     }
+    if test.nemeses.contains(&Fault::Planner) {
+        set("statistics.window_ms", "250ms".into());
+        // The locks of a killed coordinator hold up moves and merges until they expire.
+        set("txn.lock_ttl_ms", "2s".into());
+    }
     let of_files = [Fault::SlowDisk, Fault::WriteError, Fault::SyncError, Fault::ReadError];
     if test.nemeses.iter().any(|fault| of_files.contains(fault)) {
         // Flush often, so that faults also hit files other than the Raft log.
