@@ -1,7 +1,9 @@
 use std::io::{self, IsTerminal, Write};
 
 use drover_keys::{escape_controls, escape_json_controls};
+use tracing::{Level, Metadata};
 use tracing_subscriber::field::RecordFields;
+use tracing_subscriber::filter::{FilterExt, filter_fn};
 use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 use tracing_subscriber::fmt::{self, FormatFields};
 use tracing_subscriber::util::TryInitError;
@@ -21,7 +23,16 @@ pub struct LoggingError(#[from] TryInitError);
 pub fn init_logging(log: &Log) -> Result<(), LoggingError> {
     let filter: EnvFilter = log.filter.to_env_filter();
     let layer = layer(&log.format, io::stderr().is_terminal(), io::stderr);
-    Ok(tracing_subscriber::registry().with(layer.with_filter(filter)).try_init()?)
+    // Without a hint, the combined filter would lose the maximum level of the configured one.
+    Ok(tracing_subscriber::registry()
+        .with(layer.with_filter(filter.and(filter_fn(is_informative).with_max_level_hint(Level::TRACE))))
+        .try_init()?)
+}
+
+/// Rejects the only error of openraft's heartbeat worker: that Raft stopped while a heartbeat was in flight. That is
+/// normal on the leader of a removed group, and a replica that fails logs the cause itself.
+fn is_informative(event: &Metadata<'_>) -> bool {
+    *event.level() != Level::ERROR || event.target() != "openraft::core::heartbeat::worker"
 }
 
 fn layer<W: Write + 'static>(
@@ -63,6 +74,14 @@ impl<W: Write> Write for EscapedJson<W> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_heartbeat_that_outlives_its_replica_is_no_error() {
+        let _guard = tracing::subscriber::set_default(tracing_subscriber::registry().with(filter_fn(is_informative)));
+        assert!(!tracing::enabled!(target: "openraft::core::heartbeat::worker", Level::ERROR));
+        assert!(tracing::enabled!(target: "openraft::core::heartbeat::worker", Level::WARN));
+        assert!(tracing::enabled!(target: "openraft::core::raft_core", Level::ERROR));
+    }
 
     #[test]
     fn control_characters_never_reach_the_log() {
