@@ -1,7 +1,6 @@
 //! `drover dump`: exports a range from one snapshot.
 
 use std::fs::{self, File};
-use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
@@ -91,10 +90,9 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
     let mut scan = global.connect().await?.scan(query);
     let target = args.output.as_deref().map(Target::of);
     let file = target.as_ref().map(Target::create).transpose()?;
-    let terminal = file.as_ref().map_or_else(|| std::io::stdout().is_terminal(), File::is_terminal);
     let mut file = file.map(Output::file);
     let mut writer = Writer::new(format, global.notation(), file.as_mut().unwrap_or(output));
-    (writer.spreadsheet, writer.terminal) = (args.spreadsheet, terminal);
+    writer.spreadsheet = args.spreadsheet;
     let (is_plain_csv, mut formulas) = (format == Format::Csv && !args.spreadsheet && !global.hex, 0);
     let spinner = ProgressBar::new_spinner();
     let (mut rows, mut read_ts) = (0, args.at);

@@ -15,8 +15,6 @@ pub struct Writer<'a> {
     sink: Sink<'a>,
     /// Whether to neutralize formulas.
     pub spreadsheet: bool,
-    /// Whether the sink is a terminal, which must not receive control characters.
-    pub terminal: bool,
 }
 
 enum Sink<'a> {
@@ -34,7 +32,7 @@ impl<'a> Writer<'a> {
             Format::Csv => Sink::Csv(Box::new(WriterBuilder::new().quote_style(QuoteStyle::Always).from_writer(sink))),
             Format::Jsonl => Sink::Jsonl(sink),
         };
-        Self { notation, sink, spreadsheet: false, terminal: false }
+        Self { notation, sink, spreadsheet: false }
     }
 
     /// Writes a row.
@@ -46,7 +44,7 @@ impl<'a> Writer<'a> {
             &[key, &version.value].map(|cell| if self.spreadsheet { neutralize(cell) } else { cell.clone() });
         match (&mut self.sink, self.notation) {
             (Sink::Tsv(sink), notation) => sink.line(&row_line(notation, key, value)),
-            (Sink::Csv(sink), notation) if self.terminal || notation == Notation::Hex => {
+            (Sink::Csv(sink), notation @ Notation::Hex) => {
                 sink.write_record([notation.format(key), notation.format(value)]).map_err(into_io_error)
             }
             (Sink::Csv(sink), _) => sink.write_record([key, value]).map_err(into_io_error),
@@ -163,13 +161,6 @@ mod tests {
                 assert_round_trip(&[(key.clone(), value)]);
             }
         }
-    }
-
-    #[test]
-    fn csv_on_a_terminal_has_no_control_characters() {
-        let rows = [(b"\x1b[2J".to_vec(), b"\r".to_vec())];
-        let text = written_with(Format::Csv, Notation::Escaped, &rows, |writer| writer.terminal = true);
-        assert_eq!(text, b"\"\\x1b[2J\",\"\\x0d\"\n");
     }
 
     #[test]
