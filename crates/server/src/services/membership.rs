@@ -28,7 +28,7 @@ fn deadline(timeout_ms: u32) -> Instant {
     Instant::now() + timeout
 }
 
-async fn groups(coordinator: &Coordinator, deadline: Instant) -> Result<Vec<GroupDescriptor>, Error> {
+pub(super) async fn groups(coordinator: &Coordinator, deadline: Instant) -> Result<Vec<GroupDescriptor>, Error> {
     let rows = coordinator.read_catalog(CatalogPart::Groups, u32::MAX, deadline).await?;
     let group = |row| match row {
         CatalogRow::Group(group) => Some(group),

@@ -1,6 +1,6 @@
 //! `drover.v1.Merge`. A merge has no record of its own: each call derives the next step from the routes and the jobs.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -13,13 +13,13 @@ use drover_coordinator::JoinOutcome;
 use drover_keys::{CatalogVersion, GroupId, RouteId};
 use drover_kv::{Error, Reason};
 use drover_wire::proto::v1::{self, advance_merge_response::State, merge_server::Merge};
-use drover_wire::{CatalogPart, catalog_refusal_to_error, encode_job, error_to_status};
+use drover_wire::{catalog_refusal_to_error, encode_job, error_to_status};
 use rand::Rng;
 use tonic::{Request, Response, Status};
 
 use super::distribution::{actor, deadline, route_message, unexpected_reply};
 use super::jobs::{Jobs, adjustment, all_jobs, job_of};
-use super::{Front, Nodes};
+use super::{Front, Nodes, membership};
 
 /// `drover.v1.Merge`.
 pub(crate) struct MergeService {
@@ -121,8 +121,10 @@ impl MergeService {
         }
         let left_size = self.jobs.size(left.group, &left.interval, deadline).await?;
         let right_size = self.jobs.size(right.group, &right.interval, deadline).await?;
-        let (route, neighbour, size) =
-            if left_size.files < right_size.files { (left, right, left_size) } else { (right, left, right_size) };
+        let voters = self.voters(deadline).await?;
+        // The smaller route moves, unless that would leave it with fewer replicas.
+        let moves_left = (voters.get(&left.group), left_size.files) < (voters.get(&right.group), right_size.files);
+        let (route, neighbour, size) = if moves_left { (left, right, left_size) } else { (right, left, right_size) };
         let hop = |source: GroupId, target: GroupId| v1::MergeMove {
             route_id: route.id.0,
             source_group: source.0,
@@ -130,7 +132,7 @@ impl MergeService {
             approximate_bytes: size.files,
         };
         if route.group == neighbour.group {
-            let start = self.detour(map, route, options, deadline).await?;
+            let start = self.detour(map, route, &voters, options, deadline).await?;
             let moves = vec![hop(route.group, start.target), hop(start.target, route.group)];
             return Ok(Step::Start(Box::new(CatalogCommandKind::StartJob(start)), moves));
         }
@@ -144,20 +146,26 @@ impl MergeService {
         Ok(Step::Start(Box::new(kind), vec![hop(route.group, neighbour.group)]))
     }
 
+    /// The number of voters of each group.
+    async fn voters(&self, deadline: Instant) -> Result<BTreeMap<GroupId, usize>, Error> {
+        let groups = membership::groups(self.front.coordinator(), deadline).await?;
+        Ok(groups.iter().map(|group| (group.id, group.active().len())).collect())
+    }
+
     /// Finds another data group that accepts `route`. Rows change their shard only by moving between groups.
     async fn detour(
         &self,
         map: &RouteMap,
         route: &Route,
+        voters: &BTreeMap<GroupId, usize>,
         options: JobOptions,
         deadline: Instant,
     ) -> Result<StartJob, Error> {
-        let mut why = "there is none; nothing was changed. Add one with `drover group create`".to_owned();
-        for row in self.front.coordinator().read_catalog(CatalogPart::Groups, u32::MAX, deadline).await? {
-            let target = match row {
-                CatalogRow::Group(group) if ![GroupId::DEFAULT, route.group].contains(&group.id) => group.id,
-                _ => continue,
-            };
+        let mut why = "there is none with as many replicas; nothing was changed. Run `drover group create`".to_owned();
+        let is_safe = |group: &&GroupId| {
+            ![GroupId::DEFAULT, route.group].contains(group) && voters.get(group) >= voters.get(&route.group)
+        };
+        for &target in voters.keys().filter(is_safe) {
             let interval = route.interval.clone();
             let start = StartJob { expected_version: map.version(), route: route.id, interval, target, options };
             match self.check_start(CatalogCommandKind::StartJob(start.clone()), deadline).await {

@@ -183,3 +183,13 @@ async fn a_merge_is_refused_without_disk_space_as_root() {
     wait_until("the node to check its disk", TIMEOUT, is_full).await.unwrap();
     refused(&cli, "1 2", "FAILED_PRECONDITION", "has no space for a copy").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_merge_never_moves_a_route_to_a_group_with_fewer_replicas() {
+    let (_cluster, _, cli) = connect(Cluster::builder().data_groups(2).start().await.unwrap(), OWN_VERSION).await;
+    cli.text("group remove-replica 2 3").await;
+    // Of two empty routes, the right one would move.
+    assert!(cli.text("route merge 1 2 --dry-run").await.contains("would move route 1"));
+    cli.text(&format!("route move 1 --to-group 3 --wait {RELAXED}")).await;
+    refused(&cli, "1 2", "FAILED_PRECONDITION", "none with as many replicas").await;
+}
