@@ -6,6 +6,7 @@ use drover_guards::{self as guards, Guard};
 use drover_keys::{GroupId, NodeId};
 
 use super::{AuditNote, Decision, Evaluator, PendingReply, Plan};
+use crate::job::{JobPhase, SplitJob};
 use crate::{
     CatalogChange, CatalogRefusal, CatalogReply, CatalogRow, GroupDescriptor, GroupPlacement, GroupState,
     PlacementCommand, Policy, PolicySetting, PolicyUnit, RowKey,
@@ -100,7 +101,7 @@ impl Evaluator<'_> {
     fn remove_group(&self, group: GroupId) -> Result<Plan, CatalogRefusal> {
         self.expect_state(group, GroupState::Retiring)?;
         let route = self.contents.routes.of_group(group).next().map(|route| format!("route {}", route.id));
-        let job = self.contents.jobs.values().find(|job| !job.phase.has_ended() && job.groups().contains(&group));
+        let job = self.contents.jobs.values().find(|job| job.needs_group(group));
         if let Some(by) = route.or(job.map(|job| format!("job {}", job.id)))
             && guards::on(Guard::RemoveOnlyUnusedGroup)
         {
@@ -108,6 +109,12 @@ impl Evaluator<'_> {
         }
         let mut plan = self.audited("remove-group", format!("group {group}"), "removed", true);
         plan.rows.extend([RowKey::Group(group), RowKey::Placement(group)].map(CatalogChange::Delete));
+        let abandoning =
+            self.contents.jobs.values().filter(|job| job.target == group && job.phase == JobPhase::Abandoning);
+        for job in abandoning {
+            let ended = SplitJob { phase: JobPhase::Abandoned, changed: self.now, ..SplitJob::clone(job) };
+            plan = plan.put(CatalogRow::Job(ended.into()));
+        }
         Ok(plan.put(CatalogRow::RemovedGroup(group)))
     }
 

@@ -328,6 +328,12 @@ impl SplitJob {
         [GroupId::DEFAULT, self.source, self.target]
     }
 
+    /// Whether `group` must exist for the job to end. A target that has only an abandoned copy left to drop need not:
+    /// removing the group drops the copy, even if its nodes are gone.
+    pub fn needs_group(&self, group: GroupId) -> bool {
+        !self.phase.has_ended() && self.groups().contains(&group) && (group != self.target || self.holds_range())
+    }
+
     /// Creates a job in the planned phase.
     pub fn new(new: NewJob) -> Self {
         let NewJob { id, interval, from_route, source, target, shard, options, actor, now } = new;

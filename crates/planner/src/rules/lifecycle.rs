@@ -12,8 +12,7 @@ pub(super) fn discard_groups(round: &mut Round) {
     for group in cluster.groups.values().filter(|group| group.routes.is_empty()) {
         let (id, subject) = (group.id, Subject::Group(group.id));
         if group.placement.state == GroupState::Retiring {
-            let proposal = match cluster.catalog.jobs().find(|job| !job.phase.has_ended() && job.groups().contains(&id))
-            {
+            let proposal = match cluster.catalog.jobs().find(|job| job.needs_group(id)) {
                 Some(job) => Err(format!("waiting for job {} ({})", job.id, job.phase)),
                 None => Ok(Step::RemoveGroup { group: id }),
             };

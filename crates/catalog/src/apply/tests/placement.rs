@@ -115,9 +115,13 @@ fn a_group_is_removed_only_when_no_route_or_job_names_it() {
     world.run(world.move_to(NEW)).unwrap();
     world.place(RetireGroup { group: NEW, on: true }).unwrap();
     assert_eq!(world.place(RemoveGroup { group: NEW }), in_use(NEW, "job 1"));
-    world.abandon(1);
+    world.run(operator_event(1, JobEvent::Abandon)).unwrap();
+    assert_eq!(world.place(RemoveGroup { group: NEW }), in_use(NEW, "job 1"));
+    // The target may be lost for good, so its removal stands in for dropping the copy.
+    world.run(event(1, 2, JobEvent::Freed)).unwrap();
     assert_eq!(world.run(world.move_to(NEW)), not_active(GroupState::Retiring));
     world.place(RemoveGroup { group: NEW }).unwrap();
+    assert_eq!(world.catalog.job_horizon(), JobId(2));
     assert_eq!(world.run(world.move_to(NEW)), Err(CatalogRefusal::UnknownGroup { group: NEW }));
 }
 

@@ -6,6 +6,7 @@ use drover_client::{GroupId, JobId, NodeId};
 use drover_guards::Place;
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
+use drover_testkit::traffic::value;
 use drover_testkit::wait::wait_until;
 
 use super::{ACTOR, QUICK, nodes_of, set_policy, settled};
@@ -98,4 +99,27 @@ async fn a_founder_resumes_after_a_crash_at_each_step_and_its_group_is_removed_i
     founder.wait_ready(TIMEOUT).await.unwrap();
     let deleted = async || (!founder.data_dir().join("groups/7").exists()).then_some(()).ok_or("it exists");
     wait_until("the founder to delete its replica", TIMEOUT, deleted).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn the_lost_target_of_a_move_can_be_removed_with_its_node() {
+    let mut cluster = Cluster::builder().start_alone(None).await.unwrap();
+    let (client, cli) = (cluster.client().await.unwrap(), Cli::of(&cluster));
+    set_policy(&client, &[("mode", "off"), ("dead_after", "2s"), QUICK[0]]).await;
+    let lost = cluster.add_node(None).await.unwrap();
+    for n in 0..40 {
+        client.put(format!("k{n}"), value(64 << 10)).await.unwrap();
+    }
+    let run = async |line: &str| {
+        let result = tokio::time::timeout(TIMEOUT, cli.run(line)).await.expect(line);
+        assert_eq!(result.code, 0, "{line}: {}", result.err);
+    };
+    run("group create --nodes 2").await;
+    run("route move 1 --to-group 3 --max-rate 64KiB").await;
+    cluster.node(lost).kill().unwrap();
+    for line in ["job abandon 1", "group remove 3", "node decommission 2", "health"] {
+        run(line).await;
+    }
+    assert_eq!(cluster.all_rows(NodeId(1)).await.unwrap().len(), 40);
 }
