@@ -9,7 +9,7 @@ use drover_wire::proto::v1::{
 };
 use drover_wire::status_to_error;
 use tokio::time::Instant;
-use tonic::{Response, Status};
+use tonic::{Code, Response, Status};
 
 use crate::Client;
 use crate::node::Node;
@@ -202,6 +202,11 @@ pub(crate) fn node_error(node: &Node, status: &Status) -> Error {
     if was_not_sent(status) {
         let message = format!("{at} cannot be reached ({why}); nothing was sent to it");
         return Error::definite(Reason::Unavailable, message);
+    }
+    if status.code() == Code::Unimplemented {
+        let message =
+            format!("{at} does not know this request; nothing was changed; upgrade it to this client's release");
+        return Error::definite(Reason::FailedPrecondition, message);
     }
     Error { message: format!("{at}: {why}"), ..status_to_error(status) }
 }

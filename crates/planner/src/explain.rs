@@ -95,6 +95,7 @@ fn describe_node(round: &Round, node: &Node) -> Vec<String> {
     let compared = |count: fn(&Node) -> usize| {
         let counts = cluster.nodes.iter().filter(|other| other.status.is_some()).map(count);
         match counts.clone().min().zip(counts.max()) {
+            Some((low, high)) if low == high => format!("{} (every live node has {low})", count(node)),
             Some((low, high)) => format!("{} (live nodes have {low} to {high})", count(node)),
             None => count(node).to_string(),
         }
@@ -117,6 +118,9 @@ fn describe_group(round: &Round, group: &Group) -> Vec<String> {
         format!("group {} is {}{pinned}", group.id, group.placement.state.name()),
         format!("routes: {}, {} (limits: {limits})", group.routes.len(), group.figures),
     ];
+    if group.figures.load.is_none() && !group.routes.is_empty() {
+        lines.push("the load counts once the leader has measured all its ranges for six statistics windows".to_owned());
+    }
     for (node, replica) in &group.descriptor.replicas {
         let role = match replica.state {
             ReplicaState::Joining => "joining",
@@ -142,7 +146,8 @@ fn describe_group(round: &Round, group: &Group) -> Vec<String> {
         let spare = cluster.nodes.iter().filter(|node| !group.descriptor.replicas.contains_key(&node.id));
         let rejection =
             |node: &Node| Some(format!("node {} {}", node.id, round.check_node(node, bytes, Rule::Disk).err()?));
-        lines.push(format!("rejected for a new replica: {}", summarize(spare.filter_map(rejection), "no node")));
+        let rejected = Some(summarize(spare.filter_map(rejection), "")).filter(|list| !list.is_empty());
+        lines.extend(rejected.map(|list| format!("rejected for a new replica: {list}")));
     }
     lines
 }

@@ -18,7 +18,8 @@ const TCP_KEEPALIVE: Duration = Duration::from_secs(15);
 pub enum ListenError {
     /// Another process is using the port.
     #[error(
-        "cannot listen on {address} ({setting}): the port is in use by another process; stop it or choose another port"
+        "cannot listen on {address} ({setting}): the port is in use by another process; stop it or choose another port \
+         (--listen moves both ports)"
     )]
     InUse {
         /// The address.

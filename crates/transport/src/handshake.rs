@@ -69,8 +69,8 @@ pub(crate) fn validate_request(me: &PeerOptions, request: &v1::HandshakeRequest)
     same_cluster(me, &request.cluster_id)?;
     if request.to_node != me.node_id.0 {
         return Err(wrong_node(format!(
-            "the handshake was for node {} but reached node {}; correct the address book of node {}",
-            request.to_node, me.node_id, request.node_id
+            "the handshake was for node {} but reached node {}, which has that address now",
+            request.to_node, me.node_id
         )));
     }
     if request.node_id == me.node_id.0 {

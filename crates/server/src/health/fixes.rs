@@ -12,7 +12,8 @@ fn planner<'a>(cluster: &Cluster<'a>) -> Option<&'a BalancePolicy> {
 pub fn lost_majority(nodes: &str) -> String {
     format!(
         "bring back {nodes} with the same data (`drover server --data DIR`); if that data is lost, `drover load` a dump \
-         into a new cluster"
+         into a new cluster. A data group without routes needs only `drover group remove`, after `drover job abandon` for \
+         any move to it"
     )
 }
 
@@ -20,6 +21,9 @@ pub fn down_node(cluster: &Cluster, node: &NodeStatus) -> String {
     let restart = "start it again with its usual `drover server` command";
     let Some(replace) = replace_node(cluster, node.node_id) else { return restart.to_owned() };
     let fix = match cluster.up.values().find(|other| other.grpc_address == node.grpc_address) {
+        Some(heir) if planner(cluster).is_some_and(|policy| !policy.paused && policy.mode != "off") => {
+            format!("node {} has its address now, and the planner removes the old node once it is empty", heir.node_id)
+        }
         Some(heir) => format!("node {} has its address now, so {replace}", heir.node_id),
         None => format!("{restart}; if it is gone for good, {replace}"),
     };

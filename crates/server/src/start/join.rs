@@ -55,6 +55,10 @@ pub(super) async fn run(
                     match register(&member.address, request(cluster)).await {
                         Ok(node) => return Ok((cluster, node)),
                         Err(error) if is_permanent(&error) => return Err(NodeError::Refused(error)),
+                        Err(error) if error.reason == Reason::WrongNode => report(format!(
+                            "waiting to join cluster {cluster}: {}. If this node replaces that one, it joins within 30 s",
+                            error.message
+                        )),
                         Err(error) => report(format!("waiting to join cluster {cluster}: {}", error.message)),
                     }
                 }

@@ -125,6 +125,10 @@ async fn upgrade_and_roll_back((old, old_version): Build, (new, new_version): Bu
         };
         cluster_version(&client, old_version).await;
         client.compat(CompatAction::Freeze, ACTOR).await.unwrap();
+        if old_version == "0.2" {
+            let error = client.create_group(&[], ACTOR).await.unwrap_err();
+            assert!(!error.is_unknown() && error.message.contains("upgrade it"), "{error}");
+        }
 
         // Roll out the new version, passing through mixed versions.
         for id in cluster.node_ids() {
