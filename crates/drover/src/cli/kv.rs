@@ -105,6 +105,9 @@ pub struct ValueArgs {
     /// Read the value from a file, as raw bytes
     #[arg(long, conflicts_with = "value", value_name = "PATH")]
     pub file: Option<PathBuf>,
+    /// Whether empty standard input is a mistake, such as an unset variable in place of the value.
+    #[arg(skip)]
+    pub needs_input: bool,
 }
 
 impl ValueArgs {
@@ -121,6 +124,10 @@ impl ValueArgs {
                 }
                 let mut raw = Vec::new();
                 std::io::stdin().read_to_end(&mut raw).context("cannot read standard input")?;
+                if raw.is_empty() && self.needs_input {
+                    let why = "no value was given, and standard input is empty; nothing was changed; pass '' for an empty value";
+                    return Err(UsageError(why.to_owned()).into());
+                }
                 Ok(raw.into())
             }
         }

@@ -181,7 +181,7 @@ impl Command {
     pub fn into_kv(self, quoting: Quoting) -> Result<kv::Command, UsageError> {
         Ok(match self {
             Command::Put { key, value, file, ttl } => {
-                let value = kv::ValueArgs { value: value.map(|value| quoting.text(value)), file };
+                let value = kv::ValueArgs { value: value.map(|value| quoting.text(value)), file, needs_input: true };
                 kv::Command::Put { key: quoting.text(key), value, ttl, raw: false }
             }
             Command::Get(args) => match args.read(quoting) {

@@ -27,6 +27,7 @@ fn arguments_are_literal_except_in_kv() {
     ok(server, r"kv put k 1\n");
     assert_eq!(ok(server, "get k"), "1\n");
     assert_eq!(code(&run_with_input(server, &["put", "k"], b"\xff\n")), 0);
+    assert_eq!(code(&run_with_input(server, &["put", "k"], b"")), 2);
     assert_eq!(ok(server, "get --hex 6b"), "ff0a\n");
     assert_eq!(code(&drover(server, &["put"]).arg(OsStr::from_bytes(b"\xff")).arg("-5").output().unwrap()), 0);
     assert_eq!(ok(server, r"kv get \xff"), "-5");

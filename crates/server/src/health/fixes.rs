@@ -3,6 +3,7 @@
 use drover_wire::proto::v1::{BalancePolicy, NodeStatus};
 
 use super::cluster::{Cluster, Group};
+use crate::start::WAITING_TO_JOIN;
 
 /// The policy, if the cluster is known to have a planner. The manual commands work without one.
 fn planner<'a>(cluster: &Cluster<'a>) -> Option<&'a BalancePolicy> {
@@ -25,6 +26,12 @@ pub fn down_node(cluster: &Cluster, node: &NodeStatus) -> String {
             format!("node {} has its address now, and the planner removes the old node once it is empty", heir.node_id)
         }
         Some(heir) => format!("node {} has its address now, so {replace}", heir.node_id),
+        None if node.error.contains(WAITING_TO_JOIN) => {
+            format!(
+                "it has an empty data directory, and joins as a new node within 30 s; then run `drover node decommission {}`",
+                node.node_id
+            )
+        }
         None => format!("{restart}; if it is gone for good, {replace}"),
     };
     let has_replicas = cluster.groups.iter().any(|group| group.members.contains(&node.node_id));

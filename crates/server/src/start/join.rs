@@ -9,6 +9,7 @@ use drover_wire::proto::v1;
 use drover_wire::proto::v1::cluster_client::ClusterClient;
 use drover_wire::status_to_error;
 
+use super::WAITING_TO_JOIN;
 use super::decide::{self, Candidate, State};
 use super::probe;
 use crate::config::Address;
@@ -56,10 +57,10 @@ pub(super) async fn run(
                         Ok(node) => return Ok((cluster, node)),
                         Err(error) if is_permanent(&error) => return Err(NodeError::Refused(error)),
                         Err(error) if error.reason == Reason::WrongNode => report(format!(
-                            "waiting to join cluster {cluster}: {}. If this node replaces that one, it joins within 30 s",
+                            "{WAITING_TO_JOIN} {cluster}: {}. If this node replaces that one, it joins within 30 s",
                             error.message
                         )),
-                        Err(error) => report(format!("waiting to join cluster {cluster}: {}", error.message)),
+                        Err(error) => report(format!("{WAITING_TO_JOIN} {cluster}: {}", error.message)),
                     }
                 }
             }

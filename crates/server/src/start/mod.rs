@@ -36,6 +36,9 @@ use crate::lifecycle::Shutdown;
 use crate::node::{self, Environment, Ports, Stopped};
 use waiting::{Outcome, Waiting};
 
+/// Starts the status of a node that has found its cluster but has no id yet. The health check recognizes it.
+pub(crate) const WAITING_TO_JOIN: &str = "waiting to join cluster";
+
 const FOUNDER: NodeId = NodeId(1);
 const FIRST_DATA_GROUP: GroupId = GroupId(2);
 

@@ -59,6 +59,7 @@ pub async fn run(client: &Client, source: Source, parallel: usize) -> anyhow::Re
     if writer.stopping.get() {
         return Err(progress.into_error(client).context(report));
     }
+    let report = format!("{written} rows were written before the load stopped; correct the input and run it again");
     let counts = reader.await?.map_err(|error| error.context(report))?;
     let Counts { rows, malformed } = counts;
     anyhow::ensure!(

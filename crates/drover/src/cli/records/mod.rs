@@ -27,6 +27,9 @@ impl Format {
             Some("csv") => Ok(Format::Csv),
             Some("jsonl" | "ndjson" | "json") => Ok(Format::Jsonl),
             Some("xlsx" | "xls" | "ods") => Err(UsageError(format!("{path:?} is a workbook; use a CSV file"))),
+            Some("gz" | "zst" | "xz" | "bz2" | "zip") => {
+                Err(UsageError(format!("{path:?} is compressed; use a pipe, with --format")))
+            }
             _ => Err(UsageError(format!("cannot infer the format of {path:?}; pass --format"))),
         }
     }

@@ -125,7 +125,7 @@ impl Action {
                 Selection::Range(range) => delete_range(range),
             },
             Command::Put { key, value, file, raw, ttl } => {
-                let value = ValueArgs { value, file };
+                let value = ValueArgs { value, file, needs_input: false };
                 let (key, value) = if raw { literally(&key, value, notation)? } else { (key, value) };
                 let update = Update::Put { value: read(&value, notation)?, ttl_ms: ttl_ms(ttl) };
                 Action::Update { key: notation.parse_key(&key)?, update }
@@ -209,7 +209,7 @@ fn cas(args: CasArgs, notation: Notation) -> Result<Action, UsageError> {
         }
     };
     let texts = args.first.iter().chain(&args.second).map(|text| notation.parse(text));
-    let file = args.file.map(|file| read(&ValueArgs { value: None, file: Some(file) }, notation));
+    let file = args.file.map(|file| read(&ValueArgs { value: None, file: Some(file), needs_input: false }, notation));
     let (mut values, ttl_ms) = (texts.chain(file), ttl_ms(args.ttl));
     let (expect, update) = match (flag, args.delete, values.next(), values.next()) {
         (None, false, Some(expected), Some(new)) => {
