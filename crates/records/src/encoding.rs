@@ -27,6 +27,7 @@ pub struct Decoded {
     decoder: Option<Decoder>,
     /// Set once the decoder has met bytes that its encoding lacks. All text before them has been returned.
     pub invalid: Option<&'static Encoding>,
+    pub is_marked: bool,
     ended: bool,
 }
 
@@ -40,6 +41,7 @@ impl Decoded {
             source: Box::new(Cursor::new(head.split_off(mark_bytes)).chain(source)),
             decoder: (encoding != UTF_8).then(|| encoding.new_decoder_without_bom_handling()),
             invalid: None,
+            is_marked: mark_bytes > 0,
             ended: false,
         })
     }

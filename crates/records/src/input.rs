@@ -68,6 +68,11 @@ impl Input {
         self.line
     }
 
+    /// Whether the file starts with a byte-order mark.
+    pub fn is_marked(&self) -> bool {
+        self.source.is_marked
+    }
+
     /// The buffered text.
     pub fn text(&self) -> &[u8] {
         &self.buffer[self.start..]

@@ -102,7 +102,7 @@ fn bytes_that_are_not_text_are_never_replaced() {
 
 #[test]
 fn tsv_has_escapes_and_no_quotes() {
-    check("b\\x00\t2\\t3\n\tv\nd\t", &tsv(), r"1 b\x00=2\x093 | skip line 2*empty | 3 d=");
+    check("b\\x00\t2\\t3\n\tv\nd\t", &tsv(), r"warn line 1*--raw | 1 b\x00=2\x093 | skip line 2*empty | 3 d=");
     check("a\tD:\\Data\nb\tC:\\temp\n", &tsv(), "skip line 1*--raw | skip line 2*--raw");
     check("b\tC:\\temp\n", &Layout { raw: true, ..tsv() }, r"1 b=C:\\temp");
     check("a\t\"x\"\n", &tsv(), "warn line 1*--format csv | 1 a=\"x\"");
@@ -133,8 +133,11 @@ fn the_delimiter_is_declared_detected_or_refused() {
 #[test]
 fn a_stray_delimiter_never_truncates_a_value_silently() {
     check("key,value\na,x,y\nb,2,\n", &headed(), "skip line 2*--value-column 2 | 3 b=2");
-    check("a\t1\nb\tx\ty\n", &tsv(), "1 a=1 | skip line 2*3 columns");
-    check("a,x,y\nb,2\n", &csv(), "warn line 1*ignored | 1 a=x | stop line 1*--value-column 2");
+    check("a\t1\nb\tx\ty\n", &tsv(), "1 a=1 | warn line 2*width | 2 b=x");
+    check("a,1\nb,2,note\n", &csv(), "1 a=1 | warn line 2*width | 2 b=2");
+    check("a,1,note\nb,2\n", &csv(), "warn line 1*ignored | 1 a=1 | warn line 2*width | 2 b=2");
+    check("a,1\nb,Doe, Jo\nc,1,000\n", &csv(), "1 a=1 | skip line 2*3 columns | skip line 3*3 columns");
+    check("a,x, y\nb,2\n", &csv(), "warn line 1*ignored | 1 a=x | stop line 1*--value-column 2");
     check("a,1\nb,x,y\n", &Layout { value: "2".parse().ok(), ..csv() }, "1 a=1 | 2 b=x");
 }
 
@@ -226,6 +229,83 @@ fn endless_rows_are_refused_at_the_limits() {
 fn the_row_limit_does_not_apply_to_a_whole_array() {
     let text = format!("[{}]", [r#"{"key":1,"value":2}"#; 100].join(","));
     check(text, &Layout { max_row_bytes: 19, ..json() }, &"1 1=2 | ".repeat(100));
+}
+
+#[test]
+fn doubtful_delimiters_and_quotes_are_reported() {
+    for (text, expected) in [
+        ("a,x;y\nb,z;w\nbroken;row\n", "warn line 1*commas | 1 a=x;y | 2 b=z;w | skip line 3*"),
+        ("a;b,1\nc;d\ne;f,3\n", "warn line 1*commas | 1 a;b=1 | skip line 2* | 3 e;f=3"),
+        ("a;1,5\nb;2,5\nc;3\n", "warn line 1*--delimiter | 1 a=1,5 | 2 b=2,5 | 3 c=3"),
+        ("1,5;100\n", "warn line 1*commas | 1 1=5;100"),
+        ("a|1,5\n", "warn line 1*--delimiter '|' | 1 a|1=5"),
+        ("sep=;;\r\na;1\r\n", "2 a=1"),
+        ("sep=,,\na,1\n", "2 a=1"),
+        ("\"sep=;\",\"\"\n", "1 sep=;="),
+        ("a,\"open\nb,2\nc,5\"\n", "warn line 1*like rows | 1 a=open*"),
+        ("b,\"\nc,\"\n", r"warn line 1*like rows | 1 b=\x0ac,"),
+        ("\"b\",\"\nc,\"\n", r"1 b=\x0ac,"),
+    ] {
+        check(text, &csv(), expected);
+    }
+}
+
+#[test]
+fn exported_text_is_not_silently_read_as_a_dump() {
+    for cell in [r"CORP\tom", r"\\nas", "\"1\n2\tz\""] {
+        let text = format!("\u{feff}a\t{cell}\r\n");
+        check(&text, &tsv(), "stop line 1*--raw");
+        check(utf16(&text, u16::to_le_bytes), &tsv(), "stop line 1*--format csv");
+        check(
+            &text,
+            &Layout { delimiter: Some(b'\t'), raw: true, ..csv() },
+            &format!("1 a={}", escape(cell.trim_matches('"').as_bytes())),
+        );
+    }
+    check("\u{feff}a\t\\\\", &Layout { encoding: Some(encoding_rs::UTF_8), ..tsv() }, r"1 a=\\");
+    for (text, expected) in [
+        ("a\t\\\\n\nb\t\\n\nc\t\\t", r"1 a=\\n | warn line 2*--raw | 2 b=\x0a | 3 c=\x09"),
+        ("a\t1\r\nb\0\t\0x\0\r\0\n\0", "1 a=1 | stop line 2*UTF-16"),
+        ("a\t1\nb\0\t\0x\0", "1 a=1 | warn line 2*UTF-16 | 2 b*"),
+        ("a\t\\N\n", "skip line 1*CSV"),
+    ] {
+        check(text, &tsv(), expected);
+    }
+}
+
+#[test]
+fn a_doubtful_header_is_reported() {
+    for (text, expected) in [
+        ("Prices, March\nsku,name\na,x\n", "warn line 1*title | 2 sku=name | 3 a=x"),
+        ("# tool,v2\nsku,name\n", "warn line 1*title | 2 sku=name"),
+        ("Prices,March\nsku,price\na,1\n", "warn line 1*title | 2 sku=price | 3 a=1"),
+        ("Preise 1,5 kg\nkey;value\na;1,5\n", "stop line 1*--delimiter"),
+        ("Report,,\nDate:,today,\n,,\nsku,price,qty\na,1,\n", "warn line 4*skipped | 5 a=1"),
+        ("name,\na,1\n", "warn line 1*title | 2 a=1"),
+        ("word,meaning\na,1\nkey,value\n", "warn line 3*--skip-lines | 2 a=1 | 3 key=value"),
+        ("id,type,value\na,int,\n", "warn line 1*--value-column value | 2 a=int"),
+        ("id,type,key\na,int,\n", "warn line 1*--key-column key | 2 a=int"),
+        (",name,price\n0,a,\n", "warn line 1*index=False | 2 0=a"),
+    ] {
+        check(text, &headed(), expected);
+    }
+    check("Prices,\nkey,value\n", &csv(), "1 Prices= | warn line 2*--header | 2 key=value");
+}
+
+#[test]
+fn json_of_another_shape_is_reported() {
+    for (text, expected) in [
+        (r#"{"key":[1],"value":[2]}"#, "warn line 1*orient | 1 [1]=[2]"),
+        (r#"{"key":{},"value":{}}"#, "warn line 1*orient | 1 {}={}"),
+        (r#"{"a":1}"#, "skip line 1*to_entries"),
+        (r#"{"header":{"cluster_id":1,"member_id":2},"count":9}"#, "stop line 1*--count-only"),
+        ("[\n{\"key\":1,\"value\":2}\n]", "2 1=2"),
+    ] {
+        check(text, &json(), expected);
+    }
+    for line in ["[INFO] start", "[2026-01-01] start", "[{broken", "[1"] {
+        check(format!("{line}\n{{\"key\":1,\"value\":2}}\n"), &json(), "skip line 1* | 2 1=2");
+    }
 }
 
 proptest::proptest! {

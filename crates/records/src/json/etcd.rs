@@ -52,6 +52,7 @@ impl Export {
 
 /// Reads the members of a response. Returns true inside its array of keys, and false after its closing brace.
 pub fn seek_keys(input: &mut Input, mut first: bool, items: &mut Items) -> Result<bool, Error> {
+    let (before_keys, mut count_line) = (first, None);
     while !frame::accept(input, b'}')? {
         if !std::mem::take(&mut first) {
             frame::expect(input, b',')?;
@@ -68,10 +69,14 @@ pub fn seek_keys(input: &mut Input, mut first: bool, items: &mut Items) -> Resul
             return frame::expect(input, b'[').map(|()| true);
         }
         let end = frame::value(input)?;
+        if name == "count" && before_keys && !input.text().starts_with(b"0") {
+            count_line = Some(input.line());
+        }
         if name == "more" && input.text().starts_with(b"true") {
             items.warn(input.line(), "etcd has more keys than this response; export them too, or omit --limit");
         }
         input.consume(end);
     }
-    Ok(false)
+    let why = "the response counts keys but holds none; export again without --count-only";
+    count_line.map_or(Ok(false), |line| Err(refused(line, why)))
 }

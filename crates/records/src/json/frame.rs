@@ -1,5 +1,7 @@
 //! Finds where JSON values start and end, so that `serde_json` parses one bounded row at a time.
 
+use serde::de::IgnoredAny;
+
 use crate::Error;
 use crate::input::{Input, LOOKAHEAD_BYTES};
 use crate::item::refused;
@@ -94,6 +96,38 @@ pub fn value(input: &mut Input) -> Result<usize, Error> {
         }
     }
     Err(refused(input.line(), "a quote or bracket is not closed; the file may be truncated"))
+}
+
+/// Whether an array starts here, and not a malformed line such as `[INFO] start`.
+pub fn starts_array(input: &mut Input) -> Result<bool, Error> {
+    if !input.text().starts_with(b"[") {
+        return Ok(false);
+    }
+    let Some(end) = near_line_end(input, 0)? else { return Ok(true) };
+    let line = input.text()[..end].trim_ascii_end();
+    let Err(error) = serde_json::from_slice::<IgnoredAny>(line) else { return Ok(true) };
+    if error.is_eof() && matches!(line, [.., b'[' | b',' | b':']) {
+        return Ok(true);
+    }
+    if !error.is_eof() && line[1..].trim_ascii_start().first().is_some_and(u8::is_ascii_alphanumeric) {
+        return Ok(false);
+    }
+    let Some(next_end) = near_line_end(input, end)? else { return Ok(true) };
+    let next = input.text()[end..next_end].trim_ascii();
+    Ok(!next.starts_with(b"{") || serde_json::from_slice::<IgnoredAny>(next).is_err())
+}
+
+/// The end of the next line that is not blank, if it is within the lookahead.
+fn near_line_end(input: &mut Input, from: usize) -> Result<Option<usize>, Error> {
+    let mut has_text = false;
+    for at in from..LOOKAHEAD_BYTES {
+        match input.peek(at)? {
+            None => return Ok(Some(at)),
+            Some(b'\r' | b'\n') if has_text => return Ok(Some(at)),
+            Some(byte) => has_text |= !byte.is_ascii_whitespace(),
+        }
+    }
+    Ok(None)
 }
 
 /// Whether the input starts with `pattern`, ignoring white space and digits. Reads only as far as it matches.

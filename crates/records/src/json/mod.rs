@@ -70,7 +70,8 @@ impl Json {
         if self.layout.etcd || (self.layout.key.is_none() && etcd::starts_here(input)?) {
             return frame::expect(input, b'{').map(|()| State::Response { first: true });
         }
-        if frame::accept(input, b'[')? {
+        if frame::starts_array(input)? {
+            input.consume(1);
             return Ok(State::Array { first: true, etcd: false });
         }
         if frame::starts_like(input, b"{\n\"")? || frame::starts_like(input, b"{\r\"")? {
@@ -106,6 +107,10 @@ impl Json {
         let object = Object::parse(&self.input.text()[..end], self.layout.names())?;
         if object.has_revision && self.layout.key.is_none() {
             let why = "this looks like a key from etcd, but base64 is decoded only in etcdctl's whole output";
+            items.warn(self.input.line(), why);
+        }
+        if object.has_nested_key() {
+            let why = "the key is an object or array, stored as its text; in pandas, export with orient=\"records\"";
             items.warn(self.input.line(), why);
         }
         object

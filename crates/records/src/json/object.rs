@@ -44,9 +44,23 @@ impl<'a> Object<'a> {
         Ok((self.field(0, "key")?, self.field(1, "value")?))
     }
 
+    pub fn has_nested_key(&self) -> bool {
+        self.found(0).last.is_some_and(|key| key.get().starts_with(['{', '[']))
+    }
+
+    fn found(&self, at: usize) -> Matches<'a> {
+        if self.exact[at].count > 0 { self.exact[at] } else { self.other_case[at] }
+    }
+
     fn field(&self, at: usize, role: &str) -> Result<Bytes, String> {
         let name = self.names[at];
-        let found = if self.exact[at].count > 0 { self.exact[at] } else { self.other_case[at] };
+        let found = self.found(at);
+        if found.count == 0 && self.found(1 - at).count == 0 {
+            return Err(format!(
+                "has no field {name:?}; if the object holds many rows, unpack it with `jq to_entries` or `jq .FIELD`; \
+                 if it is one row, --key-field and --value-field choose its fields"
+            ));
+        }
         let text = found.last.ok_or_else(|| format!("has no field {name:?}; --{role}-field chooses another"))?.get();
         if found.count > 1 {
             return Err(format!("has more than one field {name} or {name}_hex"));

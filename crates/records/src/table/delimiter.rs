@@ -13,7 +13,7 @@ pub fn choose(input: &mut Input, layout: &Layout, items: &mut Items) -> Result<u
     match layout.delimiter.or(declared) {
         Some(delimiter) => Ok(delimiter),
         None if layout.format == Format::Tsv => Ok(b'\t'),
-        None => vote(&sample(input, layout.header)?, input.line(), items),
+        None => vote(&sample(input, layout.header)?, layout.header, input.line(), items),
     }
 }
 
@@ -23,8 +23,12 @@ fn declared(input: &mut Input, layout: &Layout, items: &mut Items) -> Result<Opt
     let line = &input.text()[..end];
     let text = line.strip_suffix(b"\r").unwrap_or(line);
     let text = text.strip_prefix(b"\"").and_then(|text| text.strip_suffix(b"\"")).unwrap_or(text);
-    let Some((&delimiter, name)) = text.split_last() else { return Ok(None) };
-    if !name.eq_ignore_ascii_case(b"sep=") || delimiter == b'"' {
+    let Some((name, &[delimiter, ref rest @ ..])) = text.split_at_checked(4) else { return Ok(None) };
+    // A spreadsheet pads the line to the width of the table.
+    let is_padded = layout.format == Format::Csv
+        && b",;\t|".contains(&delimiter)
+        && rest.iter().all(|byte| CANDIDATES.contains(byte));
+    if !name.eq_ignore_ascii_case(b"sep=") || delimiter == b'"' || !(rest.is_empty() || is_padded) {
         return Ok(None);
     }
     // In a TSV dump, this line is a key and its value.
@@ -43,6 +47,8 @@ struct Seen {
     candidates: Vec<u8>,
     /// Whether a space follows the first of them, as in prose.
     spaced: bool,
+    /// Whether the first comma is before a space or between digits.
+    comma_is_text: bool,
 }
 
 fn sample(input: &mut Input, may_have_title: bool) -> Result<Vec<Seen>, Error> {
@@ -56,9 +62,14 @@ fn sample(input: &mut Input, may_have_title: bool) -> Result<Vec<Seen>, Error> {
         }
         if !is_break {
             row.spaced |= row.candidates.is_empty() && input.peek(at + 1)? == Some(b' ');
+            if byte == b',' {
+                let after_digit = input.text()[..at].last().is_some_and(u8::is_ascii_digit);
+                row.comma_is_text =
+                    input.peek(at + 1)?.is_some_and(|next| next == b' ' || (after_digit && next.is_ascii_digit()));
+            }
             row.candidates.push(byte);
         } else if !row.candidates.is_empty() {
-            let is_plain = rows.is_empty() && row.candidates == b"," && !(may_have_title && row.spaced);
+            let is_plain = rows.is_empty() && row.candidates == b"," && !(may_have_title && row.comma_is_text);
             rows.push(std::mem::take(&mut row));
             if is_plain || rows.len() == LOOKAHEAD_ROWS {
                 break;
@@ -69,15 +80,32 @@ fn sample(input: &mut Input, may_have_title: bool) -> Result<Vec<Seen>, Error> {
     Ok(rows)
 }
 
-fn vote(rows: &[Seen], line: u64, items: &mut Items) -> Result<u8, Error> {
+fn vote(rows: &[Seen], has_header: bool, line: u64, items: &mut Items) -> Result<u8, Error> {
     let votes = |candidate: u8| rows.iter().filter(|row| row.candidates.contains(&candidate)).count();
     let most = CANDIDATES.into_iter().map(votes).max().unwrap_or(0);
     let best: Vec<u8> = CANDIDATES.into_iter().filter(|&candidate| most > 0 && votes(candidate) == most).collect();
+    let split_at_commas = "rows are split at commas, but also have semicolons or tabs; --delimiter chooses";
     match best[..] {
         [] => Ok(b','),
-        [only] => Ok(only),
+        [only] if has_header && rows[0].candidates == [only] => Ok(only),
+        // The rows without a comma may be malformed.
+        [only]
+            if only != b','
+                && [only, b','].iter().all(|candidate| rows[0].candidates.contains(candidate))
+                && votes(b',') * 2 >= rows.len()
+                && rows.iter().all(|row| !row.comma_is_text) =>
+        {
+            items.warn(line, split_at_commas);
+            Ok(b',')
+        }
+        [only] => {
+            if CANDIDATES.into_iter().any(|other| other != only && votes(other) * 2 > rows.len()) {
+                items.warn(line, "two delimiters fit most rows, and the more common one is used; --delimiter chooses");
+            }
+            Ok(only)
+        }
         _ if rows.iter().all(|row| row.candidates[0] == b',' && !row.spaced) => {
-            items.warn(line, "rows are split at commas, but also have semicolons or tabs; --delimiter chooses");
+            items.warn(line, split_at_commas);
             Ok(b',')
         }
         [one, other, ..] => {

@@ -33,9 +33,23 @@ pub fn has_names(record: &Record, layout: &Layout) -> bool {
 pub fn locate(records: &[Record], layout: &Layout, items: &mut Items) -> Result<usize, Error> {
     let by_names = records.iter().position(|record| has_names(record, layout));
     let first_wide = records.iter().position(|record| record.width() > 1);
+    let below_title = (1..records.len()).find(|&at| {
+        records[at - 1].is_blank() && records[..at].iter().all(|above| above.width() < records[at].width())
+    });
     let (at, is_certain) = match (by_names, first_wide) {
+        // The names are data in a table that has already begun.
+        (Some(at @ 2..), Some(0))
+            if given_names(layout).is_empty()
+                && records[..at]
+                    .iter()
+                    .all(|record| record.cells.len() == records[at].cells.len() && !record.is_blank()) =>
+        {
+            items.warn(records[at].line, "this is read as a row; pass --skip-lines if it is the header");
+            return Ok(0);
+        }
         (Some(at), _) => (at, by_names == first_wide || !given_names(layout).is_empty()),
-        (None, Some(0)) if records.get(1).is_some_and(Record::is_blank) => {
+        (None, Some(1..)) if below_title.is_some() => (below_title.unwrap_or(0), false),
+        (None, Some(at @ (0 | 1))) if records[0].cells.len() > 1 && (at == 1 || may_start_with_title(records)) => {
             items.warn(records[0].line, "this is read as the header; pass --skip-lines if it is a title");
             return Ok(0);
         }
@@ -56,6 +70,35 @@ pub fn locate(records: &[Record], layout: &Layout, items: &mut Items) -> Result<
     }
     items.warn(line, "this is read as the header, and the lines above it are skipped; --skip-lines chooses another");
     Ok(at)
+}
+
+/// Whether the first record resembles a comment or prose, or the second is blank or names a column of numbers.
+fn may_start_with_title(records: &[Record]) -> bool {
+    let [first, second, rest @ ..] = records else { return false };
+    let starts = |record: &Record, at: usize, bytes: &[u8]| {
+        record.cells.get(at).and_then(|cell| cell.first()).is_some_and(|byte| bytes.contains(byte))
+    };
+    let has_number = |record: &Record| starts(record, 1, b"-0123456789");
+    second.is_blank()
+        || (starts(first, 0, b"#") && first.cells[0].len() > 1)
+        || (starts(first, 1, b" ") && !starts(second, 1, b" "))
+        || (second.width() > 1 && !has_number(second) && !rest.is_empty() && rest.iter().all(has_number))
+}
+
+/// Warns if the header suggests other columns than those taken by position.
+pub fn warn_of_columns(header: &Record, [key, value]: [usize; 2], layout: &Layout, items: &mut Items) {
+    let is_ignored = |name| named(header, name).iter().any(|&at| at != key && at != value);
+    if layout.value.is_none() && is_ignored("value") {
+        items
+            .warn(header.line, "the value is column 2, not the column named value; pass --value-column value for that");
+    }
+    if layout.key.is_none() && is_ignored("key") {
+        items.warn(header.line, "the key is column 1, not the column named key; pass --key-column key for that");
+    } else if layout.key.is_none() && header.width() > 2 && header.cells[key].is_empty() {
+        let why = "the key is the unnamed first column, which may be a row index; pass --key-column and \
+                   --value-column, or export from pandas with index=False";
+        items.warn(header.line, why);
+    }
 }
 
 /// The indexes of the key and value columns.

@@ -1,6 +1,7 @@
 //! Rows of TSV and CSV.
 
 mod delimiter;
+mod doubt;
 mod header;
 mod split;
 
@@ -18,6 +19,8 @@ const LOOKAHEAD_ROWS: usize = 32;
 pub struct Table {
     splitter: Splitter,
     layout: Layout,
+    /// Whether the file starts with a byte-order mark.
+    is_marked: bool,
     /// Records that the search for the header read.
     ahead: std::vec::IntoIter<Record>,
     /// The indexes of the key and the value.
@@ -29,6 +32,7 @@ pub struct Table {
 impl Table {
     pub fn new(mut input: Input, layout: &Layout, items: &mut Items) -> Result<Self, Error> {
         let delimiter = delimiter::choose(&mut input, layout, items)?;
+        let is_marked = input.is_marked();
         let mut splitter = Splitter::new(input, delimiter, layout);
         let ahead = if layout.header { header_candidates(&mut splitter, layout)? } else { Vec::new() };
         let at = header::locate(&ahead, layout, items)?;
@@ -44,7 +48,10 @@ impl Table {
             return Err(refused(header.line, why));
         }
         let columns = header::columns(model.as_ref(), layout)?;
-        Ok(Self { splitter, layout: layout.clone(), ahead, columns, model })
+        if let Some(header) = &model {
+            header::warn_of_columns(header, columns, layout, items);
+        }
+        Ok(Self { splitter, layout: layout.clone(), is_marked, ahead, columns, model })
     }
 
     /// Reads one record. Returns false at the end of the file.
@@ -54,6 +61,9 @@ impl Table {
         if record.is_blank() {
             return Ok(true);
         }
+        if let Some(why) = doubt::refusal(&record, self.columns, &self.layout, self.is_marked) {
+            return Err(refused(record.line, why));
+        }
         if let Some(why) = self.defect(&record) {
             items.row(record.line, Err(why));
             return Ok(true);
@@ -61,6 +71,14 @@ impl Table {
         self.check_first_row(&record)?;
         self.warn(&record, items);
         let [key, value] = self.columns.map(|at| self.decode(&record.cells[at]));
+        if self.layout.format == Format::Tsv
+            && !self.layout.raw
+            && key.is_ok()
+            && value.is_ok()
+            && self.columns.iter().any(|&at| doubt::has_escape(&record.cells[at], b"nrt0"))
+        {
+            items.warn(record.line, r"\n, \r, \t and \0 are decoded as escapes; pass --raw if backslashes are literal");
+        }
         items.row(record.line, key.and_then(|key| Ok((key, value?))));
         self.model.get_or_insert(record);
         Ok(true)
@@ -97,13 +115,20 @@ impl Table {
             );
         }
         let model = self.binding_model().filter(|model| record.width() > model.cells.len().max(self.needed()))?;
-        Some(self.too_wide(record, model))
+        (self.layout.header || self.has_stray_delimiter(record)).then(|| self.too_wide(record, model))
+    }
+
+    /// Tells a stray delimiter from an optional column, in a record that is wider than another.
+    fn has_stray_delimiter(&self, wide: &Record) -> bool {
+        self.splitter.delimiter == b',' && doubt::has_split_cell(&wide.cells[..=self.needed()])
     }
 
     /// Without a header, only a later and narrower row reveals a stray delimiter in the first.
     fn check_first_row(&self, record: &Record) -> Result<(), Error> {
         match self.binding_model() {
-            Some(first) if !self.layout.header && first.width() > record.cells.len() => {
+            Some(first)
+                if !self.layout.header && first.width() > record.cells.len() && self.has_stray_delimiter(first) =>
+            {
                 Err(refused(first.line, self.too_wide(first, record)))
             }
             _ => Ok(()),
@@ -126,7 +151,10 @@ impl Table {
     fn warn(&self, record: &Record, items: &mut Items) {
         let mut warn = |why| items.warn(record.line, why);
         match &self.model {
-            None if header::has_names(record, &self.layout) => {
+            _ if !self.layout.header
+                && (self.model.is_none() || record.line <= LOOKAHEAD_ROWS as u64)
+                && header::has_names(record, &self.layout) =>
+            {
                 warn("this looks like a header but is read as a row; pass --header to skip it");
             }
             Some(header) if self.layout.header && header.cells == record.cells => {
@@ -134,11 +162,31 @@ impl Table {
             }
             _ => {}
         }
-        if self.layout.value.is_none() && record.width() > self.needed() {
+        if !self.layout.header
+            && self
+                .binding_model()
+                .is_some_and(|first| first.width() > record.cells.len() || record.width() > first.cells.len())
+        {
+            warn("rows differ in width, so a stray delimiter may cut a value short; --value-column NUMBER allows this");
+        } else if self.layout.value.is_none() && record.width() > self.needed() {
             warn("columns other than the key and the value are ignored; --value-column chooses the value");
         }
         if self.layout.raw || record.like_dump {
             return;
+        }
+        if self.layout.encoding.is_none() && doubt::is_like_utf16(record) {
+            warn("this row looks like UTF-16, and its NULs are kept; use one encoding, or pass --raw if it is binary");
+        }
+        if self.layout.format == Format::Csv {
+            if record.cells.iter().any(|cell| doubt::holds_rows(cell, self.splitter.delimiter)) {
+                warn(
+                    "a quoted cell has lines that look like rows; if quotes are data, pass --format tsv --raw with a \
+                     --delimiter",
+                );
+            }
+            if self.model.is_none() && self.layout.delimiter.is_none() && record.cells[0].contains(&b'|') {
+                warn("'|' is read as data; pass --delimiter '|' if it separates the columns");
+            }
         }
         for cell in self.columns.map(|at| &record.cells[at]) {
             match self.layout.format {
@@ -189,6 +237,7 @@ fn unescape_cell(cell: &[u8]) -> Result<Bytes, String> {
         .map_err(|_| "is not UTF-8; pass --encoding (such as windows-1252) for text, or --raw to keep the bytes")?;
     let unescaped = match cell {
         _ if !cell.contains(&b'\\') => Ok(cell.to_vec()),
+        br"\N" => Err(r"\N is a database's NULL: export as CSV instead".to_owned()),
         // A dump writes these four bytes as `\xNN`.
         [b'A'..=b'Z' | b'c'..=b'e', b':', b'\\', b'n' | b'r' | b't' | b'0', ..] => {
             Err("a cell is either a Windows path or has an escape: write an escape as \\xNN".to_owned())
