@@ -109,6 +109,13 @@ fn parse_delimiter(text: &str) -> Result<u8, &'static str> {
 }
 
 fn parse_encoding(name: &str) -> Result<&'static Encoding, &'static str> {
+    // Python's names for encodings that the WHATWG list labels differently.
+    let name = match name {
+        "latin-1" => "latin1",
+        "cp932" => "shift_jis",
+        "utf-8-sig" => "utf-8",
+        other => other,
+    };
     Encoding::for_label_no_replacement(name.as_bytes())
         .ok_or("use a name such as utf-8, utf-16le, utf-16be, windows-1252, latin1, macintosh, shift_jis or gbk")
 }
