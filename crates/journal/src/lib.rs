@@ -1,0 +1,1 @@
+//! Replicated collections on an object store.

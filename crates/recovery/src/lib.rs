@@ -1,0 +1,1 @@
+//! Offline recovery after quorum loss.
