@@ -59,7 +59,7 @@ if [[ -d "$HOME/.cargo/bin" && ":$PATH:" != *":$HOME/.cargo/bin:"* ]]; then
 fi
 
 # Tools that scripts/setup installs without root.
-export PATH="$PATH:$CACHE/tools/bin"
+export PATH="$PATH:$CACHE/tools/bin:$CACHE/minio/bin"
 
 # Installs missing dependencies and exports the build environment.
 #   set_up [options of scripts/setup]
