@@ -43,6 +43,7 @@ pub const ALL: &[Decoder] = &[
     Decoder { name: "memcomparable", run: memcomparable_string, seeds: memcomparable_seeds },
     Decoder { name: "escaped_text", run: escaped_text, seeds: text_seeds },
     Decoder { name: "data_file", run: drover_records::fuzzing::data_file, seeds: drover_records::fuzzing::data_files },
+    Decoder { name: "journal_object", run: drover_journal::fuzzing::object, seeds: drover_journal::fuzzing::objects },
     Decoder { name: "timestamp_text", run: timestamp_text, seeds: timestamp_seeds },
     Decoder { name: "log_entry", run: log_entry, seeds: log_entry_seeds },
     Decoder { name: "snapshot_meta", run: snapshot_meta, seeds: snapshot_meta_seeds },

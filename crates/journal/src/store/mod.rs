@@ -1,0 +1,73 @@
+//! All I/O. `namespace` makes the requests, and `directory` adds what a file system lacks.
+
+mod directory;
+mod namespace;
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use object_store::ObjectStore;
+use object_store::local::LocalFileSystem;
+use object_store::memory::InMemory;
+
+use crate::{Error, Result};
+pub(crate) use namespace::{Namespace, StoredRollup};
+
+/// Where journals live. One store can hold many namespaces, and other objects beside them.
+#[derive(Clone)]
+pub struct Store {
+    objects: Arc<dyn ObjectStore>,
+    directory: Option<PathBuf>,
+}
+
+impl Store {
+    /// Uses an object store such as S3. It must have conditional PUT, and strongly consistent GET and LIST.
+    ///
+    /// For a file system use [`Store::directory`]: a bare `LocalFileSystem` cannot compact.
+    pub fn new(objects: Arc<dyn ObjectStore>) -> Self {
+        Self { objects, directory: None }
+    }
+
+    /// Creates an empty store in memory, which its clones share.
+    pub fn memory() -> Self {
+        Self::new(Arc::new(InMemory::new()))
+    }
+
+    /// Uses an existing directory, and syncs every write to disk. The file system must have `flock` and hard links.
+    pub fn directory(path: impl AsRef<Path>) -> Result<Self> {
+        let path = path.as_ref();
+        let root = path.read_dir().and_then(|_| path.canonicalize());
+        let root = root.map_err(|error| directory::failed("open", path, error))?;
+        let files =
+            LocalFileSystem::new_with_prefix(&root).map_err(|error| Error::store("open", path.display(), error))?;
+        Ok(Self { objects: Arc::new(files.with_fsync(true)), directory: Some(root) })
+    }
+
+    /// Like [`Store::directory`], but first creates the directory and its parents if they are missing.
+    pub fn create_directory(path: impl AsRef<Path>) -> Result<Self> {
+        let path = path.as_ref();
+        directory::create(path).map_err(|error| directory::failed("create", path, error))?;
+        Self::directory(path)
+    }
+
+    /// The underlying store, for the application's other objects.
+    pub fn objects(&self) -> &Arc<dyn ObjectStore> {
+        &self.objects
+    }
+
+    /// Wraps the underlying store, for example to count or throttle requests.
+    ///
+    /// In a directory, compaction replaces the rollup file directly, so the wrapper must not change paths or bytes.
+    #[must_use]
+    pub fn layer(self, wrap: impl FnOnce(Arc<dyn ObjectStore>) -> Arc<dyn ObjectStore>) -> Self {
+        Self { objects: wrap(self.objects), directory: self.directory }
+    }
+}
+
+/// Omits the client's configuration, which may hold credentials.
+impl fmt::Debug for Store {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Store({})", self.objects)
+    }
+}
