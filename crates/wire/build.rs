@@ -10,6 +10,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "drover/v1/cluster.proto",
         "drover/v1/compat.proto",
         "drover/v1/distribution.proto",
+        "drover/v1/history.proto",
         "drover/v1/init.proto",
         "drover/v1/internal.proto",
         "drover/v1/statistics.proto",
@@ -18,6 +19,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "drover/storage/v1/raft.proto",
         "drover/storage/v1/catalog.proto",
         "drover/storage/v1/command.proto",
+        "drover/storage/v1/hold.proto",
         "drover/storage/v1/placement.proto",
         "drover/storage/v1/state.proto",
     ];

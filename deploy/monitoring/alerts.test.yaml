@@ -90,6 +90,18 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'drover_gc_oldest_hold_age_seconds{job="drover", instance="a"}', values: '180000+60x30'}
+      - {series: 'drover_gc_oldest_hold_age_seconds{job="drover-other", instance="c"}', values: '90000+60x30'}
+    alert_rule_test:
+      - {alertname: DroverHoldOld, eval_time: 4m, exp_alerts: []}
+      - alertname: DroverHoldOld
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: drover}
+            exp_annotations: {summary: "A hold keeps over two days of old versions. Run `drover hold list`."}
+
+  - interval: 1m
+    input_series:
       - {series: 'drover_request_errors_total{job="drover", instance="a", reason="UNAVAILABLE"}', values: '0+6x30'}
       - {series: 'drover_request_seconds_count{job="drover", instance="a"}', values: '0+100x30'}
       - {series: 'drover_request_errors_total{job="drover-other", instance="c", reason="TXN_CONFLICT"}', values: '0+50x30'}

@@ -44,6 +44,13 @@ groups:
         annotations:
           summary: "The planner cannot start its actions. See the log of group 1's leader."
 
+      - alert: DroverHoldOld
+        expr: max by (job) (drover_gc_oldest_hold_age_seconds) > 2 * 86400
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A hold keeps over two days of old versions. Run `drover hold list`."
+
       - alert: DroverMoveFailed
         expr: max by (job) (drover_migration_jobs{state="failed"}) > 0
         for: 5m

@@ -658,7 +658,7 @@ mod tests {
 
     /// Guards that only their witness tests cover. The planner checks the same conditions before it proposes a command,
     /// or the harm needs an interleaving that no nemesis forces.
-    const WITHOUT_MUTANT: [Guard; 9] = [
+    const WITHOUT_MUTANT: [Guard; 14] = [
         Guard::RemoveOnlyUnusedGroup,
         Guard::PlanIsCurrent,
         Guard::JoinOneShard,
@@ -668,6 +668,12 @@ mod tests {
         Guard::JoinAllPieces,
         Guard::NeighbourHeld,
         Guard::BatchSeesDeletes,
+        // No workload takes holds or reads changes.
+        Guard::FloorBehindHolds,
+        Guard::HoldAboveFloor,
+        Guard::FirstFloorIsRecent,
+        Guard::SafePointBehindFloor,
+        Guard::ChangesKeptFromStart,
     ];
 
     #[test]

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use drover_hlc::PhysicalMs;
 use drover_keys::{CatalogVersion, GroupId, Interval, JobId, NodeId};
 
+use crate::hold::Holds;
 use crate::job::SplitJob;
 use crate::placement::Placement;
 use crate::row::{AuditEvent, CatalogRow, Meta, RequestRecord};
@@ -36,6 +37,7 @@ pub(crate) struct Contents {
     pub(crate) request_ids: BTreeMap<RequestId, u64>,
     /// Live jobs and retained ended jobs.
     pub(crate) jobs: BTreeMap<JobId, Arc<SplitJob>>,
+    pub(crate) holds: Holds,
     pub(crate) placement: Placement,
 }
 
@@ -218,6 +220,7 @@ impl Contents {
             .chain(self.requests.iter().cloned().map(CatalogRow::Request))
             .chain(self.jobs.values().cloned().map(CatalogRow::Job))
             .chain(self.placement.rows())
+            .chain(self.holds.rows())
     }
 
     /// Applies a row change in memory. Skips routes, because the route map is replaced as a whole.
@@ -236,6 +239,8 @@ impl Contents {
                     self.requests.push_back(record.clone());
                 }
                 CatalogRow::Job(job) => drop(self.jobs.insert(job.id, job.clone())),
+                CatalogRow::Hold(hold) => drop(self.holds.by_name.insert(hold.name.clone(), hold.clone())),
+                CatalogRow::GcFloor(floor) => self.holds.floor = Some(*floor),
                 CatalogRow::Policy(policy) => self.placement.policy = Some(policy.clone()),
                 CatalogRow::Placement(id, group) => drop(self.placement.groups.insert(*id, group.clone())),
                 CatalogRow::RemovedGroup(id) => drop(self.placement.removed_groups.insert(*id)),
@@ -253,11 +258,12 @@ impl Contents {
                     }
                 }
                 RowKey::Job(job) => drop(self.jobs.remove(job)),
+                RowKey::Hold(name) => drop(self.holds.by_name.remove(name)),
                 RowKey::Group(id) => drop(self.groups.remove(id)),
                 RowKey::Placement(id) => drop(self.placement.groups.remove(id)),
                 RowKey::Decommission(node) => drop(self.placement.decommissioning.remove(node)),
                 RowKey::Boundary(key) => drop(self.placement.boundaries.remove(key)),
-                RowKey::Meta | RowKey::RemovedNode(_) | RowKey::Policy | RowKey::RemovedGroup(_) => {
+                RowKey::Meta | RowKey::RemovedNode(_) | RowKey::Policy | RowKey::GcFloor | RowKey::RemovedGroup(_) => {
                     unreachable!("these rows are never deleted")
                 }
             },

@@ -10,7 +10,8 @@ use drover_keys::{CatalogVersion, GroupId, Interval, JobEpoch, JobId, NodeId, Re
 use crate::job::{JobEvent, JobOptions, MAX_FAILURE_REASON_BYTES};
 use crate::node::{check_addresses, check_capabilities};
 use crate::{
-    CatalogRefusal, CatalogSettings, MAX_PLAN_REASON_BYTES, PLACEMENT_SINCE, PlacementCommand, Planned, Route, Version,
+    CatalogRefusal, CatalogSettings, HISTORY_SINCE, HoldCommand, MAX_PLAN_REASON_BYTES, PLACEMENT_SINCE,
+    PlacementCommand, Planned, Route, Version,
 };
 
 /// Maximum length of an actor name.
@@ -162,6 +163,8 @@ pub enum CatalogCommandKind {
     },
     /// Changes the policy, or the lifecycle of a group or node.
     Placement(PlacementCommand),
+    /// Changes a hold or the garbage collection floor.
+    Hold(HoldCommand),
     /// Applies a command of the planner, unless it is stale.
     Planned(Box<Planned>),
 }
@@ -270,6 +273,7 @@ impl CatalogCommandKind {
                 check_capabilities(&node.capabilities)
             }
             CatalogCommandKind::Heartbeat(heartbeat) => check_capabilities(&heartbeat.capabilities),
+            CatalogCommandKind::Hold(command) => command.check(),
             CatalogCommandKind::SplitRange { .. }
             | CatalogCommandKind::DrainNode { .. }
             | CatalogCommandKind::RemoveNode { .. }
@@ -298,6 +302,11 @@ impl CatalogCommandKind {
         matches!(self, CatalogCommandKind::Heartbeat(_))
     }
 
+    /// Whether the reply is recorded for retries. Periodic commands are safe to repeat, and would displace the others.
+    pub(crate) fn is_recorded(&self) -> bool {
+        !matches!(self, Self::Heartbeat(_) | Self::Hold(HoldCommand::Renew { .. } | HoldCommand::AdvanceFloor { .. }))
+    }
+
     /// Whether the command is allowed when disks are full, because the cluster needs it to keep running or operators
     /// need it to free space.
     pub fn is_allowed_on_full_disk(&self) -> bool {
@@ -312,6 +321,7 @@ impl CatalogCommandKind {
             | CatalogCommandKind::StartJob(_)
             | CatalogCommandKind::StartMerge { .. }
             | CatalogCommandKind::Found { .. }
+            | CatalogCommandKind::Hold(_)
             | CatalogCommandKind::Placement(_)
             | CatalogCommandKind::Planned(_)
             | CatalogCommandKind::JobEvent { .. } => true,
@@ -338,6 +348,7 @@ impl CatalogCommandKind {
         match self {
             CatalogCommandKind::AddReplica { .. } | CatalogCommandKind::RemoveReplicas { .. } => Some(CHANGES_REPLICAS),
             CatalogCommandKind::StartJob(_) | CatalogCommandKind::StartMerge { .. } => Some(MOVES_RANGES),
+            CatalogCommandKind::Hold(_) => None,
             CatalogCommandKind::Found { .. } | CatalogCommandKind::Placement(_) | CatalogCommandKind::Planned(_) => {
                 None
             }
@@ -376,6 +387,7 @@ impl CatalogCommandKind {
             | CatalogCommandKind::Unfreeze
             | CatalogCommandKind::ReadCompat => None,
             CatalogCommandKind::StartJob(_) => Some(MOVES_SINCE),
+            CatalogCommandKind::Hold(_) => Some(HISTORY_SINCE),
             CatalogCommandKind::StartMerge { .. } | CatalogCommandKind::MergeRoutes { .. } => Some(PLACEMENT_SINCE),
             CatalogCommandKind::Found { .. } | CatalogCommandKind::Placement(_) | CatalogCommandKind::Planned(_) => {
                 Some(PLACEMENT_SINCE)

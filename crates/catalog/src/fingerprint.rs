@@ -13,7 +13,9 @@ use drover_keys::{End, Interval, NodeId};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::job::{HandoverTerms, JobEvent};
-use crate::{Bootstrap, CatalogCommand, CatalogCommandKind as Kind, PlacementCommand, Route, RouteState, Version};
+use crate::{
+    Bootstrap, CatalogCommand, CatalogCommandKind as Kind, HoldCommand, PlacementCommand, Route, RouteState, Version,
+};
 
 /// Hashes a command's operation and actor.
 pub(crate) fn of_command(command: &CatalogCommand) -> u128 {
@@ -113,6 +115,10 @@ impl Canonical {
                 self.tag(16);
                 self.bootstrap(bootstrap);
             }
+            Kind::Hold(command) => {
+                self.tag(50);
+                self.hold(command);
+            }
             Kind::Placement(command) => {
                 self.tag(17);
                 self.placement(command);
@@ -143,6 +149,26 @@ impl Canonical {
             PlacementCommand::PinGroup { group, on } => self.numbers([7, group.0, (*on).into()]),
             PlacementCommand::Decommission { node, on } => self.numbers([8, node.0, (*on).into()]),
             PlacementCommand::TransferLeader { group, to } => self.numbers([9, group.0, to.0]),
+        }
+    }
+
+    fn hold(&mut self, command: &HoldCommand) {
+        match command {
+            // The gateway node chose the timestamp, and chooses another for a retry.
+            HoldCommand::Set { name, or_later: true, lease_ms, .. } => {
+                self.numbers([1, *lease_ms]);
+                self.field(name.as_bytes());
+            }
+            HoldCommand::Set { name, at, or_later: false, lease_ms } => {
+                self.numbers([2, at.raw(), *lease_ms]);
+                self.field(name.as_bytes());
+            }
+            HoldCommand::Release { name } => {
+                self.numbers([3]);
+                self.field(name.as_bytes());
+            }
+            // Their replies are not recorded.
+            HoldCommand::Renew { .. } | HoldCommand::AdvanceFloor { .. } => {}
         }
     }
 

@@ -20,7 +20,8 @@
 //! - Route ids are unique within a map. Routes may share a shard; a shard belongs to one group.
 //! - Route, shard, group, node and replica ids are never reused.
 //! - A refusal changes nothing, not even the clock. A request id applies once, and a retry gets the original reply.
-//! - Every route change increments the version. Every observable change increments the revision.
+//! - Every route change increments the version. Every observable change, except to holds, increments the revision.
+//! - The garbage collection floor never decreases, and never passes a hold.
 //! - A group runs one replica change at a time. Learners catch up before they vote, and voters are added one by one.
 //! - The cluster version never decreases, and nodes below it are refused.
 //! - A node never recreates a voting replica from empty state, and never destroys a replica that the catalog lists.
@@ -35,6 +36,7 @@ mod catalog;
 mod command;
 mod fingerprint;
 mod group;
+mod hold;
 pub mod job;
 mod load;
 mod membership;
@@ -55,6 +57,7 @@ pub use command::{
     MOVES_RANGES, MOVES_SINCE, RegisterNode, RequestId, StartJob,
 };
 pub use group::{GroupDescriptor, Replica, ReplicaRole, ReplicaState};
+pub use hold::{HISTORY_SINCE, Hold, HoldCommand, MAX_HOLDS};
 pub use load::InvalidCatalog;
 pub use membership::{MembershipStep, RaftMembership, next_membership_step};
 pub use node::{MAX_ADDRESS_BYTES, MAX_CAPABILITIES, MAX_CAPABILITY_BYTES, NodeEntry, Presence, RemovedNode};

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use drover_keys::{CatalogVersion, GroupId, JobId, NodeId, StoreId};
 
 use crate::catalog::{Catalog, Contents};
+use crate::hold::Holds;
 use crate::node::{check_addresses, check_capabilities};
 use crate::placement::Placement;
 use crate::row::CatalogRow;
@@ -51,7 +52,7 @@ impl Catalog {
         let (mut meta, mut routes, mut any) = (None, Vec::new(), false);
         let (mut deltas, mut audit, mut requests) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         let (mut nodes, mut removed, mut groups) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        let (mut jobs, mut placement) = (BTreeMap::new(), Placement::default());
+        let (mut jobs, mut placement, mut holds) = (BTreeMap::new(), Placement::default(), Holds::default());
         for row in rows {
             any = true;
             match row {
@@ -64,6 +65,8 @@ impl Catalog {
                 CatalogRow::Audit(event) => drop(audit.insert(event.seq, event)),
                 CatalogRow::Request(record) => drop(requests.insert(record.seq, record)),
                 CatalogRow::Job(job) => drop(jobs.insert(job.id, job)),
+                CatalogRow::Hold(hold) => drop(holds.by_name.insert(hold.name.clone(), hold)),
+                CatalogRow::GcFloor(floor) => holds.floor = Some(floor),
                 CatalogRow::Policy(policy) => placement.policy = Some(policy),
                 CatalogRow::Placement(id, group) => drop(placement.groups.insert(id, group)),
                 CatalogRow::RemovedGroup(id) => drop(placement.removed_groups.insert(id)),
@@ -83,6 +86,7 @@ impl Catalog {
             request_ids: requests.values().map(|record| (record.id, record.seq)).collect(),
             requests: requests.into_values().collect(),
             jobs,
+            holds,
             placement,
         };
         let catalog = Self { contents: Some(contents) };

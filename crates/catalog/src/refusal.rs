@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use drover_hlc::Timestamp;
 use drover_keys::advice::REPLACE_NODE;
 use drover_keys::{CatalogVersion, GroupId, JobId, NodeId, ReplicaId, RouteId, StoreId};
 
 use crate::command::MAX_ACTOR_BYTES;
 use crate::job::{JobRefusal, MAX_FAILURE_REASON_BYTES};
-use crate::{GroupState, ReplicaState, RequestId, Version};
+use crate::{GroupState, MAX_HOLDS, ReplicaState, RequestId, Version};
 
 /// Why the catalog refused a command. Nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -92,6 +93,15 @@ pub enum CatalogRefusal {
     /// A job event was refused.
     #[error(transparent)]
     Job(#[from] JobRefusal),
+
+    /// Groups may already have collected the snapshot.
+    #[error("the snapshot at {at} can no longer be held (the oldest is {floor}); nothing was changed; use a newer one")]
+    HoldTooOld { at: Timestamp, floor: Timestamp },
+    /// The limit on holds is reached.
+    #[error(
+        "there are {MAX_HOLDS} holds, which is the limit; nothing was changed; release one from `drover hold list`"
+    )]
+    TooManyHolds,
 
     /// The node's id or addresses are invalid.
     #[error("the node cannot be registered: {why}; nothing was changed")]
@@ -184,7 +194,7 @@ pub enum CatalogRefusal {
     #[error("replica {replica} of group {group} on node {node} {why}; nothing was changed; reload the group")]
     WrongReplica { group: GroupId, node: NodeId, replica: ReplicaId, why: &'static str },
 
-    /// A placement or planner command is malformed.
+    /// A command is malformed.
     #[error("{why}; nothing was changed")]
     BadCommand { why: String },
     /// The node is being emptied.

@@ -1,10 +1,12 @@
 //! Replies to catalog commands.
 
-use drover_hlc::PhysicalMs;
+use std::sync::Arc;
+
+use drover_hlc::{PhysicalMs, Timestamp};
 use drover_keys::{CatalogVersion, NodeId};
 
 use crate::job::SplitJob;
-use crate::{GroupDescriptor, Route, Version};
+use crate::{GroupDescriptor, Hold, Route, Version};
 
 /// The reply to a command that applied, now or in an earlier attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,6 +59,10 @@ pub enum CatalogReply {
     Group(GroupDescriptor),
     /// A job, after the command.
     Job(Box<SplitJob>),
+    /// A hold, after the command.
+    Hold(Arc<Hold>),
+    /// The garbage collection floor, after the command.
+    GcFloor(Timestamp),
     /// The compatibility state, after the command.
     Compat {
         /// The command's outcome.

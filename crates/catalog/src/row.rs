@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drover_hlc::PhysicalMs;
+use drover_hlc::{PhysicalMs, Timestamp};
 use drover_keys::{CatalogVersion, GroupId, JobId, NodeId, RouteId, ShardId};
 
 use crate::job::SplitJob;
 use crate::{
-    CatalogReply, CatalogSettings, Freeze, GroupDescriptor, GroupPlacement, NodeEntry, Policy, RemovedNode, RequestId,
-    Route, RouteDelta, Version,
+    CatalogReply, CatalogSettings, Freeze, GroupDescriptor, GroupPlacement, Hold, NodeEntry, Policy, RemovedNode,
+    RequestId, Route, RouteDelta, Version,
 };
 
 /// One row to write or to delete.
@@ -52,6 +52,10 @@ pub enum CatalogRow {
     Decommission(NodeId),
     /// A route boundary that the planner made.
     Boundary(Bytes),
+    /// A garbage collection hold.
+    Hold(Arc<Hold>),
+    /// The timestamp up to which groups may collect garbage.
+    GcFloor(Timestamp),
 }
 
 /// The key of a catalog row.
@@ -85,6 +89,10 @@ pub enum RowKey {
     Decommission(NodeId),
     /// A boundary, by key.
     Boundary(Bytes),
+    /// A hold, by name.
+    Hold(String),
+    /// The single garbage collection floor.
+    GcFloor,
 }
 
 /// The catalog's singleton state: settings, counters and versions.
@@ -170,6 +178,8 @@ impl CatalogRow {
             CatalogRow::RemovedGroup(group) => RowKey::RemovedGroup(*group),
             CatalogRow::Decommission(node) => RowKey::Decommission(*node),
             CatalogRow::Boundary(key) => RowKey::Boundary(key.clone()),
+            CatalogRow::Hold(hold) => RowKey::Hold(hold.name.clone()),
+            CatalogRow::GcFloor(_) => RowKey::GcFloor,
         }
     }
 }

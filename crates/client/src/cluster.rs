@@ -18,7 +18,7 @@ use crate::session::describe;
 
 /// Minimum timeout for one node when others remain to be tried. A healthy node needs a second to report the cluster
 /// status if one of its peers hangs.
-const MIN_NODE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const MIN_NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A group's leadership after a transfer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -403,7 +403,7 @@ fn is_permanent(error: &Error) -> bool {
 }
 
 /// The timeout to send to the server.
-fn server_timeout_ms(remaining: Duration) -> u32 {
+pub(crate) fn server_timeout_ms(remaining: Duration) -> u32 {
     let budget = remaining - RESPONSE_MARGIN.min(remaining / 16);
     u32::try_from(budget.as_millis()).unwrap_or(u32::MAX).max(1)
 }
@@ -428,7 +428,7 @@ fn no_response_error(at: &str, class: Class, cause: NoResponse) -> Error {
     }
 }
 
-fn no_nodes() -> Error {
+pub(crate) fn no_nodes() -> Error {
     Error::definite(Reason::Unavailable, "no node is known; nothing was sent or changed")
 }
 

@@ -49,9 +49,11 @@
 
 mod balance;
 mod builder;
+mod changes;
 mod client;
 mod cluster;
 mod drive;
+mod holds;
 mod init;
 mod jobs;
 mod membership;
@@ -70,12 +72,14 @@ mod txn;
 
 pub use balance::BalanceSubject;
 pub use builder::{ClientBuilder, IdempotencyKeys};
+pub use changes::Changes;
 pub use client::{BatchGot, Client, CompareAndSet, Settled, WriteAnswer, WriteOptions};
 pub use cluster::{DigestComparison, Leadership};
 pub use drover_hlc::Timestamp;
 pub use drover_keys::{CatalogVersion, ClusterId, End, GroupId, Interval, JobId, NodeId, RouteId};
 pub use drover_kv::{
-    Certainty, Entry, Error, Expectation, Idempotency, Limits, Reason, ScanLimits, TxnId, Update, Versioned, WriteKind,
+    Certainty, Change, ChangesCursor, ChangesPage, ChangesQuery, Entry, Error, Expectation, Idempotency, Limits,
+    Reason, ScanLimits, TxnId, Update, Versioned, WriteKind,
 };
 /// Cluster status and administration messages, generated from `proto/drover/v1/`.
 pub use drover_wire::proto::v1::{
@@ -90,6 +94,7 @@ pub use drover_wire::proto::v1::{
 pub use drover_wire::proto::v1::{BalancePlan, BalancePolicy, BalanceSetting, BlockedAction, PlannedAction};
 /// Load and size statistics, generated from `proto/drover/v1/statistics.proto`.
 pub use drover_wire::proto::v1::{GroupStatistics, HotKey, RouteStatistics, SplitPoint};
+pub use holds::{Hold, HoldKeeper, Holds};
 pub use init::Initialized;
 pub use jobs::{JobAction, JobFilter, JobWatch, MoveRequest, MoveWhat, has_ended};
 pub use membership::{CompatAction, NewNode};

@@ -12,6 +12,7 @@ use drover_wire::proto::v1::balance_client::BalanceClient;
 use drover_wire::proto::v1::cluster_client::ClusterClient;
 use drover_wire::proto::v1::compat_client::CompatClient;
 use drover_wire::proto::v1::distribution_client::DistributionClient;
+use drover_wire::proto::v1::history_client::HistoryClient;
 use drover_wire::proto::v1::init_client::InitClient;
 use drover_wire::proto::v1::merge_client::MergeClient;
 use drover_wire::proto::v1::reservations_client::ReservationsClient;
@@ -190,6 +191,10 @@ impl Node {
 
     pub(crate) fn txn(&self) -> TxnClient<Link> {
         TxnClient::new(self.link.clone()).max_decoding_message_size(crate::session::MAX_MESSAGE_BYTES)
+    }
+
+    pub(crate) fn history(&self) -> HistoryClient<Link> {
+        HistoryClient::new(self.link.clone()).max_decoding_message_size(crate::session::MAX_MESSAGE_BYTES)
     }
 
     pub(crate) fn reservations(&self) -> ReservationsClient<Link> {

@@ -57,13 +57,16 @@ pub(crate) fn write_call(kind: &WriteKind, cursor: Bytes, idempotency: Option<&I
     }
 }
 
-/// Encodes a transaction's write to one key.
-pub(crate) fn encode_mutation(mutation: &Mutation) -> v1::Mutation {
-    let update = match &mutation.update {
-        Update::Put { value, ttl_ms } => {
+/// Encodes a transaction's write to one key. `expire_at` is the absolute expiry of a put.
+pub(crate) fn encode_mutation(mutation: &Mutation, expire_at: Option<&Timestamp>) -> v1::Mutation {
+    let update = match (&mutation.update, expire_at) {
+        (Update::Put { value, .. }, Some(at)) => {
+            v1::mutation::Update::PutUntil(v1::PutUntilUpdate { value: value.clone(), expire_at: at.raw() })
+        }
+        (Update::Put { value, ttl_ms }, None) => {
             v1::mutation::Update::Put(v1::PutUpdate { value: value.clone(), ttl_ms: encode_ttl(*ttl_ms) })
         }
-        Update::Delete => v1::mutation::Update::Delete(v1::DeleteUpdate {}),
+        (Update::Delete, _) => v1::mutation::Update::Delete(v1::DeleteUpdate {}),
     };
     v1::Mutation { key: mutation.key.clone(), update: Some(update) }
 }
@@ -142,6 +145,7 @@ pub(crate) fn payload_bytes(call: &Call) -> usize {
             let mutation = |mutation: &v1::Mutation| {
                 let value = match &mutation.update {
                     Some(v1::mutation::Update::Put(put)) => put.value.len(),
+                    Some(v1::mutation::Update::PutUntil(put)) => put.value.len(),
                     Some(v1::mutation::Update::Delete(_)) | None => 0,
                 };
                 mutation.key.len() + value
@@ -212,7 +216,7 @@ mod tests {
                 let got = Request::try_from(v1::SessionCall { id: 1, call }).unwrap();
                 assert_eq!(got, Request::Write { kind: expect, options: WriteOptions::default() });
             }
-            let mutation = |ttl_ms| encode_mutation(&Mutation { key: "k".into(), update: update(ttl_ms) });
+            let mutation = |ttl_ms| encode_mutation(&Mutation { key: "k".into(), update: update(ttl_ms) }, None);
             assert_eq!(mutation(ttl_ms), mutation(expect));
         }
     }

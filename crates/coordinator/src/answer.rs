@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use drover_hlc::Timestamp;
-use drover_kv::{Entry, Error, Outcome, Versioned};
+use drover_kv::{ChangesPage, Entry, Error, Outcome, Versioned};
 
 /// Asks whether a read may keep a partial response of this many bytes while it waits for other groups.
 pub type Hold<'a> = &'a (dyn Fn(usize) -> Result<(), Error> + Sync);
@@ -18,6 +18,8 @@ pub enum Answer {
     Written(Outcome),
     /// One page of a scan.
     Scan { entries: Vec<Entry>, count: u64, cursor: Option<Bytes>, read_ts: Timestamp },
+    /// One page of changes.
+    Changes(ChangesPage),
     /// One batch of a range delete.
     RangeDeleted { deleted: u64, cursor: Option<Bytes>, commit_ts: Timestamp },
     /// The newest commit timestamp of a key.
@@ -39,6 +41,7 @@ impl Answer {
             }
             Answer::BatchGet { versions, .. } => versions_bytes(versions),
             Answer::Scan { entries, .. } => entries_bytes(entries),
+            Answer::Changes(page) => page.changes.iter().map(|change| size_of_val(change) + change.page_bytes()).sum(),
             Answer::Written(_)
             | Answer::Settled(_)
             | Answer::RangeDeleted { .. }

@@ -39,6 +39,8 @@ pub struct Coordinator {
     pub(crate) backlog: Arc<Backlog>,
     /// Whether the cluster version is known to allow reservations. The version never falls.
     pub(crate) peers_reserve: AtomicBool,
+    /// Likewise for holds, changes and absolute expiry.
+    pub(crate) has_history: AtomicBool,
 }
 
 /// Maximum number of transactions that a node settles concurrently after their deadlines. A group without a quorum can
@@ -51,7 +53,17 @@ impl Coordinator {
         let settling = Arc::new(Semaphore::new(MAX_CONCURRENT_SETTLES));
         let parking = Parking::new(options.parking);
         let (backlog, peers_reserve) = (Backlog::new(options.txn_cleanup_bytes), AtomicBool::new(false));
-        Self { dispatcher, timestamps, options, issued: AtomicU64::new(0), settling, parking, backlog, peers_reserve }
+        Self {
+            dispatcher,
+            timestamps,
+            options,
+            issued: AtomicU64::new(0),
+            settling,
+            parking,
+            backlog,
+            peers_reserve,
+            has_history: AtomicBool::new(false),
+        }
     }
 
     /// This node's route cache.
@@ -196,6 +208,7 @@ impl Coordinator {
                     self.write(kind, idempotency, deadline).await.map(Answer::Written)
                 }
                 Request::Scan(scan) => self.scan(scan, deadline, hold).await,
+                Request::Changes { query, .. } => Box::pin(self.changes(query, deadline)).await.map(Answer::Changes),
                 Request::DeleteRange { interval, cursor, options } => {
                     let idempotency = self.idempotency(options.idempotency)?;
                     self.delete_range(&interval, cursor, idempotency, deadline).await

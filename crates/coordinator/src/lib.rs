@@ -35,6 +35,7 @@ mod coordinator;
 pub mod cursor;
 mod directory;
 mod dispatch;
+mod history;
 mod job_board;
 mod join;
 mod leaders;

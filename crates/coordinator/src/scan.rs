@@ -42,10 +42,14 @@ impl Coordinator {
         };
         let start = cursor.map(|cursor| cursor.next);
         let mut page = self.collect(&scan, start, read_ts, deadline, hold).await?;
-        let for_rows = self.options().scan_bytes.saturating_sub(PAGE_OVERHEAD_BYTES + self.limits().key_bytes as u64);
-        truncate(&mut page, for_rows, scan.reverse);
+        truncate(&mut page, self.page_row_bytes(), scan.reverse);
         let cursor = page.cursor.map(|next| Cursor { request: hash, read_ts, next: next.0 }.encode());
         Ok(Answer::Scan { entries: page.entries, count: page.count, cursor, read_ts })
+    }
+
+    /// The space for encoded rows in a page.
+    pub(crate) fn page_row_bytes(&self) -> u64 {
+        self.options().scan_bytes.saturating_sub(PAGE_OVERHEAD_BYTES + self.limits().key_bytes as u64)
     }
 
     #[expect(clippy::disallowed_methods, reason = "I/O driver: checks the deadline between reads")]
@@ -151,7 +155,7 @@ fn truncate(page: &mut ScanPage, encoded_bytes: u64, reverse: bool) {
 }
 
 /// Caps `requested` at `limit`. Zero requests the limit itself.
-fn within(requested: u64, limit: u64) -> u64 {
+pub(crate) fn within(requested: u64, limit: u64) -> u64 {
     if requested == 0 { limit } else { requested.min(limit) }
 }
 

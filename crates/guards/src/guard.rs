@@ -585,6 +585,24 @@ guards! {
     BatchSeesDeletes:
         "drover-fsm::integration" "moving::merge::h27_a_release_and_a_merge_back_replay_in_one_batch";
 
+    // Holds and changes.
+
+    /// H57: the garbage collection floor would pass a hold.
+    FloorBehindHolds:
+        "drover-catalog" "apply::tests::holds::h57_the_floor_stops_at_the_oldest_hold_until_it_ends";
+    /// H57: a hold would be granted on versions that a group is already allowed to collect.
+    HoldAboveFloor:
+        "drover-catalog" "apply::tests::holds::h57_no_hold_is_granted_on_what_may_be_collected";
+    /// H57: a hold would be granted on versions that groups collected without asking, before cluster version 0.3.
+    FirstFloorIsRecent:
+        "drover-catalog" "apply::tests::holds::h57_no_hold_is_granted_on_what_may_be_collected";
+    /// H57: a group would collect by its retention alone.
+    SafePointBehindFloor:
+        "drover-raftgroup::integration" "duties::h57_the_safe_point_stays_at_the_floor";
+    /// H58: a page of changes would omit a collected deletion, and a restore would bring the key back.
+    ChangesKeptFromStart:
+        "drover-fsm" "read::tests::h58_changes_that_garbage_collection_overtakes_are_refused";
+
     // Structural guards. Disabling one introduces the bug that a type, a format or an order of steps normally rules
     // out.
 

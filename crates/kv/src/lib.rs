@@ -9,7 +9,9 @@
 //!
 //! This crate knows nothing about the wire protocol, storage, Raft or time sources.
 
+mod changes;
 mod error;
+mod expiry;
 mod limits;
 mod outcome;
 mod read;
@@ -17,6 +19,7 @@ mod reservation;
 mod txn;
 mod write;
 
+pub use changes::{Change, ChangesCursor, ChangesPage, ChangesQuery};
 pub use error::{Certainty, Error, Reason};
 pub use limits::Limits;
 pub use outcome::{OpResult, Outcome, Refusal, RouteHint};

@@ -2,7 +2,7 @@ use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_keys::{End, Interval};
 
-use crate::{LockInfo, ReadSet, TxnId, TxnStatus};
+use crate::{ChangesPage, ChangesQuery, LockInfo, ReadSet, TxnId, TxnStatus};
 
 /// One read on route keys of one group.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -13,6 +13,8 @@ pub enum ReadOp {
     BatchGet { keys: Vec<Bytes>, read_ts: Timestamp },
     /// Part of an interval as of one timestamp.
     Scan(ScanRequest),
+    /// One page of the versions between two timestamps. Since cluster version 0.3.
+    Changes(ChangesQuery),
     /// The commit timestamp of a key's newest version, including deletions.
     LatestCommitTs { key: Bytes },
     /// Whether a transaction's reads would be the same at `commit_ts` as they were at `start_ts`.
@@ -117,6 +119,8 @@ pub enum ReadReply {
     BatchGet { versions: Vec<Option<Versioned>> },
     /// Response to [`ReadOp::Scan`].
     Scan(ScanPage),
+    /// Response to [`ReadOp::Changes`].
+    Changes(ChangesPage),
     /// Response to [`ReadOp::LatestCommitTs`]; `None` if no version is known.
     LatestCommitTs(Option<Timestamp>),
     /// Response to [`ReadOp::Refresh`]: nothing has changed.

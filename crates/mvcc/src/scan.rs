@@ -1,4 +1,4 @@
-//! Scans for the visible version of each plain key.
+//! Scans for the visible version of each plain key, or for its versions between two timestamps.
 //!
 //! A key's versions are adjacent, newest first. Most keys have few versions, so a scan first steps over a few rows and
 //! only then falls back to a seek. A key with 100,000 versions costs a handful of steps and a seek.
@@ -25,6 +25,10 @@ pub(crate) type Visit<'v> = dyn FnMut(Bytes, Timestamp, Stored) -> ControlFlow<(
 /// A visitor that receives a route key and its visible version, or `None` if all its versions are too new. It breaks to
 /// stop the scan.
 pub(crate) type VisitKey<'v> = dyn FnMut(Bytes, Option<(Timestamp, Stored)>) -> ControlFlow<()> + 'v;
+
+/// A visitor that receives a row's route key, commit timestamp and stored size, and its version if that was requested.
+/// It breaks to stop the scan.
+pub(crate) type VisitRow<'v> = dyn FnMut(Bytes, Timestamp, usize, Option<Stored>) -> ControlFlow<()> + 'v;
 
 /// Calls `visit` if the key has a visible version.
 pub(crate) fn visit_version(
@@ -136,6 +140,38 @@ pub(crate) fn forward<C: Cursor>(
         }
     }
     cursor.status()
+}
+
+/// Visits the versions in `(after, through]` of plain keys, from the position of `rows` to its bound. Of a key's newer
+/// and older versions, it visits only the first of each.
+pub(crate) fn between(
+    rows: &mut RawIter<'_>,
+    after: Timestamp,
+    through: Timestamp,
+    visit: &mut VisitRow<'_>,
+) -> Result<(), StoreError> {
+    let mut prefix = Vec::new();
+    while let Some((key, value)) = rows.item() {
+        let (head, commit_ts) = split(key)?;
+        head.clone_into(&mut prefix);
+        let row = RowPrefix::decode(head)?;
+        if row.family != KeyFamily::PLAIN {
+            rows.seek(row.route_end(&prefix));
+            continue;
+        }
+        let version = (after < commit_ts && commit_ts <= through).then(|| decode_value(key, value)).transpose()?;
+        if visit(row.route_key.into(), commit_ts, key.len() + value.len(), version).is_break() {
+            return Ok(());
+        }
+        if commit_ts > through {
+            descend(rows, &prefix, through);
+        } else if commit_ts > after {
+            rows.next();
+        } else {
+            skip_versions(rows, &prefix);
+        }
+    }
+    Ok(rows.status()?)
 }
 
 /// Moves from a version of `prefix` above `at` to the newest one at or below it, or past the key if there is none.

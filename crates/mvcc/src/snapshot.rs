@@ -18,7 +18,7 @@ use crate::marks::CopyMarks;
 use crate::meta::{APPLIED_KEY, MetaKey};
 use crate::record::{RecordKind, RecordPosition, RecordRow, decode_record_key, record_key};
 use crate::row::{RowChecksum, RowKind};
-use crate::scan::{self, Visit, VisitKey};
+use crate::scan::{self, Visit, VisitKey, VisitRow};
 use crate::store::GroupStore;
 use crate::strays;
 use crate::value::Stored;
@@ -98,6 +98,30 @@ impl StoreSnapshot {
         self.view(|view| {
             let mut rows = view.rows(Family::Data, &range, Caching::Fill);
             if reverse { scan::reverse(&mut rows, at, visit) } else { scan::forward(&mut rows, &range, at, visit) }
+        })
+    }
+
+    /// Visits the versions in `(after, through]` of the plain keys in `interval`, in key order and newest first, until
+    /// `visit` breaks. Starts after the key and timestamp in `resume`. Also visits up to two other rows per key, passing
+    /// `None`, so that `visit` can limit the work.
+    pub fn scan_versions(
+        &self,
+        shard: ShardId,
+        interval: &Interval,
+        (after, through): (Timestamp, Timestamp),
+        resume: Option<(&Bytes, Timestamp)>,
+        visit: &mut VisitRow<'_>,
+    ) -> Result<(), StoreError> {
+        let range = PhysicalRange::new(shard, interval);
+        let start = resume.map_or_else(Vec::new, |(key, commit_ts)| {
+            let mut done = scan::version_key(&key_prefix(shard, &LogicalKey::plain(key.clone())), commit_ts);
+            done.push(0);
+            done
+        });
+        self.view(|view| {
+            let mut rows = view.rows(Family::Data, &range, Caching::Bypass);
+            rows.seek(std::cmp::max(&start, &range.lower));
+            scan::between(&mut rows, after, through, visit)
         })
     }
 

@@ -50,6 +50,7 @@ pub(crate) fn read(op: &ReadOp) -> Vec<Interval> {
         ReadOp::Get { key, .. } | ReadOp::LatestCommitTs { key } => vec![Interval::point(key.clone())],
         ReadOp::BatchGet { keys, .. } => keys.iter().map(|key| Interval::point(key.clone())).collect(),
         ReadOp::Scan(request) => vec![request.interval.clone()],
+        ReadOp::Changes(query) => vec![query.interval.clone()],
         ReadOp::Refresh(request) => intervals(&request.reads).collect(),
         ReadOp::TxnStatus { primary, .. } => vec![Interval::point(primary.clone())],
         ReadOp::Locks { interval, .. } => vec![interval.clone()],

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use drover_fsm::{Command, Grant, RecordPosition};
-use drover_guards::{InjectedBug, Place, is_injected};
+use drover_guards::{self as guards, Guard, InjectedBug, Place, is_injected};
 use drover_hlc::Timestamp;
 use drover_kv::{Error, Reason};
 use drover_rafttypes::{ControlReply, LogId, TypeConfig};
@@ -29,6 +29,9 @@ use crate::step::reached;
 /// Fetches the intervals that a new group initially owns. `None` means that the group is unknown and must not be
 /// granted anything.
 pub type GrantSource = Arc<dyn Fn() -> BoxFuture<'static, Result<Option<Vec<Grant>>, Error>> + Send + Sync>;
+
+/// Asks, within a deadline, to collect garbage up to a timestamp. Returns the floor: no hold is or will be below it.
+pub type FloorSource = Arc<dyn Fn(Timestamp, Instant) -> BoxFuture<'static, Result<Timestamp, Error>> + Send + Sync>;
 
 /// Returns a source that always yields `grants`.
 pub fn granted(grants: Vec<Grant>) -> GrantSource {
@@ -71,12 +74,22 @@ impl Sweeps {
 
 impl Group {
     /// Runs the background tasks until `stop` is cancelled. `grants` supplies the group's initial intervals, which are
-    /// proposed once in the group's lifetime.
+    /// proposed once in the group's lifetime. Garbage collection ignores holds.
     pub fn run_duties(self: Arc<Self>, grants: GrantSource, stop: CancellationToken) -> BoxFuture<'static, ()> {
+        self.run_duties_with_floor(grants, Arc::new(|wanted, _| std::future::ready(Ok(wanted)).boxed()), stop)
+    }
+
+    /// Like [`Group::run_duties`], but collects garbage only as far as `floor` allows.
+    pub fn run_duties_with_floor(
+        self: Arc<Self>,
+        grants: GrantSource,
+        floor: FloorSource,
+        stop: CancellationToken,
+    ) -> BoxFuture<'static, ()> {
         async move {
             tokio::select! {
                 () = stop.cancelled() => {}
-                () = self.housekeeping(&grants) => {}
+                () = self.housekeeping(&grants, &floor) => {}
                 () = self.flush_loop() => {}
                 () = self.reclaim_loop() => {}
                 () = self.sweep_loop() => {}
@@ -211,13 +224,13 @@ impl Group {
         }
     }
 
-    async fn housekeeping(&self, grants: &GrantSource) {
+    async fn housekeeping(&self, grants: &GrantSource, floor: &FloorSource) {
         let mut sweeps = Sweeps::default();
         loop {
             let leadership = self.led().await;
             let began = Instant::now();
             let deadline = began + DUTY_TIMEOUT;
-            if let Err(error) = self.housekeeping_round(&leadership, grants, &mut sweeps, deadline).await {
+            if let Err(error) = self.housekeeping_round(&leadership, grants, floor, &mut sweeps, deadline).await {
                 tracing::debug!(group = %self.id, %error, "leader housekeeping failed; retrying");
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;
@@ -234,6 +247,7 @@ impl Group {
         &self,
         leadership: &Leadership,
         grants: &GrantSource,
+        floor: &FloorSource,
         sweeps: &mut Sweeps,
         deadline: Instant,
     ) -> Result<(), Error> {
@@ -252,9 +266,28 @@ impl Group {
             return Ok(());
         }
         let now = self.timestamps.timestamps(1, deadline).await?;
+        self.advance_safe_point(leadership, floor, now, deadline).await?;
+        sweeps.removed = false;
+        sweeps.removed |= self.remove_idempotency_records(leadership, now, &mut sweeps.idempotency, deadline).await?;
+        sweeps.removed |= self.remove_txn_records(leadership, now, &mut sweeps.transactions, deadline).await?;
+        Ok(())
+    }
+
+    /// Advances the safe point to the end of the retention period, or to the floor if that is lower. Every new safe point
+    /// starts here: coalescing, joins and moves only copy existing ones, so they stay behind the floor too.
+    async fn advance_safe_point(
+        &self,
+        leadership: &Leadership,
+        floor: &FloorSource,
+        now: Timestamp,
+        deadline: Instant,
+    ) -> Result<(), Error> {
         let retention_ms = u64::try_from(self.options.retention.as_millis()).unwrap_or(u64::MAX);
-        let safe_point = Timestamp::new(now.physical().saturating_sub_ms(retention_ms), 0);
+        let mut safe_point = Timestamp::new(now.physical().saturating_sub_ms(retention_ms), 0);
         let state = self.fsm.state();
+        if !state.owned.is_empty() && guards::on(Guard::SafePointBehindFloor) {
+            safe_point = safe_point.min(floor(safe_point, deadline).await?);
+        }
         // A range that was cut can move as a whole only after its parts coalesce, which requires equal safe points.
         // Coalescing must not wait out a retention period that has since been increased.
         let coalesce_at = state.coalesces_at();
@@ -262,9 +295,6 @@ impl Group {
         if coalesce_at.is_some() || state.owned.iter().any(|owned| owned.safe_point < safe_point) {
             self.command(leadership, &Command::AdvanceSafePoint(safe_point), deadline).await?;
         }
-        sweeps.removed = false;
-        sweeps.removed |= self.remove_idempotency_records(leadership, now, &mut sweeps.idempotency, deadline).await?;
-        sweeps.removed |= self.remove_txn_records(leadership, now, &mut sweeps.transactions, deadline).await?;
         Ok(())
     }
 

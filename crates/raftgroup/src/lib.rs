@@ -52,7 +52,7 @@ mod timestamps;
 mod transfer;
 mod write_queue;
 
-pub use duties::{GrantSource, granted};
+pub use duties::{FloorSource, GrantSource, granted};
 pub use group::{Group, GroupParts, GroupRaft, OpenError};
 pub use leadership::Leadership;
 pub use link::AnyLink;

@@ -112,6 +112,14 @@ impl Group {
                 self.record_load(&Request::scan(&request, &page));
                 Ok(ReadReply::Scan(page))
             }
+            ReadOp::Changes(query) => {
+                self.admit_read(&Scope::Interval(&query.interval), Some(query.through), deadline).await?;
+                let _turn = self.bulk_read_turn(deadline).await?;
+                let page = blocking::here(|| self.fsm.changes(&query, observed));
+                let page = page.map_err(|error| self.read_error(error))?;
+                self.record_load(&Request::changes(&query, &page));
+                Ok(ReadReply::Changes(page))
+            }
             ReadOp::Refresh(request) => {
                 self.admit_read(&Scope::Reads(&request.reads), Some(request.commit_ts), deadline).await?;
                 let (keys, intervals) = (request.reads.keys.len(), request.reads.intervals.len());

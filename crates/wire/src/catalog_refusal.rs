@@ -30,6 +30,7 @@ fn reason(refusal: &CatalogRefusal) -> Reason {
         CatalogRefusal::Job(JobRefusal::Unknown { .. }) => Reason::UnknownJob,
         CatalogRefusal::UnknownRoute { .. } => Reason::UnknownRoute,
         CatalogRefusal::KeyTooLarge { .. } => Reason::KeyTooLarge,
+        CatalogRefusal::HoldTooOld { .. } => Reason::SnapshotTooOld,
         CatalogRefusal::UnknownNode { .. } | CatalogRefusal::NodeRemoved { .. } => Reason::UnknownNode,
         CatalogRefusal::UnknownGroup { .. } => Reason::UnknownGroup,
         CatalogRefusal::OtherStore { .. } | CatalogRefusal::StoreTaken { .. } | CatalogRefusal::AddressTaken { .. } => {
@@ -41,6 +42,7 @@ fn reason(refusal: &CatalogRefusal) -> Reason {
         | CatalogRefusal::SameGroup { .. }
         | CatalogRefusal::DifferentShards { .. }
         | CatalogRefusal::TooManyJobs { .. }
+        | CatalogRefusal::TooManyHolds
         | CatalogRefusal::NoQuorum { .. }
         | CatalogRefusal::Job(JobRefusal::WrongPhase { .. } | JobRefusal::Route { .. })
         | CatalogRefusal::NotRegistered { .. }

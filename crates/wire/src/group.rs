@@ -8,6 +8,7 @@ use drover_kv::{Versioned, WriteOp};
 
 use crate::WireError;
 use crate::base_checksum::{decode_base_checksum, encode_base_checksum};
+use crate::changes::{decode_changes_page, decode_changes_query, encode_changes_page, encode_changes_query};
 use crate::error::{error_to_status_bytes, status_bytes_to_error};
 use crate::jobs::{decode_job_progress, encode_job_progress};
 use crate::operation::{decode_operation, encode_operation};
@@ -73,6 +74,8 @@ pub enum CatalogPart {
     Nodes,
     /// The groups.
     Groups,
+    /// The garbage collection floor, then the holds, oldest first. Since cluster version 0.3.
+    Holds,
     /// The newest audit events.
     Audit,
     /// The newest jobs up to an id, newest first.
@@ -187,6 +190,7 @@ pub fn encode_group_request(call: &GroupCall) -> v1::GroupRequest {
                 CatalogPart::Meta => (v1::group_read_catalog::Part::Meta, 0),
                 CatalogPart::Nodes => (v1::group_read_catalog::Part::Nodes, 0),
                 CatalogPart::Groups => (v1::group_read_catalog::Part::Groups, 0),
+                CatalogPart::Holds => (v1::group_read_catalog::Part::Holds, 0),
                 CatalogPart::Audit => (v1::group_read_catalog::Part::Audit, 0),
                 CatalogPart::Jobs { newest } => (v1::group_read_catalog::Part::Jobs, newest.0),
             };
@@ -241,6 +245,7 @@ pub fn decode_group_request(request: v1::GroupRequest) -> Result<GroupCall, Wire
         Body::Get(get) => read(ReadOp::Get { key: get.key, read_ts: optional_ts(get.read_ts) }),
         Body::BatchGet(get) => read(ReadOp::BatchGet { keys: get.keys, read_ts: Timestamp::from_raw(get.read_ts) }),
         Body::Scan(scan) => read(ReadOp::Scan(decode_scan(scan)?)),
+        Body::Changes(query) => read(ReadOp::Changes(decode_changes_query(query)?)),
         Body::LatestCommitTs(latest) => read(ReadOp::LatestCommitTs { key: latest.key }),
         Body::TxnRefresh(refresh) => read(ReadOp::Refresh(decode_refresh(refresh)?)),
         Body::TxnStatus(status) => {
@@ -257,6 +262,7 @@ pub fn decode_group_request(request: v1::GroupRequest) -> Result<GroupCall, Wire
                 Ok(v1::group_read_catalog::Part::Meta) => CatalogPart::Meta,
                 Ok(v1::group_read_catalog::Part::Nodes) => CatalogPart::Nodes,
                 Ok(v1::group_read_catalog::Part::Groups) => CatalogPart::Groups,
+                Ok(v1::group_read_catalog::Part::Holds) => CatalogPart::Holds,
                 Ok(v1::group_read_catalog::Part::Audit) => CatalogPart::Audit,
                 Ok(v1::group_read_catalog::Part::Jobs) => CatalogPart::Jobs { newest: JobId(newest_job) },
                 Ok(v1::group_read_catalog::Part::Unspecified) | Err(_) => {
@@ -297,6 +303,7 @@ fn encode_read(op: &ReadOp) -> v1::group_request::Body {
             limit_rows: scan.limits.rows,
             limit_bytes: scan.limits.bytes,
         }),
+        ReadOp::Changes(query) => Body::Changes(encode_changes_query(query)),
         ReadOp::LatestCommitTs { key } => Body::LatestCommitTs(v1::GroupLatestCommitTs { key: key.clone() }),
         ReadOp::Refresh(refresh) => Body::TxnRefresh(encode_refresh(refresh)),
         ReadOp::TxnStatus { id, primary } => {
@@ -337,6 +344,7 @@ pub fn encode_group_response(result: Result<GroupReply, Error>) -> v1::GroupResp
             count: page.count,
             cursor: page.cursor.map(|c| c.0),
         }),
+        Ok(GroupReply::Read(ReadReply::Changes(page))) => Body::Changes(encode_changes_page(page)),
         Ok(GroupReply::Read(ReadReply::LatestCommitTs(ts))) => Body::LatestCommitTs(raw_ts(ts)),
         Ok(GroupReply::Read(ReadReply::Refreshed)) => Body::TxnRefreshed(v1::Unit {}),
         Ok(GroupReply::Read(ReadReply::TxnStatus(status))) => Body::TxnStatus(encode_txn_status(status)),
@@ -430,6 +438,7 @@ fn decode_body(response: v1::GroupResponse) -> Result<Result<GroupReply, Error>,
             versions: got.versions.into_iter().map(|v| v.version.map(decode_version)).collect(),
         }),
         Body::Scan(scanned) => read(ReadReply::Scan(decode_page(scanned)?)),
+        Body::Changes(page) => read(ReadReply::Changes(decode_changes_page(page))),
         Body::LatestCommitTs(raw) => read(ReadReply::LatestCommitTs(optional_ts(raw))),
         Body::TxnRefreshed(v1::Unit {}) => read(ReadReply::Refreshed),
         Body::TxnStatus(known) => read(ReadReply::TxnStatus(decode_txn_status(known)?)),

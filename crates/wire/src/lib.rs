@@ -22,6 +22,7 @@
 
 mod base_checksum;
 mod catalog_refusal;
+mod changes;
 mod error;
 mod group;
 mod jobs;
@@ -40,6 +41,7 @@ mod version;
 
 pub use base_checksum::{decode_base_checksum, encode_base_checksum};
 pub use catalog_refusal::catalog_refusal_to_error;
+pub use changes::{decode_changes_page, encode_changes_page, encode_changes_query};
 pub use error::{
     ERROR_DOMAIN, code_of, error_to_status, error_to_status_bytes, status_bytes_to_error, status_to_error,
 };
@@ -59,7 +61,10 @@ pub use response::{
 };
 pub use routes::{decode_route, decode_route_delta, encode_route, encode_route_delta};
 pub use topology::{decode_topology, encode_replicas, encode_topology};
-pub use txn::{decode_attempt, decode_txn_id, decode_update, encode_attempt, encode_txn_id, encode_update};
+pub use txn::{
+    decode_attempt, decode_txn_id, decode_txn_update, decode_update, encode_attempt, encode_txn_id, encode_txn_update,
+    encode_update,
+};
 pub use version::{decode_version, encode_version};
 
 // Name in release 0.2.

@@ -1,7 +1,7 @@
 use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_keys::Interval;
-use drover_kv::{Expectation, Mutation, ReadSet, ScanLimits, TxnId, Update, WriteKind};
+use drover_kv::{ChangesQuery, Expectation, Mutation, ReadSet, ScanLimits, TxnId, Update, WriteKind};
 
 use crate::WireError;
 use crate::proto::v1;
@@ -66,6 +66,8 @@ pub enum Request {
     Write { kind: WriteKind, options: WriteOptions },
     /// `Scan`.
     Scan(ScanPageRequest),
+    /// `History.Changes`.
+    Changes { query: ChangesQuery, timeout_ms: Option<u32> },
     /// One `DeleteRange` batch. `cursor` is the resume token from the previous batch.
     DeleteRange { interval: Interval, cursor: Option<Bytes>, options: WriteOptions },
     /// `LatestCommitTs`.
@@ -241,17 +243,22 @@ impl TryFrom<v1::SettleRequest> for Request {
     }
 }
 
+fn mutation(mutation: v1::Mutation) -> Result<Mutation, WireError> {
+    let update = match mutation.update.ok_or(WireError::Missing("update"))? {
+        v1::mutation::Update::Put(put) => Some(Update::Put { value: put.value, ttl_ms: ttl(put.ttl_ms) })
+            .filter(|update| update.as_until().is_none())
+            .ok_or(WireError::Contradiction("the time to live is above the limit"))?,
+        v1::mutation::Update::PutUntil(put) => Update::until(put.value, Timestamp::from_raw(put.expire_at))
+            .ok_or(WireError::Contradiction("expire_at must be above zero and below 2^62"))?,
+        v1::mutation::Update::Delete(_) => Update::Delete,
+    };
+    Ok(Mutation { key: mutation.key, update })
+}
+
 impl TryFrom<v1::TxnCommitRequest> for Request {
     type Error = WireError;
 
     fn try_from(request: v1::TxnCommitRequest) -> Result<Self, WireError> {
-        let mutation = |mutation: v1::Mutation| {
-            let update = match mutation.update.ok_or(WireError::Missing("update"))? {
-                v1::mutation::Update::Put(put) => Update::Put { value: put.value, ttl_ms: ttl(put.ttl_ms) },
-                v1::mutation::Update::Delete(_) => Update::Delete,
-            };
-            Ok::<_, WireError>(Mutation { key: mutation.key, update })
-        };
         let intervals = request.read_ranges.into_iter().map(|range| decode_key_range(Some(range)));
         Ok(Request::Commit(CommitRequest {
             id: decode_txn_id(&request.txn_id)?,
@@ -295,7 +302,7 @@ impl Request {
             | Request::LatestCommitTs { options, .. } => options.timeout_ms,
             Request::Scan(scan) => scan.options.timeout_ms,
             Request::Write { options, .. } | Request::DeleteRange { options, .. } => options.timeout_ms,
-            Request::Settle { timeout_ms, .. } => *timeout_ms,
+            Request::Settle { timeout_ms, .. } | Request::Changes { timeout_ms, .. } => *timeout_ms,
             Request::Commit(commit) => commit.timeout_ms,
         }
     }

@@ -54,13 +54,16 @@ fn decode_ref(txn: Option<pb::TxnRef>) -> Result<TxnRef, WireError> {
 }
 
 fn encode_mutation(mutation: &Mutation) -> pb::TxnMutation {
-    let (put_value, ttl_ms) = encode_update(&mutation.update);
-    pb::TxnMutation { key: mutation.key.clone(), put_value, ttl_ms }
+    let (put_value, ttl_ms, put_until) = encode_txn_update(&mutation.update);
+    pb::TxnMutation { key: mutation.key.clone(), put_value, ttl_ms, put_until }
 }
 
 fn decode_mutations(mutations: Vec<pb::TxnMutation>) -> Result<Vec<Mutation>, WireError> {
     let decode = |mutation: pb::TxnMutation| {
-        Ok(Mutation { key: mutation.key, update: decode_update(mutation.put_value, mutation.ttl_ms)? })
+        Ok(Mutation {
+            key: mutation.key,
+            update: decode_txn_update(mutation.put_value, mutation.ttl_ms, mutation.put_until)?,
+        })
     };
     nonempty(mutations.into_iter().map(decode).collect::<Result<_, WireError>>()?, "mutations")
 }
@@ -83,6 +86,29 @@ pub fn decode_update(put_value: Option<Bytes>, ttl_ms: Option<u64>) -> Result<Up
         (None, None) => Ok(Update::Delete),
         (None, Some(_)) => Err(WireError::Malformed("ttl_ms without put_value")),
     }
+}
+
+/// Encodes a transaction's update as the fields `put_value`, `ttl_ms` and `put_until`.
+pub fn encode_txn_update(update: &Update) -> (Option<Bytes>, Option<u64>, Option<Bytes>) {
+    if let Some((value, expire_at)) = update.as_until() {
+        return (None, Some(expire_at.raw()), Some(value.clone()));
+    }
+    let (put_value, ttl_ms) = encode_update(update);
+    (put_value, ttl_ms, None)
+}
+
+/// Decodes a transaction's update.
+///
+/// # Errors
+/// If the fields contradict each other.
+pub fn decode_txn_update(
+    put_value: Option<Bytes>,
+    ttl_ms: Option<u64>,
+    put_until: Option<Bytes>,
+) -> Result<Update, WireError> {
+    let Some(value) = put_until else { return decode_update(put_value, ttl_ms) };
+    let expire_at = ttl_ms.filter(|_| put_value.is_none());
+    expire_at.and_then(|raw| Update::until(value, ts(raw))).ok_or(WireError::Malformed("put_until"))
 }
 
 fn nonempty<T>(items: Vec<T>, field: &'static str) -> Result<Vec<T>, WireError> {

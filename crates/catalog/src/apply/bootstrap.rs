@@ -7,6 +7,7 @@ use drover_keys::{CatalogVersion, GroupId, JobId, NodeId, RouteId, ShardId};
 
 use super::{AuditNote, Decision, Evaluator, MAX_ID, PendingReply, Plan};
 use crate::catalog::Contents;
+use crate::hold::Holds;
 use crate::node::check_addresses;
 use crate::placement::Placement;
 use crate::row::{CatalogRow, Meta};
@@ -127,6 +128,7 @@ pub(super) fn create(bootstrap: &Bootstrap, now: PhysicalMs) -> Plan {
         requests: VecDeque::new(),
         request_ids: BTreeMap::new(),
         jobs: BTreeMap::new(),
+        holds: Holds::default(),
         placement: Placement::default(),
     };
     Plan {

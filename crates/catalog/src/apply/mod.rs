@@ -6,6 +6,7 @@
 mod bootstrap;
 mod compat;
 mod groups;
+mod holds;
 mod jobs;
 mod merge;
 mod nodes;
@@ -134,7 +135,7 @@ impl Catalog {
                 _ => Err(CatalogRefusal::NotBootstrapped),
             };
         };
-        if !command.kind.is_heartbeat()
+        if command.kind.is_recorded()
             && let Some(record) = contents.recorded(command.request_id)
         {
             return match record.fingerprint == fingerprint::of_command(command) {
@@ -167,7 +168,7 @@ impl Catalog {
         if let Some(note) = note {
             changes.extend(contents.record_audit(&command.actor, note));
         }
-        if !command.kind.is_heartbeat() {
+        if command.kind.is_recorded() {
             changes.extend(contents.record_reply(command, reply.clone()));
         }
         changes.extend(contents.trim());
@@ -254,6 +255,7 @@ impl Evaluator<'_> {
             Kind::RemoveReplicas { group, nodes } => self.remove_replicas(*group, nodes),
             Kind::PromoteReplica { group, node, replica } => self.promote(*group, *node, *replica),
             Kind::DropReplica { group, node, replica } => self.drop_replica(*group, *node, *replica),
+            Kind::Hold(command) => self.hold(command),
             Kind::Freeze => self.freeze(),
             Kind::Unfreeze => self.unfreeze(),
             Kind::ReadCompat => self.read_compat(),

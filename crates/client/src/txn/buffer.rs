@@ -10,6 +10,8 @@ use drover_kv::{Error, Update};
 pub(super) struct Buffer {
     pub start_ts: Option<Timestamp>,
     pub writes: BTreeMap<Bytes, Update>,
+    /// The absolute expiry of the puts that have one.
+    pub expiries: BTreeMap<Bytes, Timestamp>,
     /// The written keys, in order of first write. The first key is the primary.
     pub order: Vec<Bytes>,
     /// Set for snapshots, which never commit and so need no read set.
@@ -42,6 +44,7 @@ impl Buffer {
     }
 
     pub fn write(&mut self, key: Bytes, update: Update) {
+        self.expiries.remove(&key);
         if self.writes.insert(key.clone(), update).is_none() {
             self.order.push(key);
         }

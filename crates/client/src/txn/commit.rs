@@ -1,5 +1,6 @@
 //! Commits a transaction by sending its writes and read set in one request.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -49,7 +50,7 @@ impl Transaction {
             return self.unknown_outcome(&primary, Error::unknown(Reason::TimeoutIndefinite, message));
         };
         // Collect the read set only now, so that it includes that read.
-        let (mutations, reads) = self.to_commit();
+        let (mutations, expiries, reads) = self.to_commit();
         let Some(primary) = mutations.first().map(|first| first.key.clone()) else { return self.read_only_outcome() };
         // Once an attempt may have committed, a later local failure says nothing about the outcome.
         if !self.sent.may_be_committed() {
@@ -77,7 +78,7 @@ impl Transaction {
             txn_id: encode_txn_id(self.id),
             attempt: 1,
             start_ts: start_ts.raw(),
-            mutations: mutations.iter().map(encode_mutation).collect(),
+            mutations: mutations.iter().map(|one| encode_mutation(one, expiries.get(&one.key))).collect(),
             read_keys: reads.keys,
             read_ranges: reads.intervals.iter().map(encode_key_range).collect(),
             timeout_ms: 0,
@@ -97,13 +98,13 @@ impl Transaction {
         }
     }
 
-    /// Returns the mutations, in order of first write, and the read set.
-    fn to_commit(&self) -> (Vec<Mutation>, ReadSet) {
+    /// Returns the mutations, in order of first write, their absolute expiries, and the read set.
+    fn to_commit(&self) -> (Vec<Mutation>, BTreeMap<Bytes, Timestamp>, ReadSet) {
         let inner = self.inner.lock();
         let mutation = |key: &Bytes| Mutation { key: key.clone(), update: inner.writes[key].clone() };
         let mutations = inner.order.iter().map(mutation).collect();
         let (keys, intervals) = (inner.read_keys.iter().cloned().collect(), inner.read_intervals.clone());
-        (mutations, ReadSet { keys, intervals })
+        (mutations, inner.expiries.clone(), ReadSet { keys, intervals })
     }
 
     /// The outcome of a transaction without writes.

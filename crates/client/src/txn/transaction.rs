@@ -40,6 +40,7 @@ pub struct TransactionContents {
     /// The snapshot timestamp, once chosen.
     pub start_ts: Option<Timestamp>,
     /// The buffered writes, in order of first write. The first key is the primary.
+    /// A [`Transaction::put_until`] appears as a put without a TTL.
     pub writes: Vec<(Bytes, Update)>,
     /// The keys read.
     pub read_keys: Vec<Bytes>,
@@ -202,6 +203,14 @@ impl Transaction {
         self.inner.lock().write(key.into(), Update::Put { value: value.into(), ttl_ms: Some(ttl_ms) });
     }
 
+    /// Buffers a put that expires at the cluster time `expire_at`. If that time has come by the commit, the key is
+    /// deleted. The commit is refused below cluster version 0.3, and if `expire_at` is zero or after the year 4199.
+    pub fn put_until(&self, key: impl Into<Bytes>, value: impl Into<Bytes>, expire_at: Timestamp) {
+        let (key, mut inner) = (key.into(), self.inner.lock());
+        inner.write(key.clone(), Update::Put { value: value.into(), ttl_ms: None });
+        inner.expiries.insert(key, expire_at);
+    }
+
     /// Buffers a put or a delete until the commit.
     pub fn write(&self, key: impl Into<Bytes>, update: Update) {
         self.inner.lock().write(key.into(), update);
@@ -216,6 +225,7 @@ impl Transaction {
     pub fn discard(&self) {
         let mut inner = self.inner.lock();
         inner.writes.clear();
+        inner.expiries.clear();
         inner.order.clear();
     }
 

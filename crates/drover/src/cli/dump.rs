@@ -1,10 +1,11 @@
-//! `drover dump`: exports a range from one snapshot.
+//! `drover dump`: exports a range from one snapshot, which it holds against garbage collection.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::Context;
-use drover_client::{Error, Reason, ScanQuery, Timestamp};
+use drover_client::{Error, Reason, Scan, ScanQuery, Timestamp};
 use drover_records::spreadsheet::is_formula;
 use indicatif::ProgressBar;
 
@@ -13,6 +14,9 @@ use super::notation::RangeArgs;
 use super::output::Output;
 use super::records::{Format, Writer};
 use super::{Global, notice};
+
+/// How long the hold outlives a dump that is killed.
+const LEASE: Duration = Duration::from_secs(300);
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
@@ -87,7 +91,36 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
         return Err(UsageError("--spreadsheet applies only to CSV and TSV, without --hex".to_owned()).into());
     }
     let query = ScanQuery { at: args.at, ..ScanQuery::new(args.range.interval(global.notation())?) };
-    let mut scan = global.connect().await?.scan(query);
+    let (client, actor) = (global.connect().await?, global.actor());
+    let name = format!("dump/{:016x}", rand::random::<u64>());
+    let hold = match client.set_hold(&name, args.at, LEASE, &actor).await {
+        Ok(hold) => hold,
+        Err(error) if error.reason == Reason::TimestampInFuture => return Err(error.into()),
+        // Even a snapshot that is too old to hold may still be readable.
+        Err(error) => {
+            notice(&format!(
+                "warning: the dump has no hold, so it must finish within storage.gc_retention_ms: {error}"
+            ));
+            return export(global, &args, format, client.scan(query), output).await;
+        }
+    };
+    // The renewals run on a worker thread, while this one may block on its output.
+    let keeper = client.keep_hold(&name, LEASE);
+    let exported = export(global, &args, format, client.scan(query.at(hold.at)), output).await;
+    drop(keeper);
+    if let Err(error) = client.release_hold(&name, &actor).await {
+        notice(&format!("warning: the hold {name} may remain for {}: {error}", humantime::format_duration(LEASE)));
+    }
+    exported
+}
+
+async fn export(
+    global: &Global,
+    args: &Args,
+    format: Format,
+    mut scan: Scan,
+    output: &mut Output,
+) -> anyhow::Result<Exit> {
     let target = args.output.as_deref().map(Target::of);
     let file = target.as_ref().map(Target::create).transpose()?;
     let mut file = file.map(Output::file);
@@ -122,12 +155,12 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
     Ok(Exit::Done)
 }
 
-/// Adds advice if the snapshot expired during the dump, because a plain retry would fail the same way.
+/// Adds advice if the snapshot expired during the dump, because a plain retry may fail the same way.
 fn explain(error: Error, rows: u64) -> anyhow::Error {
     match error.reason == Reason::SnapshotTooOld && rows > 0 {
         true => anyhow::Error::from(error).context(format!(
-            "the dump's snapshot expired after {rows} rows: raise storage.gc_retention_ms on all \
-             nodes, or dump smaller ranges"
+            "the dump's snapshot expired after {rows} rows, because it had no hold or lost it: if it cannot take \
+             one, raise storage.gc_retention_ms on all nodes, or dump smaller ranges"
         )),
         false => error.into(),
     }

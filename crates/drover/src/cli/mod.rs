@@ -26,6 +26,7 @@ mod failure;
 mod group;
 mod health;
 pub mod help;
+mod hold;
 mod init;
 mod interrupt;
 mod job;
@@ -155,6 +156,9 @@ pub enum Command {
     /// Show or pin the cluster version
     #[command(subcommand)]
     Compat(compat::Command),
+    /// Keep old snapshots from garbage collection
+    #[command(subcommand)]
+    Hold(hold::Command),
     /// Show the audit log
     Audit(node::AuditArgs),
     /// Show and change which group serves which keys
@@ -201,6 +205,7 @@ async fn dispatch(global: &Global, command: Command) -> anyhow::Result<Exit> {
         Command::Group(command) => group::run(global, command, &mut output).await,
         Command::Node(command) => node::run(global, command, &mut output).await,
         Command::Compat(command) => compat::run(global, command, &mut output).await,
+        Command::Hold(command) => hold::run(global, command, &mut output).await,
         Command::Audit(args) => node::audit(global, args, &mut output).await,
         Command::Route(command) => route::run(global, command, &mut output).await,
         Command::Job(command) => job::run(global, command, &mut output).await,

@@ -52,7 +52,7 @@ fn a_csv_dump_warns_of_formulas_unless_they_are_neutralized() {
     let (_, out, err) = sh(server, "drover dump --format csv");
     assert!(out == "\"a\",\"=1+1\"\n\"b\",\"-5\"\n" && err.contains("warning: 1 row(s)"), "{out}{err}");
     let (_, out, err) = sh(server, "drover dump --spreadsheet");
-    assert!(out == "\"a\",\"'=1+1\"\n\"b\",\"'-5\"\n" && !err.contains("warning"), "{out}{err}");
+    assert!(out == "\"a\",\"'=1+1\"\n\"b\",\"'-5\"\n" && !err.contains("formula"), "{out}{err}");
     assert_eq!(sh(server, "drover dump --spreadsheet | drover load - --spreadsheet --verify").0, 0);
     assert_eq!(sh(server, "drover dump --spreadsheet --format jsonl").0, 2);
 }

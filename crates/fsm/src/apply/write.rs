@@ -129,6 +129,13 @@ fn expiry(commit_ts: Timestamp, ttl_ms: u64) -> Timestamp {
 
 /// Returns the version to store for an update committed at `commit_ts`.
 pub(super) fn stored(update: &Update, commit_ts: Timestamp) -> Stored {
+    if let Some((value, expire_at)) = update.as_until() {
+        // A stored value always expires after its commit.
+        return match expire_at > commit_ts {
+            true => Stored::Put { value: value.clone(), expire_at: Some(expire_at) },
+            false => Stored::Tombstone,
+        };
+    }
     match update {
         Update::Put { value, ttl_ms } => put(value, *ttl_ms, commit_ts),
         Update::Delete => Stored::Tombstone,

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_kv::{Attempt, LockInfo, TxnRef, Update};
 use drover_wire::proto::storage::v1 as pb;
-use drover_wire::{decode_attempt, decode_txn_id, decode_update, encode_attempt, encode_txn_id, encode_update};
+use drover_wire::{decode_attempt, decode_txn_id, decode_txn_update, encode_attempt, encode_txn_id, encode_txn_update};
 use prost::Message;
 
 use crate::ApplyError;
@@ -74,7 +74,7 @@ fn corrupt(what: &'static str) -> impl Fn(String) -> ApplyError {
 impl Lock {
     /// Encodes the lock for storage.
     pub fn encode(&self) -> Bytes {
-        let (put_value, ttl_ms) = encode_update(&self.update);
+        let (put_value, ttl_ms, put_until) = encode_txn_update(&self.update);
         pb::TxnLock {
             txn_id: encode_txn_id(self.txn.id),
             attempt: Some(encode_attempt(self.txn.attempt)),
@@ -83,6 +83,7 @@ impl Lock {
             expire_at: self.expire_at.raw(),
             put_value,
             ttl_ms,
+            put_until,
             fingerprint: self.fingerprint,
         }
         .encode_to_vec()
@@ -104,7 +105,8 @@ impl Lock {
             start_ts: Timestamp::from_raw(lock.start_ts),
             expire_at: Timestamp::from_raw(lock.expire_at),
             fingerprint: lock.fingerprint,
-            update: decode_update(lock.put_value, lock.ttl_ms).map_err(|e| corrupt(e.to_string()))?,
+            update: decode_txn_update(lock.put_value, lock.ttl_ms, lock.put_until)
+                .map_err(|e| corrupt(e.to_string()))?,
         })
     }
 

@@ -1,5 +1,6 @@
 //! The read path, which is the only way to read user data. Each read checks gates, locks and rows in a single view.
 
+mod changes;
 mod maintenance;
 mod moving;
 mod outcome;
@@ -258,6 +259,21 @@ mod tests {
         for refused in race.read() {
             let Err(ReadError::Failed(error)) = refused else { panic!("the read was served: {refused:?}") };
             assert_eq!(error.reason, Reason::SnapshotTooOld);
+        }
+    }
+
+    #[test]
+    fn h58_changes_that_garbage_collection_overtakes_are_refused() {
+        let mut race = RacingRead::new();
+        let query = |after| drover_kv::ChangesQuery::new(interval("a", ""), ts(after), ts(40));
+        assert_eq!(race.handle.changes(&query(5), RacingRead::OBSERVED).unwrap().changes.len(), 2);
+        race.collect(4);
+        // During a page, and between two pages.
+        for view in [&race.view, &race.handle.view()] {
+            let refused = race.handle.changes_in(view, &query(5), RacingRead::OBSERVED);
+            let Err(ReadError::Failed(error)) = refused else { panic!("the read was served: {refused:?}") };
+            assert_eq!(error.reason, Reason::SnapshotTooOld);
+            assert!(race.handle.changes_in(view, &query(30), RacingRead::OBSERVED).is_ok());
         }
     }
 

@@ -4,6 +4,7 @@
 
 mod apply;
 mod catalog;
+mod changes;
 mod determinism;
 mod driver;
 mod moving;

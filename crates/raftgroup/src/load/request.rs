@@ -1,7 +1,9 @@
 //! The load and the keys of each kind of request.
 
 use bytes::Bytes;
-use drover_kv::{Entry, Mutation, ReadSet, ScanPage, ScanRequest, TxnWrite, Versioned, WriteKind};
+use drover_kv::{
+    Change, ChangesPage, ChangesQuery, Entry, Mutation, ReadSet, ScanPage, ScanRequest, TxnWrite, Versioned, WriteKind,
+};
 
 /// The payload that counts as much as a request.
 const UNIT_BYTES: usize = 4 << 10;
@@ -18,6 +20,7 @@ enum Keys<'a> {
     Many(&'a [Bytes]),
     Mutations(&'a [Mutation]),
     Rows(&'a [Entry]),
+    Changes(&'a [Change]),
     Reads(&'a ReadSet),
 }
 
@@ -53,6 +56,11 @@ impl<'a> Request<'a> {
         Self::read(keys, rows.iter().map(|row| row.key.len() + row.version.value.len()).sum())
     }
 
+    pub fn changes(query: &'a ChangesQuery, page: &'a ChangesPage) -> Self {
+        let keys = if page.changes.is_empty() { Keys::One(query.next_key()) } else { Keys::Changes(&page.changes) };
+        Self::read(keys, page.changes.iter().map(Change::page_bytes).sum())
+    }
+
     pub fn refresh(reads: &'a ReadSet) -> Self {
         Self::read(Keys::Reads(reads), reads.payload_bytes())
     }
@@ -71,6 +79,7 @@ impl<'a> Request<'a> {
             Keys::Many(keys) => keys.len(),
             Keys::Mutations(mutations) => mutations.len(),
             Keys::Rows(rows) => rows.len(),
+            Keys::Changes(changes) => changes.len(),
             Keys::Reads(reads) => reads.keys.len() + reads.intervals.len(),
         }
     }
@@ -81,6 +90,7 @@ impl<'a> Request<'a> {
             Keys::Many(keys) => &keys[index],
             Keys::Mutations(mutations) => &mutations[index].key,
             Keys::Rows(rows) => &rows[index].key,
+            Keys::Changes(changes) => &changes[index].key,
             Keys::Reads(reads) if index < reads.keys.len() => &reads.keys[index],
             Keys::Reads(reads) => reads.intervals[index - reads.keys.len()].start(),
         };

@@ -216,3 +216,18 @@ async fn an_idle_replica_purges_entries_that_block_file_reclamation() {
     assert!((56..=72).contains(&left), "{left}");
     fixture.close().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn h57_the_safe_point_stays_at_the_floor() {
+    let dir = tempfile::tempdir().unwrap();
+    let fixture = busy(dir.path(), Duration::from_secs(1)).await;
+    let held = Timestamp::from_raw(7);
+    *fixture.floor.lock() = held;
+    fixture.advance_to(1_000);
+    // The transaction horizon advances later in the same round, and ignores holds.
+    fixture.state(|state| state.owned[0].txn_horizon > held).await;
+    assert_eq!(fixture.group.fsm().state().owned[0].safe_point, held);
+    *fixture.floor.lock() = Timestamp::MAX;
+    fixture.state(|state| state.owned[0].safe_point.physical().unix_ms() == 999_000).await;
+    fixture.close().await;
+}

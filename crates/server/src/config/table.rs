@@ -290,7 +290,7 @@ group = 3
         "raftlog_max_bytes" => raftlog_max_bytes: ByteSize, default "1GiB", range 2 * MIB..=u64::MAX;
         /// Size of the Raft log's write queue. Replication waits while it is full.
         "raftlog_queue_bytes" => raftlog_queue_bytes: ByteSize, default "64MiB", range MIB..=4 * GIB;
-        /// How long old versions stay readable. Reads at older snapshots are refused.
+        /// How long old versions stay readable without a hold. Reads at older snapshots are refused.
         "gc_retention_ms" => gc_retention: Duration, default "10m", range SECOND..=3650 * DAY;
         /// Rate per node for scanning and compacting rows that were overwritten, deleted or expired more than
         /// `storage.gc_retention_ms` ago. Scans run only if there may be garbage.

@@ -10,6 +10,7 @@
 //! cardinality (`group`, `peer`, `method`, `reason`) and never hold keys.
 
 mod admission;
+mod holds;
 mod jobs;
 mod parking;
 mod planner;
@@ -46,6 +47,8 @@ pub struct Metrics {
     pub parking: ParkingMetrics,
     /// Move jobs.
     pub jobs: JobMetrics,
+    /// Garbage collection holds.
+    pub(crate) holds: holds::HoldMetrics,
     /// The planner.
     pub(crate) planner: planner::PlannerMetrics,
     /// Abnormal exits of job drivers.
@@ -170,6 +173,7 @@ impl Metrics {
             parking: ParkingMetrics::register(&families),
             planner: planner::PlannerMetrics::register(&families),
             jobs: JobMetrics::register(&families),
+            holds: holds::HoldMetrics::register(&families),
             failed_drivers: families
                 .counter("drover_migration_failed_drivers_total", "Abnormal exits of move job drivers on this node"),
             replicas: ReplicaMetrics::register(&families),

@@ -11,6 +11,7 @@ mod endpoint;
 mod environment;
 mod forwarded;
 mod full_disk;
+mod gc_floor;
 mod identities;
 mod leftovers;
 mod locks;
@@ -459,11 +460,12 @@ struct Node {
 const HEALTH_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The service names in the gRPC health service. The empty name is the whole node.
-const SERVICES: [&str; 9] = [
+const SERVICES: [&str; 10] = [
     "",
     "drover.v1.Balance",
     "drover.v1.Kv",
     "drover.v1.Txn",
+    "drover.v1.History",
     "drover.v1.Reservations",
     "drover.v1.Cluster",
     "drover.v1.Distribution",

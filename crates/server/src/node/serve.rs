@@ -12,6 +12,7 @@ use drover_wire::proto::v1::balance_server::BalanceServer;
 use drover_wire::proto::v1::cluster_server::ClusterServer;
 use drover_wire::proto::v1::compat_server::CompatServer;
 use drover_wire::proto::v1::distribution_server::DistributionServer;
+use drover_wire::proto::v1::history_server::HistoryServer;
 use drover_wire::proto::v1::init_server::InitServer;
 use drover_wire::proto::v1::kv_server::KvServer;
 use drover_wire::proto::v1::merge_server::MergeServer;
@@ -36,6 +37,7 @@ use crate::grpc::GrpcServer;
 use crate::listen::Incoming;
 use crate::metrics::{Metrics, follow_total};
 use crate::services::balance::BalanceService;
+use crate::services::history::HistoryService;
 use crate::services::merge::MergeService;
 use crate::services::reservations::ReservationService;
 use crate::services::{ClusterService, CompatService, DistributionService, KvService, TxnService};
@@ -93,6 +95,7 @@ pub fn start(
         .add_service(compat)
         .add_service(txn)
         .add_service(reservations)
+        .add_service(HistoryServer::new(HistoryService(Arc::clone(&front))))
         .add_service(internal)
         .add_service(InitServer::from_arc(member))
         .add_service(health_service)
@@ -128,8 +131,12 @@ pub fn export(
             Some(group) => {
                 let catalog = Arc::clone(&group.fsm().catalog().borrow());
                 metrics.jobs.observe(catalog.jobs().map(|job| &**job));
+                metrics.holds.observe(&catalog);
             }
-            None => metrics.jobs.forget(),
+            None => {
+                metrics.jobs.forget();
+                metrics.holds.forget();
+            }
         }
         let mut running = BTreeSet::new();
         for (id, replica) in directory.replicas() {

@@ -273,9 +273,11 @@ fn space_use(request: &Request) -> SpaceUse {
         Request::Commit(commit) if commit.mutations.is_empty() => SpaceUse::Nothing,
         Request::Commit(commit) if commit.mutations.iter().all(|one| one.update == Update::Delete) => SpaceUse::Little,
         Request::Commit(_) => SpaceUse::Room,
-        Request::Get { .. } | Request::BatchGet { .. } | Request::Scan(_) | Request::LatestCommitTs { .. } => {
-            SpaceUse::Nothing
-        }
+        Request::Get { .. }
+        | Request::BatchGet { .. }
+        | Request::Scan(_)
+        | Request::Changes { .. }
+        | Request::LatestCommitTs { .. } => SpaceUse::Nothing,
     }
 }
 
@@ -288,6 +290,7 @@ fn method(request: &Request) -> &'static str {
         Request::Write { kind: WriteKind::Delete { .. }, .. } => "Delete",
         Request::Write { .. } => "CompareAndSet",
         Request::Scan(_) => "Scan",
+        Request::Changes { .. } => "Changes",
         Request::DeleteRange { .. } => "DeleteRange",
         Request::LatestCommitTs { .. } => "LatestCommitTs",
         Request::Settle { .. } => "Settle",

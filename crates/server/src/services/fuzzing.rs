@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drover_catalog::job::{JobEvent, JobOptions};
-use drover_catalog::{CatalogCommand, CatalogCommandKind, PlacementCommand, RequestId};
-use drover_hlc::PhysicalMs;
+use drover_catalog::{CatalogCommand, CatalogCommandKind, HoldCommand, PlacementCommand, RequestId};
+use drover_hlc::{PhysicalMs, Timestamp};
 use drover_keys::{CatalogVersion, ClusterId, End, GroupId, Interval, JobId, NodeId, RouteId};
 use drover_kv::Error;
 use drover_wire::proto::v1;
@@ -16,7 +16,7 @@ use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use super::distribution::{actor, check_cluster, request_id};
 use super::front::grpc_timeout;
 use super::job_list::{JobFilter, decode_token, encode_token};
-use super::{jobs, membership, merge, policy_text, txn};
+use super::{history, jobs, membership, merge, policy_text, txn};
 
 /// Whether the bytes are a `grpc-timeout` header.
 ///
@@ -181,6 +181,19 @@ pub(crate) fn unary_request(bytes: &[u8]) -> bool {
         35 => read(bytes, |request: v1::AdvanceMergeRequest| {
             merge::boundary(&request).is_ok() && merge::options(JobOptions::default(), &request.options).is_ok()
         }),
+        36 => is_request::<v1::ChangesRequest>(bytes),
+        37 => read(bytes, |request: v1::SetHoldRequest| {
+            let kind = history::set_command(&request, Timestamp::MAX).map(CatalogCommandKind::Hold);
+            is_change(&request.request_id, request.actor, kind)
+        }),
+        38 => read(bytes, |request: v1::RenewHoldRequest| {
+            let kind = history::renew_command(request, Timestamp::MAX).map(CatalogCommandKind::Hold);
+            is_change(&Bytes::from_static(&[0; 16]), String::new(), kind)
+        }),
+        39 => read(bytes, |request: v1::ReleaseHoldRequest| {
+            let kind = CatalogCommandKind::Hold(HoldCommand::Release { name: request.name });
+            is_change(&request.request_id, request.actor, Ok(kind))
+        }),
         _ => false,
     }
 }
@@ -326,6 +339,11 @@ pub(crate) fn unary_requests() -> Vec<Vec<u8>> {
             .encode_to_vec(),
         v1::PlanMergeRequest { left_route_id: 1, right_route_id: 2, ..Default::default() }.encode_to_vec(),
         v1::AdvanceMergeRequest { boundary: key(), actor: actor(), ..Default::default() }.encode_to_vec(),
+        v1::ChangesRequest { range: range(), after_ts: 3, read_ts: 5, ..Default::default() }.encode_to_vec(),
+        v1::SetHoldRequest { name: "h".into(), lease_ms: 1_000, request_id: id(), ..Default::default() }
+            .encode_to_vec(),
+        v1::RenewHoldRequest { name: "h".into(), lease_ms: 1_000, raise_to: Some(5), timeout_ms: 50 }.encode_to_vec(),
+        v1::ReleaseHoldRequest { name: "h".into(), request_id: id(), actor: actor(), timeout_ms: 50 }.encode_to_vec(),
     ];
     (0u8..).zip(requests).map(|(call, request)| [&[call][..], &request].concat()).collect()
 }

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use drover_coordinator::Answer;
 use drover_kv::{Error, Outcome, WriteKind};
-use drover_wire::Request;
+use drover_wire::{Request, encode_changes_query};
 use parking_lot::Mutex;
 
 use super::Front;
@@ -100,6 +100,7 @@ fn response_signature(request: &Request) -> Option<u64> {
             let shape = (scan.reverse, scan.keys_only, scan.count_only, scan.limits.rows, scan.limits.bytes);
             Some(signature((scan.interval.start(), scan.interval.end().as_key(), &scan.cursor, shape)))
         }
+        Request::Changes { query, .. } => Some(signature(encode_changes_query(query))),
         Request::Write { kind: WriteKind::CompareAndSet { key, .. }, .. } => Some(signature((key, "compare"))),
         Request::Write { .. }
         | Request::DeleteRange { .. }
@@ -116,6 +117,7 @@ fn changed_nothing(answer: &Answer) -> bool {
         Answer::Get { .. }
             | Answer::BatchGet { .. }
             | Answer::Scan { .. }
+            | Answer::Changes(_)
             | Answer::Written(Outcome::CompareFailed { .. })
     )
 }

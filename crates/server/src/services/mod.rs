@@ -7,6 +7,7 @@ mod copy_time;
 mod distribution;
 mod front;
 pub(crate) mod fuzzing;
+pub(crate) mod history;
 mod job_list;
 mod jobs;
 mod kv;

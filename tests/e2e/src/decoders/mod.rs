@@ -276,8 +276,9 @@ fn txn_reads() -> Option<stored::TxnReads> {
 fn txn_steps() -> Vec<stored::operation::Kind> {
     use stored::operation::Kind;
     let (txn, start_ts, primary, keys) = (txn_ref, 5, || "p".into(), || vec!["k".into(), "l".into()]);
-    let put = stored::TxnMutation { key: "k".into(), put_value: Some("v".into()), ttl_ms: Some(6) };
-    let mutations = || vec![put.clone(), stored::TxnMutation { key: "l".into(), ..Default::default() }];
+    let put = stored::TxnMutation { key: "k".into(), put_value: Some("v".into()), ttl_ms: Some(6), put_until: None };
+    let until = stored::TxnMutation { key: "j".into(), put_value: None, ttl_ms: Some(6), put_until: Some("v".into()) };
+    let mutations = || vec![until.clone(), put.clone(), stored::TxnMutation { key: "l".into(), ..Default::default() }];
     vec![
         Kind::TxnCommit(stored::TxnCommitOp { txn: txn(), start_ts, mutations: mutations(), reads: txn_reads() }),
         Kind::TxnPrepare(stored::TxnPrepareOp {
@@ -319,6 +320,7 @@ fn txn_row_seeds() -> Vec<Vec<u8>> {
     let committed =
         stored::TxnCommittedState { attempt: attempt(), commit_ts: 6, fingerprint: 8, remote: vec!["z".into()] };
     let lock = stored::TxnLock {
+        put_until: None,
         txn_id: txn_id(),
         attempt: attempt(),
         primary: "p".into(),

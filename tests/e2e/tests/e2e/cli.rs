@@ -32,7 +32,7 @@ impl Cli {
         Self { endpoints: cluster.endpoints().join(",") }
     }
 
-    fn command(&self, line: &str) -> Command {
+    pub fn command(&self, line: &str) -> Command {
         let mut command = Command::new(drover_binary().unwrap());
         command.args(line.split_whitespace()).env("DROVER_ENDPOINTS", &self.endpoints).env("DROVER_ACTOR", "operator");
         command.stdin(Stdio::null()).kill_on_drop(true);

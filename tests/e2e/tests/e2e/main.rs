@@ -21,6 +21,7 @@ mod drain;
 mod elastic;
 mod examples;
 mod health;
+mod holds;
 mod install;
 mod interrupted_snapshot;
 mod job_control;

@@ -314,6 +314,7 @@ const SERVICES: &[&str] = &[
     "drover.v1.Cluster",
     "drover.v1.Compat",
     "drover.v1.Distribution",
+    "drover.v1.History",
     "drover.v1.Init",
     "drover.v1.Internal",
     "drover.v1.Kv",

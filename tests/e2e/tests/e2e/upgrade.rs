@@ -128,6 +128,7 @@ async fn upgrade_and_roll_back((old, old_version): Build, (new, new_version): Bu
         if old_version == "0.2" {
             let error = client.create_group(&[], ACTOR).await.unwrap_err();
             assert!(!error.is_unknown() && error.message.contains("upgrade it"), "{error}");
+            crate::holds::assert_unavailable(&client, "nothing was changed").await;
         }
 
         // Roll out the new version, passing through mixed versions.
@@ -140,6 +141,7 @@ async fn upgrade_and_roll_back((old, old_version): Build, (new, new_version): Bu
             let set = client.set_balance_policy("mode", "full", ACTOR).await.unwrap_err();
             let create = client.create_group(&[], ACTOR).await.unwrap_err();
             assert!([set, create].iter().all(|error| error.message.contains("requires version 0.3")));
+            crate::holds::assert_unavailable(&client, "requires version 0.3").await;
         }
         assert_version(old_version).await;
 

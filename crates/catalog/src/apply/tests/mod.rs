@@ -2,6 +2,7 @@
 
 mod compat;
 mod groups;
+mod holds;
 mod jobs;
 mod merge;
 mod nodes;

@@ -89,7 +89,10 @@ impl Coordinator {
     pub async fn commit(self: &Arc<Self>, request: CommitRequest, deadline: Instant) -> Result<Timestamp, Error> {
         self.limits().check_txn(&request.mutations, &request.reads)?;
         for mutation in &request.mutations {
-            self.check_update(&mutation.update)?;
+            match mutation.update.as_until() {
+                Some(_) => self.check_history(deadline).await?,
+                None => self.check_update(&mutation.update)?,
+            }
         }
         self.admit(Some(request.start_ts), deadline).await?;
         if request.mutations.is_empty() {

@@ -5,6 +5,7 @@
 //! separately.
 
 pub mod command;
+mod hold;
 mod job;
 mod parts;
 mod placement;
@@ -62,6 +63,12 @@ pub fn catalog_rows(catalog: &Catalog, part: CatalogPart, limit: usize) -> Vec<(
             let placed = catalog.groups().filter(|group| *catalog.placement(group.id) != GroupPlacement::default());
             let placed = placed.map(|group| CatalogRow::Placement(group.id, catalog.placement(group.id).clone()));
             catalog.groups().cloned().map(CatalogRow::Group).chain(placed).map(stored).take(limit).collect()
+        }
+        CatalogPart::Holds => {
+            let mut holds: Vec<_> = catalog.holds().cloned().collect();
+            holds.sort_by_key(|hold| hold.at);
+            let floor = catalog.gc_floor().map(CatalogRow::GcFloor);
+            floor.into_iter().chain(holds.into_iter().map(CatalogRow::Hold)).map(stored).take(limit).collect()
         }
         CatalogPart::Audit => {
             let newest = catalog.audit().rev().take(limit).cloned();

@@ -1,16 +1,17 @@
 //! `drover.storage.v1.CatalogReply`: replies, which the catalog stores for retries.
 
 use drover_catalog::{CatalogReply, CompatNode, CompatOutcome, CompatState, Split};
+use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, NodeId};
 use drover_wire::proto::storage::v1 as pb;
 use pb::catalog_reply::Reply;
 use pb::compat_reply::Outcome;
 
-use super::job;
 use super::parts::{
     decode_freeze, decode_group, decode_known_version, decode_route, decode_version, encode_freeze, encode_group,
     encode_route, encode_version, missing, time,
 };
+use super::{hold, job};
 
 pub(super) fn encode(reply: &CatalogReply) -> pb::CatalogReply {
     let reply = match reply {
@@ -38,6 +39,8 @@ pub(super) fn encode(reply: &CatalogReply) -> pb::CatalogReply {
         CatalogReply::Removed { node } => Reply::Removed(pb::RemovedReply { node_id: node.0 }),
         CatalogReply::Group(group) => Reply::Group(encode_group(group)),
         CatalogReply::Job(job) => Reply::Job(job::encode(job)),
+        CatalogReply::Hold(held) => Reply::Hold(hold::encode(held)),
+        CatalogReply::GcFloor(floor) => Reply::GcFloor(floor.raw()),
         CatalogReply::Compat { outcome, state } => Reply::Compat(encode_compat(*outcome, state)),
         CatalogReply::Done { changed } => Reply::Done(*changed),
     };
@@ -72,6 +75,8 @@ pub(super) fn decode(reply: Option<pb::CatalogReply>) -> Result<CatalogReply, St
         Reply::Removed(reply) => CatalogReply::Removed { node: NodeId(reply.node_id) },
         Reply::Group(group) => CatalogReply::Group(decode_group(group)?),
         Reply::Job(job) => CatalogReply::Job(Box::new(job::decode(job)?)),
+        Reply::Hold(held) => CatalogReply::Hold(hold::decode(held)?),
+        Reply::GcFloor(floor) => CatalogReply::GcFloor(Timestamp::from_raw(floor)),
         Reply::Compat(compat) => decode_compat(compat)?,
         Reply::Done(changed) => CatalogReply::Done { changed },
     })

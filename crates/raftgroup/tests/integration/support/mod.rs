@@ -13,7 +13,7 @@ use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, ClusterId, GroupId, Interval, NodeId, ReplicaId, RouteId, ShardId, StoreId};
 use drover_kv::{Error, Idempotency, Outcome, ReadOp, ReadReply, Reason, WriteKind, WriteOp};
 use drover_mvcc::{StoreEnv, StoreEnvOptions, StoreError};
-use drover_raftgroup::{AnyNetwork, Group, GroupOptions, GroupParts, OpenError, TimestampSource};
+use drover_raftgroup::{AnyNetwork, FloorSource, Group, GroupOptions, GroupParts, OpenError, TimestampSource};
 use drover_raftlog::gate::FsyncGate;
 use drover_raftlog::{LogOptions, NodeLog};
 use drover_rafttypes::{Entry, Node, Payload};
@@ -96,6 +96,8 @@ impl TimestampSource for Source {
 pub struct Fixture {
     pub group: Arc<Group>,
     pub script: Arc<Script>,
+    /// The garbage collection floor.
+    pub floor: Arc<Mutex<Timestamp>>,
     stop: CancellationToken,
     /// The background task, which still holds the group briefly after it is told to stop.
     duties: tokio::task::JoinHandle<()>,
@@ -186,13 +188,17 @@ impl Fixture {
             shard: ShardId(1),
             acquired_version: CatalogVersion::FIRST,
         };
-        let duties = tokio::spawn(Arc::clone(&group).run_duties(drover_raftgroup::granted(vec![grant]), stop.clone()));
+        let floor = Arc::new(Mutex::new(Timestamp::MAX));
+        let shared = Arc::clone(&floor);
+        let source: FloorSource = Arc::new(move |_, _| std::future::ready(Ok(*shared.lock())).boxed());
+        let grants = drover_raftgroup::granted(vec![grant]);
+        let duties = tokio::spawn(Arc::clone(&group).run_duties_with_floor(grants, source, stop.clone()));
         let mut applied = group.fsm().applied_log_id();
         while !group.fsm().state().bootstrapped || !group.is_leader() {
             // Leadership follows the entries of an election, so some entry is applied after each step.
             let _ = tokio::time::timeout(Duration::from_millis(20), applied.changed()).await;
         }
-        Ok(Self { group, script, stop, duties, log })
+        Ok(Self { group, script, floor, stop, duties, log })
     }
 
     pub async fn close(self) {

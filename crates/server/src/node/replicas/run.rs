@@ -13,14 +13,15 @@ use drover_oracle::Oracle;
 use drover_raftgroup::{AnyNetwork, Group, GroupParts, ReplicaPlan};
 use drover_seams::blocking;
 use drover_transport::NodeService;
+use futures::FutureExt;
 use openraft::async_runtime::WatchReceiver;
 use tokio_util::sync::CancellationToken;
 
 use super::{Opened, Replicas};
 use crate::datadir::{RecordState, ReplicaRecord};
-use crate::node::catalog;
 use crate::node::endpoint::{GuardedRaft, RpcTracker};
 use crate::node::membership::CatalogPlan;
+use crate::node::{catalog, gc_floor};
 
 impl Replicas {
     pub(super) async fn open(
@@ -107,6 +108,8 @@ impl Replicas {
             let migrator = Migrator::new(cluster, self.migrator.clone());
             tasks.spawn(migrator.run(Arc::clone(&group), stop.clone()));
             tasks.spawn(Arc::clone(&self.parts.planner).run(Arc::clone(&group), stop.clone()));
+            let first_floor = gc_floor::initialize(Arc::clone(&group), Arc::clone(&self.parts.coordinator));
+            tasks.spawn(stop.clone().run_until_cancelled_owned(first_floor).map(drop));
             if let Some(creation) = &self.creation {
                 tasks.spawn(catalog::create(Arc::clone(&group), creation.clone(), stop.clone()));
             }
@@ -121,7 +124,8 @@ impl Replicas {
             tasks.spawn(Arc::clone(&self).found_if_asked(Arc::clone(&group), record.id, stop.clone()));
         }
         let grants = catalog::founding_grants(id, Arc::clone(&self.parts.coordinator));
-        tasks.spawn(Arc::clone(&group).run_duties(grants, stop.clone()));
+        let floor = gc_floor::source(Arc::clone(&self.parts.coordinator), &self.options);
+        tasks.spawn(Arc::clone(&group).run_duties_with_floor(grants, floor, stop.clone()));
         let plan = CatalogPlan::new(id, self.node, Arc::clone(&self.parts.coordinator), &self.parts.caches.topology);
         let plan: Arc<dyn ReplicaPlan> = Arc::new(plan);
         tasks.spawn(Arc::clone(&group).drive_membership(plan, stop.clone()));

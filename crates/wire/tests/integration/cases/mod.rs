@@ -5,6 +5,7 @@ mod cluster;
 mod compat;
 mod distribution;
 mod group;
+mod history;
 mod init;
 mod internal;
 mod jobs;
@@ -36,6 +37,7 @@ pub fn all() -> Vec<Case> {
     let files = [
         balance::cases(),
         kv::cases(),
+        history::cases(),
         init::cases(),
         internal::cases(),
         group::cases(),

@@ -8,6 +8,8 @@
 //!         11 group placement, 12 removed group, 13 decommissioning node
 //!     | 10                      the balance policy
 //!     | 14 | key                a boundary that the planner made
+//!     | 50 | name               a hold
+//!     | 51                      the garbage collection floor
 //! ```
 //!
 //! Tags match the protobuf field numbers and are never reused. Encoded keys sort in [`RowKey`] order.
@@ -18,6 +20,7 @@ use bytes::Bytes;
 use drover_catalog::{
     AuditEvent, CatalogRow, Meta, NodeEntry, Presence, RemovedNode, RequestId, RequestRecord, RouteDelta, RowKey,
 };
+use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, GroupId, JobId, NodeId, RouteId, ShardId, StoreId};
 use drover_wire::proto::storage::v1 as pb;
 use pb::catalog_row::Row;
@@ -27,7 +30,7 @@ use super::parts::{
     bytes16, decode_freeze, decode_group, decode_known_version, decode_route, decode_routes, decode_settings,
     decode_version, encode_freeze, encode_group, encode_route, encode_settings, encode_version, missing, set, time,
 };
-use super::{job, placement, reply};
+use super::{hold, job, placement, reply};
 use crate::ApplyError;
 
 /// Encodes a row's storage key.
@@ -48,6 +51,8 @@ pub fn encode_key(key: &RowKey) -> Vec<u8> {
         RowKey::RemovedGroup(group) => numbered(12, group.0),
         RowKey::Decommission(node) => numbered(13, node.0),
         RowKey::Boundary(key) => [&[14][..], key].concat(),
+        RowKey::Hold(name) => [&[50][..], name.as_bytes()].concat(),
+        RowKey::GcFloor => vec![51],
     }
 }
 
@@ -88,6 +93,8 @@ pub fn encode(row: &CatalogRow) -> Bytes {
         CatalogRow::RemovedGroup(group) => Row::RemovedGroup(group.0),
         CatalogRow::Decommission(node) => Row::Decommission(node.0),
         CatalogRow::Boundary(key) => Row::Boundary(key.clone()),
+        CatalogRow::Hold(row) => Row::Hold(hold::encode(row)),
+        CatalogRow::GcFloor(floor) => Row::GcFloor(floor.raw()),
     };
     pb::CatalogRow { row: Some(row) }.encode_to_vec().into()
 }
@@ -145,6 +152,8 @@ fn decode_row(row: Row) -> Result<CatalogRow, String> {
         Row::RemovedGroup(group) => CatalogRow::RemovedGroup(GroupId(group)),
         Row::Decommission(node) => CatalogRow::Decommission(NodeId(node)),
         Row::Boundary(key) => CatalogRow::Boundary(key),
+        Row::Hold(row) => CatalogRow::Hold(hold::decode(row)?),
+        Row::GcFloor(floor) => CatalogRow::GcFloor(Timestamp::from_raw(floor)),
     })
 }
 

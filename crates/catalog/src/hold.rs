@@ -1,0 +1,109 @@
+//! Holds, which keep old versions from garbage collection.
+//!
+//! The *floor* separates what groups may collect from what can be held. No group raises a safe point above it, no hold
+//! lies below it, and it never falls.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use drover_hlc::{PhysicalMs, Timestamp};
+
+use crate::{Catalog, CatalogRefusal, CatalogRow, Version};
+
+/// The version that added holds, reads of changes, and absolute expiry.
+pub const HISTORY_SINCE: Version = Version::new(0, 3);
+/// Maximum number of unexpired holds.
+pub const MAX_HOLDS: usize = 1_024;
+const MAX_NAME_BYTES: usize = 128;
+const LEASES_MS: std::ops::RangeInclusive<u64> = 1_000..=366 * 24 * 3_600_000;
+
+/// Keeps all snapshots from a timestamp on readable.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Hold {
+    /// The unique name.
+    pub name: String,
+    /// The oldest snapshot that it keeps.
+    pub at: Timestamp,
+    /// The catalog time at which its lease ends.
+    pub expires_at: PhysicalMs,
+    /// The actor who set it.
+    pub actor: String,
+}
+
+impl Hold {
+    /// Creates a hold.
+    pub fn new(name: String, at: Timestamp, expires_at: PhysicalMs, actor: String) -> Self {
+        Self { name, at, expires_at, actor }
+    }
+
+    /// Whether the lease is still running at `now`.
+    pub fn is_live(&self, now: PhysicalMs) -> bool {
+        now < self.expires_at
+    }
+}
+
+/// Changes a hold or the floor. The sender must have seen the cluster version reach [`HISTORY_SINCE`], and every
+/// timestamp must have been issued.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum HoldCommand {
+    /// Creates or replaces a hold. With `or_later`, it starts at the floor if that has passed `at`.
+    Set { name: String, at: Timestamp, or_later: bool, lease_ms: u64 },
+    /// Extends the lease of a live hold. With `raise_to`, raises its timestamp and replaces the lease.
+    Renew { name: String, raise_to: Option<Timestamp>, lease_ms: u64 },
+    /// Ends a hold.
+    Release { name: String },
+    /// Raises the floor towards `to`, as far as the holds allow.
+    AdvanceFloor { to: Timestamp },
+}
+
+impl HoldCommand {
+    pub(crate) fn check(&self) -> Result<(), CatalogRefusal> {
+        let (name, lease_ms) = match self {
+            Self::Set { name, lease_ms, .. } | Self::Renew { name, lease_ms, .. } => (name, Some(lease_ms)),
+            Self::Release { name } => (name, None),
+            Self::AdvanceFloor { .. } => return Ok(()),
+        };
+        let why = if name.is_empty() || name.len() > MAX_NAME_BYTES {
+            format!("the hold's name has {} bytes; 1 to {MAX_NAME_BYTES} are allowed", name.len())
+        } else if name.contains(|c: char| c == ' ' || c.is_control()) {
+            "the hold's name must not contain spaces or control characters".to_owned()
+        } else if let Some(lease_ms) = lease_ms.filter(|lease_ms| !LEASES_MS.contains(lease_ms)) {
+            format!("the lease is {lease_ms} ms; 1 second to 366 days are allowed")
+        } else {
+            return Ok(());
+        };
+        Err(CatalogRefusal::BadCommand { why })
+    }
+}
+
+/// The holds and the floor.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Holds {
+    /// Includes those that expired after the last [`HoldCommand`].
+    pub(crate) by_name: BTreeMap<String, Arc<Hold>>,
+    /// Absent until the first [`HoldCommand`].
+    pub(crate) floor: Option<Timestamp>,
+}
+
+impl Holds {
+    pub(crate) fn live(&self, now: PhysicalMs) -> impl Iterator<Item = &Arc<Hold>> {
+        self.by_name.values().filter(move |hold| hold.is_live(now))
+    }
+
+    pub(crate) fn rows(&self) -> impl Iterator<Item = CatalogRow> {
+        self.by_name.values().cloned().map(CatalogRow::Hold).chain(self.floor.map(CatalogRow::GcFloor))
+    }
+}
+
+impl Catalog {
+    /// The holds that have not expired by the catalog's clock, ordered by name.
+    pub fn holds(&self) -> impl Iterator<Item = &Arc<Hold>> {
+        self.contents.iter().flat_map(|contents| contents.holds.live(contents.meta.clock))
+    }
+
+    /// The timestamp up to which groups may collect garbage. `None` until the first [`HoldCommand`].
+    pub fn gc_floor(&self) -> Option<Timestamp> {
+        self.contents.as_ref()?.holds.floor
+    }
+}

@@ -1,0 +1,226 @@
+//! Holds, which keep old snapshots readable. They need cluster version 0.3.
+
+use std::time::Duration;
+
+use drover_hlc::Timestamp;
+use drover_kv::{Error, Reason};
+use drover_wire::proto::v1;
+use tokio::sync::watch;
+
+use crate::Client;
+use crate::membership::request_id;
+
+/// Bounds on the timeout of a renewal, so that one hung node cannot use up the lease.
+const MIN_RENEW_TIMEOUT: Duration = Duration::from_secs(1);
+const MAX_RENEW_TIMEOUT: Duration = Duration::from_secs(10);
+/// Delay after a failed renewal.
+const RETRY_DELAY: Duration = Duration::from_millis(250);
+
+/// Keeps all snapshots from a timestamp on readable, in every group, until its lease ends.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Hold {
+    /// The unique name.
+    pub name: String,
+    /// The oldest snapshot that it keeps.
+    pub at: Timestamp,
+    /// The cluster time at which its lease ends.
+    pub expires_at: Timestamp,
+    /// The actor who set it.
+    pub actor: String,
+}
+
+/// The holds of a cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Holds {
+    /// The unexpired holds, ordered by name.
+    pub holds: Vec<Hold>,
+    /// The oldest timestamp that can still be held.
+    pub gc_floor: Timestamp,
+    /// The cluster time during the call.
+    pub now: Timestamp,
+}
+
+/// Renews a hold in the background. Dropping it stops the renewals, but does not release the hold.
+#[derive(Debug)]
+#[must_use = "dropping it stops the renewals"]
+pub struct HoldKeeper {
+    /// Closed when the task ends. The task ends when this is dropped.
+    running: watch::Receiver<()>,
+}
+
+impl HoldKeeper {
+    /// Whether a renewal has found the hold expired or released, or its name or lease invalid.
+    pub fn is_lost(&self) -> bool {
+        self.running.has_changed().is_err()
+    }
+
+    /// Waits until [`HoldKeeper::is_lost`].
+    pub async fn lost(&self) {
+        // Nothing is ever sent, so this returns when the channel closes.
+        let _ = self.running.clone().changed().await;
+    }
+
+    fn spawn<F>(period: Duration, renew: impl Fn() -> F + Send + 'static) -> Self
+    where
+        F: Future<Output = Result<bool, Error>> + Send,
+    {
+        let (task, running) = watch::channel(());
+        let renewing = async move {
+            loop {
+                let pause = match renew().await {
+                    Ok(true) => period,
+                    Ok(false) | Err(Error { reason: Reason::InvalidArgument, .. }) => return,
+                    Err(error) => {
+                        tracing::debug!(%error, "a hold was not renewed; retrying");
+                        RETRY_DELAY
+                    }
+                };
+                tokio::time::sleep(pause).await;
+            }
+        };
+        tokio::spawn(async move {
+            tokio::select! {
+                biased;
+                () = task.closed() => {}
+                () = renewing => {}
+            }
+        });
+        Self { running }
+    }
+}
+
+impl Client {
+    /// Creates or replaces a hold on the snapshot at `at`, or on the current one.
+    ///
+    /// # Errors
+    /// `SNAPSHOT_TOO_OLD`, `TIMESTAMP_IN_FUTURE`, `INVALID_ARGUMENT`, or `FAILED_PRECONDITION` below cluster version 0.3
+    /// and at the limit on holds. Unknown if a response was lost.
+    pub async fn set_hold(
+        &self,
+        name: &str,
+        at: Option<Timestamp>,
+        lease: Duration,
+        actor: &str,
+    ) -> Result<Hold, Error> {
+        if at == Some(Timestamp::ZERO) {
+            let message = "there is no snapshot at timestamp zero; nothing was changed; hold a newer one";
+            return Err(Error::definite(Reason::SnapshotTooOld, message));
+        }
+        let (request_id, at, lease_ms) = (request_id(), at.map_or(0, Timestamp::raw), millis(lease));
+        let call = self.call_any_node(|node, timeout_ms| {
+            let (name, request_id, actor) = (name.to_owned(), request_id.clone(), actor.to_owned());
+            let request = v1::SetHoldRequest { name, at, lease_ms, request_id, actor, timeout_ms };
+            let mut history = node.history();
+            async move { history.set_hold(request).await }
+        });
+        call.await.map(decode)
+    }
+
+    /// Makes a hold last for at least `lease` from now. Returns `None` if it has expired or was released.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT`. Unknown if a response was lost; the call is safe to repeat.
+    pub async fn renew_hold(&self, name: &str, lease: Duration) -> Result<Option<Hold>, Error> {
+        self.update_hold(name, None, lease).await
+    }
+
+    /// Raises a hold to `to`, unless it is higher, and makes it end `lease` from now. Returns `None` if it has expired
+    /// or was released.
+    ///
+    /// # Errors
+    /// `TIMESTAMP_IN_FUTURE`, or as for [`Client::renew_hold`].
+    pub async fn raise_hold(&self, name: &str, to: Timestamp, lease: Duration) -> Result<Option<Hold>, Error> {
+        self.update_hold(name, Some(to.raw()), lease).await
+    }
+
+    async fn update_hold(&self, name: &str, raise_to: Option<u64>, lease: Duration) -> Result<Option<Hold>, Error> {
+        let call = self.call_any_node(|node, timeout_ms| {
+            let request = v1::RenewHoldRequest { name: name.to_owned(), lease_ms: millis(lease), raise_to, timeout_ms };
+            let mut history = node.history();
+            async move { history.renew_hold(request).await }
+        });
+        Ok(call.await?.hold.map(decode))
+    }
+
+    /// Renews a hold now and after every third of `lease`, in a task of its own. Failed renewals are retried.
+    ///
+    /// # Panics
+    /// Outside a tokio runtime.
+    pub fn keep_hold(&self, name: &str, lease: Duration) -> HoldKeeper {
+        let client = self.with_deadline((lease / 3).clamp(MIN_RENEW_TIMEOUT, MAX_RENEW_TIMEOUT));
+        let name = name.to_owned();
+        HoldKeeper::spawn(lease / 3, move || {
+            let (client, name) = (client.clone(), name.clone());
+            async move { Ok(client.renew_hold(&name, lease).await?.is_some()) }
+        })
+    }
+
+    /// Ends a hold, and returns whether it existed.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT`. Unknown if a response was lost.
+    pub async fn release_hold(&self, name: &str, actor: &str) -> Result<bool, Error> {
+        let request_id = request_id();
+        let call = self.call_any_node(|node, timeout_ms| {
+            let (name, request_id, actor) = (name.to_owned(), request_id.clone(), actor.to_owned());
+            let mut history = node.history();
+            async move { history.release_hold(v1::ReleaseHoldRequest { name, request_id, actor, timeout_ms }).await }
+        });
+        Ok(call.await?.released)
+    }
+
+    /// Lists the current holds.
+    ///
+    /// # Errors
+    /// `FAILED_PRECONDITION` below cluster version 0.3. Always definite.
+    pub async fn holds(&self) -> Result<Holds, Error> {
+        let call = self.read_any_node(|node, timeout_ms| {
+            let mut history = node.history();
+            async move { history.list_holds(v1::ListHoldsRequest { timeout_ms }).await }
+        });
+        let v1::ListHoldsResponse { holds, gc_floor, now } = call.await?;
+        let holds = holds.into_iter().map(decode).collect();
+        Ok(Holds { holds, gc_floor: Timestamp::from_raw(gc_floor), now: Timestamp::from_raw(now) })
+    }
+}
+
+fn decode(v1::Hold { name, at, expires_at, actor }: v1::Hold) -> Hold {
+    Hold { name, at: Timestamp::from_raw(at), expires_at: Timestamp::from_raw(expires_at), actor }
+}
+
+fn millis(lease: Duration) -> u64 {
+    u64::try_from(lease.as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::ready;
+    use std::sync::mpsc;
+
+    use parking_lot::Mutex;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_keeper_outlasts_errors_and_stops_when_the_hold_is_gone() {
+        let failed = Err(Error::definite(Reason::Unavailable, "no leader"));
+        let replies = std::sync::Arc::new(Mutex::new(vec![Ok(false), Ok(true), failed, Ok(true)]));
+        let left = replies.clone();
+        let keeper = HoldKeeper::spawn(Duration::ZERO, move || ready(left.lock().pop().unwrap()));
+        assert!(!keeper.is_lost());
+        keeper.lost().await;
+        assert!(keeper.is_lost() && replies.lock().is_empty());
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn a_keeper_renews_while_its_owner_blocks_and_stops_when_dropped() {
+        let (renewed, renewals) = mpsc::channel();
+        let keeper = HoldKeeper::spawn(Duration::from_millis(1), move || ready(Ok(renewed.send(()).is_ok())));
+        assert_eq!(renewals.iter().take(3).count(), 3);
+        drop(keeper);
+        renewals.try_iter().for_each(drop);
+        assert!(renewals.iter().nth(1_000).is_none());
+    }
+}

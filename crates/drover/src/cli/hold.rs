@@ -1,0 +1,77 @@
+//! `drover hold`: keeps old snapshots from garbage collection.
+
+use std::time::Duration;
+
+use clap::Subcommand;
+use drover_client::{Hold, Timestamp};
+use serde_json::{Value, json};
+
+use super::Global;
+use super::compat::format_time;
+use super::exit::Exit;
+use super::interrupt::change;
+use super::notation::parse_duration;
+use super::output::Output;
+use super::settle::Settle;
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Create or replace a hold
+    Set {
+        /// Name of the hold
+        name: String,
+        /// How long the hold lasts: 90s, 10m, 48h
+        #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
+        lease: Duration,
+        /// The oldest snapshot to keep [default: now]
+        #[arg(long, value_name = "TIMESTAMP")]
+        at: Option<Timestamp>,
+    },
+    /// List the holds
+    List,
+    /// End a hold; safe to repeat
+    Release {
+        /// Name of the hold
+        name: String,
+    },
+}
+
+pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Result<Exit> {
+    let (client, actor) = (global.connect().await?, global.actor());
+    let settle = Settle::Check("hold list".to_owned());
+    match command {
+        Command::Set { name, lease, at } => {
+            let hold = change(settle, client.set_hold(&name, at, lease, &actor)).await?;
+            match global.json {
+                true => output.json(&to_json(&hold))?,
+                false => output.line(&format!("{name} holds {} until {}", hold.at, expiry(&hold)))?,
+            }
+        }
+        Command::List if global.json => {
+            let listed = client.holds().await?;
+            let holds: Vec<_> = listed.holds.iter().map(to_json).collect();
+            output.json(&json!({ "holds": holds, "gc_floor": listed.gc_floor.to_string() }))?;
+        }
+        Command::List => {
+            let listed = client.holds().await?;
+            output.line(&format!("snapshots from {} on can be held", listed.gc_floor))?;
+            let row = |hold: &Hold| vec![hold.name.clone(), hold.at.to_string(), expiry(hold), hold.actor.clone()];
+            output.table(&["name", "snapshot", "expires", "actor"], listed.holds.iter().map(row).collect())?;
+        }
+        Command::Release { name } => match change(settle, client.release_hold(&name, &actor)).await? {
+            released if global.json => output.json(&json!({ "name": name, "released": released }))?,
+            true => output.line(&format!("released {name}"))?,
+            false => output.line(&format!("there is no hold {name}; nothing was changed"))?,
+        },
+    }
+    Ok(Exit::Done)
+}
+
+fn expiry(hold: &Hold) -> String {
+    format_time(hold.expires_at.physical().unix_ms())
+}
+
+fn to_json(hold: &Hold) -> Value {
+    let (at, expires_at) = (hold.at.to_string(), hold.expires_at.to_string());
+    json!({ "name": hold.name, "at": at, "expires_at": expires_at, "actor": hold.actor })
+}

@@ -1,0 +1,97 @@
+//! The commands and rows of `hold.proto`.
+
+use std::sync::Arc;
+
+use drover_catalog::{Hold, HoldCommand};
+use drover_hlc::Timestamp;
+use drover_wire::proto::storage::v1 as pb;
+use pb::hold_command::Command;
+
+use super::parts::{missing, time};
+
+pub(super) fn encode_command(command: &HoldCommand) -> pb::HoldCommand {
+    let command = match command.clone() {
+        HoldCommand::Set { name, at, or_later, lease_ms } => {
+            Command::Set(pb::SetHold { name, at: at.raw(), or_later, lease_ms })
+        }
+        HoldCommand::Renew { name, raise_to, lease_ms } => {
+            Command::Renew(pb::RenewHold { name, raise_to: raise_to.map(Timestamp::raw), lease_ms })
+        }
+        HoldCommand::Release { name } => Command::Release(name),
+        HoldCommand::AdvanceFloor { to } => Command::AdvanceFloor(to.raw()),
+    };
+    pb::HoldCommand { command: Some(command) }
+}
+
+pub(super) fn decode_command(command: pb::HoldCommand) -> Result<HoldCommand, String> {
+    Ok(match command.command.ok_or_else(missing("the hold command"))? {
+        Command::Set(pb::SetHold { name, at, or_later, lease_ms }) => {
+            HoldCommand::Set { name, at: Timestamp::from_raw(at), or_later, lease_ms }
+        }
+        Command::Renew(pb::RenewHold { name, raise_to, lease_ms }) => {
+            HoldCommand::Renew { name, raise_to: raise_to.map(Timestamp::from_raw), lease_ms }
+        }
+        Command::Release(name) => HoldCommand::Release { name },
+        Command::AdvanceFloor(to) => HoldCommand::AdvanceFloor { to: Timestamp::from_raw(to) },
+    })
+}
+
+pub(super) fn encode(hold: &Hold) -> pb::CatalogHold {
+    let Hold { name, at, expires_at, actor, .. } = hold.clone();
+    pb::CatalogHold { name, at: at.raw(), expires_at_ms: expires_at.unix_ms(), actor }
+}
+
+pub(super) fn decode(hold: pb::CatalogHold) -> Result<Arc<Hold>, String> {
+    Ok(Arc::new(Hold::new(hold.name, Timestamp::from_raw(hold.at), time(hold.expires_at_ms)?, hold.actor)))
+}
+
+#[cfg(test)]
+mod tests {
+    use drover_catalog::{CatalogReply, CatalogRow};
+    use prost::Message;
+
+    use super::super::{decode_catalog_reply, encode_catalog_reply, row};
+    use super::*;
+    use crate::state::tests::ts;
+
+    #[test]
+    fn golden_bytes_of_commands() {
+        let name = || "h".to_owned();
+        let table: [(_, &[u8]); 4] = [
+            (
+                HoldCommand::Set { name: name(), at: ts(5), or_later: true, lease_ms: 7 },
+                &[10, 9, 10, 1, b'h', 16, 5, 24, 1, 32, 7],
+            ),
+            (
+                HoldCommand::Renew { name: name(), raise_to: Some(ts(5)), lease_ms: 7 },
+                &[18, 7, 10, 1, b'h', 16, 5, 24, 7],
+            ),
+            (HoldCommand::Release { name: name() }, &[26, 1, b'h']),
+            (HoldCommand::AdvanceFloor { to: ts(5) }, &[32, 5]),
+        ];
+        for (command, bytes) in table {
+            assert_eq!(encode_command(&command).encode_to_vec(), bytes);
+            assert_eq!(decode_command(pb::HoldCommand::decode(bytes).unwrap()), Ok(command));
+        }
+    }
+
+    #[test]
+    fn golden_bytes_of_rows_and_replies() {
+        let hold = Arc::new(Hold::new("h".to_owned(), ts(5), time(7).unwrap(), "a".to_owned()));
+        let table: [(_, _, &[u8], &[u8]); 2] = [
+            (
+                CatalogRow::Hold(hold.clone()),
+                CatalogReply::Hold(hold),
+                &[50, b'h'],
+                &[146, 3, 10, 10, 1, b'h', 16, 5, 24, 7, 34, 1, b'a'],
+            ),
+            (CatalogRow::GcFloor(ts(5)), CatalogReply::GcFloor(ts(5)), &[51], &[152, 3, 5]),
+        ];
+        for (stored, reply, key, bytes) in table {
+            assert_eq!(row::encode_key(&stored.key()), key);
+            assert_eq!([row::encode(&stored), encode_catalog_reply(&reply)], [bytes; 2]);
+            assert_eq!(row::decode(key, bytes.into()).unwrap(), stored);
+            assert_eq!(decode_catalog_reply(bytes.into()), Ok(reply));
+        }
+    }
+}

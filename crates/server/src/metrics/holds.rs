@@ -1,0 +1,31 @@
+use drover_catalog::Catalog;
+use prometheus::IntGauge;
+
+use super::{Families, gauge_value};
+
+/// Garbage collection holds. Zero except on the leader of the default group.
+pub(crate) struct HoldMetrics {
+    count: IntGauge,
+    oldest_age: IntGauge,
+}
+
+impl HoldMetrics {
+    pub(super) fn register(families: &Families<'_>) -> Self {
+        Self {
+            count: families.gauge("drover_gc_holds", "Holds that keep old versions from garbage collection"),
+            oldest_age: families.gauge("drover_gc_oldest_hold_age_seconds", "Age of the oldest held snapshot"),
+        }
+    }
+
+    pub(crate) fn observe(&self, catalog: &Catalog) {
+        let ages_ms =
+            catalog.holds().map(|hold| catalog.clock().unix_ms().saturating_sub(hold.at.physical().unix_ms()));
+        self.oldest_age.set(gauge_value(ages_ms.max().unwrap_or(0) / 1_000));
+        self.count.set(gauge_value(catalog.holds().count() as u64));
+    }
+
+    pub(crate) fn forget(&self) {
+        self.oldest_age.set(0);
+        self.count.set(0);
+    }
+}

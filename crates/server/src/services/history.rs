@@ -1,0 +1,131 @@
+//! `drover.v1.History`: garbage collection holds, and reads of changes.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use drover_catalog::{CatalogCommandKind, CatalogReply, Hold, HoldCommand, RequestId};
+use drover_coordinator::Answer;
+use drover_hlc::Timestamp;
+use drover_kv::{Error, Reason};
+use drover_wire::proto::v1::{self, history_server::History};
+use drover_wire::{encode_changes_page, error_to_status};
+use tonic::{Request, Response, Status};
+
+use super::distribution::{actor, request_id, unexpected_reply};
+use super::front::{Front, grpc_timeout};
+
+type Reply<T> = Result<Response<T>, Status>;
+
+/// `drover.v1.History`.
+pub(crate) struct HistoryService(pub(crate) Arc<Front>);
+
+impl HistoryService {
+    async fn set(&self, request: v1::SetHoldRequest, deadline: Instant) -> Result<v1::Hold, Error> {
+        let id = request_id(&request.request_id)?;
+        let command = set_command(&request, self.0.coordinator().fresh(deadline).await?)?;
+        match self.propose(id, request.actor, command, deadline).await? {
+            CatalogReply::Hold(hold) => Ok(encode(&hold)),
+            other => Err(unexpected_reply(&other)),
+        }
+    }
+
+    async fn renew(&self, request: v1::RenewHoldRequest, deadline: Instant) -> Result<v1::RenewHoldResponse, Error> {
+        let command = renew_command(request, self.0.coordinator().fresh(deadline).await?)?;
+        match self.propose(RequestId::default(), String::new(), command, deadline).await? {
+            CatalogReply::Hold(hold) => Ok(v1::RenewHoldResponse { hold: Some(encode(&hold)) }),
+            CatalogReply::Done { changed: false } => Ok(v1::RenewHoldResponse { hold: None }),
+            other => Err(unexpected_reply(&other)),
+        }
+    }
+
+    async fn release(
+        &self,
+        request: v1::ReleaseHoldRequest,
+        deadline: Instant,
+    ) -> Result<v1::ReleaseHoldResponse, Error> {
+        let (id, command) = (request_id(&request.request_id)?, HoldCommand::Release { name: request.name });
+        match self.propose(id, request.actor, command, deadline).await? {
+            CatalogReply::Done { changed } => Ok(v1::ReleaseHoldResponse { released: changed }),
+            other => Err(unexpected_reply(&other)),
+        }
+    }
+
+    async fn list(&self, deadline: Instant) -> Result<v1::ListHoldsResponse, Error> {
+        let now = self.0.coordinator().fresh(deadline).await?;
+        let (floor, mut holds) = self.0.coordinator().holds(u32::MAX, deadline).await?;
+        holds.sort_by(|a, b| a.name.cmp(&b.name));
+        // The catalog's clock advances only with its commands.
+        let holds = holds.iter().filter(|hold| hold.is_live(now.physical())).map(|hold| encode(hold)).collect();
+        Ok(v1::ListHoldsResponse { holds, gc_floor: floor.raw(), now: now.raw() })
+    }
+
+    async fn propose(
+        &self,
+        id: RequestId,
+        named: String,
+        command: HoldCommand,
+        deadline: Instant,
+    ) -> Result<CatalogReply, Error> {
+        self.0.coordinator().check_history(deadline).await?;
+        self.0.change_catalog(id, actor(named), CatalogCommandKind::Hold(command), deadline).await
+    }
+}
+
+pub(super) fn set_command(request: &v1::SetHoldRequest, now: Timestamp) -> Result<HoldCommand, Error> {
+    let or_later = request.at == 0;
+    let at = if or_later { now } else { issued(request.at, now)? };
+    Ok(HoldCommand::Set { name: request.name.clone(), at, or_later, lease_ms: request.lease_ms })
+}
+
+pub(super) fn renew_command(request: v1::RenewHoldRequest, now: Timestamp) -> Result<HoldCommand, Error> {
+    let raise_to = request.raise_to.map(|raw| issued(raw, now)).transpose()?;
+    Ok(HoldCommand::Renew { name: request.name, raise_to, lease_ms: request.lease_ms })
+}
+
+fn issued(raw: u64, now: Timestamp) -> Result<Timestamp, Error> {
+    let at = Timestamp::from_raw(raw);
+    if at > now {
+        let message = format!("{at} is after the cluster's time, {now}; nothing was changed; hold an older snapshot");
+        return Err(Error::definite(Reason::TimestampInFuture, message));
+    }
+    Ok(at)
+}
+
+fn encode(hold: &Hold) -> v1::Hold {
+    let Hold { name, at, expires_at, actor, .. } = hold.clone();
+    v1::Hold { name, at: at.raw(), expires_at: Timestamp::new(expires_at, 0).raw(), actor }
+}
+
+fn respond<T>(result: Result<T, Error>) -> Reply<T> {
+    result.map(Response::new).map_err(|error| error_to_status(&error))
+}
+
+#[tonic::async_trait]
+impl History for HistoryService {
+    async fn set_hold(&self, request: Request<v1::SetHoldRequest>) -> Reply<v1::Hold> {
+        let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
+        respond(self.set(request.into_inner(), deadline).await)
+    }
+
+    async fn renew_hold(&self, request: Request<v1::RenewHoldRequest>) -> Reply<v1::RenewHoldResponse> {
+        let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
+        respond(self.renew(request.into_inner(), deadline).await)
+    }
+
+    async fn release_hold(&self, request: Request<v1::ReleaseHoldRequest>) -> Reply<v1::ReleaseHoldResponse> {
+        let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
+        respond(self.release(request.into_inner(), deadline).await)
+    }
+
+    async fn list_holds(&self, request: Request<v1::ListHoldsRequest>) -> Reply<v1::ListHoldsResponse> {
+        let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
+        respond(self.list(deadline).await)
+    }
+
+    async fn changes(&self, request: Request<v1::ChangesRequest>) -> Reply<v1::ChangesResponse> {
+        respond(self.0.run_unary(request).await.and_then(|answer| match answer {
+            Answer::Changes(page) => Ok(encode_changes_page(page)),
+            other => Err(super::kv::unexpected_reply(&other)),
+        }))
+    }
+}

@@ -1,0 +1,60 @@
+//! Holds, changes and absolute expiry.
+
+use drover_hlc::Timestamp;
+use drover_keys::Interval;
+use drover_kv::{self as kv, ReadOp, ReadReply};
+use drover_wire::proto::v1::*;
+use drover_wire::{CatalogPart, GroupOp, GroupReply};
+
+use super::group::{answer, call};
+use super::{Case, case};
+
+pub fn cases() -> Vec<Case> {
+    let ts = Timestamp::from_raw;
+    let hold = || Hold { name: "h".into(), at: 5, expires_at: 9, actor: "me".into() };
+    let cursor = || kv::ChangesCursor::new("k", ts(4));
+    let query = kv::ChangesQuery::new(Interval::point("k"), ts(1), ts(5)).resume(cursor()).page(7, 8);
+    let mut page = kv::ChangesPage::default();
+    page.changes.push(kv::Change::new("k".into(), ts(5), Some("".into()), Some(ts(9))));
+    page.changes.push(kv::Change::new("k".into(), ts(4), None, None));
+    page.cursor = Some(cursor());
+    let put = mutation::Update::PutUntil(PutUntilUpdate { value: "v".into(), expire_at: 9 });
+    let commit = kv::TxnWrite::Commit(kv::TxnCommit {
+        txn: kv::TxnRef { id: kv::TxnId([1; 16]), attempt: kv::Attempt::default() },
+        start_ts: ts(1),
+        mutations: vec![kv::Mutation { key: "k".into(), update: kv::Update::until("v".into(), ts(9)).unwrap() }],
+        reads: kv::ReadSet::default(),
+    });
+    let write = kv::WriteOp { kind: kv::WriteKind::Txn(Box::new(commit)), observed_version: None, idempotency: None };
+    vec![
+        case(
+            "SetHoldRequest/all",
+            SetHoldRequest {
+                name: "h".into(),
+                at: 5,
+                lease_ms: 7,
+                request_id: "id".into(),
+                actor: "me".into(),
+                timeout_ms: 8,
+            },
+        ),
+        case(
+            "RenewHoldRequest/all",
+            RenewHoldRequest { name: "h".into(), lease_ms: 7, raise_to: Some(5), timeout_ms: 8 },
+        ),
+        case("RenewHoldResponse/all", RenewHoldResponse { hold: Some(hold()) }),
+        case(
+            "ReleaseHoldRequest/all",
+            ReleaseHoldRequest { name: "h".into(), request_id: "id".into(), actor: "me".into(), timeout_ms: 8 },
+        ),
+        case("ReleaseHoldResponse/all", ReleaseHoldResponse { released: true }),
+        case("ListHoldsRequest/all", ListHoldsRequest { timeout_ms: 8 }),
+        case("ListHoldsResponse/all", ListHoldsResponse { holds: vec![hold()], gc_floor: 4, now: 6 }),
+        case("ChangesRequest/timeout", ChangesRequest { read_ts: 5, timeout_ms: 8, ..Default::default() }),
+        case("Mutation/put_until", Mutation { key: "k".into(), update: Some(put) }),
+        call("GroupRequest/put_until", GroupOp::Write(write)),
+        call("GroupRequest/catalog_holds", GroupOp::ReadCatalog { part: CatalogPart::Holds, limit: 2 }),
+        call("GroupRequest/changes", GroupOp::Read { op: ReadOp::Changes(query), observed_version: None }),
+        answer("GroupResponse/changes", Ok(GroupReply::Read(ReadReply::Changes(page)))),
+    ]
+}
