@@ -1,1 +1,37 @@
-//! Certificates and TLS connections.
+//! TLS for nodes and clients.
+//!
+//! # Model
+//!
+//! [`Files`] names a bundle of CAs, and optionally a certificate with its key. [`Certificates`] holds the last usable
+//! version of each and polls for changes. A [`Dialer`] and [`Certificates::accept`] open a [`Stream`] with the current
+//! ones. The common name of a certificate is its [`Subject`]: a node or a user.
+//!
+//! # Invariants
+//!
+//! - Only a node certificate passes as a server, whatever names and key usages a user's certificate has.
+//! - Every connection verifies the whole chain. Sessions are never resumed.
+//! - A stream fails once the other side's certificate has expired or lost its CA.
+//! - A dial succeeds only after the node has accepted the certificate, so a refusal proves that nothing was sent.
+//! - No message contains any part of a key file. There is no process-wide state.
+//!
+//! The `drover-ca` crate issues certificates, and the server decides what a subject may do.
+
+mod accept;
+mod certificate;
+mod certificates;
+mod dial;
+mod error;
+mod files;
+mod identity;
+pub mod pem;
+mod stream;
+mod throttle;
+mod trust;
+
+pub use certificate::{Certificate, Subject, Validity};
+pub use certificates::{Certificates, Summary};
+pub use dial::Dialer;
+pub use error::{FileError, HandshakeError};
+pub use files::Files;
+pub use stream::{Protocol, Stream};
+pub use throttle::Throttle;

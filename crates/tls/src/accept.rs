@@ -1,0 +1,48 @@
+//! The server's side of a handshake.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustls::ServerConfig;
+use rustls::server::NoServerSessionStorage;
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
+use tokio_rustls::TlsAcceptor;
+
+use crate::certificates::Current;
+use crate::{Certificates, HandshakeError, Protocol, Stream};
+
+/// How long a refused client has to read the alert.
+const LINGER: Duration = Duration::from_secs(1);
+
+impl Certificates {
+    /// Performs a handshake, in which a client certificate is optional. The caller must apply a timeout. For gRPC, it
+    /// must then write first; see [`Dialer::open`](crate::Dialer::open).
+    ///
+    /// # Errors
+    /// If either side refuses the other, or the connection fails.
+    pub async fn accept(self: &Arc<Self>, tcp: TcpStream, protocol: Protocol) -> Result<Stream, HandshakeError> {
+        let Current { trust, identity, .. } = self.current();
+        let identity = identity.ok_or_else(|| HandshakeError::Refused("a server needs a certificate".to_owned()))?;
+        let mut config = ServerConfig::builder_with_provider(Arc::clone(&trust.provider))
+            .with_safe_default_protocol_versions()
+            .expect("ring supports the default versions")
+            .with_client_cert_verifier(trust.clone())
+            .with_cert_resolver(identity.resolver());
+        config.alpn_protocols = protocol.alpn();
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
+        match TlsAcceptor::from(Arc::new(config)).accept(tcp).into_fallible().await {
+            Ok(tls) => Ok(Stream::secured(tls.into(), trust, self)),
+            Err((error, mut tcp)) => {
+                // Closing with unread data resets the connection, which would hide the alert.
+                let linger = async {
+                    tcp.shutdown().await?;
+                    tokio::io::copy(&mut tcp, &mut tokio::io::sink()).await
+                };
+                let _ = tokio::time::timeout(LINGER, linger).await;
+                Err(HandshakeError::explain(error, "client", Some(identity.validity())))
+            }
+        }
+    }
+}

@@ -1,0 +1,204 @@
+//! Keeps the certificates in step with their files.
+//!
+//! Polling compares contents, because times and inodes do not show every way to replace a file. The CAs and the pair
+//! reload separately, so that a broken pair cannot delay the removal of a CA.
+
+use std::fmt;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, SystemTime};
+
+use parking_lot::Mutex;
+use rustls::pki_types::UnixTime;
+
+use crate::files::Contents;
+use crate::identity::{Identity, first_to_expire};
+use crate::pem::Pem;
+use crate::stream::Peer;
+use crate::trust::{Side, Trust};
+use crate::{Certificate, FileError, Files, Throttle, Validity};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How long changed files must stay the same. A partly written bundle may look like one without its last CA.
+const SETTLE_TIME: Duration = Duration::from_millis(200);
+
+/// The last usable contents of some [`Files`].
+pub struct Certificates {
+    files: Files,
+    is_node: bool,
+    current: Mutex<Current>,
+    /// The files as last seen. Locked throughout a reload.
+    seen: Mutex<Contents>,
+    /// The other sides of the open connections.
+    pub(crate) peers: Mutex<Vec<Peer>>,
+    pub(crate) dial_failures: Throttle,
+}
+
+#[derive(Clone)]
+pub(crate) struct Current {
+    pub trust: Arc<Trust>,
+    pub identity: Option<Arc<Identity>>,
+    problems: Vec<FileError>,
+}
+
+/// The certificates in use.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Summary {
+    /// This side's certificate.
+    pub certificate: Option<Certificate>,
+    /// The first to expire of that certificate and its intermediates.
+    pub chain: Option<Validity>,
+    /// The first CA to expire.
+    pub ca: Validity,
+    /// Why files on disk are not in use.
+    pub problems: Vec<FileError>,
+}
+
+impl Certificates {
+    /// Loads a client's files, and polls them until the result is dropped. Must be called inside a tokio runtime.
+    ///
+    /// # Errors
+    /// If a file is unreadable or malformed, or the key does not match.
+    pub fn for_client(files: Files) -> Result<Arc<Self>, FileError> {
+        Self::load(files, false)
+    }
+
+    /// Like [`Certificates::for_client`], for a node.
+    ///
+    /// # Errors
+    /// Also if a peer with the same CAs would refuse the certificate.
+    pub fn for_node(files: Files) -> Result<Arc<Self>, FileError> {
+        Self::load(files, true)
+    }
+
+    fn load(files: Files, is_node: bool) -> Result<Arc<Self>, FileError> {
+        Self::load_once(files.clone(), is_node).or_else(|_| {
+            // A renewal may have replaced only half of the pair so far.
+            std::thread::sleep(SETTLE_TIME);
+            Self::load_once(files, is_node)
+        })
+    }
+
+    fn load_once(files: Files, is_node: bool) -> Result<Arc<Self>, FileError> {
+        let contents = files.read();
+        let trust = Arc::new(Trust::parse(&contents.ca.clone()?)?);
+        let identity = contents.pair.clone()?.map(|pair| match is_node {
+            true => usable(&pair, &trust, is_node, SystemTime::now()),
+            false => Identity::parse(&pair, &trust).map(Arc::new),
+        });
+        let loaded = Arc::new(Self {
+            files,
+            is_node,
+            current: Mutex::new(Current { identity: identity.transpose()?, trust, problems: Vec::new() }),
+            seen: Mutex::new(contents),
+            peers: Mutex::default(),
+            dial_failures: Throttle::default(),
+        });
+        tokio::spawn(poll(Arc::downgrade(&loaded)));
+        Ok(loaded)
+    }
+
+    /// Describes the certificates in use.
+    pub fn summary(&self) -> Summary {
+        let Current { trust, identity, problems } = self.current();
+        Summary {
+            certificate: identity.as_ref().map(|identity| identity.chain[0].clone()),
+            chain: identity.map(|identity| identity.validity()),
+            ca: first_to_expire(&trust.authorities),
+            problems,
+        }
+    }
+
+    /// Checks that a node with the same CAs would accept this side as a client.
+    ///
+    /// # Errors
+    /// With the reason why it would not.
+    pub fn check_as_client(&self) -> Result<(), FileError> {
+        let Current { trust, identity, .. } = self.current();
+        let Some((identity, (path, _))) = identity.zip(self.files.pair.as_ref()) else { return Ok(()) };
+        identity.check(&[Side::Client], &trust, UnixTime::now()).map_err(|problem| FileError::new(path, problem))
+    }
+
+    pub(crate) fn current(&self) -> Current {
+        self.current.lock().clone()
+    }
+
+    /// Reloads the files, and closes the connections whose certificates are not valid at `now`. Blocks.
+    pub fn refresh(&self, now: SystemTime) {
+        let mut seen = self.seen.lock();
+        let contents = self.files.read();
+        let has_changed = contents != *seen && {
+            std::thread::sleep(SETTLE_TIME);
+            contents == self.files.read()
+        };
+        if has_changed {
+            *seen = contents;
+        }
+        // Time alone makes a postdated certificate usable.
+        if has_changed || !self.current().problems.is_empty() {
+            self.reload(&seen, now);
+        }
+        // Verifying many connections must not hold up new ones.
+        let peers = std::mem::take(&mut *self.peers.lock());
+        let trust = self.current().trust;
+        let kept: Vec<Peer> = peers.into_iter().filter_map(|peer| peer.keep_if_valid(&trust, now)).collect();
+        self.peers.lock().extend(kept);
+    }
+
+    fn reload(&self, contents: &Contents, now: SystemTime) {
+        let mut next = self.current();
+        let known = std::mem::take(&mut next.problems);
+        match contents.ca.clone().and_then(|pem| Trust::parse(&pem)) {
+            Ok(trust) if trust.authorities == next.trust.authorities => {}
+            Ok(trust) => {
+                tracing::info!(count = trust.authorities.len(), "reloaded the trusted CAs");
+                next.trust = Arc::new(trust);
+            }
+            Err(problem) => next.problems.push(problem),
+        }
+        let pair = contents.pair.clone().transpose();
+        match pair.map(|pair| usable(&pair?, &next.trust, self.is_node, now)) {
+            Some(Ok(new)) if next.identity.as_ref().is_none_or(|old| old.chain != new.chain) => {
+                let expires = humantime::format_rfc3339_seconds(new.validity().not_after);
+                tracing::info!(%expires, "reloaded the certificate");
+                next.identity = Some(new);
+            }
+            Some(Err(problem)) => next.problems.push(problem),
+            Some(Ok(_)) | None => {}
+        }
+        for problem in next.problems.iter().filter(|problem| !known.contains(problem)) {
+            tracing::warn!(%problem, "cannot reload a certificate file; its last usable version stays in use");
+        }
+        *self.current.lock() = next;
+    }
+}
+
+impl fmt::Debug for Certificates {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.files.fmt(f)
+    }
+}
+
+fn usable(pair: &(Pem, Pem), trust: &Trust, is_node: bool, now: SystemTime) -> Result<Arc<Identity>, FileError> {
+    let identity = Identity::parse(pair, trust)?;
+    // A client needs only the nodes' CAs, which may not include its own.
+    let checked = if is_node {
+        identity.check(&[Side::Server, Side::Client], trust, unix_time(now))
+    } else {
+        identity.chain[0].validity.check(now)
+    };
+    checked.map(|()| Arc::new(identity)).map_err(|problem| pair.0.error(problem))
+}
+
+pub(crate) fn unix_time(time: SystemTime) -> UnixTime {
+    UnixTime::since_unix_epoch(time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default())
+}
+
+async fn poll(certificates: Weak<Certificates>) {
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let Some(certificates) = certificates.upgrade() else { return };
+        // This fails only when the runtime shuts down.
+        let _ = drover_seams::blocking::aside(move || certificates.refresh(SystemTime::now())).await;
+    }
+}

@@ -1,0 +1,46 @@
+//! The layout of a certificate directory.
+
+use std::path::{Path, PathBuf};
+
+use crate::FileError;
+use crate::pem::Pem;
+
+/// The PEM files of one side of a connection.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Files {
+    /// The trusted CAs.
+    pub ca: PathBuf,
+    /// The certificate, followed by its intermediates, and its key.
+    pub pair: Option<(PathBuf, PathBuf)>,
+}
+
+/// The files at one time.
+#[derive(PartialEq, Eq)]
+pub(crate) struct Contents {
+    pub ca: Result<Pem, FileError>,
+    pub pair: Result<Option<(Pem, Pem)>, FileError>,
+}
+
+impl Files {
+    /// Files in any place.
+    pub fn new(ca: PathBuf, pair: Option<(PathBuf, PathBuf)>) -> Self {
+        Self { ca, pair }
+    }
+
+    /// The CAs of a directory, and the pair of `name`, which is a user or `node`.
+    pub fn in_dir(dir: &Path, name: Option<&str>) -> Self {
+        Self::new(dir.join("ca.crt"), name.map(|name| Self::pair_in(dir, name)))
+    }
+
+    /// The certificate and the key of `name`, which is a user or `node`.
+    pub fn pair_in(dir: &Path, name: &str) -> (PathBuf, PathBuf) {
+        let prefix = if name == "node" { "" } else { "client." };
+        (dir.join(format!("{prefix}{name}.crt")), dir.join(format!("{prefix}{name}.key")))
+    }
+
+    pub(crate) fn read(&self) -> Contents {
+        let pair = self.pair.as_ref().map(|(certificate, key)| Ok((Pem::read(certificate)?, Pem::read(key)?)));
+        Contents { ca: Pem::read(&self.ca), pair: pair.transpose() }
+    }
+}
