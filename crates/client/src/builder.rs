@@ -4,7 +4,8 @@ use std::time::Duration;
 use drover_keys::ClusterId;
 use drover_kv::{Error, Limits, Reason};
 
-use crate::node::{ClusterPin, Node, normalize};
+use crate::credentials::Credentials;
+use crate::node::{Caller, Node, normalize};
 use crate::{Client, RetryPolicy};
 
 /// Whether retryable writes carry an idempotency key.
@@ -30,6 +31,7 @@ pub struct ClientBuilder {
     pub(crate) connect_timeout: Duration,
     pub(crate) limits: Option<Limits>,
     pub(crate) expected_cluster: Option<ClusterId>,
+    pub(crate) credentials: Credentials,
 }
 
 impl Default for ClientBuilder {
@@ -45,6 +47,7 @@ impl Default for ClientBuilder {
             connect_timeout: Duration::from_secs(5),
             limits: None,
             expected_cluster: None,
+            credentials: Credentials::default(),
         }
     }
 }
@@ -127,27 +130,28 @@ impl ClientBuilder {
     /// Connects and fetches the routes.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` for a malformed endpoint, `UNAVAILABLE` if no endpoint responds in time, `WRONG_CLUSTER` if
+    /// `INVALID_ARGUMENT` for a malformed endpoint or unusable credentials, `FAILED_PRECONDITION` if TLS fails with
+    /// every endpoint, `UNAVAILABLE` if no endpoint responds in time, `WRONG_CLUSTER` if
     /// the endpoints belong to several clusters or not to the expected one. Definite.
     pub async fn connect(self) -> Result<Client, Error> {
         Client::start(self).await
     }
 
-    /// The distinct endpoints, of which there is at least one, and the pin that they share.
-    pub(crate) fn seeds(&self) -> Result<(Vec<Arc<Node>>, ClusterPin), Error> {
+    /// The distinct endpoints, of which there is at least one, and the caller that they share.
+    pub(crate) fn seeds(&self) -> Result<(Vec<Arc<Node>>, Caller), Error> {
         let mut nodes: Vec<Arc<Node>> = Vec::with_capacity(self.endpoints.len());
-        let cluster_pin = ClusterPin::default();
+        let caller = Caller::new(&self.credentials)?;
         if let Some(cluster) = self.expected_cluster {
-            cluster_pin.set(&cluster.to_string());
+            caller.pin(&cluster.to_string());
         }
         for address in &self.endpoints {
             if !nodes.iter().any(|node| node.address() == normalize(address)) {
-                nodes.push(Node::new(address, None, self.connect_timeout, &cluster_pin)?);
+                nodes.push(Node::new(address, None, self.connect_timeout, &caller)?);
             }
         }
         if nodes.is_empty() {
             return Err(Error::definite(Reason::InvalidArgument, "no endpoint was given; specify at least one node"));
         }
-        Ok((nodes, cluster_pin))
+        Ok((nodes, caller))
     }
 }

@@ -13,7 +13,7 @@ use drover_wire::proto::v1::settle_response::Verdict;
 use tokio::time::Instant;
 
 use crate::drive::{Inner, PendingCall, malformed};
-use crate::node::ClusterPin;
+use crate::node::Caller;
 use crate::range_delete::{self, RangeProgress};
 use crate::request::{read_options, write_call};
 use crate::topology::Topology;
@@ -113,21 +113,21 @@ impl Client {
     }
 
     pub(crate) async fn start(settings: ClientBuilder) -> Result<Client, Error> {
-        let (nodes, cluster_pin) = settings.seeds()?;
-        let learned = refresh::initial_topology(&nodes, &settings, &cluster_pin);
+        let (nodes, caller) = settings.seeds()?;
+        let learned = refresh::initial_topology(&nodes, &settings, &caller);
         let (topology, complete) = tokio::time::timeout(settings.connect_timeout, learned).await.map_err(|_| {
             Error::definite(Reason::Unavailable, "no endpoint responded in time; nothing was sent or changed")
         })??;
-        let client = Self::with_topology(settings, topology, cluster_pin);
+        let client = Self::with_topology(settings, topology, caller);
         if !complete {
             client.inner.refresh.notify_one();
         }
         Ok(client)
     }
 
-    fn with_topology(settings: ClientBuilder, topology: Topology, cluster_pin: ClusterPin) -> Client {
+    fn with_topology(settings: ClientBuilder, topology: Topology, caller: Caller) -> Client {
         let deadline = settings.deadline.min(MAX_DEADLINE);
-        let inner = Arc::new(Inner::new(settings, topology, cluster_pin));
+        let inner = Arc::new(Inner::new(settings, topology, caller));
         tokio::spawn(refresh::refresh_loop(Arc::downgrade(&inner), inner.refresh.clone()));
         Client { inner, deadline }
     }

@@ -58,7 +58,7 @@ impl Client {
     /// # Errors
     /// Always definite.
     pub async fn node_status(&self, address: &str) -> Result<NodeStatus, Error> {
-        let node = Node::new(address, None, self.deadline(), &self.inner.cluster_pin)?;
+        let node = Node::new(address, None, self.deadline(), &self.inner.caller)?;
         let mut cluster = node.cluster();
         let response = tokio::time::timeout_at(self.due(), cluster.get_node_status(GetNodeStatusRequest::default()))
             .await

@@ -18,7 +18,7 @@ use futures::future::{BoxFuture, Either, select};
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
-use crate::node::{ClusterPin, LARGE_CALL_BYTES, Node};
+use crate::node::{Caller, LARGE_CALL_BYTES, Node};
 use crate::request::{set_attempt, set_timeout};
 use crate::retry::final_error;
 use crate::session::NoResponse;
@@ -44,7 +44,7 @@ pub(crate) struct Inner {
     pub(crate) settings: ClientBuilder,
     pub(crate) topology: ArcSwap<Topology>,
     /// The cluster that this client is pinned to.
-    pub(crate) cluster_pin: ClusterPin,
+    pub(crate) caller: Caller,
     /// Wakes the topology refresh task.
     pub(crate) refresh: Arc<Notify>,
     in_flight: Semaphore,
@@ -117,12 +117,12 @@ impl PendingCall {
 }
 
 impl Inner {
-    pub(crate) fn new(settings: ClientBuilder, topology: Topology, cluster_pin: ClusterPin) -> Self {
+    pub(crate) fn new(settings: ClientBuilder, topology: Topology, caller: Caller) -> Self {
         let in_flight = Semaphore::new(settings.max_in_flight);
         let (topology, refresh) = (ArcSwap::from_pointee(topology), Arc::new(Notify::new()));
         let (hedge_permits, began, cluster_origin_ms) =
             (Semaphore::new(MAX_HEDGED_CALLS), Instant::now(), AtomicU64::new(0));
-        Self { settings, topology, cluster_pin, refresh, in_flight, hedge_permits, began, cluster_origin_ms }
+        Self { settings, topology, caller, refresh, in_flight, hedge_permits, began, cluster_origin_ms }
     }
 
     /// Whether the client generates idempotency keys for its writes.
@@ -478,7 +478,7 @@ mod tests {
 
     #[tokio::test]
     async fn admission_at_the_deadline_times_out() {
-        let inner = Inner::new(ClientBuilder::default(), Topology::default(), ClusterPin::default());
+        let inner = Inner::new(ClientBuilder::default(), Topology::default(), Caller::default());
         let late = inner.admit(Instant::now()).await.unwrap_err();
         assert_eq!((late.reason, late.certainty), (Reason::Timeout, drover_kv::Certainty::Definite));
         let _permit = inner.admit(Instant::now() + Duration::from_secs(60)).await.unwrap();
@@ -486,7 +486,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_unsent_commit_keeps_an_earlier_unknown_outcome() {
-        let inner = Inner::new(ClientBuilder::default(), Topology::default(), ClusterPin::default());
+        let inner = Inner::new(ClientBuilder::default(), Topology::default(), Caller::default());
         for was_sent in [false, true] {
             let sent = CommitAttempts::default();
             if was_sent {
@@ -506,7 +506,7 @@ mod tests {
         let own_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64;
         let year_ms = 365 * 24 * 3_600_000;
         for cluster_ms in [own_ms - year_ms, own_ms + year_ms] {
-            let mut inner = Inner::new(settings.clone(), Topology::default(), ClusterPin::default());
+            let mut inner = Inner::new(settings.clone(), Topology::default(), Caller::default());
             let after = |inner: &Inner, now_ms: u64| {
                 let not_after = inner.new_idempotency(Duration::from_secs(5)).not_after.physical().unix_ms();
                 // Allow for the test's own run time.
@@ -519,7 +519,7 @@ mod tests {
             inner.began -= Duration::from_secs(600);
             assert!(after(&inner, cluster_ms + 600_000));
         }
-        let inner = Inner::new(settings, Topology::default(), ClusterPin::default());
+        let inner = Inner::new(settings, Topology::default(), Caller::default());
         let (one, other) = (inner.new_idempotency(Duration::ZERO), inner.new_idempotency(Duration::ZERO));
         assert!(one.key.len() == 16 && one.key != other.key);
     }

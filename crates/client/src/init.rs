@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use drover_keys::ClusterId;
 use drover_kv::{Error, Reason};
+use drover_tls::HandshakeError;
 use drover_wire::proto::v1::{GetNodeStatusRequest, InitClusterRequest, InitClusterResponse};
 use tokio::time::Instant;
 use tonic::{Code, Status};
@@ -43,6 +44,9 @@ impl ClientBuilder {
                 Ok(Ok(InitClusterResponse { cluster_id, created })) => {
                     let cluster = cluster_id.parse().map_err(|why: String| Error::unknown(Reason::Internal, why))?;
                     return Ok(Initialized { cluster, created });
+                }
+                Ok(Err(status)) if HandshakeError::is_refusal(&status) => {
+                    Error { reason: Reason::FailedPrecondition, ..node_error(node, &status) }
                 }
                 Ok(Err(status)) => node_error(node, &status),
                 Err(_) => timeout_error(node, remaining),

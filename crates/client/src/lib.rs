@@ -52,6 +52,7 @@ mod builder;
 mod changes;
 mod client;
 mod cluster;
+mod credentials;
 mod drive;
 mod holds;
 mod init;

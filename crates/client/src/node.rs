@@ -1,4 +1,5 @@
 use std::fmt;
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -6,7 +7,7 @@ use std::time::Duration;
 use arc_swap::ArcSwapOption;
 use drover_keys::NodeId;
 use drover_kv::{Error, Reason};
-use drover_seams::net;
+use drover_tls::Dialer;
 use drover_wire::proto::v1::SessionAnswer;
 use drover_wire::proto::v1::balance_client::BalanceClient;
 use drover_wire::proto::v1::cluster_client::ClusterClient;
@@ -26,6 +27,7 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 
+use crate::credentials::Credentials;
 use crate::request::payload_bytes;
 use crate::session::{NoResponse, Session};
 
@@ -45,36 +47,48 @@ pub(crate) const LARGE_CALL_BYTES: usize = 1 << 20;
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 
-/// The id of the client's cluster, once known. Every request carries it. If another cluster takes over an address, that
-/// cluster must neither apply the client's writes nor serve its reads.
+/// How a client presents itself to every node.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct ClusterPin(Arc<OnceLock<AsciiMetadataValue>>);
+pub(crate) struct Caller {
+    /// The id of the client's cluster, once known. Every request carries it. If another cluster takes over an address,
+    /// that cluster must neither apply the client's writes nor serve its reads.
+    cluster: Arc<OnceLock<AsciiMetadataValue>>,
+    authorization: Option<AsciiMetadataValue>,
+    dialer: Dialer,
+}
 
-impl ClusterPin {
+impl Caller {
+    pub(crate) fn new(credentials: &Credentials) -> Result<Self, Error> {
+        Ok(Self { cluster: Arc::default(), authorization: credentials.authorization()?, dialer: credentials.dialer()? })
+    }
+
     /// Whether the cluster id is known.
-    pub(crate) fn is_set(&self) -> bool {
-        self.0.get().is_some()
+    pub(crate) fn is_pinned(&self) -> bool {
+        self.cluster.get().is_some()
     }
 
     /// Pins the cluster id. Only the first call takes effect, because a cluster's id never changes.
-    pub(crate) fn set(&self, cluster: &str) {
+    pub(crate) fn pin(&self, cluster: &str) {
         if let Ok(value) = cluster.parse() {
-            self.0.get_or_init(|| value);
+            self.cluster.get_or_init(|| value);
         }
     }
 }
 
-impl Interceptor for ClusterPin {
+impl Interceptor for Caller {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        if let Some(cluster) = self.0.get() {
+        if let Some(cluster) = self.cluster.get() {
             request.metadata_mut().insert(drover_wire::CLUSTER_HEADER, cluster.clone());
+        }
+        if let Some(authorization) = &self.authorization {
+            request.metadata_mut().insert("authorization", authorization.clone());
         }
         Ok(request)
     }
 }
 
-/// A channel to a node that adds the cluster id to each request.
-pub(crate) type Link = InterceptedService<Channel, ClusterPin>;
+/// A channel to a node that adds the cluster id and any token to each request.
+pub(crate) type Link = InterceptedService<Channel, Caller>;
 
 /// A node's connection and session. Both are opened on demand and reopened after a failure.
 pub(crate) struct Node {
@@ -102,7 +116,7 @@ impl Node {
         address: &str,
         id: Option<NodeId>,
         connect_timeout: Duration,
-        cluster_pin: &ClusterPin,
+        caller: &Caller,
     ) -> Result<Arc<Node>, Error> {
         let invalid = |why: &dyn fmt::Display| {
             Error::definite(
@@ -110,13 +124,20 @@ impl Node {
                 format!("{address:?} is not a valid endpoint ({why}); use host:port; nothing was changed"),
             )
         };
-        if address.starts_with("https://") {
-            return Err(invalid(&"TLS is not supported"));
+        if address.trim().starts_with("https://") && !caller.dialer.is_tls() {
+            return Err(invalid(&"https needs a CA file or a certificate directory"));
         }
         let address = normalize(address);
         let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|error| invalid(&error))?;
         if endpoint.uri().port().is_none() {
             return Err(invalid(&"no port"));
+        }
+        if caller.authorization.is_some() && !caller.dialer.is_tls() && !endpoint.uri().host().is_some_and(is_loopback)
+        {
+            let message = format!(
+                "the token would reach {address} in plaintext; nothing was sent. Set a CA file or a certificate directory"
+            );
+            return Err(Error::definite(Reason::InvalidArgument, message));
         }
         let endpoint = endpoint
             .connect_timeout(connect_timeout)
@@ -130,7 +151,7 @@ impl Node {
             id: AtomicU64::new(id.map_or(0, |id| id.0)),
             cluster_id: OnceLock::new(),
             is_endpoint: id.is_none(),
-            link: InterceptedService::new(net::connect_lazy(endpoint), cluster_pin.clone()),
+            link: InterceptedService::new(caller.dialer.connect_lazy(endpoint), caller.clone()),
             session: ArcSwapOption::empty(),
             opening: Mutex::new(()),
             started: Instant::now(),
@@ -267,6 +288,11 @@ impl Node {
     }
 }
 
+fn is_loopback(host: &str) -> bool {
+    let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
+    host.eq_ignore_ascii_case("localhost") || ip.is_ok_and(|ip| ip.to_canonical().is_loopback())
+}
+
 fn whole_ms(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
@@ -279,7 +305,7 @@ impl fmt::Debug for Node {
 
 /// Normalizes an endpoint to `host:port`, so that two spellings of an address do not count as two nodes.
 pub(crate) fn normalize(address: &str) -> String {
-    address.trim().trim_start_matches("http://").trim_end_matches('/').to_owned()
+    address.trim().trim_start_matches("http://").trim_start_matches("https://").trim_end_matches('/').to_owned()
 }
 
 #[cfg(test)]
@@ -289,11 +315,11 @@ mod tests {
     #[tokio::test]
     async fn endpoints_are_host_and_port_with_or_without_scheme() {
         for (text, expect) in [("a:1", "a:1"), ("http://a:1/", "a:1"), (" 127.0.0.1:7000 ", "127.0.0.1:7000")] {
-            assert_eq!(Node::new(text, None, FAILURE_BACKOFF, &ClusterPin::default()).unwrap().address(), expect);
+            assert_eq!(Node::new(text, None, FAILURE_BACKOFF, &Caller::default()).unwrap().address(), expect);
         }
         for bad in ["", "a", "https://a:1", "a b:1", "http://"] {
             assert_eq!(
-                Node::new(bad, None, FAILURE_BACKOFF, &ClusterPin::default()).unwrap_err().reason,
+                Node::new(bad, None, FAILURE_BACKOFF, &Caller::default()).unwrap_err().reason,
                 Reason::InvalidArgument,
                 "{bad}"
             );

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use drover_keys::NodeId;
 use drover_kv::{Error, Reason};
+use drover_tls::HandshakeError;
 use drover_wire::proto::v1::{GetNodeStatusRequest, Route, Topology as NodeMap, WatchTopologyRequest};
 use drover_wire::status_to_error;
 use futures::StreamExt;
@@ -16,7 +17,7 @@ use tonic::{Code, Status, Streaming};
 
 use crate::ClientBuilder;
 use crate::drive::Inner;
-use crate::node::{ClusterPin, Node, normalize};
+use crate::node::{Caller, Node, normalize};
 use crate::routes::all_routes;
 use crate::session::describe;
 use crate::topology::Topology;
@@ -44,16 +45,16 @@ const DISCOVERY_TIMEOUT: Duration = Duration::from_millis(100);
 pub(crate) async fn initial_topology(
     known: &[Arc<Node>],
     settings: &ClientBuilder,
-    cluster_pin: &ClusterPin,
+    caller: &Caller,
 ) -> Result<(Topology, bool), Error> {
     let (first, complete) = tokio::join!(first_routes(known), identify_majority(known, settings.connect_timeout));
     let (from, routes) = first?;
-    pin_cluster(known, &from, cluster_pin).await?;
+    pin_cluster(known, &from, caller).await?;
     let topology = Topology::new(known.to_vec(), &routes);
     if settings.only_endpoints || topology.knows_all_leaders() {
         return Ok((topology, complete));
     }
-    match tokio::time::timeout(DISCOVERY_TIMEOUT, with_advertised(known, settings.connect_timeout, cluster_pin)).await {
+    match tokio::time::timeout(DISCOVERY_TIMEOUT, with_advertised(known, settings.connect_timeout, caller)).await {
         Ok((nodes, _)) => Ok((topology.with_nodes(nodes), complete)),
         Err(_) => Ok((topology, false)),
     }
@@ -80,8 +81,8 @@ async fn identify_majority(known: &[Arc<Node>], connect_timeout: Duration) -> bo
 ///
 /// # Errors
 /// `WRONG_CLUSTER` if another endpoint belongs to a different cluster, since the intended cluster is then ambiguous.
-async fn pin_cluster(known: &[Arc<Node>], from: &Arc<Node>, cluster_pin: &ClusterPin) -> Result<(), Error> {
-    if cluster_pin.is_set() {
+async fn pin_cluster(known: &[Arc<Node>], from: &Arc<Node>, caller: &Caller) -> Result<(), Error> {
+    if caller.is_pinned() {
         return Ok(());
     }
     // `identify` skips nodes whose node id the cluster has advertised, so the cluster id may still be missing.
@@ -99,7 +100,7 @@ async fn pin_cluster(known: &[Arc<Node>], from: &Arc<Node>, cluster_pin: &Cluste
         );
         return Err(Error::definite(Reason::WrongCluster, message));
     }
-    cluster_pin.set(cluster);
+    caller.pin(cluster);
     Ok(())
 }
 
@@ -110,14 +111,14 @@ async fn pin_cluster(known: &[Arc<Node>], from: &Arc<Node>, cluster_pin: &Cluste
 async fn refresh(inner: &Inner) -> Result<Option<Streaming<NodeMap>>, Error> {
     let known = inner.topology.load_full();
     let (from, routes) = first_routes(known.nodes()).await?;
-    pin_cluster(known.nodes(), &from, &inner.cluster_pin).await?;
+    pin_cluster(known.nodes(), &from, &inner.caller).await?;
     // Publish the routes before waiting for nodes that may hang.
     let topology = Arc::new(Topology::new(known.nodes().to_vec(), &routes));
     inner.topology.store(Arc::clone(&topology));
     identify(topology.nodes()).await;
     let (nodes, changes) = match inner.settings.only_endpoints {
         true => (topology.nodes().to_vec(), None),
-        false => with_advertised(topology.nodes(), inner.settings.connect_timeout, &inner.cluster_pin).await,
+        false => with_advertised(topology.nodes(), inner.settings.connect_timeout, &inner.caller).await,
     };
     inner.topology.store(Arc::new(topology.with_nodes(nodes)));
     Ok(changes)
@@ -173,12 +174,14 @@ async fn first_routes(nodes: &[Arc<Node>]) -> Result<(Arc<Node>, Vec<Route>), Er
     });
     let mut calls: Vec<_> = calls.collect();
     let (mut failures, mut all_foreign) = (Vec::new(), true);
+    let mut all_refused = true;
     while !calls.is_empty() {
         let (result, _, rest) = futures::future::select_all(calls).await;
         match result {
             Ok(first) => return Ok(first),
             Err((address, status)) => {
                 all_foreign &= status_to_error(&status).reason == Reason::WrongCluster;
+                all_refused &= HandshakeError::is_refusal(&status) || status.code() == Code::FailedPrecondition;
                 failures.push(format!("{address}: {}", describe(&status)));
             }
         }
@@ -186,6 +189,9 @@ async fn first_routes(nodes: &[Arc<Node>]) -> Result<(Arc<Node>, Vec<Route>), Er
     }
     if all_foreign {
         return Err(Error::definite(Reason::WrongCluster, failures.join("; ")));
+    }
+    if all_refused {
+        return Err(Error::definite(Reason::FailedPrecondition, failures.join("; ")));
     }
     let message = format!("no endpoint responded ({}); nothing was sent or changed", failures.join("; "));
     Err(Error::definite(Reason::Unavailable, message))
@@ -213,7 +219,7 @@ async fn fetch_identity(node: &Node) {
 async fn with_advertised(
     known: &[Arc<Node>],
     connect_timeout: Duration,
-    cluster_pin: &ClusterPin,
+    caller: &Caller,
 ) -> (Vec<Arc<Node>>, Option<Streaming<NodeMap>>) {
     let mut candidates: Vec<&Arc<Node>> = known.iter().collect();
     candidates.sort_by_key(|node| node.is_in_backoff());
@@ -230,7 +236,7 @@ async fn with_advertised(
                 // A different node may have taken over this address.
                 node.set_id(id);
             } else if !is_reachable_elsewhere(&nodes, id).await {
-                match Node::new(&address, Some(id), connect_timeout, cluster_pin) {
+                match Node::new(&address, Some(id), connect_timeout, caller) {
                     Ok(node) => nodes.push(node),
                     Err(error) => tracing::warn!(node = %id, %error, "the cluster advertises an invalid address"),
                 }

@@ -128,14 +128,14 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::node::ClusterPin;
+    use crate::node::Caller;
 
     fn node(id: u64) -> Arc<Node> {
         at(&format!("host{id}:1"), id)
     }
 
     fn at(address: &str, id: u64) -> Arc<Node> {
-        Node::new(address, Some(NodeId(id)), Duration::from_secs(1), &ClusterPin::default()).unwrap()
+        Node::new(address, Some(NodeId(id)), Duration::from_secs(1), &Caller::default()).unwrap()
     }
 
     fn route(start: &str, group_id: u64, leader: u64) -> Route {

@@ -49,9 +49,10 @@ fn main() -> ExitCode {
         Ok(drover) => drover,
         Err(error) => return cli::report_parse_error(error),
     };
+    let certs_dir = drover.global.credentials.certs_dir.as_deref();
     match drover.command {
-        Command::Server(args) => server_cmd::run(args, drover.global.expect_cluster),
-        Command::Dev(args) => dev::run(args),
+        Command::Server(args) => server_cmd::run(args.with_certs_dir(certs_dir), drover.global.expect_cluster),
+        Command::Dev(args) => dev::run(args, certs_dir),
         Command::Client(command) => cli::run(&drover.global, command),
     }
 }

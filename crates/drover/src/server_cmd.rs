@@ -1,7 +1,7 @@
 //! `drover server`: one node in the foreground.
 
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use drover_keys::ClusterId;
 use drover_server::config::{self, SHORT_FLAGS, Setting, ShortFlag, Sources, Startup};
 use drover_server::lifecycle::{Shutdown, abort_on_panic, init_logging, raise_open_files};
 use drover_server::node::{self, Stopped};
-use drover_server::start::{self, StartOptions};
+use drover_server::start::{self, StartError, StartOptions};
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
 
 use crate::cli::{UsageError, format_error, notice};
@@ -27,6 +27,7 @@ const FEW_OPEN_FILES: u64 = 4096;
 
 const CONFIG: &str = "config";
 const FOUND: &str = "found";
+const INSECURE: &str = "insecure";
 const EXIT_WITH_PARENT: &str = "exit-with-parent";
 const SHIFT_CLOCK: &str = "shift-clock-ms";
 
@@ -44,6 +45,14 @@ pub struct ServerArgs {
     short_flags: Vec<(&'static ShortFlag, String)>,
 }
 
+impl ServerArgs {
+    /// Adds the global `--certs-dir`, which `--tls-certs-dir` overrides.
+    pub fn with_certs_dir(mut self, dir: Option<&Path>) -> Self {
+        self.flags.splice(..0, dir.map(|dir| ("tls.certs_dir", dir.to_string_lossy().into_owned())));
+        self
+    }
+}
+
 impl Args for ServerArgs {
     fn augment_args(command: clap::Command) -> clap::Command {
         let file = Arg::new(CONFIG)
@@ -56,6 +65,12 @@ impl Args for ServerArgs {
             .long(FOUND)
             .action(ArgAction::SetTrue)
             .help("Create the cluster that [bootstrap] describes; use on the first start only");
+        let insecure = Arg::new(INSECURE)
+            .long(INSECURE)
+            .action(ArgAction::SetTrue)
+            .help("Listen beyond loopback without --certs-dir: no TLS and no authentication")
+            .help_heading("Common settings")
+            .conflicts_with("tls.insecure");
         let parent = Arg::new(EXIT_WITH_PARENT)
             .long(EXIT_WITH_PARENT)
             .value_name("PID")
@@ -72,7 +87,7 @@ impl Args for ServerArgs {
                 "Settings can also come from the configuration file or the environment; see docs/configuration.md.",
             )
             .args(SHORT_FLAGS.iter().map(short_arg))
-            .args([file, found, parent, shift])
+            .args([insecure, file, found, parent, shift])
             .args(config::all().map(setting_arg))
     }
 
@@ -87,12 +102,13 @@ impl FromArgMatches for ServerArgs {
             matches.get_one::<String>(setting.path).map(|text| (setting.path, text.clone()))
         };
         let short = |flag: &'static ShortFlag| matches.get_one::<String>(flag.name).map(|text| (flag, text.clone()));
+        let insecure = matches.get_flag(INSECURE).then(|| ("tls.insecure", "true".to_owned()));
         Ok(Self {
             file: matches.get_one::<PathBuf>(CONFIG).cloned(),
             found: matches.get_flag(FOUND),
             parent: matches.get_one::<u32>(EXIT_WITH_PARENT).copied(),
             shift_clock: matches.get_one::<i64>(SHIFT_CLOCK).copied(),
-            flags: config::all().filter_map(given).collect(),
+            flags: config::all().filter_map(given).chain(insecure).collect(),
             short_flags: SHORT_FLAGS.iter().filter_map(short).collect(),
         })
     }
@@ -128,7 +144,10 @@ pub fn run(args: ServerArgs, expect_cluster: Option<ClusterId>) -> ExitCode {
         Ok(code) => code,
         Err(error) => {
             notice(&format!("drover server: {}", format_error(&error)));
-            ExitCode::from(FAILED)
+            match error.downcast_ref() {
+                Some(StartError::Unprotected | StartError::StageWithoutCertificates) => ExitCode::from(USAGE),
+                _ => ExitCode::from(FAILED),
+            }
         }
     }
 }

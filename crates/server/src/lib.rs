@@ -37,3 +37,4 @@ pub mod metrics;
 pub mod node;
 pub mod services;
 pub mod start;
+pub mod tls;

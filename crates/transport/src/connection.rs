@@ -6,12 +6,12 @@ use bytes::Bytes;
 use drover_keys::NodeId;
 use drover_kv::{Error, Reason};
 use drover_seams::{blocking, is_simulated, net};
+use drover_tls::{Dialer, Protocol};
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::internal_client::InternalClient;
 use drover_wire::status_to_error;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
-use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::transport::{Channel, Endpoint, Uri};
@@ -44,13 +44,14 @@ pub(crate) struct Connection {
 impl Connection {
     /// Connects, performs the handshake and opens the links. The caller must apply a timeout.
     pub(crate) async fn open(
+        dialer: &Dialer,
         address: &str,
         to: NodeId,
         me: &PeerOptions,
         identities: &Arc<PeerIdentities>,
         stats: &Arc<PeerStats>,
     ) -> Result<Self, Error> {
-        let channel = connect(address, &me.tuning).await?;
+        let channel = connect(dialer, address, &me.tuning).await?;
         let mut client = InternalClient::new(channel)
             .max_decoding_message_size(me.tuning.max_message_bytes)
             .max_encoding_message_size(me.tuning.max_message_bytes);
@@ -145,7 +146,7 @@ fn spawn_reader(
 }
 
 /// A channel over one TCP connection. It does not reconnect: each connection needs a handshake of its own.
-async fn connect(address: &str, tuning: &Tuning) -> Result<Channel, Error> {
+async fn connect(dialer: &Dialer, address: &str, tuning: &Tuning) -> Result<Channel, Error> {
     let unavailable = |error: &dyn std::fmt::Display| {
         Error::definite(Reason::Unavailable, format!("no connection to {address}: {error}; nothing was changed"))
     };
@@ -158,8 +159,7 @@ async fn connect(address: &str, tuning: &Tuning) -> Result<Channel, Error> {
     if is_simulated() {
         return net::connect(endpoint).await.map_err(|error| unavailable(&error));
     }
-    let stream = TcpStream::connect(address).await.map_err(|error| unavailable(&error))?;
-    stream.set_nodelay(true).map_err(|error| unavailable(&error))?;
+    let stream = dialer.open(address, Protocol::Grpc).await.map_err(|error| unavailable(&error))?;
     let once = Mutex::new(Some(stream));
     let connector = tower::service_fn(move |_: Uri| {
         let stream = once.lock().take();

@@ -3,6 +3,7 @@ use std::time::Duration;
 
 use drover_keys::NodeId;
 use drover_kv::{Error, Reason};
+use drover_tls::Dialer;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -63,6 +64,7 @@ impl Peer {
         me: Arc<PeerOptions>,
         identities: Arc<PeerIdentities>,
         stats: Arc<PeerStats>,
+        dialer: Dialer,
     ) -> Self {
         let append_capacity = Arc::new(Semaphore::new(me.tuning.append_window_bytes.clamp(1, Semaphore::MAX_PERMITS)));
         let shared = Arc::new(Shared {
@@ -72,7 +74,8 @@ impl Peer {
             nudge: Notify::new(),
             stop: CancellationToken::new(),
         });
-        let connector = Connector { node, me, identities, stats: Arc::clone(&stats), shared: Arc::clone(&shared) };
+        let connector =
+            Connector { node, me, dialer, identities, stats: Arc::clone(&stats), shared: Arc::clone(&shared) };
         let connector = AbortOnDropHandle::new(tokio::spawn(connector.run()));
         Self { node, stats, append_capacity, shared, _connector: connector }
     }
@@ -139,6 +142,7 @@ impl Peer {
 
 /// The task that connects to the peer and reconnects after a failure.
 struct Connector {
+    dialer: Dialer,
     node: NodeId,
     me: Arc<PeerOptions>,
     identities: Arc<PeerIdentities>,
@@ -242,7 +246,7 @@ impl Connector {
 
     async fn attempt(&self, address: &str) -> Result<Connection, Error> {
         let limit = Duration::from_millis(self.me.tuning.connect_timeout_ms);
-        let attempt = Connection::open(address, self.node, &self.me, &self.identities, &self.stats);
+        let attempt = Connection::open(&self.dialer, address, self.node, &self.me, &self.identities, &self.stats);
         timeout(limit, attempt).await.unwrap_or_else(|_| {
             Err(Error::definite(
                 Reason::Unavailable,

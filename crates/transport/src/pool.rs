@@ -4,6 +4,7 @@ use std::sync::Arc;
 use drover_hlc::Timestamp;
 use drover_keys::{GroupId, NodeId};
 use drover_kv::{Error, Reason};
+use drover_tls::Dialer;
 use drover_wire::proto::storage::v1::operation::Kind;
 use drover_wire::proto::v1;
 use drover_wire::{status_bytes_to_error, status_to_error};
@@ -31,6 +32,7 @@ const MAX_FALLBACKS: usize = 4;
 /// A node's peers: their addresses, one connection to each, and the calls that they serve.
 pub struct PeerPool {
     me: Arc<PeerOptions>,
+    dialer: Dialer,
     identities: Arc<PeerIdentities>,
     peers: RwLock<BTreeMap<NodeId, Arc<Peer>>>,
     /// Fallback addresses, including those of nodes that are not in the address book yet.
@@ -46,9 +48,15 @@ pub struct PeerPool {
 }
 
 impl PeerPool {
-    /// A pool without peers.
+    /// A pool without peers, which connects in plaintext.
     pub fn new(options: PeerOptions, identities: PeerIdentities) -> Arc<Self> {
+        Self::with_dialer(options, identities, Dialer::default())
+    }
+
+    /// Like [`PeerPool::new`], but connects through `dialer`.
+    pub fn with_dialer(options: PeerOptions, identities: PeerIdentities, dialer: Dialer) -> Arc<Self> {
         Arc::new(Self {
+            dialer,
             snapshot_rate: RateLimit::new(options.tuning.snapshot_bytes_per_second),
             transfers: TransferLocks::default(),
             leaving: Leaving::default(),
@@ -281,7 +289,7 @@ impl PeerPool {
         let peer = peers.entry(node).or_insert_with(|| {
             let (me, identities) = (Arc::clone(&self.me), Arc::clone(&self.identities));
             let (fallbacks, stats) = (self.fallbacks_of(node), self.stats_of(node));
-            Arc::new(Peer::start(node, address.to_owned(), fallbacks, me, identities, stats))
+            Arc::new(Peer::start(node, address.to_owned(), fallbacks, me, identities, stats, self.dialer.clone()))
         });
         Arc::clone(peer)
     }

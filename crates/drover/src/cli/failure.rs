@@ -12,8 +12,8 @@ use super::{Global, notice};
 /// The syntax in which to suggest the command that settles an unknown outcome.
 #[derive(Debug, Clone, Copy)]
 pub enum Syntax<'a> {
-    /// A `drover` command with these endpoints.
-    Cli(&'a [String]),
+    /// A `drover` command with these endpoints and further flags.
+    Cli(&'a [String], &'a str),
     /// A `drover shell` command in this notation.
     Shell(Notation),
 }
@@ -21,7 +21,7 @@ pub enum Syntax<'a> {
 impl Syntax<'_> {
     fn command(self, settle: &Settle) -> Option<String> {
         match self {
-            Syntax::Cli(endpoints) => settle.command(endpoints),
+            Syntax::Cli(endpoints, flags) => settle.command(endpoints).map(|command| command + flags),
             Syntax::Shell(notation) => settle.shell_command(notation),
         }
     }
@@ -157,7 +157,7 @@ mod tests {
     }
 
     fn shown(error: &anyhow::Error) -> Value {
-        failure_json(Syntax::Cli(&["n:1".to_owned(), "n:2".to_owned()]), error, exit_for(error))
+        failure_json(Syntax::Cli(&["n:1".to_owned(), "n:2".to_owned()], ""), error, exit_for(error))
     }
 
     #[test]

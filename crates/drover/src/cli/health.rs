@@ -63,7 +63,9 @@ pub async fn fetch(client: &Client) -> Result<Report, Error> {
 
 /// The verdict for a failed observation, unless the fault is in the command's arguments.
 pub fn unreachable(error: &anyhow::Error) -> Option<Health> {
-    let error = error.downcast_ref::<Error>().filter(|error| error.reason != Reason::WrongCluster)?;
+    let error = error
+        .downcast_ref::<Error>()
+        .filter(|error| !matches!(error.reason, Reason::WrongCluster | Reason::FailedPrecondition))?;
     Some(Health::unreachable(&error.message))
 }
 

@@ -41,7 +41,9 @@ pub struct JoinArgs {
 }
 
 pub async fn run(global: &Global, args: JoinArgs, output: &mut Output) -> anyhow::Result<Exit> {
-    let client = global.connect().await?;
+    // Only a node may register one.
+    let client = Global { credentials: global.credentials.of_node(), ..global.clone() }.connect().await?;
+    let certs_dir = global.credentials.certs_dir.as_ref().map(std::path::absolute).transpose()?;
     for (listen, advertise, flag) in [
         (args.grpc_listen, &args.grpc_advertise, "--grpc-advertise"),
         (args.admin_listen, &args.admin_advertise, "--admin-advertise"),
@@ -73,7 +75,7 @@ pub async fn run(global: &Global, args: JoinArgs, output: &mut Output) -> anyhow
         let _ = std::fs::remove_file(&args.config);
     }
     let (id, cluster) = registered?;
-    let text = configuration(&args, &data_dir, id, cluster, &seeds);
+    let text = configuration(&args, &data_dir, certs_dir.as_deref(), id, cluster, &seeds);
     let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
     written.with_context(|| format!("cannot write {}; node {id} is registered, remove it", args.config.display()))?;
     prepared.claim(cluster, id).with_context(|| format!("node {id} is registered, remove it"))?;
@@ -97,7 +99,14 @@ fn create(path: &Path) -> anyhow::Result<std::fs::File> {
     }
 }
 
-fn configuration(args: &JoinArgs, data_dir: &Path, id: NodeId, cluster: ClusterId, seeds: &[String]) -> String {
+fn configuration(
+    args: &JoinArgs,
+    data_dir: &Path,
+    certs_dir: Option<&Path>,
+    id: NodeId,
+    cluster: ClusterId,
+    seeds: &[String],
+) -> String {
     let text = |value: &str| toml::Value::String(value.to_owned());
     let mut node = toml::Table::new();
     node.insert("id".to_owned(), toml::Value::Integer(i64::try_from(id.0).unwrap_or(i64::MAX)));
@@ -115,6 +124,10 @@ fn configuration(args: &JoinArgs, data_dir: &Path, id: NodeId, cluster: ClusterI
     let mut root = toml::Table::new();
     root.insert("node".to_owned(), node.into());
     root.insert("cluster".to_owned(), joined.into());
+    if let Some(dir) = certs_dir {
+        let tls = toml::Table::from_iter([("certs_dir".to_owned(), text(&dir.to_string_lossy()))]);
+        root.insert("tls".to_owned(), tls.into());
+    }
     root.to_string()
 }
 
@@ -136,12 +149,14 @@ mod tests {
             admin_advertise: None,
         };
         let seeds = ["a:1".to_owned(), "b:2".to_owned()];
-        let text = configuration(&args, Path::new("/data"), NodeId(4), ClusterId([7; 16]), &seeds);
+        let text =
+            configuration(&args, Path::new("/data"), Some(Path::new("/certs")), NodeId(4), ClusterId([7; 16]), &seeds);
         create(&args.config).unwrap().write_all(text.as_bytes()).unwrap();
         let config = Config::load(&Sources { file: Some(args.config.clone()), ..Sources::default() }).unwrap();
         assert_eq!((config.node.id, config.cluster.id), (NodeId(4), ClusterId([7; 16])));
         assert_eq!(config.cluster.join.0.iter().map(|seed| seed.as_str()).collect::<Vec<_>>(), ["a:1", "b:2"]);
         assert_eq!(config.advertised_grpc().as_str(), "far.example:7430");
+        assert!(config.enforces_authentication());
         assert!(create(&args.config).unwrap_err().to_string().contains("already exists"));
     }
 }

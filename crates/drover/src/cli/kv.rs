@@ -510,6 +510,7 @@ mod tests {
             timeout: Duration::from_secs(1),
             actor: None,
             expect_cluster: None,
+            credentials: Default::default(),
         };
         let table = [
             (Settled::Applied { commit_ts: Timestamp::from_raw(65_537) }, Exit::Done, "it happened, at 1.1\n"),

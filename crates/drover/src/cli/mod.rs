@@ -19,7 +19,9 @@
 mod about;
 mod balance;
 mod bench;
+mod cert;
 mod compat;
+mod credentials;
 mod dump;
 mod exit;
 mod failure;
@@ -76,6 +78,8 @@ pub struct Global {
     /// Refuse any cluster with another id
     #[arg(long, global = true, env = "DROVER_EXPECT_CLUSTER", value_name = "ID")]
     pub expect_cluster: Option<ClusterId>,
+    #[command(flatten)]
+    pub credentials: credentials::Credentials,
     /// Print results and failures as JSON
     #[arg(long, global = true)]
     pub json: bool,
@@ -103,6 +107,7 @@ impl Global {
 
     fn builder(&self) -> ClientBuilder {
         let builder = Client::builder().endpoints(&self.endpoints).deadline(self.timeout).connect_timeout(self.timeout);
+        let builder = self.credentials.apply(builder);
         match self.expect_cluster {
             Some(cluster) => builder.expect_cluster(cluster),
             None => builder,
@@ -131,6 +136,9 @@ fn endpoint_error(error: Error) -> anyhow::Error {
 pub enum Command {
     /// Found a cluster from the nodes that wait for one; safe to repeat
     Init,
+    /// Create and check the certificates for TLS
+    #[command(subcommand)]
+    Cert(cert::Command),
     #[command(flatten)]
     Short(short::Command),
     /// All key commands, with escapes such as \xNN in their arguments
@@ -191,9 +199,14 @@ pub fn run(global: &Global, command: Command) -> ExitCode {
 }
 
 async fn dispatch(global: &Global, command: Command) -> anyhow::Result<Exit> {
+    let global = &match command {
+        Command::Cert(_) | Command::About(_) => global.clone(),
+        _ => Global { credentials: global.credentials.clone().resolve()?, ..global.clone() },
+    };
     let mut output = Output::stdout();
     let end = match command {
         Command::Init => init::run(global, &mut output).await,
+        Command::Cert(command) => cert::run(global, command, &mut output),
         Command::Short(command) => kv::run(global, command.into_kv(short::Quoting::of(global))?, &mut output).await,
         // The buffer is flushed on drop, where a closed pipe cannot replace the exit code.
         Command::Health => return health::run(global, &mut output).await,
@@ -223,7 +236,7 @@ pub fn report_parse_error(error: clap::Error) -> ExitCode {
     let error = escape_arguments(error);
     // Ignore write errors: the reader may have closed the stream.
     if error.use_stderr() && std::env::args_os().any(|argument| argument == "--json") {
-        let _ = print_failure(Syntax::Cli(&[]), &mut Output::stdout(), &usage_error(&error).into(), Exit::Usage);
+        let _ = print_failure(Syntax::Cli(&[], ""), &mut Output::stdout(), &usage_error(&error).into(), Exit::Usage);
     }
     match error.use_stderr() {
         true => notice(error.render().to_string().trim_end()),
@@ -236,7 +249,13 @@ fn failed(global: &Global, error: &anyhow::Error) -> Exit {
     let end = exit_for(error);
     if end != Exit::Done {
         // Ignore write errors: the reader may have closed standard output.
-        let _ = report_error(global, Syntax::Cli(&global.endpoints), &mut Output::stdout(), error, end);
+        let _ = report_error(
+            global,
+            Syntax::Cli(&global.endpoints, &global.credentials.flags()),
+            &mut Output::stdout(),
+            error,
+            end,
+        );
     }
     end
 }

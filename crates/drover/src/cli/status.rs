@@ -149,6 +149,7 @@ fn node_json(node: &NodeStatus) -> Value {
         "admin_address": node.admin_address,
         "zone": (!node.zone.is_empty()).then_some(&node.zone),
         "version": node.version,
+        "tls_stage": (!node.tls_stage.is_empty()).then_some(&node.tls_stage),
         "uptime_ms": node.uptime_ms,
         "disk_used_bytes": node.disk_used_bytes,
         "disk_free_bytes": node.disk_free_bytes,

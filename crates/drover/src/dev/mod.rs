@@ -54,8 +54,8 @@ pub struct DevArgs {
 }
 
 /// Runs a cluster until a signal stops it.
-pub fn run(args: DevArgs) -> ExitCode {
-    match start(&args) {
+pub fn run(args: DevArgs, certs_dir: Option<&Path>) -> ExitCode {
+    match start(&args, certs_dir) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             cli::notice(&format!("drover dev: {}", cli::format_error(&error)));
@@ -66,13 +66,13 @@ pub fn run(args: DevArgs) -> ExitCode {
     }
 }
 
-fn start(args: &DevArgs) -> anyhow::Result<()> {
+fn start(args: &DevArgs, certs_dir: Option<&Path>) -> anyhow::Result<()> {
     let mut created = CreatedPaths::default();
     created.dir(&args.data)?;
     let dir = args.data.canonicalize().with_context(|| format!("cannot find {}", args.data.display()))?;
     created.lock(&dir)?;
     let plan = Plan::open(&dir, &args.plan, &mut created)?;
-    let nodes = prepare_nodes(&dir, &plan, &mut created)?;
+    let nodes = prepare_nodes(&dir, &plan, certs_dir, &mut created)?;
     // Another process listening on these addresses would be mistaken for a node.
     for node in &nodes {
         ready::ensure_ports_free(node.id, [&node.grpc, &node.admin])?;
@@ -93,7 +93,12 @@ fn start(args: &DevArgs) -> anyhow::Result<()> {
 }
 
 /// Writes any missing configuration files, then loads each one the way its node will.
-fn prepare_nodes(dir: &Path, plan: &Plan, created: &mut CreatedPaths) -> anyhow::Result<Vec<NodeSpec>> {
+fn prepare_nodes(
+    dir: &Path,
+    plan: &Plan,
+    certs_dir: Option<&Path>,
+    created: &mut CreatedPaths,
+) -> anyhow::Result<Vec<NodeSpec>> {
     let mut nodes = Vec::new();
     for id in plan.node_ids() {
         let home = dir.join(format!("node-{id}"));
@@ -119,6 +124,7 @@ fn prepare_nodes(dir: &Path, plan: &Plan, created: &mut CreatedPaths) -> anyhow:
             grpc: config.advertised_grpc(),
             admin: config.advertised_admin(),
             config: file,
+            certs_dir: certs_dir.map(Path::to_owned),
             log: home.join("log"),
             drain_timeout: config.server.drain_timeout,
         });
@@ -130,6 +136,9 @@ fn launch_server(node: &NodeSpec) -> anyhow::Result<Command> {
     let mut command = Command::new(std::env::current_exe().context("cannot find this executable")?);
     command.arg("server").arg("--found").arg("--config").arg(&node.config);
     command.arg("--exit-with-parent").arg(std::process::id().to_string());
+    if let Some(dir) = &node.certs_dir {
+        command.arg("--certs-dir").arg(dir);
+    }
     Ok(command)
 }
 

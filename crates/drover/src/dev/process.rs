@@ -22,6 +22,7 @@ pub struct NodeSpec {
     pub grpc: Address,
     pub admin: Address,
     pub config: PathBuf,
+    pub certs_dir: Option<PathBuf>,
     pub log: PathBuf,
     pub drain_timeout: Duration,
 }

@@ -24,18 +24,23 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::get;
 use drover_seams::blocking;
+use drover_tls::Protocol;
+use hyper::Request;
+use hyper::body::Incoming;
 use hyper::server::conn::http1;
+use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::service::TowerToHyperService;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use tower::ServiceExt;
 
 pub use readiness::{Check, Readiness, ReadinessReport, ReadinessSlot};
 
 use crate::connections::{ConnectionLimits, Connections, Slot};
 use crate::listen::{ListenError, accept, listen};
 use crate::metrics::Metrics;
+use crate::tls::NodeTls;
 
 /// A connection that sends no request for this long is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -45,6 +50,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct AdminServer {
     listener: TcpListener,
     address: SocketAddr,
+    tls: Arc<NodeTls>,
 }
 
 #[derive(Clone)]
@@ -62,7 +68,11 @@ impl AdminServer {
         const SETTING: &str = "node.admin_listen";
         let listener = listen(SETTING, address).await?;
         let address = listener.local_addr().map_err(|source| ListenError::Io { address, setting: SETTING, source })?;
-        Ok(Self { listener, address })
+        Ok(Self { listener, address, tls: Arc::default() })
+    }
+
+    pub(crate) fn with_tls(self, tls: Arc<NodeTls>) -> Self {
+        Self { tls, ..self }
     }
 
     /// The bound address, with the actual port if the caller requested port 0.
@@ -92,7 +102,13 @@ impl AdminServer {
             loop {
                 let stream = accept(&self.listener).await;
                 if let Some(slot) = connections.admit().await {
-                    tasks.spawn(serve_connection(stream, slot, router.clone(), stopping.clone()));
+                    tasks.spawn(serve_connection(
+                        stream,
+                        slot,
+                        Arc::clone(&self.tls),
+                        router.clone(),
+                        stopping.clone(),
+                    ));
                 }
             }
         };
@@ -109,10 +125,33 @@ impl AdminServer {
 }
 
 /// Serves one connection. It never keeps its slot, so that a probe always gets in.
-async fn serve_connection(stream: TcpStream, slot: Slot, router: Router, stopping: CancellationToken) {
+async fn serve_connection(
+    stream: TcpStream,
+    slot: Slot,
+    tls: Arc<NodeTls>,
+    router: Router,
+    stopping: CancellationToken,
+) {
+    let accepted = tokio::select! {
+        accepted = tokio::time::timeout(IDLE_TIMEOUT, tls.accept(stream, Protocol::Http)) => accepted,
+        () = slot.replaced() => return,
+        () = stopping.cancelled() => return,
+    };
+    // `accept` logs a refusal.
+    let Ok(Ok((stream, info))) = accepted else { return };
+    let service = service_fn(move |mut request: Request<Incoming>| {
+        request.extensions_mut().insert(Arc::clone(&info));
+        let (checked, router) = (tls.check_transport(&info, request.uri().path()), router.clone());
+        async move {
+            match checked {
+                Ok(()) => router.oneshot(request).await,
+                Err(error) => Ok((StatusCode::BAD_REQUEST, error.message + "\n").into_response()),
+            }
+        }
+    });
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT);
-    let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), TowerToHyperService::new(router)));
+    let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
     let ended = tokio::select! {
         ended = &mut connection => ended,
         () = slot.replaced() => Ok(()),

@@ -25,6 +25,7 @@ mod rules;
 mod startup;
 mod table;
 mod tiling;
+mod tls;
 mod value;
 
 use std::path::Path;
@@ -37,9 +38,11 @@ use read::Reader;
 pub use read::Sources;
 pub use startup::{SHORT_FLAGS, ShortFlag, Startup, WithoutIds};
 pub use table::{
-    Bootstrap, Cluster, Config, Disk, Limits, Log, Node, Oracle, Raft, SECTIONS, Section, Server, Setting, Storage, all,
+    Bootstrap, Cluster, Config, Disk, Limits, Log, Node, Oracle, Raft, SECTIONS, Section, Server, Setting, Storage,
+    Tls, all,
 };
 pub use tiling::TilingError;
+pub use tls::TlsStage;
 pub use value::{Address, Addresses, Kind, LogFilter, LogFormat, ReadMode, Zone};
 
 impl Config {

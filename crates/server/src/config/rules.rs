@@ -10,6 +10,7 @@ use super::table::Config;
 /// Records every violated constraint.
 pub(super) fn check(config: &Config, reader: &mut Reader<'_>) {
     addresses(config, reader);
+    tls(config, reader);
     elections(config, reader);
     sizes(config, reader);
     times(config, reader);
@@ -19,6 +20,16 @@ pub(super) fn check(config: &Config, reader: &mut Reader<'_>) {
 fn migration(config: &Config, reader: &mut Reader<'_>) {
     if let Err(why) = config.job_options().check() {
         reader.refuse_constraint("migration.bytes_per_second", &[], why);
+    }
+}
+
+fn tls(Config { tls, .. }: &Config, reader: &mut Reader<'_>) {
+    if tls.insecure && tls.certs_dir.is_some() {
+        reader.refuse("tls.insecure", "the node also has a certificate directory; use --insecure or --certs-dir");
+    }
+    // A node without ids may have the directory from its last start.
+    if tls.stage.is_some() && tls.certs_dir.is_none() && reader.is_given("node.id") {
+        reader.refuse_constraint("tls.stage", &["tls.certs_dir"], "a stage needs certificates; set tls.certs_dir");
     }
 }
 

@@ -11,6 +11,7 @@ use drover_keys::{ClusterId, NodeId};
 
 use super::bootstrap::{BootstrapGroup, BootstrapNode, RouteSpec};
 use super::read::Reader;
+use super::tls::TlsStage;
 use super::value::{Address, Addresses, Kind, LogFilter, LogFormat, ReadMode, SettingValue, Zone};
 
 /// One setting.
@@ -184,6 +185,17 @@ settings! {
         /// gRPC addresses of nodes in the cluster to join, or in the one that `drover init` will found. May include
         /// this node. Replaces `[bootstrap]`.
         "join" => join: Addresses;
+    }
+
+    /// TLS on both ports and between nodes; see `tls.md`.
+    tls: Tls {
+        /// Directory with `ca.crt`, `node.crt` and `node.key`, which reload when they change.
+        "certs_dir" => certs_dir: Option<PathBuf>;
+        /// Step of a rolling move from plaintext to TLS. Defaults to `require`, the only one that enforces
+        /// authentication.
+        "stage" => stage: Option<TlsStage>;
+        /// Lets a node without certificates listen beyond loopback. A node with `node.id` does not need it.
+        "insecure" => insecure: bool, default "false";
     }
 
     /// Initial layout of the cluster, the same on all founding nodes. Replicas and routes apply only when the cluster

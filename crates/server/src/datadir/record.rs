@@ -1,13 +1,13 @@
 //! The `start.toml` file. A directory has one if its node first started without configured ids.
 
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
 
 use super::DataDirError;
-use crate::config::{Address, Addresses, Config, Zone};
+use crate::config::{Address, Addresses, Config, TlsStage, Zone};
 use crate::durable;
 
 const FILE: &str = "start.toml";
@@ -35,6 +35,11 @@ pub(crate) struct StartRecord {
     admin_listen: SocketAddr,
     admin_advertise: Option<Address>,
     zone: Option<Zone>,
+    certs_dir: Option<PathBuf>,
+    tls_stage: Option<TlsStage>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    insecure: bool,
+    /// Last and required, so that a truncated record is refused.
     pub join: Vec<Address>,
 }
 
@@ -43,7 +48,21 @@ impl StartRecord {
         let crate::config::Node { grpc_listen, grpc_advertise, admin_listen, admin_advertise, zone, .. } =
             config.node.clone();
         let join = config.cluster.join.0.clone();
-        Self { role, grpc_listen, grpc_advertise, admin_listen, admin_advertise, zone, join }
+        // The next start may have another working directory.
+        let certs_dir = config.tls.certs_dir.clone().map(|dir| std::path::absolute(&dir).unwrap_or(dir));
+        let (tls_stage, insecure) = (config.tls.stage, config.tls.insecure);
+        Self {
+            role,
+            grpc_listen,
+            grpc_advertise,
+            admin_listen,
+            admin_advertise,
+            zone,
+            certs_dir,
+            tls_stage,
+            insecure,
+            join,
+        }
     }
 
     /// Fills in what `config` omits. The addresses depend on each other, so they are restored only together.
@@ -53,6 +72,12 @@ impl StartRecord {
             (node.grpc_listen, node.grpc_advertise) = (self.grpc_listen, self.grpc_advertise);
             (node.admin_listen, node.admin_advertise) = (self.admin_listen, self.admin_advertise);
             node.zone = node.zone.take().or(self.zone);
+        }
+        // Only `--insecure` turns TLS off, and new addresses need it again.
+        let tls = &mut config.tls;
+        if tls.certs_dir.is_none() && !tls.insecure {
+            (tls.certs_dir, tls.stage) = (self.certs_dir, tls.stage.or(self.tls_stage));
+            tls.insecure = self.insecure && !has_addresses;
         }
         if config.cluster.join.0.is_empty() {
             config.cluster.join = Addresses(self.join);
@@ -87,6 +112,8 @@ grpc_advertise = "a:1"
 admin_listen = "0.0.0.0:2"
 admin_advertise = "a:2"
 zone = "z"
+certs_dir = "/c"
+tls_stage = "dial"
 join = ["a:1", "b:1"]
 "#;
 

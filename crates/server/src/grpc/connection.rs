@@ -5,6 +5,9 @@ use std::io::{self, Cursor};
 use std::pin::pin;
 use std::sync::Arc;
 
+use drover_seams::net;
+use drover_tls::Protocol;
+use drover_wire::error_to_status;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use hyper::body::Incoming;
@@ -12,6 +15,7 @@ use hyper::service::Service;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
+use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
@@ -20,12 +24,23 @@ use super::peer::{PingTimer, is_from_peer};
 use super::{GrpcServer, call};
 use crate::budget::Pool;
 use crate::connections::Slot;
+use crate::tls::{ConnectionInfo, NodeTls};
 
 /// The length of the bytes that open every HTTP/2 connection.
 const PREFACE_BYTES: usize = 24;
 /// Sessions per connection that may wait for request memory. The connection's flow control window is four times a
 /// stream's, so their unread data cannot block the requests that they wait for.
 const WAITING_SESSIONS: usize = 2;
+
+/// An accepted connection.
+pub(super) enum Socket {
+    Tcp(TcpStream),
+    Simulated(net::Stream),
+}
+
+trait Duplex: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Duplex for T {}
 
 /// The state that the calls of one connection share.
 pub(super) struct Connection {
@@ -40,6 +55,7 @@ struct Calls {
     connection: Arc<Connection>,
     slot: Arc<Slot>,
     pings: PingTimer,
+    info: Arc<ConnectionInfo>,
 }
 
 impl Service<Request<Incoming>> for Calls {
@@ -47,7 +63,11 @@ impl Service<Request<Incoming>> for Calls {
     type Error = Infallible;
     type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
 
-    fn call(&self, request: Request<Incoming>) -> Self::Future {
+    fn call(&self, mut request: Request<Incoming>) -> Self::Future {
+        if let Err(error) = self.connection.server.tls.check_transport(&self.info, request.uri().path()) {
+            return std::future::ready(Ok(error_to_status(&error).into_http())).boxed();
+        }
+        request.extensions_mut().insert(Arc::clone(&self.info));
         let is_peer = is_from_peer(&request);
         if is_peer {
             self.slot.keep();
@@ -58,12 +78,7 @@ impl Service<Request<Incoming>> for Calls {
     }
 }
 
-pub(super) async fn serve(
-    server: Arc<GrpcServer>,
-    stream: impl AsyncRead + AsyncWrite + Send + 'static,
-    slot: Slot,
-    stop: CancellationToken,
-) {
+pub(super) async fn serve(server: Arc<GrpcServer>, socket: Socket, slot: Slot, stop: CancellationToken) {
     let connection = Arc::new(Connection {
         responses: Arc::new(server.budget.connection_responses()),
         progress: Arc::default(),
@@ -74,7 +89,7 @@ pub(super) async fn serve(
     tokio::select! {
         biased;
         () = slot.replaced() => {}
-        ended = run(&connection, stream, Arc::clone(&slot), stop) => {
+        ended = run(&connection, socket, Arc::clone(&slot), stop) => {
             if let Err(error) = ended {
                 tracing::debug!(%error, "a connection failed");
             }
@@ -86,18 +101,14 @@ pub(super) async fn serve(
     }
 }
 
-async fn run(
-    connection: &Arc<Connection>,
-    stream: impl AsyncRead + AsyncWrite + Send + 'static,
-    slot: Arc<Slot>,
-    stop: CancellationToken,
-) -> io::Result<()> {
+async fn run(connection: &Arc<Connection>, socket: Socket, slot: Arc<Slot>, stop: CancellationToken) -> io::Result<()> {
     let server = &connection.server;
-    let opened = tokio::time::timeout(server.handshake_timeout, handshake(stream)).await;
-    let stream = opened.inspect_err(|_| server.metrics.closed("handshake_timeout"))??;
+    let opened = tokio::time::timeout(server.handshake_timeout, handshake(&server.tls, socket)).await;
+    let (stream, info) = opened.inspect_err(|_| server.metrics.closed("handshake_timeout"))??;
+    let _counted = (!info.is_tls).then(|| server.front.metrics().tls.plaintext());
     let (mut http2, pings, connection) = (server.http2.clone(), PingTimer::default(), Arc::clone(connection));
     http2.timer(pings.clone());
-    let service = Calls { connection, slot, pings };
+    let service = Calls { connection, slot, pings, info };
     let mut serving = pin!(http2.serve_connection(TokioIo::new(stream), service));
     tokio::select! {
         biased;
@@ -110,13 +121,22 @@ async fn run(
 
 /// Turns an accepted socket into the stream that HTTP/2 runs on, once the client has begun to speak. Runs in the
 /// connection's own task, within its slot and the handshake timeout.
-async fn handshake(
-    stream: impl AsyncRead + AsyncWrite + Send + 'static,
-) -> io::Result<impl AsyncRead + AsyncWrite + Unpin + Send + 'static> {
+async fn handshake(tls: &NodeTls, socket: Socket) -> io::Result<(Box<dyn Duplex>, Arc<ConnectionInfo>)> {
+    match socket {
+        Socket::Simulated(stream) => Ok((after_preface(stream).await?, Arc::default())),
+        Socket::Tcp(tcp) => match tls.accept(tcp, Protocol::Grpc).await? {
+            // The client waits for the first frame, which shows that its certificate was accepted.
+            (stream, info) if info.is_tls => Ok((Box::new(stream), info)),
+            (stream, info) => Ok((after_preface(stream).await?, info)),
+        },
+    }
+}
+
+async fn after_preface(stream: impl Duplex) -> io::Result<Box<dyn Duplex>> {
     let (mut reader, writer) = tokio::io::split(stream);
     let mut preface = [0; PREFACE_BYTES];
     reader.read_exact(&mut preface).await?;
-    Ok(tokio::io::join(Cursor::new(preface).chain(reader), writer))
+    Ok(Box::new(tokio::io::join(Cursor::new(preface).chain(reader), writer)))
 }
 
 /// Completes when the client has stopped reading and the node needs the memory of its responses.

@@ -18,7 +18,6 @@ use drover_transport::{MAX_PENDING_RESETS, Tuning};
 use futures::StreamExt;
 use hyper::server::conn::http2;
 use hyper_util::rt::TokioExecutor;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
@@ -30,6 +29,8 @@ use crate::connections::{ConnectionLimits, Connections};
 use crate::listen::{Incoming, accept};
 use crate::metrics::PortMetrics;
 use crate::services::Front;
+use crate::tls::NodeTls;
+use connection::Socket;
 
 /// The state that all connections share.
 pub struct GrpcServer {
@@ -37,6 +38,7 @@ pub struct GrpcServer {
     routes: Routes,
     front: Arc<Front>,
     budget: Arc<Budget>,
+    tls: Arc<NodeTls>,
     connections: Arc<Connections>,
     metrics: PortMetrics,
     http2: http2::Builder<TokioExecutor>,
@@ -48,7 +50,14 @@ pub struct GrpcServer {
 
 impl GrpcServer {
     /// Creates a server for `routes`.
-    pub fn new(config: &Config, tuning: &Tuning, routes: Routes, front: Arc<Front>, budget: Arc<Budget>) -> Arc<Self> {
+    pub fn new(
+        config: &Config,
+        tuning: &Tuning,
+        routes: Routes,
+        front: Arc<Front>,
+        budget: Arc<Budget>,
+        tls: Arc<NodeTls>,
+    ) -> Arc<Self> {
         let server = &config.server;
         let window = u32::try_from(server.http2_connection_window_bytes.0).unwrap_or(u32::MAX);
         let mut http2 = http2::Builder::new(TokioExecutor::new());
@@ -69,6 +78,7 @@ impl GrpcServer {
             routes: routes.prepare(),
             front,
             budget,
+            tls,
             connections: Connections::new(clients, limits.reserved, metrics.clone()),
             metrics,
             http2,
@@ -84,9 +94,9 @@ impl GrpcServer {
         let accepting = async {
             loop {
                 match &mut incoming {
-                    Incoming::Tcp(listener) => self.admit(accept(listener).await, &stop).await,
+                    Incoming::Tcp(listener) => self.admit(Socket::Tcp(accept(listener).await), &stop).await,
                     Incoming::Simulated(streams) => match streams.next().await {
-                        Some(Ok(stream)) => self.admit(stream, &stop).await,
+                        Some(Ok(stream)) => self.admit(Socket::Simulated(stream), &stop).await,
                         Some(Err(error)) => tracing::debug!(%error, "cannot accept a connection"),
                         None => return,
                     },
@@ -96,9 +106,9 @@ impl GrpcServer {
         stop.run_until_cancelled(accepting).await;
     }
 
-    async fn admit(self: &Arc<Self>, stream: impl AsyncRead + AsyncWrite + Send + 'static, stop: &CancellationToken) {
+    async fn admit(self: &Arc<Self>, socket: Socket, stop: &CancellationToken) {
         if let Some(slot) = self.connections.admit().await {
-            tokio::spawn(connection::serve(Arc::clone(self), stream, slot, stop.clone()));
+            tokio::spawn(connection::serve(Arc::clone(self), socket, slot, stop.clone()));
         }
     }
 }

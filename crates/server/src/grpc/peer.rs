@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use drover_seams::net;
+use drover_tls::Dialer;
 use hyper::Request;
 use hyper::header::USER_AGENT;
 use hyper::rt::{Sleep, Timer};
@@ -26,8 +26,8 @@ pub fn peer_endpoint(address: &str) -> Result<Endpoint, Error> {
 ///
 /// # Errors
 /// If the address is invalid or the connection fails.
-pub async fn connect_to_peer(address: &str) -> Result<Channel, Error> {
-    net::connect(peer_endpoint(address)?).await
+pub async fn connect_to_peer(dialer: &Dialer, address: &str) -> Result<Channel, Error> {
+    dialer.connect(peer_endpoint(address)?).await
 }
 
 /// Whether a call belongs to the protocol between nodes.

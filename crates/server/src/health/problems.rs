@@ -1,5 +1,6 @@
 //! Finds problems and risks. A fault is reported once, at its cause: a node that is down has no lagging replicas.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use drover_keys::GroupId;
@@ -145,6 +146,11 @@ pub fn warnings(cluster: &Cluster) -> Vec<String> {
                 .push(format!("{} {verb} {risk}; three replicas on three nodes tolerate one", list("group", &groups)));
         }
     }
+    let mut tls: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
+    for (id, node) in &cluster.up {
+        node.tls_warnings.iter().for_each(|warning| tls.entry(warning).or_default().push(*id));
+    }
+    warnings.extend(tls.iter().map(|(warning, nodes)| format!("{}: {warning}", list("node", nodes))));
     match &observed.policy {
         Some(policy) if policy.available && !policy.paused && policy.mode == "full" => {}
         Some(policy) => warnings.push(balance_summary(policy).to_owned()),

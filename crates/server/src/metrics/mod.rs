@@ -18,6 +18,7 @@ mod process;
 mod replica;
 mod requests;
 mod seconds;
+mod tls;
 
 use drover_keys::NodeId;
 use parking_lot::Mutex;
@@ -66,6 +67,7 @@ pub struct Metrics {
     /// The node's hybrid logical clock.
     pub clock: ClockMetrics,
     pub(crate) admission: admission::AdmissionMetrics,
+    pub(crate) tls: tls::TlsMetrics,
     process: process::ProcessMetrics,
 }
 
@@ -183,6 +185,7 @@ impl Metrics {
             links: LinkMetrics::register(&families),
             clock: ClockMetrics::register(&families),
             admission: admission::AdmissionMetrics::register(&families),
+            tls: tls::TlsMetrics::register(&families),
             process: process::ProcessMetrics::register(&families),
             registry,
         }

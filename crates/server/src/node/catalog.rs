@@ -17,7 +17,7 @@ use drover_hlc::PhysicalMs;
 use drover_keys::{CatalogVersion, ClusterId, GroupId, NodeId};
 use drover_kv::{Error, Reason};
 use drover_raftgroup::{GrantSource, Group};
-use drover_seams::net;
+use drover_tls::Dialer;
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::cluster_client::ClusterClient;
 use drover_wire::proto::v1::distribution_client::DistributionClient;
@@ -57,6 +57,8 @@ pub struct CatalogCaches {
     pub topology: Arc<TopologyCache>,
     /// Whether the local replica is current, so that no remote source is needed.
     pub replica_is_current: Arc<watch::Sender<bool>>,
+    /// Connects to remote sources.
+    pub dialer: Dialer,
 }
 
 /// Updates the caches from the local replica of the default group until `stop`.
@@ -156,10 +158,10 @@ async fn is_behind(routes: &RouteCache, lag_timeout: Duration) {
 }
 
 /// Whether any reachable node at `addresses` knows this cluster's catalog.
-pub async fn exists_elsewhere(addresses: &[String], cluster: ClusterId) -> bool {
+pub async fn exists_elsewhere(dialer: &Dialer, addresses: &[String], cluster: ClusterId) -> bool {
     let probes = addresses.iter().map(|address| async move {
         let known = async {
-            let mut client = ClusterClient::new(connect_to_peer(address).await.ok()?);
+            let mut client = ClusterClient::new(connect_to_peer(dialer, address).await.ok()?);
             let request = v1::WatchTopologyRequest { cluster_id: cluster.to_string(), ..Default::default() };
             client.watch_topology(request).await.ok()?.into_inner().message().await.ok()?
         };
@@ -176,7 +178,7 @@ async fn follow_node(address: &str, caches: &CatalogCaches) -> Result<(), Follow
         .http2_keep_alive_interval(Duration::from_secs(2))
         .keep_alive_timeout(Duration::from_secs(2))
         .keep_alive_while_idle(true);
-    let channel = net::connect(endpoint).await?;
+    let channel = caches.dialer.connect(endpoint).await?;
     tokio::select! {
         ended = follow_topology(channel.clone(), caches) => ended,
         ended = follow_routes(channel, caches) => ended,

@@ -7,11 +7,13 @@
 mod build;
 mod catalog;
 mod clock;
+mod drain;
 mod endpoint;
 mod environment;
 mod forwarded;
 mod full_disk;
 mod gc_floor;
+mod health;
 mod identities;
 mod leftovers;
 mod locks;
@@ -44,19 +46,20 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 
-use crate::admin::ReadinessReport;
 use crate::budget::Budget;
 use crate::config::Config;
 use crate::datadir::{DataDir, DataDirError, Role, StartRecord};
 use crate::disk::DiskWatch;
-use crate::lifecycle::{Drain, Ended, Shutdown};
+use crate::lifecycle::{Ended, Shutdown};
 use crate::listen::ListenError;
 use crate::services::{Front, FrontParts, Nodes};
 use crate::start::Member;
+use crate::tls::NodeTls;
 
 pub use build::version as build_version;
 pub use clock::{NodeClock, SystemClock, shift_clock};
 pub use environment::{Environment, OpenLog};
+pub(crate) use health::set_health;
 pub(crate) use ports::Ports;
 pub use presence::CAPABILITIES;
 pub(crate) use statistics::StatisticsReporter;
@@ -68,8 +71,10 @@ pub use Environment as Surroundings;
 
 use catalog::CatalogCaches;
 use clock::Observed;
+use drain::Node;
+use health::report_health;
 use peers::{OraclePeers, PeerService};
-use replicas::{ReplicaParts, Replicas, Successors, TimeParts};
+use replicas::{ReplicaParts, Replicas, TimeParts};
 use reversion::Reversion;
 use stall::StallMonitor;
 use topology::TopologyCache;
@@ -150,7 +155,7 @@ pub fn run_in(
     environment: Environment,
 ) -> BoxFuture<'static, Result<Stopped, NodeError>> {
     async move {
-        let ports = Ports::open(&config).await?;
+        let ports = Ports::open(&config, NodeTls::new(&config)?).await?;
         run_node(config, data, None, ports, shutdown, environment).await
     }
     .boxed()
@@ -167,7 +172,7 @@ pub(crate) async fn run_node(
 ) -> Result<Stopped, NodeError> {
     let Environment { wall, clock_lead, open_log, stores_in_step, observe } = environment;
     let started = Instant::now();
-    let Ports { grpc, admin, metrics, readiness, stop } = ports;
+    let Ports { grpc, admin, metrics, readiness, tls, stop } = ports;
 
     let watch = DiskWatch::start(data.root().to_owned(), config.disk.reserve_bytes.0, config.disk.check_interval)
         .map_err(|source| NodeError::Io { what: "cannot measure the free space of the data directory", source })?;
@@ -187,7 +192,9 @@ pub(crate) async fn run_node(
     for group in records.here().into_keys() {
         directory.set(group, Replica::Starting);
     }
-    let peers = PeerPool::new(peer_options(&config, &data), PeerIdentities::open(data.peers())?);
+    let dialer = tls.dialer().clone();
+    let peers =
+        PeerPool::with_dialer(peer_options(&config, &data), PeerIdentities::open(data.peers())?, dialer.clone());
     for node in &config.bootstrap.nodes {
         peers.set_address(node.id, node.grpc.as_str());
         // The catalog takes precedence, but the local copy may predate an address change of all nodes.
@@ -199,7 +206,7 @@ pub(crate) async fn run_node(
     let configured = config.bootstrap.nodes.iter().map(|node| node.id).filter(|node| *node != config.node.id).collect();
     let topology = TopologyCache::new(Arc::clone(&directory), Arc::clone(&peers), configured);
     let (cluster, replica_is_current) = (config.cluster.id, Arc::default());
-    let caches = CatalogCaches { cluster, routes: Arc::clone(&routes), topology, replica_is_current };
+    let caches = CatalogCaches { cluster, routes: Arc::clone(&routes), topology, replica_is_current, dialer };
     let clock = NodeClock::new(millis(config.oracle.max_clock_step), Arc::clone(&wall));
     let budget = Budget::new(usize::try_from(config.limits.inflight_bytes.0).unwrap_or(usize::MAX));
     let service = PeerService::new(
@@ -255,6 +262,7 @@ pub(crate) async fn run_node(
         raftlog_max_bytes: config.storage.raftlog_max_bytes.0,
         front: Arc::clone(&front),
         clock: Arc::clone(&clock),
+        tls: Arc::clone(&tls),
     };
     readiness.set(view.clone());
     observe(&view);
@@ -272,6 +280,7 @@ pub(crate) async fn run_node(
             version: build::version().map_err(NodeError::Failed)?,
             cluster: config.cluster.id,
             seeds: seeds(&config, &data),
+            dialer: tls.dialer().clone(),
         },
         Arc::clone(front.coordinator()),
         view.clone(),
@@ -361,6 +370,7 @@ fn peer_options(config: &Config, data: &DataDir) -> PeerOptions {
     let window = u32::try_from(server.http2_stream_window_bytes.0).unwrap_or(u32::MAX);
     let batch = usize::try_from(config.limits.batch_bytes.0).unwrap_or(usize::MAX);
     let tuning = Tuning::default();
+    let round_trips = if config.tls_stage().is_some() { 7 } else { 5 };
     PeerOptions {
         cluster_id: config.cluster.id,
         node_id: config.node.id,
@@ -375,8 +385,8 @@ fn peer_options(config: &Config, data: &DataDir) -> PeerOptions {
         tuning: Tuning {
             keep_alive_interval_ms: millis(server.http2_keepalive_interval),
             keep_alive_timeout_ms: millis(server.http2_keepalive_timeout),
-            // Connecting takes five round trips, each shorter than the election timeout.
-            connect_timeout_ms: tuning.connect_timeout_ms.max(millis(config.raft.election_min * 6)),
+            // Each round trip is shorter than the election timeout.
+            connect_timeout_ms: tuning.connect_timeout_ms.max(millis(config.raft.election_min * (round_trips + 1))),
             // Fit the largest entry plus its encoding overhead.
             max_message_bytes: tuning.max_message_bytes.max(batch.saturating_mul(2)),
             stream_window_bytes: window.max(tuning.stream_window_bytes),
@@ -442,80 +452,6 @@ async fn fail(
         error = refused => error,
         error = replaced => error,
         error = reversion.failure() => error,
-    }
-}
-
-/// The components involved in draining a node.
-struct Node {
-    front: Arc<Front>,
-    service: Arc<PeerService>,
-    replicas: Arc<Replicas>,
-    peers: Arc<PeerPool>,
-    health: tonic_health::server::HealthReporter,
-    /// Cancelled when shutdown begins. The node then reports unhealthy regardless of its replicas.
-    leaving: CancellationToken,
-}
-
-/// Interval between updates of the gRPC health service.
-const HEALTH_INTERVAL: Duration = Duration::from_millis(250);
-
-/// The service names in the gRPC health service. The empty name is the whole node.
-const SERVICES: [&str; 10] = [
-    "",
-    "drover.v1.Balance",
-    "drover.v1.Kv",
-    "drover.v1.Txn",
-    "drover.v1.History",
-    "drover.v1.Reservations",
-    "drover.v1.Cluster",
-    "drover.v1.Distribution",
-    "drover.v1.Merge",
-    "drover.v1.Compat",
-];
-
-pub(crate) async fn set_health(health: &tonic_health::server::HealthReporter, ready: bool) {
-    let status = if ready { tonic_health::ServingStatus::Serving } else { tonic_health::ServingStatus::NotServing };
-    for service in SERVICES {
-        health.set_service_status(service, status).await;
-    }
-}
-
-/// Mirrors `/readyz/traffic` in the gRPC health service until shutdown begins.
-async fn report_health(health: tonic_health::server::HealthReporter, view: NodeView, leaving: CancellationToken) {
-    let mut reported = None;
-    loop {
-        let ready = ReadinessReport::new(crate::admin::Readiness::checks(&view)).for_traffic().is_ready();
-        if reported != Some(ready) {
-            set_health(&health, ready).await;
-            reported = Some(ready);
-        }
-        tokio::select! {
-            () = leaving.cancelled() => return,
-            () = tokio::time::sleep(HEALTH_INTERVAL) => {}
-        }
-    }
-}
-
-/// Timeout for notifying peers of the shutdown and learning which of them keep running.
-const NOTIFY_TIMEOUT: Duration = Duration::from_secs(1);
-/// Timeout for leadership transfer, after which the drain proceeds anyway.
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
-
-impl Drain for Node {
-    fn drain(&self) -> BoxFuture<'_, ()> {
-        async move {
-            self.leaving.cancel();
-            set_health(&self.health, false).await;
-            // If two nodes stop concurrently, at least one learns of the other before it chooses a successor.
-            let staying = self.peers.leave((Instant::now() + NOTIFY_TIMEOUT).into()).await;
-            let staying = Successors::Staying(&staying);
-            self.replicas.transfer_leadership(staying, TRANSFER_TIMEOUT).await;
-            self.front.drain().await;
-            // Transfer again: a peer unaware of this shutdown may have transferred leadership here in the meantime.
-            self.replicas.transfer_leadership(staying, TRANSFER_TIMEOUT).await;
-            self.service.idle().await;
-        }
-        .boxed()
     }
 }
 

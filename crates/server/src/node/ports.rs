@@ -10,6 +10,7 @@ use crate::admin::{AdminServer, ReadinessSlot};
 use crate::config::Config;
 use crate::listen::{Incoming, ListenError, listen_for_nodes};
 use crate::metrics::Metrics;
+use crate::tls::NodeTls;
 
 /// The bound gRPC port and the running admin server.
 pub(crate) struct Ports {
@@ -18,24 +19,26 @@ pub(crate) struct Ports {
     pub admin: Option<JoinHandle<std::io::Result<()>>>,
     pub metrics: Arc<Metrics>,
     pub readiness: Arc<ReadinessSlot>,
+    pub tls: Arc<NodeTls>,
     /// Stops the admin server.
     pub stop: CancellationToken,
 }
 
 impl Ports {
-    pub async fn open(config: &Config) -> Result<Self, ListenError> {
+    pub async fn open(config: &Config, tls: Arc<NodeTls>) -> Result<Self, ListenError> {
         let stop = CancellationToken::new();
         let admin = match is_simulated() {
             true => None,
-            false => Some(AdminServer::bind(config.node.admin_listen).await?),
+            false => Some(AdminServer::bind(config.node.admin_listen).await?.with_tls(Arc::clone(&tls))),
         };
         let grpc = listen_for_nodes("node.grpc_listen", config.node.grpc_listen).await?;
         let metrics = Arc::new(Metrics::new());
+        tls.report(&metrics, stop.clone());
         let readiness = Arc::new(ReadinessSlot::new());
         let admin = admin.map(|admin| {
             let (readiness, metrics) = (Arc::clone(&readiness), Arc::clone(&metrics));
             tokio::spawn(admin.serve(readiness, metrics, stop.clone().cancelled_owned()))
         });
-        Ok(Self { grpc, admin, metrics, readiness, stop })
+        Ok(Self { grpc, admin, metrics, readiness, tls, stop })
     }
 }

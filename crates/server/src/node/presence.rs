@@ -9,6 +9,7 @@ use drover_catalog::{CHANGES_REPLICAS, CatalogCommandKind, Heartbeat, MOVES_RANG
 use drover_coordinator::Coordinator;
 use drover_keys::{ClusterId, NodeId, StoreId};
 use drover_kv::{Error, Reason};
+use drover_tls::Dialer;
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::cluster_client::ClusterClient;
 use drover_wire::status_to_error;
@@ -49,6 +50,8 @@ pub struct Announcement {
     /// Addresses for registering through the client API when the peer protocol fails. Peers that know another store id
     /// for this node reject its peer traffic, so the catalog's reason cannot reach it that way.
     pub seeds: Vec<String>,
+    /// Connects to the seeds.
+    pub dialer: Dialer,
 }
 
 impl Announcement {
@@ -89,7 +92,7 @@ impl Announcement {
                 cluster_id: self.cluster.to_string(),
             };
             let call = async {
-                let mut client = ClusterClient::new(connect_to_peer(seed).await.ok()?);
+                let mut client = ClusterClient::new(connect_to_peer(&self.dialer, seed).await.ok()?);
                 Some(client.register_node(request).await.map(drop).map_err(|status| status_to_error(&status)))
             };
             match tokio::time::timeout(SEED_TIMEOUT, call).await {

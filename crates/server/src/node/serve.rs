@@ -60,6 +60,7 @@ pub fn start(
     let nodes = Arc::clone(&planner.nodes);
     let balance = BalanceServer::new(BalanceService { nodes: Arc::clone(&nodes), planner });
     let front = Arc::clone(&nodes.view().front);
+    let tls = Arc::clone(&nodes.view().tls);
     let view_front = Arc::clone(&front);
     let txn_front = Arc::clone(&front);
     let message_bytes = config.message_bytes();
@@ -103,7 +104,7 @@ pub fn start(
         .add_service(reflection_alpha);
     let observed = Arc::clone(&budget);
     front.metrics().on_scrape(move |metrics| metrics.admission.observe(&observed));
-    let server = GrpcServer::new(config, &peers.options().tuning, routes, front, budget);
+    let server = GrpcServer::new(config, &peers.options().tuning, routes, front, budget, tls);
     Ok((tokio::spawn(server.serve(incoming, stop)), health))
 }
 

@@ -19,6 +19,7 @@ use crate::datadir::{RecordState, ReplicaRecords};
 use crate::disk::DiskState;
 use crate::metrics::ReplicaSample;
 use crate::services::{DISPUTED, Front};
+use crate::tls::NodeTls;
 
 use super::NodeClock;
 use super::topology::TopologyCache;
@@ -54,6 +55,8 @@ pub struct NodeView {
     pub front: Arc<Front>,
     /// The node's hybrid logical clock.
     pub clock: Arc<NodeClock>,
+    /// The node's certificates.
+    pub tls: Arc<NodeTls>,
 }
 
 impl NodeView {
@@ -74,6 +77,8 @@ impl NodeView {
             clock_unix_ms: self.clock.wall().unix_ms(),
             raftlog_max_bytes: self.raftlog_max_bytes,
             zone: self.zone.clone(),
+            tls_stage: self.tls.stage_name().to_owned(),
+            tls_warnings: self.tls.warnings(),
             draining: self.front.is_draining(),
             replicas: self.directory.replicas().into_iter().map(|(id, replica)| replica_status(id, &replica)).collect(),
             error: String::new(),

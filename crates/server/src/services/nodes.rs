@@ -4,7 +4,6 @@ use std::time::{Duration, Instant};
 
 use drover_keys::{ClusterId, NodeId};
 use drover_kv::{Error, Reason};
-use drover_seams::net;
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::cluster_client::ClusterClient;
 use drover_wire::{CLUSTER_HEADER, status_to_error};
@@ -111,9 +110,11 @@ impl Nodes {
             return Ok(channel.clone());
         }
         let endpoint = peer_endpoint(address).map_err(|error| error.to_string())?;
-        let endpoint = endpoint.connect_timeout(STATUS_TIMEOUT);
+        let dialer = self.view.tls.dialer();
+        let round_trips = if dialer.is_tls() { 3 } else { 1 };
+        let endpoint = endpoint.connect_timeout(STATUS_TIMEOUT * round_trips);
         let endpoint = endpoint.http2_keep_alive_interval(KEEP_ALIVE).keep_alive_timeout(KEEP_ALIVE);
-        Ok(channels.entry(address.to_owned()).or_insert(net::connect_lazy(endpoint)).clone())
+        Ok(channels.entry(address.to_owned()).or_insert(dialer.connect_lazy(endpoint)).clone())
     }
 
     /// The status of every node, ordered by id.

@@ -64,4 +64,13 @@ pub enum StartError {
          changed. Start the node with its configuration file"
     )]
     NeedsConfiguration,
+    /// Other hosts could use the node without authentication.
+    #[error(
+        "the node would listen beyond loopback without TLS or authentication; it has not started. Pass --certs-dir \
+         (see `drover help cert`), or --insecure to let anyone who can connect read and delete everything"
+    )]
+    Unprotected,
+    /// The node has a TLS stage, but no certificates.
+    #[error("--tls-stage needs --certs-dir; the node has not started")]
+    StageWithoutCertificates,
 }

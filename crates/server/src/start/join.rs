@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use drover_keys::{ClusterId, NodeId};
 use drover_kv::{Error, Reason};
+use drover_tls::Dialer;
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::cluster_client::ClusterClient;
 use drover_wire::status_to_error;
@@ -24,6 +25,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// # Errors
 /// If the cluster refuses the node permanently.
 pub(super) async fn run(
+    dialer: &Dialer,
     me: &Candidate,
     admin: Address,
     expected: Option<ClusterId>,
@@ -43,7 +45,7 @@ pub(super) async fn run(
         cluster_id: cluster.to_string(),
     };
     loop {
-        let probes = probe::all(&me.join).await;
+        let probes = probe::all(dialer, &me.join).await;
         match decide::existing(&probes, expected) {
             Err(why) => report(format!("waiting to join: {why}")),
             Ok(None) => report(format!(
@@ -53,7 +55,7 @@ pub(super) async fn run(
             )),
             Ok(Some(cluster)) => {
                 for member in probes.iter().filter(|probe| matches!(probe.state, State::Member(id) if id == cluster)) {
-                    match register(&member.address, request(cluster)).await {
+                    match register(dialer, &member.address, request(cluster)).await {
                         Ok(node) => return Ok((cluster, node)),
                         Err(error) if is_permanent(&error) => return Err(NodeError::Refused(error)),
                         Err(error) if error.reason == Reason::WrongNode => report(format!(
@@ -75,10 +77,11 @@ fn is_permanent(error: &Error) -> bool {
         && matches!(error.reason, Reason::UnknownNode | Reason::FailedPrecondition | Reason::InvalidArgument)
 }
 
-async fn register(member: &Address, request: v1::RegisterNodeRequest) -> Result<NodeId, Error> {
+async fn register(dialer: &Dialer, member: &Address, request: v1::RegisterNodeRequest) -> Result<NodeId, Error> {
     let silent = |why: &str| Error::unknown(Reason::Unavailable, format!("{member} does not respond: {why}"));
     let call = async {
-        let channel = connect_to_peer(member.as_str()).await.map_err(|error| silent(&probe::root_cause(&error)))?;
+        let channel =
+            connect_to_peer(dialer, member.as_str()).await.map_err(|error| silent(&probe::root_cause(&error)))?;
         let response = ClusterClient::new(channel).register_node(request).await;
         response.map(|response| NodeId(response.get_ref().node_id)).map_err(|status| status_to_error(&status))
     };

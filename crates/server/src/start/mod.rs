@@ -21,6 +21,8 @@ mod port;
 mod probe;
 mod waiting;
 
+use std::sync::Arc;
+
 use drover_guards::{Place, crash_point};
 use drover_keys::{ClusterId, GroupId, Interval, NodeId};
 use drover_seams::blocking;
@@ -34,6 +36,7 @@ use crate::config::{Address, Bootstrap, BootstrapGroup, BootstrapNode, Config, R
 use crate::datadir::{DataDir, NewDataDir, Opened, Role, StartRecord};
 use crate::lifecycle::Shutdown;
 use crate::node::{self, Environment, Ports, Stopped};
+use crate::tls::NodeTls;
 use waiting::{Outcome, Waiting};
 
 /// Starts the status of a node that has found its cluster but has no id yet. The health check recognizes it.
@@ -83,16 +86,18 @@ async fn without_ids(
     let root = given.config.node.data_dir.clone();
     let opened = blocking::here(|| Opened::open(&root))?;
     let saved = blocking::here(|| StartRecord::load(&root))?;
+    let mut config = given.config.clone();
+    if let Some(saved) = saved.clone() {
+        saved.restore(&mut config, given.has_addresses);
+    }
+    check_security(&config)?;
+    let tls = NodeTls::new(&config)?;
     match &opened {
-        Opened::Owned(data) => check_owned(&given.config.cluster.join.0, data, saved.as_ref(), expected).await?,
+        Opened::Owned(data) => check_owned(&tls, &given.config.cluster.join.0, data, saved.as_ref(), expected).await?,
         Opened::Empty(_) => check_empty(&given, saved.as_ref(), expected)?,
     }
-    let WithoutIds { mut config, has_addresses } = given;
-    if let Some(saved) = saved.clone() {
-        saved.restore(&mut config, has_addresses);
-    }
     // Bind first, so that an unusable address is never saved.
-    let mut ports = Ports::open(&config).await?;
+    let mut ports = Ports::open(&config, tls).await?;
     let (data, record) = match opened {
         Opened::Owned(data) => {
             let record = saved.as_ref().map(|saved| StartRecord::new(saved.role, &config));
@@ -125,8 +130,18 @@ fn check_expected(found: ClusterId, expected: Option<ClusterId>) -> Result<(), S
     }
 }
 
+/// Checks that a node without certificates is meant to have none.
+fn check_security(config: &Config) -> Result<(), StartError> {
+    match config.tls.certs_dir {
+        None if config.tls.stage.is_some() => Err(StartError::StageWithoutCertificates),
+        None if config.is_exposed() && !config.tls.insecure => Err(StartError::Unprotected),
+        _ => Ok(()),
+    }
+}
+
 /// Checks that the arguments fit the node that owns the directory.
 async fn check_owned(
+    tls: &NodeTls,
     join: &[Address],
     data: &DataDir,
     saved: Option<&StartRecord>,
@@ -139,7 +154,7 @@ async fn check_owned(
     }
     // A node that first ran without `--join` has its own cluster, and would seem to have joined the other.
     if known_nodes <= 1 || saved.is_some_and(|saved| saved.join != join) {
-        let clusters = decide::clusters(&probe::all(join).await);
+        let clusters = decide::clusters(&probe::all(tls.dialer(), join).await);
         if let Some(&other) = clusters.first().filter(|_| !clusters.contains(&own)) {
             return Err(StartError::JoinsOtherCluster { own, other });
         }
@@ -172,7 +187,7 @@ async fn claim(
     let root = &config.node.data_dir;
     let mut record = StartRecord::new(Role::Joiner, config);
     blocking::here(|| record.save(root))?;
-    let waiting = Waiting::new(config, empty.store_id(), expected);
+    let waiting = Waiting::new(config, empty.store_id(), expected, Arc::clone(&ports.tls));
     ports.readiness.set(waiting.clone());
     let outcome = tokio::select! {
         outcome = waiting.outcome(config) => outcome?,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drover_kv::Reason;
+use drover_tls::Protocol;
 use drover_wire::proto::v1::init_server::InitServer;
 use drover_wire::{CLUSTER_HEADER, error_to_status};
 use hyper::server::conn::http2;
@@ -23,9 +24,11 @@ use crate::connections::{ConnectionLimits, Connections, Slot};
 use crate::grpc::is_from_peer;
 use crate::listen::{Incoming, accept};
 use crate::node::{Ports, set_health};
+use crate::tls::ConnectionInfo;
 
 /// The largest request. None of the available calls has a payload.
 const MESSAGE_BYTES: usize = 1 << 10;
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long calls may continue after the wait has ended. A health watch would never end by itself.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -49,8 +52,14 @@ pub(super) async fn serve(ports: &mut Ports, waiting: &Arc<Waiting>) -> Infallib
 }
 
 async fn connection(stream: TcpStream, slot: Slot, routes: Routes, waiting: Arc<Waiting>, ended: CancellationToken) {
+    let accepted = tokio::select! {
+        accepted = tokio::time::timeout(HANDSHAKE_TIMEOUT, waiting.tls.accept(stream, Protocol::Grpc)) => accepted,
+        () = slot.replaced() => return,
+    };
+    // `accept` logs a refusal.
+    let Ok(Ok((stream, info))) = accepted else { return };
     let service = service_fn(move |request: Request<hyper::body::Incoming>| {
-        call(request.map(Body::new), routes.clone(), Arc::clone(&waiting))
+        call(request.map(Body::new), Arc::clone(&info), routes.clone(), Arc::clone(&waiting))
     });
     let mut serving = pin!(http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), service));
     let result = tokio::select! {
@@ -66,7 +75,16 @@ async fn connection(stream: TcpStream, slot: Slot, routes: Routes, waiting: Arc<
     }
 }
 
-async fn call(request: Request<Body>, routes: Routes, waiting: Arc<Waiting>) -> Result<Response<Body>, Infallible> {
+async fn call(
+    mut request: Request<Body>,
+    info: Arc<ConnectionInfo>,
+    routes: Routes,
+    waiting: Arc<Waiting>,
+) -> Result<Response<Body>, Infallible> {
+    if let Err(error) = waiting.tls.check_transport(&info, request.uri().path()) {
+        return Ok(error_to_status(&error).into_http());
+    }
+    request.extensions_mut().insert(info);
     let path = request.uri().path();
     if path.starts_with("/drover.v1.Init/") || path.starts_with("/grpc.health.v1.Health/") {
         return routes.oneshot(request).await;

@@ -4,6 +4,7 @@ use std::error::Error;
 use std::time::Duration;
 
 use drover_keys::StoreId;
+use drover_tls::Dialer;
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::cluster_client::ClusterClient;
 use drover_wire::proto::v1::init_client::InitClient;
@@ -17,9 +18,9 @@ use crate::grpc::connect_to_peer;
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Probes the addresses concurrently, and returns the results in the same order.
-pub(super) async fn all(addresses: &[Address]) -> Vec<Probe> {
+pub(super) async fn all(dialer: &Dialer, addresses: &[Address]) -> Vec<Probe> {
     let probes = addresses.iter().map(|address| async move {
-        let state = match tokio::time::timeout(TIMEOUT, state(address)).await {
+        let state = match tokio::time::timeout(TIMEOUT, state(dialer, address)).await {
             Ok(state) => state.unwrap_or_else(State::Silent),
             Err(_) => State::Silent("timed out".to_owned()),
         };
@@ -28,8 +29,8 @@ pub(super) async fn all(addresses: &[Address]) -> Vec<Probe> {
     futures::future::join_all(probes).await
 }
 
-async fn state(address: &Address) -> Result<State, String> {
-    let channel = connect_to_peer(address.as_str()).await.map_err(|error| root_cause(&error))?;
+async fn state(dialer: &Dialer, address: &Address) -> Result<State, String> {
+    let channel = connect_to_peer(dialer, address.as_str()).await.map_err(|error| root_cause(&error))?;
     let message = |status: Status| status.message().to_owned();
     let response = match InitClient::new(channel.clone()).get_start_state(v1::GetStartStateRequest {}).await {
         // Release 0.2 lacks the service, and its nodes always belong to a cluster.

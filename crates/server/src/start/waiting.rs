@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use drover_keys::{ClusterId, NodeId, StoreId};
 use drover_kv::{Error, Reason};
+use drover_tls::Dialer;
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::init_client::InitClient;
 use drover_wire::proto::v1::init_server::Init;
@@ -21,6 +22,7 @@ use crate::admin::{Check, Readiness};
 use crate::config::{Address, Config};
 use crate::datadir::Role;
 use crate::grpc::connect_to_peer;
+use crate::tls::NodeTls;
 
 /// How long no member of a cluster must have called before the node founds one. Peers connect at least once a second.
 const QUIET: Duration = Duration::from_millis(1_500);
@@ -35,6 +37,7 @@ pub(super) enum Outcome {
 }
 
 pub(super) struct Waiting {
+    pub tls: Arc<NodeTls>,
     me: Candidate,
     expected: Option<ClusterId>,
     since: Instant,
@@ -49,7 +52,7 @@ pub(super) struct Waiting {
 }
 
 impl Waiting {
-    pub fn new(config: &Config, store: StoreId, expected: Option<ClusterId>) -> Arc<Self> {
+    pub fn new(config: &Config, store: StoreId, expected: Option<ClusterId>, tls: Arc<NodeTls>) -> Arc<Self> {
         let mut join = config.cluster.join.0.clone();
         join.sort_unstable();
         join.dedup();
@@ -57,6 +60,7 @@ impl Waiting {
         Arc::new(Self {
             me: Candidate { store, address: config.advertised_grpc(), join },
             expected,
+            tls,
             since: Instant::now(),
             activity: Mutex::new(activity.to_owned()),
             called: Mutex::default(),
@@ -78,7 +82,8 @@ impl Waiting {
         let me = &self.me;
         if !me.join.is_empty() {
             let (cluster, node) =
-                join::run(me, config.advertised_admin(), self.expected, |why| self.report(why)).await?;
+                join::run(self.tls.dialer(), me, config.advertised_admin(), self.expected, |why| self.report(why))
+                    .await?;
             return Ok(Outcome::Joined(cluster, node));
         }
         if !(me.address.is_loopback() && Address::from(config.node.grpc_listen).is_loopback()) {
@@ -125,10 +130,10 @@ impl Waiting {
         let named = named.map(|id| String::from_utf8_lossy(id.as_encoded_bytes()).parse::<ClusterId>()).transpose();
         let named = named.map_err(|why| decide::refusal(Reason::InvalidArgument, why, "Correct the metadata"))?;
         tokio::time::sleep_until(self.since + QUIET).await;
-        let probes = probe::all(&self.me.join).await;
+        let probes = probe::all(self.tls.dialer(), &self.me.join).await;
         match decide::init(&self.me, &probes, named.or(self.expected), request.get_ref().forwarded)? {
             InitStep::Exists(id) => Ok(v1::InitClusterResponse { cluster_id: id.to_string(), created: false }),
-            InitStep::Forward(founder) => forward(founder).await,
+            InitStep::Forward(founder) => forward(self.tls.dialer(), founder).await,
             InitStep::Found => self.found().await,
         }
     }
@@ -147,9 +152,9 @@ impl Waiting {
     }
 }
 
-async fn forward(founder: &Address) -> Result<v1::InitClusterResponse, Error> {
+async fn forward(dialer: &Dialer, founder: &Address) -> Result<v1::InitClusterResponse, Error> {
     let call = async {
-        let channel = connect_to_peer(founder.as_str()).await.map_err(|error| {
+        let channel = connect_to_peer(dialer, founder.as_str()).await.map_err(|error| {
             let why = format!("{founder} does not respond: {}", probe::root_cause(&error));
             decide::refusal(Reason::Unavailable, why, "Start it and retry")
         })?;
@@ -202,7 +207,7 @@ mod tests {
         let flags = settings.iter().chain(&[("node.data_dir", "d")]).map(|&(path, text)| (path, text.to_owned()));
         let startup = Startup::load(&Sources { flags: flags.collect(), ..Sources::default() }, &[]);
         let Ok(Startup::WithoutIds(given)) = startup else { panic!("{startup:?}") };
-        (Waiting::new(&given.config, StoreId([1; 16]), None), given.config)
+        (Waiting::new(&given.config, StoreId([1; 16]), None, Arc::default()), given.config)
     }
 
     #[tokio::test]

@@ -25,16 +25,23 @@ pub struct CommandResult {
 /// Runs `drover` commands against these nodes.
 pub struct Cli {
     endpoints: String,
+    certs_dir: Option<std::path::PathBuf>,
 }
 
 impl Cli {
+    /// Uses the cluster's certificate directory, if it has one.
     pub fn of(cluster: &Cluster) -> Self {
-        Self { endpoints: cluster.endpoints().join(",") }
+        Self { certs_dir: cluster.certs_dir().map(Into::into), ..Self::plaintext(cluster) }
+    }
+
+    pub fn plaintext(cluster: &Cluster) -> Self {
+        Self { endpoints: cluster.endpoints().join(","), certs_dir: None }
     }
 
     pub fn command(&self, line: &str) -> Command {
         let mut command = Command::new(drover_binary().unwrap());
         command.args(line.split_whitespace()).env("DROVER_ENDPOINTS", &self.endpoints).env("DROVER_ACTOR", "operator");
+        command.envs(self.certs_dir.iter().map(|dir| ("DROVER_CERTS_DIR", dir)));
         command.stdin(Stdio::null()).kill_on_drop(true);
         command
     }
@@ -139,7 +146,7 @@ async fn routes_are_listed_shown_and_split() {
 
     // A node without replicas knows no leaders yet. It learns them from the nodes that report the sizes.
     let fourth = cluster.join().await.unwrap();
-    let cli = Cli { endpoints: cluster.node(fourth).grpc_address() };
+    let cli = Cli { endpoints: cluster.node(fourth).grpc_address(), ..Cli::of(&cluster) };
     let listed = wait_until("the node to know the newest routes", TIMEOUT, async || {
         let text = cli.text("route list").await;
         if text.starts_with(&format!("catalog version {}\n", version + 2)) { Ok(text) } else { Err(text) }
@@ -233,7 +240,7 @@ async fn a_route_watch_continues_without_gaps_when_its_node_restarts() {
         }
     }
     // Resume from a known version, without a snapshot. Use node 2, because a restarted node may send a snapshot anyway.
-    let cli = Cli { endpoints: cluster.node(NodeId(2)).grpc_address() };
+    let cli = Cli { endpoints: cluster.node(NodeId(2)).grpc_address(), ..Cli::of(&cluster) };
     let mut later = Watch::start(&cli, &format!("route watch --json --from {}", first + 2));
     assert_eq!(later.object().await["version"], first + 3);
     assert_eq!(later.object().await["version"], first + 4);

@@ -50,6 +50,7 @@ mod shell;
 mod space;
 mod start;
 mod statistics;
+mod tls;
 mod transactions;
 mod transactions_bad_input;
 mod txn_crashes;

@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicBool;
 
 use drover_keys::{ClusterId, GroupId, NodeId, escape};
 
-use super::{Cluster, ClusterError, Node, TIMEOUT};
+use super::{Certs, Cluster, ClusterError, Node, TIMEOUT};
 use crate::net::Proxies;
 use crate::preload;
 
@@ -28,6 +28,7 @@ pub struct ClusterBuilder {
     node_settings: BTreeMap<NodeId, BTreeMap<String, toml::Value>>,
     with_proxies: bool,
     with_preload: bool,
+    with_tls: bool,
     pub(super) first_port: Option<u16>,
 }
 
@@ -41,6 +42,7 @@ impl Default for ClusterBuilder {
             node_settings: BTreeMap::new(),
             with_proxies: false,
             with_preload: false,
+            with_tls: false,
             first_port: None,
         }
     }
@@ -103,6 +105,13 @@ impl ClusterBuilder {
         self
     }
 
+    /// Gives the nodes certificates; see [`Cluster::certs`]. The cluster's own clients connect as `root`.
+    #[must_use]
+    pub fn with_tls(mut self) -> Self {
+        self.with_tls = true;
+        self
+    }
+
     /// Writes the configuration files, starts every node, and waits until all are ready.
     ///
     /// # Errors
@@ -133,13 +142,25 @@ impl ClusterBuilder {
     }
 
     /// Creates a cluster without nodes.
-    pub(super) fn empty(self) -> Result<Cluster, ClusterError> {
+    pub(super) fn empty(mut self) -> Result<Cluster, ClusterError> {
         let dir = tempfile::Builder::new().prefix("drover-test-").tempdir();
         let dir = dir.map_err(ClusterError::io("creating a temporary directory"))?;
         let links = self.with_proxies.then(|| Arc::new(Proxies::default()));
         let library =
             self.with_preload.then(|| preload::build(dir.path())).transpose().map_err(ClusterError::Preload)?;
-        Ok(Cluster { dir: Some(dir), nodes: Vec::new(), links, library, builder: self, failed: AtomicBool::new(false) })
+        let certs = self.with_tls.then(|| Certs::create(dir.path().join("certs")));
+        if let Some(certs) = &certs {
+            self = self.set("tls.certs_dir", certs.dir().display().to_string());
+        }
+        Ok(Cluster {
+            dir: Some(dir),
+            certs,
+            nodes: Vec::new(),
+            links,
+            library,
+            builder: self,
+            failed: AtomicBool::new(false),
+        })
     }
 
     fn config(&self, cluster_id: ClusterId, nodes: &[Node], node: &Node) -> toml::Table {

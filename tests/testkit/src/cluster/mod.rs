@@ -6,6 +6,7 @@
 
 mod binary;
 mod builder;
+mod certs;
 mod growing;
 mod http;
 mod leftovers;
@@ -21,14 +22,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_client::{Client, PreparedPage, ScanQuery};
+use drover_client::{Client, ClientBuilder, PreparedPage, ScanQuery};
 use drover_keys::{GroupId, Interval, NodeId};
+use drover_tls::Dialer;
 use drover_wire::proto::v1 as pb;
 use drover_wire::proto::v1::cluster_client::ClusterClient;
 
 pub use binary::{build_with_version, built_program, copy_with_version, drover_binary};
 pub use builder::{ClusterBuilder, Split};
-pub use http::{HttpResponse, get as http_get};
+pub use certs::Certs;
+pub use http::{HttpResponse, get as http_get, request as http_request};
 pub use leftovers::{Leftover, leftover_lines};
 pub use logs::{LogLine, warning_lines};
 pub use node::{Node, NodeState};
@@ -110,6 +113,7 @@ impl ClusterError {
 pub struct Cluster {
     dir: Option<tempfile::TempDir>,
     nodes: Vec<Node>,
+    certs: Option<Certs>,
     links: Option<Arc<Proxies>>,
     /// The preload library, if the nodes load it.
     library: Option<PathBuf>,
@@ -226,6 +230,9 @@ impl Cluster {
         let mut command = tokio::process::Command::new(drover_binary()?);
         command.args(arguments).arg("--data-dir").arg(node.data_dir()).arg("--config").arg(node.config_path());
         command.args(["--grpc-listen", &node.grpc_address(), "--admin-listen", &node.admin_address()]);
+        if let Some(certs) = &self.certs {
+            command.arg("--certs-dir").arg(certs.dir());
+        }
         let output = command.output().await.map_err(ClusterError::io("running drover node join"))?;
         let response = String::from_utf8_lossy(&output.stdout).into_owned();
         let expect = format!("\"node\":{next}");
@@ -252,12 +259,35 @@ impl Cluster {
         self.nodes.iter().map(Node::grpc_address).collect()
     }
 
+    /// The certificates that all nodes share.
+    ///
+    /// # Panics
+    /// If the cluster was built without [`ClusterBuilder::with_tls`].
+    pub fn certs(&self) -> &Certs {
+        self.certs.as_ref().expect("the cluster was built with TLS")
+    }
+
+    /// The certificate directory, if the cluster has TLS.
+    pub fn certs_dir(&self) -> Option<&Path> {
+        self.certs.as_ref().map(Certs::dir)
+    }
+
+    /// A dialer with `root`'s certificate, if the cluster has TLS.
+    pub fn dialer(&self) -> Dialer {
+        self.certs.as_ref().map(|certs| certs.dialer(Some("root"))).unwrap_or_default()
+    }
+
+    /// A builder with all endpoints, and `root`'s certificate if the cluster has TLS.
+    pub fn client_builder(&self) -> ClientBuilder {
+        self.certs.as_ref().map(|certs| certs.builder(Some("root"))).unwrap_or_default().endpoints(self.endpoints())
+    }
+
     /// Connects a client to all nodes.
     ///
     /// # Errors
     /// If no node responds.
     pub async fn client(&self) -> Result<Client, ClusterError> {
-        Ok(Client::connect(self.endpoints()).await?)
+        Ok(self.client_builder().connect().await?)
     }
 
     /// Connects a client that sends every request to `node`, even if it is not the leader.
@@ -265,7 +295,7 @@ impl Cluster {
     /// # Errors
     /// If the node does not respond.
     pub async fn client_of(&self, node: NodeId) -> Result<Client, ClusterError> {
-        let builder = Client::builder().endpoints([self.node(node).grpc_address()]);
+        let builder = self.client_builder().endpoints([self.node(node).grpc_address()]);
         Ok(builder.only_these_endpoints().connect().await?)
     }
 
@@ -583,7 +613,7 @@ impl Cluster {
             .map_err(|e| tonic::Status::internal(e.to_string()))?
             .connect_timeout(Duration::from_secs(2))
             .timeout(Duration::from_secs(35));
-        let channel = endpoint.connect().await.map_err(|e| tonic::Status::unavailable(e.to_string()))?;
+        let channel = self.dialer().connect(endpoint).await.map_err(|e| tonic::Status::unavailable(e.to_string()))?;
         Ok(ClusterClient::new(channel))
     }
 }

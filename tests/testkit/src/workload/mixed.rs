@@ -104,10 +104,10 @@ impl Mixed {
     /// # Panics
     /// If a client observes an anomaly.
     pub async fn run(&self, cluster: &Cluster, stop: &CancellationToken) -> Result<MixedResults, ClusterError> {
-        let anywhere = |deadline| Client::builder().endpoints(cluster.endpoints()).deadline(deadline).connect();
+        let anywhere = |deadline| cluster.client_builder().deadline(deadline).connect();
         let (mut gateways, mut short_deadline, auditor) = (Vec::new(), Vec::new(), anywhere(AUDIT_DEADLINE).await?);
         for node in cluster.nodes() {
-            let only = Client::builder().endpoints([node.grpc_address()]).only_these_endpoints();
+            let only = cluster.client_builder().endpoints([node.grpc_address()]).only_these_endpoints();
             gateways.push((node.id(), only.deadline(LONG_DEADLINE).connect().await?));
             short_deadline.push(anywhere(SHORT_DEADLINE).await?);
         }

@@ -12,9 +12,9 @@ use super::super::exit::{Exit, UsageError};
 use super::interrupt::Interrupts;
 
 /// The top-level commands, besides `kv delete-range` and `txn run`.
-pub const COMMANDS: [&str; 14] = [
-    "health", "audit", "node", "group", "route", "job", "balance", "compat", "load", "dump", "hold", "init", "bench",
-    "version",
+pub const COMMANDS: [&str; 15] = [
+    "health", "audit", "node", "group", "route", "job", "balance", "compat", "load", "dump", "hold", "init", "cert",
+    "bench", "version",
 ];
 
 /// Removes a leading `drover`, and a `kv` before a command that the shell has itself.
@@ -61,6 +61,7 @@ pub async fn run(global: &Global, words: &[String], interrupts: &mut Interrupts)
     let mut command = tokio::process::Command::new(std::env::current_exe().context("cannot find this program")?);
     // SAFETY: the closure makes one async-signal-safe system call, and neither allocates nor takes locks.
     unsafe { command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::TERM))?)) };
+    global.credentials.pass_to(&mut command);
     let mut child = command
         .arg(format!("--endpoints={}", global.endpoints.join(",")))
         .arg(format!("--timeout={}ms", global.timeout.as_millis()))

@@ -53,6 +53,9 @@ pub fn split(line: &str) -> Result<(Flags, Vec<String>), UsageError> {
         if let Some(name @ ("endpoints" | "expect-cluster")) = name {
             return Err(UsageError(format!("a shell stays with one cluster; pass --{name} to `drover shell`")));
         }
+        if let Some(name @ ("certs-dir" | "user" | "token-file")) = name {
+            return Err(UsageError(format!("a shell keeps its credentials; pass --{name} to `drover shell`")));
+        }
         match common.get_arguments().find(|flag| flag.get_long() == name) {
             Some(flag) => {
                 let values = usize::from(flag.get_action().takes_values() && !word.contains('='));

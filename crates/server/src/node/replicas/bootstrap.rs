@@ -56,7 +56,7 @@ impl Replicas {
                 tokio::time::sleep(REJECTION_WAIT).await;
             }
             let caches = &self.parts.caches;
-            if !catalog::exists_elsewhere(&self.seeds, caches.cluster).await {
+            if !catalog::exists_elsewhere(&caches.dialer, &self.seeds, caches.cluster).await {
                 return true;
             }
             let (mut registered, mut topology) = (self.parts.registered.clone(), caches.topology.subscribe());

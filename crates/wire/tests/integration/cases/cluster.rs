@@ -89,6 +89,10 @@ fn status() -> Vec<Case> {
         case("NodeStatus/stopped", with(Role::Stopped)),
         case("NodeStatus/stalled", NodeStatus { disk_stalled: true, clock_unix_ms: 300, ..NodeStatus::default() }),
         case("NodeStatus/log", NodeStatus { raftlog_max_bytes: 300, ..NodeStatus::default() }),
+        case(
+            "NodeStatus/tls",
+            NodeStatus { tls_stage: "a".into(), tls_warnings: vec!["b".into()], ..NodeStatus::default() },
+        ),
         case("NodeStatus/zone", NodeStatus { zone: "a".into(), ..NodeStatus::default() }),
         case("NodeRoom/log", NodeRoom { raftlog_max_bytes: 300, ..NodeRoom::default() }),
         case("NodeStatus/reserve", NodeStatus { disk_reserve_bytes: 300, ..NodeStatus::default() }),

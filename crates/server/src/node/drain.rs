@@ -1,0 +1,49 @@
+//! Hands a node's work to its peers before it stops.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use drover_transport::PeerPool;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use tokio_util::sync::CancellationToken;
+
+use super::health::set_health;
+use super::peers::PeerService;
+use super::replicas::{Replicas, Successors};
+use crate::lifecycle::Drain;
+use crate::services::Front;
+
+/// Timeout for notifying peers of the shutdown and learning which of them keep running.
+const NOTIFY_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout for leadership transfer, after which the drain proceeds anyway.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The components involved in draining a node.
+pub(super) struct Node {
+    pub front: Arc<Front>,
+    pub service: Arc<PeerService>,
+    pub replicas: Arc<Replicas>,
+    pub peers: Arc<PeerPool>,
+    pub health: tonic_health::server::HealthReporter,
+    /// Cancelled when shutdown begins. The node then reports unhealthy regardless of its replicas.
+    pub leaving: CancellationToken,
+}
+
+impl Drain for Node {
+    fn drain(&self) -> BoxFuture<'_, ()> {
+        async move {
+            self.leaving.cancel();
+            set_health(&self.health, false).await;
+            // If two nodes stop concurrently, at least one learns of the other before it chooses a successor.
+            let staying = self.peers.leave((Instant::now() + NOTIFY_TIMEOUT).into()).await;
+            let staying = Successors::Staying(&staying);
+            self.replicas.transfer_leadership(staying, TRANSFER_TIMEOUT).await;
+            self.front.drain().await;
+            // Transfer again: a peer unaware of this shutdown may have transferred leadership here in the meantime.
+            self.replicas.transfer_leadership(staying, TRANSFER_TIMEOUT).await;
+            self.service.idle().await;
+        }
+        .boxed()
+    }
+}

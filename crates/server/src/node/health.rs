@@ -1,0 +1,50 @@
+//! Keeps the gRPC health service in step with the node's readiness.
+
+use std::time::Duration;
+
+use tokio_util::sync::CancellationToken;
+use tonic_health::ServingStatus;
+use tonic_health::server::HealthReporter;
+
+use super::NodeView;
+use crate::admin::{Readiness, ReadinessReport};
+
+/// Interval between updates of the gRPC health service.
+const HEALTH_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The service names in the gRPC health service. The empty name is the whole node.
+const SERVICES: [&str; 10] = [
+    "",
+    "drover.v1.Balance",
+    "drover.v1.Kv",
+    "drover.v1.Txn",
+    "drover.v1.History",
+    "drover.v1.Reservations",
+    "drover.v1.Cluster",
+    "drover.v1.Distribution",
+    "drover.v1.Merge",
+    "drover.v1.Compat",
+];
+
+pub(crate) async fn set_health(health: &HealthReporter, ready: bool) {
+    let status = if ready { ServingStatus::Serving } else { ServingStatus::NotServing };
+    for service in SERVICES {
+        health.set_service_status(service, status).await;
+    }
+}
+
+/// Mirrors `/readyz/traffic` in the gRPC health service until shutdown begins.
+pub(super) async fn report_health(health: HealthReporter, view: NodeView, leaving: CancellationToken) {
+    let mut reported = None;
+    loop {
+        let ready = ReadinessReport::new(view.checks()).for_traffic().is_ready();
+        if reported != Some(ready) {
+            set_health(&health, ready).await;
+            reported = Some(ready);
+        }
+        tokio::select! {
+            () = leaving.cancelled() => return,
+            () = tokio::time::sleep(HEALTH_INTERVAL) => {}
+        }
+    }
+}

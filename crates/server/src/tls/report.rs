@@ -1,0 +1,74 @@
+//! Reports a node's TLS state in its status, log and metrics.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, SystemTime};
+
+use drover_tls::Summary;
+use tokio_util::sync::CancellationToken;
+
+use super::NodeTls;
+use crate::config::TlsStage;
+use crate::metrics::{Metrics, follow_total};
+
+const LOG_INTERVAL: Duration = Duration::from_secs(3_600);
+
+impl NodeTls {
+    /// The stage, or `off` without certificates.
+    pub(crate) fn stage_name(&self) -> &'static str {
+        self.stage.map_or("off", TlsStage::as_str)
+    }
+
+    /// The risks that an operator should know of.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::from_iter(
+            match self.stage {
+                None if self.is_exposed => Some(
+                    "there is no TLS or authentication, so anyone who can connect can read and delete everything; see \
+                 `drover help cert`",
+                ),
+                Some(TlsStage::Accept) => {
+                    Some("TLS stage `accept` does not enforce authentication; continue with --tls-stage dial")
+                }
+                Some(TlsStage::Dial) => {
+                    Some("TLS stage `dial` does not enforce authentication; finish with --tls-stage require")
+                }
+                None | Some(TlsStage::Require) => None,
+            }
+            .map(str::to_owned),
+        );
+        if let Some(certificates) = &self.certificates {
+            warnings.extend(certificate_warnings(&certificates.summary(), &self.advertised, SystemTime::now()));
+        }
+        warnings
+    }
+
+    /// Exports the metrics, and logs the warnings now and every hour until `stop`.
+    pub(crate) fn report(self: &Arc<Self>, metrics: &Metrics, stop: CancellationToken) {
+        let tls = Arc::clone(self);
+        metrics.on_scrape(move |metrics| {
+            follow_total(&metrics.tls.refusals, tls.refusals.load(Ordering::Relaxed));
+            if let Some(certificates) = &tls.certificates {
+                metrics.tls.observe(&certificates.summary());
+            }
+        });
+        let tls = Arc::clone(self);
+        tokio::spawn(stop.run_until_cancelled_owned(async move {
+            loop {
+                tls.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
+                tokio::time::sleep(LOG_INTERVAL).await;
+            }
+        }));
+    }
+}
+
+fn certificate_warnings(summary: &Summary, advertised: &str, now: SystemTime) -> impl Iterator<Item = String> {
+    let uncovered = summary.certificate.as_ref().filter(|own| !own.covers(advertised));
+    let in_use = [
+        summary.chain.and_then(|chain| chain.warning(now)).map(|when| format!("node.crt {when}; renew it")),
+        summary.ca.warning(now).map(|when| format!("a CA in ca.crt {when}; rotate or remove it")),
+        uncovered.map(|_| format!("node.crt lacks the host name of the advertised address {advertised}; add it")),
+    ];
+    let on_disk = summary.problems.iter().map(|problem| format!("{problem}; its last usable version is in use"));
+    in_use.into_iter().flatten().chain(on_disk)
+}

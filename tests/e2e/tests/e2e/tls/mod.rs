@@ -1,0 +1,131 @@
+//! TLS on real nodes.
+
+mod manual;
+mod stages;
+
+use std::fs;
+use std::time::Duration;
+
+use drover_ca::{Existing, Holder, valid_for};
+use drover_keys::NodeId;
+use drover_testkit::Cluster;
+use drover_testkit::cluster::{Certs, Node, TIMEOUT, http_get, http_request};
+use drover_testkit::wait::wait_until;
+use drover_tls::Validity;
+use tonic::codegen::http::Request;
+use tonic::transport::Endpoint;
+use tonic_health::pb::HealthCheckRequest;
+use tonic_health::pb::health_client::HealthClient;
+
+use crate::cli::Cli;
+
+const DAY: Duration = Duration::from_secs(86_400);
+
+pub async fn metrics(cluster: &Cluster, node: &Node) -> std::io::Result<String> {
+    let request = Request::get("/metrics").body(String::new()).unwrap();
+    Ok(http_request(&cluster.dialer(), &node.admin_address(), request).await?.into_body())
+}
+
+/// Waits until a command exits with `code` and prints `part`.
+async fn shows(cli: &Cli, line: &str, code: i32, part: &str) {
+    let shown = wait_until(line, TIMEOUT, async || {
+        let result = cli.run(line).await;
+        let text = result.out + &result.err;
+        (result.code == code && text.contains(part)).then_some(()).ok_or(format!("{}: {text}", result.code))
+    });
+    shown.await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nodes_found_and_join_over_tls_and_name_the_cause_of_a_refusal() {
+    let mut cluster = Cluster::builder().nodes(2).with_tls().prepare_without_ids().unwrap();
+    for node in cluster.nodes() {
+        node.add_flags(&["--join", &cluster.endpoints().join(",")]);
+        node.start().unwrap();
+    }
+    let (cli, plain) = (Cli::of(&cluster), Cli::plaintext(&cluster));
+    shows(&plain, "init", 4, "requires TLS").await;
+    shows(&cli, "init", 0, "cluster").await;
+    cluster.wait_ready(TIMEOUT).await.unwrap();
+    shows(&cli, "put k v", 0, "done").await;
+
+    let node = cluster.node(NodeId(1));
+    let other = Certs::create(cluster.dir().join("other"));
+    for command in ["put k w", "status", "init"] {
+        shows(&plain, command, 4, "requires TLS").await;
+        shows(&plain, &format!("{command} --certs-dir {}", other.dir().display()), 4, "not signed by a trusted CA")
+            .await;
+    }
+    node.wait_log("requires TLS", TIMEOUT).await.unwrap();
+    let refused = http_get(&node.admin_address(), "/metrics").await.unwrap();
+    assert!(refused.status == 400 && refused.body.contains("requires TLS"), "{refused:?}");
+    let probe = Endpoint::from_shared(format!("http://{}", node.grpc_address())).unwrap().connect_lazy();
+    HealthClient::new(probe).check(HealthCheckRequest::default()).await.unwrap();
+
+    let (authority, now) = (cluster.certs().authority(), std::time::SystemTime::now());
+    authority.issue(&Holder::user("ada").unwrap(), Validity::new(now - 2 * DAY, now - DAY), Existing::Refuse).unwrap();
+    shows(&cli, "put k w --user ada", 4, "expired at").await;
+    node.wait_log("the client's certificate expired", TIMEOUT).await.unwrap();
+    shows(&cli, "get k --user bob", 2, "client.bob.crt cannot be read").await;
+    shows(&cli, "get k --token-file /dev/null", 2, "one word").await;
+    shows(&plain, "get k --user ada", 2, "needs --certs-dir").await;
+
+    let ending = Validity::new(now - 100 * DAY, now + DAY);
+    authority.issue(&Holder::node(&["127.0.0.1"]).unwrap(), ending, Existing::Replace).unwrap();
+    shows(&cli, "status", 0, "nodes 1, 2: node.crt expires at").await;
+    let by_name = node.grpc_address().replace("127.0.0.1", "localhost");
+    shows(&cli, &format!("get k --endpoints {by_name}"), 4, "not valid for the host name localhost").await;
+
+    let stranger = cluster.prepare_node().unwrap();
+    let (node, stranger) = (cluster.node(NodeId(1)), cluster.node(stranger));
+    stranger.add_flags(&["--join", &node.grpc_address(), "--certs-dir", other.dir().to_str().unwrap()]);
+    stranger.start().unwrap();
+    fs::copy(other.dir().join("node.key"), cluster.certs().dir().join("node.key")).unwrap();
+    stranger.wait_log("not signed by a trusted CA", TIMEOUT).await.unwrap();
+    shows(&cli, "status", 0, "node.key does not match").await;
+    let failing = async || {
+        let text = metrics(&cluster, node).await.map_err(|error| error.to_string())?;
+        text.contains("drover_tls_reload_failing 1\n").then_some(()).ok_or(text)
+    };
+    wait_until("the failed reload to be exported", TIMEOUT, failing).await.unwrap();
+    node.restart().unwrap();
+    assert_eq!(node.wait_exit(TIMEOUT).await.unwrap().code(), Some(5));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_an_explicit_flag_turns_tls_off() {
+    let cluster = Cluster::builder().nodes(1).prepare_without_ids().unwrap();
+    let (node, cli) = (cluster.node(NodeId(1)), Cli::of(&cluster));
+    let (certs, address) = (Certs::create(cluster.dir().join("certs")), node.grpc_address());
+    let dir = certs.dir().to_str().unwrap();
+    // Each is refused before a port opens. The `install` tests start such nodes on a private network.
+    let refused: [(&[&str], _); 4] = [
+        (&["--listen", "192.0.2.1:1"], "or --insecure"),
+        (&["--listen", &address, "--node-admin-listen", "192.0.2.1:1"], "or --insecure"),
+        (&["--listen", &address, "--tls-stage", "require"], "needs --certs-dir"),
+        (&["--listen", &address, "--insecure", "--certs-dir", dir], "--insecure or --certs-dir"),
+    ];
+    for (flags, cause) in refused {
+        node.set_flags(flags);
+        node.start().unwrap();
+        assert_eq!(node.wait_exit(TIMEOUT).await.unwrap().code(), Some(2), "{flags:?}");
+        node.wait_log(cause, TIMEOUT).await.unwrap();
+    }
+    certs.authority().issue(&Holder::node(&["db.invalid"]).unwrap(), valid_for(DAY), Existing::Replace).unwrap();
+    let started: [(&[&str], _, _); 4] = [
+        (
+            &["--listen", &address, "--join", &address, "--certs-dir", dir, "--tls-stage", "accept"],
+            "",
+            "waiting to join",
+        ),
+        (&["--tls-stage", "require"], "", "requires TLS"),
+        (&[], "", "requires TLS"),
+        (&["--insecure"], &format!("--certs-dir {dir}"), "speaks plaintext"),
+    ];
+    for (flags, options, cause) in started {
+        node.set_flags(flags);
+        node.restart().unwrap();
+        shows(&cli, &format!("get k {options}"), 4, cause).await;
+    }
+    assert!(node.log().contains("stage `accept` does not enforce") && node.log().contains("lacks the host name"));
+}
