@@ -48,7 +48,7 @@ impl Journal {
 
     fn spawn(store: Store, namespace: &str, options: Options, first_tick_in: Duration) -> Result<Self> {
         options.validate()?;
-        let replica = Arc::new(Replica::new(Namespace::new(store, namespace, options.write_attempts)?, options));
+        let replica = Arc::new(Replica::new(Namespace::new(store, namespace)?, options));
         let (tasks, closing) = (TaskTracker::new(), CancellationToken::new());
         let queue = (!replica.options.read_only).then(|| {
             let (writer, queue) = Writer::new(replica.clone());

@@ -92,7 +92,7 @@ mod tests {
     async fn no_probe_is_written_if_a_new_listing_shows_progress() {
         let pause = Duration::from_millis(2);
         let options = Options::default().sync_interval(pause).compaction_segments(1);
-        let replica = Arc::new(Replica::new(Namespace::new(Store::memory(), "test", 1).unwrap(), options));
+        let replica = Arc::new(Replica::new(Namespace::new(Store::memory(), "test").unwrap(), options));
         let (writer, queue) = Writer::new(replica.clone());
         tokio::spawn(writer.run(Default::default()));
         queue.submit(Batch::default(), std::future::pending()).await.unwrap();

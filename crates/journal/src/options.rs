@@ -44,7 +44,7 @@ impl Options {
         Self { timeout, ..self }
     }
 
-    /// How often a failing PUT or DELETE is sent. The store's client may retry too. Default: 4.
+    /// How often a segment is sent before its outcome is unknown. The store's client may retry too. Default: 4.
     pub fn write_attempts(self, write_attempts: u32) -> Self {
         Self { write_attempts, ..self }
     }

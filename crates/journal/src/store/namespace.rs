@@ -16,6 +16,9 @@ use crate::retry::retry;
 use crate::state::State;
 use crate::{Error, Result};
 
+/// For conditional PUTs and deletions, which need retries even on a healthy server; see `put_if`.
+const ATTEMPTS: u32 = 4;
+
 /// A rollup, and the version that its replacement is conditional on.
 pub(crate) struct StoredRollup {
     pub rollup: Rollup,
@@ -26,11 +29,10 @@ pub(crate) struct Namespace {
     pub name: String,
     objects: Arc<dyn ObjectStore>,
     directory: Option<PathBuf>,
-    write_attempts: u32,
 }
 
 impl Namespace {
-    pub fn new(store: Store, name: &str, write_attempts: u32) -> Result<Self> {
+    pub fn new(store: Store, name: &str) -> Result<Self> {
         // Without `/` and `.`, no namespace can overlap another's objects.
         let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
         if !(1..=MAX_NAME_BYTES).contains(&name.len()) || !name.bytes().all(allowed) {
@@ -41,7 +43,6 @@ impl Namespace {
             name: name.to_owned(),
             objects: store.objects,
             directory: store.directory.map(|root| root.join(name)),
-            write_attempts,
         })
     }
 
@@ -94,7 +95,7 @@ impl Namespace {
             // A renamed rollup is visible before it is durable, and the process that renamed it may have died.
             directory::sync(path.clone()).await?;
         }
-        retry(self.write_attempts, || self.delete_once(names)).await
+        retry(ATTEMPTS, || self.delete_once(names)).await
     }
 
     async fn delete_once(&self, names: &[SegmentName]) -> Result<()> {
@@ -172,7 +173,7 @@ impl Namespace {
     /// refuses one. Retrying is safe here: at worst, a winner takes itself for a loser.
     async fn put_if(&self, path: &Path, bytes: Vec<u8>, mode: PutMode) -> Result<bool> {
         let bytes = Bytes::from(bytes);
-        retry(self.write_attempts, || self.put_once(path, bytes.clone(), mode.clone())).await
+        retry(ATTEMPTS, || self.put_once(path, bytes.clone(), mode.clone())).await
     }
 
     async fn put_once(&self, path: &Path, bytes: Bytes, mode: PutMode) -> Result<bool> {

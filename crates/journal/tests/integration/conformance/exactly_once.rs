@@ -42,11 +42,9 @@ pub async fn a_write_between_list_pages_is_not_skipped(site: Site) {
 
 pub async fn a_compaction_at_any_step_of_a_tick_hides_nothing(site: Site) {
     let (writer, _) = site.open().await;
-    let mut expected = 0;
-    for (verb, part) in [(Verb::List, ""), (Get, "/rollup"), (Get, "/seg/")] {
+    for (expected, verb, part) in [(1, Verb::List, ""), (2, Get, "/rollup"), (3, Get, "/seg/")] {
         let (reader, tap) = site.open().await;
         add(&writer, 1).await;
-        expected += 1;
         let step = tap.hold(verb, part, HoldRequest);
         let fold = async { assert_eq!(writer.compact().await.unwrap(), 1) };
         assert_eq!(join!(flushed(&reader), step.meanwhile(fold)).0, expected, "{verb:?} {part}");
@@ -112,9 +110,9 @@ pub async fn an_own_write_that_races_a_tick_is_visible_once(site: Site) {
 }
 
 pub async fn another_process_finishes_a_failed_cleanup(site: Site) {
-    let (journal, tap) = site.open_with(manual().write_attempts(1)).await;
+    let (journal, tap) = site.open().await;
     add(&journal, 1).await;
-    tap.once(Delete, "", LoseRequest);
+    (0..4).for_each(|_| tap.once(Delete, "", LoseRequest));
     assert!(matches!(journal.compact().await, Err(Error::Store { .. })));
     assert_eq!((site.count().await, site.segments().await.len()), (1, 1));
     let (other, _) = site.open_with(manual().sync_interval(SOON)).await;
