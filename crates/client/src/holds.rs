@@ -95,7 +95,7 @@ impl Client {
     /// Creates or replaces a hold on the snapshot at `at`, or on the current one.
     ///
     /// # Errors
-    /// `SNAPSHOT_TOO_OLD`, `TIMESTAMP_IN_FUTURE`, `INVALID_ARGUMENT`, or `FAILED_PRECONDITION` below cluster version 0.3
+    /// `SNAPSHOT_TOO_OLD`, `TIMESTAMP_IN_FUTURE`, `INVALID_ARGUMENT`, or `FAILED_PRECONDITION` below version 0.3
     /// and at the limit on holds. Unknown if a response was lost.
     pub async fn set_hold(
         &self,

@@ -102,7 +102,7 @@ impl StoreSnapshot {
     }
 
     /// Visits the versions in `(after, through]` of the plain keys in `interval`, in key order and newest first, until
-    /// `visit` breaks. Starts after the key and timestamp in `resume`. Also visits up to two other rows per key, passing
+    /// `visit` breaks. Starts after the key and timestamp in `resume`. Also visits up to two other rows per key, with
     /// `None`, so that `visit` can limit the work.
     pub fn scan_versions(
         &self,

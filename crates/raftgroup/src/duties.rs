@@ -273,7 +273,7 @@ impl Group {
         Ok(())
     }
 
-    /// Advances the safe point to the end of the retention period, or to the floor if that is lower. Every new safe point
+    /// Advances the safe point to the end of the retention period, or to a lower floor. Every new safe point
     /// starts here: coalescing, joins and moves only copy existing ones, so they stay behind the floor too.
     async fn advance_safe_point(
         &self,

@@ -195,7 +195,7 @@ fn may_change(request: &v1::GroupRequest) -> bool {
             Body::Get(_)
             | Body::BatchGet(_)
             | Body::Scan(_)
-| Body::Changes(_)
+            | Body::Changes(_)
             | Body::LatestCommitTs(_)
             | Body::Digest(_)
             | Body::Describe(_)

@@ -49,47 +49,47 @@ fn any_kind() -> impl Strategy<Value = Kind> {
     let of_node = (id.clone(), any_version(), any::<bool>());
     let in_group = (group, id.clone(), replica);
     prop_oneof![
-            4 => (of_node.clone(), 1u64..8, any::<bool>()).prop_map(|((n, version, own), other, named)| {
-                let store = if own { store(n) } else { store(other) };
-                let named = named.then_some(NodeId(n));
-                Kind::RegisterNode(RegisterNode { node: named, store, ..node(n, version) })
-            }),
-            12 => of_node.prop_map(|(n, version, serving)| {
-                Kind::Heartbeat(Heartbeat { serving, ..heartbeat_of(n, version) })
-            }),
-            1 => (id.clone(), any::<bool>()).prop_map(|(n, on)| Kind::DrainNode { node: NodeId(n), on }),
-            1 => id.clone().prop_map(|n| Kind::RemoveNode { node: NodeId(n) }),
-            4 => in_group.clone().prop_map(|(g, n, _)| Kind::AddReplica { group: GroupId(g), node: NodeId(n) }),
-            3 => (in_group.clone(), proptest::option::of(id)).prop_map(|((g, a, _), b)| {
-                let nodes = [Some(a), b].into_iter().flatten().map(NodeId).collect();
-                Kind::RemoveReplicas { group: GroupId(g), nodes }
-            }),
-            4 => in_group.clone().prop_map(|(g, n, r)| {
-                Kind::PromoteReplica { group: GroupId(g), node: NodeId(n), replica: ReplicaId(r) }
-            }),
-            4 => in_group.prop_map(|(g, n, r)| {
-                Kind::DropReplica { group: GroupId(g), node: NodeId(n), replica: ReplicaId(r) }
-            }),
-            8 => any_placement().prop_map(Kind::Placement),
-    8 => holds::any_command().prop_map(Kind::Hold),
-            1 => Just(Kind::Freeze),
-            1 => Just(Kind::Unfreeze),
-            1 => Just(Kind::ReadCompat),
-            3 => (1u64..4, 1u64..5, 1u64..5).prop_map(|(version, left, right)| merge::merge(version, left, right)),
-            1 => (1u64..4, 1u64..5, 1u64..5).prop_map(|(version, route, into)| merge::start_merge(version, route, into)),
-            3 => (any_key(), any_key(), 1u64..4, 1u64..4, 1u64..8).prop_map(|(start, end, group, route, version)| {
-                jobs::start(version, route, jobs::some_interval(start, end), group)
-            }),
-            16 => (1u64..4, proptest::option::of(1u64..4), 0usize..64).prop_map(|(job, epoch, n)| {
-                let events = crate::job::all_events();
-                Kind::JobEvent {
-                    job: drover_keys::JobId(job),
-                    epoch: epoch.map(drover_keys::JobEpoch),
-                    event: events[n % events.len()].clone(),
-                }
-            }),
-            1 => Just(Kind::Bootstrap(Box::new(bootstrap()))),
-        ]
+        4 => (of_node.clone(), 1u64..8, any::<bool>()).prop_map(|((n, version, own), other, named)| {
+            let store = if own { store(n) } else { store(other) };
+            let named = named.then_some(NodeId(n));
+            Kind::RegisterNode(RegisterNode { node: named, store, ..node(n, version) })
+        }),
+        12 => of_node.prop_map(|(n, version, serving)| {
+            Kind::Heartbeat(Heartbeat { serving, ..heartbeat_of(n, version) })
+        }),
+        1 => (id.clone(), any::<bool>()).prop_map(|(n, on)| Kind::DrainNode { node: NodeId(n), on }),
+        1 => id.clone().prop_map(|n| Kind::RemoveNode { node: NodeId(n) }),
+        4 => in_group.clone().prop_map(|(g, n, _)| Kind::AddReplica { group: GroupId(g), node: NodeId(n) }),
+        3 => (in_group.clone(), proptest::option::of(id)).prop_map(|((g, a, _), b)| {
+            let nodes = [Some(a), b].into_iter().flatten().map(NodeId).collect();
+            Kind::RemoveReplicas { group: GroupId(g), nodes }
+        }),
+        4 => in_group.clone().prop_map(|(g, n, r)| {
+            Kind::PromoteReplica { group: GroupId(g), node: NodeId(n), replica: ReplicaId(r) }
+        }),
+        4 => in_group.prop_map(|(g, n, r)| {
+            Kind::DropReplica { group: GroupId(g), node: NodeId(n), replica: ReplicaId(r) }
+        }),
+        8 => any_placement().prop_map(Kind::Placement),
+        8 => holds::any_command().prop_map(Kind::Hold),
+        1 => Just(Kind::Freeze),
+        1 => Just(Kind::Unfreeze),
+        1 => Just(Kind::ReadCompat),
+        3 => (1u64..4, 1u64..5, 1u64..5).prop_map(|(version, left, right)| merge::merge(version, left, right)),
+        1 => (1u64..4, 1u64..5, 1u64..5).prop_map(|(version, route, into)| merge::start_merge(version, route, into)),
+        3 => (any_key(), any_key(), 1u64..4, 1u64..4, 1u64..8).prop_map(|(start, end, group, route, version)| {
+            jobs::start(version, route, jobs::some_interval(start, end), group)
+        }),
+        16 => (1u64..4, proptest::option::of(1u64..4), 0usize..64).prop_map(|(job, epoch, n)| {
+            let events = crate::job::all_events();
+            Kind::JobEvent {
+                job: drover_keys::JobId(job),
+                epoch: epoch.map(drover_keys::JobEpoch),
+                event: events[n % events.len()].clone(),
+            }
+        }),
+        1 => Just(Kind::Bootstrap(Box::new(bootstrap()))),
+    ]
 }
 
 fn any_action() -> impl Strategy<Value = Action> {
