@@ -6,6 +6,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed={}", root.display());
     let files = [
         "drover/v1/kv.proto",
+        "drover/v1/auth.proto",
         "drover/v1/balance.proto",
         "drover/v1/cluster.proto",
         "drover/v1/compat.proto",
@@ -17,6 +18,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "drover/v1/merge.proto",
         "drover/v1/txn.proto",
         "drover/storage/v1/raft.proto",
+        "drover/storage/v1/access.proto",
         "drover/storage/v1/catalog.proto",
         "drover/storage/v1/command.proto",
         "drover/storage/v1/hold.proto",

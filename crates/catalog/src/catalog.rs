@@ -6,6 +6,7 @@ use std::sync::Arc;
 use drover_hlc::PhysicalMs;
 use drover_keys::{CatalogVersion, GroupId, Interval, JobId, NodeId};
 
+use crate::access::Access;
 use crate::hold::Holds;
 use crate::job::SplitJob;
 use crate::placement::Placement;
@@ -38,6 +39,7 @@ pub(crate) struct Contents {
     /// Live jobs and retained ended jobs.
     pub(crate) jobs: BTreeMap<JobId, Arc<SplitJob>>,
     pub(crate) holds: Holds,
+    pub(crate) access: Arc<Access>,
     pub(crate) placement: Placement,
 }
 
@@ -220,6 +222,7 @@ impl Contents {
             .chain(self.requests.iter().cloned().map(CatalogRow::Request))
             .chain(self.jobs.values().cloned().map(CatalogRow::Job))
             .chain(self.placement.rows())
+            .chain(self.access.rows().map(CatalogRow::Access))
             .chain(self.holds.rows())
     }
 
@@ -239,6 +242,7 @@ impl Contents {
                     self.requests.push_back(record.clone());
                 }
                 CatalogRow::Job(job) => drop(self.jobs.insert(job.id, job.clone())),
+                CatalogRow::Access(row) => Arc::make_mut(&mut self.access).put(row.clone()),
                 CatalogRow::Hold(hold) => drop(self.holds.by_name.insert(hold.name.clone(), hold.clone())),
                 CatalogRow::GcFloor(floor) => self.holds.floor = Some(*floor),
                 CatalogRow::Policy(policy) => self.placement.policy = Some(policy.clone()),
@@ -258,6 +262,7 @@ impl Contents {
                     }
                 }
                 RowKey::Job(job) => drop(self.jobs.remove(job)),
+                RowKey::Access(key) => Arc::make_mut(&mut self.access).delete(key),
                 RowKey::Hold(name) => drop(self.holds.by_name.remove(name)),
                 RowKey::Group(id) => drop(self.groups.remove(id)),
                 RowKey::Placement(id) => drop(self.placement.groups.remove(id)),

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use drover_hlc::PhysicalMs;
 use drover_keys::{CatalogVersion, GroupId, Interval, JobEpoch, JobId, NodeId, ReplicaId, RouteId, StoreId};
 
+use crate::access::{ACCESS_SINCE, AccessCommand};
 use crate::job::{JobEvent, JobOptions, MAX_FAILURE_REASON_BYTES};
 use crate::node::{check_addresses, check_capabilities};
 use crate::{
@@ -163,6 +164,8 @@ pub enum CatalogCommandKind {
     },
     /// Changes the policy, or the lifecycle of a group or node.
     Placement(PlacementCommand),
+    /// Changes a user, a role or a token.
+    Access(AccessCommand),
     /// Changes a hold or the garbage collection floor.
     Hold(HoldCommand),
     /// Applies a command of the planner, unless it is stale.
@@ -273,6 +276,7 @@ impl CatalogCommandKind {
                 check_capabilities(&node.capabilities)
             }
             CatalogCommandKind::Heartbeat(heartbeat) => check_capabilities(&heartbeat.capabilities),
+            CatalogCommandKind::Access(command) => command.check().map_err(|why| CatalogRefusal::BadCommand { why }),
             CatalogCommandKind::Hold(command) => command.check(),
             CatalogCommandKind::SplitRange { .. }
             | CatalogCommandKind::DrainNode { .. }
@@ -321,6 +325,7 @@ impl CatalogCommandKind {
             | CatalogCommandKind::StartJob(_)
             | CatalogCommandKind::StartMerge { .. }
             | CatalogCommandKind::Found { .. }
+            | CatalogCommandKind::Access(_)
             | CatalogCommandKind::Hold(_)
             | CatalogCommandKind::Placement(_)
             | CatalogCommandKind::Planned(_)
@@ -348,7 +353,7 @@ impl CatalogCommandKind {
         match self {
             CatalogCommandKind::AddReplica { .. } | CatalogCommandKind::RemoveReplicas { .. } => Some(CHANGES_REPLICAS),
             CatalogCommandKind::StartJob(_) | CatalogCommandKind::StartMerge { .. } => Some(MOVES_RANGES),
-            CatalogCommandKind::Hold(_) => None,
+            CatalogCommandKind::Access(_) | CatalogCommandKind::Hold(_) => None,
             CatalogCommandKind::Found { .. } | CatalogCommandKind::Placement(_) | CatalogCommandKind::Planned(_) => {
                 None
             }
@@ -387,6 +392,7 @@ impl CatalogCommandKind {
             | CatalogCommandKind::Unfreeze
             | CatalogCommandKind::ReadCompat => None,
             CatalogCommandKind::StartJob(_) => Some(MOVES_SINCE),
+            CatalogCommandKind::Access(_) => Some(ACCESS_SINCE),
             CatalogCommandKind::Hold(_) => Some(HISTORY_SINCE),
             CatalogCommandKind::StartMerge { .. } | CatalogCommandKind::MergeRoutes { .. } => Some(PLACEMENT_SINCE),
             CatalogCommandKind::Found { .. } | CatalogCommandKind::Placement(_) | CatalogCommandKind::Planned(_) => {

@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 use drover_keys::{End, Interval, NodeId};
 use xxhash_rust::xxh3::xxh3_128;
 
+use crate::access::{AccessCommand, Edit};
 use crate::job::{HandoverTerms, JobEvent};
 use crate::{
     Bootstrap, CatalogCommand, CatalogCommandKind as Kind, HoldCommand, PlacementCommand, Route, RouteState, Version,
@@ -119,6 +120,16 @@ impl Canonical {
                 self.tag(50);
                 self.hold(command);
             }
+            Kind::Access(AccessCommand::User(name, edit)) => self.edit(40, name, edit),
+            Kind::Access(AccessCommand::Role(name, edit)) => self.edit(41, name, edit),
+            Kind::Access(AccessCommand::CreateToken(token)) => {
+                self.tag(42);
+                self.field(&token.hash.0);
+            }
+            Kind::Access(AccessCommand::RevokeToken(id)) => {
+                self.tag(43);
+                self.numbers([id.0]);
+            }
             Kind::Placement(command) => {
                 self.tag(17);
                 self.placement(command);
@@ -129,6 +140,13 @@ impl Canonical {
                 self.kind(&planned.kind);
             }
         }
+    }
+
+    fn edit(&mut self, tag: u8, name: &str, edit: &Edit<impl ToString>) {
+        self.tag(tag);
+        self.field(name.as_bytes());
+        self.field(edit.name().as_bytes());
+        edit.items().for_each(|item| self.field(item.to_string().as_bytes()));
     }
 
     fn placement(&mut self, command: &PlacementCommand) {

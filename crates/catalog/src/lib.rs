@@ -31,6 +31,7 @@
 //!
 //! This crate knows nothing about clocks, storage, the wire protocol, Raft, or which node leads a group.
 
+pub mod access;
 mod apply;
 mod catalog;
 mod command;

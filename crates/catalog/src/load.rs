@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use drover_keys::{CatalogVersion, GroupId, JobId, NodeId, StoreId};
 
+use crate::access::Access;
 use crate::catalog::{Catalog, Contents};
 use crate::hold::Holds;
 use crate::node::{check_addresses, check_capabilities};
@@ -35,6 +36,9 @@ pub enum InvalidCatalog {
     /// A node is invalid.
     #[error("node {node}: {why}")]
     Node { node: NodeId, why: String },
+    /// A user or token is invalid.
+    #[error("{why}")]
+    Access { why: String },
     /// A job is invalid.
     #[error("job {job}: {why}")]
     Job { job: JobId, why: String },
@@ -53,6 +57,7 @@ impl Catalog {
         let (mut deltas, mut audit, mut requests) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         let (mut nodes, mut removed, mut groups) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         let (mut jobs, mut placement, mut holds) = (BTreeMap::new(), Placement::default(), Holds::default());
+        let mut access = Access::default();
         for row in rows {
             any = true;
             match row {
@@ -65,6 +70,7 @@ impl Catalog {
                 CatalogRow::Audit(event) => drop(audit.insert(event.seq, event)),
                 CatalogRow::Request(record) => drop(requests.insert(record.seq, record)),
                 CatalogRow::Job(job) => drop(jobs.insert(job.id, job)),
+                CatalogRow::Access(row) => access.put(row),
                 CatalogRow::Hold(hold) => drop(holds.by_name.insert(hold.name.clone(), hold)),
                 CatalogRow::GcFloor(floor) => holds.floor = Some(floor),
                 CatalogRow::Policy(policy) => placement.policy = Some(policy),
@@ -87,6 +93,7 @@ impl Catalog {
             requests: requests.into_values().collect(),
             jobs,
             holds,
+            access: access.into(),
             placement,
         };
         let catalog = Self { contents: Some(contents) };
@@ -112,6 +119,7 @@ impl Contents {
         self.validate_groups()?;
         self.validate_nodes()?;
         self.validate_placement()?;
+        self.access.validate().map_err(|why| InvalidCatalog::Access { why })?;
         self.validate_logs()?;
         self.validate_jobs()?;
         self.validate_compat()

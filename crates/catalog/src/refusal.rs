@@ -197,6 +197,9 @@ pub enum CatalogRefusal {
     /// A command is malformed.
     #[error("{why}; nothing was changed")]
     BadCommand { why: String },
+    /// The users, roles or tokens do not allow the change.
+    #[error("{why}; nothing was changed")]
+    Access { why: String },
     /// The node is being emptied.
     #[error(
         "node {node} is being decommissioned; nothing was changed; choose another node or run `drover node \

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use drover_hlc::{PhysicalMs, Timestamp};
 use drover_keys::{CatalogVersion, GroupId, JobId, NodeId, RouteId, ShardId};
 
+use crate::access::{AccessKey, AccessRow};
 use crate::job::SplitJob;
 use crate::{
     CatalogReply, CatalogSettings, Freeze, GroupDescriptor, GroupPlacement, Hold, NodeEntry, Policy, RemovedNode,
@@ -52,6 +53,8 @@ pub enum CatalogRow {
     Decommission(NodeId),
     /// A route boundary that the planner made.
     Boundary(Bytes),
+    /// A user, a role, a token, or their revision.
+    Access(AccessRow),
     /// A garbage collection hold.
     Hold(Arc<Hold>),
     /// The timestamp up to which groups may collect garbage.
@@ -89,6 +92,8 @@ pub enum RowKey {
     Decommission(NodeId),
     /// A boundary, by key.
     Boundary(Bytes),
+    /// A user, a role, a token, or their revision.
+    Access(AccessKey),
     /// A hold, by name.
     Hold(String),
     /// The single garbage collection floor.
@@ -178,6 +183,7 @@ impl CatalogRow {
             CatalogRow::RemovedGroup(group) => RowKey::RemovedGroup(*group),
             CatalogRow::Decommission(node) => RowKey::Decommission(*node),
             CatalogRow::Boundary(key) => RowKey::Boundary(key.clone()),
+            CatalogRow::Access(row) => RowKey::Access(row.key()),
             CatalogRow::Hold(hold) => RowKey::Hold(hold.name.clone()),
             CatalogRow::GcFloor(_) => RowKey::GcFloor,
         }

@@ -208,7 +208,8 @@ pub(crate) fn node_error(node: &Node, status: &Status) -> Error {
             format!("{at} does not know this request; nothing was changed; upgrade it to this client's release");
         return Error::definite(Reason::FailedPrecondition, message);
     }
-    Error { message: format!("{at}: {why}"), ..status_to_error(status) }
+    let error = status_to_error(status);
+    if error.is_denial() { error } else { Error { message: format!("{at}: {why}"), ..error } }
 }
 
 /// Whether connecting failed, which proves that the request was never sent.

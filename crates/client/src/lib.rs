@@ -47,6 +47,7 @@
 //!
 //! This crate knows nothing about Raft, storage or how a node finds the owner of a key.
 
+mod access;
 mod balance;
 mod builder;
 mod changes;
@@ -71,6 +72,7 @@ mod statistics;
 mod topology;
 mod txn;
 
+pub use access::{Grant, Identity, ImportedAccess, NewToken, RoleInfo};
 pub use balance::BalanceSubject;
 pub use builder::{ClientBuilder, IdempotencyKeys};
 pub use changes::Changes;
@@ -95,6 +97,8 @@ pub use drover_wire::proto::v1::{
 pub use drover_wire::proto::v1::{BalancePlan, BalancePolicy, BalanceSetting, BlockedAction, PlannedAction};
 /// Load and size statistics, generated from `proto/drover/v1/statistics.proto`.
 pub use drover_wire::proto::v1::{GroupStatistics, HotKey, RouteStatistics, SplitPoint};
+/// Users and tokens, generated from `proto/drover/v1/auth.proto`.
+pub use drover_wire::proto::v1::{TokenInfo, UserInfo};
 pub use holds::{Hold, HoldKeeper, Holds};
 pub use init::Initialized;
 pub use jobs::{JobAction, JobFilter, JobWatch, MoveRequest, MoveWhat, has_ended};

@@ -9,6 +9,7 @@ use drover_keys::NodeId;
 use drover_kv::{Error, Reason};
 use drover_tls::Dialer;
 use drover_wire::proto::v1::SessionAnswer;
+use drover_wire::proto::v1::auth_client::AuthClient;
 use drover_wire::proto::v1::balance_client::BalanceClient;
 use drover_wire::proto::v1::cluster_client::ClusterClient;
 use drover_wire::proto::v1::compat_client::CompatClient;
@@ -188,6 +189,10 @@ impl Node {
 
     pub(crate) fn init(&self) -> InitClient<Link> {
         InitClient::new(self.link.clone())
+    }
+
+    pub(crate) fn auth(&self) -> AuthClient<Link> {
+        AuthClient::new(self.link.clone()).max_decoding_message_size(crate::session::MAX_MESSAGE_BYTES)
     }
 
     pub(crate) fn balance(&self) -> BalanceClient<Link> {

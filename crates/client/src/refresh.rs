@@ -175,17 +175,23 @@ async fn first_routes(nodes: &[Arc<Node>]) -> Result<(Arc<Node>, Vec<Route>), Er
     let mut calls: Vec<_> = calls.collect();
     let (mut failures, mut all_foreign) = (Vec::new(), true);
     let mut all_refused = true;
+    let mut denial = None;
     while !calls.is_empty() {
         let (result, _, rest) = futures::future::select_all(calls).await;
         match result {
             Ok(first) => return Ok(first),
             Err((address, status)) => {
-                all_foreign &= status_to_error(&status).reason == Reason::WrongCluster;
+                let error = status_to_error(&status);
+                all_foreign &= error.reason == Reason::WrongCluster;
+                denial = denial.or(error.is_denial().then_some(error));
                 all_refused &= HandshakeError::is_refusal(&status) || status.code() == Code::FailedPrecondition;
                 failures.push(format!("{address}: {}", describe(&status)));
             }
         }
         calls = rest;
+    }
+    if let Some(denial) = denial {
+        return Err(denial);
     }
     if all_foreign {
         return Err(Error::definite(Reason::WrongCluster, failures.join("; ")));

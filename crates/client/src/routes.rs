@@ -21,7 +21,7 @@ use crate::node::Node;
 pub struct Routes {
     /// Catalog version.
     pub version: CatalogVersion,
-    /// The routes in key order; they tile the key space.
+    /// The routes in key order. They tile the key space, unless the user may see only the parts within its grants.
     pub routes: Vec<Route>,
 }
 

@@ -173,10 +173,10 @@ enum End {
     Lost(Arc<str>),
     /// A message was too large for the server.
     Refused(Error),
-    /// The server had no capacity for the connection or a message.
-    Overloaded(Error),
-    /// The server belongs to another cluster and read nothing.
-    WrongCluster(Arc<str>),
+    /// The server had no capacity for the connection or a message, or refused the credentials.
+    Unread(Error),
+    /// The server belongs to another cluster or cannot verify the credentials, and read no waiting call.
+    Unusable(Arc<str>),
 }
 
 impl From<&str> for End {
@@ -190,8 +190,9 @@ impl From<&tonic::Status> for End {
         let error = status_to_error(status);
         match error.reason {
             Reason::BatchTooLarge if !error.is_unknown() => End::Refused(error),
-            Reason::Overloaded if !error.is_unknown() => End::Overloaded(error),
-            Reason::WrongCluster if !error.is_unknown() => End::WrongCluster(error.message.into()),
+            Reason::Overloaded if !error.is_unknown() => End::Unread(error),
+            _ if error.is_denial() && !error.is_unknown() => End::Unread(error),
+            Reason::WrongCluster | Reason::Unavailable if !error.is_unknown() => End::Unusable(error.message.into()),
             _ => End::Lost(describe(status).into()),
         }
     }
@@ -213,8 +214,8 @@ impl Shared {
         match end {
             End::Lost(why) => self.state.lock().close(why),
             End::Refused(error) => self.state.lock().fail_oversized(error),
-            End::Overloaded(error) => self.state.lock().fail_unread(&error),
-            End::WrongCluster(why) => self.state.lock().fail_unsent(why),
+            End::Unread(error) => self.state.lock().fail_unread(&error),
+            End::Unusable(why) => self.state.lock().fail_unsent(why),
         }
     }
 }
@@ -454,7 +455,7 @@ mod tests {
         state.next_batch().unwrap();
         let (_, mut unsent) = queued(&mut state, get(1));
         let refusal = drover_wire::error_to_status(&Error::definite(Reason::WrongCluster, "another one"));
-        let End::WrongCluster(why) = End::from(&refusal) else { panic!("{refusal:?}") };
+        let End::Unusable(why) = End::from(&refusal) else { panic!("{refusal:?}") };
         state.fail_unsent(why);
         for answer in [&mut sent, &mut unsent] {
             assert_eq!(answer.try_recv().unwrap(), Err(NoResponse::NotSent("another one".into())));

@@ -276,7 +276,8 @@ impl Coordinator {
         &self.options
     }
 
-    pub(crate) fn limits(&self) -> &Limits {
+    /// The size limits of requests.
+    pub fn limits(&self) -> &Limits {
         &self.options.limits
     }
 

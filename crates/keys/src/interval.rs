@@ -103,6 +103,14 @@ impl Interval {
         Self { start, end: End::Key(next.into()) }
     }
 
+    /// The keys that start with `prefix`.
+    pub fn prefix(prefix: impl Into<Bytes>) -> Self {
+        let start: Bytes = prefix.into();
+        let last = start.iter().rposition(|byte| *byte < u8::MAX);
+        let end = last.map_or(End::Unbounded, |last| End::Key([&start[..last], &[start[last] + 1]].concat().into()));
+        Self { start, end }
+    }
+
     /// Inclusive lower bound.
     pub fn start(&self) -> &Bytes {
         &self.start

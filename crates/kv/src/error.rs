@@ -127,7 +127,7 @@ impl Reason {
 
 /// A caller-facing error: what happened, whether anything changed, and what to do.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{reason}: {message}")]
+#[error("{}: {message}", self.name())]
 pub struct Error {
     /// The stable reason code.
     pub reason: Reason,

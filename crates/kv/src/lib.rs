@@ -10,6 +10,7 @@
 //! This crate knows nothing about the wire protocol, storage, Raft or time sources.
 
 mod changes;
+mod denial;
 mod error;
 mod expiry;
 mod limits;

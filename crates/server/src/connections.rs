@@ -1,6 +1,6 @@
 //! Limits the connections of a port, so that they cannot use up the file descriptors that storage needs.
 //!
-//! A connection is *new* until its first request shows whether it belongs to a client or a peer. Clients cannot take
+//! A connection is *new* until an admitted request shows that it belongs to a client or a peer. Clients cannot take
 //! every slot, and a full port closes its oldest new connection, so a peer always gets in.
 
 use std::collections::BTreeMap;

@@ -77,6 +77,21 @@ pub fn nodes_files() -> Vec<Vec<u8>> {
     vec![render_nodes(&addresses).into_bytes(), render_nodes(&addresses[1..]).into_bytes()]
 }
 
+/// Whether the bytes are an `authorization` header with a well-formed token.
+///
+/// # Panics
+/// If the token's user is not the one that the header ends with.
+pub fn token_header(bytes: &[u8]) -> bool {
+    let Some(bearer) = crate::auth::token::parse_header(bytes) else { return false };
+    assert!(bytes.trim_ascii().ends_with(format!("_{}", bearer.user).as_bytes()));
+    true
+}
+
+/// Seeds for [`token_header`].
+pub fn token_headers() -> Vec<Vec<u8>> {
+    vec![format!("Bearer drover_{:016x}_{:064x}_ada", 1, 2).into_bytes()]
+}
+
 /// Whether the bytes are a `grpc-timeout` header.
 ///
 /// # Panics

@@ -21,6 +21,7 @@
 //! Command line parsing belongs to the `drover` binary.
 
 pub mod admin;
+pub mod auth;
 mod budget;
 pub mod config;
 mod connections;

@@ -37,6 +37,7 @@ fn reason(refusal: &CatalogRefusal) -> Reason {
             Reason::WrongNode
         }
         CatalogRefusal::AlreadyBootstrapped
+        | CatalogRefusal::Access { .. }
         | CatalogRefusal::RouteInMove { .. }
         | CatalogRefusal::RangeInMove { .. }
         | CatalogRefusal::SameGroup { .. }

@@ -85,11 +85,16 @@ pub fn error_to_status(error: &Error) -> Status {
     if let Some(ms) = error.retry_after_ms {
         metadata.insert(RETRY_AFTER_MS.to_owned(), ms.to_string());
     }
-    let mut details = ErrorDetails::with_error_info(error.reason.as_str(), ERROR_DOMAIN, metadata);
+    let mut details = ErrorDetails::with_error_info(error.name(), ERROR_DOMAIN, metadata);
     if let Some(ms) = error.retry_after_ms {
         details.set_retry_info(Some(Duration::from_millis(ms)));
     }
-    Status::with_error_details(code_of(error.reason), truncate(&error.message), details)
+    let code = match error.reason {
+        _ if error.is_unauthenticated() => Code::Unauthenticated,
+        _ if error.is_permission_denied() => Code::PermissionDenied,
+        reason => code_of(reason),
+    };
+    Status::with_error_details(code, truncate(&error.message), details)
 }
 
 /// Converts a gRPC status to an error. The outcome is unknown if Drover's details are missing or unreadable.

@@ -76,6 +76,8 @@ pub enum CatalogPart {
     Groups,
     /// The garbage collection floor, then the holds, oldest first. Since cluster version 0.3.
     Holds,
+    /// The access revision, then the users, roles and tokens. Since cluster version 0.3.
+    Access,
     /// The newest audit events.
     Audit,
     /// The newest jobs up to an id, newest first.
@@ -191,6 +193,7 @@ pub fn encode_group_request(call: &GroupCall) -> v1::GroupRequest {
                 CatalogPart::Nodes => (v1::group_read_catalog::Part::Nodes, 0),
                 CatalogPart::Groups => (v1::group_read_catalog::Part::Groups, 0),
                 CatalogPart::Holds => (v1::group_read_catalog::Part::Holds, 0),
+                CatalogPart::Access => (v1::group_read_catalog::Part::Access, 0),
                 CatalogPart::Audit => (v1::group_read_catalog::Part::Audit, 0),
                 CatalogPart::Jobs { newest } => (v1::group_read_catalog::Part::Jobs, newest.0),
             };
@@ -263,6 +266,7 @@ pub fn decode_group_request(request: v1::GroupRequest) -> Result<GroupCall, Wire
                 Ok(v1::group_read_catalog::Part::Nodes) => CatalogPart::Nodes,
                 Ok(v1::group_read_catalog::Part::Groups) => CatalogPart::Groups,
                 Ok(v1::group_read_catalog::Part::Holds) => CatalogPart::Holds,
+                Ok(v1::group_read_catalog::Part::Access) => CatalogPart::Access,
                 Ok(v1::group_read_catalog::Part::Audit) => CatalogPart::Audit,
                 Ok(v1::group_read_catalog::Part::Jobs) => CatalogPart::Jobs { newest: JobId(newest_job) },
                 Ok(v1::group_read_catalog::Part::Unspecified) | Err(_) => {

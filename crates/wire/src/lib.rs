@@ -20,6 +20,7 @@
 //!
 //! This crate knows nothing about sockets, Raft, storage, clocks or configured limits.
 
+mod access;
 mod base_checksum;
 mod catalog_refusal;
 mod changes;
@@ -39,6 +40,7 @@ mod topology;
 mod txn;
 mod version;
 
+pub use access::{decode_role_change, decode_user_change, encode_grant};
 pub use base_checksum::{decode_base_checksum, encode_base_checksum};
 pub use catalog_refusal::catalog_refusal_to_error;
 pub use changes::{decode_changes_page, encode_changes_page, encode_changes_query};

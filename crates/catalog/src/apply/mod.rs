@@ -3,6 +3,7 @@
 //! An [`Evaluator`] first checks the command without side effects. It returns a refusal, a reply that needs no change,
 //! or a [`Plan`]. Executing a plan cannot fail, so a refusal never changes anything.
 
+mod access;
 mod bootstrap;
 mod compat;
 mod groups;
@@ -255,6 +256,7 @@ impl Evaluator<'_> {
             Kind::RemoveReplicas { group, nodes } => self.remove_replicas(*group, nodes),
             Kind::PromoteReplica { group, node, replica } => self.promote(*group, *node, *replica),
             Kind::DropReplica { group, node, replica } => self.drop_replica(*group, *node, *replica),
+            Kind::Access(command) => self.access(command),
             Kind::Hold(command) => self.hold(command),
             Kind::Freeze => self.freeze(),
             Kind::Unfreeze => self.unfreeze(),

@@ -68,7 +68,7 @@ impl PreparedPage {
 }
 
 impl Client {
-    /// Returns the status of a transaction. `primary` is the first key that it wrote.
+    /// Returns the status of one of this user's transactions. `primary` is the first key that it wrote.
     ///
     /// # Errors
     /// Always definite.
@@ -83,7 +83,7 @@ impl Client {
     }
 
     /// Permanently aborts a transaction unless it has committed, and returns its status. `start_ts` is its snapshot
-    /// timestamp.
+    /// timestamp. Each user has its own transaction ids, so this does not affect another user's.
     ///
     /// # Errors
     /// Any write error. Retrying is safe.

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use drover_catalog::{CatalogRow, Version};
-use drover_keys::{CatalogVersion, GroupId};
+use drover_keys::{CatalogVersion, GroupId, Interval};
 use drover_kv::{Error, ReadSet, Reason, Reservation};
 use drover_wire::proto::v1;
 use drover_wire::{CatalogPart, decode_group_response, encode_reservation};
@@ -40,8 +40,7 @@ impl Coordinator {
         let keys = ReadSet { keys: Vec::new(), intervals: reservation.intervals().to_vec() };
         let mut calls = Vec::new();
         for (group, part) in partition_reads(&routes, &keys) {
-            let part = Reservation::new(reservation.id(), part.intervals, reservation.lease());
-            calls.push(self.reserve_in(group, part, routes.version(), deadline));
+            calls.push(self.reserve_in(group, share(reservation, part.intervals), routes.version(), deadline));
         }
         if reservation.lease().is_zero() {
             return join_all(calls).await.into_iter().collect();
@@ -101,5 +100,27 @@ impl Coordinator {
                 Err(Error::definite(Reason::FailedPrecondition, message))
             }
         }
+    }
+}
+
+/// One group's share of `whole`. If it has so many parts that joining them would reserve keys outside `whole`, which
+/// the caller may have no right to, the group gets `whole` instead.
+fn share(whole: &Reservation, parts: Vec<Interval>) -> Reservation {
+    let share = Reservation::new(whole.id(), parts, whole.lease());
+    let is_requested = |part| whole.intervals().iter().any(|requested| requested.covers(part));
+    if share.intervals().iter().all(is_requested) { share } else { whole.clone() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_share_of_many_routes_does_not_span_the_gaps_of_the_request() {
+        let ranges = vec![Interval::prefix("a"), Interval::prefix("z")];
+        let whole = Reservation::new(drover_kv::TxnId([1; 16]), ranges, Reservation::MAX_LEASE);
+        let parts = (0..Reservation::MAX_INTERVALS).map(|n| Interval::point(format!("z{n}")));
+        let share = share(&whole, parts.chain([Interval::prefix("a")]).collect());
+        assert!(share.contains(b"a") && share.contains(b"z7") && !share.contains(b"m"));
     }
 }

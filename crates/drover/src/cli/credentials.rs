@@ -75,6 +75,14 @@ impl Credentials {
         }
     }
 
+    /// The user that the credentials name, if there are any. A token ends with it, after its id and secret.
+    pub fn user(&self) -> Option<&str> {
+        match &self.token {
+            Some(Token(token)) => token.trim().splitn(4, '_').nth(3),
+            None => self.certs_dir.as_ref().map(|_| self.certificate_user.as_deref().unwrap_or("root")),
+        }
+    }
+
     /// The flags for a suggested command, quoted for a shell, each after a space.
     pub fn flags(&self) -> String {
         let user = self.certificate_user.as_ref().map(PathBuf::from);

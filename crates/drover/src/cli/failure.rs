@@ -46,6 +46,9 @@ pub fn report_error(
     notice(&format!("error: {}", format_error(error)));
     if let Some(settle) = settle_of(error) {
         notice(&settle.advice(syntax.command(settle).as_deref()));
+        if let (Settle::Write { .. } | Settle::Txn { .. }, Some(user)) = (settle, global.credentials.user()) {
+            notice(&format!("use the same credentials: only user {user} can see the outcome"));
+        }
     }
     Ok(())
 }
@@ -78,7 +81,7 @@ fn failure_json(syntax: Syntax<'_>, error: &anyhow::Error, end: Exit) -> Value {
     let mut insert = |name: &str, value: Value| drop(object.insert(name.to_owned(), value));
     let settle = settle_of(error);
     if let Some(error) = error.chain().find_map(|cause| cause.downcast_ref::<Error>()) {
-        insert("reason", error.reason.as_str().into());
+        insert("reason", error.name().into());
         insert("certainty", certainty(error).into());
         insert("retry", retry(error, settle).into());
         if let Some(ms) = error.retry_after_ms {

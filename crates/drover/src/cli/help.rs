@@ -10,6 +10,7 @@ const TASKS: &[(&str, &[&str])] = &[
     ("Start a cluster", &["server", "init", "cert", "dev"]),
     ("Check a cluster", &["status", "health", "audit", "bench"]),
     ("Change a cluster", &["node", "group", "route", "job", "balance", "compat"]),
+    ("Control access", &["user", "role", "token"]),
     ("About this program", &["version", "completion"]),
 ];
 

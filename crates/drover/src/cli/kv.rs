@@ -18,7 +18,7 @@ use super::exit::{Exit, UsageError};
 use super::interrupt::{change, unless_interrupted};
 use super::notation::{Notation, RangeArgs, format_hex, parse_duration, parse_hex};
 use super::output::Output;
-use super::settle::Settle;
+use super::settle::{Settle, print_verdict};
 use super::{Global, notice};
 
 #[derive(Debug, Subcommand)]
@@ -433,14 +433,13 @@ pub fn print_settled(global: &Global, output: &mut Output, settled: Settled) -> 
         Settled::CompareFailed => ("comparison failed", None),
         Settled::Never => ("never", None),
     };
-    match (global.json, &commit_ts) {
-        (true, _) => output.json(&json!({ "verdict": verdict, "commit_ts": commit_ts }))?,
-        (false, Some(commit_ts)) => output.line(&format!("it happened, at {commit_ts}"))?,
-        (false, None) if settled == Settled::CompareFailed => {
-            output.line("its comparison failed; nothing was written")?;
-        }
-        (false, None) => output.line("it did not happen and never will")?,
-    }
+    let text = match settled {
+        Settled::Applied { commit_ts } => format!("it happened, at {commit_ts}"),
+        Settled::CompareFailed => "its comparison failed; nothing was written".to_owned(),
+        Settled::Never => "it did not happen and never will".to_owned(),
+    };
+    let object = json!({ "verdict": verdict, "commit_ts": commit_ts });
+    print_verdict(global, output, settled == Settled::Never, object, &text)?;
     Ok(if commit_ts.is_some() { Exit::Done } else { Exit::No })
 }
 

@@ -17,6 +17,7 @@
 //! - All text leaves through [`output`] or [`notice`], which keep control characters from a terminal.
 
 mod about;
+mod access;
 mod balance;
 mod bench;
 mod cert;
@@ -86,7 +87,7 @@ pub struct Global {
     /// Use hexadecimal for keys and values in arguments, output and data files
     #[arg(long, global = true)]
     pub hex: bool,
-    /// Name to record in the audit log [default: $USER]
+    /// Name to record in the audit log, unless you authenticate [default: $USER]
     #[arg(long, global = true, env = "DROVER_ACTOR", hide_env_values = true, value_name = "NAME")]
     pub actor: Option<String>,
     /// Timeout per request or transaction, including retries: 500ms, 10s, 2m
@@ -167,6 +168,15 @@ pub enum Command {
     /// Keep old snapshots from garbage collection
     #[command(subcommand)]
     Hold(hold::Command),
+    /// Manage users, or show who you are
+    #[command(subcommand)]
+    User(access::user::Command),
+    /// Manage the roles that grant access to keys
+    #[command(subcommand)]
+    Role(access::role::Command),
+    /// Issue, list and revoke bearer tokens
+    #[command(subcommand)]
+    Token(access::token::Command),
     /// Show the audit log
     Audit(node::AuditArgs),
     /// Show and change which group serves which keys
@@ -219,6 +229,9 @@ async fn dispatch(global: &Global, command: Command) -> anyhow::Result<Exit> {
         Command::Node(command) => node::run(global, command, &mut output).await,
         Command::Compat(command) => compat::run(global, command, &mut output).await,
         Command::Hold(command) => hold::run(global, command, &mut output).await,
+        Command::User(command) => access::user::run(global, command, &mut output).await,
+        Command::Role(command) => access::role::run(global, command, &mut output).await,
+        Command::Token(command) => access::token::run(global, command, &mut output).await,
         Command::Audit(args) => node::audit(global, args, &mut output).await,
         Command::Route(command) => route::run(global, command, &mut output).await,
         Command::Job(command) => job::run(global, command, &mut output).await,

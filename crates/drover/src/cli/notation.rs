@@ -60,18 +60,6 @@ pub fn format_hex(raw: &[u8]) -> String {
     })
 }
 
-/// The smallest key above every key that starts with `prefix`; unbounded if there is no such key.
-fn after_prefix(prefix: &[u8]) -> End {
-    let mut end = prefix.to_vec();
-    while let Some(last) = end.pop() {
-        if last < u8::MAX {
-            end.push(last + 1);
-            return End::Key(end.into());
-        }
-    }
-    End::Unbounded
-}
-
 /// The key range of a command.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct RangeArgs {
@@ -95,9 +83,7 @@ impl RangeArgs {
     /// Parses the bounds into an interval.
     pub fn interval(&self, notation: Notation) -> Result<Interval, UsageError> {
         if let Some(prefix) = &self.prefix {
-            let prefix = notation.parse(prefix)?;
-            let end = after_prefix(&prefix);
-            return Interval::new(prefix, end).map_err(|error| UsageError(error.to_string()));
+            return Ok(Interval::prefix(notation.parse(prefix)?));
         }
         let start = self.start.as_deref().map(|key| notation.parse(key)).transpose()?.unwrap_or_default();
         let end = self.end.as_deref().map(|key| notation.parse(key)).transpose()?.map_or(End::Unbounded, End::Key);
@@ -105,7 +91,7 @@ impl RangeArgs {
     }
 }
 
-/// Parses a positive integer with the unit `ms`, `s`, `m` or `h`. The default unit is seconds.
+/// Parses a positive integer with the unit `ms`, `s`, `m`, `h` or `d`. The default unit is seconds.
 pub fn parse_duration(text: &str) -> Result<std::time::Duration, String> {
     let split = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let (number, unit) = text.split_at(split);
@@ -115,7 +101,8 @@ pub fn parse_duration(text: &str) -> Result<std::time::Duration, String> {
         "" | "s" => 1_000,
         "m" => 60_000,
         "h" => 3_600_000,
-        _ => return Err(format!("{unit:?} is not a unit of time: use ms, s, m or h")),
+        "d" => 86_400_000,
+        _ => return Err(format!("{unit:?} is not a unit of time: use ms, s, m, h or d")),
     };
     match number.checked_mul(unit_ms) {
         Some(ms @ 1..) => Ok(std::time::Duration::from_millis(ms)),
@@ -156,7 +143,7 @@ mod tests {
         for (text, ms) in [("250ms", 250), ("3", 3_000), ("3s", 3_000), ("2m", 120_000), ("1h", 3_600_000)] {
             assert_eq!(parse_duration(text), Ok(Duration::from_millis(ms)), "{text}");
         }
-        for bad in ["", "s", "0", "-1s", "1.5s", "3 s", "1d", "99999999999999999h"] {
+        for bad in ["", "s", "0", "-1s", "1.5s", "3 s", "1w", "99999999999999999h"] {
             assert!(parse_duration(bad).is_err(), "{bad}");
         }
     }

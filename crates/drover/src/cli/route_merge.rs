@@ -63,6 +63,7 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
 
 fn is_refusal(error: &Error) -> bool {
     matches!(error.reason, Reason::InvalidArgument | Reason::UnknownRoute | Reason::FailedPrecondition)
+        && !error.is_denial()
 }
 
 async fn merge(

@@ -4,8 +4,10 @@ use bytes::Bytes;
 use drover_client::{Client, Error, Idempotency, Timestamp, TxnId};
 use serde_json::{Map, Value, json};
 
+use super::Global;
 use super::compat::format_time;
 use super::notation::{Notation, format_hex};
+use super::output::Output;
 use super::shell::words::word;
 
 /// What to do about an unknown outcome.
@@ -106,6 +108,29 @@ impl Settle {
                 )
             }
             (Settle::Again, _) | (_, None) => "run the command again; it is safe to repeat".to_owned(),
+        }
+    }
+}
+
+/// Prints a verdict on a write or transaction. Each user has its own ids, so one that `is_negative` says nothing about
+/// another user's request, and names the user that it speaks for.
+pub fn print_verdict(
+    global: &Global,
+    output: &mut Output,
+    is_negative: bool,
+    mut object: Value,
+    text: &str,
+) -> std::io::Result<()> {
+    match (global.credentials.user().filter(|_| is_negative), global.json) {
+        (None, true) => output.json(&object),
+        (None, false) => output.line(text),
+        (Some(user), true) => {
+            object["user"] = user.into();
+            output.json(&object)
+        }
+        (Some(user), false) => {
+            output.line(&format!("if user {user} sent it, {text}"))?;
+            output.line("if another user sent it, it may have happened: ask again with that user's credentials")
         }
     }
 }

@@ -17,7 +17,7 @@ use super::exit::{Exit, UsageError};
 use super::interrupt::{Signals, change, interrupted_error};
 use super::notation::Notation;
 use super::output::Output;
-use super::settle::Settle;
+use super::settle::{Settle, print_verdict};
 use super::shell::words;
 use super::{Global, notice};
 
@@ -81,13 +81,13 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
         Command::Status { id, primary } => {
             let primary = global.notation().parse_key(&primary)?;
             let status = global.connect().await?.transaction_status(id, primary).await?;
-            show_status(global.json, output, id, status)?;
+            show_status(global, output, id, status)?;
             Ok(if status == TransactionStatus::Nothing { Exit::No } else { Exit::Done })
         }
         Command::Resolve { id, force } => {
             let client = global.connect().await?;
             let status = change(Settle::Again, client.resolve_transaction(id, force)).await?;
-            show_status(global.json, output, id, status)?;
+            show_status(global, output, id, status)?;
             Ok(Exit::Done)
         }
     }
@@ -337,11 +337,8 @@ fn status_json(status: TransactionStatus) -> Value {
 }
 
 /// Prints the status of a transaction.
-pub fn show_status(as_json: bool, output: &mut Output, id: TxnId, status: TransactionStatus) -> std::io::Result<()> {
-    if as_json {
-        return output.json(&json!({ "id": id.to_string(), "status": status_json(status) }));
-    }
-    output.line(&match status {
+pub fn show_status(global: &Global, output: &mut Output, id: TxnId, status: TransactionStatus) -> std::io::Result<()> {
+    let text = match status {
         TransactionStatus::Nothing => {
             "nothing is known of it: it has not committed yet, or its record has expired".to_owned()
         }
@@ -351,7 +348,9 @@ pub fn show_status(as_json: bool, output: &mut Output, id: TxnId, status: Transa
         TransactionStatus::RolledBack { settled: false } => {
             "rolled back so far; a further attempt may still commit".to_owned()
         }
-    })
+    };
+    let object = json!({ "id": id.to_string(), "status": status_json(status) });
+    print_verdict(global, output, status == TransactionStatus::Nothing, object, &text)
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Serves one call: checks its cluster, applies its deadline, and routes it to a service.
+//! Serves one call: checks its cluster, applies its deadline, authorizes it, and routes it to a service.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,8 @@ use tower::ServiceExt;
 use super::connection::Connection;
 use super::inbound::Messages;
 use super::outbound::{self, Outbound};
-use super::peer::is_internal;
+use super::peer::{is_from_peer, is_internal};
+use crate::connections::Slot;
 use crate::services::{CallMemory, check_cluster_header, grpc_timeout, session, unread};
 
 /// Cap on the part of a gRPC timeout that is left for the response to reach the client. A long timeout
@@ -25,15 +26,15 @@ const MAX_MARGIN: Duration = Duration::from_millis(250);
 pub(super) async fn serve(
     connection: Arc<Connection>,
     request: Request<Incoming>,
-    is_admitted: bool,
+    slot: Arc<Slot>,
 ) -> Response<Outbound> {
-    let response = if is_admitted { within_deadline(&connection, request).await } else { Err(too_many_clients()) };
-    response.unwrap_or_else(Status::into_http)
+    within_deadline(&connection, request, &slot).await.unwrap_or_else(Status::into_http)
 }
 
 async fn within_deadline(
     connection: &Arc<Connection>,
     mut request: Request<Incoming>,
+    slot: &Slot,
 ) -> Result<Response<Outbound>, Status> {
     let mut head = tonic::Request::new(());
     *head.metadata_mut() = MetadataMap::from_headers(std::mem::take(request.headers_mut()));
@@ -45,30 +46,41 @@ async fn within_deadline(
         timeout - margin / 2
     });
     *request.headers_mut() = head.into_parts().0.into_headers();
-    let routed = route(connection, request);
+    let routed = route(connection, request, slot);
     match backstop {
-        Some(backstop) => tokio::time::timeout(backstop, routed).await.map_err(|_| deadline_passed()),
-        None => Ok(routed.await),
+        Some(backstop) => tokio::time::timeout(backstop, routed).await.map_err(|_| deadline_passed())?,
+        None => routed.await,
     }
 }
 
-async fn route(connection: &Arc<Connection>, request: Request<Incoming>) -> Response<Outbound> {
-    let server = &connection.server;
-    if is_internal(&request) {
-        // Links charge each forwarded operation, and replication has its own limits.
-        return generated(connection, request.map(Body::new)).await.map(outbound::uncharged);
-    }
+async fn route(
+    connection: &Arc<Connection>,
+    request: Request<Incoming>,
+    slot: &Slot,
+) -> Result<Response<Outbound>, Status> {
+    let (server, is_peer, is_internal) = (&connection.server, is_from_peer(&request), is_internal(&request));
     let (mut head, body) = request.into_parts();
-    let messages = Messages::new(Arc::clone(connection), body);
+    let admitted = server.authority.admit(&head).await?;
+    // A connection that has not authenticated stays replaceable, and takes no client's slot.
+    if !(is_peer || admitted.is_probe || slot.keep_as_client()) {
+        return Err(too_many_clients());
+    }
+    if is_internal {
+        // Links charge each forwarded operation, and replication has its own limits.
+        return Ok(generated(connection, Request::from_parts(head, Body::new(body))).await.map(outbound::uncharged));
+    }
+    let messages = Messages::new(Arc::clone(connection), body, &admitted);
     // tonic's codec would keep buffers of a session's largest messages for as long as the session lasts.
     if head.uri.path() == "/drover.v1.Kv/Session" {
-        return outbound::session(connection, session::serve(Arc::clone(&server.front), messages.into_session()));
+        let responses = session::serve(Arc::clone(&server.front), admitted.caller, messages.into_session());
+        return Ok(outbound::session(connection, responses));
     }
     let memory = CallMemory::new(Arc::clone(&server.budget), Arc::clone(&connection.responses));
     head.extensions.insert(Arc::clone(&memory));
+    head.extensions.insert(admitted.caller.clone());
     let request = Request::from_parts(head, messages.into_body(Arc::clone(&memory)));
     let response = generated(connection, request).await;
-    response.map(|body| outbound::charged(connection, body, memory.take_response()))
+    Ok(response.map(|body| outbound::charged(connection, admitted.until_revoked(body), memory.take_response())))
 }
 
 /// Calls one of tonic's generated services.

@@ -68,13 +68,11 @@ impl Service<Request<Incoming>> for Calls {
             return std::future::ready(Ok(error_to_status(&error).into_http())).boxed();
         }
         request.extensions_mut().insert(Arc::clone(&self.info));
-        let is_peer = is_from_peer(&request);
-        if is_peer {
+        if is_from_peer(&request) {
             self.slot.keep();
             self.pings.start();
         }
-        let is_admitted = is_peer || self.slot.keep_as_client();
-        call::serve(Arc::clone(&self.connection), request, is_admitted).map(Ok).boxed()
+        call::serve(Arc::clone(&self.connection), request, Arc::clone(&self.slot)).map(Ok).boxed()
     }
 }
 

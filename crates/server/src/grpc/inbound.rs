@@ -18,8 +18,12 @@ use tonic::body::Body;
 
 use super::connection::Connection;
 use super::outbound::{HEADER_BYTES, MIN_PROGRESS_BYTES};
+use crate::auth::{ActorStamp, Admitted};
 use crate::budget::Charge;
 use crate::services::{CallMemory, session, unread};
+
+/// The largest request from a caller without credentials.
+const PROBE_BYTES: usize = 1 << 10;
 
 /// The request messages of one call.
 pub(super) struct Messages {
@@ -28,11 +32,14 @@ pub(super) struct Messages {
     /// Received bytes that are not part of a message yet.
     unread: Bytes,
     may_wait: bool,
+    limit: usize,
+    actor: Option<ActorStamp>,
 }
 
 impl Messages {
-    pub(super) fn new(connection: Arc<Connection>, body: Incoming) -> Self {
-        Self { connection, body, unread: Bytes::new(), may_wait: false }
+    pub(super) fn new(connection: Arc<Connection>, body: Incoming, admitted: &Admitted) -> Self {
+        let limit = if admitted.is_probe { PROBE_BYTES } else { connection.server.message_bytes };
+        Self { connection, body, unread: Bytes::new(), may_wait: false, limit, actor: admitted.actor_stamp() }
     }
 
     /// The body for a generated service. `memory` keeps the charge of the request.
@@ -69,7 +76,7 @@ impl Messages {
         if message[0] != 0 {
             return Err(unread::malformed("compression is not supported"));
         }
-        let (length, limit) = ((&message[1..]).get_u32() as usize, server.message_bytes);
+        let (length, limit) = ((&message[1..]).get_u32() as usize, self.limit);
         if length > limit {
             return Err(unread::oversized(format!("it has {length} bytes, the limit is {limit} bytes")));
         }
@@ -87,6 +94,11 @@ impl Messages {
                 Err(_) if requests.is_exhausted() => return Err(too_slow()),
                 Err(_) => {}
             }
+        }
+        if let Some(actor) = &self.actor {
+            message.extend(actor.suffix(&message[HEADER_BYTES..]).map_err(unread::malformed)?);
+            let length = u32::try_from(message.len() - HEADER_BYTES).expect("the limit is far below 4 GiB");
+            message[1..HEADER_BYTES].copy_from_slice(&length.to_be_bytes());
         }
         Ok(Some((message.into(), charge)))
     }

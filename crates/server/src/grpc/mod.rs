@@ -23,6 +23,7 @@ use tonic::service::Routes;
 
 pub use peer::{connect_to_peer, is_from_peer, peer_endpoint};
 
+use crate::auth::Authority;
 use crate::budget::Budget;
 use crate::config::Config;
 use crate::connections::{ConnectionLimits, Connections};
@@ -39,6 +40,7 @@ pub struct GrpcServer {
     front: Arc<Front>,
     budget: Arc<Budget>,
     tls: Arc<NodeTls>,
+    authority: Arc<Authority>,
     connections: Arc<Connections>,
     metrics: PortMetrics,
     http2: http2::Builder<TokioExecutor>,
@@ -57,6 +59,7 @@ impl GrpcServer {
         front: Arc<Front>,
         budget: Arc<Budget>,
         tls: Arc<NodeTls>,
+        authority: Arc<Authority>,
     ) -> Arc<Self> {
         let server = &config.server;
         let window = u32::try_from(server.http2_connection_window_bytes.0).unwrap_or(u32::MAX);
@@ -79,6 +82,7 @@ impl GrpcServer {
             front,
             budget,
             tls,
+            authority,
             connections: Connections::new(clients, limits.reserved, metrics.clone()),
             metrics,
             http2,

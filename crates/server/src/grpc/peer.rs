@@ -1,6 +1,7 @@
 //! Tells peers from clients. Peers are exempt from the client limit, and only they are pinged.
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -10,6 +11,8 @@ use hyper::header::USER_AGENT;
 use hyper::rt::{Sleep, Timer};
 use tokio_util::sync::CancellationToken;
 use tonic::transport::{Channel, Endpoint, Error};
+
+use crate::tls::ConnectionInfo;
 
 /// The user agent of a node that calls another's client API.
 const NODE_AGENT: &str = "drover-node";
@@ -35,8 +38,11 @@ pub(super) fn is_internal<B>(request: &Request<B>) -> bool {
     request.uri().path().starts_with("/drover.v1.Internal/")
 }
 
-/// Whether a call claims to come from a node.
+/// Whether a call comes from a node. A node that does not enforce authentication takes the caller's word.
 pub fn is_from_peer<B>(request: &Request<B>) -> bool {
+    if let Some(info) = request.extensions().get::<Arc<ConnectionInfo>>().filter(|info| info.enforces) {
+        return info.is_node();
+    }
     let agent = request.headers().get(USER_AGENT);
     is_internal(request) || agent.is_some_and(|agent| agent.as_bytes().starts_with(NODE_AGENT.as_bytes()))
 }

@@ -10,6 +10,7 @@
 //! cardinality (`group`, `peer`, `method`, `reason`) and never hold keys.
 
 mod admission;
+mod auth;
 mod holds;
 mod jobs;
 mod parking;
@@ -50,6 +51,8 @@ pub struct Metrics {
     pub jobs: JobMetrics,
     /// Garbage collection holds.
     pub(crate) holds: holds::HoldMetrics,
+    /// The authorization point.
+    pub(crate) auth: auth::AuthMetrics,
     /// The planner.
     pub(crate) planner: planner::PlannerMetrics,
     /// Abnormal exits of job drivers.
@@ -173,6 +176,7 @@ impl Metrics {
             samplers: Mutex::new(Vec::new()),
             requests: RequestMetrics::register(&families),
             parking: ParkingMetrics::register(&families),
+            auth: auth::AuthMetrics::register(&families),
             planner: planner::PlannerMetrics::register(&families),
             jobs: JobMetrics::register(&families),
             holds: holds::HoldMetrics::register(&families),

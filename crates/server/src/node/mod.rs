@@ -46,6 +46,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 
+use crate::auth::Authority;
 use crate::budget::Budget;
 use crate::config::Config;
 use crate::datadir::{DataDir, DataDirError, Role, StartRecord};
@@ -247,7 +248,12 @@ pub(crate) async fn run_node(
         stalled,
     };
     tokio::spawn(stop.clone().run_until_cancelled_owned(monitor.run()));
+    let authority = match config.enforces_authentication() {
+        true => Authority::start(Arc::clone(front.coordinator()), &metrics, stop.clone()),
+        false => Authority::without_catalog(),
+    };
     let view = NodeView {
+        authority,
         node: config.node.id,
         grpc_address: config.advertised_grpc().as_str().to_owned(),
         admin_address: config.advertised_admin().as_str().to_owned(),

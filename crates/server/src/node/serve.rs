@@ -8,6 +8,7 @@ use drover_keys::{GroupId, NodeId};
 use drover_raftlog::NodeLog;
 use drover_transport::{InternalServer, PeerPool};
 use drover_wire::proto;
+use drover_wire::proto::v1::auth_server::AuthServer;
 use drover_wire::proto::v1::balance_server::BalanceServer;
 use drover_wire::proto::v1::cluster_server::ClusterServer;
 use drover_wire::proto::v1::compat_server::CompatServer;
@@ -36,6 +37,7 @@ use crate::disk::DiskState;
 use crate::grpc::GrpcServer;
 use crate::listen::Incoming;
 use crate::metrics::{Metrics, follow_total};
+use crate::services::auth::AuthService;
 use crate::services::balance::BalanceService;
 use crate::services::history::HistoryService;
 use crate::services::merge::MergeService;
@@ -59,6 +61,7 @@ pub fn start(
     let peers = peer_service.pool();
     let nodes = Arc::clone(&planner.nodes);
     let balance = BalanceServer::new(BalanceService { nodes: Arc::clone(&nodes), planner });
+    let authority = Arc::clone(&nodes.view().authority);
     let front = Arc::clone(&nodes.view().front);
     let tls = Arc::clone(&nodes.view().tls);
     let view_front = Arc::clone(&front);
@@ -89,6 +92,7 @@ pub fn start(
     let (reflection, reflection_alpha) =
         (described().build_v1().map_err(build_error)?, described().build_v1alpha().map_err(build_error)?);
     let routes = Routes::new(kv)
+        .add_service(AuthServer::new(AuthService(Arc::clone(&front))))
         .add_service(balance)
         .add_service(cluster)
         .add_service(distribution)
@@ -104,7 +108,7 @@ pub fn start(
         .add_service(reflection_alpha);
     let observed = Arc::clone(&budget);
     front.metrics().on_scrape(move |metrics| metrics.admission.observe(&observed));
-    let server = GrpcServer::new(config, &peers.options().tuning, routes, front, budget, tls);
+    let server = GrpcServer::new(config, &peers.options().tuning, routes, front, budget, tls, authority);
     Ok((tokio::spawn(server.serve(incoming, stop)), health))
 }
 

@@ -15,6 +15,7 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::sync::watch;
 
 use crate::admin::{Check, Readiness};
+use crate::auth::Authority;
 use crate::datadir::{RecordState, ReplicaRecords};
 use crate::disk::DiskState;
 use crate::metrics::ReplicaSample;
@@ -57,6 +58,8 @@ pub struct NodeView {
     pub clock: Arc<NodeClock>,
     /// The node's certificates.
     pub tls: Arc<NodeTls>,
+    /// Identifies callers.
+    pub authority: Arc<Authority>,
 }
 
 impl NodeView {

@@ -10,11 +10,13 @@ use drover_wire::proto::v1::cluster_client::ClusterClient;
 use drover_wire::proto::v1::{self, cluster_server::Cluster};
 use drover_wire::{GroupDigest, GroupOp, GroupReply, encode_topology, error_to_status, status_to_error};
 use futures::stream::BoxStream;
+use ring::hmac;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
 use super::distribution::check_cluster;
 use super::{Front, Nodes, leaders, membership};
+use crate::auth::Caller;
 
 /// Default timeout for a leadership transfer or a digest comparison.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -112,6 +114,15 @@ fn timeout(timeout_ms: u32) -> Duration {
     if timeout_ms == 0 { DEFAULT_TIMEOUT } else { Duration::from_millis(u64::from(timeout_ms)) }
 }
 
+/// Makes digests comparable only with each other. Otherwise an operator could move a key into a group of its own, and
+/// test guesses at its value.
+fn blind(digests: &mut [v1::ReplicaDigest]) {
+    let key = hmac::Key::new(hmac::HMAC_SHA256, &rand::random::<[u8; 32]>());
+    for replica in digests {
+        replica.digest = hmac::sign(&key, &replica.digest).as_ref()[..replica.digest.len()].to_vec().into();
+    }
+}
+
 fn replica_digest(node: NodeId, result: Result<GroupReply, Failure>) -> v1::ReplicaDigest {
     let error = match result {
         Ok(GroupReply::Digest(GroupDigest { digest, rows, .. })) => {
@@ -140,7 +151,12 @@ impl Cluster for ClusterService {
         request: tonic::Request<v1::GetNodeStatusRequest>,
     ) -> Result<Response<v1::GetNodeStatusResponse>, Status> {
         let cluster_id = self.cluster.to_string();
-        let node = self.nodes.local(request.get_ref().statistics).await;
+        let permissions = Caller::of(&request).permissions().map_err(|error| error_to_status(&error))?;
+        let node = match permissions.is_monitor() {
+            true => self.nodes.local(request.get_ref().statistics).await,
+            // Every client needs to know which node it has reached.
+            false => v1::NodeStatus { node_id: self.nodes.view().node.0, ..Default::default() },
+        };
         Ok(Response::new(v1::GetNodeStatusResponse { node: Some(node), cluster_id }))
     }
 
@@ -155,7 +171,12 @@ impl Cluster for ClusterService {
         &self,
         request: tonic::Request<v1::CompareDigestsRequest>,
     ) -> Result<Response<v1::CompareDigestsResponse>, Status> {
-        self.compare(request.into_inner()).await.map(Response::new).map_err(|error| error_to_status(&error))
+        let reads_all = Caller::of(&request).permissions().is_ok_and(|permissions| permissions.read.is_everything());
+        let mut compared = self.compare(request.into_inner()).await.map_err(|error| error_to_status(&error))?;
+        if !reads_all {
+            blind(&mut compared.digests);
+        }
+        Ok(Response::new(compared))
     }
 
     async fn list_nodes(

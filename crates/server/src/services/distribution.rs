@@ -23,6 +23,7 @@ use tonic::{Request, Response, Status};
 
 use super::jobs::Jobs;
 use super::{Front, Nodes};
+use crate::auth::{Caller, Permissions};
 
 /// Maximum routes per response or snapshot part.
 const PAGE: usize = 1_000;
@@ -70,8 +71,9 @@ impl DistributionService {
         route_message(&self.front, route)
     }
 
-    async fn list(&self, request: v1::ListRoutesRequest) -> Result<v1::ListRoutesResponse, Error> {
+    async fn list(&self, caller: Caller, request: v1::ListRoutesRequest) -> Result<v1::ListRoutesResponse, Error> {
         let deadline = deadline(request.timeout_ms);
+        let permissions = caller.listing_permissions().await?;
         let map = self.map(deadline).await?;
         if request.version != 0 && map.version().0 != request.version {
             return Err(version_mismatch(CatalogVersion(request.version), &map));
@@ -83,10 +85,11 @@ impl DistributionService {
         let rest = Interval::new(request.start, drover_keys::End::Unbounded)
             .map_err(|error| Error::definite(Reason::InvalidArgument, error.to_string()))?;
         // A page starts at a route boundary.
-        let mut found = map.intersecting(&rest).filter(|route| route.interval.start() >= rest.start());
-        let page: Vec<&Route> = found.by_ref().take(limit).collect();
+        let visible = map.intersecting(&rest).flat_map(|route| permissions.visible_parts(route));
+        let mut found = visible.filter(|route| route.interval.start() >= rest.start());
+        let page: Vec<Route> = found.by_ref().take(limit).collect();
         let next = found.next().map(|route| route.interval.start().clone());
-        let facts = match request.with_sizes {
+        let facts = match request.with_sizes && permissions.sees_all_keys() {
             true => self.facts(&page, deadline).await,
             false => Vec::new(),
         };
@@ -102,7 +105,7 @@ impl DistributionService {
 
     /// Fetches facts about the routes from their groups' leaders, concurrently. A group that does not respond within a
     /// second yields `None`, because operators need the listing most when a group is down.
-    async fn facts(&self, routes: &[&Route], deadline: Instant) -> Vec<Option<RangeFacts>> {
+    async fn facts(&self, routes: &[Route], deadline: Instant) -> Vec<Option<RangeFacts>> {
         let until = deadline.min(Instant::now() + DESCRIBE_TIMEOUT);
         let mut by_group: BTreeMap<GroupId, Vec<usize>> = BTreeMap::new();
         for (index, route) in routes.iter().enumerate() {
@@ -139,6 +142,7 @@ impl DistributionService {
 
     async fn intersecting(
         &self,
+        caller: Caller,
         request: v1::GetIntersectingRoutesRequest,
     ) -> Result<v1::GetIntersectingRoutesResponse, Error> {
         let interval = decode_key_range(Some(v1::KeyRange { start: request.start, end: request.end }))?;
@@ -150,7 +154,11 @@ impl DistributionService {
         if map.version() != version {
             return Err(version_mismatch(version, &map));
         }
-        let routes = map.intersecting(&interval).map(|route| self.route_message(route)).collect();
+        let permissions = caller.listing_permissions().await?;
+        let visible = map.intersecting(&interval).flat_map(|route| permissions.visible_parts(route));
+        // A part outside the interval would show that no boundary lies between the two.
+        let visible = visible.filter(|part| part.interval.overlaps(&interval));
+        let routes = visible.map(|part| self.route_message(&part)).collect();
         Ok(v1::GetIntersectingRoutesResponse { routes })
     }
 
@@ -261,10 +269,11 @@ pub(super) fn route_message(front: &Front, route: &Route) -> v1::Route {
     encode_route(route, front.coordinator().dispatcher().believed_leader(route.group))
 }
 
-/// Encodes a whole map as snapshot parts.
-fn snapshot(front: &Front, map: &RouteMap) -> Vec<v1::RouteEvent> {
-    let routes: Vec<v1::Route> = map.routes().map(|route| route_message(front, route)).collect();
-    let parts = routes.chunks(PAGE);
+/// Encodes what the caller may see of a map as snapshot parts, of which there is at least one.
+fn snapshot(front: &Front, map: &RouteMap, permissions: &Permissions) -> Vec<v1::RouteEvent> {
+    let visible = map.routes().flat_map(|route| permissions.visible_parts(route));
+    let routes: Vec<v1::Route> = visible.map(|route| route_message(front, &route)).collect();
+    let parts: Vec<_> = routes.chunks(PAGE).chain(routes.is_empty().then_some(&[][..])).collect();
     let last = parts.len().saturating_sub(1);
     let event = |(at, routes): (usize, &[v1::Route])| v1::RouteEvent {
         event: Some(Event::Snapshot(v1::RouteSnapshotPart {
@@ -273,14 +282,20 @@ fn snapshot(front: &Front, map: &RouteMap) -> Vec<v1::RouteEvent> {
             more: at < last,
         })),
     };
-    parts.enumerate().map(event).collect()
+    parts.into_iter().enumerate().map(event).collect()
 }
 
-/// The next events for a watcher at version `known`, and its version after them.
-fn next_events(front: &Front, known: CatalogVersion) -> (Vec<v1::RouteEvent>, CatalogVersion) {
+/// The next events for a watcher at version `known`, and its version after them. Deltas do not apply to a map that
+/// `is_clipped` to the watcher's grants.
+fn next_events(
+    front: &Front,
+    known: CatalogVersion,
+    permissions: &Permissions,
+    is_clipped: bool,
+) -> (Vec<v1::RouteEvent>, CatalogVersion) {
     let cache = front.coordinator().routes();
     let deltas = if known.0 == 0 { None } else { cache.since(known, DELTAS) };
-    match deltas {
+    match deltas.filter(|deltas| deltas.is_empty() || !is_clipped) {
         Some(deltas) => {
             let then = deltas.last().map_or(known, |delta| delta.version);
             let event = |delta: &_| v1::RouteEvent { event: Some(Event::Delta(encode_route_delta(delta))) };
@@ -288,7 +303,7 @@ fn next_events(front: &Front, known: CatalogVersion) -> (Vec<v1::RouteEvent>, Ca
         }
         None => {
             let map = cache.current();
-            (snapshot(front, &map), map.version())
+            (snapshot(front, &map, permissions), map.version())
         }
     }
 }
@@ -302,18 +317,22 @@ impl Distribution for DistributionService {
         &self,
         request: Request<v1::ListRoutesRequest>,
     ) -> Result<Response<v1::ListRoutesResponse>, Status> {
-        self.list(request.into_inner()).await.map(Response::new).map_err(|error| error_to_status(&error))
+        self.list(Caller::of(&request), request.into_inner())
+            .await
+            .map(Response::new)
+            .map_err(|error| error_to_status(&error))
     }
 
     async fn watch_routes(&self, request: Request<v1::WatchRoutesRequest>) -> Result<Response<Events>, Status> {
         let front = Arc::clone(&self.front);
         let drained = self.front.drained();
-        let request = request.into_inner();
+        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let permissions = caller.listing_permissions().await.map_err(|error| error_to_status(&error))?;
         check_cluster(self.cluster, &request.cluster_id).map_err(|error| error_to_status(&error))?;
         let known = CatalogVersion(request.known_version);
-        let start = (known, std::collections::VecDeque::new());
-        let events = futures::stream::unfold(start, move |(mut known, mut queue)| {
-            let (front, drained) = (Arc::clone(&front), drained.clone());
+        let start = (known, std::collections::VecDeque::new(), !permissions.sees_all_keys());
+        let events = futures::stream::unfold(start, move |(mut known, mut queue, mut is_clipped)| {
+            let (front, drained, caller) = (Arc::clone(&front), drained.clone(), caller.clone());
             async move {
                 let cache = front.coordinator().routes();
                 let mut versions = cache.versions();
@@ -329,7 +348,12 @@ impl Distribution for DistributionService {
                     }
                 }
                 while queue.is_empty() {
-                    let (events, then) = next_events(&front, known);
+                    let permissions = match caller.permissions() {
+                        Ok(permissions) => permissions,
+                        Err(error) => return Some((Err(error_to_status(&error)), (known, queue, is_clipped))),
+                    };
+                    is_clipped |= !permissions.sees_all_keys();
+                    let (events, then) = next_events(&front, known, &permissions, is_clipped);
                     known = then;
                     queue.extend(events);
                     if !queue.is_empty() {
@@ -341,7 +365,7 @@ impl Distribution for DistributionService {
                     }
                 }
                 let event = queue.pop_front()?;
-                Some((Ok(event), (known, queue)))
+                Some((Ok(event), (known, queue, is_clipped)))
             }
         });
         Ok(Response::new(Box::pin(events)))
@@ -358,7 +382,10 @@ impl Distribution for DistributionService {
         &self,
         request: Request<v1::GetIntersectingRoutesRequest>,
     ) -> Result<Response<v1::GetIntersectingRoutesResponse>, Status> {
-        self.intersecting(request.into_inner()).await.map(Response::new).map_err(|error| error_to_status(&error))
+        self.intersecting(Caller::of(&request), request.into_inner())
+            .await
+            .map(Response::new)
+            .map_err(|error| error_to_status(&error))
     }
 
     async fn split_range(

@@ -1,4 +1,4 @@
-//! The entry point for client requests from unary calls and sessions: admission, deadlines and metrics.
+//! The entry point for client requests from unary calls and sessions: authorization, admission, deadlines and metrics.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,6 +14,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::CallMemory;
+use crate::auth::{Caller, Footprint};
 use crate::budget::Charge;
 use crate::disk::{DiskState, SpaceUse};
 use crate::metrics::Metrics;
@@ -101,7 +102,7 @@ impl Front {
         self.drained.clone()
     }
 
-    /// Runs one request. `transport_deadline` is the gRPC timeout, if any.
+    /// Runs one request with all rights. `transport_deadline` is the gRPC timeout, if any.
     ///
     /// # Errors
     /// Every error states whether its outcome is definite or unknown.
@@ -110,7 +111,7 @@ impl Front {
         request: Result<Request, WireError>,
         transport_deadline: Option<Duration>,
     ) -> Result<Answer, Error> {
-        self.run_within(request, transport_deadline, None).await.map(|(answer, _)| answer)
+        self.run_within(&Caller::default(), request, transport_deadline, None).await.map(|(answer, _)| answer)
     }
 
     /// Runs a unary call, within the memory that the node's gRPC server attached to it.
@@ -118,10 +119,11 @@ impl Front {
     where
         Request: TryFrom<M, Error = WireError>,
     {
+        let caller = Caller::of(&request);
         let (metadata, mut extensions, message) = request.into_parts();
         let memory = extensions.remove::<Arc<CallMemory>>();
         let (answer, charge) =
-            self.run_within(Request::try_from(message), grpc_timeout(&metadata), memory.as_ref()).await?;
+            self.run_within(&caller, Request::try_from(message), grpc_timeout(&metadata), memory.as_ref()).await?;
         if let Some(memory) = memory {
             memory.set_response(charge);
         }
@@ -132,24 +134,30 @@ impl Front {
     /// another server than the node's received them.
     pub(super) async fn run_within(
         &self,
+        caller: &Caller,
         request: Result<Request, WireError>,
         transport_deadline: Option<Duration>,
         memory: Option<&Arc<CallMemory>>,
     ) -> Result<(Answer, Option<Charge>), Error> {
-        let request = request?;
-        let timer = self.parts.metrics.requests.start(method(&request));
+        let mut request = request?;
         let mut allowed = self.allowed(request.timeout_ms().unwrap_or(0), transport_deadline);
         if matches!(request, Request::Commit(_)) {
             // Bound how long the commit can hold locks.
             allowed = allowed.min(self.parts.max_commit);
         }
         let deadline = Instant::now() + allowed;
+        caller.authorize(Footprint::Request(&request), deadline).await?;
+        let renamed = caller.owner().claim(&mut request, self.parts.coordinator.limits().idempotency_key_bytes);
+        let timer = self.parts.metrics.requests.start(method(&request));
         let result = match memory {
             Some(memory) => memory.run(self, request, deadline).await,
             None => self.attempt(request, deadline, &|_| Ok(()), ()).await.map(|answer| (answer, None)),
         };
         timer.finish(result.as_ref().map(|_| ()).map_err(|error| error.reason));
-        result
+        result.map_err(|error| match renamed {
+            Some(renamed) => caller.redact(renamed.restore(error)),
+            None => caller.redact(error),
+        })
     }
 
     /// Admits a request and runs it once. Keeps `charges` until it has ended.

@@ -16,7 +16,7 @@ use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use super::distribution::{actor, check_cluster, request_id};
 use super::front::grpc_timeout;
 use super::job_list::{JobFilter, decode_token, encode_token};
-use super::{history, jobs, membership, merge, policy_text, txn};
+use super::{auth, history, jobs, membership, merge, policy_text, txn};
 
 /// Whether the bytes are a `grpc-timeout` header.
 ///
@@ -194,6 +194,17 @@ pub(crate) fn unary_request(bytes: &[u8]) -> bool {
             let kind = CatalogCommandKind::Hold(HoldCommand::Release { name: request.name });
             is_change(&request.request_id, request.actor, Ok(kind))
         }),
+        40 => read(bytes, |request: v1::ChangeUserRequest| {
+            let kind = drover_wire::decode_user_change(&request).map(CatalogCommandKind::Access);
+            is_change(&request.request_id, String::new(), kind.map_err(Error::from))
+        }),
+        41 => read(bytes, |request: v1::ChangeRoleRequest| {
+            let kind = drover_wire::decode_role_change(&request).map(CatalogCommandKind::Access);
+            is_change(&request.request_id, String::new(), kind.map_err(Error::from))
+        }),
+        42 => read(bytes, |request: v1::RevokeTokenRequest| {
+            is_change(&request.request_id, String::new(), auth::revocation(&request.id).map(CatalogCommandKind::Access))
+        }),
         _ => false,
     }
 }
@@ -344,6 +355,21 @@ pub(crate) fn unary_requests() -> Vec<Vec<u8>> {
             .encode_to_vec(),
         v1::RenewHoldRequest { name: "h".into(), lease_ms: 1_000, raise_to: Some(5), timeout_ms: 50 }.encode_to_vec(),
         v1::ReleaseHoldRequest { name: "h".into(), request_id: id(), actor: actor(), timeout_ms: 50 }.encode_to_vec(),
+        v1::ChangeUserRequest {
+            edit: v1::AccessEdit::Add.into(),
+            user: Some(v1::UserInfo { name: "u".into(), roles: vec!["r".into()] }),
+            request_id: id(),
+            timeout_ms: 50,
+        }
+        .encode_to_vec(),
+        v1::ChangeRoleRequest {
+            edit: v1::AccessEdit::Put.into(),
+            role: Some(v1::RoleInfo { name: "r".into(), grants: vec![v1::Grant { kind: 1, prefix: key() }] }),
+            request_id: id(),
+            timeout_ms: 50,
+        }
+        .encode_to_vec(),
+        v1::RevokeTokenRequest { id: "0123456789abcdef".into(), request_id: id(), timeout_ms: 50 }.encode_to_vec(),
     ];
     (0u8..).zip(requests).map(|(call, request)| [&[call][..], &request].concat()).collect()
 }

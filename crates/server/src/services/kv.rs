@@ -10,6 +10,7 @@ use tonic::{Response, Status, Streaming};
 
 use super::front::Front;
 use super::session;
+use crate::auth::Caller;
 
 /// `drover.v1.Kv`.
 pub struct KvService {
@@ -170,7 +171,10 @@ impl Kv for KvService {
         &self,
         request: tonic::Request<Streaming<v1::SessionRequest>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
+        let caller = Caller::of(&request);
         let requests = request.into_inner().map_ok(|request| (request, None)).boxed();
-        Ok(Response::new(session::serve(Arc::clone(&self.front), requests).map_ok(|(response, _)| response).boxed()))
+        Ok(Response::new(
+            session::serve(Arc::clone(&self.front), caller, requests).map_ok(|(response, _)| response).boxed(),
+        ))
     }
 }

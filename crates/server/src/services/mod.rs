@@ -1,5 +1,6 @@
 //! The client-facing gRPC services, built on the coordinator.
 
+pub(crate) mod auth;
 pub(crate) mod balance;
 mod cluster;
 mod compat;

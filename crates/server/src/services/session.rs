@@ -5,7 +5,7 @@
 //! number of unanswered calls is bounded. At that bound the session accepts no calls, and HTTP/2 flow control
 //! eventually blocks the client.
 
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
@@ -14,7 +14,7 @@ use bytes::Bytes;
 use drover_coordinator::Answer;
 use drover_kv::Error;
 use drover_wire::proto::v1::{self, session_answer, session_call::Call};
-use drover_wire::{Request, error_to_status_bytes};
+use drover_wire::{Request, error_to_status, error_to_status_bytes};
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, Stream, StreamExt};
 use prost::Message;
@@ -23,6 +23,7 @@ use tonic::Status;
 
 use super::front::Front;
 use super::{CallMemory, kv, unread};
+use crate::auth::{Caller, Footprint};
 use crate::budget::Charge;
 
 /// Maximum responses per message.
@@ -37,21 +38,24 @@ pub type Requests = BoxStream<'static, Result<(v1::SessionRequest, Option<Arc<Ca
 /// A session's outgoing messages, each with the charges to keep until it is sent.
 pub type Responses = BoxStream<'static, Result<(v1::SessionResponse, Vec<Charge>), Status>>;
 
-/// Serves a session until the client closes it or the node has drained. A message that cannot be read also ends it:
-/// earlier calls get their responses, and the final status reports that the remaining calls did not run.
-pub fn serve(front: Arc<Front>, mut incoming: Requests) -> Responses {
+/// Serves a session until the client closes it or the node has drained. A message that cannot be read also ends it,
+/// and so do revoked credentials: earlier calls get their responses, and the final status reports that the remaining
+/// calls did not run.
+pub fn serve(front: Arc<Front>, caller: Caller, mut incoming: Requests) -> Responses {
     let (outbox, messages) = Outbox::new(front.max_requests() + EXTRA_CALLS);
     let drained = front.drained();
     let (status_sender, final_status) = oneshot::channel();
     tokio::spawn(async move {
+        let mut revoked = pin!(caller.revoked(Footprint::Nothing));
         loop {
             let message = tokio::select! {
                 message = incoming.next() => message,
+                error = &mut revoked => Some(Err(error_to_status(&error))),
                 () = drained.cancelled() => return,
             };
             match message {
                 Some(Ok((request, memory))) => {
-                    let run = |call, waited| execute(Arc::clone(&front), call, waited, memory.clone());
+                    let run = |call, waited| execute(Arc::clone(&front), caller.clone(), call, waited, memory.clone());
                     outbox.accept(request.calls, run).await;
                 }
                 // The client closed its side. Calls in flight still run to completion.
@@ -140,6 +144,7 @@ impl Stream for Messages {
 /// Executes a call, deducting `waited` from its timeout.
 async fn execute(
     front: Arc<Front>,
+    caller: Caller,
     call: v1::SessionCall,
     waited: Duration,
     memory: Option<Arc<CallMemory>>,
@@ -154,7 +159,9 @@ async fn execute(
     let request = Request::try_from(call);
     let allowed = request.as_ref().ok().and_then(Request::timeout_ms);
     let left = allowed.map(|ms| Duration::from_millis(u64::from(ms)).saturating_sub(waited));
-    let result = front.run_within(request, left, memory.as_ref()).await;
+    let result = front.run_within(&caller, request, left, memory.as_ref()).await;
+    // Hints for keys outside the grants would reveal where routes begin.
+    let key = key.filter(|_| result.is_ok() || caller.sees_all_keys());
     let (answer, charge) = result
         .and_then(|(answer, charge)| Ok((kind.pack(answer)?, charge)))
         .unwrap_or_else(|error| (session_answer::Answer::Error(error_to_status_bytes(&error)), None));

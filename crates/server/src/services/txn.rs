@@ -1,6 +1,7 @@
 //! `drover.v1.Txn`: begins, commits, aborts, inspects and resolves transactions.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use drover_coordinator::txn::{Prepared, PreparedTxn};
 use drover_hlc::Timestamp;
@@ -13,6 +14,7 @@ use tonic::{Request, Response, Status};
 
 use super::front::{Front, grpc_timeout};
 use super::kv;
+use crate::auth::{Caller, Footprint};
 
 /// Default number of locks per page.
 const LOCKS_PER_PAGE: u32 = 1_000;
@@ -59,6 +61,12 @@ pub(super) fn id(bytes: &[u8]) -> Result<TxnId, Error> {
     })
 }
 
+/// The stored id of one of the caller's own transactions.
+async fn own_id(caller: &Caller, sent: &[u8], primary: &[u8], deadline: Instant) -> Result<TxnId, Error> {
+    caller.authorize(Footprint::Transaction(primary), deadline).await?;
+    Ok(caller.owner().txn_id(id(sent)?))
+}
+
 fn respond<T>(result: Result<T, Error>) -> Result<Response<T>, Status> {
     result.map(Response::new).map_err(|error| error_to_status(&error))
 }
@@ -71,7 +79,7 @@ impl Txn for TxnService {
             txn_id: encode_txn_id(TxnId(rand::random())),
             start_ts: start_ts.raw(),
         });
-        respond(begun)
+        respond(begun.map_err(|error| Caller::of(&request).redact(error)))
     }
 
     async fn commit(&self, request: Request<v1::TxnCommitRequest>) -> Result<Response<v1::TxnCommitResponse>, Status> {
@@ -81,37 +89,42 @@ impl Txn for TxnService {
 
     async fn abort(&self, request: Request<v1::TxnAbortRequest>) -> Result<Response<v1::TxnState>, Status> {
         let deadline = self.front.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
+        let caller = Caller::of(&request);
         let v1::TxnAbortRequest { txn_id, primary, start_ts, .. } = request.into_inner();
         let aborted = async {
+            let id = own_id(&caller, &txn_id, &primary, deadline).await?;
             self.front.may_settle()?;
             let start_ts = Timestamp::from_raw(start_ts);
-            self.front.coordinator().abort(id(&txn_id)?, primary, start_ts, deadline).await
+            self.front.coordinator().abort(id, primary, start_ts, deadline).await
         };
-        respond(aborted.await.map(|status| state(&status)))
+        respond(aborted.await.map(|status| state(&status)).map_err(|error| caller.redact(error)))
     }
 
     async fn heartbeat(&self, request: Request<v1::TxnHeartbeatRequest>) -> Result<Response<v1::TxnState>, Status> {
         let deadline = self.front.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
+        let caller = Caller::of(&request);
         let v1::TxnHeartbeatRequest { txn_id, primary, .. } = request.into_inner();
         let kept = async {
+            let id = own_id(&caller, &txn_id, &primary, deadline).await?;
             self.front.may_settle()?;
-            self.front.coordinator().keep_alive(id(&txn_id)?, primary, deadline).await
+            self.front.coordinator().keep_alive(id, primary, deadline).await
         };
-        respond(kept.await.map(|status| state(&status)))
+        respond(kept.await.map(|status| state(&status)).map_err(|error| caller.redact(error)))
     }
 
     async fn status(&self, request: Request<v1::TxnStatusRequest>) -> Result<Response<v1::TxnState>, Status> {
         let deadline = self.front.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
+        let caller = Caller::of(&request);
         let v1::TxnStatusRequest { txn_id, primary, .. } = request.into_inner();
         let known = async {
-            let id = id(&txn_id)?;
+            let id = own_id(&caller, &txn_id, &primary, deadline).await?;
             if primary.is_empty() {
                 let message = "the key of the first mutation is missing: the outcome is recorded there";
                 return Err(Error::definite(Reason::KeyEmpty, message));
             }
             self.front.coordinator().txn_status(id, &primary, deadline).await
         };
-        respond(known.await.map(|status| state(&status)))
+        respond(known.await.map(|status| state(&status)).map_err(|error| caller.redact(error)))
     }
 
     async fn list_prepared(

@@ -85,6 +85,11 @@ async fn call(
         return Ok(error_to_status(&error).into_http());
     }
     request.extensions_mut().insert(info);
+    let (head, body) = request.into_parts();
+    if let Err(status) = waiting.authority.admit(&head).await {
+        return Ok(status.into_http());
+    }
+    let request = Request::from_parts(head, body);
     let path = request.uri().path();
     if path.starts_with("/drover.v1.Init/") || path.starts_with("/grpc.health.v1.Health/") {
         return routes.oneshot(request).await;

@@ -19,6 +19,7 @@ use tonic::{Request, Response, Status};
 use super::decide::{self, Candidate, InitStep};
 use super::{StartError, join, probe};
 use crate::admin::{Check, Readiness};
+use crate::auth::Authority;
 use crate::config::{Address, Config};
 use crate::datadir::Role;
 use crate::grpc::connect_to_peer;
@@ -38,6 +39,7 @@ pub(super) enum Outcome {
 
 pub(super) struct Waiting {
     pub tls: Arc<NodeTls>,
+    pub authority: Arc<Authority>,
     me: Candidate,
     expected: Option<ClusterId>,
     since: Instant,
@@ -61,6 +63,7 @@ impl Waiting {
             me: Candidate { store, address: config.advertised_grpc(), join },
             expected,
             tls,
+            authority: Authority::without_catalog(),
             since: Instant::now(),
             activity: Mutex::new(activity.to_owned()),
             called: Mutex::default(),

@@ -91,6 +91,7 @@ pub const ALL: &[Decoder] = &[
     Decoder { name: "known_nodes", run: server::nodes, seeds: server::nodes_files },
     Decoder { name: "configuration", run: server::configuration, seeds: server::configurations },
     Decoder { name: "timeout_header", run: server::timeout_header, seeds: server::timeout_headers },
+    Decoder { name: "token_header", run: server::token_header, seeds: server::token_headers },
     Decoder { name: "unary_request", run: server::unary_request, seeds: server::unary_requests },
 ];
 

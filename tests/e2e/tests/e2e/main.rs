@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod admission;
+mod auth;
 mod availability;
 mod bad_input;
 mod bad_start;

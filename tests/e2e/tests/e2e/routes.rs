@@ -310,6 +310,7 @@ async fn route_sizes_reflect_written_data() {
 
 /// The services that a node lists by reflection, in alphabetical order.
 const SERVICES: &[&str] = &[
+    "drover.v1.Auth",
     "drover.v1.Balance",
     "drover.v1.Cluster",
     "drover.v1.Compat",

@@ -1,5 +1,6 @@
 //! The catalog test harness. It checks the common invariants after every command.
 
+mod access;
 mod compat;
 mod groups;
 mod holds;

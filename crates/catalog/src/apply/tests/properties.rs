@@ -71,6 +71,7 @@ fn any_kind() -> impl Strategy<Value = Kind> {
             Kind::DropReplica { group: GroupId(g), node: NodeId(n), replica: ReplicaId(r) }
         }),
         8 => any_placement().prop_map(Kind::Placement),
+        8 => super::access::any_access(),
         8 => holds::any_command().prop_map(Kind::Hold),
         1 => Just(Kind::Freeze),
         1 => Just(Kind::Unfreeze),

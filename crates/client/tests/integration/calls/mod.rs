@@ -126,6 +126,18 @@ async fn a_lost_write_stays_unknown_after_a_permanent_refusal() {
 }
 
 #[tokio::test]
+async fn a_denial_is_not_retried_and_leaves_a_lost_write_unknown() {
+    let denied = || failed(&Error::permission_denied("no"));
+    let server = single_server(in_sequence(vec![|| Action::HangUp, denied])).await;
+    let client = Client::connect([server.endpoint()]).await.unwrap();
+    for (is_unknown, calls) in [(true, 2), (false, 3)] {
+        let error = client.put("k", "v").await.unwrap_err();
+        assert!(error.is_permission_denied(), "{error}");
+        assert_eq!((error.is_unknown(), server.calls.load(Ordering::SeqCst)), (is_unknown, calls));
+    }
+}
+
+#[tokio::test]
 async fn a_lost_write_stays_unknown_through_transient_refusals() {
     let refused = || failed(&Error::definite(Reason::NotLeader, "not here"));
     let server = single_server(in_sequence(vec![|| Action::HangUp, refused])).await;

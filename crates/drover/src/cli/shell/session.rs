@@ -97,7 +97,7 @@ impl Session {
             Action::TxnResolve { id, force } => {
                 let resolved = self.interrupts.run_cancellable(self.client.resolve_transaction(id, force)).await;
                 let resolved = resolved.unwrap_or_else(|| Err(interrupted_error())).map_err(repeatable)?;
-                txn::show_status(self.global.json, output, id, resolved)?;
+                txn::show_status(&self.global, output, id, resolved)?;
                 Ok(Exit::Done)
             }
             Action::External(words) => super::external::run(&self.global, &words, &mut self.interrupts).await,
@@ -234,7 +234,7 @@ impl Session {
         };
         let asked = self.interrupts.run_cancellable(self.client.transaction_status(id, primary)).await;
         let status = asked.ok_or(Interrupted)??;
-        txn::show_status(self.global.json, output, id, status)?;
+        txn::show_status(&self.global, output, id, status)?;
         Ok(if status == TransactionStatus::Nothing { Exit::No } else { Exit::Done })
     }
 }

@@ -10,6 +10,7 @@ use drover_wire::proto::storage::v1 as pb;
 use pb::catalog_command::Kind;
 use prost::Message;
 
+use super::access;
 use super::hold;
 use super::job;
 use super::parts::{
@@ -100,6 +101,7 @@ fn encode_kind(kind: &CatalogCommandKind) -> Kind {
             bootstrap: Some(encode_bootstrap(bootstrap)),
             version: Some(encode_version(*version)),
         }),
+        CatalogCommandKind::Access(command) => Kind::Access(access::encode_command(command)),
         CatalogCommandKind::Hold(command) => Kind::Hold(hold::encode_command(command)),
         CatalogCommandKind::Placement(command) => Kind::Placement(placement::encode_command(command)),
         CatalogCommandKind::Planned(planned) => Kind::Planned(Box::new(encode_planned(planned))),
@@ -168,6 +170,7 @@ fn decode_kind(kind: Kind) -> Result<CatalogCommandKind, String> {
             bootstrap: Box::new(decode_bootstrap(found.bootstrap.ok_or_else(missing("the bootstrap"))?)?),
             version: decode_version(found.version)?,
         },
+        Kind::Access(command) => CatalogCommandKind::Access(access::decode_command(command)?),
         Kind::Hold(command) => CatalogCommandKind::Hold(hold::decode_command(command)?),
         Kind::Placement(command) => CatalogCommandKind::Placement(placement::decode_command(command)?),
         Kind::Planned(planned) => CatalogCommandKind::Planned(Box::new(decode_planned(*planned)?)),

@@ -4,6 +4,7 @@
 //! enum values and variants from a newer build. The exception is an unknown command kind, which the caller reports
 //! separately.
 
+mod access;
 pub mod command;
 mod hold;
 mod job;
@@ -69,6 +70,10 @@ pub fn catalog_rows(catalog: &Catalog, part: CatalogPart, limit: usize) -> Vec<(
             holds.sort_by_key(|hold| hold.at);
             let floor = catalog.gc_floor().map(CatalogRow::GcFloor);
             floor.into_iter().chain(holds.into_iter().map(CatalogRow::Hold)).map(stored).take(limit).collect()
+        }
+        CatalogPart::Access => {
+            let rows = catalog.access().into_iter().flat_map(|access| access.rows());
+            rows.map(CatalogRow::Access).map(stored).take(limit).collect()
         }
         CatalogPart::Audit => {
             let newest = catalog.audit().rev().take(limit).cloned();

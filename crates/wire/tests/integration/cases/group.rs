@@ -115,6 +115,7 @@ fn others() -> Vec<Case> {
         call("GroupRequest/catalog_meta", rows(CatalogPart::Meta)),
         call("GroupRequest/catalog_nodes", rows(CatalogPart::Nodes)),
         call("GroupRequest/catalog_groups", rows(CatalogPart::Groups)),
+        call("GroupRequest/catalog_access", rows(CatalogPart::Access)),
         call("GroupRequest/catalog_audit", rows(CatalogPart::Audit)),
         call("GroupRequest/move_step", GroupOp::MoveStep { command: "m".into() }),
         call("GroupRequest/observe_move", GroupOp::ObserveMove { job: JobId(300) }),

@@ -1,5 +1,6 @@
 //! One value for each case of `golden.txt`.
 
+mod auth;
 mod balance;
 mod cluster;
 mod compat;
@@ -35,6 +36,7 @@ pub struct Case {
 /// Every case.
 pub fn all() -> Vec<Case> {
     let files = [
+        auth::cases(),
         balance::cases(),
         kv::cases(),
         history::cases(),

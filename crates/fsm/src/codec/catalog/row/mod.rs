@@ -8,6 +8,7 @@
 //!         11 group placement, 12 removed group, 13 decommissioning node
 //!     | 10                      the balance policy
 //!     | 14 | key                a boundary that the planner made
+//!     | 40 | …                  users, roles and tokens: see `access.rs`
 //!     | 50 | name               a hold
 //!     | 51                      the garbage collection floor
 //! ```
@@ -30,7 +31,7 @@ use super::parts::{
     bytes16, decode_freeze, decode_group, decode_known_version, decode_route, decode_routes, decode_settings,
     decode_version, encode_freeze, encode_group, encode_route, encode_settings, encode_version, missing, set, time,
 };
-use super::{hold, job, placement, reply};
+use super::{access, hold, job, placement, reply};
 use crate::ApplyError;
 
 /// Encodes a row's storage key.
@@ -51,6 +52,7 @@ pub fn encode_key(key: &RowKey) -> Vec<u8> {
         RowKey::RemovedGroup(group) => numbered(12, group.0),
         RowKey::Decommission(node) => numbered(13, node.0),
         RowKey::Boundary(key) => [&[14][..], key].concat(),
+        RowKey::Access(key) => access::encode_key(key),
         RowKey::Hold(name) => [&[50][..], name.as_bytes()].concat(),
         RowKey::GcFloor => vec![51],
     }
@@ -93,6 +95,7 @@ pub fn encode(row: &CatalogRow) -> Bytes {
         CatalogRow::RemovedGroup(group) => Row::RemovedGroup(group.0),
         CatalogRow::Decommission(node) => Row::Decommission(node.0),
         CatalogRow::Boundary(key) => Row::Boundary(key.clone()),
+        CatalogRow::Access(row) => Row::Access(access::encode_row(row)),
         CatalogRow::Hold(row) => Row::Hold(hold::encode(row)),
         CatalogRow::GcFloor(floor) => Row::GcFloor(floor.raw()),
     };
@@ -152,6 +155,7 @@ fn decode_row(row: Row) -> Result<CatalogRow, String> {
         Row::RemovedGroup(group) => CatalogRow::RemovedGroup(GroupId(group)),
         Row::Decommission(node) => CatalogRow::Decommission(NodeId(node)),
         Row::Boundary(key) => CatalogRow::Boundary(key),
+        Row::Access(row) => CatalogRow::Access(access::decode_row(row)?),
         Row::Hold(row) => CatalogRow::Hold(hold::decode(row)?),
         Row::GcFloor(floor) => CatalogRow::GcFloor(Timestamp::from_raw(floor)),
     })

@@ -1,0 +1,116 @@
+//! The arguments and results of the calls that manage access.
+
+use std::fmt;
+
+use bytes::Bytes;
+use drover_kv::Error;
+use drover_wire::proto::v1::{self, grant::Kind};
+
+use crate::Class;
+use crate::drive::malformed;
+
+/// A right that a custom role gives. The empty prefix covers all keys.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Grant {
+    /// Read the keys with this prefix.
+    Read(Bytes),
+    /// Put and delete the keys with this prefix. A compare-and-set or range delete also needs [`Grant::Read`].
+    Write(Bytes),
+    /// Use holds, and read the users, the roles and the balance policy.
+    Backup,
+}
+
+impl Grant {
+    /// `read`, `write` or `backup`.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Grant::Read(_) => "read",
+            Grant::Write(_) => "write",
+            Grant::Backup => "backup",
+        }
+    }
+
+    /// The prefix, if the grant concerns keys.
+    pub fn prefix(&self) -> Option<&Bytes> {
+        match self {
+            Grant::Read(prefix) | Grant::Write(prefix) => Some(prefix),
+            Grant::Backup => None,
+        }
+    }
+
+    pub(super) fn encode(&self) -> v1::Grant {
+        let kind = match self {
+            Grant::Read(_) => Kind::Read,
+            Grant::Write(_) => Kind::Write,
+            Grant::Backup => Kind::Backup,
+        };
+        v1::Grant { kind: kind.into(), prefix: self.prefix().cloned().unwrap_or_default() }
+    }
+
+    pub(super) fn decode_all(grants: Vec<v1::Grant>) -> Result<Vec<Self>, Error> {
+        let decode = |grant: v1::Grant| match grant.kind() {
+            Kind::Read => Ok(Grant::Read(grant.prefix)),
+            Kind::Write => Ok(Grant::Write(grant.prefix)),
+            Kind::Backup => Ok(Grant::Backup),
+            Kind::Unspecified => Err(malformed(Class::Read, "a grant that this client's release does not know")),
+        };
+        grants.into_iter().map(decode).collect()
+    }
+}
+
+/// A custom role.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RoleInfo {
+    /// The role's name.
+    pub name: String,
+    /// What it allows.
+    pub grants: Vec<Grant>,
+}
+
+/// A client as one node sees it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Identity {
+    /// `None` if the client has no credentials.
+    pub user: Option<String>,
+    /// Whether the node enforces authentication. If not, it allows everything and reports nothing below.
+    pub enforced: bool,
+    /// The user's roles.
+    pub roles: Vec<String>,
+    /// The grants of its custom roles.
+    pub grants: Vec<Grant>,
+    /// The id of the client's token.
+    pub token_id: Option<String>,
+    /// When that token expires.
+    pub expires_unix_ms: Option<u64>,
+}
+
+/// A token that was just issued. The cluster cannot show it again, and `Debug` leaves it out.
+#[derive(Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct NewToken {
+    /// The id by which to revoke it.
+    pub id: String,
+    /// The secret, for [`crate::ClientBuilder::token`].
+    pub token: String,
+    /// When it expires.
+    pub expires_unix_ms: u64,
+}
+
+impl fmt::Debug for NewToken {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("NewToken").field("id", &self.id).finish_non_exhaustive()
+    }
+}
+
+/// What [`crate::Client::import_access`] created or replaced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ImportedAccess {
+    /// The number of users.
+    pub users: usize,
+    /// The number of custom roles.
+    pub roles: usize,
+}

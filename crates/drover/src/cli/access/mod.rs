@@ -1,0 +1,58 @@
+//! `drover user`, `drover role` and `drover token`.
+
+pub mod role;
+pub mod token;
+pub mod user;
+
+use drover_client::{Error, Grant};
+use serde_json::{Map, Value, json};
+
+use super::Global;
+use super::exit::Exit;
+use super::interrupt::change;
+use super::notation::Notation;
+use super::output::Output;
+use super::settle::Settle;
+
+/// Runs a change to the user, role or token `name`, and prints the outcome that it returns.
+async fn apply(
+    global: &Global,
+    output: &mut Output,
+    (noun, name): (&str, &str),
+    call: impl Future<Output = Result<&'static str, Error>>,
+) -> anyhow::Result<Exit> {
+    let outcome = change(Settle::Check(format!("{noun} list")), call).await?;
+    match global.json {
+        true => output.json(&json!({ noun: name, "outcome": outcome }))?,
+        false => output.line(&format!("{noun} {name}: {outcome}"))?,
+    }
+    Ok(Exit::Done)
+}
+
+fn changed(changed: bool) -> &'static str {
+    if changed { "changed" } else { "unchanged" }
+}
+
+fn format_list(items: &[String]) -> String {
+    if items.is_empty() { "-".to_owned() } else { items.join(", ") }
+}
+
+fn format_grants(notation: Notation, grants: &[Grant]) -> String {
+    let format = |grant: &Grant| match grant.prefix() {
+        Some(prefix) if prefix.is_empty() => format!("{} all keys", grant.name()),
+        Some(prefix) => format!("{} \"{}\"", grant.name(), notation.format(prefix)),
+        None => grant.name().to_owned(),
+    };
+    format_list(&grants.iter().map(format).collect::<Vec<_>>())
+}
+
+fn grants_json(notation: Notation, grants: &[Grant]) -> Vec<Value> {
+    let object = |grant: &Grant| {
+        let mut object = Map::from_iter([("grant".to_owned(), grant.name().into())]);
+        if let Some(prefix) = grant.prefix() {
+            notation.add_json(&mut object, "prefix", prefix);
+        }
+        object.into()
+    };
+    grants.iter().map(object).collect()
+}

@@ -1,0 +1,99 @@
+//! `drover role`.
+
+use clap::Subcommand;
+use drover_client::Grant;
+use futures::TryFutureExt;
+use serde_json::json;
+
+use super::{apply, changed, format_grants, grants_json};
+use crate::cli::Global;
+use crate::cli::exit::{Exit, UsageError};
+use crate::cli::notation::Notation;
+use crate::cli::output::Output;
+
+const BUILT_IN: [[&str; 2]; 3] = [
+    ["admin", "everything (built in)"],
+    ["operator", "observe and change the cluster, no values (built in)"],
+    ["monitor", "observe the cluster, no values (built in)"],
+];
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// List the roles and their grants
+    List,
+    /// Create a role
+    Create(Grants),
+    /// Add grants to a role
+    Grant(Grants),
+    /// Remove grants from a role; each prefix must match exactly
+    Revoke(Grants),
+    /// Delete a role that no user has
+    Delete {
+        /// The role's name
+        name: String,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Grants {
+    /// The role's name
+    name: String,
+    /// Read the keys with this prefix, or all keys with ''; may be repeated
+    #[arg(long, value_name = "PREFIX")]
+    read: Vec<String>,
+    /// Put and delete the keys with this prefix; may be repeated
+    #[arg(long, value_name = "PREFIX")]
+    write: Vec<String>,
+    /// Use holds, and read the users, the roles and the balance policy
+    #[arg(long)]
+    backup: bool,
+}
+
+impl Grants {
+    fn parse(&self, notation: Notation) -> Result<Vec<Grant>, UsageError> {
+        let read = self.read.iter().map(|prefix| notation.parse(prefix).map(Grant::Read));
+        let write = self.write.iter().map(|prefix| notation.parse(prefix).map(Grant::Write));
+        read.chain(write).chain(self.backup.then_some(Ok(Grant::Backup))).collect()
+    }
+
+    fn parse_some(&self, notation: Notation) -> Result<Vec<Grant>, UsageError> {
+        let grants = Some(self.parse(notation)?).filter(|grants| !grants.is_empty());
+        grants.ok_or_else(|| UsageError("specify --read PREFIX, --write PREFIX or --backup".to_owned()))
+    }
+}
+
+pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Result<Exit> {
+    match &command {
+        Command::List => list(global, output).await,
+        Command::Create(args @ Grants { name, .. }) => {
+            let (grants, client) = (args.parse(global.notation())?, global.connect().await?);
+            apply(global, output, ("role", name), client.create_role(name, &grants).map_ok(|()| "created")).await
+        }
+        Command::Grant(args @ Grants { name, .. }) => {
+            let (grants, client) = (args.parse_some(global.notation())?, global.connect().await?);
+            apply(global, output, ("role", name), client.add_grants(name, &grants).map_ok(changed)).await
+        }
+        Command::Revoke(args @ Grants { name, .. }) => {
+            let (grants, client) = (args.parse_some(global.notation())?, global.connect().await?);
+            apply(global, output, ("role", name), client.remove_grants(name, &grants).map_ok(|()| "changed")).await
+        }
+        Command::Delete { name } => {
+            let client = global.connect().await?;
+            apply(global, output, ("role", name), client.delete_role(name).map_ok(|()| "deleted")).await
+        }
+    }
+}
+
+async fn list(global: &Global, output: &mut Output) -> anyhow::Result<Exit> {
+    let (roles, notation) = (global.connect().await?.roles().await?, global.notation());
+    if global.json {
+        let roles =
+            roles.iter().map(|role| json!({ "role": role.name, "grants": grants_json(notation, &role.grants) }));
+        output.json(&json!({ "roles": roles.collect::<Vec<_>>() }))?;
+    } else {
+        let built_in = BUILT_IN.iter().map(|row| row.map(str::to_owned).to_vec());
+        let custom = roles.into_iter().map(|role| vec![role.name, format_grants(notation, &role.grants)]);
+        output.table(&["role", "grants"], built_in.chain(custom).collect())?;
+    }
+    Ok(Exit::Done)
+}

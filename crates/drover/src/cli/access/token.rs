@@ -1,0 +1,78 @@
+//! `drover token`.
+
+use std::io::IsTerminal;
+use std::time::Duration;
+
+use clap::Subcommand;
+use drover_client::Client;
+use futures::TryFutureExt;
+use serde_json::json;
+
+use super::apply;
+use crate::cli::compat::format_time;
+use crate::cli::exit::Exit;
+use crate::cli::interrupt::change;
+use crate::cli::notation::parse_duration;
+use crate::cli::output::Output;
+use crate::cli::settle::Settle;
+use crate::cli::{Global, notice};
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Issue a token and print it; it cannot be shown again
+    Create {
+        /// The user that the bearer acts as
+        user: String,
+        /// How long the token lasts, from 1s to 366d
+        #[arg(long, default_value = "30d", value_parser = parse_duration, value_name = "DURATION")]
+        ttl: Duration,
+    },
+    /// List the tokens that have not expired
+    List,
+    /// Revoke a token
+    Revoke {
+        /// The 16 digits after drover_, as in `drover token list`
+        id: String,
+    },
+}
+
+pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Result<Exit> {
+    let client = global.connect().await?;
+    match &command {
+        Command::Create { user, ttl } => {
+            let new = change(Settle::Again, client.create_token(user, *ttl)).await?;
+            if global.json {
+                let (id, token, expires) = (new.id, new.token, new.expires_unix_ms);
+                output.json(&json!({ "id": id, "user": user, "token": token, "expires_unix_ms": expires }))?;
+                return Ok(Exit::Done);
+            }
+            if std::io::stderr().is_terminal() {
+                let expires = format_time(new.expires_unix_ms);
+                notice(&format!("token {} expires at {expires}, and cannot be shown again", new.id));
+            }
+            output.line(&new.token)?;
+            Ok(Exit::Done)
+        }
+        Command::List => list(global, &client, output).await,
+        Command::Revoke { id } => {
+            apply(global, output, ("token", id), client.revoke_token(id).map_ok(|()| "revoked")).await
+        }
+    }
+}
+
+async fn list(global: &Global, client: &Client, output: &mut Output) -> anyhow::Result<Exit> {
+    let tokens = client.tokens().await?.into_iter();
+    if global.json {
+        let tokens = tokens.map(|token| {
+            let (created, expires) = (token.created_unix_ms, token.expires_unix_ms);
+            json!({ "id": token.id, "user": token.user, "created_unix_ms": created, "expires_unix_ms": expires })
+        });
+        output.json(&json!({ "tokens": tokens.collect::<Vec<_>>() }))?;
+    } else {
+        let rows = tokens.map(|token| {
+            vec![token.id, token.user, format_time(token.created_unix_ms), format_time(token.expires_unix_ms)]
+        });
+        output.table(&["id", "user", "created", "expires"], rows.collect())?;
+    }
+    Ok(Exit::Done)
+}

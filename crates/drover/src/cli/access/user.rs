@@ -1,0 +1,111 @@
+//! `drover user`.
+
+use clap::Subcommand;
+use drover_client::Client;
+use futures::TryFutureExt;
+use serde_json::json;
+
+use super::{apply, changed, format_grants, format_list, grants_json};
+use crate::cli::Global;
+use crate::cli::compat::format_time;
+use crate::cli::exit::Exit;
+use crate::cli::output::Output;
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Show the user, roles and grants of the credentials in use
+    Whoami,
+    /// List the users and their roles
+    List,
+    /// Create a user, who then needs a certificate or a token
+    Create {
+        /// The user's name, which is the common name of its certificate
+        name: String,
+        /// admin, operator, monitor or a custom role; may be repeated
+        #[arg(long = "role", value_name = "ROLE", value_delimiter = ',')]
+        roles: Vec<String>,
+    },
+    /// Give roles to a user
+    Grant(Roles),
+    /// Take roles from a user
+    Revoke(Roles),
+    /// Delete a user and revoke its tokens
+    Delete {
+        /// The user's name
+        name: String,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Roles {
+    /// The user's name
+    name: String,
+    /// admin, operator, monitor or custom roles
+    #[arg(required = true, value_name = "ROLE", value_delimiter = ',')]
+    roles: Vec<String>,
+}
+
+pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Result<Exit> {
+    let client = global.connect().await?;
+    match &command {
+        Command::Whoami => whoami(global, &client, output).await,
+        Command::List => list(global, &client, output).await,
+        Command::Create { name, roles } => {
+            apply(global, output, ("user", name), client.create_user(name, &refs(roles)).map_ok(|()| "created")).await
+        }
+        Command::Grant(Roles { name, roles }) => {
+            apply(global, output, ("user", name), client.grant_roles(name, &refs(roles)).map_ok(changed)).await
+        }
+        Command::Revoke(Roles { name, roles }) => {
+            apply(global, output, ("user", name), client.revoke_roles(name, &refs(roles)).map_ok(|()| "changed")).await
+        }
+        Command::Delete { name } => {
+            apply(global, output, ("user", name), client.delete_user(name).map_ok(|()| "deleted")).await
+        }
+    }
+}
+
+fn refs(names: &[String]) -> Vec<&str> {
+    names.iter().map(String::as_str).collect()
+}
+
+async fn list(global: &Global, client: &Client, output: &mut Output) -> anyhow::Result<Exit> {
+    let users = client.users().await?;
+    if global.json {
+        let users: Vec<_> = users.iter().map(|user| json!({ "user": user.name, "roles": user.roles })).collect();
+        output.json(&json!({ "users": users }))?;
+    } else {
+        let root = vec!["root".to_owned(), "admin (built in)".to_owned()];
+        let rows = users.into_iter().map(|user| vec![user.name, format_list(&user.roles)]);
+        output.table(&["user", "roles"], std::iter::once(root).chain(rows).collect())?;
+    }
+    Ok(Exit::Done)
+}
+
+async fn whoami(global: &Global, client: &Client, output: &mut Output) -> anyhow::Result<Exit> {
+    let me = client.who_am_i().await?;
+    if global.json {
+        output.json(&json!({
+            "user": me.user,
+            "enforced": me.enforced,
+            "roles": me.roles,
+            "grants": grants_json(global.notation(), &me.grants),
+            "token_id": me.token_id,
+            "expires_unix_ms": me.expires_unix_ms,
+        }))?;
+        return Ok(Exit::Done);
+    }
+    output.line(&format!("user: {}", me.user.as_deref().unwrap_or("-")))?;
+    if !me.enforced {
+        output.line("this node does not enforce authentication: every caller may do everything")?;
+        return Ok(Exit::Done);
+    }
+    output.line(&format!("roles: {}", format_list(&me.roles)))?;
+    if !me.grants.is_empty() {
+        output.line(&format!("grants: {}", format_grants(global.notation(), &me.grants)))?;
+    }
+    if let Some((id, expires)) = me.token_id.zip(me.expires_unix_ms) {
+        output.line(&format!("token: {id}, expires at {}", format_time(expires)))?;
+    }
+    Ok(Exit::Done)
+}

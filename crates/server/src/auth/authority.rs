@@ -1,0 +1,144 @@
+//! Keeps a node's policy current, and identifies callers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use drover_catalog::access::ROOT;
+use drover_coordinator::Coordinator;
+use drover_kv::Error;
+use drover_tls::Subject;
+use hyper::HeaderMap;
+use hyper::header::AUTHORIZATION;
+use tokio::sync::{Notify, Semaphore, watch};
+use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio_util::sync::CancellationToken;
+
+use super::caller::Caller;
+use super::denials::Denials;
+use super::footprint::Footprint;
+use super::policy::{Policy, Principal, Proof};
+use super::source::{self, Reading};
+use super::token;
+use crate::metrics::{Metrics, gauge_value};
+use crate::tls::ConnectionInfo;
+
+/// The time between polls of the catalog.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The time between polls while requests wait for one. It bounds the load that denied requests put on the catalog.
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How many calls may wait for a poll with their bodies unread, and so outside the memory budget.
+const MAX_UNREAD_CALLS: usize = 64;
+
+/// A node's source of [`Caller`]s.
+pub struct Authority {
+    pub(super) policy: watch::Sender<Option<Policy>>,
+    pub(super) denials: Denials,
+    pub(super) unread_calls: Semaphore,
+    /// Asks for an early poll. `None` if nothing polls.
+    wanted: Option<Notify>,
+}
+
+impl Authority {
+    /// The authority of a node that belongs to no cluster yet, or does not enforce. It knows only nodes and `root`.
+    pub fn without_catalog() -> Arc<Self> {
+        Self::new(Denials::default(), None)
+    }
+
+    /// Creates an authority that polls the catalog until `stop`.
+    pub(crate) fn start(coordinator: Arc<Coordinator>, metrics: &Metrics, stop: CancellationToken) -> Arc<Self> {
+        let authority = Self::new(Denials::counted_by(metrics.auth.denials.clone()), Some(Notify::new()));
+        let (policy, started) = (authority.policy.subscribe(), Instant::now());
+        metrics.on_scrape(move |metrics| {
+            let proven = policy.borrow().as_ref().map_or(started, |policy| policy.proof.at);
+            metrics.auth.policy_age_seconds.set(gauge_value(proven.elapsed().as_secs()));
+        });
+        let polling = Arc::clone(&authority).follow(move |known| source::poll(Arc::clone(&coordinator), known));
+        tokio::spawn(stop.run_until_cancelled_owned(polling));
+        authority
+    }
+
+    pub(super) fn new(denials: Denials, wanted: Option<Notify>) -> Arc<Self> {
+        let unread_calls = Semaphore::new(MAX_UNREAD_CALLS);
+        Arc::new(Self { policy: watch::Sender::new(None), denials, unread_calls, wanted })
+    }
+
+    /// Identifies and verifies the caller: by its bearer token if it sent one, and otherwise by its certificate.
+    ///
+    /// # Errors
+    /// Only if the node enforces: `UNAUTHENTICATED`, or `UNAVAILABLE` without a current policy.
+    pub async fn authenticate(self: &Arc<Self>, info: &ConnectionInfo, headers: &HeaderMap) -> Result<Caller, Error> {
+        let caller = match principal(info, headers) {
+            Ok(principal) => Caller::new(principal, info.enforces.then(|| Arc::clone(self)), info.remote),
+            Err(_) if !info.enforces => Caller::default(),
+            Err(error) => {
+                self.denials.record(&error, info.remote);
+                return Err(error);
+            }
+        };
+        caller.authorize_unread(Footprint::Nothing).await.map(|()| caller)
+    }
+
+    /// Waits for a policy that includes every change made before this call. Returns false at `deadline`, or at once if
+    /// the catalog has long been unreachable.
+    pub(super) async fn refresh(&self, deadline: Instant) -> bool {
+        let (since, mut policy) = (Instant::now(), self.policy.subscribe());
+        let is_stale = policy.borrow().as_ref().is_some_and(|policy| policy.is_stale(since));
+        let Some(wanted) = self.wanted.as_ref().filter(|_| !is_stale) else { return false };
+        wanted.notify_one();
+        let proven = policy.wait_for(|policy| policy.as_ref().is_some_and(|policy| policy.proof.at > since));
+        timeout_at(deadline, proven).await.is_ok_and(|proven| proven.is_ok())
+    }
+
+    /// Calls `poll` with the known revision, for ever.
+    pub(super) async fn follow<F>(self: Arc<Self>, poll: impl Fn(Option<u64>) -> F)
+    where
+        F: Future<Output = Result<Reading, Error>>,
+    {
+        let Some(wanted) = &self.wanted else { return };
+        let mut was_stale = false;
+        loop {
+            let (at, known) = (Instant::now(), self.policy.borrow().as_ref().map(|policy| policy.access.revision));
+            let polled = poll(known).await.map(|reading| self.install(reading, at));
+            let is_stale = self.policy.borrow().as_ref().is_some_and(|policy| policy.is_stale(Instant::now()));
+            match (&polled, was_stale, is_stale) {
+                (Err(error), false, true) => {
+                    tracing::warn!(%error, "cannot read the users; serving only root and nodes")
+                }
+                (_, true, false) => tracing::info!("serving all users again"),
+                _ => {}
+            }
+            was_stale = is_stale;
+            // After a failure, requests may still be waiting.
+            let interval = if polled.is_ok() { POLL_INTERVAL } else { POLL_INTERVAL / 10 };
+            let _ = timeout_at(at + interval, wanted.notified()).await;
+            sleep_until(at + MIN_POLL_INTERVAL).await;
+        }
+    }
+
+    fn install(&self, reading: Reading, at: Instant) {
+        let proof = Proof { at, cluster_time: reading.cluster_time };
+        match reading.access {
+            Some(access) => drop(self.policy.send_replace(Some(Policy::new(access, proof)))),
+            None => self.policy.send_modify(|policy| policy.iter_mut().for_each(|policy| policy.proof = proof)),
+        }
+    }
+}
+
+/// A bad token is an error even beside a good certificate, which might have more rights than the caller intends.
+fn principal(info: &ConnectionInfo, headers: &HeaderMap) -> Result<Principal, Error> {
+    match (headers.get(AUTHORIZATION), &info.subject) {
+        (Some(header), _) => token::parse_header(header.as_bytes()).map(Principal::Token).ok_or_else(|| {
+            Error::unauthenticated(
+                "the token is malformed; nothing was changed; send `authorization: Bearer TOKEN` with the whole output \
+                 of `drover token create`",
+            )
+        }),
+        (None, Some(Subject::Node)) => Ok(Principal::Node),
+        (None, Some(Subject::User(name))) if name == ROOT => Ok(Principal::Root),
+        (None, Some(Subject::User(name))) => Ok(Principal::Certificate(name.clone())),
+        (None, _) => Err(Error::unauthenticated(
+            "this node requires a client certificate or a token; nothing was changed; use --certs-dir with --user, or \
+             DROVER_TOKEN",
+        )),
+    }
+}

@@ -1,0 +1,122 @@
+//! A node's copy of the users, roles and tokens, and the decision that it supports.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use drover_catalog::access::{Access, NODE, ROOT};
+use drover_hlc::PhysicalMs;
+use drover_kv::{Error, Reason};
+use tokio::time::Instant;
+
+use super::footprint::Footprint;
+use super::permissions::{ADMINISTRATOR, Permissions, UNLIMITED};
+use super::token::Bearer;
+
+/// How long a policy is used after it was last proven current.
+pub(super) const MAX_AGE: Duration = Duration::from_secs(60);
+
+/// The credentials of a request.
+#[derive(Debug, Clone)]
+pub(super) enum Principal {
+    Node,
+    Root,
+    /// The name in a verified certificate.
+    Certificate(String),
+    /// A token, which every decision verifies again.
+    Token(Bearer),
+}
+
+impl Principal {
+    pub(super) fn name(&self) -> &str {
+        match self {
+            Principal::Node => NODE,
+            Principal::Root => ROOT,
+            Principal::Certificate(user) | Principal::Token(Bearer { user, .. }) => user,
+        }
+    }
+
+    /// Whether the principal has the same rights under any policy, or none.
+    pub(super) fn is_built_in(&self) -> bool {
+        matches!(self, Principal::Node | Principal::Root)
+    }
+}
+
+/// When a policy was known to be current.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Proof {
+    /// When the read from the catalog's leader *began*.
+    pub at: Instant,
+    /// The oracle's time during that read.
+    pub cluster_time: PhysicalMs,
+}
+
+pub(super) struct Policy {
+    pub access: Access,
+    pub proof: Proof,
+    /// Computed at each user's first request.
+    permissions: BTreeMap<String, OnceLock<Arc<Permissions>>>,
+}
+
+impl Policy {
+    pub(super) fn new(access: Access, proof: Proof) -> Self {
+        let permissions = access.users.keys().map(|user| (user.clone(), OnceLock::new())).collect();
+        Self { access, proof, permissions }
+    }
+
+    pub(super) fn is_stale(&self, now: Instant) -> bool {
+        now - self.proof.at >= MAX_AGE
+    }
+
+    fn user(&self, name: &str) -> Result<&Arc<Permissions>, Error> {
+        let permissions = self.permissions.get(name).ok_or_else(|| {
+            Error::unauthenticated(format!(
+                "the certificate names the user {name:?}, which does not exist; nothing was changed; ask an \
+                 administrator to run `drover user create`"
+            ))
+        })?;
+        Ok(permissions.get_or_init(|| Permissions::of_user(&self.access, name)))
+    }
+
+    fn bearer(&self, bearer: &Bearer, now: Instant) -> Result<&Arc<Permissions>, Error> {
+        let elapsed_ms = u64::try_from((now - self.proof.at).as_millis()).unwrap_or(u64::MAX);
+        let cluster_time = self.proof.cluster_time.saturating_add_ms(elapsed_ms);
+        // The time of this comparison can reveal only the hash, which is no credential.
+        let why = match self.access.tokens.get(&bearer.id).filter(|token| token.hash == bearer.hash) {
+            Some(token) if cluster_time < token.expires => return self.user(&token.user),
+            Some(_) => "has expired",
+            None => "is unknown, revoked or expired",
+        };
+        let advice = "nothing was changed; ask an administrator for a new one";
+        Err(Error::unauthenticated(format!("token {} {why}; {advice}", bearer.id)))
+    }
+}
+
+/// Decides whether `principal` may do `footprint`, and returns its permissions if so.
+///
+/// # Errors
+/// A denial, or [`Reason::Unavailable`] if the decision needs a policy and there is no current one.
+pub(super) fn decide<'a>(
+    principal: &Principal,
+    footprint: Footprint<'_>,
+    policy: Option<&'a Policy>,
+    now: Instant,
+) -> Result<&'a Arc<Permissions>, Error> {
+    let current = || policy.filter(|policy| !policy.is_stale(now)).ok_or_else(unproven);
+    let permissions = match principal {
+        Principal::Node => &*UNLIMITED,
+        Principal::Root => &*ADMINISTRATOR,
+        Principal::Certificate(user) => current()?.user(user)?,
+        Principal::Token(bearer) => current()?.bearer(bearer, now)?,
+    };
+    footprint.check(permissions).map(|()| permissions).map_err(|what| {
+        let advice = "nothing was changed; `drover user whoami` shows the user's roles and grants";
+        Error::permission_denied(format!("user {} may not {what}; {advice}", principal.name()))
+    })
+}
+
+pub(super) fn unproven() -> Error {
+    let message = "this node cannot confirm the caller's rights with the catalog; nothing was changed; retry, use \
+                   another node, or use root's certificate";
+    Error::definite(Reason::Unavailable, message)
+}

@@ -1,0 +1,138 @@
+//! `drover.v1.Auth`: manages users, roles and tokens.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::Bytes;
+use drover_catalog::access::{ACCESS_SINCE, AccessCommand, Token, TokenId};
+use drover_catalog::{CatalogCommandKind, CatalogRefusal, CatalogReply, RequestId};
+use drover_kv::{Error, Reason};
+use drover_wire::proto::v1::{self, auth_server::Auth};
+use drover_wire::{catalog_refusal_to_error, decode_role_change, decode_user_change, encode_grant, error_to_status};
+use tonic::{Request, Response, Status};
+
+use super::Front;
+use super::distribution::{actor, deadline, request_id, unexpected_reply};
+use crate::auth::token::{self, Bearer};
+use crate::auth::{Caller, source};
+
+type Reply<T> = Result<Response<T>, Status>;
+
+/// `drover.v1.Auth`.
+pub(crate) struct AuthService(pub(crate) Arc<Front>);
+
+impl AuthService {
+    async fn change(
+        &self,
+        caller: Caller,
+        command: Result<AccessCommand, Error>,
+        id: &Bytes,
+        timeout_ms: u32,
+    ) -> Result<v1::AccessChanged, Error> {
+        self.propose(caller, command?, request_id(id)?, deadline(timeout_ms)).await
+    }
+
+    async fn propose(
+        &self,
+        caller: Caller,
+        command: AccessCommand,
+        id: RequestId,
+        deadline: Instant,
+    ) -> Result<v1::AccessChanged, Error> {
+        // A leader that runs release 0.2 must not be sent the command.
+        let have = source::cluster_version(self.0.coordinator(), deadline).await?;
+        if have < Some(ACCESS_SINCE) {
+            return Err(catalog_refusal_to_error(&CatalogRefusal::ClusterVersionTooLow {
+                required: ACCESS_SINCE,
+                have,
+            }));
+        }
+        let actor = actor(caller.name().unwrap_or_default().to_owned());
+        match self.0.change_catalog(id, actor, CatalogCommandKind::Access(command), deadline).await? {
+            CatalogReply::Done { changed } => Ok(v1::AccessChanged { changed }),
+            other => Err(unexpected_reply(&other)),
+        }
+    }
+
+    async fn list(&self, deadline: Instant) -> Result<v1::ListAccessResponse, Error> {
+        let access = source::read(self.0.coordinator(), u32::MAX, deadline).await?;
+        let users = access.users.into_iter().map(|(name, roles)| v1::UserInfo { name, roles: Vec::from_iter(roles) });
+        let roles = access.roles.into_iter();
+        let roles =
+            roles.map(|(name, grants)| v1::RoleInfo { name, grants: grants.iter().map(encode_grant).collect() });
+        Ok(v1::ListAccessResponse { users: users.collect(), roles: roles.collect() })
+    }
+
+    async fn issue(&self, caller: Caller, request: v1::CreateTokenRequest) -> Result<v1::CreateTokenResponse, Error> {
+        let deadline = deadline(request.timeout_ms);
+        let created = self.0.coordinator().fresh(deadline).await?.physical();
+        let (Bearer { id, user, hash }, text) = token::generate(&request.user);
+        let token = Token { id, user, hash, created, expires: created.saturating_add_ms(request.ttl_ms) };
+        let info = Some(token_info(&token));
+        self.propose(caller, AccessCommand::CreateToken(token), RequestId(rand::random()), deadline).await?;
+        Ok(v1::CreateTokenResponse { token: text, info })
+    }
+
+    async fn tokens(&self, deadline: Instant) -> Result<v1::ListTokensResponse, Error> {
+        let now = self.0.coordinator().fresh(deadline).await?.physical();
+        let access = source::read(self.0.coordinator(), u32::MAX, deadline).await?;
+        let mut tokens: Vec<_> = access.tokens.values().filter(|token| token.expires > now).map(token_info).collect();
+        tokens.sort_by_key(|token| token.created_unix_ms);
+        Ok(v1::ListTokensResponse { tokens })
+    }
+}
+
+fn token_info(token: &Token) -> v1::TokenInfo {
+    v1::TokenInfo {
+        id: token.id.to_string(),
+        user: token.user.clone(),
+        created_unix_ms: token.created.unix_ms(),
+        expires_unix_ms: token.expires.unix_ms(),
+    }
+}
+
+/// The error leaves `id` out, because it may be a whole token.
+pub(super) fn revocation(id: &str) -> Result<AccessCommand, Error> {
+    let message = "a token's id is the 16 hexadecimal digits after \"drover_\"; nothing was changed";
+    TokenId::parse(id).map(AccessCommand::RevokeToken).ok_or_else(|| Error::definite(Reason::InvalidArgument, message))
+}
+
+fn respond<T>(result: Result<T, Error>) -> Reply<T> {
+    result.map(Response::new).map_err(|error| error_to_status(&error))
+}
+
+#[tonic::async_trait]
+impl Auth for AuthService {
+    async fn who_am_i(&self, request: Request<v1::WhoAmIRequest>) -> Reply<v1::WhoAmIResponse> {
+        respond(Caller::of(&request).describe().await)
+    }
+
+    async fn list_access(&self, request: Request<v1::ListAccessRequest>) -> Reply<v1::ListAccessResponse> {
+        respond(self.list(deadline(request.get_ref().timeout_ms)).await)
+    }
+
+    async fn change_user(&self, request: Request<v1::ChangeUserRequest>) -> Reply<v1::AccessChanged> {
+        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let command = decode_user_change(&request).map_err(Error::from);
+        respond(self.change(caller, command, &request.request_id, request.timeout_ms).await)
+    }
+
+    async fn change_role(&self, request: Request<v1::ChangeRoleRequest>) -> Reply<v1::AccessChanged> {
+        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let command = decode_role_change(&request).map_err(Error::from);
+        respond(self.change(caller, command, &request.request_id, request.timeout_ms).await)
+    }
+
+    async fn create_token(&self, request: Request<v1::CreateTokenRequest>) -> Reply<v1::CreateTokenResponse> {
+        respond(self.issue(Caller::of(&request), request.into_inner()).await)
+    }
+
+    async fn list_tokens(&self, request: Request<v1::ListTokensRequest>) -> Reply<v1::ListTokensResponse> {
+        respond(self.tokens(deadline(request.get_ref().timeout_ms)).await)
+    }
+
+    async fn revoke_token(&self, request: Request<v1::RevokeTokenRequest>) -> Reply<v1::AccessChanged> {
+        let (caller, request) = (Caller::of(&request), request.into_inner());
+        respond(self.change(caller, revocation(&request.id), &request.request_id, request.timeout_ms).await)
+    }
+}

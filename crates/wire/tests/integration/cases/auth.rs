@@ -1,0 +1,44 @@
+//! Users, roles and tokens.
+
+use drover_wire::proto::v1::*;
+
+use super::{Case, case};
+
+pub fn cases() -> Vec<Case> {
+    let grant = |kind: grant::Kind, prefix: &'static str| Grant { kind: kind.into(), prefix: prefix.into() };
+    let grants = vec![grant(grant::Kind::Read, "a"), grant(grant::Kind::Write, "b"), grant(grant::Kind::Backup, "")];
+    let user = UserInfo { name: "u".into(), roles: vec!["r".into()] };
+    let role = RoleInfo { name: "r".into(), grants: grants.clone() };
+    let token = TokenInfo { id: "i".into(), user: "u".into(), created_unix_ms: 1, expires_unix_ms: 2 };
+    let change = |edit: AccessEdit| ChangeUserRequest {
+        edit: edit.into(),
+        user: Some(user.clone()),
+        request_id: "q".into(),
+        timeout_ms: 5,
+    };
+    let me = WhoAmIResponse {
+        user: "u".into(),
+        enforced: true,
+        roles: vec!["r".into()],
+        grants,
+        token_id: "i".into(),
+        expires_unix_ms: 2,
+    };
+    let (edit, request_id) = (AccessEdit::Put.into(), "q".into());
+    vec![
+        case("WhoAmIResponse/all", me),
+        case("ChangeUserRequest/create", change(AccessEdit::Create)),
+        case("ChangeUserRequest/add", change(AccessEdit::Add)),
+        case("ChangeUserRequest/remove", change(AccessEdit::Remove)),
+        case("ChangeUserRequest/delete", change(AccessEdit::Delete)),
+        case("ChangeRoleRequest/put", ChangeRoleRequest { edit, role: Some(role.clone()), request_id, timeout_ms: 5 }),
+        case("AccessChanged/all", AccessChanged { changed: true }),
+        case("ListAccessRequest/all", ListAccessRequest { timeout_ms: 5 }),
+        case("ListAccessResponse/all", ListAccessResponse { users: vec![user], roles: vec![role] }),
+        case("CreateTokenRequest/all", CreateTokenRequest { user: "u".into(), ttl_ms: 1, timeout_ms: 5 }),
+        case("CreateTokenResponse/all", CreateTokenResponse { token: "t".into(), info: Some(token.clone()) }),
+        case("ListTokensRequest/all", ListTokensRequest { timeout_ms: 5 }),
+        case("ListTokensResponse/all", ListTokensResponse { tokens: vec![token] }),
+        case("RevokeTokenRequest/all", RevokeTokenRequest { id: "i".into(), request_id: "q".into(), timeout_ms: 5 }),
+    ]
+}
