@@ -658,7 +658,12 @@ mod tests {
 
     /// Guards that only their witness tests cover. The planner checks the same conditions before it proposes a command,
     /// or the harm needs an interleaving that no nemesis forces.
-    const WITHOUT_MUTANT: [Guard; 14] = [
+    const WITHOUT_MUTANT: [Guard; 19] = [
+        Guard::BackupParentHeld,
+        Guard::RestoreAfterItsTime,
+        Guard::RestoreFenced,
+        Guard::PruneReadsTwice,
+        Guard::BackupChecksums,
         Guard::RemoveOnlyUnusedGroup,
         Guard::PlanIsCurrent,
         Guard::JoinOneShard,

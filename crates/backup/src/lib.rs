@@ -1,1 +1,59 @@
-//! Backup and restore.
+//! Full and incremental backups in a directory or an S3 bucket, and restore to a point in time.
+//!
+//! # Model
+//!
+//! The caller's process moves the bytes between a [`Cluster`] and a [`Repository`]. Nodes never see a path or a key.
+//!
+//! ```text
+//! catalog/            a journal of facts about backups and restores
+//! data/ID/SPAN-N      a part: an index, then compressed blocks of rows
+//! data/ID/manifest    the parts of a complete backup, and the cluster's settings
+//! ```
+//!
+//! A full backup is a scan at one timestamp. An incremental backup has every version since its *parent*. A backup and
+//! its ancestors form a *chain*, and the backups of one cluster and range form a *series*.
+//!
+//! `catalog`, `format` and `plan` do no I/O. The other modules drive them. `docs/design/0017-backup.md` has the protocol.
+//!
+//! # Invariants
+//!
+//! - Parts and manifests are never overwritten, so two processes may run one job.
+//! - The catalog has the checksum of each manifest, the manifest that of each index, and the index that of each block.
+//! - Dropping any future is as safe as killing the process: the job stays unfinished and can be resumed.
+//! - A restore never overwrites or deletes a key.
+
+mod catalog;
+mod chain;
+mod cluster;
+mod create;
+mod error;
+mod format;
+#[doc(hidden)]
+pub mod fuzzing;
+mod location;
+mod plan;
+mod progress;
+mod prune;
+mod repository;
+mod restore;
+mod runner;
+#[cfg(test)]
+mod tests;
+
+pub use catalog::{Backup, Catalog, Restore, State};
+pub use chain::Verified;
+pub use cluster::{Cluster, Connection, Holds, Read};
+pub use create::{CreateOptions, Created, MAX_HOLD};
+pub use error::{Damage, Error, Result};
+pub use format::block::{Cursor, Row};
+pub use format::fact::{BackupJob, RestoreJob, Summary};
+pub use format::id::Id;
+pub use format::manifest::Settings;
+pub use location::Location;
+pub use plan::retention::Retention;
+pub use plan::schedule::{Due, Schedule};
+pub use progress::{Progress, Status};
+pub use prune::Pruned;
+pub use repository::{Access, Repository};
+pub use restore::{RestoreOptions, Restored};
+pub use runner::Runner;

@@ -56,6 +56,7 @@ mod cluster;
 mod credentials;
 mod drive;
 mod holds;
+mod identity;
 mod init;
 mod jobs;
 mod membership;

@@ -622,4 +622,22 @@ guards! {
     /// H32: an unbounded end would be treated as the smallest key, leaving the last range empty.
     UnboundedIsAbove:
         "drover-keys" "interval::tests::h32_an_empty_end_key_is_not_an_unbounded_end";
+
+    // Backup and restore.
+
+    /// H59: an incremental backup would extend the chain of an earlier cluster with the same id.
+    BackupParentHeld:
+        "drover-backup" "tests::create::h59_a_cluster_that_was_rebuilt_under_its_id_needs_a_full_backup";
+    /// H60: restored rows would get timestamps below those that applications have already seen.
+    RestoreAfterItsTime:
+        "drover-backup" "tests::restore::h60_a_restore_is_refused_until_the_target_has_passed_its_time";
+    /// H61: a suspended restore would wake after its job has ended, and bring deleted keys back.
+    RestoreFenced:
+        "drover-backup" "tests::restore::h61_a_restore_resumes_from_every_step_and_its_first_runner_writes_nothing_after_the_end";
+    /// H62: a prune would see another prune's retirement, miss an earlier restore, and delete its files.
+    PruneReadsTwice:
+        "drover-backup" "tests::prune::h62_a_restore_between_two_prunes_succeeds_or_is_refused_before_it_writes";
+    /// H63: a damaged backup would pass verification and restore wrong values.
+    BackupChecksums:
+        "drover-backup" "tests::damage::h63_verify_and_restore_name_a_flipped_truncated_swapped_or_missing_file";
 }

@@ -192,6 +192,12 @@ impl Transaction {
         Ok(merge.rows)
     }
 
+    /// Adds `interval` to the read set without reading it, so that a change there since the snapshot is a conflict. Use
+    /// it with [`Client::begin_at`] for rows that [`Client::scan`] read at the same timestamp.
+    pub fn add_read_range(&self, interval: Interval) {
+        self.inner.lock().read_interval(interval);
+    }
+
     /// Buffers a put until the commit.
     pub fn put(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) {
         self.inner.lock().write(key.into(), Update::Put { value: value.into(), ttl_ms: None });

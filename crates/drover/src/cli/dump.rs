@@ -10,7 +10,7 @@ use drover_records::spreadsheet::is_formula;
 use indicatif::ProgressBar;
 
 use super::exit::{Exit, UsageError};
-use super::notation::RangeArgs;
+use super::notation::{RangeArgs, parse_time};
 use super::output::Output;
 use super::records::{Format, Writer};
 use super::{Global, notice};
@@ -25,8 +25,8 @@ pub struct Args {
     /// Output format [default: inferred from the file extension; tsv on standard output]
     #[arg(long)]
     format: Option<Format>,
-    /// Read as of this timestamp
-    #[arg(long, value_name = "TIMESTAMP")]
+    /// Read as of this timestamp or RFC 3339 time
+    #[arg(long, value_name = "TIMESTAMP", value_parser = parse_time)]
     at: Option<Timestamp>,
     /// Write to a file
     #[arg(long, short, value_name = "PATH")]

@@ -6,7 +6,7 @@ use super::exit::EXIT_CODES;
 
 const TASKS: &[(&str, &[&str])] = &[
     ("Read and write", &["put", "get", "del", "scan", "kv", "txn", "shell"]),
-    ("Import and export", &["load", "dump", "hold"]),
+    ("Import and export", &["load", "dump", "backup", "restore", "hold"]),
     ("Start a cluster", &["server", "init", "cert", "dev"]),
     ("Check a cluster", &["status", "health", "audit", "bench"]),
     ("Change a cluster", &["node", "group", "route", "job", "balance", "compat"]),

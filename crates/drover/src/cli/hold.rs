@@ -10,7 +10,7 @@ use super::Global;
 use super::compat::format_time;
 use super::exit::Exit;
 use super::interrupt::change;
-use super::notation::parse_duration;
+use super::notation::{parse_duration, parse_time};
 use super::output::Output;
 use super::settle::Settle;
 
@@ -24,7 +24,7 @@ pub enum Command {
         #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
         lease: Duration,
         /// The oldest snapshot to keep [default: now]
-        #[arg(long, value_name = "TIMESTAMP")]
+        #[arg(long, value_name = "TIMESTAMP", value_parser = parse_time)]
         at: Option<Timestamp>,
     },
     /// List the holds

@@ -16,7 +16,7 @@ use serde_json::{Map, Value, json};
 
 use super::exit::{Exit, UsageError};
 use super::interrupt::{change, unless_interrupted};
-use super::notation::{Notation, RangeArgs, format_hex, parse_duration, parse_hex};
+use super::notation::{Notation, RangeArgs, format_hex, parse_duration, parse_hex, parse_time};
 use super::output::Output;
 use super::settle::{Settle, print_verdict};
 use super::{Global, notice};
@@ -26,8 +26,8 @@ pub enum Command {
     /// Print the value of a key; exit code 1 if it has none
     Get {
         key: String,
-        /// Read as of this timestamp
-        #[arg(long, value_name = "TIMESTAMP")]
+        /// Read as of this timestamp or RFC 3339 time
+        #[arg(long, value_name = "TIMESTAMP", value_parser = parse_time)]
         at: Option<Timestamp>,
     },
     /// Write a key
@@ -59,8 +59,8 @@ pub enum Command {
     Count {
         #[command(flatten)]
         range: RangeArgs,
-        /// Read as of this timestamp
-        #[arg(long, value_name = "TIMESTAMP")]
+        /// Read as of this timestamp or RFC 3339 time
+        #[arg(long, value_name = "TIMESTAMP", value_parser = parse_time)]
         at: Option<Timestamp>,
     },
     /// Delete the keys in a range
@@ -191,8 +191,8 @@ pub struct ScanOptions {
     /// Omit the keys, and print each value as `get` does; JSON keeps them
     #[arg(long, conflicts_with = "keys_only")]
     pub print_value_only: bool,
-    /// Read as of this timestamp
-    #[arg(long, value_name = "TIMESTAMP")]
+    /// Read as of this timestamp or RFC 3339 time
+    #[arg(long, value_name = "TIMESTAMP", value_parser = parse_time)]
     pub at: Option<Timestamp>,
 }
 

@@ -18,6 +18,7 @@
 
 mod about;
 mod access;
+mod backup;
 mod balance;
 mod bench;
 mod cert;
@@ -149,6 +150,11 @@ pub enum Command {
     Load(load::Args),
     /// Export a snapshot of a range to a file or standard output
     Dump(dump::Args),
+    /// Take, check and prune backups in a directory or an S3 bucket
+    #[command(subcommand)]
+    Backup(backup::Command),
+    /// Restore a backup, or a moment that it covers, into an empty range
+    Restore(backup::RestoreArgs),
     /// Show the cluster's health, problems, nodes and replicas
     Status,
     /// Exit with 0 if healthy, 1 if degraded, or 4 if unavailable
@@ -223,6 +229,8 @@ async fn dispatch(global: &Global, command: Command) -> anyhow::Result<Exit> {
         Command::Kv(command) => kv::run(global, command, &mut output).await,
         Command::Load(args) => load::run(global, args, &mut output).await,
         Command::Dump(args) => dump::run(global, args, &mut output).await,
+        Command::Backup(command) => return backup::run(global, command, &mut output).await,
+        Command::Restore(args) => backup::restore(global, args, &mut output).await,
         Command::Status => status::run(global, &mut output).await,
         Command::Balance(command) => balance::run(global, command, &mut output).await,
         Command::Group(command) => group::run(global, command, &mut output).await,

@@ -1,6 +1,7 @@
 //! Keys and values as text, on the command line, in JSON and on the screen.
 
 use bytes::Bytes;
+use drover_hlc::{PhysicalMs, Timestamp};
 use drover_keys::{End, Interval, escape, unescape};
 pub use drover_records::parse_hex;
 use serde_json::{Map, Value};
@@ -111,6 +112,16 @@ pub fn parse_duration(text: &str) -> Result<std::time::Duration, String> {
     }
 }
 
+/// Parses the argument of `--at`: a timestamp, or an RFC 3339 time, which stands for the start of its millisecond.
+pub fn parse_time(text: &str) -> Result<Timestamp, String> {
+    let Ok(time) = chrono::DateTime::parse_from_rfc3339(text) else {
+        let advice = |why| format!("{why}, or an RFC 3339 time with its zone, such as 2026-12-28T14:29:59Z");
+        return text.parse::<Timestamp>().map_err(advice);
+    };
+    let unix_ms = u64::try_from(time.timestamp_millis()).map_err(|_| format!("{text:?} is before 1970"))?;
+    PhysicalMs::new(unix_ms).map(|physical| Timestamp::new(physical, 0)).map_err(|error| error.to_string())
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
@@ -140,12 +151,39 @@ mod tests {
 
     #[test]
     fn durations_have_a_unit_or_are_seconds() {
-        for (text, ms) in [("250ms", 250), ("3", 3_000), ("3s", 3_000), ("2m", 120_000), ("1h", 3_600_000)] {
+        for (text, ms) in
+            [("250ms", 250), ("3", 3_000), ("3s", 3_000), ("2m", 120_000), ("1h", 3_600_000), ("2d", 172_800_000)]
+        {
             assert_eq!(parse_duration(text), Ok(Duration::from_millis(ms)), "{text}");
         }
         for bad in ["", "s", "0", "-1s", "1.5s", "3 s", "1w", "99999999999999999h"] {
             assert!(parse_duration(bad).is_err(), "{bad}");
         }
+    }
+
+    #[test]
+    fn a_time_is_a_timestamp_or_rfc_3339() {
+        for text in ["1500.0", "98304000", "1970-01-01T00:00:01.5009Z", "1970-01-01 02:00:01.5+02:00"] {
+            assert_eq!(parse_time(text).unwrap().to_string(), "1500.0", "{text}");
+        }
+        for bad in ["", "now", "2026-12-28", "2026-12-28T14:29:59", "2026-02-30T00:00:00Z", "1969-12-31T23:59:59Z"] {
+            assert!(parse_time(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn every_at_option_accepts_rfc_3339() {
+        let (mut pending, mut found) = (vec![crate::command()], 0);
+        while let Some(command) = pending.pop() {
+            for at in command.get_arguments().filter(|arg| arg.get_long() == Some("at")) {
+                let alone =
+                    clap::Command::new("x").arg(clap::Arg::new("at").value_parser(at.get_value_parser().clone()));
+                assert!(alone.try_get_matches_from(["x", "2026-12-28T14:29:59Z"]).is_ok(), "{}", command.get_name());
+                found += 1;
+            }
+            pending.extend(command.get_subcommands().cloned());
+        }
+        assert!(found >= 8, "{found}");
     }
 
     #[test]
@@ -168,7 +206,7 @@ mod tests {
             for notation in [Notation::Escaped, Notation::Hex] {
                 let _ = notation.parse(&text);
             }
-            let _ = parse_duration(&text);
+            let _ = (parse_duration(&text), parse_time(&text));
         }
     }
 }

@@ -7,6 +7,7 @@ mod moving;
 use std::fmt::Debug;
 
 use bytes::Bytes;
+use drover_backup::fuzzing as backup;
 use drover_coordinator::cursor::Cursor;
 use drover_fsm::codec::record::OutcomeRecord;
 use drover_fsm::codec::txn::{Lock, TxnMarker, TxnRecord};
@@ -45,6 +46,10 @@ pub const ALL: &[Decoder] = &[
     Decoder { name: "data_file", run: drover_records::fuzzing::data_file, seeds: drover_records::fuzzing::data_files },
     Decoder { name: "journal_object", run: drover_journal::fuzzing::object, seeds: drover_journal::fuzzing::objects },
     Decoder { name: "timestamp_text", run: timestamp_text, seeds: timestamp_seeds },
+    Decoder { name: "backup_catalog", run: backup::catalog, seeds: backup::catalogs },
+    Decoder { name: "backup_location", run: backup::location, seeds: backup::locations },
+    Decoder { name: "backup_manifest", run: backup::manifest, seeds: backup::manifests },
+    Decoder { name: "backup_part", run: backup::part, seeds: backup::parts },
     Decoder { name: "log_entry", run: log_entry, seeds: log_entry_seeds },
     Decoder { name: "snapshot_meta", run: snapshot_meta, seeds: snapshot_meta_seeds },
     Decoder { name: "operation", run: operation, seeds: operation_seeds },

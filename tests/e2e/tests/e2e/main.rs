@@ -5,6 +5,7 @@
 mod admission;
 mod auth;
 mod availability;
+mod backup;
 mod bad_input;
 mod bad_start;
 mod bench_move;

@@ -12,9 +12,9 @@ use super::super::exit::{Exit, UsageError};
 use super::interrupt::Interrupts;
 
 /// The top-level commands, besides `kv delete-range` and `txn run`.
-pub const COMMANDS: [&str; 18] = [
+pub const COMMANDS: [&str; 20] = [
     "health", "audit", "node", "group", "route", "job", "balance", "compat", "user", "role", "token", "load", "dump",
-    "hold", "init", "cert", "bench", "version",
+    "backup", "restore", "hold", "init", "cert", "bench", "version",
 ];
 
 /// Removes a leading `drover`, and a `kv` before a command that the shell has itself.

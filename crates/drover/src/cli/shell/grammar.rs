@@ -7,7 +7,7 @@ use clap::{Args, CommandFactory, Parser, Subcommand};
 use drover_client::{Timestamp, TxnId};
 
 use super::super::kv::{ScanOptions, SettleArgs};
-use super::super::notation::parse_duration;
+use super::super::notation::{parse_duration, parse_time};
 use super::super::short::{Bounds, GetArgs, Keys};
 
 /// Shown at the end of `help`.
@@ -64,8 +64,8 @@ pub enum Command {
     Count {
         #[command(flatten)]
         range: Bounds,
-        /// Read as of this timestamp; not allowed in a transaction
-        #[arg(long, value_name = "TIMESTAMP")]
+        /// Read as of this timestamp or RFC 3339 time; not allowed in a transaction
+        #[arg(long, value_name = "TIMESTAMP", value_parser = parse_time)]
         at: Option<Timestamp>,
     },
     /// Settle a write with an unknown outcome: report its result, or ensure that it never applies
@@ -76,7 +76,7 @@ pub enum Command {
         #[arg(long)]
         read_only: bool,
         /// Read at this snapshot [default: the time of the first read]
-        #[arg(long, value_name = "TIMESTAMP")]
+        #[arg(long, value_name = "TIMESTAMP", value_parser = parse_time)]
         at: Option<Timestamp>,
     },
     /// Show the open transaction's writes, reads and age

@@ -1,0 +1,159 @@
+//! The backups and restores that a set of facts describes.
+
+use std::collections::BTreeMap;
+
+use drover_client::{Interval, Timestamp};
+
+use crate::error::refuse;
+use crate::format::fact::Fact;
+use crate::{BackupJob, Id, RestoreJob, Result, Summary};
+
+/// The state of a backup or restore. It only advances.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum State {
+    /// Running or interrupted.
+    Unfinished,
+    Complete,
+    /// Pruned or abandoned.
+    Retired,
+}
+
+impl State {
+    pub fn name(self) -> &'static str {
+        match self {
+            State::Unfinished => "unfinished",
+            State::Complete => "complete",
+            State::Retired => "retired",
+        }
+    }
+}
+
+/// A backup in the catalog.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Backup {
+    pub job: BackupJob,
+    pub state: State,
+    /// Set if it was ever complete.
+    pub summary: Option<Summary>,
+}
+
+impl Backup {
+    /// Orders from oldest to newest. A full backup supersedes an incremental one of the same snapshot.
+    pub(crate) fn order(&self) -> (Timestamp, bool, &Id) {
+        (self.job.at, self.job.parent.is_none(), &self.job.id)
+    }
+}
+
+/// A restore in the catalog.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Restore {
+    pub job: RestoreJob,
+    pub state: State,
+    /// The rows restored when it last reported.
+    pub rows: u64,
+}
+
+/// The contents of a repository at one moment.
+#[derive(Debug, Clone, Default)]
+pub struct Catalog {
+    backups: BTreeMap<Id, Backup>,
+    restores: BTreeMap<Id, Restore>,
+}
+
+impl Catalog {
+    /// Skips facts about unknown jobs: a listing that overlaps two writes may show only the later one.
+    pub(crate) fn new(mut facts: Vec<Fact>) -> Self {
+        facts.sort_by_key(|fact| !matches!(fact, Fact::Begun(_) | Fact::RestoreBegun(_)));
+        let (mut catalog, state) = (Self::default(), State::Unfinished);
+        for fact in facts {
+            match fact {
+                Fact::Begun(job) => drop(catalog.backups.insert(job.id.clone(), Backup { job, state, summary: None })),
+                Fact::RestoreBegun(job) => {
+                    catalog.restores.insert(job.id.clone(), Restore { job, state, rows: 0 });
+                }
+                Fact::Complete { id, summary } => {
+                    catalog.advance(&id, State::Complete);
+                    catalog.backups.entry(id).and_modify(|backup| backup.summary = Some(summary));
+                }
+                Fact::RestoreProgress { id, rows } => {
+                    catalog.restores.entry(id).and_modify(|restore| restore.rows = restore.rows.max(rows));
+                }
+                Fact::RestoreComplete(id) => catalog.advance(&id, State::Complete),
+                Fact::Retired(id) => catalog.advance(&id, State::Retired),
+            }
+        }
+        catalog
+    }
+
+    pub(crate) fn advance(&mut self, id: &Id, to: State) {
+        let backup = self.backups.get_mut(id).map(|backup| &mut backup.state);
+        if let Some(state) = backup.or(self.restores.get_mut(id).map(|restore| &mut restore.state)) {
+            *state = to.max(*state);
+        }
+    }
+
+    pub(crate) fn state(&self, id: &Id) -> Option<State> {
+        self.backups.get(id).map(|backup| backup.state).or(self.restores.get(id).map(|restore| restore.state))
+    }
+
+    /// All backups, oldest first.
+    pub fn backups(&self) -> impl DoubleEndedIterator<Item = &Backup> {
+        let mut backups: Vec<_> = self.backups.values().collect();
+        backups.sort_by_key(|&backup| backup.order());
+        backups.into_iter()
+    }
+
+    /// The complete backups, newest first.
+    pub fn complete(&self) -> impl Iterator<Item = &Backup> {
+        self.backups().rev().filter(|backup| backup.state == State::Complete)
+    }
+
+    /// The unfinished restores, oldest first.
+    pub fn open_restores(&self) -> impl Iterator<Item = &Restore> {
+        self.restores.values().filter(|restore| restore.state == State::Unfinished)
+    }
+
+    /// The newest complete backup of a series.
+    pub(crate) fn newest(&self, cluster: &str, range: &Interval) -> Option<&Backup> {
+        self.complete().find(|backup| backup.job.is_of(cluster, range))
+    }
+
+    /// Looks up a backup in any state.
+    pub fn backup(&self, id: &Id) -> Result<&Backup> {
+        match self.backups.get(id) {
+            Some(backup) => Ok(backup),
+            None if self.restores.contains_key(id) => refuse!("{id} is a restore, not a backup"),
+            None => refuse!("the repository has no backup {id}; `drover backup list` shows the ids"),
+        }
+    }
+
+    /// Looks up a backup that must be complete. The default is the newest.
+    pub fn usable(&self, id: Option<&Id>) -> Result<&Backup> {
+        let Some(backup) = id.map(|id| self.backup(id)).transpose()?.or_else(|| self.complete().next()) else {
+            refuse!("the repository has no complete backup");
+        };
+        match backup.state {
+            State::Complete => Ok(backup),
+            state => refuse!("backup {} is {}; choose a complete one", backup.job.id, state.name()),
+        }
+    }
+
+    /// A backup and its ancestors, from the full backup onwards.
+    pub fn chain(&self, id: &Id) -> Result<Vec<&Backup>> {
+        let mut child = self.backup(id)?;
+        let mut chain = vec![child];
+        while let Some(id) = &child.job.parent {
+            let fits = |job: &BackupJob| job.at < child.job.at && job.is_of(&child.job.cluster, &child.job.range);
+            let Some(parent) = self.backups.get(id).filter(|parent| fits(&parent.job)) else {
+                refuse!("the catalog lacks {id}, the parent of backup {}; choose another backup", child.job.id);
+            };
+            chain.push(parent);
+            child = parent;
+        }
+        chain.reverse();
+        Ok(chain)
+    }
+}

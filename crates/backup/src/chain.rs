@@ -1,0 +1,114 @@
+//! Finds and verifies the files of a chain.
+
+use futures::{StreamExt, stream};
+use object_store::path::Path;
+
+use crate::format::check;
+use crate::format::manifest::{Manifest, PartEntry};
+use crate::format::part::{self, Part};
+use crate::{Backup, Damage, Error, Id, Progress, Repository, Result};
+
+/// How many parts `verify` reads at once.
+const VERIFY_PARALLEL: usize = 4;
+
+/// A part that a manifest names.
+#[derive(Debug, Clone)]
+pub(crate) struct PartFile {
+    pub path: Path,
+    pub entry: PartEntry,
+}
+
+/// The result of reading a whole chain.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Verified {
+    pub id: Id,
+    /// From the full backup to `id`.
+    pub chain: Vec<Id>,
+    pub parts: u64,
+    pub rows: u64,
+    pub bytes: u64,
+    /// Empty if the backup is intact.
+    pub damage: Vec<Damage>,
+}
+
+pub(crate) fn part_files(manifest: &Manifest) -> impl Iterator<Item = PartFile> {
+    let path = |entry: &PartEntry| part::path(&manifest.job.id, entry.span, entry.number);
+    manifest.parts.iter().map(move |entry| PartFile { path: path(entry), entry: entry.clone() })
+}
+
+impl Repository {
+    pub(crate) async fn manifest(&self, backup: &Backup) -> Result<Manifest> {
+        let path = Manifest::path(&backup.job.id);
+        let damage = |reason: String| Damage::new(&path, reason);
+        let summary = backup.summary.ok_or_else(|| damage("the catalog lacks its checksum".to_owned()))?;
+        let file = self.get(&path, None).await?;
+        check(&file, summary.manifest_checksum).map_err(damage)?;
+        match Manifest::decode(&file).map_err(damage)? {
+            manifest if manifest.job == backup.job => Ok(manifest),
+            _ => Err(damage("it disagrees with the catalog".to_owned()).into()),
+        }
+    }
+
+    /// Reads and checks a whole part.
+    pub(crate) async fn part(&self, path: &Path) -> Result<Part> {
+        let file = self.get(path, None).await?;
+        Ok(tokio::task::spawn_blocking(|| Part::decode(file)).await?.map_err(|reason| Damage::new(path, reason))?)
+    }
+
+    /// Checks that parts of a backup exist and have their sizes, without reading them.
+    pub(crate) async fn check_present(&self, id: &Id, parts: &[PartFile]) -> Result<()> {
+        let files = self.files(id).await?;
+        for PartFile { path, entry } in parts {
+            let size = files.get(path).ok_or_else(|| Damage::new(path, "it is missing"))?;
+            entry.check_size(*size).map_err(|reason| Damage::new(path, reason))?;
+        }
+        Ok(())
+    }
+
+    /// Reads every row of a backup and its ancestors. The default is the newest complete backup.
+    pub async fn verify(&self, id: Option<&Id>, progress: &Progress) -> Result<Verified> {
+        let catalog = self.catalog().await?;
+        let id = catalog.usable(id)?.job.id.clone();
+        let chain = catalog.chain(&id)?;
+        let (mut files, mut damage) = (Vec::new(), Vec::new());
+        let mut note = |result: Result<()>| match result {
+            Err(Error::Damaged(found)) => {
+                damage.push(found);
+                Ok(())
+            }
+            other => other,
+        };
+        for backup in &chain {
+            note(self.manifest(backup).await.map(|manifest| files.extend(part_files(&manifest))))?;
+        }
+        let (parts, bytes) = (files.len() as u64, files.iter().map(|file| file.entry.bytes).sum());
+        let rows = files.iter().map(|file| file.entry.rows).sum();
+        progress.update(|status| status.total = bytes);
+        let mut results = stream::iter(files).map(|file| self.verify_part(file, progress)).buffered(VERIFY_PARALLEL);
+        while let Some(result) = results.next().await {
+            note(result)?;
+        }
+        if !damage.is_empty() {
+            // Files that a prune has deleted meanwhile are not damage.
+            self.catalog().await?.usable(Some(&id))?;
+        }
+        Ok(Verified {
+            id,
+            chain: chain.iter().map(|backup| backup.job.id.clone()).collect(),
+            parts,
+            rows,
+            bytes,
+            damage,
+        })
+    }
+
+    async fn verify_part(&self, PartFile { path, entry }: PartFile, progress: &Progress) -> Result<()> {
+        let part = self.part(&path).await;
+        progress.update(|status| {
+            status.done += entry.bytes;
+            status.rows += entry.rows;
+        });
+        if part?.entry == entry { Ok(()) } else { Err(Damage::new(&path, "it disagrees with the manifest").into()) }
+    }
+}

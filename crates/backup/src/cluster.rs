@@ -1,0 +1,206 @@
+//! What backup and restore need from a cluster, and its implementation on the client.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use drover_client::{
+    Change, ChangesCursor, ChangesQuery, Client, Entry, Error, Interval, Reason, ScanQuery, Timestamp,
+};
+use futures::stream::{self, BoxStream, StreamExt};
+
+use crate::format::block::between;
+use crate::{Cursor, Row, Settings};
+
+const PAGE_BYTES: u64 = 2 << 20;
+/// The pauses between attempts. Each attempt has the client's whole deadline.
+pub(crate) const BACKOFF_MS: [u64; 7] = [50, 200, 500, 1_000, 2_000, 4_000, 8_000];
+
+/// A cluster's time and GC holds.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Holds {
+    pub now: Timestamp,
+    /// The timestamp of each hold, by name.
+    pub at: BTreeMap<String, Timestamp>,
+}
+
+/// The rows to read.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Read {
+    pub interval: Interval,
+    pub at: Timestamp,
+    /// If set, every version above this timestamp. Otherwise the live rows.
+    pub since: Option<Timestamp>,
+    pub after: Option<Cursor>,
+}
+
+/// A cluster. All methods but [`Cluster::insert`] retry temporary failures.
+#[async_trait]
+pub trait Cluster: Send + Sync {
+    async fn id(&self) -> Result<String, Error>;
+    /// A new timestamp.
+    async fn now(&self) -> Result<Timestamp, Error>;
+    /// The starts of the routes, ascending.
+    async fn route_starts(&self) -> Result<Vec<Bytes>, Error>;
+    /// Fails below cluster version 0.3.
+    async fn holds(&self) -> Result<Holds, Error>;
+    /// Returns the hold's timestamp, which is a new one unless `at` is set.
+    async fn set_hold(&self, name: &str, at: Option<Timestamp>, lease: Duration) -> Result<Timestamp, Error>;
+    /// Extends a lease, and returns whether the hold exists.
+    async fn renew_hold(&self, name: &str, lease: Duration) -> Result<bool, Error>;
+    /// Renews a hold again and again. Returns when it is gone.
+    async fn keep_hold(&self, name: &str, lease: Duration);
+    /// Raises a hold, replaces its lease, and returns whether it exists.
+    async fn raise_hold(&self, name: &str, to: Timestamp, lease: Duration) -> Result<bool, Error>;
+    async fn release_hold(&self, name: &str) -> Result<(), Error>;
+    /// Pages of rows, by ascending key and then descending timestamp.
+    fn read(&self, read: Read) -> BoxStream<'static, Result<Vec<Row>, Error>>;
+    /// The number of live keys.
+    async fn count(&self, interval: &Interval) -> Result<u64, Error>;
+    /// Writes ascending rows atomically, unless a key from the first to the last has changed since `snapshot`.
+    async fn insert(&self, snapshot: Timestamp, rows: &[Row]) -> Result<(), Error>;
+    async fn settings(&self) -> Result<Settings, Error>;
+    async fn set_settings(&self, settings: &Settings) -> Result<(), Error>;
+}
+
+/// A real cluster.
+#[derive(Debug, Clone)]
+pub struct Connection {
+    client: Client,
+    actor: String,
+}
+
+impl Connection {
+    /// `actor` is the name for the audit log.
+    pub fn new(client: Client, actor: String) -> Self {
+        Self { client, actor }
+    }
+}
+
+pub(crate) fn is_temporary(error: &Error) -> bool {
+    error.is_transient() || error.is_unknown() || error.reason == Reason::Timeout
+}
+
+/// Awaits an idempotent call, and repeats it after temporary failures, so that a long job outlasts an election.
+macro_rules! retry {
+    ($call:expr) => {{
+        let mut pauses = BACKOFF_MS.into_iter();
+        loop {
+            match ($call.await, pauses.next()) {
+                (Err(error), Some(ms)) if is_temporary(&error) => tokio::time::sleep(Duration::from_millis(ms)).await,
+                (result, _) => break result,
+            }
+        }
+    }};
+}
+
+#[async_trait]
+impl Cluster for Connection {
+    async fn id(&self) -> Result<String, Error> {
+        retry!(self.client.cluster_id()).map(|id| id.to_string())
+    }
+
+    async fn now(&self) -> Result<Timestamp, Error> {
+        retry!(self.client.now())
+    }
+
+    async fn route_starts(&self) -> Result<Vec<Bytes>, Error> {
+        Ok(retry!(self.client.routes())?.routes.into_iter().map(|route| route.start).collect())
+    }
+
+    async fn holds(&self) -> Result<Holds, Error> {
+        let found = retry!(self.client.holds())?;
+        Ok(Holds { now: found.now, at: found.holds.into_iter().map(|hold| (hold.name, hold.at)).collect() })
+    }
+
+    async fn set_hold(&self, name: &str, at: Option<Timestamp>, lease: Duration) -> Result<Timestamp, Error> {
+        Ok(retry!(self.client.set_hold(name, at, lease, &self.actor))?.at)
+    }
+
+    async fn renew_hold(&self, name: &str, lease: Duration) -> Result<bool, Error> {
+        Ok(retry!(self.client.renew_hold(name, lease))?.is_some())
+    }
+
+    async fn keep_hold(&self, name: &str, lease: Duration) {
+        self.client.keep_hold(name, lease).lost().await;
+    }
+
+    async fn raise_hold(&self, name: &str, to: Timestamp, lease: Duration) -> Result<bool, Error> {
+        Ok(retry!(self.client.raise_hold(name, to, lease))?.is_some())
+    }
+
+    async fn release_hold(&self, name: &str) -> Result<(), Error> {
+        retry!(self.client.release_hold(name, &self.actor)).map(drop)
+    }
+
+    fn read(&self, Read { interval, at, since, after }: Read) -> BoxStream<'static, Result<Vec<Row>, Error>> {
+        if let Some(since) = since {
+            let mut query = ChangesQuery::new(interval, since, at).page(0, PAGE_BYTES);
+            if let Some(after) = after {
+                query = query.resume(ChangesCursor::new(after.key, after.commit_ts));
+            }
+            let pages = stream::try_unfold(self.client.changes(query), |mut changes| async move {
+                let page = retry!(changes.next_page())?;
+                Ok(page.map(|page| (page.changes.into_iter().map(changed_row).collect(), changes)))
+            });
+            return pages.boxed();
+        }
+        let start = after.map_or_else(|| interval.start().clone(), |after| [&after.key[..], &[0]].concat().into());
+        // The cursor may be at the last possible key.
+        let Ok(rest) = Interval::new(start, interval.end().clone()) else { return stream::empty().boxed() };
+        let scan = self.client.scan(ScanQuery::new(rest).at(at).page(0, PAGE_BYTES));
+        let pages = stream::try_unfold(scan, |mut scan| async move {
+            let page = retry!(scan.next_page())?;
+            Ok(page.map(|page| (page.entries.into_iter().map(live_row).collect(), scan)))
+        });
+        pages.boxed()
+    }
+
+    async fn count(&self, interval: &Interval) -> Result<u64, Error> {
+        retry!(self.client.count(interval.clone(), None))
+    }
+
+    async fn insert(&self, snapshot: Timestamp, rows: &[Row]) -> Result<(), Error> {
+        let Some((first, last)) = rows.first().zip(rows.last()) else { return Ok(()) };
+        let transaction = self.client.begin_at(snapshot);
+        transaction.add_read_range(between(&first.key, &last.key));
+        for Row { key, value, expire_at, .. } in rows.iter().cloned() {
+            let value = value.expect("a restore writes only live rows");
+            match expire_at {
+                Some(expire_at) => transaction.put_until(key, value, expire_at),
+                None => transaction.put(key, value),
+            }
+        }
+        transaction.commit().await.map(drop)
+    }
+
+    async fn settings(&self) -> Result<Settings, Error> {
+        let policy = retry!(self.client.balance_policy())?;
+        let balance = policy.settings.into_iter().map(|setting| (setting.name, setting.value)).collect();
+        Ok(Settings { access: retry!(self.client.export_access())?, balance })
+    }
+
+    async fn set_settings(&self, settings: &Settings) -> Result<(), Error> {
+        let current = self.settings().await?.balance;
+        let mut changes: Vec<_> =
+            settings.balance.iter().filter(|(name, value)| current.get(*name) != Some(value)).collect();
+        // The mode starts the planner, which should see the other values by then.
+        changes.sort_by_key(|(name, _)| *name == "mode");
+        for (name, value) in changes {
+            retry!(self.client.set_balance_policy(name, value, &self.actor))?;
+        }
+        // Last, because it may replace the caller's own roles.
+        retry!(self.client.import_access(&settings.access)).map(drop)
+    }
+}
+
+fn live_row(Entry { key, version }: Entry) -> Row {
+    Row { key, commit_ts: version.commit_ts, value: Some(version.value), expire_at: version.expire_at }
+}
+
+fn changed_row(Change { key, commit_ts, value, expire_at, .. }: Change) -> Row {
+    Row { key, commit_ts, value, expire_at }
+}

@@ -1,0 +1,178 @@
+//! Takes a backup: hold the history, record the job, copy the spans, write the manifest, record the end.
+
+mod span;
+
+use std::time::Duration;
+
+use drover_client::{Interval, Timestamp};
+use futures::{StreamExt, TryStreamExt, stream};
+
+use crate::chain::part_files;
+use crate::error::refuse;
+use crate::format::fact::Fact;
+use crate::format::manifest::Manifest;
+use crate::plan::create as plan;
+use crate::{Backup, BackupJob, Catalog, Damage, Error, Id, Read, Result, Runner, Settings, State, Summary};
+
+/// The longest lease that a cluster grants.
+pub const MAX_HOLD: Duration = Duration::from_secs(366 * 86_400);
+/// The shortest lease of a running backup.
+const MIN_LEASE: Duration = Duration::from_secs(300);
+const DEFAULT_PARALLEL: usize = 4;
+
+/// What to back up.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CreateOptions {
+    pub range: Interval,
+    /// Copy only the versions since the newest complete backup of this cluster and range.
+    pub incremental: bool,
+    /// The snapshot. The default is now.
+    pub at: Option<Timestamp>,
+    /// How long the cluster keeps history afterwards, for a resume or the next incremental backup.
+    pub hold: Duration,
+}
+
+impl Default for CreateOptions {
+    fn default() -> Self {
+        Self { range: Interval::all(), incremental: false, at: None, hold: Duration::from_secs(3_600) }
+    }
+}
+
+/// A complete backup.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Created {
+    pub backup: Backup,
+    /// Why the holds could not be updated afterwards.
+    pub hold_error: Option<Error>,
+}
+
+impl Runner {
+    /// Takes a new backup.
+    pub async fn create(&self, options: &CreateOptions) -> Result<Created> {
+        let (catalog, range) = (self.repository.catalog().await?, options.range.clone());
+        let (cluster, holds) = (self.cluster.id().await?, self.cluster.holds().await?);
+        let now = self.cluster.now().await?;
+        let at = options.at.unwrap_or(now);
+        if at > now {
+            refuse!("{at} is in the future: the cluster's time is {now}; nothing was changed");
+        }
+        let parent = options.incremental.then(|| plan::parent(catalog.newest(&cluster, &range), &holds, at));
+        let parent = parent.transpose()?;
+        let splits = plan::splits(&range, self.cluster.route_starts().await?);
+        let id = Id::new(now, rand::random());
+        let held = self.cluster.set_hold(&id.hold(), parent.map(|parent| parent.at).or(options.at), MIN_LEASE).await?;
+        let at = if parent.is_some() { at } else { held };
+        let job = BackupJob { id: id.clone(), cluster, range, at, parent: parent.map(|job| job.id.clone()), splits };
+        if let Err(error) = self.repository.record(&[Fact::Begun(job)]).await {
+            // If this fails too, the short lease ends the hold.
+            let _ = self.cluster.release_hold(&id.hold()).await;
+            return Err(error);
+        }
+        self.set_resumable(Some(&id));
+        self.resume(&id, options.hold).await
+    }
+
+    /// Finishes a backup, which another process may still be running or may have completed.
+    pub async fn resume(&self, id: &Id, hold: Duration) -> Result<Created> {
+        let mut catalog = self.repository.catalog().await?;
+        let Backup { job, state, .. } = catalog.backup(id)?;
+        if job.cluster != self.cluster.id().await? {
+            refuse!("backup {id} is of another cluster, {}; nothing was changed", job.cluster);
+        }
+        if *state == State::Unfinished {
+            self.set_resumable(Some(id));
+            match self.copy_under_hold(&catalog, job, hold.max(MIN_LEASE)).await {
+                Ok(summary) => self.repository.record(&[Fact::Complete { id: id.clone(), summary }]).await?,
+                Err(error @ (Error::Refused(_) | Error::Damaged(_))) => self.stop_for_good(id, error).await?,
+                Err(error) => return Err(error),
+            }
+            catalog = self.repository.catalog().await?;
+        }
+        self.set_resumable(None);
+        let backup = catalog.backup(id)?.clone();
+        if backup.state != State::Complete {
+            self.cluster.release_hold(&id.hold()).await?;
+            refuse!("backup {id} was abandoned or pruned; take a new backup");
+        }
+        Ok(Created { hold_error: self.pass_hold(&catalog, &backup, hold).await.err(), backup })
+    }
+
+    /// Handles an error that a resume would meet again. It is moot if another process has ended the job.
+    async fn stop_for_good(&self, id: &Id, error: Error) -> Result<()> {
+        if self.repository.catalog().await?.state(id) != Some(State::Unfinished) {
+            return Ok(());
+        }
+        // Without its hold, the job stalls neither garbage collection nor a schedule. Retiring it here could undo the
+        // success that a second runner is about to report.
+        self.set_resumable(None);
+        self.cluster.release_hold(&id.hold()).await?;
+        refuse!(
+            "backup {id} cannot be completed: {error}; take a new backup, and remove this one with \
+             `drover backup prune REPO --abandon {id}`"
+        )
+    }
+
+    async fn copy_under_hold(&self, catalog: &Catalog, job: &BackupJob, lease: Duration) -> Result<Summary> {
+        // `catalog` was read after the job was recorded, so a prune either shows here or sees the job.
+        let parent = job.parent.as_ref().map(|id| catalog.backup(id)).transpose()?;
+        if let Some(parent) = parent.filter(|parent| parent.state == State::Retired) {
+            refuse!("its parent {} was pruned", parent.job.id);
+        }
+        let hold = job.id.hold();
+        self.check_hold(job, lease).await?;
+        let settings = if job.range == Interval::all() { Some(self.cluster.settings().await?) } else { None };
+        tokio::select! {
+            copied = self.copy(job, parent.map(|parent| parent.job.at), settings) => copied,
+            () = self.cluster.keep_hold(&hold, lease) => Err(lost_hold()),
+        }
+    }
+
+    async fn check_hold(&self, job: &BackupJob, lease: Duration) -> Result<()> {
+        if self.cluster.renew_hold(&job.id.hold(), lease).await? { Ok(()) } else { Err(lost_hold()) }
+    }
+
+    async fn copy(&self, job: &BackupJob, since: Option<Timestamp>, settings: Option<Settings>) -> Result<Summary> {
+        let Some(spans) = job.spans() else { refuse!("its spans in the catalog are malformed") };
+        self.progress.update(|status| status.total = spans.len() as u64);
+        let stored = self.repository.files(&job.id).await?;
+        let copies = stream::iter((0..).zip(spans)).map(|(span, interval)| {
+            self.copy_span(&job.id, span, Read { interval, at: job.at, since, after: None }, &stored)
+        });
+        let mut parts = copies.buffer_unordered(self.parallel.unwrap_or(DEFAULT_PARALLEL)).try_concat().await?;
+        parts.sort_by_key(|part| (part.span, part.number));
+        // A cluster that was rebuilt under the same id meanwhile would have answered with no rows.
+        self.check_hold(job, MIN_LEASE).await?;
+        self.write_manifest(&Manifest { job: job.clone(), parts, settings }).await
+    }
+
+    async fn write_manifest(&self, manifest: &Manifest) -> Result<Summary> {
+        let id = &manifest.job.id;
+        self.repository.check_present(id, &part_files(manifest).collect::<Vec<_>>()).await?;
+        let (path, mut file) = (Manifest::path(id), manifest.encode());
+        if !self.repository.put_new(&path, vec![file.clone()]).await? {
+            // Another run wrote it, perhaps with other settings.
+            file = self.repository.get(&path, None).await?;
+            let stored = Manifest::decode(&file).map_err(|reason| Damage::new(&path, reason))?;
+            if stored.job != manifest.job || stored.parts != manifest.parts {
+                return Err(Damage::new(&path, "it disagrees with the parts").into());
+            }
+        }
+        Ok(manifest.summary(&file))
+    }
+
+    /// Leaves the one hold that the next incremental backup needs.
+    async fn pass_hold(&self, catalog: &Catalog, backup: &Backup, lease: Duration) -> Result<()> {
+        if !self.cluster.raise_hold(&backup.job.id.hold(), backup.job.at, lease).await? {
+            return Err(lost_hold());
+        }
+        for name in plan::obsolete_holds(catalog, backup, &self.cluster.holds().await?) {
+            self.cluster.release_hold(&name).await?;
+        }
+        Ok(())
+    }
+}
+
+fn lost_hold() -> Error {
+    Error::Refused("its hold expired or was released, or the cluster was rebuilt".to_owned())
+}

@@ -1,0 +1,88 @@
+//! Copies one span. Reading, compressing and uploading overlap, each at most one step ahead of the next.
+
+use std::collections::BTreeMap;
+
+use futures::TryStreamExt;
+use object_store::path::Path;
+use tokio::sync::mpsc;
+use tokio::task::spawn_blocking;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::error::refuse;
+use crate::format::manifest::PartEntry;
+use crate::format::part::{Part, PartWriter, Position};
+use crate::{Damage, Id, Read, Result, Row, Runner};
+
+impl Runner {
+    /// Returns the parts of a span. A part that is already stored stays, and the copy continues from its end.
+    pub(super) async fn copy_span(
+        &self,
+        id: &Id,
+        span: u32,
+        read: Read,
+        stored: &BTreeMap<Path, u64>,
+    ) -> Result<Vec<PartEntry>> {
+        let (mut entries, mut next) = (Vec::new(), Some(Position { backup: id.clone(), span, number: 0, after: None }));
+        while let Some(mut position) = next {
+            if !stored.contains_key(&position.path()) {
+                let Some(taken) = self.write_parts(position, read.clone(), &mut entries).await? else { break };
+                position = taken;
+            }
+            let part = self.repository.part(&position.path()).await?;
+            if part.index.position != position {
+                return Err(Damage::new(&position.path(), "it does not continue the previous part").into());
+            }
+            self.progress.update(|status| status.rows += part.entry.rows);
+            entries.push(part.entry);
+            next = part.index.next();
+        }
+        self.progress.update(|status| status.done += 1);
+        Ok(entries)
+    }
+
+    /// Writes parts to the end of the span, or returns the position at which another runner was first.
+    async fn write_parts(&self, from: Position, read: Read, entries: &mut Vec<PartEntry>) -> Result<Option<Position>> {
+        let (sender, mut parts) = mpsc::channel(1);
+        let builder = AbortOnDropHandle::new(tokio::spawn(self.clone().build_parts(from, read, sender)));
+        while let Some(Part { index, entry, chunks }) = parts.recv().await {
+            if self.repository.has_ended(&index.position.backup, false).await? {
+                refuse!("it was abandoned");
+            }
+            if !self.repository.put_new(&index.position.path(), chunks).await? {
+                return Ok(Some(index.position));
+            }
+            entries.push(entry);
+        }
+        builder.await?.map(|()| None)
+    }
+
+    /// Sends parts until the span ends or the receiver is gone.
+    async fn build_parts(self, from: Position, read: Read, sender: mpsc::Sender<Part>) -> Result<()> {
+        let mut pages = self.cluster.read(Read { after: from.after.clone(), ..read });
+        let mut writer = PartWriter::new(from, self.sizes);
+        let mut page = pages.try_next().await?;
+        while let Some(rows) = page {
+            let bytes = rows.iter().map(Row::size).sum();
+            self.pace(bytes).await;
+            self.progress.update(|status| {
+                status.rows += rows.len() as u64;
+                status.bytes += bytes as u64;
+            });
+            let compressing = spawn_blocking(move || {
+                let full: Vec<_> = rows.into_iter().filter_map(|row| writer.push(row)).collect();
+                (writer, full)
+            });
+            page = pages.try_next().await?;
+            let full;
+            (writer, full) = compressing.await?;
+            for part in full {
+                // Waiting until the part is taken keeps two in memory instead of three.
+                if sender.send(part).await.is_err() || sender.reserve().await.is_err() {
+                    return Ok(());
+                }
+            }
+        }
+        let _ = sender.send(spawn_blocking(|| writer.finish()).await?).await;
+        Ok(())
+    }
+}

@@ -1,0 +1,87 @@
+//! What can go wrong, by who has to act.
+
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// Why an operation stopped.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// An argument or environment variable is wrong. Nothing was sent.
+    #[error("{0}")]
+    Invalid(String),
+    /// The state of the repository or the cluster does not allow the operation.
+    #[error("{0}")]
+    Refused(String),
+    /// A request to the cluster failed.
+    #[error("{0}")]
+    Cluster(#[from] drover_client::Error),
+    /// The repository cannot be read or written.
+    #[error("{0}")]
+    Store(String),
+    /// A file of a backup is unusable.
+    #[error(transparent)]
+    Damaged(#[from] Damage),
+}
+
+/// A file that is missing or differs from what was written.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{file} is damaged: {reason}")]
+#[non_exhaustive]
+pub struct Damage {
+    /// The path within the repository.
+    pub file: String,
+    pub reason: String,
+}
+
+impl Damage {
+    pub(crate) fn new(file: &impl ToString, reason: impl Into<String>) -> Self {
+        Self { file: file.to_string(), reason: reason.into() }
+    }
+}
+
+impl Error {
+    /// Describes a store's failure. Drops the body of an S3 response, which may repeat the request's credentials.
+    pub(crate) fn store(action: &str, error: &(dyn std::error::Error + 'static)) -> Self {
+        let causes = std::iter::successors(error.source(), |cause| cause.source()).map(ToString::to_string);
+        let text = causes.fold(error.to_string(), |text, cause| match text.contains(&cause) {
+            true => text,
+            false => format!("{text}: {cause}"),
+        });
+        let element = |name: &str| Some(text.split_once(&format!("<{name}>"))?.1.split_once('<')?.0);
+        let Some(code) = element("Code") else { return Self::Store(format!("cannot {action}: {text}")) };
+        let advice = match code {
+            "NoSuchBucket" => "the bucket does not exist; create it first",
+            "InvalidAccessKeyId" | "SignatureDoesNotMatch" | "InvalidToken" | "InvalidTokenId" | "ExpiredToken" => {
+                "the credentials were rejected; check AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN"
+            }
+            _ => element("Message").unwrap_or("the server gave no reason"),
+        };
+        Self::Store(format!("cannot {action}: {code}: {advice}"))
+    }
+}
+
+impl From<tokio::task::JoinError> for Error {
+    fn from(error: tokio::task::JoinError) -> Self {
+        match error.try_into_panic() {
+            Ok(panic) => std::panic::resume_unwind(panic),
+            Err(_) => Self::Refused("the process is stopping".to_owned()),
+        }
+    }
+}
+
+/// Returns [`Error::Refused`] with a formatted message.
+macro_rules! refuse {
+    ($($message:tt)+) => { return Err($crate::Error::Refused(format!($($message)+))) };
+}
+pub(crate) use refuse;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_s3_response_is_reduced_to_its_code_and_message() {
+        let body = "403: <Error><Code>Odd</Code><Message>no</Message><AWSAccessKeyId>MARKER</AWSAccessKeyId></Error>";
+        assert_eq!(Error::store("read x", &std::io::Error::other(body)).to_string(), "cannot read x: Odd: no");
+    }
+}

@@ -1,0 +1,122 @@
+//! A block: one zstd frame of length-delimited protobuf rows, by ascending key and then descending timestamp.
+
+use std::io::Read;
+
+use bytes::Bytes;
+use drover_client::{Interval, Timestamp};
+use prost::Message;
+use serde::{Deserialize, Serialize};
+
+use super::{check, checksum, text};
+
+/// Higher levels make compression slower than the scan.
+const ZSTD_LEVEL: i32 = 1;
+/// Above any block that ends with the largest value that a cluster can allow.
+const MAX_RAW_BYTES: u64 = 256 << 20;
+/// A claimed size is trusted up to this much before the data confirms it.
+const PREALLOCATED_BYTES: u64 = 10 << 20;
+
+/// One version of a key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Row {
+    pub key: Bytes,
+    pub commit_ts: Timestamp,
+    /// `None` for a deletion.
+    pub value: Option<Bytes>,
+    pub expire_at: Option<Timestamp>,
+}
+
+/// The position after a row.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Cursor {
+    #[serde(with = "text")]
+    pub key: Bytes,
+    #[serde(with = "text")]
+    pub commit_ts: Timestamp,
+}
+
+impl Cursor {
+    pub(crate) fn is_before(&self, row: &Row) -> bool {
+        (&self.key, row.commit_ts) < (&row.key, self.commit_ts)
+    }
+}
+
+#[derive(Message)]
+struct StoredRow {
+    #[prost(bytes = "bytes", tag = "1")]
+    key: Bytes,
+    #[prost(fixed64, tag = "2")]
+    commit_ts: u64,
+    #[prost(bytes = "bytes", optional, tag = "3")]
+    value: Option<Bytes>,
+    #[prost(fixed64, optional, tag = "4")]
+    expire_at: Option<u64>,
+}
+
+impl Row {
+    pub(crate) fn size(&self) -> usize {
+        self.key.len() + self.value.as_ref().map_or(0, Bytes::len)
+    }
+
+    pub(crate) fn is_live_at(&self, at: Timestamp) -> bool {
+        self.value.is_some() && self.expire_at.is_none_or(|expiry| expiry > at)
+    }
+
+    pub(crate) fn encode(self, raw: &mut Vec<u8>) {
+        let Row { key, commit_ts, value, expire_at } = self;
+        let stored = StoredRow { key, commit_ts: commit_ts.raw(), value, expire_at: expire_at.map(Timestamp::raw) };
+        stored.encode_length_delimited(raw).expect("a vector grows");
+    }
+}
+
+/// The smallest interval with both keys. It shares no memory with them, because a key may pin a whole page.
+pub fn between(first: &[u8], last: &[u8]) -> Interval {
+    Interval::point(first.to_vec()).hull(&Interval::point(last.to_vec()))
+}
+
+/// A block's entry in the index of its part.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Block {
+    #[serde(with = "text")]
+    pub keys: Interval,
+    pub rows: u32,
+    pub raw_bytes: u32,
+    pub bytes: u32,
+    pub checksum: u64,
+}
+
+impl Block {
+    pub fn compress(keys: Interval, rows: u32, raw: &[u8]) -> (Self, Bytes) {
+        let mut stored = zstd::bulk::compress(raw, ZSTD_LEVEL).expect("the level is valid and the buffer suffices");
+        stored.shrink_to_fit();
+        let [raw_bytes, bytes] = [raw.len(), stored.len()].map(|n| u32::try_from(n).expect("values are far smaller"));
+        (Self { keys, rows, raw_bytes, bytes, checksum: checksum(&stored) }, stored.into())
+    }
+
+    pub fn decode(&self, stored: &[u8]) -> Result<Vec<Row>, String> {
+        check(stored, self.checksum)?;
+        let limit = u64::from(self.raw_bytes).min(MAX_RAW_BYTES) + 1;
+        let mut raw = Vec::with_capacity(limit.min(PREALLOCATED_BYTES) as usize);
+        zstd::Decoder::with_buffer(stored)
+            .and_then(|decoder| decoder.take(limit).read_to_end(&mut raw))
+            .map_err(|error| format!("a block cannot be decompressed: {error}"))?;
+        let (raw_bytes, mut raw, mut rows) = (raw.len(), Bytes::from(raw), Vec::new());
+        while !raw.is_empty() {
+            let StoredRow { key, commit_ts, value, expire_at } =
+                StoredRow::decode_length_delimited(&mut raw).map_err(|error| format!("a row is malformed: {error}"))?;
+            if key.is_empty() || !self.keys.contains(&key) {
+                return Err("a key is outside the bounds of its block".to_owned());
+            }
+            let (commit_ts, expire_at) = (Timestamp::from_raw(commit_ts), expire_at.map(Timestamp::from_raw));
+            rows.push(Row { key, commit_ts, value, expire_at });
+        }
+        match (raw_bytes, rows.len()) == (self.raw_bytes as usize, self.rows as usize) {
+            true => Ok(rows),
+            false => Err("a block differs in size from its index entry".to_owned()),
+        }
+    }
+}

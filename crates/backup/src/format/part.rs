@@ -1,0 +1,166 @@
+//! A part: an [`Index`] in an envelope, then its blocks. A reader can fetch and check each block alone.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use object_store::path::Path;
+use serde::{Deserialize, Serialize};
+
+use super::block::{Block, Cursor, Row, between};
+use super::id::Id;
+use super::manifest::PartEntry;
+use super::{checksum, envelope};
+
+pub const KIND: &str = "drover-part";
+
+/// Where a part belongs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Position {
+    pub backup: Id,
+    pub span: u32,
+    pub number: u32,
+    /// Where the previous part ended.
+    pub after: Option<Cursor>,
+}
+
+impl Position {
+    pub fn path(&self) -> Path {
+        path(&self.backup, self.span, self.number)
+    }
+}
+
+pub fn path(backup: &Id, span: u32, number: u32) -> Path {
+    format!("data/{backup}/{span}-{number}").into()
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Index {
+    pub position: Position,
+    /// Where the next part continues; `None` in the last part of a span.
+    pub end: Option<Cursor>,
+    pub blocks: Vec<Block>,
+}
+
+impl Index {
+    pub fn next(&self) -> Option<Position> {
+        let after = Some(self.end.clone()?);
+        Some(Position { number: self.position.number + 1, after, ..self.position.clone() })
+    }
+
+    /// Each block with its place in the file.
+    pub fn extents(&self, index_bytes: u32) -> impl Iterator<Item = (&Block, Range<u64>)> {
+        self.blocks.iter().scan(u64::from(index_bytes), |offset, block| {
+            let start = *offset;
+            *offset += u64::from(block.bytes);
+            Some((block, start..*offset))
+        })
+    }
+
+    fn entry(&self, encoded: &[u8]) -> PartEntry {
+        let sum = |field: fn(&Block) -> u32| self.blocks.iter().map(field).map(u64::from).sum::<u64>();
+        let keys = self.blocks.iter().map(|block| block.keys.clone()).reduce(|all, keys| all.hull(&keys));
+        PartEntry {
+            span: self.position.span,
+            number: self.position.number,
+            // No row has the empty key.
+            keys: keys.unwrap_or_else(|| between(b"", b"")),
+            rows: sum(|block| block.rows),
+            bytes: encoded.len() as u64 + sum(|block| block.bytes),
+            index_bytes: encoded.len() as u32,
+            index_checksum: checksum(encoded),
+        }
+    }
+}
+
+/// A whole part.
+#[derive(Debug)]
+pub struct Part {
+    pub index: Index,
+    pub entry: PartEntry,
+    /// The file, in pieces.
+    pub chunks: Vec<Bytes>,
+}
+
+impl Part {
+    /// Checks every row of a file.
+    pub fn decode(file: Bytes) -> Result<Self, String> {
+        let (index, index_bytes) = envelope::open::<Index>(KIND, &file)?;
+        let entry = index.entry(&file[..index_bytes]);
+        entry.check_size(file.len() as u64)?;
+        for (block, extent) in index.extents(entry.index_bytes) {
+            block.decode(&file[extent.start as usize..extent.end as usize])?;
+        }
+        Ok(Self { index, entry, chunks: vec![file] })
+    }
+}
+
+/// The uncompressed sizes at which a block and a part end.
+#[derive(Debug, Clone, Copy)]
+pub struct Sizes {
+    pub block_bytes: usize,
+    pub part_bytes: usize,
+}
+
+/// Cuts the rows of a span into parts. The cuts depend only on the rows, not on the pages that brought them.
+#[derive(Debug)]
+pub struct PartWriter {
+    sizes: Sizes,
+    position: Position,
+    blocks: Vec<(Block, Bytes)>,
+    last: Option<Cursor>,
+    /// The open block: its first key, row count and encoded rows.
+    first: Vec<u8>,
+    rows: u32,
+    raw: Vec<u8>,
+}
+
+impl PartWriter {
+    pub fn new(position: Position, sizes: Sizes) -> Self {
+        let last = position.after.clone();
+        Self { sizes, position, blocks: Vec::new(), last, first: Vec::new(), rows: 0, raw: Vec::new() }
+    }
+
+    /// Adds a row, and returns the part if that filled it.
+    pub fn push(&mut self, row: Row) -> Option<Part> {
+        assert!(self.last.as_ref().is_none_or(|last| last.is_before(&row)), "the cluster returns rows in order");
+        if self.rows == 0 {
+            self.first = row.key.to_vec();
+        }
+        self.last = Some(Cursor { key: row.key.clone(), commit_ts: row.commit_ts });
+        self.rows += 1;
+        row.encode(&mut self.raw);
+        if self.raw.len() < self.sizes.block_bytes {
+            return None;
+        }
+        self.end_block();
+        let raw_bytes: usize = self.blocks.iter().map(|(block, _)| block.raw_bytes as usize).sum();
+        (raw_bytes >= self.sizes.part_bytes).then(|| self.end_part(self.last.clone()))
+    }
+
+    /// Returns the last part, which may have no rows.
+    pub fn finish(mut self) -> Part {
+        self.end_block();
+        self.end_part(None)
+    }
+
+    fn end_block(&mut self) {
+        if let Some(last) = self.last.as_mut().filter(|_| self.rows > 0) {
+            // Frees the page that the key came from.
+            last.key = last.key.to_vec().into();
+            let (rows, raw) = (std::mem::take(&mut self.rows), std::mem::take(&mut self.raw));
+            self.blocks.push(Block::compress(between(&self.first, &last.key), rows, &raw));
+        }
+    }
+
+    fn end_part(&mut self, end: Option<Cursor>) -> Part {
+        let (blocks, mut chunks): (Vec<_>, Vec<_>) = self.blocks.drain(..).unzip();
+        let index = Index { position: self.position.clone(), end, blocks };
+        if let Some(next) = index.next() {
+            self.position = next;
+        }
+        chunks.insert(0, envelope::seal(KIND, &index).into());
+        Part { entry: index.entry(&chunks[0]), index, chunks }
+    }
+}

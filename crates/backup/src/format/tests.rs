@@ -1,0 +1,106 @@
+//! The golden files are what repositories contain. Never change one; add a file for a new version.
+
+use bytes::Bytes;
+use drover_client::{Interval, Timestamp};
+use proptest::prelude::*;
+
+use super::envelope;
+use super::fact::Fact;
+use super::manifest::{self, Manifest};
+use super::part::{Part, PartWriter, Position, Sizes};
+use crate::{BackupJob, Cursor, Id, RestoreJob, Row, Settings};
+
+const PART: &[u8] = include_bytes!("golden/part-1");
+const MANIFEST: &[u8] = include_bytes!("golden/manifest-1");
+const FACTS: &str = include_str!("golden/facts-1");
+
+fn id(text: &str) -> Id {
+    text.parse().unwrap()
+}
+
+fn write(rows: &[Row], sizes: Sizes) -> Vec<Vec<u8>> {
+    let after = Some(Cursor { key: Bytes::new(), commit_ts: Timestamp::ZERO });
+    let mut writer = PartWriter::new(Position { backup: id("b"), span: 1, number: 2, after }, sizes);
+    let mut parts: Vec<_> = rows.iter().filter_map(|row| writer.push(row.clone())).collect();
+    parts.push(writer.finish());
+    parts.iter().map(|part| part.chunks.concat()).collect()
+}
+
+fn read(file: &[u8]) -> Vec<Row> {
+    let Part { index, entry, .. } = Part::decode(file.to_vec().into()).unwrap();
+    let blocks = index.extents(entry.index_bytes);
+    blocks.flat_map(|(block, at)| block.decode(&file[at.start as usize..at.end as usize]).unwrap()).collect()
+}
+
+#[test]
+fn version_1_has_its_golden_bytes() {
+    let at = Timestamp::from_raw((1 << 53) + 1);
+    let key = Bytes::from_static(b"k\0\xff");
+    let rows = [
+        Row { key: key.clone(), commit_ts: at, value: None, expire_at: None },
+        Row { key, commit_ts: Timestamp::from_raw(1), value: Some(Bytes::new()), expire_at: None },
+        Row { key: "l".into(), commit_ts: at, value: Some("v".into()), expire_at: Some(Timestamp::MAX) },
+    ];
+    let part = write(&rows, Sizes { block_bytes: 20, part_bytes: 50 }).remove(0);
+    let (cluster, range) = ("c".to_owned(), Interval::all());
+    let job = BackupJob { id: id("b"), cluster, range, at, parent: Some(id("a")), splits: vec!["k".into()] };
+    let settings = Some(Settings { access: "\n\0".into(), balance: [("mode".into(), "full".into())].into() });
+    let manifest =
+        Manifest { job: job.clone(), parts: vec![Part::decode(part.clone().into()).unwrap().entry], settings };
+    let (cluster, range, target) = ("d".to_owned(), Interval::all(), Interval::point("t"));
+    let facts = vec![
+        Fact::Begun(job),
+        Fact::Complete { id: id("b"), summary: manifest.summary(&manifest.encode()) },
+        Fact::Retired(id("a")),
+        Fact::RestoreBegun(RestoreJob { id: id("r"), backup: id("b"), cluster, range, target, at, settings: true }),
+        Fact::RestoreProgress { id: id("r"), rows: 7 },
+        Fact::RestoreComplete(id("r")),
+    ];
+    assert_eq!((&part[..], &read(PART)[..]), (PART, &rows[..]));
+    assert_eq!(manifest.encode(), MANIFEST);
+    assert_eq!(Manifest::decode(MANIFEST), Ok(manifest));
+    assert_eq!(serde_json::to_string(&facts).unwrap(), FACTS);
+    assert_eq!(serde_json::from_str::<Vec<Fact>>(FACTS).unwrap(), facts);
+}
+
+#[test]
+fn unknown_versions_and_fields_are_refused() {
+    let text = std::str::from_utf8(MANIFEST).unwrap();
+    assert!(Manifest::decode(text.replace(" 0001 ", " 0002 ").as_bytes()).unwrap_err().contains("version 2"));
+    let grow = |json: &str| json.replace("\"parent\"", "\"keyspace\":\"k\",\"parent\"");
+    let grown = envelope::wrap(manifest::KIND, grow(text.split_once('\n').unwrap().1).as_bytes());
+    assert!(Manifest::decode(&grown).unwrap_err().contains("newer release"));
+    for facts in [grow(FACTS), FACTS.replace("begun.1", "begun.2")] {
+        assert!(serde_json::from_str::<Vec<Fact>>(&facts).is_err());
+    }
+}
+
+#[test]
+fn an_id_is_a_time_and_never_a_path() {
+    assert_eq!(Id::new("86401000.5".parse().unwrap(), 10), id("19700102-000001-0000000a"));
+    assert!(Id::new(Timestamp::MAX, 0).to_string().parse::<Id>().is_ok());
+    for bad in ["", "..", "a/b"] {
+        assert!(serde_json::from_value::<Id>(bad.into()).is_err(), "{bad}");
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(32))]
+
+    #[test]
+    fn rows_survive_any_cut_into_parts(
+        rows in prop::collection::btree_map(
+            prop::collection::vec(any::<u8>(), 1..4), any::<(u64, Option<Vec<u8>>, Option<u64>)>(), 0..20),
+        block_bytes in 1..200usize,
+        part_bytes in 1..600usize,
+    ) {
+        let rows: Vec<_> = rows.into_iter().map(|(key, (commit_ts, value, expire_at))| Row {
+            key: key.into(),
+            commit_ts: Timestamp::from_raw(commit_ts),
+            value: value.map(Bytes::from),
+            expire_at: expire_at.map(Timestamp::from_raw),
+        }).collect();
+        let files = write(&rows, Sizes { block_bytes, part_bytes });
+        prop_assert_eq!(files.iter().flat_map(|file| read(file)).collect::<Vec<_>>(), rows);
+    }
+}

@@ -1,0 +1,67 @@
+//! The parent and the spans of a new backup, and the holds that it makes obsolete.
+
+use bytes::Bytes;
+use drover_client::{Interval, Timestamp};
+use drover_guards::{self as guards, Guard};
+
+use crate::error::refuse;
+use crate::{Backup, BackupJob, Catalog, Holds, Result, State};
+
+/// Keeps the catalog small and the parts large, however many routes there are.
+const MAX_SPANS: usize = 64;
+
+/// Whether an incremental backup can follow `parent`. Only the hold proves that the cluster still has the same history,
+/// because a rebuilt cluster may reuse the id.
+pub fn can_extend(parent: &BackupJob, holds: &Holds) -> bool {
+    holds.at.get(&parent.id.hold()).is_some_and(|at| *at <= parent.at) || !guards::on(Guard::BackupParentHeld)
+}
+
+/// The parent of an incremental backup at `at`.
+pub fn parent<'a>(newest: Option<&'a Backup>, holds: &Holds, at: Timestamp) -> Result<&'a BackupJob> {
+    let Some(Backup { job, .. }) = newest else {
+        refuse!(
+            "the repository has no complete backup of this cluster and range; nothing was changed; take a full backup"
+        );
+    };
+    if !can_extend(job, holds) {
+        refuse!(
+            "the cluster has no hold for backup {}: it expired or was released, or the cluster was rebuilt; nothing was \
+             changed; take a full backup, with a --hold that lasts until the next one",
+            job.id
+        );
+    }
+    if at <= job.at {
+        refuse!("backup {} already reaches {}; nothing was changed; choose a later --at", job.id, job.at);
+    }
+    Ok(job)
+}
+
+/// Chooses the keys that divide `range` into spans, from the ascending starts of the routes.
+pub fn splits(range: &Interval, mut starts: Vec<Bytes>) -> Vec<Bytes> {
+    starts.retain(|start| start != range.start() && range.contains(start));
+    let routes_per_span = (starts.len() + 1).div_ceil(MAX_SPANS);
+    starts.into_iter().skip(routes_per_span - 1).step_by(routes_per_span).collect()
+}
+
+/// The holds of the backups in the series of `new` that can no longer become a parent.
+pub fn obsolete_holds(catalog: &Catalog, new: &Backup, holds: &Holds) -> Vec<String> {
+    let series = catalog.backups().filter(|old| old.job.is_of(&new.job.cluster, &new.job.range));
+    let obsolete = series.filter(|old| match old.state {
+        State::Unfinished => false,
+        State::Complete => old.order() < new.order(),
+        State::Retired => true,
+    });
+    obsolete.map(|old| old.job.id.hold()).filter(|name| holds.at.contains_key(name)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_routes_share_a_span() {
+        let starts = |routes: u32| (1..routes).map(|n| n.to_be_bytes().to_vec().into()).collect();
+        let spans = [1, 2, 64, 65, 10_000].map(|routes| splits(&Interval::all(), starts(routes)).len() + 1);
+        assert_eq!(spans, [1, 2, 64, 33, 64]);
+    }
+}

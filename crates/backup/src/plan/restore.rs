@@ -1,0 +1,69 @@
+//! Which backup a restore reads, and which restore a resume continues.
+
+use crate::error::refuse;
+use crate::{Backup, Catalog, Id, RestoreJob, RestoreOptions, Result, State};
+
+/// Defines a new restore into `cluster`.
+pub fn new_job(catalog: &Catalog, options: &RestoreOptions, cluster: &str, id: Id) -> Result<RestoreJob> {
+    let mut backup = catalog.usable(options.id.as_ref())?;
+    if options.id.is_none() {
+        let source = &backup.job.cluster;
+        let fits = |other: &&Backup| other.job.cluster == *source && check(catalog, other, options).is_ok();
+        backup = catalog.complete().find(fits).unwrap_or(backup);
+    }
+    check(catalog, backup, options)?;
+    let range = options.range.clone().unwrap_or_else(|| backup.job.range.clone());
+    let target = options.to_prefix.clone().unwrap_or_else(|| range.clone());
+    let mut open = catalog.open_restores().map(|restore| &restore.job);
+    if let Some(RestoreJob { id, .. }) = open.find(|job| job.cluster == cluster && job.target.overlaps(&target))
+        && !options.resume
+    {
+        refuse!(
+            "restore {id} into this range is unfinished; nothing was changed; continue it with --resume, or end it \
+             with `drover backup prune REPO --abandon {id}`"
+        );
+    }
+    let (at, settings) = (options.at.unwrap_or(backup.job.at), options.settings);
+    Ok(RestoreJob { id, backup: backup.job.id.clone(), cluster: cluster.to_owned(), range, target, at, settings })
+}
+
+/// Checks that a backup has all that the options ask for.
+fn check(catalog: &Catalog, backup: &Backup, options: &RestoreOptions) -> Result<()> {
+    let (id, has, to) = (&backup.job.id, &backup.job.range, backup.job.at);
+    if let Some(range) = options.range.as_ref().filter(|range| !has.covers(range)) {
+        refuse!("backup {id} has only the keys {has}, not all of {range}; nothing was changed");
+    }
+    if options.settings && !backup.summary.is_some_and(|summary| summary.settings) {
+        refuse!("backup {id} has no settings, because it is not a backup of all keys; nothing was changed");
+    }
+    let from = catalog.chain(id)?[0].job.at;
+    if let Some(at) = options.at.filter(|at| !(from..=to).contains(at)) {
+        let advice = if at > to { "take an incremental backup first" } else { "choose an earlier backup" };
+        refuse!("backup {id} covers the times from {from} to {to}, but not {at}; nothing was changed; {advice}");
+    }
+    Ok(())
+}
+
+/// Finds the one unfinished restore that agrees with every option that is set.
+pub fn open_job<'a>(catalog: &'a Catalog, options: &RestoreOptions, cluster: &str) -> Result<&'a RestoreJob> {
+    let agrees = |job: &&RestoreJob| {
+        job.cluster == cluster
+            && options.id.as_ref().is_none_or(|id| *id == job.id || *id == job.backup)
+            && options.range.as_ref().is_none_or(|range| *range == job.range)
+            && options.to_prefix.as_ref().is_none_or(|target| *target == job.target)
+            && options.at.is_none_or(|at| at == job.at)
+            && (job.settings || !options.settings)
+    };
+    if let Some(id) = options.id.as_ref().filter(|id| catalog.backup(id).is_err())
+        && let Some(state @ (State::Complete | State::Retired)) = catalog.state(id)
+    {
+        refuse!("restore {id} is already {}; nothing was changed", state.name());
+    }
+    match catalog.open_restores().map(|restore| &restore.job).filter(agrees).collect::<Vec<_>>()[..] {
+        [job] => Ok(job),
+        [] => refuse!(
+            "no unfinished restore into this cluster has these arguments; nothing was changed; see `drover backup list`"
+        ),
+        _ => refuse!("several restores are unfinished; nothing was changed; give an id from `drover backup list`"),
+    }
+}

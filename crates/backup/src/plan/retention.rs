@@ -1,0 +1,69 @@
+//! Which backups to retire, and whose files must stay.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::time::Duration;
+
+use crate::error::refuse;
+use crate::{BackupJob, Catalog, Id, Result, State};
+
+/// What a prune retires. The newest complete backup of each series always stays.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Retention {
+    /// Keep this many complete backups of each series.
+    Last(u32),
+    /// Keep the backups whose snapshot is at most `age` old.
+    For { age: Duration, now_unix_ms: u64 },
+    /// End one unfinished backup or restore.
+    Abandon(Id),
+}
+
+impl Retention {
+    /// The jobs to retire, oldest first: in the series of `only`, or else in all.
+    pub(crate) fn select(&self, catalog: &Catalog, only: Option<&BackupJob>) -> Result<Vec<Id>> {
+        let (count, since_ms) = match self {
+            Retention::Last(count) => (*count, u128::MAX),
+            Retention::For { age, now_unix_ms } => (1, u128::from(*now_unix_ms).saturating_sub(age.as_millis())),
+            Retention::Abandon(id) => match catalog.state(id) {
+                Some(State::Unfinished) => return Ok(vec![id.clone()]),
+                Some(State::Retired) => return Ok(Vec::new()),
+                Some(State::Complete) => refuse!("{id} is complete and cannot be abandoned; nothing was changed"),
+                None => refuse!("the repository has no backup or restore {id}; nothing was changed"),
+            },
+        };
+        let (mut ranks, mut retired) = (HashMap::<_, u32>::new(), Vec::new());
+        for job in catalog.complete().map(|backup| &backup.job) {
+            let rank = ranks.entry((&job.cluster, &job.range)).or_default();
+            *rank += 1;
+            let is_old = *rank > count.max(1) && u128::from(job.at.physical().unix_ms()) < since_ms;
+            if is_old && only.is_none_or(|only| only.is_of(&job.cluster, &job.range)) {
+                retired.push(job.id.clone());
+            }
+        }
+        retired.reverse();
+        Ok(retired)
+    }
+}
+
+impl Catalog {
+    /// The ids of the retired backups.
+    pub fn retired(&self) -> BTreeSet<Id> {
+        self.backups().filter(|backup| backup.state == State::Retired).map(|backup| backup.job.id.clone()).collect()
+    }
+
+    /// The backups whose files must stay, each with a job that needs them: an unfinished restore, or a backup that is
+    /// not in `retired`.
+    pub fn needed(&self, retired: &BTreeSet<Id>) -> BTreeMap<&Id, &Id> {
+        let live = self.backups().rev().map(|backup| &backup.job.id).filter(|id| !retired.contains(id));
+        let restores = self.open_restores().map(|restore| (&restore.job.backup, &restore.job.id));
+        let mut needed = BTreeMap::new();
+        for (backup, user) in live.map(|id| (id, id)).chain(restores) {
+            let mut next = Some(backup);
+            while let Some(id) = next.filter(|id| !needed.contains_key(id)) {
+                needed.insert(id, user);
+                next = self.backup(id).ok().and_then(|backup| backup.job.parent.as_ref());
+            }
+        }
+        needed
+    }
+}

@@ -1,0 +1,69 @@
+//! What a schedule does next. It has no state besides the catalog and the holds.
+
+use std::time::Duration;
+
+use drover_client::{Interval, Timestamp};
+
+use super::create::can_extend;
+use crate::{Backup, Catalog, CreateOptions, Holds, Id, MAX_HOLD, Result, State};
+
+/// Each resume renews the hold, so a backup that keeps failing would otherwise stop garbage collection for ever.
+const RESUME_FOR: Duration = Duration::from_secs(86_400);
+
+/// How often to back up a range.
+#[derive(Debug, Clone)]
+pub struct Schedule {
+    range: Interval,
+    every: Duration,
+    full_every: Duration,
+}
+
+/// The next step of a schedule.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Due {
+    Wait(Duration),
+    Resume(Id),
+    Create(CreateOptions),
+}
+
+impl Schedule {
+    pub fn new(range: Interval, every: Duration, full_every: Duration) -> Self {
+        Self { range, every, full_every }
+    }
+
+    /// How long each backup's hold lasts: the chain survives two missed backups.
+    pub fn hold(&self) -> Duration {
+        self.every.saturating_mul(3).min(MAX_HOLD)
+    }
+
+    pub(crate) fn due(&self, catalog: &Catalog, cluster: &str, holds: &Holds) -> Result<Due> {
+        let create = |incremental, at| {
+            Due::Create(CreateOptions { range: self.range.clone(), incremental, at, hold: self.hold() })
+        };
+        let counts = |backup: &&Backup| match backup.state {
+            State::Unfinished => {
+                holds.at.contains_key(&backup.job.id.hold())
+                    && elapsed(backup.job.at, holds.now) < RESUME_FOR.max(self.hold())
+            }
+            state => state == State::Complete,
+        };
+        let newest = match catalog.backups().filter(|backup| backup.job.is_of(cluster, &self.range)).rfind(counts) {
+            None => return Ok(create(false, None)),
+            Some(backup) if backup.state == State::Unfinished => return Ok(Due::Resume(backup.job.id.clone())),
+            Some(backup) => &backup.job,
+        };
+        let incremental = self.every < self.full_every && can_extend(newest, holds);
+        // A new chain starts where the old one ends, so that every moment stays restorable.
+        if incremental && elapsed(catalog.chain(&newest.id)?[0].job.at, newest.at) >= self.full_every {
+            return Ok(create(false, Some(newest.at)));
+        }
+        Ok(match self.every.saturating_sub(elapsed(newest.at, holds.now)) {
+            Duration::ZERO => create(incremental, None),
+            left => Due::Wait(left),
+        })
+    }
+}
+
+fn elapsed(from: Timestamp, to: Timestamp) -> Duration {
+    Duration::from_millis(to.physical().unix_ms().saturating_sub(from.physical().unix_ms()))
+}

@@ -1,0 +1,53 @@
+//! Retires backups and deletes the files that nothing needs.
+
+use drover_guards::{self as guards, Guard};
+
+use crate::format::fact::Fact;
+use crate::{BackupJob, Id, Repository, Result, Retention, State};
+
+/// What a prune did, or would do.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Pruned {
+    pub retired: Vec<Id>,
+    /// The backups whose files were deleted. An earlier prune may have retired them.
+    pub deleted: Vec<Id>,
+    /// Retired backups whose files stay, each with a job that needs them.
+    pub kept: Vec<(Id, Id)>,
+    /// The size of the deleted files.
+    pub bytes: u64,
+}
+
+impl Repository {
+    /// Applies `retention` to the series of `only`, or else to all. With read access, this is a dry run. It is safe to
+    /// repeat after an error.
+    pub async fn prune(&self, retention: &Retention, only: Option<&BackupJob>) -> Result<Pruned> {
+        let mut catalog = self.catalog().await?;
+        let mut pruned = Pruned { retired: retention.select(&catalog, only)?, ..Pruned::default() };
+        if self.is_read_only {
+            pruned.retired.iter().for_each(|id| catalog.advance(id, State::Retired));
+        } else {
+            self.record(&pruned.retired.iter().cloned().map(Fact::Retired).collect::<Vec<_>>()).await?;
+            catalog = self.catalog().await?;
+        }
+        let noted = catalog.retired();
+        // A listing is not atomic: it may show another prune's retirement, yet miss a job that began before that.
+        if !self.is_read_only && guards::on(Guard::PruneReadsTwice) {
+            catalog = self.catalog().await?;
+        }
+        let needed = catalog.needed(&noted);
+        for id in self.stored().await?.intersection(&noted) {
+            if let Some(&user) = needed.get(id) {
+                pruned.kept.push((id.clone(), user.clone()));
+                continue;
+            }
+            let files = self.files(id).await?;
+            pruned.bytes += files.values().sum::<u64>();
+            pruned.deleted.push(id.clone());
+            if !self.is_read_only {
+                self.delete(id, files.into_keys().collect()).await?;
+            }
+        }
+        Ok(pruned)
+    }
+}

@@ -1,0 +1,169 @@
+//! Reads and writes the catalog and the files of a repository.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use drover_journal::{Journal, Options, Set, Snapshot, Store};
+use futures::{StreamExt, TryStreamExt, stream};
+use object_store::path::Path;
+use object_store::{GetOptions, ObjectStore, ObjectStoreExt, PutMode};
+
+use crate::format::fact::Fact;
+use crate::{Catalog, Damage, Error, Id, Location, Result};
+
+const NAMESPACE: &str = "catalog";
+const FACTS: Set<Fact> = Set::new("facts");
+/// Keeps a write below the journal's size limit.
+const FACTS_PER_WRITE: usize = 1_000;
+/// The pauses between the attempts to upload a file.
+const PUT_BACKOFF_MS: [u64; 3] = [100, 500, 2_000];
+
+/// What a process may do to a repository.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Access {
+    /// Write nothing at all.
+    Read,
+    /// Change a repository that exists.
+    Write,
+    /// Also create it.
+    Create,
+}
+
+/// An open repository. Clones share it.
+#[derive(Clone)]
+pub struct Repository {
+    name: String,
+    directory: Option<PathBuf>,
+    is_remote: bool,
+    objects: Arc<dyn ObjectStore>,
+    journal: Journal,
+    pub(crate) is_read_only: bool,
+}
+
+impl Repository {
+    pub async fn open(location: &Location, access: Access) -> Result<Self> {
+        let store = location.store(access == Access::Create)?;
+        let (opened, directory) =
+            (Self::on(store, location.to_string(), access, Options::default()).await?, location.directory());
+        Ok(Self { is_remote: directory.is_none(), directory, ..opened })
+    }
+
+    pub(crate) async fn on(store: Store, name: String, access: Access, options: Options) -> Result<Self> {
+        let (objects, action) = (Arc::clone(store.objects()), format!("open {name}"));
+        let first = objects.list(Some(&NAMESPACE.into())).try_next().await;
+        if first.map_err(|error| Error::store(&action, &error))?.is_none() && access != Access::Create {
+            return Err(Error::Store(format!("{name} is not a backup repository; `drover backup create` makes one")));
+        }
+        let is_read_only = access == Access::Read;
+        let journal = Journal::open(store, NAMESPACE, options.read_only(is_read_only)).await;
+        let journal = journal.map_err(|error| Error::store(&action, &error))?;
+        Ok(Self { name, directory: None, is_remote: false, objects, journal, is_read_only })
+    }
+
+    /// Compacts the catalog if that is due, and closes it. An error loses nothing.
+    pub async fn close(self) -> Result<()> {
+        let compacted = if self.is_read_only { Ok(0) } else { self.journal.compact().await };
+        self.journal.close().await;
+        compacted.map(drop).map_err(|error| self.failed("compact", "the catalog", &error))
+    }
+
+    fn failed(&self, verb: &str, what: impl std::fmt::Display, error: &(dyn std::error::Error + 'static)) -> Error {
+        Error::store(&format!("{verb} {what} in {}", self.name), error)
+    }
+
+    async fn flush(&self) -> Result<Snapshot> {
+        self.journal.flush().await.map_err(|error| self.failed("read", "the catalog", &error))
+    }
+
+    /// Reads the catalog, with every fact that any process recorded before this call.
+    pub async fn catalog(&self) -> Result<Catalog> {
+        let what = "the catalog, which a newer release may have written,";
+        FACTS.members(&self.flush().await?).map(Catalog::new).map_err(|error| self.failed("decode", what, &error))
+    }
+
+    /// Whether a job was retired or a restore completed. Unless `fresh`, the answer may be a sync interval old.
+    pub(crate) async fn has_ended(&self, id: &Id, fresh: bool) -> Result<bool> {
+        let snapshot = if fresh { self.flush().await? } else { self.journal.snapshot() };
+        let has = |fact: Fact| FACTS.contains(&snapshot, &fact).map_err(|why| self.failed("read", "the catalog", &why));
+        Ok(has(Fact::Retired(id.clone()))? || has(Fact::RestoreComplete(id.clone()))?)
+    }
+
+    pub(crate) async fn record(&self, facts: &[Fact]) -> Result<()> {
+        for facts in facts.chunks(FACTS_PER_WRITE) {
+            let ops: Vec<_> = facts.iter().map(|fact| FACTS.add(fact)).collect();
+            self.journal.apply(ops).await.map_err(|error| self.failed("write", "the catalog", &error))?;
+        }
+        Ok(())
+    }
+
+    /// Writes a file, or returns `false` if it exists.
+    pub(crate) async fn put_new(&self, path: &Path, chunks: Vec<Bytes>) -> Result<bool> {
+        let mut pauses = PUT_BACKOFF_MS.into_iter();
+        loop {
+            let error =
+                match self.objects.put_opts(path, chunks.iter().cloned().collect(), PutMode::Create.into()).await {
+                    Ok(_) => return Ok(true),
+                    Err(error) if self.is_remote => error,
+                    Err(object_store::Error::AlreadyExists { .. }) => return Ok(false),
+                    Err(error) => return Err(self.failed("write", path, &error)),
+                };
+            // A server may refuse an upload by closing the connection, or because of a rival upload that then fails.
+            // The store does not repeat a conditional upload.
+            if self.objects.head(path).await.is_ok() {
+                return Ok(false);
+            }
+            let Some(ms) = pauses.next() else { return Err(self.failed("write", path, &error)) };
+            tokio::time::sleep(Duration::from_millis(ms)).await;
+        }
+    }
+
+    /// Reads a file that must exist, or an extent of it.
+    pub(crate) async fn get(&self, path: &Path, extent: Option<Range<u64>>) -> Result<Bytes> {
+        let options = GetOptions { range: extent.map(Into::into), ..GetOptions::default() };
+        let bytes = async { self.objects.get_opts(path, options).await?.bytes().await };
+        bytes.await.map_err(|error| match error {
+            object_store::Error::NotFound { .. } => Damage::new(path, "it is missing").into(),
+            error => self.failed("read", path, &error),
+        })
+    }
+
+    /// The files of a backup, with their sizes.
+    pub(crate) async fn files(&self, id: &Id) -> Result<BTreeMap<Path, u64>> {
+        let prefix = Path::from(format!("data/{id}"));
+        let files = self.objects.list(Some(&prefix)).map_ok(|file| (file.location, file.size));
+        files.try_collect().await.map_err(|error| self.failed("list", &prefix, &error))
+    }
+
+    /// The backups that have files.
+    pub(crate) async fn stored(&self) -> Result<BTreeSet<Id>> {
+        let listed = self.objects.list_with_delimiter(Some(&"data".into())).await;
+        let prefixes = listed.map_err(|error| self.failed("list", "data", &error))?.common_prefixes;
+        Ok(prefixes.iter().filter_map(|prefix| prefix.filename()?.parse().ok()).collect())
+    }
+
+    /// Deletes the files of a backup. Another process may be doing the same.
+    pub(crate) async fn delete(&self, id: &Id, files: Vec<Path>) -> Result<()> {
+        let prefix = format!("data/{id}");
+        if let Some(directory) = &self.directory {
+            // Includes the temporary files of killed writers, which the store does not list.
+            return match tokio::fs::remove_dir_all(directory.join(&prefix)).await {
+                Err(error) if error.kind() != ErrorKind::NotFound => Err(self.failed("delete", prefix, &error)),
+                _ => Ok(()),
+            };
+        }
+        let mut results = self.objects.delete_stream(stream::iter(files).map(Ok).boxed());
+        while let Some(result) = results.next().await {
+            match result {
+                Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
+                Err(error) => return Err(self.failed("delete", prefix, &error)),
+            }
+        }
+        Ok(())
+    }
+}

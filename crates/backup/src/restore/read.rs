@@ -1,0 +1,122 @@
+//! Feeds the blocks of a chain to the merge, in order of their first keys, and reads ahead.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+
+use bytes::Bytes;
+use drover_client::{End, Interval};
+use object_store::path::Path;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::chain::PartFile;
+use crate::format::block::Block;
+use crate::format::part::{self, Index};
+use crate::format::{check, envelope};
+use crate::plan::merge::Merge;
+use crate::{Damage, Repository, RestoreJob, Result, Row, Runner};
+
+/// How many indexes, and how many blocks, are read ahead.
+const AHEAD: usize = 8;
+/// No further block is requested while this many uncompressed bytes are ahead.
+const AHEAD_BYTES: u64 = 16 << 20;
+
+type Task<T> = AbortOnDropHandle<Result<T>>;
+
+/// The live rows of a chain at a job's point in time, in key order.
+pub struct Rows<'a> {
+    runner: &'a Runner,
+    job: &'a RestoreJob,
+    /// In order of their first keys.
+    parts: Vec<PartFile>,
+    pass: Option<Pass>,
+}
+
+/// One pass of the merge. A part moves down these fields.
+struct Pass {
+    /// The first part whose index has not been requested.
+    next_part: usize,
+    indexes: VecDeque<(usize, Task<Index>)>,
+    /// By first key, part and offset.
+    blocks: BTreeMap<(Bytes, usize, u64), Block>,
+    reads: VecDeque<(Block, Task<Vec<Row>>)>,
+    merge: Merge,
+}
+
+impl<'a> Rows<'a> {
+    pub fn new(runner: &'a Runner, job: &'a RestoreJob, mut parts: Vec<PartFile>) -> Self {
+        parts.sort_by(|one, other| one.entry.keys.start().cmp(other.entry.keys.start()));
+        runner.progress.update(|status| status.total = parts.iter().map(|part| part.entry.bytes).sum());
+        Self { runner, job, parts, pass: Some(Pass::new(Merge::new(job.range.clone(), job.at, runner.merge_bytes))) }
+    }
+
+    /// Returns some more rows, possibly none, or `None` at the end.
+    pub async fn next(&mut self) -> Result<Option<Vec<Row>>> {
+        let Some(pass) = &mut self.pass else { return Ok(None) };
+        pass.read_ahead(&self.runner.repository, &self.parts).await?;
+        let window = pass.merge.window().clone();
+        let Some((block, read)) = pass.reads.pop_front().filter(|(block, _)| block.keys.overlaps(&window)) else {
+            let rows = pass.merge.take_below(&End::Unbounded);
+            let rest =
+                window.end().as_key().and_then(|key| Interval::new(key.clone(), self.job.range.end().clone()).ok());
+            self.pass = rest.map(|rest| Pass::new(Merge::new(rest, self.job.at, self.runner.merge_bytes)));
+            return Ok(Some(rows));
+        };
+        let rows = pass.merge.take_below(&End::Key(block.keys.start().clone()));
+        read.await??.iter().for_each(|row| pass.merge.add(row));
+        if window.contains(block.keys.start()) {
+            self.runner.progress.update(|status| status.done += u64::from(block.bytes));
+        }
+        Ok(Some(rows))
+    }
+}
+
+impl Pass {
+    fn new(merge: Merge) -> Self {
+        Self { next_part: 0, indexes: VecDeque::new(), blocks: BTreeMap::new(), reads: VecDeque::new(), merge }
+    }
+
+    async fn read_ahead(&mut self, repository: &Repository, parts: &[PartFile]) -> Result<()> {
+        let raw_bytes = |(block, _): &(Block, _)| u64::from(block.raw_bytes);
+        while self.reads.len() < AHEAD && self.reads.iter().map(raw_bytes).sum::<u64>() < AHEAD_BYTES {
+            self.open_parts(repository, parts).await?;
+            let Some(((_, part, offset), block)) = self.blocks.pop_first() else { break };
+            let extent = offset..offset + u64::from(block.bytes);
+            let read = read_block(repository.clone(), parts[part].path.clone(), extent, block.clone());
+            self.reads.push_back((block, Task::new(tokio::spawn(read))));
+        }
+        Ok(())
+    }
+
+    /// Reads indexes until no unopened part can have a block below the first known one.
+    async fn open_parts(&mut self, repository: &Repository, parts: &[PartFile]) -> Result<()> {
+        let window = self.merge.window();
+        loop {
+            while let Some(part) = parts.get(self.next_part).filter(|_| self.indexes.len() < AHEAD) {
+                if part.entry.keys.overlaps(window) {
+                    let read = read_index(repository.clone(), part.clone());
+                    self.indexes.push_back((self.next_part, Task::new(tokio::spawn(read))));
+                }
+                self.next_part += 1;
+            }
+            let lowest = self.blocks.keys().next().map(|(key, ..)| key);
+            let is_due = |part: usize| lowest.is_none_or(|lowest| parts[part].entry.keys.start() <= lowest);
+            let Some((part, index)) = self.indexes.pop_front_if(|(part, _)| is_due(*part)) else { return Ok(()) };
+            for (block, extent) in index.await??.extents(parts[part].entry.index_bytes) {
+                if block.keys.overlaps(window) {
+                    self.blocks.insert((block.keys.start().clone(), part, extent.start), block.clone());
+                }
+            }
+        }
+    }
+}
+
+async fn read_index(repository: Repository, PartFile { path, entry }: PartFile) -> Result<Index> {
+    let bytes = repository.get(&path, Some(0..entry.index_bytes.into())).await?;
+    let opened = check(&bytes, entry.index_checksum).and_then(|()| envelope::open(part::KIND, &bytes));
+    Ok(opened.map_err(|reason| Damage::new(&path, reason))?.0)
+}
+
+async fn read_block(repository: Repository, path: Path, extent: Range<u64>, block: Block) -> Result<Vec<Row>> {
+    let bytes = repository.get(&path, Some(extent)).await?;
+    Ok(tokio::task::spawn_blocking(move || block.decode(&bytes)).await?.map_err(|reason| Damage::new(&path, reason))?)
+}

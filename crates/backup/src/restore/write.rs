@@ -1,0 +1,201 @@
+//! Writes the batches of a restore concurrently, and counts the result.
+//!
+//! A batch commits at a snapshot that was taken before the catalog last showed the job as unfinished. If another runner
+//! completes the job meanwhile, it writes the same keys after that snapshot, so the late commit conflicts.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use drover_client::{Interval, Reason, Timestamp};
+use drover_keys::escape;
+use futures::{StreamExt, TryStreamExt, stream};
+use tokio::sync::Mutex;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use crate::cluster::{BACKOFF_MS, is_temporary};
+use crate::error::refuse;
+use crate::plan::batch::Batch;
+use crate::{Error, Id, Read, Result, Row, Runner};
+
+const DEFAULT_PARALLEL: usize = 16;
+/// Maximum size of the batches in flight, unless there is only one.
+const IN_FLIGHT_BYTES: usize = 24 << 20;
+/// How long batches share a snapshot, and so one read of the catalog.
+const SNAPSHOT_AGE: Duration = Duration::from_millis(500);
+/// The final count reads this many batches from one snapshot, which keeps it well within history retention.
+const BATCHES_PER_COUNT: usize = 128;
+
+pub struct Writer {
+    shared: Arc<Shared>,
+    /// Each returns the bytes of its batch and the number of expired rows.
+    tasks: JoinSet<Result<(usize, u64)>>,
+    bytes: usize,
+    expired: u64,
+    expected: Vec<Expected>,
+}
+
+/// How many rows an interval has after the restore.
+struct Expected {
+    interval: Interval,
+    batches: usize,
+    rows: u64,
+    /// Those of the rows that expire, and the earliest expiry.
+    expiring: u64,
+    first_expiry: Timestamp,
+}
+
+struct Shared {
+    runner: Runner,
+    id: Id,
+    snapshot: Mutex<Option<(Timestamp, Instant)>>,
+}
+
+impl Writer {
+    pub fn new(runner: Runner, id: Id) -> Self {
+        let shared = Arc::new(Shared { runner, id, snapshot: Mutex::default() });
+        Self { shared, tasks: JoinSet::new(), bytes: 0, expired: 0, expected: Vec::new() }
+    }
+
+    fn parallel(&self) -> usize {
+        self.shared.runner.parallel.unwrap_or(DEFAULT_PARALLEL)
+    }
+
+    /// Starts the next batch when the limits allow it. Returns the error of an earlier batch.
+    pub async fn start(&mut self, batch: Batch) -> Result<()> {
+        self.shared.runner.pace(batch.bytes).await;
+        loop {
+            let is_full = self.tasks.len() >= self.parallel() || self.bytes + batch.bytes > IN_FLIGHT_BYTES;
+            let done = if is_full { self.tasks.join_next().await } else { self.tasks.try_join_next() };
+            let Some(done) = done else { break };
+            let (bytes, expired) = done??;
+            self.bytes -= bytes;
+            self.expired += expired;
+        }
+        self.note(&batch);
+        self.bytes += batch.bytes;
+        let shared = Arc::clone(&self.shared);
+        self.tasks.spawn(async move { Ok((batch.bytes, shared.write(&batch).await?)) });
+        Ok(())
+    }
+
+    fn note(&mut self, batch: &Batch) {
+        let mut expected = self.expected.pop_if(|last| last.batches < BATCHES_PER_COUNT).unwrap_or_else(|| Expected {
+            interval: batch.interval.clone(),
+            batches: 0,
+            rows: 0,
+            expiring: 0,
+            first_expiry: Timestamp::MAX,
+        });
+        expected.interval = expected.interval.hull(&batch.interval);
+        expected.batches += 1;
+        expected.rows += batch.rows.len() as u64;
+        for expiry in batch.rows.iter().filter_map(|row| row.expire_at) {
+            expected.expiring += 1;
+            expected.first_expiry = expected.first_expiry.min(expiry);
+        }
+        self.expected.push(expected);
+    }
+
+    /// Waits for all batches, checks that their rows are still there, and returns how many were restored and expired.
+    pub async fn finish(mut self) -> Result<(u64, u64)> {
+        while let Some(done) = self.tasks.join_next().await {
+            self.expired += done??.1;
+        }
+        let (rows, parallel) = (self.expected.iter().map(|expected| expected.rows).sum::<u64>(), self.parallel());
+        let counts = stream::iter(self.expected).map(|expected| self.shared.check_count(expected));
+        counts.buffer_unordered(parallel).try_collect::<()>().await?;
+        Ok((rows - self.expired, self.expired))
+    }
+}
+
+impl Shared {
+    async fn snapshot(&self, fresh: bool) -> Result<Timestamp> {
+        let mut cached = self.snapshot.lock().await;
+        if let Some((snapshot, _)) = cached.filter(|(_, checked)| !fresh && checked.elapsed() < SNAPSHOT_AGE) {
+            return Ok(snapshot);
+        }
+        let snapshot = self.runner.cluster.now().await?;
+        self.runner.check_open(&self.id).await?;
+        *cached = Some((snapshot, Instant::now()));
+        Ok(snapshot)
+    }
+
+    /// Returns the number of expired rows. An attempt with an unknown outcome is safe to repeat, because two attempts
+    /// to write a key conflict.
+    async fn write(&self, batch: &Batch) -> Result<u64> {
+        let (mut pauses, mut is_retry) = (BACKOFF_MS.into_iter(), false);
+        loop {
+            let snapshot = self.snapshot(is_retry).await?;
+            let written = async { self.insert(snapshot, &self.missing(snapshot, batch).await?).await };
+            match (written.await, pauses.next()) {
+                (Ok(()), _) => {
+                    let live = batch.rows.iter().filter(|row| row.is_live_at(snapshot)).count();
+                    self.runner.progress.update(|status| status.rows += live as u64);
+                    return Ok((batch.rows.len() - live) as u64);
+                }
+                (Err(Error::Cluster(error)), Some(ms)) if is_temporary(&error) || is_stale(error.reason) => {
+                    tokio::time::sleep(Duration::from_millis(ms)).await;
+                }
+                (Err(error), _) => return Err(error),
+            }
+            is_retry = true;
+        }
+    }
+
+    /// The live rows that the target lacks. Fails if it has any row that does not belong there.
+    async fn missing(&self, at: Timestamp, batch: &Batch) -> Result<Vec<Row>> {
+        let mut is_missing: Vec<_> = batch.rows.iter().map(|row| row.is_live_at(at)).collect();
+        let mut pages =
+            self.runner.cluster.read(Read { interval: batch.interval.clone(), at, since: None, after: None });
+        while let Some(page) = pages.try_next().await? {
+            for found in page {
+                let Some(index) = batch.position(&found) else {
+                    refuse!(
+                        "the key {} in the target differs from the backup; stop the application that wrote it, and \
+                         delete the key",
+                        escape(&found.key)
+                    );
+                };
+                is_missing[index] = false;
+            }
+        }
+        Ok(batch
+            .rows
+            .iter()
+            .zip(is_missing)
+            .filter(|(_, is_missing)| *is_missing)
+            .map(|(row, _)| row.clone())
+            .collect())
+    }
+
+    /// Halves a transaction that exceeds the target's limits, which include the tombstones between its keys.
+    async fn insert(&self, snapshot: Timestamp, mut rows: &[Row]) -> Result<()> {
+        let mut limit = rows.len();
+        while !rows.is_empty() {
+            let (now, later) = rows.split_at(limit.min(rows.len()));
+            match self.runner.cluster.insert(snapshot, now).await {
+                Ok(()) => rows = later,
+                Err(error) if error.reason == Reason::BatchTooLarge && now.len() > 1 => limit = now.len() / 2,
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(())
+    }
+
+    async fn check_count(&self, Expected { interval, rows, expiring, first_expiry, .. }: Expected) -> Result<()> {
+        let found = self.runner.cluster.count(&interval).await?;
+        if found == rows
+            || ((rows - expiring..rows).contains(&found) && first_expiry <= self.runner.cluster.now().await?)
+        {
+            return Ok(());
+        }
+        self.runner.check_open(&self.id).await?;
+        refuse!("the target has {found} keys in {interval} instead of {rows}; stop the application that changed them")
+    }
+}
+
+/// Whether a newer snapshot may help.
+fn is_stale(reason: Reason) -> bool {
+    matches!(reason, Reason::TxnConflict | Reason::TxnAborted | Reason::TxnTooOld | Reason::SnapshotTooOld)
+}

@@ -1,0 +1,89 @@
+//! What backups and restores share: both ends, the limits and the progress.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::format::fact::Fact;
+use crate::format::part::Sizes;
+use crate::{Cluster, Due, Id, Progress, Repository, Result, Schedule};
+
+/// Runs one backup or restore. After an error, [`Runner::progress`] names the job to resume, if there is one.
+#[derive(Clone)]
+pub struct Runner {
+    pub(crate) repository: Repository,
+    pub(crate) cluster: Arc<dyn Cluster>,
+    pub(crate) progress: Progress,
+    pub(crate) parallel: Option<usize>,
+    pub(crate) sizes: Sizes,
+    pub(crate) merge_bytes: usize,
+    pub(crate) batch_rows: usize,
+    bytes_per_second: u64,
+    /// When the bytes so far are paid for.
+    paced_until: Arc<Mutex<Instant>>,
+}
+
+impl Runner {
+    pub fn new(repository: Repository, cluster: Arc<dyn Cluster>) -> Self {
+        Self {
+            repository,
+            cluster,
+            progress: Progress::default(),
+            parallel: None,
+            sizes: Sizes { block_bytes: 512 << 10, part_bytes: 16 << 20 },
+            merge_bytes: 96 << 20,
+            batch_rows: 1_024,
+            bytes_per_second: 0,
+            paced_until: Arc::new(Mutex::new(Instant::now())),
+        }
+    }
+
+    /// Sets how many spans a backup copies, or how many transactions a restore runs, at once.
+    #[must_use]
+    pub fn parallel(self, parallel: Option<usize>) -> Self {
+        Self { parallel: parallel.map(|parallel| parallel.max(1)), ..self }
+    }
+
+    /// Limits the rate of uncompressed keys and values. Zero means no limit.
+    #[must_use]
+    pub fn max_rate(self, bytes_per_second: u64) -> Self {
+        Self { bytes_per_second, ..self }
+    }
+
+    pub fn progress(&self) -> &Progress {
+        &self.progress
+    }
+
+    /// Returns the next step of a schedule.
+    pub async fn due(&self, schedule: &Schedule) -> Result<Due> {
+        let catalog = self.repository.catalog().await?;
+        let holds = self.cluster.holds().await?;
+        schedule.due(&catalog, &self.cluster.id().await?, &holds)
+    }
+
+    /// Waits until the rate allows `bytes` more.
+    pub(crate) async fn pace(&self, bytes: usize) {
+        if self.bytes_per_second == 0 {
+            return;
+        }
+        let cost = Duration::from_secs_f64(bytes as f64 / self.bytes_per_second as f64);
+        let until = {
+            let mut until = self.paced_until.lock();
+            *until = (*until + cost).max(Instant::now());
+            *until
+        };
+        tokio::time::sleep_until(until).await;
+    }
+
+    pub(crate) fn set_resumable(&self, job: Option<&Id>) {
+        self.progress.update(|status| status.job = job.cloned());
+    }
+
+    /// Ends a job that cannot succeed, so that it protects no files.
+    pub(crate) async fn give_up(&self, id: &Id) -> Result<()> {
+        self.set_resumable(None);
+        self.repository.record(&[Fact::Retired(id.clone())]).await
+    }
+}

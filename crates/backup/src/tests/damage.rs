@@ -1,0 +1,50 @@
+use object_store::ObjectStoreExt;
+
+use super::*;
+use crate::format::part;
+
+#[tokio::test]
+async fn h63_verify_and_restore_name_a_flipped_truncated_swapped_or_missing_file() {
+    let (base, first) = World::changed().await;
+    let (second, repository) = (base.backup(incremental()).await, base.repository().await);
+    assert_eq!(repository.verify(None, &Progress::default()).await.unwrap().damage, []);
+    let mut paths = Vec::new();
+    for id in [&first.id, &second.id] {
+        paths.extend(repository.files(id).await.unwrap().into_keys());
+    }
+    assert_eq!(paths.len(), 8);
+    for (path, other) in paths.iter().zip(paths.iter().rev()) {
+        let file = repository.get(path, None).await.unwrap();
+        let flipped = |at: usize| Some([&file[..at], &[file[at] ^ 1], &file[at + 1..]].concat().into());
+        let (last, swapped) = (file.len() - 1, repository.get(other, None).await.ok());
+        for damaged in [flipped(60), flipped(last), Some(file.slice(..last)), swapped, None] {
+            let world = World { source: base.source.clone(), store: Arc::new(base.store.fork()) };
+            match damaged.clone() {
+                Some(bytes) => drop(world.store.put(path, bytes.into()).await.unwrap()),
+                None => world.store.delete(path).await.unwrap(),
+            }
+            let (runner, steps) = world.process(&Model::starting_at(LATER_MS), Access::Write).await;
+            let found = runner.repository.verify(None, &Progress::default()).await.unwrap().damage;
+            assert_eq!(found.iter().map(|damage| &damage.file[..]).collect::<Vec<_>>(), [path.as_ref()]);
+            assert_fails(runner.restore(&of(&second)).await, &format!("{path} is damaged"));
+            if damaged.is_none_or(|bytes| bytes.len() != file.len()) {
+                assert_eq!((steps.commits(), world.catalog().await.open_restores().count()), (0, 0));
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_resumed_backup_does_not_adopt_a_damaged_part() {
+    let (world, _) = World::changed().await;
+    let (runner, steps) = world.process(&world.source, Access::Write).await;
+    *steps.space.lock() = Some(4);
+    runner.create(&full()).await.unwrap_err();
+    let id = runner.progress().status().job.unwrap();
+    let path = part::path(&id, 0, 0);
+    let mut file = runner.repository.get(&path, None).await.unwrap().to_vec();
+    *file.last_mut().unwrap() ^= 1;
+    world.store.put(&path, file.into()).await.unwrap();
+    assert_fails(world.runner(&world.source).await.resume(&id, HOUR).await, &format!("{path} is damaged"));
+    assert_eq!(world.catalog().await.state(&id), Some(State::Unfinished));
+}

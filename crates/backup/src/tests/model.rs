@@ -1,0 +1,195 @@
+//! A cluster in memory. Every instance has the same id, like a cluster that was rebuilt.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use drover_client::{Error, Interval, Reason, Timestamp};
+use futures::stream::{self, BoxStream, StreamExt};
+use parking_lot::{Mutex, MutexGuard};
+
+use super::steps::Steps;
+use crate::format::block::between;
+use crate::{Cluster, Holds, Read, Row, Settings};
+
+const PAGE_ROWS: usize = 3;
+/// Lower than the batches of the tests, so that they are halved.
+const MAX_MUTATIONS: usize = 2;
+
+pub fn ts(ms: u64) -> Timestamp {
+    Timestamp::from_raw(ms << 16)
+}
+
+#[derive(Default)]
+pub struct Data {
+    pub now_ms: u64,
+    pub holds: BTreeMap<String, Timestamp>,
+    pub safe_point: Timestamp,
+    pub settings: Settings,
+    /// How many commits apply but lose their response.
+    pub lost_responses: usize,
+    versions: BTreeMap<(Bytes, Reverse<Timestamp>), Row>,
+}
+
+impl Data {
+    pub fn tick(&mut self) -> Timestamp {
+        self.now_ms += 1;
+        ts(self.now_ms)
+    }
+
+    fn commit(&mut self, row: Row) -> Timestamp {
+        let commit_ts = self.tick();
+        self.versions.insert((row.key.clone(), Reverse(commit_ts)), Row { commit_ts, ..row });
+        commit_ts
+    }
+
+    fn scan(&self, at: Timestamp) -> Vec<Row> {
+        let mut rows: Vec<_> = self.versions.values().filter(|row| row.commit_ts <= at).cloned().collect();
+        rows.dedup_by_key(|row| row.key.clone());
+        rows.retain(|row| row.value.is_some() && row.expire_at.unwrap_or(Timestamp::MAX) > at);
+        rows
+    }
+}
+
+#[derive(Clone, Default)]
+pub struct Model {
+    data: Arc<Mutex<Data>>,
+    steps: Arc<Steps>,
+}
+
+impl Model {
+    pub fn starting_at(now_ms: u64) -> Self {
+        let model = Self::default();
+        model.data().now_ms = now_ms;
+        model
+    }
+
+    pub fn through(&self, steps: &Arc<Steps>) -> Self {
+        Self { data: Arc::clone(&self.data), steps: Arc::clone(steps) }
+    }
+
+    pub fn data(&self) -> MutexGuard<'_, Data> {
+        self.data.lock()
+    }
+
+    async fn call<T>(&self, call: impl FnOnce(&mut Data) -> T) -> Result<T, Error> {
+        self.steps.step().await;
+        Ok(call(&mut self.data()))
+    }
+
+    pub fn write(&self, key: &str, value: Option<&str>, expire_ms: Option<u64>) -> Timestamp {
+        let (key, value) = (key.to_owned().into(), value.map(|value| value.to_owned().into()));
+        self.data().commit(Row { key, commit_ts: Timestamp::ZERO, value, expire_at: expire_ms.map(ts) })
+    }
+
+    /// The live rows, without their commit timestamps.
+    pub fn rows_at(&self, at: Timestamp) -> Vec<Row> {
+        self.data().scan(at).into_iter().map(|row| Row { commit_ts: Timestamp::ZERO, ..row }).collect()
+    }
+
+    pub fn rows(&self) -> Vec<Row> {
+        let now = self.data().tick();
+        self.rows_at(now)
+    }
+
+    pub fn delete_all(&self) {
+        for row in self.rows() {
+            self.data().commit(Row { value: None, ..row });
+        }
+    }
+}
+
+#[async_trait]
+impl Cluster for Model {
+    async fn id(&self) -> Result<String, Error> {
+        Ok("model".to_owned())
+    }
+
+    async fn now(&self) -> Result<Timestamp, Error> {
+        self.call(Data::tick).await
+    }
+
+    async fn route_starts(&self) -> Result<Vec<Bytes>, Error> {
+        Ok(vec!["".into(), "m".into()])
+    }
+
+    async fn holds(&self) -> Result<Holds, Error> {
+        self.call(|data| Holds { now: data.tick(), at: data.holds.clone() }).await
+    }
+
+    async fn set_hold(&self, name: &str, at: Option<Timestamp>, _: Duration) -> Result<Timestamp, Error> {
+        let at = at.unwrap_or_else(|| self.data().tick());
+        self.call(|data| data.holds.insert(name.to_owned(), at)).await.map(|_| at)
+    }
+
+    async fn renew_hold(&self, name: &str, _: Duration) -> Result<bool, Error> {
+        self.call(|data| data.holds.contains_key(name)).await
+    }
+
+    async fn keep_hold(&self, _: &str, _: Duration) {
+        std::future::pending().await
+    }
+
+    async fn raise_hold(&self, name: &str, to: Timestamp, _: Duration) -> Result<bool, Error> {
+        self.call(|data| data.holds.get_mut(name).map(|at| *at = to).is_some()).await
+    }
+
+    async fn release_hold(&self, name: &str) -> Result<(), Error> {
+        self.call(|data| data.holds.remove(name)).await.map(drop)
+    }
+
+    fn read(&self, read: Read) -> BoxStream<'static, Result<Vec<Row>, Error>> {
+        let pages = stream::try_unfold((self.clone(), Some(0), read), |(model, skip, read)| async move {
+            let Some(skip) = skip else { return Ok(None) };
+            let page = model.call(|data| page(data, &read, skip)).await??;
+            let next = (page.len() == PAGE_ROWS).then_some(skip + PAGE_ROWS);
+            Ok(Some((page, (model, next, read))))
+        });
+        pages.boxed()
+    }
+
+    async fn count(&self, interval: &Interval) -> Result<u64, Error> {
+        self.steps.step().await;
+        Ok(self.rows().iter().filter(|row| interval.contains(&row.key)).count() as u64)
+    }
+
+    async fn insert(&self, snapshot: Timestamp, rows: &[Row]) -> Result<(), Error> {
+        if rows.len() > MAX_MUTATIONS {
+            return Err(Error::definite(Reason::BatchTooLarge, "too many keys"));
+        }
+        self.steps.step().await;
+        let (mut data, read) = (self.data(), between(&rows[0].key, &rows[rows.len() - 1].key));
+        if data.versions.values().any(|row| row.commit_ts > snapshot && read.contains(&row.key)) {
+            return Err(Error::definite(Reason::TxnConflict, "changed"));
+        }
+        for row in rows {
+            data.commit(row.clone());
+        }
+        self.steps.commits.fetch_add(1, SeqCst);
+        let Some(left) = data.lost_responses.checked_sub(1) else { return Ok(()) };
+        data.lost_responses = left;
+        Err(Error::unknown(Reason::TimeoutIndefinite, "lost"))
+    }
+
+    async fn settings(&self) -> Result<Settings, Error> {
+        Ok(self.data().settings.clone())
+    }
+
+    async fn set_settings(&self, settings: &Settings) -> Result<(), Error> {
+        self.call(|data| data.settings = settings.clone()).await
+    }
+}
+
+fn page(data: &Data, Read { interval, at, since, after }: &Read, skip: usize) -> Result<Vec<Row>, Error> {
+    if since.unwrap_or(*at) < data.safe_point {
+        return Err(Error::definite(Reason::SnapshotTooOld, "collected"));
+    }
+    let mut rows = if since.is_some() { data.versions.values().cloned().collect() } else { data.scan(*at) };
+    rows.retain(|row| interval.contains(&row.key) && Some(row.commit_ts) > *since && row.commit_ts <= *at);
+    rows.retain(|row| after.as_ref().is_none_or(|after| after.is_before(row)));
+    Ok(rows.into_iter().skip(skip).take(PAGE_ROWS).collect())
+}

@@ -1,0 +1,31 @@
+//! The id and the time of a cluster. Any user may ask for them.
+
+use drover_hlc::Timestamp;
+use drover_keys::ClusterId;
+use drover_kv::Error;
+use drover_wire::proto::v1::GetNodeStatusRequest;
+
+use crate::drive::malformed;
+use crate::{Class, Client};
+
+impl Client {
+    /// Returns the id of the cluster.
+    ///
+    /// # Errors
+    /// Always definite.
+    pub async fn cluster_id(&self) -> Result<ClusterId, Error> {
+        let call = self.read_any_node(|node, _| {
+            let mut cluster = node.cluster();
+            async move { cluster.get_node_status(GetNodeStatusRequest::default()).await }
+        });
+        call.await?.cluster_id.parse().map_err(|_| malformed(Class::Read, "an invalid cluster id"))
+    }
+
+    /// Returns a new timestamp. A snapshot at it has every write that was acknowledged before the call.
+    ///
+    /// # Errors
+    /// Always definite.
+    pub async fn now(&self) -> Result<Timestamp, Error> {
+        self.begin_timestamp().await
+    }
+}

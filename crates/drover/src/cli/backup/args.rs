@@ -1,0 +1,146 @@
+//! The arguments of `drover backup` and `drover restore`.
+
+use std::time::Duration;
+
+use bytesize::ByteSize;
+use clap::{ArgGroup, Args, Subcommand, value_parser};
+use drover_backup::{Id, MAX_HOLD};
+use drover_client::Timestamp;
+
+use crate::cli::notation::{RangeArgs, parse_duration, parse_time};
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Take a full or incremental backup, or resume one
+    Create(CreateArgs),
+    /// List the backups and the unfinished restores
+    List(RepositoryArgs),
+    /// Show a backup, its chain and the times that it can restore
+    Show(BackupArgs),
+    /// Read a backup's whole chain; exit with 1 if it is damaged
+    Verify(BackupArgs),
+    /// Delete old backups, or abandon an unfinished backup or restore
+    Prune(PruneArgs),
+    /// Take and prune backups periodically, until stopped
+    Schedule(ScheduleArgs),
+}
+
+#[derive(Debug, Args)]
+pub struct RepositoryArgs {
+    /// A directory, or s3://BUCKET/PREFIX with the endpoint, region and keys in AWS_* variables
+    #[arg(value_name = "REPO")]
+    pub location: String,
+    /// Without AWS keys, use the role of this machine, container or service account
+    #[arg(long)]
+    pub instance_credentials: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct SpeedArgs {
+    /// Ranges to back up [default: 4], or transactions to restore [default: 16], at once
+    #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..))]
+    pub parallel: Option<u16>,
+    /// Maximum uncompressed bytes per second, such as 20MiB; 0 for no limit
+    #[arg(long, value_name = "BYTES", default_value = "0")]
+    pub max_rate: ByteSize,
+}
+
+#[derive(Debug, Args)]
+pub struct BackupArgs {
+    #[command(flatten)]
+    pub repository: RepositoryArgs,
+    /// The backup [default: the newest complete one]
+    pub id: Option<Id>,
+}
+
+#[derive(Debug, Args)]
+pub struct CreateArgs {
+    #[command(flatten)]
+    pub repository: RepositoryArgs,
+    #[command(flatten)]
+    pub range: RangeArgs,
+    /// Copy only the changes since the newest backup of this cluster and range
+    #[arg(long)]
+    pub incremental: bool,
+    /// Back up as of this timestamp or RFC 3339 time [default: now]
+    #[arg(long, value_name = "TIMESTAMP", value_parser = parse_time)]
+    pub at: Option<Timestamp>,
+    /// How long the cluster keeps history for the next incremental backup
+    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = parse_lease)]
+    pub hold: Duration,
+    /// Finish an interrupted backup
+    #[arg(long, value_name = "ID", conflicts_with_all = ["start", "end", "prefix", "incremental", "at"])]
+    pub resume: Option<Id>,
+    #[command(flatten)]
+    pub speed: SpeedArgs,
+}
+
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("retention").required(true)))]
+pub struct PruneArgs {
+    #[command(flatten)]
+    pub repository: RepositoryArgs,
+    /// Keep this many backups of each cluster and range
+    #[arg(long, value_name = "N", group = "retention", value_parser = value_parser!(u32).range(1..))]
+    pub keep_last: Option<u32>,
+    /// Keep the backups up to this age, and always the newest
+    #[arg(long, value_name = "DURATION", group = "retention", value_parser = parse_duration)]
+    pub keep_for: Option<Duration>,
+    /// End an unfinished backup or restore
+    #[arg(long, value_name = "ID", group = "retention")]
+    pub abandon: Option<Id>,
+    /// Show what would be deleted
+    #[arg(long)]
+    pub dry_run: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct ScheduleArgs {
+    #[command(flatten)]
+    pub repository: RepositoryArgs,
+    #[command(flatten)]
+    pub range: RangeArgs,
+    /// Time between backups
+    #[arg(long, value_name = "DURATION", value_parser = parse_lease)]
+    pub every: Duration,
+    /// Time between full backups
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    pub full_every: Duration,
+    /// Prune older backups of this cluster and range [default: keep all]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    pub keep_for: Option<Duration>,
+    #[command(flatten)]
+    pub speed: SpeedArgs,
+}
+
+#[derive(Debug, Args)]
+pub struct RestoreArgs {
+    #[command(flatten)]
+    pub repository: RepositoryArgs,
+    /// The backup, or the restore to resume [default: the newest complete backup with these keys and this time]
+    pub id: Option<Id>,
+    #[command(flatten)]
+    pub range: RangeArgs,
+    /// Restore as of this timestamp or RFC 3339 time [default: the backup's]
+    #[arg(long, value_name = "TIMESTAMP", value_parser = parse_time)]
+    pub at: Option<Timestamp>,
+    /// Replace the --prefix of each key with this one
+    #[arg(long, value_name = "KEY", requires = "prefix", conflicts_with_all = ["start", "end"])]
+    pub to_prefix: Option<String>,
+    /// Also restore users, roles and the balance policy
+    #[arg(long)]
+    pub with_settings: bool,
+    /// Finish an interrupted restore
+    #[arg(long)]
+    pub resume: bool,
+    /// Write nothing to the repository; a concurrent prune can then make the restore fail
+    #[arg(long)]
+    pub read_only: bool,
+    #[command(flatten)]
+    pub speed: SpeedArgs,
+}
+
+fn parse_lease(text: &str) -> Result<Duration, String> {
+    let is_allowed = |lease: &Duration| (Duration::from_secs(1)..=MAX_HOLD).contains(lease);
+    Some(parse_duration(text)?).filter(is_allowed).ok_or_else(|| "it must be between 1s and 366d".to_owned())
+}

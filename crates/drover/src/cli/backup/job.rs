@@ -1,0 +1,79 @@
+//! Runs a long operation with a progress bar, and says how to resume it if it stops.
+
+use std::time::Duration;
+
+use bytesize::ByteSize;
+use drover_backup::{Id, Progress, Status};
+use drover_client::{Error, Reason};
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+
+use super::args::{RepositoryArgs, SpeedArgs};
+use super::classify;
+use crate::cli::Global;
+use crate::cli::interrupt::Signals;
+
+const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
+
+/// What a bar counts. The size of a backup is unknown until its end.
+#[derive(Clone, Copy)]
+pub enum Unit {
+    Spans,
+    Bytes,
+}
+
+pub async fn with_bar<T>(progress: &Progress, unit: Unit, work: impl Future<Output = T>) -> T {
+    let template = match unit {
+        Unit::Spans => "{bar:30} {pos}/{len} ranges {msg} {elapsed}",
+        Unit::Bytes => "{bar:30} {bytes}/{total_bytes} {msg} eta {eta}",
+    };
+    let style = ProgressStyle::with_template(template).expect("the template is a constant");
+    let bar = ProgressBar::new(0).with_style(style).with_finish(ProgressFinish::AndClear);
+    let mut work = Box::pin(work);
+    loop {
+        if let Ok(done) = tokio::time::timeout(REDRAW_INTERVAL, &mut work).await {
+            return done;
+        }
+        let Status { done, total: total @ 1.., rows, bytes, .. } = progress.status() else { continue };
+        bar.set_length(total);
+        bar.set_position(done);
+        bar.set_message(match unit {
+            Unit::Spans => format!("{} {rows} rows", ByteSize(bytes)),
+            Unit::Bytes => format!("{rows} rows"),
+        });
+    }
+}
+
+/// Runs `work` until it ends or a signal arrives. An error that leaves a job to resume starts with `advice`.
+pub async fn run<T>(
+    progress: &Progress,
+    unit: Unit,
+    work: impl Future<Output = drover_backup::Result<T>>,
+    advice: impl FnOnce(&Id) -> String,
+) -> anyhow::Result<T> {
+    let (in_flight, mut signals) = Signals::listen()?;
+    in_flight.set();
+    let done = signals.run_cancellable(with_bar(progress, unit, work)).await;
+    in_flight.clear();
+    let error = match done {
+        Some(Ok(done)) => return Ok(done),
+        Some(Err(error)) => classify(error),
+        None => Error::unknown(Reason::TimeoutIndefinite, "interrupted; `drover backup list` shows the state").into(),
+    };
+    Err(match progress.status().job {
+        Some(id) => error.context(advice(&id)),
+        None => error,
+    })
+}
+
+/// A command line for the same repository, cluster and speed.
+pub fn command(global: &Global, name: &str, repository: &RepositoryArgs, speed: &SpeedArgs, rest: &str) -> String {
+    let location = match repository.location.chars().all(|c| c.is_alphanumeric() || "/.:_-".contains(c)) {
+        true => repository.location.clone(),
+        false => format!("'{}'", repository.location.replace('\'', r"'\''")),
+    };
+    let mut words = vec![format!("drover {name} {location} {rest}")];
+    words.extend(repository.instance_credentials.then(|| "--instance-credentials".to_owned()));
+    words.extend(speed.parallel.map(|parallel| format!("--parallel {parallel}")));
+    words.extend((speed.max_rate.0 > 0).then(|| format!("--max-rate {}", speed.max_rate.0)));
+    format!("{} --endpoints {}{}", words.join(" "), global.endpoints.join(","), global.credentials.flags())
+}

@@ -1,0 +1,160 @@
+//! `drover backup` and `drover restore`. The work is in [`drover_backup`]; these are its arguments and its output.
+
+mod args;
+mod job;
+mod report;
+mod schedule;
+
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use args::{BackupArgs, CreateArgs, PruneArgs, RepositoryArgs, SpeedArgs};
+pub use args::{Command, RestoreArgs};
+use drover_backup::{
+    Access, Cluster, Connection, CreateOptions, Error, Id, Location, Progress, Repository, RestoreOptions, Retention,
+    Runner,
+};
+use drover_client::Reason;
+use job::{Unit, with_bar};
+
+use super::exit::{Exit, UsageError};
+use super::notation::RangeArgs;
+use super::output::Output;
+use super::{Global, notice};
+
+pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Result<Exit> {
+    match command {
+        Command::Create(args) => create(global, args, output).await?,
+        Command::List(repository) => {
+            let catalog = repository.open(Access::Read).await?.catalog().await.map_err(classify)?;
+            report::list(global, &catalog, output)?;
+        }
+        Command::Show(BackupArgs { repository, id }) => {
+            let catalog = repository.open(Access::Read).await?.catalog().await.map_err(classify)?;
+            let backup = id.map_or_else(|| catalog.usable(None), |id| catalog.backup(&id)).map_err(classify)?;
+            report::show(global, backup, &catalog.chain(&backup.job.id).map_err(classify)?, output)?;
+        }
+        Command::Verify(args) => return verify(global, args, output).await,
+        Command::Prune(args) => prune(global, args, output).await?,
+        Command::Schedule(args) => schedule::run(global, args, output).await?,
+    }
+    output.flush()?;
+    Ok(Exit::Done)
+}
+
+/// Gives an error the type that selects its exit code.
+fn classify(error: Error) -> anyhow::Error {
+    match error {
+        Error::Invalid(why) => UsageError(why).into(),
+        Error::Refused(why) => drover_client::Error::definite(Reason::FailedPrecondition, why).into(),
+        Error::Cluster(error) => error.into(),
+        Error::Damaged(damage) => anyhow::anyhow!("{damage}; replace it from a copy, or use another backup"),
+        error => error.into(),
+    }
+}
+
+impl RepositoryArgs {
+    fn parse(&self) -> anyhow::Result<Location> {
+        let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
+        let environment = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
+        Location::parse(&self.location, environment, self.instance_credentials).map_err(classify)
+    }
+
+    async fn open(&self, access: Access) -> anyhow::Result<Repository> {
+        Repository::open(&self.parse()?, access).await.map_err(classify)
+    }
+
+    /// Opens both ends. Creates no repository unless the cluster responds.
+    async fn connect(&self, global: &Global, access: Access) -> anyhow::Result<(Repository, Arc<dyn Cluster>)> {
+        let location = self.parse()?;
+        let cluster = Arc::new(Connection::new(global.connect().await?, global.actor()));
+        Ok((Repository::open(&location, access).await.map_err(classify)?, cluster))
+    }
+}
+
+impl SpeedArgs {
+    fn runner(&self, repository: &Repository, cluster: &Arc<dyn Cluster>) -> Runner {
+        let runner = Runner::new(repository.clone(), Arc::clone(cluster));
+        runner.parallel(self.parallel.map(usize::from)).max_rate(self.max_rate.as_u64())
+    }
+}
+
+async fn close(repository: Repository) {
+    if let Err(error) = repository.close().await {
+        notice(&format!("warning: {error}; nothing is lost"));
+    }
+}
+
+async fn create(global: &Global, args: CreateArgs, output: &mut Output) -> anyhow::Result<()> {
+    let range = args.range.interval(global.notation())?;
+    let options = CreateOptions { range, incremental: args.incremental, at: args.at, hold: args.hold };
+    let access = if args.incremental || args.resume.is_some() { Access::Write } else { Access::Create };
+    let (repository, cluster) = args.repository.connect(global, access).await?;
+    let runner = args.speed.runner(&repository, &cluster);
+    let work = async {
+        match &args.resume {
+            Some(id) => runner.resume(id, args.hold).await,
+            None => runner.create(&options).await,
+        }
+    };
+    let advice = |id: &Id| {
+        let rest = format!("--resume {id} --hold {}s", args.hold.as_secs());
+        let command = job::command(global, "backup create", &args.repository, &args.speed, &rest);
+        format!("backup {id} is unfinished; continue it with `{command}`")
+    };
+    let created = job::run(runner.progress(), Unit::Spans, work, advice).await?;
+    close(repository).await;
+    Ok(report::created(global, &created, output)?)
+}
+
+pub async fn restore(global: &Global, args: RestoreArgs, output: &mut Output) -> anyhow::Result<Exit> {
+    let interval = |range: &RangeArgs| (!range.is_unbounded()).then(|| range.interval(global.notation())).transpose();
+    let options = RestoreOptions {
+        id: args.id,
+        range: interval(&args.range)?,
+        to_prefix: interval(&RangeArgs { prefix: args.to_prefix, ..RangeArgs::default() })?,
+        at: args.at,
+        settings: args.with_settings,
+        resume: args.resume,
+    };
+    let access = if args.read_only { Access::Read } else { Access::Write };
+    let (repository, cluster) = args.repository.connect(global, access).await?;
+    let catalog = repository.catalog().await.map_err(classify)?;
+    let runner = args.speed.runner(&repository, &cluster);
+    let advice = |id: &Id| match args.read_only {
+        true => "the restore is unfinished, and some rows may be written; repeat the command with --resume".to_owned(),
+        false => {
+            let command = job::command(global, "restore", &args.repository, &args.speed, &format!("{id} --resume"));
+            format!("restore {id} is unfinished, and some rows may be written; continue it with `{command}`")
+        }
+    };
+    let restored = job::run(runner.progress(), Unit::Bytes, runner.restore(&options), advice).await?;
+    close(repository).await;
+    if let Some(other) = catalog.complete().find(|other| !restored.job.range.covers(&other.job.range))
+        && options.id.is_none()
+        && options.range.is_none()
+    {
+        notice(&format!("warning: only {} was restored; backup {} has other keys", restored.job.range, other.job.id));
+    }
+    report::restored(global, &restored, output)?;
+    Ok(Exit::Done)
+}
+
+async fn verify(global: &Global, args: BackupArgs, output: &mut Output) -> anyhow::Result<Exit> {
+    let (repository, progress) = (args.repository.open(Access::Read).await?, Progress::default());
+    let work = repository.verify(args.id.as_ref(), &progress);
+    let verified = with_bar(&progress, Unit::Bytes, work).await.map_err(classify)?;
+    let printed = report::verified(global, &verified, output).and_then(|()| output.flush());
+    // A closed pipe must not turn damage into success.
+    if verified.damage.is_empty() { Ok(printed.map(|()| Exit::Done)?) } else { Ok(Exit::No) }
+}
+
+async fn prune(global: &Global, args: PruneArgs, output: &mut Output) -> anyhow::Result<()> {
+    let now_unix_ms = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis().try_into()?;
+    let by_age = args.keep_for.map(|age| Retention::For { age, now_unix_ms });
+    let retention = by_age.or(args.keep_last.map(Retention::Last)).or(args.abandon.map(Retention::Abandon));
+    let repository = args.repository.open(if args.dry_run { Access::Read } else { Access::Write }).await?;
+    let pruned = repository.prune(&retention.expect("clap requires one"), None).await.map_err(classify)?;
+    close(repository).await;
+    Ok(report::pruned(global, &pruned, args.dry_run, output)?)
+}

@@ -1,0 +1,208 @@
+//! The results of the backup commands, as text and as JSON.
+
+use std::io;
+
+use bytesize::ByteSize;
+use drover_backup::{Backup, Catalog, Created, Pruned, Restore, RestoreJob, Restored, State, Verified};
+use drover_client::{Interval, Timestamp};
+use serde_json::{Map, Value, json};
+
+use crate::cli::compat::format_time;
+use crate::cli::output::Output;
+use crate::cli::{Global, notice};
+
+fn time(at: Timestamp) -> String {
+    format_time(at.physical().unix_ms())
+}
+
+fn moment(at: Timestamp) -> String {
+    format!("{at} ({})", time(at))
+}
+
+fn kind(backup: &Backup) -> &'static str {
+    if backup.job.parent.is_some() { "incremental" } else { "full" }
+}
+
+fn range_text(global: &Global, range: &Interval) -> String {
+    if *range == Interval::all() {
+        return "all keys".to_owned();
+    }
+    let end = range.end().as_key().map_or_else(|| "∞".to_owned(), |end| global.notation().format(end));
+    format!("[{}, {end})", global.notation().format(range.start()))
+}
+
+fn range_json(global: &Global, range: &Interval) -> Map<String, Value> {
+    let mut object = Map::new();
+    global.notation().add_json(&mut object, "start", range.start());
+    if let Some(end) = range.end().as_key() {
+        global.notation().add_json(&mut object, "end", end);
+    }
+    object
+}
+
+fn backup_json(global: &Global, backup: &Backup) -> Value {
+    let Backup { job, state, summary, .. } = backup;
+    json!({
+        "id": job.id,
+        "kind": kind(backup),
+        "state": state.name(),
+        "parent": job.parent,
+        "cluster": job.cluster,
+        "range": range_json(global, &job.range),
+        "at": job.at.to_string(),
+        "time": time(job.at),
+        "parts": summary.map(|summary| summary.parts),
+        "rows": summary.map(|summary| summary.rows),
+        "bytes": summary.map(|summary| summary.bytes),
+        "settings": summary.map(|summary| summary.settings),
+    })
+}
+
+fn restore_json(global: &Global, job: &RestoreJob, state: State, rows: u64) -> Value {
+    json!({
+        "id": job.id,
+        "state": state.name(),
+        "backup": job.backup,
+        "cluster": job.cluster,
+        "range": range_json(global, &job.range),
+        "target": range_json(global, &job.target),
+        "at": job.at.to_string(),
+        "time": time(job.at),
+        "rows": rows,
+        "settings": job.settings,
+    })
+}
+
+fn backup_table(global: &Global, backups: &[&Backup], output: &mut Output) -> io::Result<()> {
+    let row = |backup: &&Backup| {
+        let Backup { job, state, summary, .. } = backup;
+        vec![
+            job.id.to_string(),
+            kind(backup).to_owned(),
+            state.name().to_owned(),
+            time(job.at),
+            summary.map(|summary| summary.rows.to_string()).unwrap_or_default(),
+            summary.map(|summary| ByteSize(summary.bytes).to_string()).unwrap_or_default(),
+            job.cluster.chars().take(8).collect(),
+            range_text(global, &job.range),
+        ]
+    };
+    let head = ["backup", "kind", "state", "as of", "rows", "size", "cluster", "range"];
+    output.table(&head, backups.iter().map(row).collect())
+}
+
+/// Shows a retired backup only while another job needs its files.
+pub fn list(global: &Global, catalog: &Catalog, output: &mut Output) -> io::Result<()> {
+    let needed = catalog.needed(&catalog.retired());
+    let backups: Vec<_> = catalog.backups().filter(|backup| needed.contains_key(&backup.job.id)).collect();
+    if global.json {
+        let backups: Vec<_> = backups.iter().map(|backup| backup_json(global, backup)).collect();
+        let restore = |Restore { job, state, rows, .. }: &Restore| restore_json(global, job, *state, *rows);
+        let restores: Vec<_> = catalog.open_restores().map(restore).collect();
+        return output.json(&json!({ "backups": backups, "restores": restores }));
+    }
+    backup_table(global, &backups, output)?;
+    let row = |Restore { job, rows, .. }: &Restore| {
+        let (cluster, target) = (job.cluster.chars().take(8).collect(), range_text(global, &job.target));
+        vec![job.id.to_string(), job.backup.to_string(), time(job.at), rows.to_string(), cluster, target]
+    };
+    let restores: Vec<_> = catalog.open_restores().map(row).collect();
+    if !restores.is_empty() {
+        output.line("")?;
+        output.table(&["unfinished restore", "backup", "as of", "rows", "cluster", "target"], restores)?;
+    }
+    Ok(())
+}
+
+pub fn show(global: &Global, backup: &Backup, chain: &[&Backup], output: &mut Output) -> io::Result<()> {
+    let (job, from) = (&backup.job, (backup.state == State::Complete).then(|| chain[0].job.at));
+    if global.json {
+        let mut object = backup_json(global, backup);
+        object["restorable_from"] = from.map(|at| at.to_string()).into();
+        object["chain"] = chain.iter().map(|link| backup_json(global, link)).collect();
+        return output.json(&object);
+    }
+    let has_settings = backup.summary.is_some_and(|summary| summary.settings);
+    let fields = [
+        ("backup", format!("{} ({}, {})", job.id, kind(backup), backup.state.name())),
+        ("cluster", job.cluster.clone()),
+        ("range", range_text(global, &job.range)),
+        ("as of", moment(job.at)),
+        ("restorable from", from.map_or_else(|| "not restorable".to_owned(), moment)),
+        ("settings", if has_settings { "users, roles and balance policy" } else { "none" }.to_owned()),
+    ];
+    fields.iter().try_for_each(|(name, value)| output.line(&format!("{name:16} {value}")))?;
+    output.line("")?;
+    backup_table(global, chain, output)
+}
+
+pub fn created(global: &Global, Created { backup, hold_error, .. }: &Created, output: &mut Output) -> io::Result<()> {
+    if let Some(error) = hold_error {
+        notice(&format!("warning: the backup is complete, but the next may have to be a full one: {error}"));
+    }
+    if global.json {
+        return output.json(&backup_json(global, backup));
+    }
+    let summary = backup.summary.expect("a complete backup has one");
+    let (id, rows, size) = (&backup.job.id, summary.rows, ByteSize(summary.bytes));
+    output.line(&format!("{} backup {id}: {rows} rows, {size}, as of {}", kind(backup), moment(backup.job.at)))
+}
+
+pub fn restored(
+    global: &Global,
+    Restored { job, rows, expired, .. }: &Restored,
+    output: &mut Output,
+) -> io::Result<()> {
+    if global.json {
+        let mut object = restore_json(global, job, State::Complete, *rows);
+        object["expired"] = (*expired).into();
+        return output.json(&object);
+    }
+    output.line(&format!("{rows} rows restored from backup {}, as of {}", job.backup, moment(job.at)))?;
+    if *expired > 0 {
+        output.line(&format!("{expired} more rows have expired since then"))?;
+    }
+    if job.settings {
+        output.line("users, roles and balance policy restored; tokens are not backed up")?;
+    }
+    Ok(())
+}
+
+pub fn verified(global: &Global, verified: &Verified, output: &mut Output) -> io::Result<()> {
+    let Verified { id, chain, parts, rows, bytes, damage, .. } = verified;
+    if global.json {
+        let damage: Vec<_> = damage.iter().map(|found| json!({ "file": found.file, "reason": found.reason })).collect();
+        return output.json(&json!({
+            "id": id,
+            "intact": damage.is_empty(),
+            "chain": chain,
+            "parts": parts,
+            "rows": rows,
+            "bytes": bytes,
+            "damage": damage,
+        }));
+    }
+    damage.iter().try_for_each(|found| output.line(&found.to_string()))?;
+    output.line(&match damage.len() {
+        0 => format!("backup {id} is intact: {rows} rows, {}, in a chain of {}", ByteSize(*bytes), chain.len()),
+        files => format!("backup {id} has {files} damaged file(s); replace them from a copy, or take a full backup"),
+    })
+}
+
+pub fn pruned(global: &Global, pruned: &Pruned, dry_run: bool, output: &mut Output) -> io::Result<()> {
+    let Pruned { retired, deleted, kept, bytes, .. } = pruned;
+    if global.json {
+        let kept: Vec<_> = kept.iter().map(|(id, user)| json!({ "id": id, "needed_by": user })).collect();
+        let object =
+            json!({ "dry_run": dry_run, "retired": retired, "deleted": deleted, "kept": kept, "bytes": bytes });
+        return output.json(&object);
+    }
+    let (retire, delete) = if dry_run { ("would retire", "would delete") } else { ("retired", "deleted") };
+    retired.iter().try_for_each(|id| output.line(&format!("{retire} {id}")))?;
+    if !kept.is_empty() {
+        let users: std::collections::BTreeSet<_> = kept.iter().map(|(_, user)| user.to_string()).collect();
+        let users = Vec::from_iter(users).join(", ");
+        output.line(&format!("the files of {} retired backup(s) stay, for {users}", kept.len()))?;
+    }
+    output.line(&format!("{delete} the files of {} backup(s), {}", deleted.len(), ByteSize(*bytes)))
+}
