@@ -658,12 +658,17 @@ mod tests {
 
     /// Guards that only their witness tests cover. The planner checks the same conditions before it proposes a command,
     /// or the harm needs an interleaving that no nemesis forces.
-    const WITHOUT_MUTANT: [Guard; 19] = [
+    const WITHOUT_MUTANT: [Guard; 24] = [
         Guard::BackupParentHeld,
         Guard::RestoreAfterItsTime,
         Guard::RestoreFenced,
         Guard::PruneReadsTwice,
         Guard::BackupChecksums,
+        Guard::RecoveryNewestOwner,
+        Guard::RecoveryReportsDoubt,
+        Guard::RecoveryTimeRises,
+        Guard::RecoveryNewCluster,
+        Guard::RecoveryBlocksStart,
         Guard::RemoveOnlyUnusedGroup,
         Guard::PlanIsCurrent,
         Guard::JoinOneShard,

@@ -554,6 +554,24 @@ guards! {
         "drover-raftgroup::integration" "slow_writers::only_writes_to_the_range_are_throttled_and_none_is_refused",
         "drover-migrator::integration" "moves::h34_an_outrun_copy_throttles_the_writers_and_catches_up";
 
+    // Recovery after quorum loss.
+
+    /// H64: a stale replica would take a range back from its newer owner.
+    RecoveryNewestOwner:
+        "drover-recovery" "planning::tests::histories::h64_every_loss_is_reported_and_the_newest_rows_win";
+    /// H64: writes would be missing from a range or a transaction that the report does not question.
+    RecoveryReportsDoubt:
+        "drover-recovery" "planning::tests::histories::h64_every_loss_is_reported_and_the_newest_rows_win";
+    /// H65: after a recovery on slow clocks, the oracle would issue timestamps below stored ones.
+    RecoveryTimeRises:
+        "drover-recovery" "disk::tests::h65_the_ceiling_and_horizons_exceed_all_stored_times";
+    /// H66: members of the old cluster would be accepted as peers of the recovered one.
+    RecoveryNewCluster:
+        "drover-recovery" "disk::tests::h66_apply_resumes_after_each_step_and_no_old_member_starts";
+    /// H66: a node would rejoin the old cluster in the middle of its recovery.
+    RecoveryBlocksStart:
+        "drover-recovery" "disk::tests::h66_apply_resumes_after_each_step_and_no_old_member_starts";
+
     // Merges.
 
     /// H53: dropping a copy would also delete the rows of the neighbour that shares its shard.

@@ -1,1 +1,30 @@
-//! Offline recovery after quorum loss.
+//! Offline recovery after quorum loss. See `docs/recovery.md` and `docs/design/0018-recovery.md`.
+//!
+//! # Model
+//!
+//! [`inspect`] summarizes one stopped node as an [`Inspection`]. [`plan()`] turns the inspections of all survivors into a
+//! [`Plan`], which is also the report. [`apply`] rewrites one node by that plan. Only `disk/` does I/O.
+//!
+//! # Invariants
+//!
+//! - A node's stores and log are never opened, only copies of them.
+//! - The plan depends on nothing but the inspections and the options, not even on their order.
+//! - Every acknowledged write that is lost lies in a range that is not intact, or in a transaction in doubt.
+//! - The result uses no format that the surviving cluster version lacks.
+
+mod catalog;
+mod disk;
+mod error;
+#[doc(hidden)]
+pub mod fuzzing;
+mod inspection;
+mod plan;
+mod planning;
+mod text;
+
+pub use disk::{Recovered, apply, inspect};
+pub use error::RecoveryError;
+pub use inspection::{AttemptName, Fault, Inspection, Position, Replica};
+pub use plan::{Condition, Group, Plan, Range, Survivor, Transaction};
+pub use planning::{PlanOptions, plan};
+pub use text::Key;

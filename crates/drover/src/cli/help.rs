@@ -9,7 +9,7 @@ const TASKS: &[(&str, &[&str])] = &[
     ("Import and export", &["load", "dump", "backup", "restore", "hold"]),
     ("Start a cluster", &["server", "init", "cert", "dev"]),
     ("Check a cluster", &["status", "health", "audit", "bench"]),
-    ("Change a cluster", &["node", "group", "route", "job", "balance", "compat"]),
+    ("Change a cluster", &["node", "group", "route", "job", "balance", "compat", "recover"]),
     ("Control access", &["user", "role", "token"]),
     ("About this program", &["version", "completion"]),
 ];

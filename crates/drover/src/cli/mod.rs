@@ -41,6 +41,7 @@ mod node;
 mod notation;
 mod output;
 mod records;
+mod recover;
 mod route;
 mod route_hot;
 mod route_merge;
@@ -183,6 +184,9 @@ pub enum Command {
     /// Issue, list and revoke bearer tokens
     #[command(subcommand)]
     Token(access::token::Command),
+    /// Rebuild a cluster that has lost a majority, offline
+    #[command(subcommand)]
+    Recover(recover::Command),
     /// Show the audit log
     Audit(node::AuditArgs),
     /// Show and change which group serves which keys
@@ -240,6 +244,7 @@ async fn dispatch(global: &Global, command: Command) -> anyhow::Result<Exit> {
         Command::User(command) => access::user::run(global, command, &mut output).await,
         Command::Role(command) => access::role::run(global, command, &mut output).await,
         Command::Token(command) => access::token::run(global, command, &mut output).await,
+        Command::Recover(command) => recover::run(global, command, &mut output).await,
         Command::Audit(args) => node::audit(global, args, &mut output).await,
         Command::Route(command) => route::run(global, command, &mut output).await,
         Command::Job(command) => job::run(global, command, &mut output).await,

@@ -217,6 +217,8 @@ named! {
         StartDecided: "start.decided";
         /// A new node has written its identity but has not opened its log.
         StartClaimed: "start.claimed";
+        /// `drover recover apply` has made one more change to the data directory.
+        RecoveryStep: "recovery.step";
     }
 }
 

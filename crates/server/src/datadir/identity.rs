@@ -48,7 +48,7 @@ pub enum IdentityError {
         known: u32,
     },
     /// The directory belongs to another cluster.
-    #[error("it belongs to cluster {found}, but cluster.id is {expected}")]
+    #[error("it belongs to cluster {found}, but cluster.id is {expected} (update it after `drover recover`)")]
     OtherCluster {
         /// The cluster id on disk.
         found: ClusterId,

@@ -14,19 +14,21 @@
 //! promise         the longest lease that local voters may have granted, in milliseconds
 //! replicas        the replicas that this node holds (format in `replicas.rs`)
 //! REVERTED        present if the directory has lost acknowledged entries (see `node/reversion.rs`)
+//! RECOVERING      present during `drover recover apply`, which then renames it to RECOVERED (see `offline.rs`)
 //! ```
 //!
 //! # Invariants
 //!
 //! - A process locks the directory before reading anything, and holds the lock until it drops the [`DataDir`].
-//! - The identity precedes all data and never changes. Opening refuses, without modifying it, a directory that belongs
-//!   to another node or cluster, has a newer format, or has data but no identity.
+//! - The identity precedes all data and only a recovery changes it. Opening refuses, without modifying it, a
+//!   directory that belongs to another node or cluster, has a newer format, or has data but no identity.
 //! - `identity.new` becomes `identity` once the log and the `replicas` file exist. If either is missing after that, the
 //!   node has lost it, and its votes with it.
 
 mod error;
 mod identity;
 mod lock;
+pub mod offline;
 mod pending;
 mod record;
 pub(crate) mod replicas;
@@ -353,6 +355,7 @@ pub(crate) fn render_nodes(addresses: &[String]) -> String {
 }
 
 fn read_identity(root: &Path) -> Result<Option<Identity>, DataDirError> {
+    offline::refuse_recovering(root)?;
     read_first_identity(root, &[IDENTITY, NEW_IDENTITY])
 }
 

@@ -10,7 +10,7 @@ use super::DataDirError;
 use crate::config::{Address, Addresses, Config, TlsStage, Zone};
 use crate::durable;
 
-const FILE: &str = "start.toml";
+pub(super) const FILE: &str = "start.toml";
 
 /// How a node came to its cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -287,6 +287,7 @@ pub(crate) async fn run_node(
             cluster: config.cluster.id,
             seeds: seeds(&config, &data),
             dialer: tls.dialer().clone(),
+            recovered: data.was_recovered(),
         },
         Arc::clone(front.coordinator()),
         view.clone(),

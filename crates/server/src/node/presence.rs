@@ -52,6 +52,8 @@ pub struct Announcement {
     pub seeds: Vec<String>,
     /// Connects to the seeds.
     pub dialer: Dialer,
+    /// Whether the node went through a recovery, so that its seeds may still belong to the old cluster.
+    pub recovered: bool,
 }
 
 impl Announcement {
@@ -107,7 +109,7 @@ impl Announcement {
             }
         }
         match foreign {
-            Some(error) if others == self.seeds.len() => Err(error),
+            Some(error) if others == self.seeds.len() && !self.recovered => Err(error),
             Some(error) => {
                 let message = format!(
                     "no node of this cluster responds, and a seed belongs to another cluster: {}",

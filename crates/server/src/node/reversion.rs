@@ -15,7 +15,7 @@ use super::NodeError;
 use crate::durable;
 
 /// Holds the evidence, as text.
-const MARKER: &str = "REVERTED";
+const MARKER: &str = crate::datadir::offline::REVERTED;
 
 /// Carries the evidence from the replica that found it to the node.
 #[derive(Clone)]

@@ -153,7 +153,7 @@ async fn check_owned(
         return Err(StartError::NeedsConfiguration);
     }
     // A node that first ran without `--join` has its own cluster, and would seem to have joined the other.
-    if known_nodes <= 1 || saved.is_some_and(|saved| saved.join != join) {
+    if (known_nodes <= 1 && !data.was_recovered()) || saved.is_some_and(|saved| saved.join != join) {
         let clusters = decide::clusters(&probe::all(tls.dialer(), join).await);
         if let Some(&other) = clusters.first().filter(|_| !clusters.contains(&own)) {
             return Err(StartError::JoinsOtherCluster { own, other });

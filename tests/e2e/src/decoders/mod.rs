@@ -19,6 +19,7 @@ use drover_keys::{
 use drover_mvcc::{Stored, fuzzing as mvcc};
 use drover_raftlog::fuzzing as raftlog;
 use drover_rafttypes::{CommandBytes, decode_entry, decode_snapshot_meta, encode_entry, encode_snapshot_meta};
+use drover_recovery::fuzzing as recovery;
 use drover_server::datadir::Identity;
 use drover_server::fuzzing as server;
 use drover_transport::fuzzing as transport;
@@ -93,6 +94,12 @@ pub const ALL: &[Decoder] = &[
         run: |bytes| checksummed(bytes, server::replica_records),
         seeds: server::replica_files,
     },
+    Decoder {
+        name: "inspect_file",
+        run: |bytes| checksummed(bytes, recovery::inspection),
+        seeds: recovery::inspections,
+    },
+    Decoder { name: "recovery_plan", run: recovery::plan, seeds: recovery::plans },
     Decoder { name: "known_nodes", run: server::nodes, seeds: server::nodes_files },
     Decoder { name: "configuration", run: server::configuration, seeds: server::configurations },
     Decoder { name: "timeout_header", run: server::timeout_header, seeds: server::timeout_headers },

@@ -42,6 +42,7 @@ mod moves;
 mod moves_serializable;
 mod raised_limits;
 mod readiness;
+mod recovery;
 mod registered;
 mod rejoin;
 mod replicas;

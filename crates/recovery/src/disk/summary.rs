@@ -1,0 +1,175 @@
+//! Extracts from a replayed replica what planning needs.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use drover_catalog::{BalanceMode, Catalog, PolicySetting};
+use drover_fsm::codec::txn::{Lock, TxnMarker, TxnRecord, TxnState};
+use drover_fsm::moving::ImportPhase;
+use drover_fsm::{ApplyError, OwnedInterval};
+use drover_hlc::Timestamp;
+use drover_keys::{Interval, JobId, NodeId, ReplicaId, ShardId};
+use drover_kv::{LockInfo, TxnId, TxnRef};
+use drover_mvcc::{RecordKind, RecordRow, StoreSnapshot};
+
+use super::replay::Replayed;
+use crate::inspection::{
+    AttemptName, CatalogSummary, Commit, Handover, Import, KnownGroup, KnownNode, KnownRoute, Locks, Member, Owned,
+    Release, Replica, Rows,
+};
+use crate::plan::NextIds;
+use crate::text::Key;
+
+pub fn of_replica(replayed: &Replayed, id: ReplicaId) -> Result<Replica, ApplyError> {
+    let (state, snapshot) = (&replayed.state, replayed.store.snapshot());
+    let (moves, membership) = (&state.moves, replayed.applied.membership.stored().membership());
+    let (mut owned, mut imports, mut commits) = (Vec::new(), Vec::new(), Vec::new());
+    for one in &state.owned {
+        let rows = scan(&snapshot, one.shard, &one.interval, &mut commits)?;
+        let moving_to = moves.leaving(&one.interval).next().map(|source| source.target);
+        owned.push(Owned { rows, route: one.route, version: one.acquired_version, moving_to });
+    }
+    for one in &moves.imports {
+        let rows = scan(&snapshot, one.shard, &one.interval, &mut commits)?;
+        let closed_in = (one.phase == ImportPhase::Closed).then_some(one.closed_in);
+        imports.push(Import { rows, job: one.job, source: one.source, closed_in });
+    }
+    let locks = locks(&snapshot, &state.owned)?;
+    let times = (state.owned.iter().flat_map(|one| [one.floor_ts, one.history_start, one.safe_point, one.txn_horizon]))
+        .chain([state.max_commit_ts, state.read_floor, state.record_horizon])
+        .chain([state.oracle_ceiling.physical, replayed.catalog.clock()].map(|ms| Timestamp::new(ms, 0)))
+        .chain(commits.iter().map(|commit| commit.commit_ts))
+        .chain(locks.values().map(|(first, _)| first.start_ts));
+    let jobs = moves.sources.iter().map(|one| one.job).chain(moves.imports.iter().map(|one| one.job));
+    let members = membership.nodes().map(|(id, node)| Member {
+        node: NodeId(*id),
+        replica: node.replica,
+        address: node.addr.clone(),
+    });
+    let releases = (moves.released.iter()).map(|one| Release {
+        interval: one.interval.clone(),
+        target: one.group,
+        version: one.version,
+    });
+    Ok(Replica {
+        group: replayed.applied.group,
+        id,
+        complete: replayed.complete,
+        position: replayed.position().unwrap_or_default(),
+        voters: membership.get_joint_config().iter().map(|set| set.iter().copied().map(NodeId).collect()).collect(),
+        members: members.collect(),
+        highest: times.max().unwrap_or_default(),
+        record_horizon: state.record_horizon,
+        highest_job: jobs.chain(moves.retired.iter().copied()).fold(moves.horizon, JobId::max),
+        owned,
+        imports,
+        releases: releases.collect(),
+        locks: (locks.into_iter())
+            .map(|(txn, (first, keys))| Locks {
+                txn,
+                primary: Key(first.primary),
+                keys: keys.into_iter().map(Key).collect(),
+            })
+            .collect(),
+        commits,
+        catalog: of_catalog(&replayed.catalog),
+    })
+}
+
+/// The first lock and all locked keys of each attempt.
+pub type LockTable = BTreeMap<AttemptName, (LockInfo, Vec<Bytes>)>;
+
+pub fn locks(snapshot: &StoreSnapshot, owned: &[OwnedInterval]) -> Result<LockTable, ApplyError> {
+    let mut table = LockTable::new();
+    for one in owned {
+        let mut decoded = Ok(());
+        snapshot.scan_locks(one.shard, &one.interval, &mut |key, lock| {
+            decoded = Lock::decode(lock).map(|lock| {
+                table.entry(lock.txn.into()).or_insert_with(|| (lock.info(key.clone()), Vec::new())).1.push(key);
+            });
+            if decoded.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        })?;
+        decoded?;
+    }
+    Ok(table)
+}
+
+/// Finds the newest version in an interval, and adds its records and markers to `commits`.
+fn scan(
+    snapshot: &StoreSnapshot,
+    shard: ShardId,
+    interval: &Interval,
+    commits: &mut Vec<Commit>,
+) -> Result<Rows, ApplyError> {
+    let (mut last_commit, mut decoded) = (None, Ok(()));
+    snapshot.scan(shard, interval, Timestamp::MAX, false, &mut |_, at, _| {
+        last_commit = last_commit.max(Some(at));
+        ControlFlow::Continue(())
+    })?;
+    snapshot.scan_records(shard, interval, None, &mut |row| {
+        decoded = commit(row).map(|commit| commits.extend(commit));
+        if decoded.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    })?;
+    decoded.map(|()| Rows { interval: interval.clone(), shard, last_commit })
+}
+
+fn commit(row: RecordRow) -> Result<Option<Commit>, ApplyError> {
+    let (attempt, commit_ts, primary, remote) = match row.kind {
+        RecordKind::Idempotency => return Ok(None),
+        RecordKind::TxnOutcome => match TxnRecord::decode(row.value)?.state {
+            TxnState::Committed { attempt, commit_ts, remote, .. } => {
+                (attempt, commit_ts, Some(Key(row.route_key)), remote)
+            }
+            TxnState::RolledBack { .. } => return Ok(None),
+        },
+        RecordKind::TxnMarker => match TxnMarker::decode(row.value)? {
+            TxnMarker { attempt, commit_ts: Some(commit_ts), .. } => (attempt, commit_ts, None, Vec::new()),
+            TxnMarker { commit_ts: None, .. } => return Ok(None),
+        },
+    };
+    let id = <[u8; 16]>::try_from(&*row.name);
+    let id = TxnId(id.map_err(|error| ApplyError::Corrupt { what: "transaction id", why: error.to_string() })?);
+    let remote = remote.into_iter().map(Key).collect();
+    Ok(Some(Commit { txn: TxnRef { id, attempt }.into(), commit_ts, primary, remote }))
+}
+
+fn of_catalog(catalog: &Catalog) -> Option<CatalogSummary> {
+    let (meta, policy) = (catalog.meta()?, catalog.policy());
+    let nodes = catalog.nodes().map(|node| KnownNode {
+        id: node.id,
+        store: node.presence.as_ref().map(|presence| presence.store.0),
+        address: node.address.clone(),
+    });
+    let groups = catalog.groups().map(|group| KnownGroup {
+        id: group.id,
+        next_replica: group.next_replica,
+        grows: policy.mode() == BalanceMode::Full && !policy.is_paused() && !catalog.placement(group.id).pinned,
+    });
+    let routes = (catalog.routes()?.routes()).map(|route| KnownRoute {
+        id: route.id,
+        start: Key(route.interval.start().clone()),
+        group: route.group,
+    });
+    let handovers = catalog.jobs().filter_map(|job| {
+        let drover_catalog::job::Handover { version, terms } = job.handover?;
+        let (history_start, record_horizon) = (terms.history_start, terms.record_horizon);
+        Some(Handover { job: job.id, epoch: job.epoch, version, history_start, record_horizon })
+    });
+    Some(CatalogSummary {
+        version: meta.version,
+        next: NextIds {
+            node: meta.next_node,
+            group: meta.next_group,
+            route: meta.next_route,
+            shard: meta.next_shard,
+            job: meta.next_job,
+        },
+        nodes: nodes.collect(),
+        groups: groups.collect(),
+        removed_groups: catalog.removed_groups().collect(),
+        routes: routes.collect(),
+        handovers: handovers.collect(),
+        wanted_replicas: u8::try_from(policy.get(PolicySetting::Replicas)).unwrap_or(u8::MAX),
+    })
+}

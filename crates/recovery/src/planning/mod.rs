@@ -1,0 +1,94 @@
+//! Derives the plan from the inspections: first the groups, then the ranges, then the transactions. No I/O or clock.
+
+mod evidence;
+mod groups;
+mod notes;
+mod ranges;
+#[cfg(test)]
+mod tests;
+mod transactions;
+
+use std::time::Duration;
+
+use drover_guards::{self as guards, Guard};
+use drover_hlc::Timestamp;
+use evidence::Evidence;
+
+use crate::error::{RecoveryError, refused};
+use crate::inspection::Inspection;
+use crate::plan::{Condition, FORMAT, Plan, Survivor};
+
+/// The start of the year 9000, which leaves the oracle enough timestamps.
+const MAX_CEILING_MS: u64 = 221_845_392_000_000;
+
+/// The operator's choices.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct PlanOptions {
+    /// The cluster's `oracle.ceiling_ahead_ms`.
+    pub ceiling_ahead: Duration,
+    /// A timestamp that the old cluster may have issued.
+    pub time_above: Timestamp,
+    /// Whether to recreate ranges that no survivor holds.
+    pub accept_empty: bool,
+}
+
+impl PlanOptions {
+    /// Options that accept no empty range.
+    pub fn new(ceiling_ahead: Duration) -> Self {
+        Self { ceiling_ahead, time_above: Timestamp::ZERO, accept_empty: false }
+    }
+}
+
+/// Plans a recovery from the inspections of all surviving nodes.
+///
+/// # Errors
+/// If the inspections do not belong together, or a range is lost without [`PlanOptions::accept_empty`].
+pub fn plan(inspections: &[Inspection], options: PlanOptions) -> Result<Plan, RecoveryError> {
+    let evidence = Evidence::collect(inspections)?;
+    let ceiling = ceiling(&evidence, options)?;
+    let groups = groups::plan(&evidence)?;
+    let mut next = evidence.next_ids();
+    let ranges = ranges::plan(&evidence, &groups, ceiling, &mut next);
+    let lost = ranges.iter().filter(|range| range.condition == Condition::Lost);
+    let lost: Vec<String> = lost.map(|range| range.interval.to_string()).collect();
+    if !lost.is_empty() && !options.accept_empty {
+        return Err(RecoveryError::Unclaimed { ranges: lost.join(", ") });
+    }
+    let survivor = |one: &&Inspection| Survivor {
+        node: one.node,
+        address: evidence.address(one.node).map(str::to_owned),
+        store: one.store,
+        fingerprint: one.fingerprint,
+    };
+    let mut plan = Plan {
+        format: FORMAT,
+        old_cluster: inspections[0].cluster,
+        new_cluster: inspections[0].cluster,
+        ceiling,
+        survivors: evidence.nodes.values().map(survivor).collect(),
+        lost_nodes: evidence.known_nodes().filter(|node| !evidence.nodes.contains_key(node)).collect(),
+        transactions: transactions::plan(&evidence, &ranges),
+        warnings: notes::warnings(&evidence, &groups, ceiling),
+        unknown: notes::unknown(&evidence, &ranges),
+        commands: notes::commands(&evidence, &groups),
+        groups,
+        ranges,
+        catalog_version: evidence.next_version(),
+        next,
+    };
+    plan.new_cluster = plan.derived_id();
+    plan.check().map(|()| plan)
+}
+
+fn ceiling(evidence: &Evidence, options: PlanOptions) -> Result<Timestamp, RecoveryError> {
+    let stored = evidence.replicas().map(|replica| replica.highest).filter(|_| guards::on(Guard::RecoveryTimeRises));
+    let highest = stored.chain(evidence.nodes.values().map(|node| node.clock)).fold(options.time_above, Timestamp::max);
+    let ahead_ms = u64::try_from(options.ceiling_ahead.as_millis()).unwrap_or(u64::MAX).max(1);
+    match highest.physical().saturating_add_ms(ahead_ms) {
+        ceiling if ceiling.unix_ms() < MAX_CEILING_MS => Ok(Timestamp::new(ceiling, 0)),
+        _ => {
+            Err(refused("time would resume after the year 9000", "check --time-above, --ceiling-ahead and the clocks"))
+        }
+    }
+}

@@ -1,0 +1,157 @@
+mod histories;
+
+use drover_keys::{CatalogVersion, ClusterId, GroupId, JobEpoch, JobId, NodeId, ReplicaId, ShardId};
+
+use super::*;
+use crate::fuzzing::sample;
+use crate::inspection::{CatalogSummary, Commit, Handover, Import, KnownNode, Member, Release, Replica};
+use crate::text::Key;
+
+const OPTIONS: PlanOptions =
+    PlanOptions { ceiling_ahead: Duration::from_secs(3), time_above: Timestamp::ZERO, accept_empty: true };
+const INTACT: &[&[u64]] = &[&[1]];
+const DAMAGED: &[&[u64]] = &[&[1, 2, 3]];
+
+/// An empty replica. Those of nodes 1 to 5 that are not `voters` are learners.
+fn replica(group: u64, voters: &[&[u64]]) -> Replica {
+    let id = ReplicaId(1);
+    Replica {
+        group: GroupId(group),
+        id,
+        complete: true,
+        voters: voters.iter().map(|set| set.iter().copied().map(NodeId).collect()).collect(),
+        members: (1..=5).map(|n| Member { node: NodeId(n), replica: id, address: format!("n{n}:1") }).collect(),
+        ..Replica::default()
+    }
+}
+
+/// A replica that owns all keys, and has one lock.
+fn owner(group: u64, voters: &[&[u64]], version: u64) -> Replica {
+    let Replica { mut owned, locks, .. } = sample().replicas.remove(0);
+    (owned[0].version, owned[0].rows.shard) = (CatalogVersion(version), ShardId(group));
+    Replica { owned, locks, ..replica(group, voters) }
+}
+
+fn node(id: u64, replicas: impl IntoIterator<Item = Replica>) -> Inspection {
+    Inspection { node: NodeId(id), replicas: replicas.into_iter().collect(), ..sample() }
+}
+
+#[track_caller]
+fn assert_refused<T: std::fmt::Debug>(result: Result<T, RecoveryError>, why: &str) {
+    let message = result.unwrap_err().to_string();
+    assert!(message.contains(why), "{message}");
+}
+
+#[test]
+fn a_group_is_intact_only_with_a_majority_of_each_voter_set() {
+    let is_intact = |voters: &[&[u64]], survivors: &[u64], change: fn(&mut Replica)| {
+        let mut nodes: Vec<_> = survivors.iter().map(|id| node(*id, [replica(1, voters)])).collect();
+        change(&mut nodes[1].replicas[0]);
+        plan(&nodes, OPTIONS).unwrap().groups[0].condition == Condition::Intact
+    };
+    let joint: &[&[u64]] = &[&[1, 2, 3], &[1, 2, 3, 4]];
+    assert!(is_intact(DAMAGED, &[1, 2], |_| ()));
+    assert!(!is_intact(DAMAGED, &[1, 4, 5], |_| ()), "learners do not count");
+    assert!(!is_intact(DAMAGED, &[1, 2], |one| one.complete = false));
+    assert!(!is_intact(DAMAGED, &[1, 2], |one| one.id = ReplicaId(9)), "another replica on a voter's node");
+    assert!(!is_intact(joint, &[1, 2], |_| ()));
+    assert!(is_intact(joint, &[1, 2, 4], |_| ()));
+}
+
+#[test]
+fn the_highest_term_beats_a_longer_log_even_on_a_learner() {
+    let at = |term, index| [Replica { position: crate::Position { term, index }, ..replica(1, DAMAGED) }];
+    let plan = plan(&[node(1, at(1, 90)), node(4, at(2, 8)), node(5, at(2, 7))], OPTIONS).unwrap();
+    assert_eq!((plan.groups[0].voter, plan.next.node), (NodeId(4), NodeId(6)));
+    assert_eq!(plan.lost_nodes, [NodeId(2), NodeId(3)].into());
+    assert_eq!(plan.commands, ["drover group add-replica 1 1", "drover group add-replica 1 5"]);
+}
+
+#[test]
+fn a_closed_import_needs_a_handover_and_yields_to_an_intact_source() {
+    let (rows, version) = (owner(3, INTACT, 1).owned.remove(0).rows, CatalogVersion(5));
+    let release = Release { interval: rows.interval.clone(), target: GroupId(3), version };
+    let import = Import { rows, job: JobId(0), source: GroupId(2), closed_in: Some(JobEpoch(0)) };
+    let summary = CatalogSummary { handovers: vec![Handover { version, ..Handover::default() }], ..Default::default() };
+    let catalog = |voters| Replica { catalog: Some(summary.clone()), ..replica(1, voters) };
+    for (mut replicas, group, condition) in [
+        (vec![], 3, Condition::Lost),
+        (vec![owner(2, DAMAGED, 1)], 2, Condition::Damaged),
+        (vec![owner(2, DAMAGED, 1), catalog(INTACT)], 3, Condition::Intact),
+        (vec![owner(2, DAMAGED, 1), catalog(DAMAGED)], 3, Condition::Damaged),
+        (vec![owner(2, INTACT, 1), catalog(INTACT)], 2, Condition::Intact),
+        (vec![Replica { releases: vec![release], ..replica(2, DAMAGED) }], 3, Condition::Damaged),
+    ] {
+        replicas.push(Replica { imports: vec![import.clone()], ..replica(3, INTACT) });
+        let range = plan(&[node(1, replicas)], OPTIONS).unwrap().ranges.remove(0);
+        assert_eq!((range.group.0, range.condition), (group, condition));
+    }
+}
+
+#[test]
+fn a_marker_commits_its_attempt_but_a_stale_record_yields_to_an_intact_owner() {
+    let commits = |voters, primary: Option<Key>, attempt: &str| {
+        let mut stale = owner(2, DAMAGED, 1);
+        let txn = crate::AttemptName { attempt: attempt.to_owned(), ..stale.locks.remove(0).txn };
+        stale.commits.push(Commit { txn, commit_ts: Timestamp::from_raw(5), primary, remote: Vec::new() });
+        plan(&[node(1, [stale, owner(3, voters, 2)])], OPTIONS).unwrap().transactions[0].commit_ts.is_some()
+    };
+    assert!(commits(INTACT, None, "1") && !commits(INTACT, None, "2"));
+    assert!(commits(DAMAGED, Some(Key("a".into())), "1") && !commits(INTACT, Some(Key("a".into())), "1"));
+}
+
+#[test]
+fn a_removed_group_stays_removed() {
+    let catalog = Some(CatalogSummary { removed_groups: [GroupId(2)].into(), ..Default::default() });
+    let plan = plan(&[node(1, [Replica { catalog, ..replica(1, INTACT) }, owner(2, INTACT, 1)])], OPTIONS).unwrap();
+    assert_eq!((plan.groups.len(), plan.next.group, plan.ranges[0].condition), (1, GroupId(3), Condition::Lost));
+}
+
+#[test]
+fn inputs_that_do_not_belong_together_are_refused() {
+    assert_refused(plan(&[sample(), sample()], OPTIONS), "two files describe node 1");
+    assert_refused(
+        plan(&[sample(), Inspection { cluster: ClusterId([9; 16]), ..node(2, []) }], OPTIONS),
+        "one cluster",
+    );
+    assert_refused(plan(&[node(1, [])], OPTIONS), "no node has a usable replica");
+    assert_refused(plan(&[node(1, [replica(1, INTACT)])], PlanOptions::new(Duration::ZERO)), "--accept-empty");
+    assert_refused(plan(&[sample()], PlanOptions { time_above: Timestamp::MAX, ..OPTIONS }), "--time-above");
+    let nodes = vec![KnownNode { id: NodeId(2), store: Some([9; 16]), address: "n2:1".to_owned() }];
+    let witness = Replica { catalog: Some(CatalogSummary { nodes, ..Default::default() }), ..replica(1, DAMAGED) };
+    assert_refused(plan(&[node(1, [witness]), node(2, [])], OPTIONS), "different data directory for node 2");
+}
+
+#[test]
+fn a_plan_may_be_reformatted_but_not_edited() {
+    let plan = plan(&[sample()], OPTIONS).unwrap();
+    let text = String::from_utf8(plan.encode()).unwrap();
+    assert_eq!(Plan::decode(format!("\u{feff}{}", text.replace('\n', "\r\n")).as_bytes()).unwrap(), plan);
+    assert_refused(Plan::decode(text.replace("intact", "lost").as_bytes()), "was edited");
+    assert_refused(Plan::decode(&sample().encode()), "not a recovery plan");
+    let edits: [fn(&mut Plan); 6] = [
+        |plan| plan.ranges.clear(),
+        |plan| plan.ranges[0].routes.clear(),
+        |plan| plan.ranges[0].group = GroupId(7),
+        |plan| plan.groups[0].voter = NodeId(7),
+        |plan| plan.next.shard = ShardId(1),
+        |plan| plan.ceiling = Timestamp::ZERO,
+    ];
+    for edit in edits {
+        let mut edited = plan.clone();
+        edit(&mut edited);
+        edited.new_cluster = edited.derived_id();
+        assert_refused(Plan::decode(&edited.encode()), "inconsistent");
+    }
+}
+
+#[test]
+fn an_inspect_file_detects_truncation_and_other_formats() {
+    let mut bytes = sample().encode();
+    assert_refused(Inspection::decode(b"{}"), "not an inspect file");
+    bytes.truncate(bytes.len() - 4);
+    assert_refused(Inspection::decode(&bytes), "damaged or incomplete");
+    bytes[8] += 1;
+    bytes.extend(crc32c::crc32c(&bytes).to_be_bytes());
+    assert_refused(Inspection::decode(&bytes), "another release");
+}
