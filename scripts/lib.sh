@@ -60,6 +60,8 @@ fi
 
 # Tools that scripts/setup installs without root.
 export PATH="$PATH:$CACHE/tools/bin:$CACHE/minio/bin"
+export NODE_PATH="$CACHE/console/node_modules"
+export PATH="$CACHE/nodejs/bin:$NODE_PATH/.bin:$CACHE/schemathesis/tool:$PATH"
 
 # Installs missing dependencies and exports the build environment.
 #   set_up [options of scripts/setup]

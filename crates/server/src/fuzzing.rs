@@ -5,6 +5,7 @@ use std::path::Path;
 
 use drover_keys::{GroupId, ReplicaId};
 
+pub use crate::admin::fuzzing::{http_input, http_inputs};
 use crate::config::{Config, Sources};
 use crate::datadir::replicas::{decode, encode};
 use crate::datadir::{RecordState, ReplicaRecord, parse_nodes, render_nodes};

@@ -1,16 +1,25 @@
-//! HTTP endpoints for health probes and metrics.
+//! The admin port: health probes, metrics, the HTTP API and the console.
 //!
-//! | path | 200 | otherwise |
-//! |---|---|---|
-//! | `/healthz` | the process is alive | no response |
-//! | `/readyz` | the node can serve; the body lists the checks | 503; the body shows which checks fail |
-//! | `/readyz/traffic` | the node accepts requests, even if some replicas are down | as above |
-//! | `/metrics` | Prometheus text | 500 |
+//! `router.rs` lists every route with its rule, and `gate.rs` applies the rule before the handler runs. Handlers call
+//! the gRPC services in process, under the same authorization as an RPC. No route reads or writes values.
 //!
 //! The server starts before storage opens, so a probe can distinguish a long recovery from a dead process. The node
 //! defines readiness by implementing [`Readiness`].
 
+mod api;
+mod attempts;
+mod call;
+mod compat;
+mod console;
+mod error;
+pub(crate) mod fuzzing;
+mod gate;
+mod openapi;
+mod origin;
+mod probes;
 mod readiness;
+mod router;
+mod v1;
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -19,11 +28,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::State;
-use axum::http::{StatusCode, header};
-use axum::response::{IntoResponse, Json, Response};
-use axum::routing::get;
-use drover_seams::blocking;
+use axum::http::StatusCode;
+use axum::response::IntoResponse;
 use drover_tls::Protocol;
 use hyper::Request;
 use hyper::body::Incoming;
@@ -35,6 +41,9 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tower::ServiceExt;
 
+pub(crate) use api::Api;
+use error::ApiError;
+use probes::Probes;
 pub use readiness::{Check, Readiness, ReadinessReport, ReadinessSlot};
 
 use crate::connections::{ConnectionLimits, Connections, Slot};
@@ -51,12 +60,7 @@ pub struct AdminServer {
     listener: TcpListener,
     address: SocketAddr,
     tls: Arc<NodeTls>,
-}
-
-#[derive(Clone)]
-struct Shared {
-    readiness: Arc<ReadinessSlot>,
-    metrics: Arc<Metrics>,
+    api: Option<Arc<Api>>,
 }
 
 impl AdminServer {
@@ -68,11 +72,12 @@ impl AdminServer {
         const SETTING: &str = "node.admin_listen";
         let listener = listen(SETTING, address).await?;
         let address = listener.local_addr().map_err(|source| ListenError::Io { address, setting: SETTING, source })?;
-        Ok(Self { listener, address, tls: Arc::default() })
+        Ok(Self { listener, address, tls: Arc::default(), api: None })
     }
 
-    pub(crate) fn with_tls(self, tls: Arc<NodeTls>) -> Self {
-        Self { tls, ..self }
+    /// Adds the API and the console, with their TLS and authorization.
+    pub(crate) fn with_api(self, api: Arc<Api>) -> Self {
+        Self { tls: Arc::clone(&api.tls), api: Some(api), ..self }
     }
 
     /// The bound address, with the actual port if the caller requested port 0.
@@ -91,12 +96,7 @@ impl AdminServer {
         stop: impl Future<Output = ()> + Send + 'static,
     ) -> std::io::Result<()> {
         let connections = Connections::new(0, ConnectionLimits::of_process().admin, metrics.admission.port("admin"));
-        let router = Router::new()
-            .route("/healthz", get(|| async { "alive\n" }))
-            .route("/readyz", get(ready))
-            .route("/readyz/traffic", get(ready_for_traffic))
-            .route("/metrics", get(render))
-            .with_state(Shared { readiness, metrics });
+        let router = router::build(Probes { readiness, metrics }, self.api.as_ref());
         let (tasks, stopping) = (TaskTracker::new(), CancellationToken::new());
         let accepting = async {
             loop {
@@ -145,7 +145,7 @@ async fn serve_connection(
         async move {
             match checked {
                 Ok(()) => router.oneshot(request).await,
-                Err(error) => Ok((StatusCode::BAD_REQUEST, error.message + "\n").into_response()),
+                Err(error) => Ok(ApiError::from(error).with_status(StatusCode::BAD_REQUEST).into_response()),
             }
         }
     });
@@ -162,30 +162,5 @@ async fn serve_connection(
     };
     if let Err(error) = ended {
         tracing::debug!(%error, "an admin connection failed");
-    }
-}
-
-async fn ready(State(shared): State<Shared>) -> Response {
-    respond(shared.readiness.report())
-}
-
-async fn ready_for_traffic(State(shared): State<Shared>) -> Response {
-    respond(shared.readiness.report().for_traffic())
-}
-
-fn respond(report: ReadinessReport) -> Response {
-    let status = if report.is_ready() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    (status, Json(report)).into_response()
-}
-
-async fn render(State(shared): State<Shared>) -> Response {
-    // A scrape may read from the disk.
-    let rendered = blocking::aside(move || shared.metrics.render()).await;
-    match rendered.map_err(|error| error.to_string()).and_then(|text| text.map_err(|error| error.to_string())) {
-        Ok(text) => ([(header::CONTENT_TYPE, prometheus::TEXT_FORMAT)], text).into_response(),
-        Err(error) => {
-            tracing::error!(%error, "cannot render metrics");
-            (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")).into_response()
-        }
     }
 }

@@ -2,6 +2,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
 use serde::Serialize;
+use utoipa::ToSchema;
 
 /// Reports whether the node can serve. The node implements it.
 pub trait Readiness: Send + Sync {
@@ -11,7 +12,7 @@ pub trait Readiness: Send + Sync {
 }
 
 /// One condition for readiness.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub struct Check {
     /// The name of the check, such as `group 2`.
     pub what: String,
@@ -29,7 +30,7 @@ impl Check {
 }
 
 /// The response body of `/readyz`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub struct ReadinessReport {
     ready: bool,
     checks: Vec<Check>,

@@ -18,6 +18,7 @@
 mod bootstrap;
 mod error;
 pub(crate) mod file;
+mod hosts;
 mod kubernetes;
 mod read;
 pub mod render;
@@ -34,6 +35,7 @@ pub use bootstrap::{BootstrapGroup, BootstrapNode, BootstrapRoute, RouteSpec};
 pub use bytesize::ByteSize;
 pub use error::{ConfigError, Origin, Problem};
 use file::read_file;
+pub use hosts::HostNames;
 use read::Reader;
 pub use read::Sources;
 pub use startup::{SHORT_FLAGS, ShortFlag, Startup, WithoutIds};
@@ -76,6 +78,18 @@ impl Config {
     pub fn advertised_admin(&self) -> Address {
         let listed = self.bootstrap.node(self.node.id).map(|node| node.admin.clone());
         self.node.admin_advertise.clone().or(listed).unwrap_or_else(|| self.node.admin_listen.into())
+    }
+
+    /// Where a browser finds this node's console.
+    pub(crate) fn console_url(&self) -> String {
+        let listen = self.node.admin_listen;
+        match self.enforces_authentication() {
+            true => format!("https://{}/", self.advertised_admin()),
+            false if listen.ip().is_unspecified() && !self.admin.allow_remote => {
+                format!("http://localhost:{}/", listen.port())
+            }
+            false => format!("http://{}/", self.advertised_admin()),
+        }
     }
 }
 

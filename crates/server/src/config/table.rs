@@ -10,6 +10,7 @@ use bytesize::ByteSize;
 use drover_keys::{ClusterId, NodeId};
 
 use super::bootstrap::{BootstrapGroup, BootstrapNode, RouteSpec};
+use super::hosts::HostNames;
 use super::read::Reader;
 use super::tls::TlsStage;
 use super::value::{Address, Addresses, Kind, LogFilter, LogFormat, ReadMode, SettingValue, Zone};
@@ -169,7 +170,7 @@ settings! {
         /// gRPC address that clients and peers connect to. Defaults to this node's entry in `bootstrap.nodes`, then to
         /// `grpc_listen`.
         "grpc_advertise" => grpc_advertise: Option<Address>;
-        /// HTTP listen address for health and metrics.
+        /// HTTP listen address for health, metrics, the API and the console.
         "admin_listen" => admin_listen: SocketAddr, default "127.0.0.1:7401";
         /// Advertised HTTP address. Defaults to this node's entry in `bootstrap.nodes`, then to `admin_listen`.
         "admin_advertise" => admin_advertise: Option<Address>;
@@ -440,6 +441,16 @@ group = 3
         /// Flow control window per connection.
         "http2_connection_window_bytes" => http2_connection_window_bytes: ByteSize,
             default "8MiB", range 64 * KIB..=2 * GIB - MIB;
+    }
+
+    /// Access to the HTTP API and the console. Health probes and metrics ignore these settings.
+    admin: Admin {
+        /// Whether a node that does not authenticate callers serves more than loopback. Anyone who reaches the admin
+        /// port can then operate the cluster.
+        "allow_remote" => allow_remote: bool, default "false";
+        /// Names to accept in the `Host` header, such as a load balancer's. IP addresses, `localhost`, the advertised
+        /// names and those in the node's certificate are always accepted.
+        "hosts" => hosts: HostNames, example "\"db.example.com\"";
     }
 
     /// Logging to standard error.

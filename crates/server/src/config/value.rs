@@ -248,7 +248,7 @@ impl Address {
         Self(format!("{}:{port}", self.host_and_port().0))
     }
 
-    fn host_and_port(&self) -> (&str, &str) {
+    pub(crate) fn host_and_port(&self) -> (&str, &str) {
         self.0.rsplit_once(':').expect("an address has a port")
     }
 }

@@ -16,6 +16,7 @@ use cluster::Cluster;
 pub(crate) use cluster::leader_of;
 use drover_wire::proto::v1::{BalancePolicy, GroupTopology, NodeStatus, SplitJob};
 use serde::Serialize;
+use utoipa::ToSchema;
 
 /// What an observer has learned about a cluster. `None` means that the request failed.
 #[derive(Debug, Clone, Default)]
@@ -36,7 +37,7 @@ pub struct Observation {
 }
 
 /// How well a cluster serves, from best to worst.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Verdict {
@@ -59,7 +60,7 @@ impl fmt::Display for Verdict {
 }
 
 /// The stable name of a problem.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum ProblemKind {
@@ -100,7 +101,7 @@ impl ProblemKind {
 }
 
 /// One fault and its remedy.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[non_exhaustive]
 pub struct Problem {
     /// The kind of fault.
@@ -112,7 +113,7 @@ pub struct Problem {
 }
 
 /// The result of [`assess`].
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[non_exhaustive]
 pub struct Health {
     /// The verdict of the worst problem.

@@ -20,6 +20,7 @@ mod replica;
 mod requests;
 mod seconds;
 mod tls;
+pub(crate) mod traffic;
 
 use drover_keys::NodeId;
 use parking_lot::Mutex;
@@ -45,6 +46,8 @@ pub struct Metrics {
     samplers: Mutex<Vec<Sampler>>,
     /// Client requests.
     pub requests: RequestMetrics,
+    /// The recent history of `requests`.
+    pub(crate) traffic: traffic::TrafficRing,
     /// Writes parked during a cutover.
     pub parking: ParkingMetrics,
     /// Move jobs.
@@ -175,6 +178,7 @@ impl Metrics {
         Self {
             samplers: Mutex::new(Vec::new()),
             requests: RequestMetrics::register(&families),
+            traffic: traffic::TrafficRing::default(),
             parking: ParkingMetrics::register(&families),
             auth: auth::AuthMetrics::register(&families),
             planner: planner::PlannerMetrics::register(&families),
@@ -300,7 +304,7 @@ pub fn gauge_value(n: u64) -> i64 {
 }
 
 /// Buckets that double from 50 µs to about 26 s.
-fn latency_buckets() -> Vec<f64> {
+pub(crate) fn latency_buckets() -> Vec<f64> {
     (0..20).map(|n| 50e-6 * f64::from(1u32 << n)).collect()
 }
 

@@ -1,9 +1,14 @@
 use std::time::Instant;
 
 use drover_kv::Reason;
+use drover_wire::proto::v1::TrafficSample;
+use prometheus::core::Collector;
+use prometheus::proto::MetricFamily;
 use prometheus::{HistogramVec, IntCounterVec, IntGauge};
 
 use super::{Families, latency_buckets};
+
+const READ_METHODS: [&str; 4] = ["Get", "BatchGet", "Scan", "LatestCommitTs"];
 
 /// Client requests; label `method` is the RPC name.
 pub struct RequestMetrics {
@@ -28,6 +33,25 @@ impl RequestMetrics {
             ),
             in_flight: families.gauge("drover_requests_in_flight", "Requests in flight"),
         }
+    }
+
+    /// The counts since the node started.
+    pub(super) fn totals(&self) -> TrafficSample {
+        let buckets = latency_buckets().len();
+        let (mut reads, mut writes) = (vec![0; buckets], vec![0; buckets]);
+        for metric in self.seconds.collect().iter().flat_map(MetricFamily::get_metric) {
+            let is_read = metric.get_label().iter().any(|method| READ_METHODS.contains(&method.value()));
+            let (counts, histogram) = (if is_read { &mut reads } else { &mut writes }, metric.get_histogram());
+            let bounded = histogram.get_bucket().iter().take(buckets - 1).map(|bucket| bucket.cumulative_count());
+            let mut below = 0;
+            for (count, cumulative) in counts.iter_mut().zip(bounded.chain([histogram.get_sample_count()])) {
+                *count += cumulative.saturating_sub(below);
+                below = cumulative;
+            }
+        }
+        let errors = self.errors.collect();
+        let errors = errors.iter().flat_map(MetricFamily::get_metric).map(|one| one.get_counter().get_value() as u64);
+        TrafficSample { reads, writes, errors: errors.sum(), ..TrafficSample::default() }
     }
 
     /// Starts timing a request.

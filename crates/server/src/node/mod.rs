@@ -173,7 +173,7 @@ pub(crate) async fn run_node(
 ) -> Result<Stopped, NodeError> {
     let Environment { wall, clock_lead, open_log, stores_in_step, observe } = environment;
     let started = Instant::now();
-    let Ports { grpc, admin, metrics, readiness, tls, stop } = ports;
+    let Ports { grpc, admin, api, metrics, readiness, tls, stop } = ports;
 
     let watch = DiskWatch::start(data.root().to_owned(), config.disk.reserve_bytes.0, config.disk.check_interval)
         .map_err(|source| NodeError::Io { what: "cannot measure the free space of the data directory", source })?;
@@ -297,6 +297,9 @@ pub(crate) async fn run_node(
     let configured = config.bootstrap.nodes.iter().map(|node| (node.id, node.grpc.as_str().to_owned()));
     let nodes = Nodes::new(config.cluster.id, view, configured);
     let planner = planner::PlannerDriver::new(Arc::clone(&nodes), config.job_options());
+    if admin.is_some() {
+        api.start(&config, &planner, &peers, stop.clone());
+    }
     let (server, health) = serve::start(
         &config,
         grpc,

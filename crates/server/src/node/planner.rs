@@ -47,7 +47,7 @@ impl Inputs {
 
 /// The I/O around the planner.
 pub struct PlannerDriver {
-    pub(super) nodes: Arc<Nodes>,
+    pub(crate) nodes: Arc<Nodes>,
     job_options: JobOptions,
     inputs: Mutex<Inputs>,
 }

@@ -157,7 +157,9 @@ impl Cluster for ClusterService {
             // Every client needs to know which node it has reached.
             false => v1::NodeStatus { node_id: self.nodes.view().node.0, ..Default::default() },
         };
-        Ok(Response::new(v1::GetNodeStatusResponse { node: Some(node), cluster_id }))
+        let traffic =
+            (request.get_ref().traffic && permissions.is_monitor()).then(|| self.front.metrics().traffic.history());
+        Ok(Response::new(v1::GetNodeStatusResponse { node: Some(node), cluster_id, traffic }))
     }
 
     async fn transfer_leader(

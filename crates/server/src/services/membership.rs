@@ -16,7 +16,7 @@ use drover_wire::{CatalogPart, catalog_refusal_to_error, encode_replicas};
 
 use super::compat::software_version;
 use super::distribution::{actor, check_cluster, request_id, unexpected_reply};
-use super::{Front, Nodes, leaders};
+use super::{Front, Nodes, failed_attempt, leaders};
 
 /// Timeout for calls that specify none.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -265,5 +265,5 @@ pub async fn list_audit_events(
         }),
         _ => None,
     };
-    Ok(v1::ListAuditEventsResponse { events: rows.into_iter().filter_map(event).collect() })
+    Ok(v1::ListAuditEventsResponse { events: rows.into_iter().filter_map(event).map(failed_attempt::decode).collect() })
 }

@@ -6,6 +6,7 @@ mod cluster;
 mod compat;
 mod copy_time;
 mod distribution;
+pub(crate) mod failed_attempt;
 mod front;
 pub(crate) mod fuzzing;
 pub(crate) mod history;

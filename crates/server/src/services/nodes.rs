@@ -209,8 +209,11 @@ impl Nodes {
             Err(error) => return unknown(node, address, error),
         };
         let timeout = if statistics { STATUS_TIMEOUT + StatisticsReporter::TIMEOUT } else { STATUS_TIMEOUT };
-        let pending =
-            tokio::time::timeout(timeout, client.get_node_status(v1::GetNodeStatusRequest { statistics })).await;
+        let pending = tokio::time::timeout(
+            timeout,
+            client.get_node_status(v1::GetNodeStatusRequest { statistics, traffic: false }),
+        )
+        .await;
         match pending.map(|answer| answer.map(Response::into_inner)) {
             Ok(Ok(v1::GetNodeStatusResponse { cluster_id, .. })) if cluster_id != self.cluster.to_string() => {
                 unknown(node, address, format!("it belongs to another cluster ({cluster_id})"))

@@ -231,6 +231,7 @@ fn log_start(config: &Config, data: &DataDir) {
         store = %data.store_id(),
         new_directory = data.created(),
         address = %config.advertised_grpc(),
+        console = %config.console_url(),
         "starting"
     );
 }

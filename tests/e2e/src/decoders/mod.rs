@@ -102,6 +102,7 @@ pub const ALL: &[Decoder] = &[
     Decoder { name: "recovery_plan", run: recovery::plan, seeds: recovery::plans },
     Decoder { name: "known_nodes", run: server::nodes, seeds: server::nodes_files },
     Decoder { name: "configuration", run: server::configuration, seeds: server::configurations },
+    Decoder { name: "http_input", run: server::http_input, seeds: server::http_inputs },
     Decoder { name: "timeout_header", run: server::timeout_header, seeds: server::timeout_headers },
     Decoder { name: "token_header", run: server::token_header, seeds: server::token_headers },
     Decoder { name: "unary_request", run: server::unary_request, seeds: server::unary_requests },

@@ -24,6 +24,7 @@ mod elastic;
 mod examples;
 mod health;
 mod holds;
+mod http;
 mod install;
 mod interrupted_snapshot;
 mod job_control;

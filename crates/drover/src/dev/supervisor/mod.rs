@@ -91,6 +91,9 @@ async fn watch(
                 ready?;
                 all_ready = true;
                 announce.announce(&running(nodes), true)?;
+                if let Some(node) = nodes.first() {
+                    crate::cli::notice(&format!("drover dev: the console is at http://{}/", node.spec.admin));
+                }
             }
             Event::ChildChanged => {
                 if reap(nodes, all_ready, options.restart)? {

@@ -68,10 +68,14 @@ fn statistics() -> Vec<Case> {
         recent_load: Some(0),
     };
     let statistics = Some(GroupStatistics { load: Some(3), bytes: Some(4), routes: vec![route], complete: true });
+    let sample = TrafficSample { age_ms: 1, duration_ms: 2, reads: vec![3], writes: vec![4], errors: 5 };
+    let traffic = Some(TrafficHistory { samples: vec![sample] });
     let leader = ReplicaStatus { statistics, follower_silence_ms: [(2, 5)].into(), ..ReplicaStatus::default() };
     vec![
         case("GetStatusRequest/statistics", GetStatusRequest { statistics: true }),
-        case("GetNodeStatusRequest/statistics", GetNodeStatusRequest { statistics: true }),
+        case("GetNodeStatusRequest/statistics", GetNodeStatusRequest { statistics: true, traffic: false }),
+        case("GetNodeStatusRequest/traffic", GetNodeStatusRequest { statistics: false, traffic: true }),
+        case("GetNodeStatusResponse/traffic", GetNodeStatusResponse { traffic, ..Default::default() }),
         case("ReplicaStatus/statistics", leader),
     ]
 }
@@ -82,7 +86,10 @@ fn status() -> Vec<Case> {
         case("GetStatusRequest/empty", GetStatusRequest::default()),
         case("GetStatusResponse/one", GetStatusResponse { cluster_id: "0f".into(), nodes: vec![node()] }),
         case("GetNodeStatusRequest/empty", GetNodeStatusRequest::default()),
-        case("GetNodeStatusResponse/one", GetNodeStatusResponse { node: Some(node()), cluster_id: "0f".into() }),
+        case(
+            "GetNodeStatusResponse/one",
+            GetNodeStatusResponse { node: Some(node()), cluster_id: "0f".into(), traffic: None },
+        ),
         case("NodeStatus/follower", with(Role::Follower)),
         case("NodeStatus/candidate", with(Role::Candidate)),
         case("NodeStatus/learner", with(Role::Learner)),

@@ -1,0 +1,110 @@
+// Polls what the visible page shows. A source keeps its last value when a request fails, and says that it is stale.
+
+import { asApiError, get } from "./api.js";
+import { redraw } from "./dom.js";
+
+/** A request that takes longer than this makes its source stale. */
+const SLOW_MS = 4000;
+/** A value gets this old only while its page or tab is hidden. */
+const OLD_MS = 60_000;
+
+/** The sources that the last drawing read. @type {Set<Source<any>>} */
+export const inUse = new Set();
+
+/** @template T */
+export class Source {
+  /** @type {T | undefined} */
+  #value;
+  /** @type {import("./api.js").ApiError | undefined} */
+  error;
+  updatedAt = 0;
+  #dueAt = 0;
+  #requestedAt = 0;
+
+  /** @param {string | ((previous?: T) => Promise<T>)} from A path or a loader. */
+  constructor(from, intervalMs = 3000) {
+    this.load = typeof from === "string" ? () => get(from) : from;
+    this.intervalMs = intervalMs;
+  }
+
+  /** Reading the value keeps the source polled. */
+  get value() {
+    inUse.add(this);
+    return this.#value;
+  }
+
+  /** Why the value is stale or missing, if it is. */
+  get problem() {
+    const isSlow = this.#requestedAt > 0 && Date.now() - this.#requestedAt > SLOW_MS;
+    const isOld = this.updatedAt > 0 && Date.now() - this.updatedAt > OLD_MS;
+    return this.error?.message ?? (isSlow || isOld ? "waiting for the node" : undefined);
+  }
+
+  expire() {
+    this.#dueAt = 0;
+    redraw();
+  }
+
+  async poll() {
+    if (this.#requestedAt > 0 || Date.now() < this.#dueAt) return;
+    this.#requestedAt = Date.now();
+    this.#dueAt = Date.now() + this.intervalMs;
+    try {
+      this.#value = await this.load(this.#value);
+      this.error = undefined;
+      this.updatedAt = Date.now();
+    } catch (error) {
+      this.error = asApiError(error);
+    } finally {
+      this.#requestedAt = 0;
+      redraw();
+    }
+  }
+}
+
+/** Reads all pages of one version of the route map, unless it is unchanged. @param {Routes} [previous] */
+async function loadRoutes(previous) {
+  if (previous && (await get("/v1/routes?limit=1")).version === previous.version) return previous;
+  /** @type {Routes} */
+  const map = await get("/v1/routes");
+  while (map.next !== null) {
+    const page = await get(`/v1/routes?version=${map.version}&start=${encodeURIComponent(map.next)}`);
+    map.routes.push(...page.routes);
+    map.next = page.next;
+  }
+  return map;
+}
+
+/** @type {Source<Session>} */
+export const session = new Source("/v1/session");
+/** @type {Source<Status>} */
+export const status = new Source("/v1/status");
+/** @type {Source<Traffic>} */
+export const traffic = new Source("/v1/traffic", 5000);
+/** @type {Source<{nodes: RegisteredNode[]}>} */
+export const nodes = new Source("/v1/nodes", 5000);
+/** @type {Source<{groups: Group[]}>} */
+export const groups = new Source("/v1/groups", 5000);
+export const routes = new Source(loadRoutes);
+/** @type {Source<HotRanges>} */
+export const hotRanges = new Source("/v1/hot-ranges?limit=10000", 5000);
+/** @type {Source<Jobs>} */
+export const liveJobs = new Source("/v1/jobs?state=live", 900);
+/** @type {Source<Jobs>} */
+export const endedJobs = new Source("/v1/jobs?state=ended", 1900);
+/** @type {Source<Policy>} */
+export const policy = new Source("/v1/balance", 5000);
+/** @type {Source<Plan>} */
+export const plan = new Source("/v1/balance/plan", 5000);
+/** @type {Source<{events: AuditEvent[]}>} */
+export const audit = new Source("/v1/audit?limit=1000", 5000);
+
+/** Every route in key order, with the statistics that were measured for its current bounds. @returns {HotRange[]} */
+export function measuredRoutes() {
+  const measured = new Map(hotRanges.value?.ranges.map((range) => [range.route.start, range]));
+  return (routes.value?.routes ?? []).map((route) => {
+    const found = measured.get(route.start);
+    if (found?.route.end === route.end) return { ...found, route };
+    return { route, recent_load: null, bytes: null, hot_key: null, split_key: null };
+  });
+}

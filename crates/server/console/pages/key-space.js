@@ -1,0 +1,57 @@
+// The map of the key space, and its routes as a table.
+
+import { hotRanges, measuredRoutes, routes } from "../app/data.js";
+import { h, set } from "../app/dom.js";
+import { bytes, rate } from "../app/format.js";
+import { contains } from "../app/keys.js";
+import { explainButton } from "../parts/explain.js";
+import { keyMap } from "../parts/key-map.js";
+import { moveButton } from "../parts/route.js";
+import { bar, card, key, pagedTable, search } from "../parts/widgets.js";
+
+/** @type {Record<string, (range: HotRange) => number>} */
+const ORDERS = {
+  "Key order": () => 0,
+  "Busiest first": (range) => range.recent_load ?? -1,
+  "Largest first": (range) => range.bytes ?? -1,
+};
+const state = { query: "", order: "Key order", page: 0 };
+
+export function keySpacePage() {
+  const onchange = (/** @type {{target: HTMLSelectElement}} */ { target }) =>
+    set(state, { order: target.value, page: 0 });
+  const orders = Object.keys(ORDERS).map((order) => h("option", { selected: order === state.order }, order));
+  const aside = h(
+    "div.row",
+    {},
+    search("Find a key or prefix", state),
+    h("select", { "aria-label": "Order", onchange }, orders),
+  );
+  return [keyMap(), card("Routes", routes, routeTable, { aside, also: [hotRanges] })];
+}
+
+function routeTable() {
+  const [all, rank] = [measuredRoutes(), ORDERS[state.order]];
+  const peak = all.reduce((most, range) => Math.max(most, range.recent_load ?? 0), 0);
+  const found = all.filter(({ route }) => route.start.startsWith(state.query) || contains(route, state.query));
+  return pagedTable(
+    state,
+    found.sort((a, b) => rank(b) - rank(a)),
+    [
+      ["Route", ({ route }) => h("b", {}, route.route_id)],
+      ["From", ({ route }) => key(route.start)],
+      ["Up to", ({ route }) => key(route.end)],
+      ["Group", ({ route }) => route.group_id, "figure"],
+      ["Size", (range) => bytes(range.bytes), "figure"],
+      ["Load", ({ recent_load }) => [rate(recent_load), bar((recent_load ?? 0) / peak)], "figure"],
+      ["Pattern", pattern],
+      ["Actions", ({ route }) => [explainButton("route", route.route_id), moveButton(route, "quiet")], "figure"],
+    ],
+  );
+}
+
+/** @param {HotRange} range */
+function pattern({ hot_key, split_key }) {
+  if (hot_key) return ["hot key ", key(hot_key)];
+  return split_key ? ["divides at ", key(split_key)] : "–";
+}

@@ -1,0 +1,80 @@
+// Nodes, and the groups that they replicate.
+
+import { groups, hotRanges, nodes, routes, status } from "../app/data.js";
+import { h } from "../app/dom.js";
+import { bytes, capitalize, duration, number, rate } from "../app/format.js";
+import { explainButton } from "../parts/explain.js";
+import { badge, card, pagedTable } from "../parts/widgets.js";
+
+const [nodePage, groupPage] = [{ page: 0 }, { page: 0 }];
+
+export function nodesPage() {
+  return [nodeTable(), card("Groups", groups, groupTable, { also: [status, hotRanges, routes] })];
+}
+
+export function nodeTable() {
+  const draw = (/** @type {Status} */ value) =>
+    pagedTable(nodePage, value.nodes, [
+      ["Node", (node) => h("b", {}, node.node_id)],
+      ["State", nodeState],
+      ["Address", (node) => h("code", {}, node.grpc_address)],
+      ["Zone", ({ report }) => report?.zone ?? "–"],
+      ["Version", ({ report }) => report?.version ?? "–"],
+      ["Uptime", ({ report }) => duration(report?.uptime_ms), "figure"],
+      ["Replicas", ({ report }) => number(report?.replicas.length), "figure"],
+      ["Leaders", ({ report }) => number(report?.replicas.filter(({ role }) => role === "leader").length), "figure"],
+      ["Disk used", ({ report }) => bytes(report?.disk_used_bytes), "figure"],
+      ["Disk free", ({ report }) => bytes(report?.disk_free_bytes), "figure"],
+      ["Planner", (node) => explainButton("node", node.node_id), "figure"],
+    ]);
+  return card("Nodes", status, draw, { also: [nodes] });
+}
+
+/** @param {NodeStatus} node */
+function nodeState({ node_id, report, error }) {
+  const registered = nodes.value?.nodes.find((node) => node.node_id === node_id);
+  if (!report) return h("span", { title: error ?? "" }, badge("No response", "bad"));
+  if (report.disk_stalled) return badge("Disk stalled", "bad");
+  if (report.disk_full) return badge("Disk full", "bad");
+  if (report.stopping) return badge("Stopping", "warn");
+  if (registered?.decommissioning) return badge("Decommissioning", "warn");
+  return registered?.draining ? badge("Draining", "warn") : badge("Up", "good");
+}
+
+/** @param {{groups: Group[]}} value */
+function groupTable(value) {
+  const measured = new Map(hotRanges.value?.groups.map((group) => [group.group_id, group]));
+  const owned = routes.value && Map.groupBy(routes.value.routes, (route) => route.group_id);
+  return pagedTable(groupPage, value.groups, [
+    ["Group", ({ group_id }) => [h("b", {}, group_id), group_id === 1 && h("span.muted", {}, " catalog")]],
+    ["State", (group) => h("div.row", {}, groupState(group), group.pinned && badge("Pinned"))],
+    [
+      "Replicas",
+      (group) =>
+        h(
+          "div.row",
+          {},
+          group.replicas.map((replica) => replicaBadge(group, replica)),
+        ),
+    ],
+    ["Routes", ({ group_id }) => number(owned && (owned.get(group_id)?.length ?? 0)), "figure"],
+    ["Average load", ({ group_id }) => rate(measured.get(group_id)?.load), "figure"],
+    ["Size", ({ group_id }) => bytes(measured.get(group_id)?.bytes), "figure"],
+    ["Planner", ({ group_id }) => explainButton("group", group_id), "figure"],
+  ]);
+}
+
+/** @param {Group} group */
+function groupState({ state, leader }) {
+  if (state !== "active") return badge(capitalize(state), "warn");
+  return leader === null ? badge("No leader", "bad") : badge("Active", "good");
+}
+
+/** @param {Group} group @param {Group["replicas"][number]} replica */
+function replicaBadge(group, { node_id, state }) {
+  const node = status.value?.nodes.find((one) => one.node_id === node_id);
+  const role = node?.report?.replicas.find((one) => one.group_id === group.group_id)?.role;
+  if (node?.error || role === "stopped") return badge(`Node ${node_id} · ${role ?? "no response"}`, "bad");
+  if (state !== "active") return badge(`Node ${node_id} · ${state}`, "warn");
+  return group.leader === node_id ? badge(`Node ${node_id} · leader`, "info") : badge(`Node ${node_id}`);
+}

@@ -1,0 +1,101 @@
+// The verdict, its reasons, and what the cluster is doing now.
+
+import { groups, hotRanges, liveJobs, routes, status, traffic } from "../app/data.js";
+import { h } from "../app/dom.js";
+import { bytes, capitalize, duration, number, rate, total } from "../app/format.js";
+import { chart } from "../parts/chart.js";
+import { liveJob } from "../parts/job.js";
+import { keyMap } from "../parts/key-map.js";
+import { badge, card, facts, notice, prose, staleness, verdictTone } from "../parts/widgets.js";
+import { nodeTable } from "./nodes.js";
+
+/** @typedef {import("../parts/chart.js").Series} Series */
+
+/** @type {Record<string, string>} */
+const MEANINGS = {
+  healthy: "Every group serves, and nothing has failed.",
+  degraded: "Something has failed, but every group serves.",
+  unavailable: "At least one group cannot serve.",
+  unknown: "There is no current report from this node.",
+};
+/** @type {Series[]} */
+const THROUGHPUT = [
+  { name: "Reads", style: "reads", of: (point) => point.reads.per_second },
+  { name: "Writes", style: "writes", of: (point) => point.writes.per_second },
+  { name: "Errors", style: "errors", of: (point) => point.errors_per_second },
+];
+/** @type {Series[]} */
+const LATENCY = [
+  { name: "Read p99", style: "reads", of: (point) => point.reads.p99_ms },
+  { name: "p50", style: "reads dashed", of: (point) => point.reads.p50_ms },
+  { name: "Write p99", style: "writes", of: (point) => point.writes.p99_ms },
+  { name: "p50", style: "writes dashed", of: (point) => point.writes.p50_ms },
+];
+const MOVES_SHOWN = 3;
+
+export function overviewPage() {
+  const moves = liveJobs.value?.jobs.length ?? 0;
+  const aside = h("a", { href: "#/moves" }, moves > MOVES_SHOWN ? `All ${moves} moves` : "All moves");
+  return [
+    health(),
+    h("div.pair", {}, trafficCard("Throughput", THROUGHPUT, rate), trafficCard("Latency", LATENCY, duration)),
+    keyMap(),
+    moves > 0 && card("Live moves", liveJobs, ({ jobs }) => jobs.slice(-MOVES_SHOWN).map(liveJob), { aside }),
+    nodeTable(),
+  ];
+}
+
+function health() {
+  const report = status.value;
+  const verdict = report && !status.problem ? report.verdict : "unknown";
+  const finding = (/** @type {View} */ label, /** @type {string} */ text, fix = "") =>
+    h("li", {}, label, h("div", {}, prose(capitalize(text)), fix && h("div.muted", {}, "Fix: ", prose(fix))));
+  return h(
+    "section.card.health",
+    { class: verdictTone(verdict), "aria-label": "Health" },
+    h(
+      "div.summary",
+      {},
+      h("div", {}, h("h2", {}, capitalize(verdict)), h("span.muted", {}, MEANINGS[verdict])),
+      totals(),
+    ),
+    status.problem && staleness(status),
+    h(
+      "ul.findings",
+      { class: status.problem && "stale" },
+      report?.problems.map(({ message, fix }) => finding(badge("Problem", "bad"), message, fix)),
+      report?.warnings.map((warning) => finding(badge("Warning", "warn"), warning)),
+    ),
+  );
+}
+
+/** @template T @param {import("../app/data.js").Source<T>} source */
+function current({ value, problem }) {
+  return problem ? undefined : value;
+}
+
+function totals() {
+  const nodes = current(status)?.nodes;
+  const sizes = current(hotRanges)?.groups.map((group) => group.bytes) ?? [];
+  const latest = current(traffic)?.points.at(-1);
+  return facts({
+    "Nodes up": nodes ? `${nodes.filter((node) => node.report).length} of ${nodes.length}` : number(null),
+    Groups: number(current(groups)?.groups.length),
+    Routes: number(current(routes)?.routes.length),
+    Data: bytes(sizes.includes(null) ? null : total(sizes)),
+    Requests: rate(latest && latest.reads.per_second + latest.writes.per_second),
+  });
+}
+
+/** @param {string} title @param {Series[]} series @param {(value: number | null) => string} format */
+function trafficCard(title, series, format) {
+  const draw = (/** @type {Traffic} */ value) => [
+    value.silent_nodes.length > 0 &&
+      notice("warn", `Without the requests of node ${value.silent_nodes.join(", ")}, which did not report.`),
+    chart(value, series, format),
+  ];
+  const isPartial = new Set(traffic.value?.points.map((point) => point.nodes)).size > 1;
+  return card(title, traffic, draw, {
+    aside: h("span.muted", {}, isPartial ? "Cluster-wide, each node since its start" : "Cluster-wide"),
+  });
+}

@@ -1,0 +1,131 @@
+// Small parts that all pages use.
+
+import { h, set } from "../app/dom.js";
+import { capitalize, number, time } from "../app/format.js";
+
+/** @template T @typedef {import("../app/data.js").Source<T>} Source */
+
+const PAGE_ROWS = 25;
+
+/**
+ * A titled section that shows a source, or why it cannot.
+ * @template T
+ * @param {string} title
+ * @param {Source<T>} source
+ * @param {(value: T) => Child} draw
+ * @param {{aside?: Child, also?: Source<any>[]}} options `also` lists the other sources that `draw` reads.
+ */
+export function card(title, source, draw, { aside, also = [] } = {}) {
+  const value = source.value;
+  const failing = [source, ...also].find((one) => one.problem);
+  return h(
+    "section.card",
+    { "aria-label": title },
+    h("header", {}, h("h2", {}, title), aside),
+    failing && staleness(failing, failing !== source),
+    h("div", { class: source.problem && "stale" }, value ? draw(value) : !source.problem && empty("Loading…")),
+  );
+}
+
+/** @param {Source<any>} source */
+export function staleness(source, isPartial = false) {
+  const state = source.updatedAt ? `not updated since ${time(source.updatedAt)}` : "not available";
+  return notice("warn", capitalize(`${isPartial ? "some figures are " : ""}${state}: ${source.problem}`));
+}
+
+/** @param {string} tone @param {string} text */
+export function notice(tone, text) {
+  return h("p.notice", { class: tone, role: tone === "bad" && "alert" }, prose(text));
+}
+
+/** Shows the commands between backquotes as code. @param {string} text */
+export function prose(text) {
+  return text.split(/`(drover[^`]*)`/).map((part, index) => (index % 2 ? h("code.command", {}, part) : part));
+}
+
+/** @param {Child[]} text */
+export function empty(...text) {
+  return h("p.empty", {}, text);
+}
+
+/** @param {string} text */
+export function badge(text, tone = "") {
+  return h("span.badge", { class: tone }, text);
+}
+
+/** @param {string} verdict */
+export function verdictTone(verdict) {
+  return { healthy: "good", degraded: "warn", unavailable: "bad" }[verdict] ?? "";
+}
+
+/** A key, or the start or end of the key space. @param {string | null} text */
+export function key(text) {
+  return text ? h("code.key", { title: text }, text) : h("i.muted", {}, text === null ? "end" : "start");
+}
+
+/** @param {KeyRange} range */
+export function keyRange({ start, end }) {
+  return h("span", {}, key(start), h("span.muted", {}, " to "), key(end));
+}
+
+/** @param {number} share From 0 to 1. */
+export function bar(share) {
+  return h("span.bar", { "aria-hidden": true }, h("span", { style: { width: `${100 * Math.min(share || 0, 1)}%` } }));
+}
+
+/** @param {Record<string, Child>} entries Absent values are left out. */
+export function facts(entries) {
+  const fact = (/** @type {[string, Child]} */ [name, value]) => h("div", {}, h("dt", {}, name), h("dd", {}, value));
+  return h(
+    "dl.facts",
+    {},
+    Object.entries(entries)
+      .filter(([, value]) => value)
+      .map(fact),
+  );
+}
+
+/** @param {string} label @param {{query: string, page: number}} state */
+export function search(label, state) {
+  const oninput = (/** @type {{target: HTMLInputElement}} */ { target }) =>
+    set(state, { query: target.value, page: 0 });
+  return h("input", { type: "search", placeholder: label, "aria-label": label, value: state.query, oninput });
+}
+
+/** @template T @param {T[]} rows @param {Column<T>[]} columns */
+export function table(rows, columns) {
+  const titles = columns.map(([title, , style]) => h("th", { class: style, scope: "col" }, title));
+  const cells = (/** @type {T} */ row) => columns.map(([, cell, style]) => h("td", { class: style }, cell(row)));
+  return h(
+    "div.scroll",
+    {},
+    h(
+      "table",
+      {},
+      h("thead", {}, h("tr", {}, titles)),
+      h(
+        "tbody",
+        {},
+        rows.map((row) => h("tr", {}, cells(row))),
+      ),
+    ),
+  );
+}
+
+/** @template T @param {{page: number}} state @param {T[]} rows @param {Column<T>[]} columns */
+export function pagedTable(state, rows, columns) {
+  const last = Math.ceil(rows.length / PAGE_ROWS) - 1;
+  const page = Math.max(Math.min(state.page, last), 0);
+  const [from, to] = [page * PAGE_ROWS, Math.min((page + 1) * PAGE_ROWS, rows.length)];
+  return [
+    table(rows.slice(from, to), columns),
+    last > 0 &&
+      h(
+        "div.row.actions",
+        {},
+        h("span.muted", {}, `${number(from + 1)} to ${number(to)} of ${number(rows.length)}`),
+        h("button", { disabled: page === 0, onclick: () => set(state, { page: page - 1 }) }, "Previous"),
+        h("button", { disabled: page === last, onclick: () => set(state, { page: page + 1 }) }, "Next"),
+      ),
+  ];
+}

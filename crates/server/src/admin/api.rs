@@ -1,0 +1,93 @@
+//! The state behind the API. The port opens before the node runs, so the services arrive later.
+
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+
+use drover_kv::{Error, Reason};
+use drover_transport::PeerPool;
+use tokio_util::sync::CancellationToken;
+
+use super::attempts::Attempts;
+use super::compat::LastKnown;
+use super::origin::OriginPolicy;
+use crate::auth::Authority;
+use crate::config::Config;
+use crate::node::planner::PlannerDriver;
+use crate::services::balance::BalanceService;
+use crate::services::{ClusterService, CompatService, DistributionService, Nodes};
+use crate::tls::NodeTls;
+
+pub(crate) struct Api {
+    pub(super) origins: OriginPolicy,
+    pub(super) tls: Arc<NodeTls>,
+    pub(super) attempts: Attempts,
+    early_authority: Arc<Authority>,
+    services: OnceLock<Arc<Services>>,
+}
+
+/// The services that gRPC uses.
+pub struct Services {
+    pub nodes: Arc<Nodes>,
+    pub cluster: ClusterService,
+    pub distribution: DistributionService,
+    pub balance: BalanceService,
+    pub compat: CompatService,
+    pub last_known: LastKnown,
+}
+
+impl Api {
+    pub(crate) fn new(config: &Config, tls: Arc<NodeTls>) -> Arc<Self> {
+        Arc::new(Self {
+            origins: OriginPolicy::new(config),
+            tls,
+            attempts: Attempts::default(),
+            early_authority: Authority::without_catalog(),
+            services: OnceLock::new(),
+        })
+    }
+
+    /// Connects the API to the running node, and runs its background work until `stop`.
+    pub(crate) fn start(
+        self: Arc<Self>,
+        config: &Config,
+        planner: &Arc<PlannerDriver>,
+        peers: &Arc<PeerPool>,
+        stop: CancellationToken,
+    ) {
+        let (nodes, front) = (|| Arc::clone(&planner.nodes), || Arc::clone(&planner.nodes.view().front));
+        let services = Arc::clone(self.services.get_or_init(|| {
+            Arc::new(Services {
+                nodes: nodes(),
+                cluster: ClusterService::new(config.cluster.id, nodes(), front(), Arc::clone(peers)),
+                distribution: DistributionService::new(config.cluster.id, front(), nodes(), config.job_options()),
+                balance: BalanceService { nodes: nodes(), planner: Arc::clone(planner) },
+                compat: CompatService::new(front()),
+                last_known: LastKnown::default(),
+            })
+        }));
+        tokio::spawn(stop.run_until_cancelled_owned(async move {
+            let view = services.nodes.view();
+            let metrics = view.front.metrics();
+            tokio::join!(
+                self.attempts.record(&services),
+                services.last_known.follow(view),
+                metrics.traffic.sample(&metrics.requests)
+            );
+        }));
+    }
+
+    pub(super) fn authority(&self) -> &Arc<Authority> {
+        self.services.get().map_or(&self.early_authority, |services| &services.nodes.view().authority)
+    }
+
+    pub(super) fn services(&self) -> Result<Arc<Services>, Error> {
+        let message = "this node is starting, or waits for `drover init`; nothing was changed; /readyz shows which";
+        self.services.get().cloned().ok_or_else(|| Error::definite(Reason::Unavailable, message))
+    }
+}
+
+impl fmt::Debug for Api {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Api").field("origins", &self.origins).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,40 @@
+//! An authorized request's access to the gRPC services.
+
+use std::sync::Arc;
+
+use axum::http::HeaderMap;
+use bytes::Bytes;
+use ring::digest::{SHA256, digest};
+
+use super::api::Services;
+use crate::auth::Caller;
+
+pub(super) const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
+
+/// Only the gate creates a call, so a handler cannot reach a service without authorization.
+#[derive(Clone)]
+pub struct Call {
+    pub services: Arc<Services>,
+    pub caller: Caller,
+    /// The name for the audit log.
+    pub actor: String,
+    /// The same for all requests of one user with one idempotency key.
+    pub request_id: Bytes,
+}
+
+impl Call {
+    pub fn new(services: Arc<Services>, caller: Caller, actor: String, headers: &HeaderMap) -> Self {
+        let request_id = match headers.get(IDEMPOTENCY_KEY).filter(|key| !key.is_empty()) {
+            Some(key) => digest(&SHA256, &[actor.as_bytes(), key.as_bytes()].join(&0)).as_ref()[..16].to_vec(),
+            None => rand::random::<[u8; 16]>().to_vec(),
+        };
+        Self { services, caller, actor, request_id: request_id.into() }
+    }
+
+    /// Wraps a message as the gRPC server does.
+    pub fn request<M>(&self, message: M) -> tonic::Request<M> {
+        let mut request = tonic::Request::new(message);
+        request.extensions_mut().insert(self.caller.clone());
+        request
+    }
+}

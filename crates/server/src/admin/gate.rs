@@ -1,0 +1,108 @@
+//! Applies a route's rule and the time limit to each request.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Extension;
+use axum::extract::{Request, State};
+use axum::http::{HeaderMap, StatusCode};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use drover_kv::{Error, Reason};
+
+use super::Api;
+use super::attempts::Attempt;
+use super::call::Call;
+use super::error::{ApiError, Failed};
+use super::origin::check_same_origin;
+use crate::tls::ConnectionInfo;
+
+/// The RPC whose rule also covers routes that have no RPC of their own. It needs the `monitor` role.
+pub(super) const GET_STATUS: &str = "/drover.v1.Cluster/GetStatus";
+/// Covers reading the body, and exceeds the services' own timeouts, whose errors say more.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Who may use a route.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Rule {
+    /// Anyone.
+    Probe,
+    /// Monitors, from anywhere.
+    Metrics,
+    /// Anyone who passes the origin checks. The content is the same in every cluster.
+    Static,
+    /// Callers who pass the origin checks and may call this RPC.
+    Rpc(&'static str),
+    /// Like `Rpc`, and the audit log records a failure under the second name.
+    Audited(&'static str, &'static str),
+}
+
+pub(super) async fn guard(
+    State((api, rule)): State<(Arc<Api>, Rule)>,
+    Extension(info): Extension<Arc<ConnectionInfo>>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    let mut attempt = match rule {
+        Rule::Audited(_, action) => Some(api.attempts.begin(action)),
+        _ => None,
+    };
+    let is_read = request.method().is_safe();
+    let handled = async {
+        if let Some(call) = admit(&api, rule, &info, request.headers(), attempt.as_mut()).await? {
+            request.extensions_mut().insert(call);
+        }
+        Ok::<_, ApiError>(next.run(request).await)
+    };
+    let result = tokio::time::timeout(REQUEST_TIMEOUT, handled).await;
+    let response = result.unwrap_or_else(|_| Err(timed_out(is_read).into())).into_response();
+    if let Some(attempt) = &mut attempt {
+        attempt.failure = response.extensions().get::<Failed>().map(|failed| failed.0);
+    }
+    response
+}
+
+/// Returns the handler's access to the services, if the rule gives it any.
+async fn admit(
+    api: &Api,
+    rule: Rule,
+    info: &ConnectionInfo,
+    headers: &HeaderMap,
+    attempt: Option<&mut Attempt<'_>>,
+) -> Result<Option<Call>, ApiError> {
+    match rule {
+        Rule::Probe => {}
+        Rule::Metrics => api.authority().authenticate(info, headers).await?.authorize_method(GET_STATUS).await?,
+        Rule::Static => {
+            api.origins.check(info, headers, &api.tls.names()).map_err(forbidden)?;
+            // Other sites may link to the console.
+            if headers.get("sec-fetch-mode").is_none_or(|mode| mode != "navigate") {
+                check_same_origin(info, headers).map_err(forbidden)?;
+            }
+        }
+        Rule::Rpc(method) | Rule::Audited(method, _) => {
+            api.origins.check(info, headers, &api.tls.names()).map_err(forbidden)?;
+            check_same_origin(info, headers).map_err(forbidden)?;
+            let caller = api.authority().authenticate(info, headers).await?;
+            let actor = caller.name().unwrap_or("http").to_owned();
+            if let Some(attempt) = attempt {
+                attempt.actor = Some(actor.clone());
+            }
+            caller.authorize_method(method).await?;
+            return Ok(Some(Call::new(api.services()?, caller, actor, headers)));
+        }
+    }
+    Ok(None)
+}
+
+fn forbidden(why: &str) -> ApiError {
+    ApiError::refused(StatusCode::FORBIDDEN, "ORIGIN_REFUSED", why)
+}
+
+fn timed_out(is_read: bool) -> Error {
+    let late = format!("the request did not finish within {} s", REQUEST_TIMEOUT.as_secs());
+    match is_read {
+        true => Error::definite(Reason::Timeout, late + "; nothing was changed, try again"),
+        false => Error::unknown(Reason::TimeoutIndefinite, late + "; repeat it with the same Idempotency-Key"),
+    }
+}

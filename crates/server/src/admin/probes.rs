@@ -1,0 +1,62 @@
+//! Health probes and metrics.
+
+use std::sync::Arc;
+
+use axum::Extension;
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Json, Response};
+use drover_kv::{Error, Reason};
+use drover_seams::blocking;
+
+use super::error::ApiError;
+use super::{ReadinessReport, ReadinessSlot};
+use crate::metrics::Metrics;
+
+#[derive(Clone)]
+pub(super) struct Probes {
+    pub readiness: Arc<ReadinessSlot>,
+    pub metrics: Arc<Metrics>,
+}
+
+/// Check that the process is alive
+#[utoipa::path(get, path = "/healthz", responses((status = OK, body = String)))]
+pub(super) async fn alive() -> &'static str {
+    "alive\n"
+}
+
+/// Check that the node and all its replicas can serve
+#[utoipa::path(get, path = "/readyz", responses(
+    (status = OK, body = ReadinessReport),
+    (status = SERVICE_UNAVAILABLE, body = ReadinessReport),
+))]
+pub(super) async fn ready(Extension(probes): Extension<Probes>) -> Response {
+    respond(probes.readiness.report())
+}
+
+/// Check that the node accepts requests, even if some replicas are down
+#[utoipa::path(get, path = "/readyz/traffic", responses(
+    (status = OK, body = ReadinessReport),
+    (status = SERVICE_UNAVAILABLE, body = ReadinessReport),
+))]
+pub(super) async fn ready_for_traffic(Extension(probes): Extension<Probes>) -> Response {
+    respond(probes.readiness.report().for_traffic())
+}
+
+fn respond(report: ReadinessReport) -> Response {
+    let status = if report.is_ready() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    (status, Json(report)).into_response()
+}
+
+/// Get this node's metrics as Prometheus text
+#[utoipa::path(get, path = "/metrics", responses((status = OK, body = String)))]
+pub(super) async fn metrics(Extension(probes): Extension<Probes>) -> Result<Response, ApiError> {
+    // A scrape may read from the disk.
+    let rendered = blocking::aside(move || probes.metrics.render()).await;
+    match rendered.map_err(|error| error.to_string()).and_then(|text| text.map_err(|error| error.to_string())) {
+        Ok(text) => Ok(([(header::CONTENT_TYPE, prometheus::TEXT_FORMAT)], text).into_response()),
+        Err(error) => {
+            tracing::error!(%error, "cannot render metrics");
+            Err(Error::definite(Reason::Internal, error).into())
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! The catalog's nodes, groups and audit log.
+
+use axum::{Extension, Json};
+use drover_wire::proto::v1::{self, cluster_server::Cluster};
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+
+use super::fields::{InQuery, limit, present, variant, version};
+use crate::admin::call::Call;
+use crate::admin::error::Reply;
+
+#[derive(Serialize, ToSchema)]
+pub struct Nodes {
+    nodes: Vec<Node>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct Node {
+    node_id: u64,
+    grpc_address: String,
+    admin_address: String,
+    /// Null if the node has never started.
+    version: Option<String>,
+    /// Whether the node has sent a recent heartbeat.
+    live: bool,
+    /// Whether the node gets no new replicas.
+    draining: bool,
+    decommissioning: bool,
+    /// The groups that have a replica on the node.
+    groups: Vec<u64>,
+}
+
+/// List the registered nodes
+#[utoipa::path(get, path = "/v1/nodes", responses((status = OK, body = Nodes)))]
+pub async fn list_nodes(Extension(call): Extension<Call>) -> Reply<Nodes> {
+    let listed = call.services.cluster.list_nodes(call.request(Default::default())).await?;
+    let nodes = listed.into_inner().nodes.into_iter().map(|node| Node {
+        node_id: node.node_id,
+        grpc_address: node.grpc_address,
+        admin_address: node.admin_address,
+        version: node.version.map(version),
+        live: node.live,
+        draining: node.draining,
+        decommissioning: node.decommissioning,
+        groups: node.groups,
+    });
+    Ok(Json(Nodes { nodes: nodes.collect() }))
+}
+
+#[derive(Serialize, ToSchema)]
+pub struct Groups {
+    groups: Vec<Group>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct Group {
+    group_id: u64,
+    leader: Option<u64>,
+    /// `creating`, `active` or `retiring`. Only an active group accepts moves.
+    state: &'static str,
+    /// Whether the planner only repairs the group.
+    pinned: bool,
+    replicas: Vec<Replica>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct Replica {
+    node_id: u64,
+    votes: bool,
+    /// `joining`, `active` or `leaving`.
+    state: String,
+}
+
+/// List the groups and their replicas
+#[utoipa::path(get, path = "/v1/groups", responses((status = OK, body = Groups)))]
+pub async fn list_groups(Extension(call): Extension<Call>) -> Reply<Groups> {
+    let listed = call.services.cluster.list_groups(call.request(Default::default())).await?;
+    let replica = |replica: &v1::GroupReplica| Replica {
+        node_id: replica.node_id,
+        votes: replica.votes,
+        state: variant(replica.state().as_str_name()),
+    };
+    let groups = listed.get_ref().groups.iter().map(|group| Group {
+        group_id: group.group_id,
+        leader: present(group.leader),
+        state: match (group.creating, group.retiring) {
+            (true, _) => "creating",
+            (_, true) => "retiring",
+            _ => "active",
+        },
+        pinned: group.pinned,
+        replicas: group.replicas.iter().map(replica).collect(),
+    });
+    Ok(Json(Groups { groups: groups.collect() }))
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub struct AuditQuery {
+    #[param(minimum = 1, maximum = 10000, default = 100)]
+    limit: Option<u32>,
+}
+
+#[derive(Serialize, ToSchema)]
+pub struct AuditEvents {
+    events: Vec<AuditEvent>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct AuditEvent {
+    seq: u64,
+    at_unix_ms: u64,
+    actor: String,
+    action: String,
+    subject: String,
+    details: String,
+}
+
+/// List audit events, newest first
+#[utoipa::path(get, path = "/v1/audit", params(AuditQuery), responses((status = OK, body = AuditEvents)))]
+pub async fn list_audit_events(Extension(call): Extension<Call>, query: InQuery<AuditQuery>) -> Reply<AuditEvents> {
+    let request = v1::ListAuditEventsRequest { limit: limit(query?.limit.unwrap_or(100), 10_000)?, timeout_ms: 0 };
+    let listed = call.services.cluster.list_audit_events(call.request(request)).await?;
+    let events = listed.into_inner().events.into_iter().rev().map(|event| {
+        let v1::AuditEvent { seq, at_unix_ms, actor, action, subject, details } = event;
+        AuditEvent { seq, at_unix_ms, actor, action, subject, details }
+    });
+    Ok(Json(AuditEvents { events: events.collect() }))
+}

@@ -1,0 +1,13 @@
+//! The handlers under `/v1/`. Each converts JSON to a message, calls a gRPC service, and converts the response.
+//!
+//! The JSON types are separate from the messages, so that an absent value is `null` instead of zero, a key is text, and
+//! no number exceeds the 53 bits of JavaScript. The catalog keeps ids below 2^48; unbounded values are strings.
+
+pub(super) mod balance;
+pub(super) mod cluster;
+pub(super) mod fields;
+pub(super) mod jobs;
+pub(super) mod moves;
+pub(super) mod ranges;
+pub(super) mod status;
+pub(super) mod traffic;

@@ -1,0 +1,128 @@
+//! Plans and starts moves.
+
+use axum::{Extension, Json};
+use drover_kv::{Error, Reason};
+use drover_wire::proto::v1::{self, distribution_server::Distribution, start_split_migration_request::What};
+use drover_wire::status_to_error;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::fields::{InBody, Key, present};
+use super::jobs::Job;
+use crate::admin::call::Call;
+use crate::admin::error::Reply;
+
+/// Moves the keys from `start` up to `end`, which are all or part of one route. A null `end` is unbounded.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(examples(json!({ "expected_version": 1, "route_id": 1, "start": "d", "end": "h", "target_group": 3 })))]
+pub struct Move {
+    /// `version` from `/v1/routes`. The move is refused if the routes have changed since.
+    #[schema(format = "uint64", maximum = 18446744073709551615u64)]
+    expected_version: u64,
+    #[schema(format = "uint64", maximum = 18446744073709551615u64)]
+    route_id: u64,
+    start: Key,
+    // A forgotten end must not move all later keys.
+    #[serde(deserialize_with = "Option::deserialize")]
+    #[schema(required)]
+    end: Option<Key>,
+    #[schema(format = "uint64", maximum = 18446744073709551615u64)]
+    target_group: u64,
+    /// The budget for the write pause.
+    #[schema(format = "uint32", maximum = 4294967295u32)]
+    max_pause_ms: Option<u32>,
+    max_bytes_per_second: Option<Rate>,
+}
+
+/// A 64-bit number in decimal. Zero is unlimited.
+#[derive(Deserialize, ToSchema)]
+#[serde(try_from = "String")]
+#[schema(pattern = "^[0-9]+$")]
+struct Rate(String);
+
+impl TryFrom<String> for Rate {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        let is_decimal = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+        is_decimal.then_some(Self(text)).ok_or("expected decimal digits")
+    }
+}
+
+impl Move {
+    fn into_request(self, call: &Call, dry_run: bool) -> tonic::Request<v1::StartSplitMigrationRequest> {
+        let pause = self.max_pause_ms.map(|ms| ("max_pause_ms".to_owned(), ms.to_string()));
+        let rate = self.max_bytes_per_second.map(|rate| ("max_bytes_per_second".to_owned(), rate.0));
+        call.request(v1::StartSplitMigrationRequest {
+            expected_version: self.expected_version,
+            route_id: self.route_id,
+            what: Some(What::Range(v1::KeyRange { start: self.start.0, end: self.end.map(|end| end.0) })),
+            target_group: self.target_group,
+            options: pause.into_iter().chain(rate).collect(),
+            request_id: call.request_id.clone(),
+            actor: call.actor.clone(),
+            dry_run,
+            timeout_ms: 0,
+        })
+    }
+}
+
+/// Start a move
+///
+/// Returns as soon as the job exists.
+#[utoipa::path(post, path = "/v1/jobs", request_body = Move, responses((status = OK, body = Job)))]
+pub async fn start_move(Extension(call): Extension<Call>, body: InBody<Move>) -> Reply<Job> {
+    let started = call.services.distribution.start_split_migration(body?.0.into_request(&call, false)).await?;
+    Job::new(started.into_inner().job, None).map(Json)
+}
+
+/// The result of a dry run. A null figure is unknown.
+#[derive(Serialize, ToSchema)]
+pub struct MovePlan {
+    /// Null if the move would be accepted now.
+    refusal: Option<Refusal>,
+    source_group: Option<u64>,
+    /// The size of the range's compressed files, without write buffers.
+    approximate_bytes: Option<u64>,
+    keys: Option<u64>,
+    /// The time of the copy at the rate limit, which is a lower bound.
+    copy_ms: Option<u64>,
+    /// The time of the copy at the speed of the last move.
+    likely_copy_ms: Option<u64>,
+    target_nodes: Vec<TargetNode>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct Refusal {
+    reason: String,
+    message: String,
+}
+
+#[derive(Serialize, ToSchema)]
+struct TargetNode {
+    node_id: u64,
+    /// The free space above the node's reserve, once its running moves have finished.
+    available_bytes: Option<u64>,
+}
+
+/// Check and estimate a move without starting it
+#[utoipa::path(post, path = "/v1/jobs/dry-run", request_body = Move, responses((status = OK, body = MovePlan)))]
+pub async fn dry_run_move(Extension(call): Extension<Call>, body: InBody<Move>) -> Reply<MovePlan> {
+    let result = call.services.distribution.start_split_migration(body?.0.into_request(&call, true)).await;
+    let plan = result.map_err(|status| status_to_error(&status).for_read())?.into_inner().plan;
+    let plan = plan.ok_or_else(|| Error::definite(Reason::Internal, "the service returned no plan"))?;
+    let target_nodes = plan.rooms.iter().map(|node| {
+        let available = node.free_bytes.saturating_sub(node.reserve_bytes).saturating_sub(node.pending_bytes);
+        TargetNode { node_id: node.node_id, available_bytes: node.error.is_empty().then_some(available) }
+    });
+    Ok(Json(MovePlan {
+        refusal: plan.refusal.map(|v1::MoveRefusal { reason, message }| Refusal { reason, message }),
+        source_group: present(plan.source_group),
+        approximate_bytes: plan.approximate_bytes,
+        keys: plan.keys,
+        copy_ms: plan.copy_ms,
+        likely_copy_ms: plan.likely_copy_ms,
+        target_nodes: target_nodes.collect(),
+    }))
+}

@@ -1,0 +1,134 @@
+//! The caller, and the cluster's health.
+
+use axum::{Extension, Json};
+use drover_wire::encode_topology;
+use drover_wire::proto::v1::balance_server::Balance;
+use drover_wire::proto::v1::cluster_server::Cluster;
+use drover_wire::proto::v1::distribution_server::Distribution;
+use drover_wire::proto::v1::{self, split_job::Phase};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use super::fields::{present, variant};
+use crate::admin::call::Call;
+use crate::admin::error::Reply;
+use crate::health::{Health, Observation, assess};
+
+/// How long to wait for the catalog. The verdict does not need it, and matters most when it is down.
+const CATALOG_TIMEOUT_MS: u32 = 2_000;
+
+#[derive(Serialize, ToSchema)]
+pub struct Session {
+    /// Null if the node does not authenticate callers.
+    user: Option<String>,
+    /// Whether the caller may change the cluster.
+    may_operate: bool,
+}
+
+/// Get the caller's name and rights
+#[utoipa::path(get, path = "/v1/session", responses((status = OK, body = Session)))]
+pub async fn get_session(Extension(call): Extension<Call>) -> Reply<Session> {
+    let who = call.caller.describe().await?;
+    let may_operate = !who.enforced || who.roles.iter().any(|role| role == "admin" || role == "operator");
+    Ok(Json(Session { user: who.enforced.then_some(who.user), may_operate }))
+}
+
+#[derive(Serialize, ToSchema)]
+pub struct Status {
+    cluster_id: String,
+    /// The node that observed the cluster.
+    node_id: u64,
+    #[serde(flatten)]
+    health: Health,
+    nodes: Vec<NodeStatus>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct NodeStatus {
+    node_id: u64,
+    grpc_address: String,
+    /// Why there is no report.
+    error: Option<String>,
+    report: Option<NodeReport>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct NodeReport {
+    admin_address: String,
+    zone: Option<String>,
+    version: String,
+    uptime_ms: u64,
+    disk_used_bytes: u64,
+    disk_free_bytes: u64,
+    disk_full: bool,
+    disk_stalled: bool,
+    stopping: bool,
+    replicas: Vec<ReplicaStatus>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct ReplicaStatus {
+    group_id: u64,
+    /// `leader`, `follower`, `candidate`, `learner`, `stopped`, or `unspecified` while the replica starts.
+    role: String,
+    term: u64,
+    leader: Option<u64>,
+    committed_index: u64,
+    applied_index: u64,
+    state_bytes: u64,
+    error: Option<String>,
+}
+
+/// Get the health verdict, the problems behind it, and every node's report
+///
+/// The status code is 200 whatever the verdict.
+#[utoipa::path(get, path = "/v1/status", responses((status = OK, body = Status)))]
+pub async fn get_status(Extension(call): Extension<Call>) -> Reply<Status> {
+    let (services, timeout_ms) = (&call.services, CATALOG_TIMEOUT_MS);
+    let failed = v1::ListSplitJobsRequest { phases: vec![Phase::Failed.into()], timeout_ms, ..Default::default() };
+    let (status, policy, jobs) = tokio::join!(
+        services.cluster.get_status(call.request(Default::default())),
+        services.balance.get_policy(call.request(v1::GetPolicyRequest { timeout_ms })),
+        services.distribution.list_split_jobs(call.request(failed)),
+    );
+    let (status, view) = (status?.into_inner(), services.nodes.view());
+    let observed = Observation {
+        nodes: status.nodes,
+        groups: present(encode_topology(&view.topology.current()).groups),
+        policy: policy.ok().map(tonic::Response::into_inner),
+        failed_jobs: jobs.ok().map(|jobs| jobs.into_inner().jobs.into_iter().filter_map(|one| one.job).collect()),
+        clock_unix_ms: view.clock.wall().unix_ms(),
+        ..Observation::default()
+    };
+    let (health, nodes) = (assess(&observed), observed.nodes.into_iter().map(node).collect());
+    Ok(Json(Status { cluster_id: status.cluster_id, node_id: view.node.0, health, nodes }))
+}
+
+fn node(node: v1::NodeStatus) -> NodeStatus {
+    let report = node.error.is_empty().then(|| NodeReport {
+        admin_address: node.admin_address,
+        zone: present(node.zone),
+        version: node.version,
+        uptime_ms: node.uptime_ms,
+        disk_used_bytes: node.disk_used_bytes,
+        disk_free_bytes: node.disk_free_bytes,
+        disk_full: node.disk_full,
+        disk_stalled: node.disk_stalled,
+        stopping: node.draining,
+        replicas: node.replicas.into_iter().map(replica).collect(),
+    });
+    NodeStatus { node_id: node.node_id, grpc_address: node.grpc_address, error: present(node.error), report }
+}
+
+fn replica(replica: v1::ReplicaStatus) -> ReplicaStatus {
+    ReplicaStatus {
+        group_id: replica.group_id,
+        role: variant(replica.role().as_str_name()),
+        term: replica.term,
+        leader: present(replica.leader),
+        committed_index: replica.committed_index,
+        applied_index: replica.applied_index,
+        state_bytes: replica.state_bytes,
+        error: present(replica.error),
+    }
+}

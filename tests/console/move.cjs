@@ -1,0 +1,81 @@
+// Logs in, moves the keys from KEY onwards to group 3, and visits every page. The test `http::console` runs it.
+
+const assert = require("node:assert/strict");
+const { launch } = require("./browser.cjs");
+
+const { URL: url, CERTIFICATE, OPERATOR_TOKEN, MONITOR_TOKEN, KEY } = process.env;
+const TIMEOUT_MS = 120_000;
+
+/** Chromium logs every failed request. A 401 asks for the login, and a busy machine causes the others. */
+function isExpected(message) {
+  const asksForLogin = message.location().url.endsWith("/v1/session") && message.text().includes("status of 401");
+  return asksForLogin || /status of 503|ERR_NETWORK_CHANGED/.test(message.text());
+}
+
+async function run(page) {
+  const button = (name) => page.getByRole("button", { name, exact: true });
+  const card = (name) => page.getByRole("region", { name, exact: true });
+  const visit = (name) => page.getByRole("link", { name, exact: true }).press("Enter");
+  const logIn = async (token) => {
+    await page.getByLabel("Token").fill(token);
+    await page.keyboard.press("Enter");
+  };
+  /** Repeats a request that the cluster did not complete, as an operator would. */
+  const submit = async (name) => {
+    for (let tries = 0; tries < 10; tries++) {
+      const answered = page.waitForResponse((response) => response.request().method() === "POST");
+      await button(name).click();
+      if ((await answered).status() !== 503) return;
+      await page.getByRole("alert").waitFor();
+    }
+  };
+
+  assert.match((await page.goto(url)).headers()["content-security-policy"], /^default-src 'none'/);
+  await logIn(OPERATOR_TOKEN);
+  await page.getByRole("button", { name: /^Route 1 in group 2/ }).press("Enter");
+  await button("Move route 1").press("Enter");
+  await page.getByLabel("From key").fill(KEY);
+  assert(await button("Start move").isDisabled(), "a move can start without a dry run");
+  await submit("Dry run");
+  await page.getByText("The dry run passed").waitFor();
+  await page.getByLabel("Maximum write pause").fill("5000");
+  await page.getByRole("button", { name: "Start move", disabled: true }).waitFor();
+  await submit("Dry run");
+  await submit("Start move");
+  await card("Ended moves").getByRole("row").filter({ hasText: "Done" }).getByText(KEY, { exact: true }).waitFor();
+
+  await button("Log out").press("Enter");
+  await logIn(MONITOR_TOKEN);
+  for (const [link, title, text] of [
+    ["Nodes", "Groups", "Node 1 · leader"],
+    ["Planner", "Policy", "mode"],
+    ["Audit log", "Audit log", KEY],
+    ["Key space", "Routes", KEY],
+  ]) {
+    await visit(link);
+    await card(title).getByText(text).first().waitFor();
+    assert.equal(await page.locator("body script").count(), 0);
+  }
+  assert.equal(await page.getByRole("button", { name: /^Move/ }).count(), 0, "a monitor is offered a move");
+}
+
+async function main() {
+  const browser = await launch(CERTIFICATE);
+  const page = await browser.newPage();
+  page.setDefaultTimeout(TIMEOUT_MS);
+  // Violations of the content security policy are console errors too.
+  const errors = [];
+  page.on("console", (message) => message.type() === "error" && !isExpected(message) && errors.push(message.text()));
+  page.on("pageerror", (error) => errors.push(error.stack));
+  try {
+    await run(page);
+    assert.deepEqual(errors, []);
+  } catch (error) {
+    console.error(errors, await page.locator("body").innerText());
+    throw error;
+  } finally {
+    await browser.close();
+  }
+}
+
+main();
