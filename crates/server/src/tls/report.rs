@@ -11,7 +11,7 @@ use super::NodeTls;
 use crate::config::TlsStage;
 use crate::metrics::{Metrics, follow_total};
 
-const LOG_INTERVAL: Duration = Duration::from_secs(3_600);
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 impl NodeTls {
     /// The stage, or `off` without certificates.
@@ -43,7 +43,7 @@ impl NodeTls {
         warnings
     }
 
-    /// Exports the metrics, and logs the warnings now and every hour until `stop`.
+    /// Exports the metrics, and logs each new warning until `stop`.
     pub(crate) fn report(self: &Arc<Self>, metrics: &Metrics, stop: CancellationToken) {
         let tls = Arc::clone(self);
         metrics.on_scrape(move |metrics| {
@@ -52,10 +52,12 @@ impl NodeTls {
                 metrics.tls.observe(&certificates.summary());
             }
         });
-        let tls = Arc::clone(self);
+        let (tls, mut logged) = (Arc::clone(self), Vec::new());
         tokio::spawn(stop.run_until_cancelled_owned(async move {
             loop {
-                tls.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
+                let warnings = tls.warnings();
+                warnings.iter().filter(|one| !logged.contains(*one)).for_each(|warning| tracing::warn!("{warning}"));
+                logged = warnings;
                 tokio::time::sleep(LOG_INTERVAL).await;
             }
         }));
