@@ -3,6 +3,7 @@
 mod catalog;
 mod link;
 mod moving;
+mod tls;
 
 use std::fmt::Debug;
 
@@ -101,6 +102,7 @@ pub const ALL: &[Decoder] = &[
     },
     Decoder { name: "recovery_plan", run: recovery::plan, seeds: recovery::plans },
     Decoder { name: "known_nodes", run: server::nodes, seeds: server::nodes_files },
+    Decoder { name: "certificate", run: tls::certificate, seeds: tls::certificates },
     Decoder { name: "configuration", run: server::configuration, seeds: server::configurations },
     Decoder { name: "http_input", run: server::http_input, seeds: server::http_inputs },
     Decoder { name: "timeout_header", run: server::timeout_header, seeds: server::timeout_headers },

@@ -14,12 +14,20 @@ const LIFETIME: Duration = Duration::from_secs(365 * 86_400);
 ///
 /// A `user` of `None` presents no certificate, and `node` presents the nodes'. Others are issued on demand.
 #[derive(Debug, Clone)]
-pub struct Certs(PathBuf);
+pub struct Certs {
+    dir: PathBuf,
+    node: Holder,
+}
 
 impl Certs {
     /// Creates a CA, and certificates for `root` and for nodes on `127.0.0.1` and `localhost`.
     pub fn create(dir: PathBuf) -> Self {
-        let certs = Self(dir);
+        Self::for_hosts(dir, &["127.0.0.1", "localhost"])
+    }
+
+    /// Like [`Certs::create`], for nodes on other hosts.
+    pub fn for_hosts(dir: PathBuf, hosts: &[impl AsRef<str>]) -> Self {
+        let certs = Self { dir, node: Holder::node(hosts).expect("valid host names") };
         certs.authority().create(valid_for(LIFETIME)).expect("the directory is new");
         certs.renew();
         certs
@@ -27,7 +35,7 @@ impl Certs {
 
     /// The directory.
     pub fn dir(&self) -> &Path {
-        &self.0
+        &self.dir
     }
 
     /// The path of `ca.crt`.
@@ -37,18 +45,23 @@ impl Certs {
 
     /// The directory's CA.
     pub fn authority(&self) -> Authority {
-        Authority::new(&self.0, None)
+        Authority::new(&self.dir, None)
+    }
+
+    /// Adds a CA, which signs from now on.
+    pub fn rotate_ca(&self) {
+        self.authority().rotate(valid_for(LIFETIME)).expect("the CA is usable");
     }
 
     /// Replaces the certificates of `root` and the nodes.
     pub fn renew(&self) {
         self.write(Holder::user("root"));
-        self.write(Holder::node(&["127.0.0.1", "localhost"]));
+        self.write(Ok(self.node.clone()));
     }
 
     /// Creates a user's certificate, unless it exists.
     pub fn issue(&self, user: &str) {
-        if !Files::pair_in(&self.0, user).0.exists() {
+        if !Files::pair_in(&self.dir, user).0.exists() {
             self.write(Holder::user(user));
         }
     }
@@ -56,14 +69,14 @@ impl Certs {
     /// A client builder without endpoints.
     pub fn builder(&self, user: Option<&str>) -> ClientBuilder {
         match user.inspect(|user| self.issue(user)) {
-            Some(user) => Client::builder().certs_dir(&self.0, user),
+            Some(user) => Client::builder().certs_dir(&self.dir, user),
             None => Client::builder().ca_file(self.ca_file()),
         }
     }
 
     /// A dialer for either port.
     pub fn dialer(&self, user: Option<&str>) -> Dialer {
-        let files = Files::in_dir(&self.0, user.inspect(|user| self.issue(user)));
+        let files = Files::in_dir(&self.dir, user.inspect(|user| self.issue(user)));
         Dialer::new(Certificates::for_client(files).expect("the files are usable"))
     }
 

@@ -23,8 +23,16 @@ pub struct HttpResponse {
 /// # Errors
 /// If no valid HTTP response arrives within five seconds.
 pub async fn get(address: &str, path: &str) -> std::io::Result<HttpResponse> {
+    get_with(&Dialer::default(), address, path).await
+}
+
+/// Like [`get`], through `dialer`.
+///
+/// # Errors
+/// As [`get`].
+pub async fn get_with(dialer: &Dialer, address: &str, path: &str) -> std::io::Result<HttpResponse> {
     let get = Request::get(path).body(String::new()).map_err(std::io::Error::other)?;
-    let response = tokio::time::timeout(Duration::from_secs(5), request(&Dialer::default(), address, get)).await??;
+    let response = tokio::time::timeout(Duration::from_secs(5), request(dialer, address, get)).await??;
     Ok(HttpResponse { status: response.status().as_u16(), body: response.into_body() })
 }
 

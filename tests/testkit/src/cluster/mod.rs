@@ -31,7 +31,7 @@ use drover_wire::proto::v1::cluster_client::ClusterClient;
 pub use binary::{build_with_version, built_program, copy_with_version, drover_binary};
 pub use builder::{ClusterBuilder, Split};
 pub use certs::Certs;
-pub use http::{HttpResponse, get as http_get, request as http_request};
+pub use http::{HttpResponse, get as http_get, get_with as http_get_with, request as http_request};
 pub use leftovers::{Leftover, leftover_lines};
 pub use logs::{LogLine, warning_lines};
 pub use node::{Node, NodeState};

@@ -25,22 +25,37 @@ fn bash(dir: &Path, script: &str, code: i32) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn curl_grpcurl_and_the_shell_work_with_certificates_from_drover_and_openssl() {
-    for source in ["Create certificates", "Use your own CA"] {
-        let temp = tempfile::tempdir().unwrap();
-        let dir = temp.path();
-        bash(dir, &example(source), 0);
-        let builder = Cluster::builder().nodes(1).data_groups(1);
-        let cluster = builder.set("tls.certs_dir", dir.join("certs").to_str().unwrap()).start().await.unwrap();
-        let node = &cluster.nodes()[0];
-        let script = example("Other tools")
-            + "echo node list | drover shell --endpoints localhost:7400 --certs-dir certs --timeout 1m";
-        let script =
-            script.replace("localhost:7400", &node.grpc_address()).replace("localhost:7401", &node.admin_address());
-        let out = bash(dir, &script, 0);
-        for part in ["drover_tls_expiry_timestamp_seconds{file=\"node.crt\"}", "\"require\"", "alive\nalive\n"] {
-            assert!(out.contains(part), "{source}: {part}: {out}");
-        }
+async fn curl_grpcurl_and_the_shell_work_with_certificates_from_drover() {
+    run_tools("Create certificates").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn curl_grpcurl_and_the_shell_work_with_certificates_from_openssl() {
+    run_tools("Use your own CA").await;
+}
+
+async fn run_tools(source: &str) {
+    let temp = tempfile::tempdir().unwrap();
+    let dir = temp.path();
+    bash(dir, &example(source), 0);
+    let builder = Cluster::builder().nodes(1).data_groups(1);
+    let cluster = builder.set("tls.certs_dir", dir.join("certs").to_str().unwrap()).start().await.unwrap();
+    let node = &cluster.nodes()[0];
+    let script = example("Other tools")
+        + "echo node list | drover shell --endpoints localhost:7400 --certs-dir certs --timeout 1m";
+    let script =
+        script.replace("localhost:7400", &node.grpc_address()).replace("localhost:7401", &node.admin_address());
+    let out = bash(dir, &script, 0);
+    for part in ["drover_tls_expiry_timestamp_seconds{file=\"node.crt\"}", "\"require\"", "alive\nalive\n"] {
+        assert!(out.contains(part), "{source}: {part}: {out}");
+    }
+    // A resumed session would skip the verification of the certificate.
+    for version in ["-tls1_2", "-tls1_3"] {
+        let connect =
+            format!("openssl s_client {version} -ign_eof -sess_out session -connect {}", node.admin_address());
+        assert!(bash(dir, &format!(r"printf 'GET /healthz HTTP/1.0\r\n\r\n' | {connect}"), 0).contains("alive"));
+        assert!(!dir.join("session").exists(), "{version} offers resumption");
     }
 }
 

@@ -9,10 +9,9 @@ use std::time::Duration;
 use drover_ca::{Existing, Holder, valid_for};
 use drover_keys::NodeId;
 use drover_testkit::Cluster;
-use drover_testkit::cluster::{Certs, Node, TIMEOUT, http_get, http_request};
+use drover_testkit::cluster::{Certs, Node, TIMEOUT, http_get, http_get_with};
 use drover_testkit::wait::wait_until;
 use drover_tls::Validity;
-use tonic::codegen::http::Request;
 use tonic::transport::Endpoint;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
@@ -22,8 +21,7 @@ use crate::cli::Cli;
 const DAY: Duration = Duration::from_secs(86_400);
 
 pub async fn metrics(cluster: &Cluster, node: &Node) -> std::io::Result<String> {
-    let request = Request::get("/metrics").body(String::new()).unwrap();
-    Ok(http_request(&cluster.dialer(), &node.admin_address(), request).await?.into_body())
+    Ok(http_get_with(&cluster.dialer(), &node.admin_address(), "/metrics").await?.body)
 }
 
 /// Waits until a command exits with `code` and prints `part`.
