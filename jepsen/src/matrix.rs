@@ -17,7 +17,7 @@ use crate::workload::Kind;
 /// A predefined set of runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Tier {
-    /// Four workloads with five fault sets each, the liveness faults and the planner; under 25 minutes.
+    /// Four workloads with five fault sets each, the liveness faults, the planner and TLS; under 25 minutes.
     Ci,
     /// Every workload with every fault that the guarantees cover.
     Nightly,
@@ -57,7 +57,7 @@ pub fn cells(tier: Tier, seed: u64, time_s: Option<u64>) -> Vec<Test> {
         ..Test::default()
     };
     let covered = || Fault::ALL.iter().copied().filter(|fault| fault.is_covered());
-    use Fault::{Kill, Move, Partition, Planner};
+    use Fault::{Certificates, Kill, Move, Partition, Planner};
     let mut cells: Vec<Test> = match tier {
         Tier::Ci => {
             let faults: [&[Fault]; 5] = [&[], &[Kill], &[Partition], &[Move], &[Move, Kill]];
@@ -77,7 +77,13 @@ pub fn cells(tier: Tier, seed: u64, time_s: Option<u64>) -> Vec<Test> {
                 net: Some("loopback".to_owned()),
                 ..cell(&[Kind::Append, Kind::Bank], &[Planner, Kill, Partition], 40)
             };
-            safety.chain(liveness).chain([planner]).collect()
+            let tls = Test {
+                nodes: 3,
+                rate: 30,
+                net: Some("loopback".to_owned()),
+                ..cell(&[Kind::Append], &[Certificates, Move, Kill], 30)
+            };
+            safety.chain(liveness).chain([planner, tls]).collect()
         }
         Tier::Nightly => {
             let composed = [&[][..], &[Move, Move], &[Move, Kill, Partition]].map(<[Fault]>::to_vec);
@@ -88,7 +94,9 @@ pub fn cells(tier: Tier, seed: u64, time_s: Option<u64>) -> Vec<Test> {
             of_kinds.map(|(kinds, faults)| cell(kinds, faults, 60)).collect()
         }
         Tier::Soak => {
-            let faults: Vec<Fault> = covered().filter(|fault| !fault.checks_liveness() && *fault != Planner).collect();
+            let faults: Vec<Fault> = covered()
+                .filter(|fault| !fault.checks_liveness() && ![Planner, Certificates].contains(fault))
+                .collect();
             // A short outage should recover from the log and a long one from a snapshot. Copies use many chunks, which
             // can be reordered.
             let settings = ["raft.log_retention_entries=20", "migration.streams=4", "migration.chunk_bytes=64KiB"];
@@ -254,10 +262,10 @@ mod tests {
     #[test]
     fn tiers_have_the_documented_cells() {
         let ci = cells(Tier::Ci, 1, None);
-        assert_eq!(ci.len(), 24);
+        assert_eq!(ci.len(), 25);
         assert!(ci.iter().map(|test| test.time_s).sum::<u64>() <= 25 * 60 / 3 * 2);
         let nightly = cells(Tier::Nightly, 1, None);
-        assert_eq!(nightly.len(), 153);
+        assert_eq!(nightly.len(), 156);
         for kind in Kind::ALL {
             let with = |faults: &[Fault]| {
                 let expect = if NIGHTLY_WORKLOADS[2].contains(&kind) {

@@ -22,7 +22,9 @@ const STOPS: &[Fault] = &[Fault::WriteError, Fault::SyncError, Fault::ReadError]
 const CHANGES_MEMBERS: &[Fault] = &[Fault::Membership, Fault::Replace, Fault::Damage, Fault::Planner];
 
 /// Startup warnings, which are expected in any run.
-const STARTUP_WARNINGS: [&str; 2] = [
+const STARTUP_WARNINGS: [&str; 3] = [
+    // Nodes in network namespaces do not listen on loopback.
+    "there is no TLS or authentication",
     "few files may be open",
     // The self-test must detect a disabled guard from its effects, not from this line.
     "this server runs without safety guards",
@@ -30,7 +32,11 @@ const STARTUP_WARNINGS: [&str; 2] = [
 
 /// Expected warnings and errors, each with the faults that cause it (empty for any fault). Any other warning or error
 /// fails the run. So do these in a run without faults, or after recovery.
-const EXPECTED: [(&str, &[Fault]); 13] = [
+const EXPECTED: [(&str, &[Fault]); 16] = [
+    // A process that reloads late misses a step of the rotation.
+    ("cannot connect with TLS", &[Fault::Certificates]),
+    ("refused a connection", &[Fault::Certificates]),
+    ("cannot reload a certificate file", &[Fault::Certificates]),
     ("peer cannot be used", &[]),
     ("handshake refused", &[]),
     ("snapshot was not installed", &[]),

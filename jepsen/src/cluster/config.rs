@@ -1,8 +1,10 @@
 //! The initial node configuration: nodes, groups and routes.
 
+use drover_testkit::cluster::Certs;
 use toml::{Table, Value};
 
-use super::{Cluster, DATA_GROUPS, SPLITS};
+use super::{Cluster, DATA_GROUPS, Plan, SPLITS};
+use crate::net::Net;
 
 impl Cluster {
     /// Returns a node's initial configuration.
@@ -30,6 +32,15 @@ impl Cluster {
         }
         root
     }
+}
+
+/// Creates certificates for all addresses, and adds them to the settings.
+pub(super) fn add_certificates(plan: &mut Plan, net: &Net) -> Certs {
+    let addresses = (1..=plan.nodes).map(|node| net.addresses(node)).flat_map(|node| [node.advertise, node.admin]);
+    let hosts: Vec<String> = addresses.filter_map(|address| Some(address.rsplit_once(':')?.0.to_owned())).collect();
+    let certs = Certs::for_hosts(plan.dir.join("certs"), &hosts);
+    plan.settings.insert("tls.certs_dir".to_owned(), certs.dir().display().to_string().into());
+    certs
 }
 
 /// Places a group on `count` consecutive nodes, offset by its ID, or on all nodes of a smaller cluster.

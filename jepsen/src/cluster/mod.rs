@@ -14,9 +14,9 @@ use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use drover_client::{Client, GroupId, IdempotencyKeys, RetryPolicy};
+use drover_client::{Client, ClientBuilder, GroupId, IdempotencyKeys, RetryPolicy};
 use drover_guards::{CRASH_FILE, CrashPoint, HOLD};
-use drover_testkit::cluster::{copy_with_version, http_get, spawn};
+use drover_testkit::cluster::{Certs, copy_with_version, http_get, http_get_with, spawn};
 use drover_testkit::preload::{CONTROL_VAR, ControlPage, DIR_VAR, NORMAL_RATE};
 use rustix::process::{Pid, Signal, kill_process};
 use toml::Value;
@@ -58,6 +58,8 @@ pub struct Plan {
     pub own_disks: bool,
     /// Whether nodes load the preload library, which injects file and clock faults.
     pub preload: bool,
+    /// Whether nodes require TLS. Clients then connect as `root`.
+    pub tls: bool,
 }
 
 /// The state of a node's process.
@@ -99,6 +101,8 @@ pub struct Cluster {
     are_members_reserved: AtomicBool,
     /// Exits that the harness did not cause with a kill.
     exits: Mutex<Vec<Exit>>,
+    /// The certificates that nodes and clients share, if any.
+    pub certs: Option<Certs>,
     /// The per-node disks, if any.
     pub disks: Option<Disks>,
     /// The control page of each node's preload library, if loaded.
@@ -112,7 +116,7 @@ impl Cluster {
     ///
     /// # Errors
     /// If a node does not become ready.
-    pub async fn start(plan: Plan, net: Net) -> Result<Cluster> {
+    pub async fn start(mut plan: Plan, net: Net) -> Result<Cluster> {
         std::fs::create_dir_all(&plan.dir).with_context(|| plan.dir.display().to_string())?;
         let processes = (0..plan.nodes).map(|_| Mutex::new(Process::default())).collect();
         let disks = plan.own_disks.then(|| Disks::new(&plan.dir, plan.nodes)).transpose();
@@ -122,7 +126,8 @@ impl Cluster {
             (1..=plan.nodes).filter(|_| plan.preload).map(|node| ControlPage::create(&control_path(&plan, node)));
         let controls = controls.collect::<Result<_>>()?;
         let (are_members_reserved, exits) = (AtomicBool::new(false), Mutex::default());
-        let cluster = Cluster { plan, processes, ids, are_members_reserved, exits, disks, controls, net };
+        let certs = plan.tls.then(|| config::add_certificates(&mut plan, &net));
+        let cluster = Cluster { plan, certs, processes, ids, are_members_reserved, exits, disks, controls, net };
         let id: [u8; 16] = rand::random();
         let id: String = id.iter().map(|byte| format!("{byte:02x}")).collect();
         for node in cluster.nodes() {
@@ -194,7 +199,7 @@ impl Cluster {
     /// # Errors
     /// If no node responds.
     pub async fn client(&self, only: Option<u64>, deadline: Duration) -> Result<Client> {
-        let builder = Client::builder().deadline(deadline);
+        let builder = self.builder().deadline(deadline);
         let builder = match only {
             Some(node) => builder.endpoints([self.endpoint(node)]).only_these_endpoints(),
             None => builder.endpoints(self.endpoints()),
@@ -207,9 +212,13 @@ impl Cluster {
     /// # Errors
     /// If the node does not respond.
     pub async fn plain_client(&self, node: u64, deadline: Duration) -> Result<Client> {
-        let builder = Client::builder().endpoints([self.endpoint(node)]).only_these_endpoints().deadline(deadline);
+        let builder = self.builder().endpoints([self.endpoint(node)]).only_these_endpoints().deadline(deadline);
         let builder = builder.idempotency_keys(IdempotencyKeys::Off).retry(RetryPolicy::never());
         builder.connect().await.map_err(|error| anyhow!("cannot connect: {error}"))
+    }
+
+    fn builder(&self) -> ClientBuilder {
+        self.certs.as_ref().map(|certs| certs.builder(Some("root"))).unwrap_or_default()
     }
 
     fn config_path(&self, node: u64) -> PathBuf {
@@ -424,7 +433,8 @@ impl Cluster {
     /// # Errors
     /// If the node does not respond.
     pub async fn metrics(&self, node: u64) -> Result<String> {
-        let answer = http_get(&self.net.addresses(node).admin, "/metrics").await;
+        let dialer = self.certs.as_ref().map(|certs| certs.dialer(Some("root"))).unwrap_or_default();
+        let answer = http_get_with(&dialer, &self.net.addresses(node).admin, "/metrics").await;
         Ok(answer.with_context(|| format!("fetching the metrics of node {node}"))?.body)
     }
 

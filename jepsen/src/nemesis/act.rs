@@ -73,6 +73,7 @@ impl Nemesis {
                 Ok(self.disturbed(owner, json!({"leader": leader, "group": group.0, "ms": ms})).await)
             }
             Fault::Leader => self.transfer(rng).await,
+            Fault::Certificates => self.rotate_certificates().await,
             Fault::Split => self.split(rng).await,
             Fault::Clock => self.clocks(rng).await,
             Fault::Membership => {

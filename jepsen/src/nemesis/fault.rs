@@ -64,6 +64,8 @@ faults! {
     Lag: "lag";
     /// Transfers leadership.
     Leader: "leader";
+    /// Runs the cluster with TLS, and rotates the CA and all certificates.
+    Certificates: "certificates";
     /// Moves a range.
     Move: "move";
     /// Abandons a move and starts it again.

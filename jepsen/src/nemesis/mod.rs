@@ -2,6 +2,7 @@
 //! seed, but the affected nodes also depend on current leadership.
 
 mod act;
+mod certificates;
 mod crash;
 mod damage;
 mod fault;

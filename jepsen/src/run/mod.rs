@@ -113,6 +113,13 @@ impl Test {
             ensure!(self.nemeses.len() == 1, "{name} checks liveness; run it without other faults");
             ensure!(self.nodes >= least && self.nodes % 2 == 1, "{name} needs an odd number of nodes, {least} or more");
         }
+        if self.nemeses.contains(&Fault::Certificates) {
+            // Probes and joins connect in plaintext, and a wrong clock invalidates every certificate.
+            use Fault::{Certificates, Clock, Damage, Probe, Replace};
+            let conflicting =
+                self.nemeses.iter().filter(|fault| [Certificates, Clock, Damage, Probe, Replace].contains(fault));
+            ensure!(conflicting.count() == 1, "run certificates once, and without clock, damage, probe and replace");
+        }
         if self.nemeses.contains(&Fault::Planner) {
             use Fault::{Damage, Membership, Planner, Probe, Replace};
             let placing =
@@ -243,6 +250,7 @@ pub async fn run(test: &Test, paths: &Paths, stop: &CancellationToken) -> Result
         environment: environment(test, &work)?,
         own_disks: test.nemeses.iter().any(|fault| fault.needs_disks()),
         preload: test.needs_preload(),
+        tls: test.nemeses.contains(&Fault::Certificates),
         dir: work,
     };
     let cluster = Arc::new(Cluster::start(plan, net).await?);
