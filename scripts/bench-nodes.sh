@@ -72,3 +72,10 @@ milliseconds() {
 ratio() {
     awk -v a="$1" -v b="$2" 'BEGIN { print (b > 0 ? a / b : 0) }'
 }
+
+# Prints the median, minimum and maximum of the numbers on standard input.
+spread() {
+    sort -g | awk '{ n[NR] = $1 } END {
+        m = NR % 2 ? n[(NR + 1) / 2] : (n[NR / 2] + n[NR / 2 + 1]) / 2
+        printf "%.3f (%.3f to %.3f)", m, n[1], n[NR] }'
+}
