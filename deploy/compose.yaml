@@ -1,4 +1,5 @@
-# Three nodes on one machine. Build the image first; see Containerfile.
+# Three nodes on one machine, for development: without TLS or authentication, and published only on loopback. Build
+# the image first; see Containerfile.
 name: drover
 
 x-container: &container
@@ -30,6 +31,7 @@ services:
       - server
       - --data=/var/lib/drover
       - --listen=0.0.0.0:7400
+      - --insecure
       - --advertise=drover-1:7400
       - --join=drover-1:7400,drover-2:7400,drover-3:7400
     ports: ["127.0.0.1:7400:7400", "127.0.0.1:7401:7401"]
@@ -41,6 +43,7 @@ services:
       - server
       - --data=/var/lib/drover
       - --listen=0.0.0.0:7400
+      - --insecure
       - --advertise=drover-2:7400
       - --join=drover-1:7400,drover-2:7400,drover-3:7400
     ports: ["127.0.0.1:7402:7400", "127.0.0.1:7403:7401"]
@@ -52,6 +55,7 @@ services:
       - server
       - --data=/var/lib/drover
       - --listen=0.0.0.0:7400
+      - --insecure
       - --advertise=drover-3:7400
       - --join=drover-1:7400,drover-2:7400,drover-3:7400
     ports: ["127.0.0.1:7404:7400", "127.0.0.1:7405:7401"]

@@ -1,5 +1,5 @@
 # Three nodes, in any namespace. Build the image (see Containerfile), and replace both `image` lines with its name in
-# your registry.
+# your registry. Create the Secrets drover-node and drover-root first; see install.md in the manual.
 
 # Gives each pod its name. Nodes become ready only after they have found each other.
 apiVersion: v1
@@ -86,6 +86,7 @@ spec:
             - --advertise=$(POD).drover.$(NAMESPACE).svc:7400
             - --join=drover-0.drover.$(NAMESPACE).svc:7400,drover-1.drover.$(NAMESPACE).svc:7400,drover-2.drover.$(NAMESPACE).svc:7400
           env:
+            - {name: DROVER_CERTS_DIR, value: /etc/drover/certs}
             - name: POD
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: NAMESPACE
@@ -114,6 +115,24 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /var/lib/drover}
+            - {name: certs, mountPath: /etc/drover/certs, readOnly: true}
+      # root's certificate is for `kubectl exec`. It grants nothing that the node's does not.
+      volumes:
+        - name: certs
+          projected:
+            defaultMode: 288 # 0440
+            sources:
+              - secret:
+                  name: drover-node
+                  items:
+                    - {key: ca.crt, path: ca.crt}
+                    - {key: tls.crt, path: node.crt}
+                    - {key: tls.key, path: node.key}
+              - secret:
+                  name: drover-root
+                  items:
+                    - {key: tls.crt, path: client.root.crt}
+                    - {key: tls.key, path: client.root.key}
   volumeClaimTemplates:
     - metadata:
         name: data
@@ -143,6 +162,7 @@ spec:
         runAsNonRoot: true
         runAsUser: 10001
         runAsGroup: 10001
+        fsGroup: 10001
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: init
@@ -152,9 +172,23 @@ spec:
             - --endpoints=drover-0.drover.$(NAMESPACE).svc:7400
             - --timeout=2m
           env:
+            - {name: DROVER_CERTS_DIR, value: /etc/drover/certs}
             - name: NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: certs, mountPath: /etc/drover/certs, readOnly: true}
+      volumes:
+        - name: certs
+          projected:
+            defaultMode: 288 # 0440
+            sources:
+              - secret:
+                  name: drover-root
+                  items:
+                    - {key: ca.crt, path: ca.crt}
+                    - {key: tls.crt, path: client.root.crt}
+                    - {key: tls.key, path: client.root.key}

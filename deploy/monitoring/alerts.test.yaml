@@ -216,3 +216,26 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: drover, instance: a}
             exp_annotations: {summary: "a uses over 80% of its file descriptors. Raise the limit."}
+
+  - interval: 1m
+    input_series:
+      - {series: 'drover_tls_expiry_timestamp_seconds{job="drover", instance="a", file="node.crt"}', values: '2505600x30'}
+      - {series: 'drover_tls_lifetime_seconds{job="drover", instance="a", file="node.crt"}', values: '31536000x30'}
+      - {series: 'drover_tls_expiry_timestamp_seconds{job="drover", instance="b", file="node.crt"}', values: '2678400x30'}
+      - {series: 'drover_tls_lifetime_seconds{job="drover", instance="b", file="node.crt"}', values: '31536000x30'}
+      - {series: 'drover_tls_expiry_timestamp_seconds{job="drover", instance="c", file="node.crt"}', values: '2505600x30'}
+      - {series: 'drover_tls_lifetime_seconds{job="drover", instance="c", file="node.crt"}', values: '7776000x30'}
+      - {series: 'drover_tls_reload_failing{job="drover", instance="a"}', values: '1x30'}
+      - {series: 'drover_tls_reload_failing{job="drover", instance="b"}', values: '0x30'}
+    alert_rule_test:
+      - alertname: DroverCertificateExpiring
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: drover, instance: a, file: node.crt}
+            exp_annotations: {summary: "A certificate in node.crt on a expires soon or has expired. Renew it."}
+      - {alertname: DroverCertificateReloadFailing, eval_time: 4m, exp_alerts: []}
+      - alertname: DroverCertificateReloadFailing
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: drover, instance: a}
+            exp_annotations: {summary: "a cannot use its certificate files and would not restart. See drover status."}

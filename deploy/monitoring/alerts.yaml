@@ -122,3 +122,17 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} uses over 80% of its file descriptors. Raise the limit."
+
+      - alert: DroverCertificateExpiring
+        expr: drover_tls_expiry_timestamp_seconds - time() < clamp_max(drover_tls_lifetime_seconds / 4, 30 * 86400)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A certificate in {{ $labels.file }} on {{ $labels.instance }} expires soon or has expired. Renew it."
+
+      - alert: DroverCertificateReloadFailing
+        expr: drover_tls_reload_failing == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot use its certificate files and would not restart. See drover status."

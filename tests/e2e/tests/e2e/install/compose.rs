@@ -10,9 +10,12 @@ async fn the_image_serves_alone_and_in_the_compose_cluster_as_root() {
     let sandbox = Sandbox::new();
     let image = Image::build(&sandbox);
     let mut alone = sandbox.host("alone", image.user, Some(&image.volume));
+    assert!(try_run(&mut alone.command(&image.argv(&image.default_args))).unwrap_err().contains("--insecure"));
+    alone.env.push(("DROVER_TLS_INSECURE".to_owned(), "true".to_owned()));
     alone.start(&image.argv(&image.default_args));
     assert!(alone.drover("init").starts_with("founded cluster"));
     alone.drover("kv put greeting hello");
+    assert!(alone.drover("status").contains("warning: node 1: there is no TLS"));
     alone.stop();
 
     let file = yaml("deploy/compose.yaml").remove(0);

@@ -2,11 +2,12 @@
 
 use std::process::Command;
 
+use drover_testkit::cluster::drover_binary;
 use serde_json::Value;
 
 use super::image::{self, Image};
 use super::sandbox::{Host, Sandbox, wait_output, wait_success};
-use super::{items, run, strings, text, try_run, yaml};
+use super::{in_checkout, items, read, run, strings, text, try_run, yaml};
 
 const NAMESPACE: &str = "shop";
 /// What a pod would get with service links enabled.
@@ -22,21 +23,43 @@ fn spec(kind: &str, name: &str) -> Value {
     objects.find(|object| object["kind"] == kind && object["metadata"]["name"] == name).unwrap()["spec"].take()
 }
 
+/// Runs the manual's commands, with a `kubectl` that stores each Secret as a directory.
+fn create_secrets(sandbox: &Sandbox) {
+    let page = read(in_checkout("docs/install.md"));
+    let commands = page.split("```").find_map(|block| block.strip_prefix("sh\nns=default")).unwrap();
+    let tools = r#"drover() { "$0" "$@"; }
+        kubectl() { mkdir $4; for file in "${@:5}"; do IFS== read -r _ key path <<<$file; cp $path $4/$key; done; }"#;
+    let script = format!("{tools}\nns={NAMESPACE}{commands}");
+    run(Command::new("bash").args(["-ec", &script]).arg(drover_binary().unwrap()).current_dir(sandbox.dir()));
+}
+
 /// Creates a pod of a workload, and returns it with its command line.
 fn pod<'a>(sandbox: &'a Sandbox, image: &Image, workload: &Value, name: &str) -> (Host<'a>, Vec<String>) {
     let spec = &workload["template"]["spec"];
     let container = &spec["containers"][0];
     assert_eq!(spec["securityContext"]["runAsUser"], image.user);
     let domain = workload["serviceName"].as_str().map(|service| format!(".{service}.{NAMESPACE}.svc"));
-    let volume = container["volumeMounts"][0]["mountPath"].as_str();
+    let mount =
+        |name: &Value| items(&container["volumeMounts"]).find(|mount| mount["name"] == *name)?["mountPath"].as_str();
+    let volume = mount(&workload["volumeClaimTemplates"][0]["metadata"]["name"]);
     let mut host = sandbox.host(&format!("{name}{}", domain.unwrap_or_default()), image.user, volume);
+    for volume in items(&spec["volumes"]) {
+        assert_eq!(volume["projected"]["defaultMode"], 0o440);
+        let files = items(&volume["projected"]["sources"]).flat_map(|source| {
+            let secret = sandbox.dir().join(text(&source["secret"]["name"]));
+            items(&source["secret"]["items"])
+                .map(move |item| (secret.join(text(&item["key"])), text(&item["path"]).to_owned()))
+        });
+        host.mount_files(mount(&volume["name"]).unwrap(), spec["securityContext"]["fsGroup"].as_u64().unwrap(), files);
+    }
     host.env.extend(SERVICE_LINKS.map(|(name, value)| (name.to_owned(), value.to_owned())));
     let mut args = strings(&container["args"]);
     for variable in items(&container["env"]) {
-        let value = match text(&variable["valueFrom"]["fieldRef"]["fieldPath"]) {
-            "metadata.name" => name,
-            "metadata.namespace" => NAMESPACE,
-            other => panic!("this test cannot provide {other}"),
+        let value = match variable["valueFrom"]["fieldRef"]["fieldPath"].as_str() {
+            None => text(&variable["value"]),
+            Some("metadata.name") => name,
+            Some("metadata.namespace") => NAMESPACE,
+            Some(other) => panic!("this test cannot provide {other}"),
         };
         let variable = text(&variable["name"]);
         args.iter_mut().for_each(|arg| *arg = arg.replace(&format!("$({variable})"), value));
@@ -86,6 +109,7 @@ fn the_objects_select_the_nodes_and_let_them_meet_before_they_are_ready() {
 async fn the_stateful_set_starts_and_serves_through_a_rolling_update_as_root() {
     let sandbox = Sandbox::new();
     let image = Image::build(&sandbox);
+    create_secrets(&sandbox);
     let set = spec("StatefulSet", "drover");
     let start = |ordinal: usize| {
         let (mut host, argv) = pod(&sandbox, &image, &set, &format!("drover-{ordinal}"));
@@ -99,6 +123,8 @@ async fn the_stateful_set_starts_and_serves_through_a_rolling_update_as_root() {
     }
     let (job, init) = pod(&sandbox, &image, &spec("Job", "drover-init"), "drover-init");
     assert!(run(&mut job.command(&init)).starts_with("founded cluster"));
+    let mut plaintext = pods[0].command(&["drover", "status"]);
+    assert!(try_run(plaintext.env_remove("DROVER_CERTS_DIR")).unwrap_err().contains("requires TLS"));
     wait_output(pods[0].command(&["drover", "group", "list", "--json"]), is_replicated).await;
 
     for ordinal in (0..pods.len()).rev() {

@@ -7,7 +7,7 @@ use std::process::Command;
 use drover_keys::{GroupId, NodeId};
 use drover_kv::Reason;
 use drover_testkit::Cluster;
-use drover_testkit::cluster::{TIMEOUT, http_get};
+use drover_testkit::cluster::TIMEOUT;
 use drover_testkit::wait::wait_until;
 use serde_json::{Value, json};
 
@@ -98,7 +98,7 @@ fn promtool_accepts_all_queries_and_every_alert_passes_its_test() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_exports_every_metric_and_label_that_the_alerts_and_the_dashboard_use() {
     // Some series appear with their first event: a planner action, a failed request, a repair without a spare node.
-    let mut cluster = Cluster::builder().start_alone(None).await.unwrap();
+    let mut cluster = Cluster::builder().with_tls().start_alone(None).await.unwrap();
     let cli = Cli::of(&cluster);
     cli.text("balance set interval 300ms").await;
     for _ in 0..2 {
@@ -113,7 +113,7 @@ async fn a_cluster_exports_every_metric_and_label_that_the_alerts_and_the_dashbo
     let scrapes = wait_until("a blocked repair", TIMEOUT, async || {
         let mut scrapes = Vec::new();
         for node in &cluster.nodes()[..2] {
-            scrapes.push(http_get(&node.admin_address(), "/metrics").await.map_err(|error| error.to_string())?.body);
+            scrapes.push(crate::tls::metrics(&cluster, node).await.map_err(|error| error.to_string())?);
         }
         let from_leader = ["drover_planner_blocked{rule=\"repair\"}", "drover_migration_jobs{state=\"failed\"}"];
         let all = scrapes.concat();

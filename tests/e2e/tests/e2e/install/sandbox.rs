@@ -139,6 +139,15 @@ impl Host<'_> {
         command
     }
 
+    /// Mounts copies of files at `path`, readable only by `group`. Each has a source and a name.
+    pub fn mount_files(&self, path: &str, group: u64, files: impl Iterator<Item = (PathBuf, String)>) {
+        self.sandbox.script("mkdir -p root$2; mount -t tmpfs none $1$2", &[&self.id, path]);
+        for (source, name) in files {
+            let target = format!("{}{path}/{name}", self.id);
+            self.sandbox.script(r#"install -m 440 -g "$@""#, &[&group.to_string(), source.to_str().unwrap(), &target]);
+        }
+    }
+
     /// Runs a client command, whose arguments have no spaces.
     pub fn drover(&self, line: &str) -> String {
         run(self.command(&["drover", "--timeout=1m"]).args(line.split(' ')))
