@@ -173,7 +173,7 @@ enum End {
     Lost(Arc<str>),
     /// A message was too large for the server.
     Refused(Error),
-    /// The server had no capacity for the connection or a message, or refused the credentials.
+    /// The server had no capacity for the connection or a message, or refused the credentials or plaintext.
     Unread(Error),
     /// The server belongs to another cluster or cannot verify the credentials, and read no waiting call.
     Unusable(Arc<str>),
@@ -190,8 +190,7 @@ impl From<&tonic::Status> for End {
         let error = status_to_error(status);
         match error.reason {
             Reason::BatchTooLarge if !error.is_unknown() => End::Refused(error),
-            Reason::Overloaded if !error.is_unknown() => End::Unread(error),
-            _ if error.is_denial() && !error.is_unknown() => End::Unread(error),
+            Reason::Overloaded | Reason::FailedPrecondition if !error.is_unknown() => End::Unread(error),
             Reason::WrongCluster | Reason::Unavailable if !error.is_unknown() => End::Unusable(error.message.into()),
             _ => End::Lost(describe(status).into()),
         }

@@ -28,6 +28,7 @@ async fn three_rolling_stages_cause_no_client_errors() {
             .unwrap();
     };
     let plain = Client::builder().endpoints(cluster.endpoints());
+    let forgotten = plain.clone().deadline(TIMEOUT).connect().await.unwrap();
     for (stage, builders) in
         [("accept", [&plain, &plain]), ("dial", [&plain, &secure]), ("require", [&secure, &secure])]
     {
@@ -58,6 +59,8 @@ async fn three_rolling_stages_cause_no_client_errors() {
     }
     ledger.audit(&rows).assert_clean();
     assert!(!cli.text(&format!("status --certs-dir {dir}")).await.contains("TLS"));
-    assert!(cluster.nodes().iter().all(|node| !node.log().contains("refused a connection")));
+    let refused = forgotten.put("k", "v").await.unwrap_err();
+    assert!(!refused.is_unknown() && refused.message.contains("requires TLS"), "{refused}");
+    assert!(cluster.nodes().iter().all(|node| !node.log().contains("peer cannot be used")));
     shows(&cli, "get k", 4, "requires TLS").await;
 }
