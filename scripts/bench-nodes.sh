@@ -34,6 +34,11 @@ routes() {
 #   start_drover BINARY NAME GROUPS KEYS
 start_drover() {
     local binary="$1" name="$2" groups="$3" keys="$4" n g config found=()
+    # The benchmark would otherwise write to whichever cluster listens there.
+    for n in 12491 12492 12493; do
+        ! grep -qsE ":$(printf %04X "$n") 0+:0000 0A" /proc/net/tcp /proc/net/tcp6 ||
+            die "port $n is in use, perhaps by another benchmark; no node was started"
+    done
     # Older builds have no --found flag and do not need it.
     ! "$binary" server --help | grep -q -- --found || found=(--found)
     for n in 1 2 3; do
