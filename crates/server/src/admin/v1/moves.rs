@@ -18,21 +18,35 @@ use crate::admin::error::Reply;
 #[schema(examples(json!({ "expected_version": 1, "route_id": 1, "start": "d", "end": "h", "target_group": 3 })))]
 pub struct Move {
     /// `version` from `/v1/routes`. The move is refused if the routes have changed since.
-    #[schema(format = "uint64", maximum = 18446744073709551615u64)]
-    expected_version: u64,
-    #[schema(format = "uint64", maximum = 18446744073709551615u64)]
-    route_id: u64,
+    #[schema(value_type = u64, maximum = 9_007_199_254_740_991_u64)]
+    expected_version: Whole,
+    #[schema(value_type = u64, maximum = 9_007_199_254_740_991_u64)]
+    route_id: Whole,
     start: Key,
     // A forgotten end must not move all later keys.
     #[serde(deserialize_with = "Option::deserialize")]
     #[schema(required)]
     end: Option<Key>,
-    #[schema(format = "uint64", maximum = 18446744073709551615u64)]
-    target_group: u64,
+    #[schema(value_type = u64, maximum = 9_007_199_254_740_991_u64)]
+    target_group: Whole,
     /// The budget for the write pause.
-    #[schema(format = "uint32", maximum = 4294967295u32)]
-    max_pause_ms: Option<u32>,
+    #[schema(value_type = Option<u64>, maximum = 9_007_199_254_740_991_u64)]
+    max_pause_ms: Option<Whole>,
     max_bytes_per_second: Option<Rate>,
+}
+
+/// An integer that JavaScript holds exactly. As in JSON Schema, `3.0` is one too.
+#[derive(Deserialize)]
+#[serde(try_from = "f64")]
+struct Whole(u64);
+
+impl TryFrom<f64> for Whole {
+    type Error = &'static str;
+
+    fn try_from(number: f64) -> Result<Self, Self::Error> {
+        let is_exact = number.fract() == 0.0 && (0.0..=9_007_199_254_740_991.0).contains(&number);
+        is_exact.then_some(Self(number as u64)).ok_or("expected a whole number below 2^53")
+    }
 }
 
 /// A 64-bit number in decimal. Zero is unlimited.
@@ -52,13 +66,13 @@ impl TryFrom<String> for Rate {
 
 impl Move {
     fn into_request(self, call: &Call, dry_run: bool) -> tonic::Request<v1::StartSplitMigrationRequest> {
-        let pause = self.max_pause_ms.map(|ms| ("max_pause_ms".to_owned(), ms.to_string()));
+        let pause = self.max_pause_ms.map(|ms| ("max_pause_ms".to_owned(), ms.0.to_string()));
         let rate = self.max_bytes_per_second.map(|rate| ("max_bytes_per_second".to_owned(), rate.0));
         call.request(v1::StartSplitMigrationRequest {
-            expected_version: self.expected_version,
-            route_id: self.route_id,
+            expected_version: self.expected_version.0,
+            route_id: self.route_id.0,
             what: Some(What::Range(v1::KeyRange { start: self.start.0, end: self.end.map(|end| end.0) })),
-            target_group: self.target_group,
+            target_group: self.target_group.0,
             options: pause.into_iter().chain(rate).collect(),
             request_id: call.request_id.clone(),
             actor: call.actor.clone(),
