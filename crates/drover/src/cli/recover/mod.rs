@@ -135,8 +135,7 @@ fn at_ms(unix_ms: u64) -> Timestamp {
 }
 
 fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
-    let date = || chrono::DateTime::parse_from_rfc3339(text).ok()?.timestamp_millis().try_into().ok().map(at_ms);
-    let time = text.parse().ok().or_else(date).filter(|time| *time >= at_ms(EARLIEST_MS));
+    let time = super::notation::parse_time(text).ok().filter(|time| *time >= at_ms(EARLIEST_MS));
     time.ok_or("write a commit timestamp such as 1767225600000.0, or a time such as 2026-01-01T00:00:00Z")
 }
 
