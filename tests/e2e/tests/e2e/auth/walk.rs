@@ -201,7 +201,7 @@ async fn every_method_admits_exactly_its_callers() {
             assert_eq!(refusal, (!is_allowed).then_some(denial), "{caller} calls {service}/{method}: {code:?}");
         }
     };
-    join_all(STRANGERS.into_iter().chain(USERS.split(' ')).map(|caller| walk(caller))).await;
+    join_all(STRANGERS.into_iter().chain(USERS.split(' ')).map(walk)).await;
 
     let log = cluster.node(NodeId(1)).log();
     assert!((1..300).contains(&log.matches("request denied").count()), "of more than 600 denials");
