@@ -73,6 +73,18 @@ impl Authority {
         commit([Staged::certificates(&self.bundle, [&*self.signer()?.0.der])?], Existing::Replace)
     }
 
+    /// Whether the chain in the file at `path` names the signing CA as an issuer. Signatures are not checked.
+    ///
+    /// # Errors
+    /// If the CA or the file is unusable.
+    pub fn has_issued(&self, path: &Path) -> Result<bool, FileError> {
+        let (ca, _) = self.signer()?;
+        let (_, ca) = x509_parser::parse_x509_certificate(&ca.der)
+            .map_err(|error| FileError::new(&self.bundle, error.to_string()))?;
+        let name = ca.subject().to_string();
+        Ok(Pem::read(path)?.certificates()?.iter().any(|certificate| certificate.issuer == name))
+    }
+
     /// Writes a certificate and its key, and returns the certificate's path. It expires no later than the CA.
     ///
     /// # Errors

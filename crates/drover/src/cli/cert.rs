@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 use drover_ca::{Authority, Existing, Holder, valid_for};
 use drover_tls::pem::Pem;
@@ -85,7 +85,7 @@ pub fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Re
             let authority = Authority::new(dir, ca_key);
             match (rotate, retire) {
                 (true, _) => authority.rotate(valid_for(lifetime))?,
-                (_, true) => authority.retire()?,
+                (_, true) => retire_unused(dir, &authority)?,
                 _ => authority.create(valid_for(lifetime))?,
             }
             vec![authority.bundle().to_owned()]
@@ -104,6 +104,32 @@ pub fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Re
         }
     }
     Ok(exit)
+}
+
+/// Retires the old CAs, unless a certificate in the directory still needs one.
+fn retire_unused(dir: &Path, authority: &Authority) -> anyhow::Result<()> {
+    let mut old = Vec::new();
+    for path in certificate_files(dir).with_context(|| format!("cannot read {}", dir.display()))? {
+        if holder(&path).is_some() && !authority.has_issued(&path)? {
+            old.push(path.display().to_string());
+        }
+    }
+    ensure!(
+        old.is_empty(),
+        "an old CA issued {}; nothing was changed. Issue each again with --overwrite, or delete it",
+        old.join(", ")
+    );
+    Ok(authority.retire()?)
+}
+
+/// Refuses to set up a node that no peer could dial.
+pub fn ensure_node_is_named(dir: &Path, address: &str) -> anyhow::Result<()> {
+    let own = Certificates::for_node(Files::in_dir(dir, Some("node")))?.summary().certificate;
+    ensure!(
+        own.is_some_and(|own| own.covers(address)),
+        "node.crt lacks the host name of {address}; nothing was changed. Add it with `drover cert node NAME... --overwrite`"
+    );
+    Ok(())
 }
 
 impl IssueArgs {

@@ -52,11 +52,14 @@ impl Credentials {
             (None, ..) => {}
         }
         let variable = |name| std::env::var_os(name).map(|text| text.to_string_lossy().into_owned());
-        // An empty token is an error later. Ignoring it would run the command as root.
         self.token = match self.token_file.clone().or_else(|| std::env::var_os(TOKEN_FILE).map(PathBuf::from)) {
             Some(path) => Some(read_token(&path).context("cannot read the token file")?),
             None => variable(TOKEN).map(Token),
         };
+        // Ignoring an empty token would run the command as root.
+        if self.token.as_ref().is_some_and(|Token(token)| token.trim().is_empty()) {
+            return usage("the token is empty: check the token file or DROVER_TOKEN");
+        }
         self.certificate_user = variable(USER).filter(|_| self.token.is_none() && self.certs_dir.is_some());
         Ok(self)
     }

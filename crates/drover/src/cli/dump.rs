@@ -98,9 +98,9 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
         Err(error) if error.reason == Reason::TimestampInFuture => return Err(error.into()),
         // Even a snapshot that is too old to hold may still be readable.
         Err(error) => {
-            notice(&format!(
-                "warning: the dump has no hold, so it must finish within storage.gc_retention_ms: {error}"
-            ));
+            let why =
+                if error.is_permission_denied() { "holds need the backup grant".to_owned() } else { error.to_string() };
+            notice(&format!("warning: the dump has no hold, so it must finish within storage.gc_retention_ms: {why}"));
             return export(global, &args, format, client.scan(query), output).await;
         }
     };

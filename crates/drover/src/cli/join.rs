@@ -54,6 +54,12 @@ pub async fn run(global: &Global, args: JoinArgs, output: &mut Output) -> anyhow
             return Err(UsageError(message).into());
         }
     }
+    let grpc_address = args.grpc_advertise.clone().unwrap_or_else(|| args.grpc_listen.to_string());
+    if let Some(dir) = &certs_dir {
+        super::cert::ensure_node_is_named(dir, &grpc_address)?;
+    }
+    // The cluster trusts the actor that a node sends, so send the authenticated name.
+    let actor = if certs_dir.is_some() { "node".to_owned() } else { global.actor() };
     let seeds: Vec<String> = client.nodes().await?.into_iter().map(|node| node.grpc_address).collect();
     let version = build_version().map_err(anyhow::Error::msg)?;
     // Do the local steps that can fail before the cluster allocates a node id. Create the configuration file last,
@@ -61,15 +67,14 @@ pub async fn run(global: &Global, args: JoinArgs, output: &mut Output) -> anyhow
     let data_dir = std::path::absolute(&args.data_dir).context("the data directory has no absolute path")?;
     let prepared = NewDataDir::prepare(&data_dir)?;
     let mut file = create(&args.config)?;
-    let (grpc, admin) = (args.grpc_listen.to_string(), args.admin_listen.to_string());
     let node = NewNode {
         store: prepared.store_id().0,
-        grpc_address: args.grpc_advertise.clone().unwrap_or(grpc),
-        admin_address: args.admin_advertise.clone().unwrap_or(admin),
+        grpc_address,
+        admin_address: args.admin_advertise.clone().unwrap_or_else(|| args.admin_listen.to_string()),
         version: (version.major, version.minor),
         capabilities: CAPABILITIES.iter().map(|&name| name.to_owned()).collect(),
     };
-    let registered = change(check_advice(), client.register_node(&node, &global.actor())).await;
+    let registered = change(check_advice(), client.register_node(&node, &actor)).await;
     if registered.is_err() {
         // This command just created the file, and it is still empty.
         let _ = std::fs::remove_file(&args.config);

@@ -21,7 +21,7 @@ mod access;
 mod backup;
 mod balance;
 mod bench;
-mod cert;
+pub mod cert;
 mod compat;
 mod credentials;
 mod dump;

@@ -105,7 +105,13 @@ fn prepare_nodes(
         let file = home.join("node.toml");
         if !file.exists() {
             created.dir(&home)?;
-            created.file(&file, &plan.node_config(id, &home.join("data"))?)?;
+            let mut text = plan.node_config(id, &home.join("data"))?;
+            if let Some(dir) = certs_dir {
+                // A restart without the flag must not turn authentication off.
+                let dir = toml::Value::from(std::path::absolute(dir)?.to_string_lossy().into_owned());
+                text += &format!("\n[tls]\ncerts_dir = {dir}\n");
+            }
+            created.file(&file, &text)?;
         }
         let env = server_cmd::variables(std::env::vars_os())?;
         let config = Config::load(&Sources { file: Some(file.clone()), env, flags: Vec::new() })?;
@@ -118,6 +124,10 @@ fn prepare_nodes(
                 plan.cluster_id,
             );
             return Err(UsageError(why).into());
+        }
+        let certs_dir = certs_dir.or(config.tls.certs_dir.as_deref());
+        if let Some(dir) = certs_dir {
+            crate::cli::cert::ensure_node_is_named(dir, config.advertised_grpc().as_str())?;
         }
         nodes.push(NodeSpec {
             id,
@@ -184,5 +194,29 @@ fn remove_record(path: &Path) -> anyhow::Result<()> {
             Err(error).with_context(|| format!("cannot remove {}", path.display()))
         }
         _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use drover_ca::{Authority, Existing, Holder, valid_for};
+
+    use super::*;
+
+    #[test]
+    fn a_cluster_checks_its_certificate_and_keeps_tls_across_restarts() {
+        let temp = tempfile::tempdir().unwrap();
+        let (certs, hour) = (temp.path().join("certs"), valid_for(std::time::Duration::from_secs(3_600)));
+        let ca = Authority::new(&certs, None);
+        ca.create(hour).unwrap();
+        let id = "05".repeat(16);
+        let plan = format!(r#"{{"cluster_id":"{id}","nodes":1,"data_groups":1,"base_port":7400,"split_at":[]}}"#);
+        let (plan, mut created) = (serde_json::from_str::<Plan>(&plan).unwrap(), CreatedPaths::default());
+        let mut prepare = |name: &str, flag: Option<&Path>| {
+            ca.issue(&Holder::node(&[name.to_owned()]).unwrap(), hour, Existing::Replace).unwrap();
+            prepare_nodes(temp.path(), &plan, flag, &mut created).map(|mut nodes| nodes.remove(0).certs_dir)
+        };
+        assert!(prepare("localhost", Some(&certs)).unwrap_err().to_string().contains("lacks the host name"));
+        assert_eq!(prepare("127.0.0.1", None).unwrap(), Some(certs));
     }
 }

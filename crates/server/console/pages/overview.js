@@ -91,7 +91,7 @@ function totals() {
 function trafficCard(title, series, format) {
   const draw = (/** @type {Traffic} */ value) => [
     value.silent_nodes.length > 0 &&
-      notice("warn", `Without the requests of node ${value.silent_nodes.join(", ")}, which did not report.`),
+      notice("warn", `Excludes the nodes that did not report: ${value.silent_nodes.join(", ")}.`),
     chart(value, series, format),
   ];
   const isPartial = new Set(traffic.value?.points.map((point) => point.nodes)).size > 1;

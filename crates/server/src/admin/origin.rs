@@ -31,7 +31,8 @@ impl OriginPolicy {
     pub fn check(&self, info: &ConnectionInfo, headers: &HeaderMap, certified: &[String]) -> Result<(), &'static str> {
         if !(info.enforces || self.allow_remote || info.is_loopback()) {
             return Err("this node does not authenticate callers, so it serves the API and the console only on \
-                        loopback: use an SSH tunnel, require TLS, or set admin.allow_remote");
+                        loopback: require TLS, set admin.allow_remote, or use an SSH tunnel if node.admin_listen \
+                        includes loopback");
         }
         let authority = authority(headers).ok_or("the request needs exactly one valid Host header")?;
         let host = authority.host().trim_end_matches('.');

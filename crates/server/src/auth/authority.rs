@@ -129,16 +129,16 @@ fn principal(info: &ConnectionInfo, headers: &HeaderMap) -> Result<Principal, Er
     match (headers.get(AUTHORIZATION), &info.subject) {
         (Some(header), _) => token::parse_header(header.as_bytes()).map(Principal::Token).ok_or_else(|| {
             Error::unauthenticated(
-                "the token is malformed; nothing was changed; send `authorization: Bearer TOKEN` with the whole output \
-                 of `drover token create`",
+                "the token is malformed; nothing was changed; use the whole output of `drover token create` (in a \
+                 header, after `Bearer `)",
             )
         }),
         (None, Some(Subject::Node)) => Ok(Principal::Node),
         (None, Some(Subject::User(name))) if name == ROOT => Ok(Principal::Root),
         (None, Some(Subject::User(name))) => Ok(Principal::Certificate(name.clone())),
         (None, _) => Err(Error::unauthenticated(
-            "this node requires a client certificate or a token; nothing was changed; use --certs-dir with --user, or \
-             DROVER_TOKEN",
+            "this node requires a client certificate or a token; nothing was changed; send `authorization: Bearer \
+             TOKEN`, or give the CLI --user or --token-file",
         )),
     }
 }

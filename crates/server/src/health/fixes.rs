@@ -19,6 +19,9 @@ pub fn lost_majority(nodes: &str) -> String {
 }
 
 pub fn down_node(cluster: &Cluster, node: &NodeStatus) -> String {
+    if node.error.contains("TLS failed") {
+        return "correct its certificates; `drover cert list` checks them, and the node reloads them".to_owned();
+    }
     let restart = "start it again with its usual `drover server` command";
     let Some(replace) = replace_node(cluster, node.node_id) else { return restart.to_owned() };
     let fix = match cluster.up.values().find(|other| other.grpc_address == node.grpc_address) {

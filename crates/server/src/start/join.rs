@@ -18,7 +18,7 @@ use crate::grpc::connect_to_peer;
 use crate::node::{CAPABILITIES, NodeError, build_version};
 
 const REGISTER_TIMEOUT_MS: u32 = 5_000;
-const RETRY_DELAY: Duration = Duration::from_millis(500);
+pub(super) const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Retries until the node has an id. Calls `report` with the reason for each wait.
 ///

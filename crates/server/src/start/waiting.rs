@@ -84,6 +84,11 @@ impl Waiting {
     async fn without_init(&self, config: &Config) -> Result<Outcome, StartError> {
         let me = &self.me;
         if !me.join.is_empty() {
+            // A member that no peer can dial would degrade the cluster.
+            while !self.tls.is_named() {
+                self.report(format!("waiting to join: add the host name of {} to node.crt", me.address));
+                tokio::time::sleep(join::RETRY_DELAY).await;
+            }
             let (cluster, node) =
                 join::run(self.tls.dialer(), me, config.advertised_admin(), self.expected, |why| self.report(why))
                     .await?;

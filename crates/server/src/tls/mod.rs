@@ -130,7 +130,8 @@ impl NodeTls {
         }
         let cause = "this node requires TLS, but the connection is plaintext";
         self.record_refusal(info, cause);
-        let message = format!("{cause}; nothing was changed. Connect with TLS (--certs-dir, or https://)");
+        let message =
+            format!("{cause}; nothing was changed. Connect with TLS (--certs-dir for drover, https:// for HTTP)");
         Err(Error::definite(Reason::FailedPrecondition, message))
     }
 

@@ -19,6 +19,12 @@ impl NodeTls {
         self.stage.map_or("off", TlsStage::as_str)
     }
 
+    /// Whether peers accept this node's certificate, if it has one, at its advertised address.
+    pub(crate) fn is_named(&self) -> bool {
+        let own = self.certificates.as_ref().and_then(|certificates| certificates.summary().certificate);
+        own.is_none_or(|own| own.covers(&self.advertised))
+    }
+
     /// The risks that an operator should know of.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::from_iter(

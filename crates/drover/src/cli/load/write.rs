@@ -103,7 +103,9 @@ impl Progress {
             details.push(format!("{} more rows may have been written", self.unknown));
         }
         let details = if details.is_empty() { String::new() } else { format!(" ({})", details.join("; ")) };
-        format!("{} rows were written before the load stopped; run it again{details}", self.written)
+        let is_denied = self.failures.iter().any(|(_, error)| error.is_denial());
+        let first = if is_denied { "correct the input or the user's access, and " } else { "" };
+        format!("{} rows were written before the load stopped; {first}run it again{details}", self.written)
     }
 
     /// Why the load stopped. A refusal never hides an unknown outcome.

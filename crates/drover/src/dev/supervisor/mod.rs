@@ -92,7 +92,8 @@ async fn watch(
                 all_ready = true;
                 announce.announce(&running(nodes), true)?;
                 if let Some(node) = nodes.first() {
-                    crate::cli::notice(&format!("drover dev: the console is at http://{}/", node.spec.admin));
+                    let scheme = if node.spec.certs_dir.is_some() { "https" } else { "http" };
+                    crate::cli::notice(&format!("drover dev: the console is at {scheme}://{}/", node.spec.admin));
                 }
             }
             Event::ChildChanged => {

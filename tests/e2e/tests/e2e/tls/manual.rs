@@ -84,9 +84,11 @@ fn cert_commands_protect_their_files_and_rotate_the_ca() {
     for key in ["ca.key", "node.key", "client.root.key"] {
         assert_eq!(temp.path().join("certs").join(key).metadata().unwrap().permissions().mode() & 0o777, 0o600);
     }
-    for line in ["ca --rotate --lifetime 1y", "node '*.db.example' ::1 --overwrite", "list", "ca --retire"] {
+    for line in ["ca --rotate --lifetime 1y", "node '*.db.example' ::1 --overwrite", "list"] {
         cert(line, 0);
     }
+    assert!(cert("ca --retire", 5).contains("an old CA issued certs/client.root.crt;"));
+    bash(temp.path(), "mv certs/client.root.crt .; drover cert ca --retire --certs-dir certs; mv *.crt certs", 0);
     let list: serde_json::Value = serde_json::from_str(&cert("list --json", 1)).unwrap();
     let [ca, root, node] = &list["certificates"].as_array().unwrap()[..] else { panic!("{list}") };
     assert!(root["problem"].as_str().unwrap().contains("not signed") && node["problem"].is_null(), "{list}");
