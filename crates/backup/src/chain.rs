@@ -6,7 +6,7 @@ use object_store::path::Path;
 use crate::format::check;
 use crate::format::manifest::{Manifest, PartEntry};
 use crate::format::part::{self, Part};
-use crate::{Backup, Damage, Error, Id, Progress, Repository, Result};
+use crate::{Backup, Catalog, Damage, Error, Id, Progress, Repository, Result, State};
 
 /// How many parts `verify` reads at once.
 const VERIFY_PARALLEL: usize = 4;
@@ -64,6 +64,24 @@ impl Repository {
             entry.check_size(*size).map_err(|reason| Damage::new(path, reason))?;
         }
         Ok(())
+    }
+
+    /// Looks for a missing or truncated file in the chain of a complete backup, without reading its parts.
+    pub(crate) async fn find_gap(&self, catalog: &Catalog, id: &Id) -> Result<Option<Damage>> {
+        let checked = async {
+            for backup in catalog.chain(id)? {
+                let parts: Vec<_> = part_files(&self.manifest(backup).await?).collect();
+                self.check_present(&backup.job.id, &parts).await?;
+            }
+            Ok(None)
+        };
+        match checked.await {
+            // Files that a prune has deleted meanwhile are not damage.
+            Err(Error::Damaged(damage)) => {
+                Ok((self.catalog().await?.state(id) == Some(State::Complete)).then_some(damage))
+            }
+            other => other,
+        }
     }
 
     /// Reads every row of a backup and its ancestors. The default is the newest complete backup.

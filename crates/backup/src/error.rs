@@ -21,6 +21,9 @@ pub enum Error {
     /// A file of a backup is unusable.
     #[error(transparent)]
     Damaged(#[from] Damage),
+    /// The chain that an incremental backup would extend cannot be restored.
+    #[error("{0}, so an incremental backup could not be restored; nothing was changed; take a full backup")]
+    BrokenChain(Damage),
 }
 
 /// A file that is missing or differs from what was written.

@@ -86,6 +86,9 @@ impl Location {
                 std::fs::set_permissions(path, Permissions::from_mode(0o700)).map_err(|error| failed(&error))?;
                 Ok(store)
             }
+            Kind::Directory(path) if matches!(path.try_exists(), Ok(false)) => {
+                Err(Error::Store(format!("{self} does not exist; a full backup creates it")))
+            }
             Kind::Directory(path) => Store::directory(path).map_err(|error| failed(&error)),
             Kind::S3 { bucket, prefix, variables } => {
                 // reqwest has no provider of its own. This fails only if one is installed already.

@@ -1,9 +1,12 @@
 //! Retires backups and deletes the files that nothing needs.
 
+use std::collections::HashSet;
+
 use drover_guards::{self as guards, Guard};
 
+use crate::error::refuse;
 use crate::format::fact::Fact;
-use crate::{BackupJob, Id, Repository, Result, Retention, State};
+use crate::{BackupJob, Catalog, Id, Repository, Result, Retention, State};
 
 /// What a prune did, or would do.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -24,6 +27,7 @@ impl Repository {
     pub async fn prune(&self, retention: &Retention, only: Option<&BackupJob>) -> Result<Pruned> {
         let mut catalog = self.catalog().await?;
         let mut pruned = Pruned { retired: retention.select(&catalog, only)?, ..Pruned::default() };
+        self.check_successors(&catalog, &pruned.retired).await?;
         if self.is_read_only {
             pruned.retired.iter().for_each(|id| catalog.advance(id, State::Retired));
         } else {
@@ -49,5 +53,21 @@ impl Repository {
             }
         }
         Ok(pruned)
+    }
+
+    /// Refuses to retire complete backups in favour of one that lacks a file.
+    async fn check_successors(&self, catalog: &Catalog, retiring: &[Id]) -> Result<()> {
+        let complete = retiring.iter().filter_map(|id| catalog.usable(Some(id)).ok());
+        let series: HashSet<_> = complete.map(|old| (&old.job.cluster, &old.job.range)).collect();
+        for (cluster, range) in series {
+            if let Some(newest) = catalog.newest(cluster, range)
+                && let Some(damage) = self.find_gap(catalog, &newest.job.id).await?
+            {
+                refuse!(
+                    "the newest backup cannot be restored: {damage}; nothing was changed; take a full backup first"
+                );
+            }
+        }
+        Ok(())
     }
 }

@@ -58,7 +58,9 @@ impl Repository {
         let (objects, action) = (Arc::clone(store.objects()), format!("open {name}"));
         let first = objects.list(Some(&NAMESPACE.into())).try_next().await;
         if first.map_err(|error| Error::store(&action, &error))?.is_none() && access != Access::Create {
-            return Err(Error::Store(format!("{name} is not a backup repository; `drover backup create` makes one")));
+            return Err(Error::Store(format!(
+                "{name} is not a backup repository, or has lost its {NAMESPACE}/; a full backup makes a new one"
+            )));
         }
         let is_read_only = access == Access::Read;
         let journal = Journal::open(store, NAMESPACE, options.read_only(is_read_only)).await;
@@ -97,7 +99,13 @@ impl Repository {
     pub(crate) async fn record(&self, facts: &[Fact]) -> Result<()> {
         for facts in facts.chunks(FACTS_PER_WRITE) {
             let ops: Vec<_> = facts.iter().map(|fact| FACTS.add(fact)).collect();
-            self.journal.apply(ops).await.map_err(|error| self.failed("write", "the catalog", &error))?;
+            self.journal.apply(ops).await.map_err(|error| {
+                // Recording a fact is idempotent, so the journal's caution does not apply.
+                let cause = if let drover_journal::Error::OutcomeUnknown(cause) = error { *cause } else { error };
+                let advice =
+                    "make the repository writable, with some free space; only `restore --read-only` needs neither";
+                Error::Store(format!("{}; {advice}", self.failed("write", "the catalog", &cause)))
+            })?;
         }
         Ok(())
     }

@@ -59,6 +59,11 @@ impl Runner {
         }
         let parent = options.incremental.then(|| plan::parent(catalog.newest(&cluster, &range), &holds, at));
         let parent = parent.transpose()?;
+        if let Some(parent) = parent
+            && let Some(damage) = self.repository.find_gap(&catalog, &parent.id).await?
+        {
+            return Err(Error::BrokenChain(damage));
+        }
         let splits = plan::splits(&range, self.cluster.route_starts().await?);
         let id = Id::new(now, rand::random());
         let held = self.cluster.set_hold(&id.hold(), parent.map(|parent| parent.at).or(options.at), MIN_LEASE).await?;

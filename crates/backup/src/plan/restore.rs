@@ -1,5 +1,8 @@
 //! Which backup a restore reads, and which restore a resume continues.
 
+use chrono::{DateTime, SecondsFormat};
+use drover_client::Timestamp;
+
 use crate::error::refuse;
 use crate::{Backup, Catalog, Id, RestoreJob, RestoreOptions, Result, State};
 
@@ -8,6 +11,13 @@ pub fn new_job(catalog: &Catalog, options: &RestoreOptions, cluster: &str, id: I
     let mut backup = catalog.usable(options.id.as_ref())?;
     if options.id.is_none() {
         let source = &backup.job.cluster;
+        if let Some(own) = catalog.complete().find(|own| own.job.cluster == cluster && source != cluster) {
+            refuse!(
+                "the newest backup, {}, is of another cluster, and this cluster's is {}; nothing was changed; give an id",
+                backup.job.id,
+                own.job.id
+            );
+        }
         let fits = |other: &&Backup| other.job.cluster == *source && check(catalog, other, options).is_ok();
         backup = catalog.complete().find(fits).unwrap_or(backup);
     }
@@ -38,10 +48,21 @@ fn check(catalog: &Catalog, backup: &Backup, options: &RestoreOptions) -> Result
     }
     let from = catalog.chain(id)?[0].job.at;
     if let Some(at) = options.at.filter(|at| !(from..=to).contains(at)) {
-        let advice = if at > to { "take an incremental backup first" } else { "choose an earlier backup" };
+        let advice = if at > to {
+            "take an incremental backup first"
+        } else {
+            "choose an earlier backup, or if none covers it, run `drover backup create REPO --at TIME` now, while the \
+             cluster still has that history"
+        };
+        let [from, to, at] = [from, to, at].map(dated);
         refuse!("backup {id} covers the times from {from} to {to}, but not {at}; nothing was changed; {advice}");
     }
     Ok(())
+}
+
+fn dated(at: Timestamp) -> String {
+    let date = DateTime::from_timestamp_millis(at.physical().unix_ms().cast_signed()).expect("48 bits fit");
+    format!("{at} ({})", date.to_rfc3339_opts(SecondsFormat::Millis, true))
 }
 
 /// Finds the one unfinished restore that agrees with every option that is set.

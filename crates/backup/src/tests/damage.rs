@@ -48,3 +48,14 @@ async fn a_resumed_backup_does_not_adopt_a_damaged_part() {
     assert_fails(world.runner(&world.source).await.resume(&id, HOUR).await, &format!("{path} is damaged"));
     assert_eq!(world.catalog().await.state(&id), Some(State::Unfinished));
 }
+
+#[tokio::test]
+async fn a_backup_that_lacks_a_part_is_not_extended_and_replaces_no_older_one() {
+    let (world, first) = World::changed().await;
+    let path = part::path(&world.backup(full()).await.id, 0, 0);
+    world.store.delete(&path).await.unwrap();
+    let runner = world.runner(&world.source).await;
+    assert_fails(runner.create(&incremental()).await, &format!("{path} is damaged"));
+    assert_fails(runner.repository.prune(&Retention::Last(1), None).await, &format!("{path} is damaged"));
+    world.assert_restorable(&first).await;
+}

@@ -23,7 +23,7 @@ pub enum Command {
         /// How long the hold lasts: 90s, 10m, 48h
         #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
         lease: Duration,
-        /// The oldest snapshot to keep [default: now]
+        /// The oldest snapshot to keep [default: the existing hold's, or now]
         #[arg(long, value_name = "TIMESTAMP", value_parser = parse_time)]
         at: Option<Timestamp>,
     },
@@ -41,6 +41,10 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
     let settle = Settle::Check("hold list".to_owned());
     match command {
         Command::Set { name, lease, at } => {
+            let at = match at {
+                None => client.holds().await?.holds.iter().find(|hold| hold.name == name).map(|hold| hold.at),
+                given => given,
+            };
             let hold = change(settle, client.set_hold(&name, at, lease, &actor)).await?;
             match global.json {
                 true => output.json(&to_json(&hold))?,

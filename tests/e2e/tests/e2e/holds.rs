@@ -143,6 +143,7 @@ async fn holds_are_managed_from_the_command_line_and_bad_input_is_refused() {
     let (client, cli) = connect(&cluster, OWN_VERSION).await;
     let set = cli.json("hold set nightly --lease 2h").await;
     assert_eq!(cli.json("hold list").await["holds"][0], set);
+    assert_eq!(cli.json("hold set nightly --lease 3h").await["at"], set["at"]);
     let at: Timestamp = set["at"].as_str().unwrap().parse().unwrap();
     assert!(cli.text("hold list").await.contains(&format!("nightly  {at}")));
     let metrics = http_get(&cluster.node(NodeId(1)).admin_address(), "/metrics").await.unwrap().body;

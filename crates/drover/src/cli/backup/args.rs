@@ -84,7 +84,7 @@ pub struct PruneArgs {
     #[arg(long, value_name = "N", group = "retention", value_parser = value_parser!(u32).range(1..))]
     pub keep_last: Option<u32>,
     /// Keep the backups up to this age, and always the newest
-    #[arg(long, value_name = "DURATION", group = "retention", value_parser = parse_duration)]
+    #[arg(long, value_name = "DURATION", group = "retention", value_parser = parse_period)]
     pub keep_for: Option<Duration>,
     /// End an unfinished backup or restore
     #[arg(long, value_name = "ID", group = "retention")]
@@ -104,10 +104,10 @@ pub struct ScheduleArgs {
     #[arg(long, value_name = "DURATION", value_parser = parse_lease)]
     pub every: Duration,
     /// Time between full backups
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    #[arg(long, value_name = "DURATION", value_parser = parse_period)]
     pub full_every: Duration,
     /// Prune older backups of this cluster and range [default: keep all]
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    #[arg(long, value_name = "DURATION", value_parser = parse_period)]
     pub keep_for: Option<Duration>,
     #[command(flatten)]
     pub speed: SpeedArgs,
@@ -140,7 +140,15 @@ pub struct RestoreArgs {
     pub speed: SpeedArgs,
 }
 
+/// Requires a unit: `--keep-for 7` must not delete all but seven seconds of backups.
+fn parse_period(text: &str) -> Result<Duration, String> {
+    if !text.trim_end().ends_with(['s', 'm', 'h', 'd']) {
+        return Err("end it with a unit: s, m (minutes), h or d, as in 30d".to_owned());
+    }
+    parse_duration(text)
+}
+
 fn parse_lease(text: &str) -> Result<Duration, String> {
     let is_allowed = |lease: &Duration| (Duration::from_secs(1)..=MAX_HOLD).contains(lease);
-    Some(parse_duration(text)?).filter(is_allowed).ok_or_else(|| "it must be between 1s and 366d".to_owned())
+    Some(parse_period(text)?).filter(is_allowed).ok_or_else(|| "it must be between 1s and 366d".to_owned())
 }

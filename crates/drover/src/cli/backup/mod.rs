@@ -5,6 +5,7 @@ mod job;
 mod report;
 mod schedule;
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -120,6 +121,14 @@ pub async fn restore(global: &Global, args: RestoreArgs, output: &mut Output) ->
     let access = if args.read_only { Access::Read } else { Access::Write };
     let (repository, cluster) = args.repository.connect(global, access).await?;
     let catalog = repository.catalog().await.map_err(classify)?;
+    if let Some(newest) = catalog.complete().next().filter(|_| options.id.is_none() && !options.resume)
+        && let Some(other) = catalog.complete().find(|other| other.job.cluster != newest.job.cluster)
+    {
+        notice(&format!(
+            "warning: the repository has backups of several clusters; the newest is of {}, and {} is of {}",
+            newest.job.cluster, other.job.id, other.job.cluster
+        ));
+    }
     let runner = args.speed.runner(&repository, &cluster);
     let advice = |id: &Id| match args.read_only {
         true => "the restore is unfinished, and some rows may be written; repeat the command with --resume".to_owned(),
@@ -133,8 +142,12 @@ pub async fn restore(global: &Global, args: RestoreArgs, output: &mut Output) ->
     if let Some(other) = catalog.complete().find(|other| !restored.job.range.covers(&other.job.range))
         && options.id.is_none()
         && options.range.is_none()
+        && !options.resume
     {
         notice(&format!("warning: only {} was restored; backup {} has other keys", restored.job.range, other.job.id));
+    }
+    if restored.rows + restored.expired == 0 {
+        notice("warning: the backup has no keys in this range at that time; check the range, the id and --at");
     }
     report::restored(global, &restored, output)?;
     Ok(Exit::Done)
@@ -144,6 +157,16 @@ async fn verify(global: &Global, args: BackupArgs, output: &mut Output) -> anyho
     let (repository, progress) = (args.repository.open(Access::Read).await?, Progress::default());
     let work = repository.verify(args.id.as_ref(), &progress);
     let verified = with_bar(&progress, Unit::Bytes, work).await.map_err(classify)?;
+    if args.id.is_none() {
+        let catalog = repository.catalog().await.map_err(classify)?;
+        let checked = &catalog.backup(&verified.id).map_err(classify)?.job;
+        let mut series = HashSet::from([(&checked.cluster, &checked.range)]);
+        for other in catalog.complete().map(|backup| &backup.job) {
+            if series.insert((&other.cluster, &other.range)) {
+                notice(&format!("warning: backup {} is of another range or cluster, and was not checked", other.id));
+            }
+        }
+    }
     let printed = report::verified(global, &verified, output).and_then(|()| output.flush());
     // A closed pipe must not turn damage into success.
     if verified.damage.is_empty() { Ok(printed.map(|()| Exit::Done)?) } else { Ok(Exit::No) }

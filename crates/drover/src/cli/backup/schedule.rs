@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_backup::{Access, Cluster, Due, Repository, Retention, Schedule};
+use drover_backup::{Access, Cluster, CreateOptions, Due, Error, Repository, Retention, Schedule};
 
 use super::args::ScheduleArgs;
 use super::job::{Unit, with_bar};
@@ -66,7 +66,14 @@ impl Scheduler<'_> {
         let created = match runner.due(&self.schedule).await.map_err(classify)? {
             Due::Wait(wait) => return Ok(wait),
             Due::Resume(id) => with_bar(runner.progress(), Unit::Spans, runner.resume(&id, self.schedule.hold())).await,
-            Due::Create(options) => with_bar(runner.progress(), Unit::Spans, runner.create(&options)).await,
+            Due::Create(options) => match with_bar(runner.progress(), Unit::Spans, runner.create(&options)).await {
+                Err(Error::BrokenChain(damage)) => {
+                    notice(&format!("warning: {damage}; taking a full backup"));
+                    let full = CreateOptions { incremental: false, ..options };
+                    with_bar(runner.progress(), Unit::Spans, runner.create(&full)).await
+                }
+                created => created,
+            },
         };
         let created = created.map_err(classify)?;
         report::created(self.global, &created, output)?;

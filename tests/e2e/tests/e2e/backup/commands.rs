@@ -44,6 +44,7 @@ async fn a_mistaken_range_delete_is_undone_by_a_restore_to_just_before_it() {
     site.expect("restore REPO --prefix user/ --to-prefix x/", 5, &damaged).await;
 
     let newest = site.json("backup create REPO").await;
+    site.expect("backup prune REPO --keep-for 7", 2, "with a unit").await;
     site.expect("backup prune REPO --keep-last 1", 0, "deleted the files of 2 backup(s)").await;
     assert_eq!(site.json("backup list REPO").await, serde_json::json!({ "backups": [newest], "restores": [] }));
     assert_eq!(std::fs::read_dir(format!("{}/data", site.repository)).unwrap().count(), 1);
@@ -108,6 +109,11 @@ async fn a_user_with_the_grant_takes_a_backup_that_restores_users_roles_and_poli
     let restored = settings(&target).await;
     assert!(restored.access != defaults.access && restored.balance != defaults.balance);
     assert_eq!(restored, settings(&source).await);
+
+    // The repository now holds two clusters.
+    target.json("backup create REPO").await;
+    source.expect("restore REPO --prefix app/ --to-prefix y/", 4, "is of another cluster").await;
+    source.expect("backup verify REPO", 0, "was not checked").await;
 }
 
 /// The stale runners of `crates/backup/src/tests` rely on this.
