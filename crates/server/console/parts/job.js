@@ -73,7 +73,9 @@ export function liveJob(job) {
       "Read pauses": pauses(job, "read_us"),
       Started: `${dateTime(job.created_unix_ms)} by ${job.actor}`,
       "Waits for": progress?.waits_for,
-      "To allow more": progress?.waits_for?.includes("budget") ? `drover job adjust ${job.id} --max-pause TIME` : null,
+      "To allow more": progress?.waits_for?.includes("budget")
+        ? `drover job adjust ${job.job_id} --max-pause TIME`
+        : null,
     }),
   );
 }
