@@ -124,9 +124,9 @@ fn retire_unused(dir: &Path, authority: &Authority) -> anyhow::Result<()> {
 
 /// Refuses to set up a node that no peer could dial.
 pub fn ensure_node_is_named(dir: &Path, address: &str) -> anyhow::Result<()> {
-    let own = Certificates::for_node(Files::in_dir(dir, Some("node")))?.summary().certificate;
+    let chain = Pem::read(&Files::pair_in(dir, "node").0)?.certificates()?;
     ensure!(
-        own.is_some_and(|own| own.covers(address)),
+        chain.first().is_some_and(|own| own.covers(address)),
         "node.crt lacks the host name of {address}; nothing was changed. Add it with `drover cert node NAME... --overwrite`"
     );
     Ok(())
