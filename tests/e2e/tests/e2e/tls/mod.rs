@@ -65,7 +65,7 @@ async fn nodes_found_and_join_over_tls_and_name_the_cause_of_a_refusal() {
     shows(&cli, "put k w --user ada", 4, "expired at").await;
     node.wait_log("the client's certificate expired", TIMEOUT).await.unwrap();
     shows(&cli, "get k --user bob", 2, "client.bob.crt cannot be read").await;
-    shows(&cli, "get k --token-file /dev/null", 2, "one word").await;
+    shows(&cli, "get k --token-file /dev/null", 2, "the token is empty").await;
     shows(&plain, "get k --user ada", 2, "needs --certs-dir").await;
 
     let ending = Validity::new(now - 100 * DAY, now + DAY);
@@ -77,7 +77,11 @@ async fn nodes_found_and_join_over_tls_and_name_the_cause_of_a_refusal() {
     let stranger = cluster.prepare_node().unwrap();
     let (node, stranger) = (cluster.node(NodeId(1)), cluster.node(stranger));
     stranger.add_flags(&["--join", &node.grpc_address(), "--certs-dir", other.dir().to_str().unwrap()]);
+    let name = |host| other.authority().issue(&Holder::node(&[host]).unwrap(), valid_for(DAY), Existing::Replace);
+    name("db.invalid").unwrap();
     stranger.start().unwrap();
+    stranger.wait_log("waiting to join: add the host name", TIMEOUT).await.unwrap();
+    name("127.0.0.1").unwrap();
     fs::copy(other.dir().join("node.key"), cluster.certs().dir().join("node.key")).unwrap();
     stranger.wait_log("not signed by a trusted CA", TIMEOUT).await.unwrap();
     shows(&cli, "status", 0, "node.key does not match").await;
