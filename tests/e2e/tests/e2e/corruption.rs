@@ -162,6 +162,7 @@ async fn a_corrupted_raft_log_stops_the_node_and_reports_the_location() {
 }
 
 #[tokio::test]
+#[ignore = "deep tier"]
 async fn a_truncated_old_raft_log_file_stops_the_node_and_reports_the_location() {
     assert_detected(".raftlog", oldest, truncate, " at byte ").await;
 }
@@ -178,6 +179,7 @@ async fn a_corrupted_table_file_stops_the_replica_and_reports_the_location() {
 }
 
 #[tokio::test]
+#[ignore = "deep tier"]
 async fn a_truncated_table_file_stops_the_replica_and_reports_the_location() {
     assert_detected_in_store(truncate, " was truncated at offset ").await;
 }

@@ -184,6 +184,7 @@ async fn a_job_that_overlaps_a_running_job_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn a_move_is_refused_without_a_quorum_or_with_an_incapable_node() {
     let mut this = Fixture::over(Cluster::builder().nodes(3).data_groups(2).start().await.unwrap()).await;
     // Register a live node of an older build that does not support moves.

@@ -455,6 +455,7 @@ async fn replica_changes_survive_a_crash_at_each_step() {
 
 /// The founders' configuration still lists them as replicas of every group, with the original routes.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn founders_restart_from_the_catalog_after_leaving_the_default_group() {
     let mut cluster = Cluster::builder().data_groups(1).start().await.unwrap();
     let client = Client::connect(cluster.endpoints()).await.unwrap();
