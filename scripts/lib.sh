@@ -131,8 +131,5 @@ conda_install() {
 # cargo resolves the same features and compiles the dependencies once.
 #   build_for_release [more options of cargo build]
 build_for_release() {
-    local unused=()
-    # A prebuilt RocksDB brings its own zstd, so do not spend a minute optimizing the bundled one.
-    [[ "${ROCKSDB_LIB_DIR:-}" != "$CACHE"/* ]] || unused=(--config profile.release.package.zstd-sys.opt-level=0)
-    step "build" cargo build --release --locked "${unused[@]}" --package drover --package drover-testkit --bin drover "$@"
+    step "build" cargo build --release --locked --package drover --package drover-testkit --bin drover "$@"
 }
