@@ -684,6 +684,10 @@ mod tests {
         Guard::FirstFloorIsRecent,
         Guard::SafePointBehindFloor,
         Guard::ChangesKeptFromStart,
+        // No mutant runs a watch.
+        Guard::WatchWaitsForLocks,
+        Guard::WatchWaitsForAllParts,
+        Guard::WatchIndexComplete,
     ];
 
     #[test]

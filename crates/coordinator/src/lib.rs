@@ -47,6 +47,7 @@ mod route_cache;
 mod routing;
 mod scan;
 pub mod txn;
+pub mod watch;
 mod writes;
 
 pub use answer::{Answer, Hold};

@@ -14,6 +14,7 @@ use crate::apply::{Committed, Prepared};
 use crate::codec::applied::Applied;
 use crate::group_dir::StoreHome;
 use crate::state::GroupState;
+use crate::watch::WatchIndex;
 
 /// How long a reader may occupy a runtime worker while it waits for a batch to be written.
 const SHORT_WAIT: Duration = Duration::from_millis(5);
@@ -47,20 +48,25 @@ pub struct View {
 /// ([`GroupState::differs_for_readers`]), the driver writes and publishes it under the write lock, so no reader pairs
 /// state and data from opposite sides of that batch. The driver writes every other batch outside the lock. A reader may
 /// then see the new rows with the previous state, which is equivalent in ownership, safe points and locks.
-pub struct StateCell(RwLock<Current>);
+pub struct StateCell {
+    current: RwLock<Current>,
+    pub(crate) watch: Arc<WatchIndex>,
+}
 
 impl StateCell {
     /// Creates a cell that publishes `current`.
     pub fn new(current: Current) -> Self {
-        Self(RwLock::new(current))
+        let watch = Arc::<WatchIndex>::default();
+        watch.skip_to(current.state.max_commit_ts);
+        Self { current: RwLock::new(current), watch }
     }
 
     /// Takes the read lock. While a long batch is written, hands the worker's other tasks to another thread.
     fn read(&self) -> RwLockReadGuard<'_, Current> {
-        self.0.try_read_for(SHORT_WAIT).unwrap_or_else(|| {
+        self.current.try_read_for(SHORT_WAIT).unwrap_or_else(|| {
             match Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread) {
-                true => drover_seams::blocking::here(|| self.0.read()),
-                false => self.0.read(),
+                true => drover_seams::blocking::here(|| self.current.read()),
+                false => self.current.read(),
             }
         })
     }
@@ -91,7 +97,12 @@ impl StateCell {
     /// If RocksDB fails. Nothing is published.
     pub fn commit(&self, prepared: Prepared<'_>) -> Result<Committed, ApplyError> {
         let differs = prepared.state.differs_for_readers(&self.state());
-        self.publish(differs, || prepared.commit())
+        let has_hints = self.watch.record(&prepared.batch, prepared.state.max_commit_ts)?;
+        let committed = self.publish(differs, || prepared.commit())?;
+        if has_hints {
+            self.watch.wake();
+        }
+        Ok(committed)
     }
 
     /// Runs `write` and publishes the result. If `differs` is set, blocks new views until both are done.
@@ -100,12 +111,12 @@ impl StateCell {
         differs: bool,
         write: impl FnOnce() -> Result<Committed, StoreError>,
     ) -> Result<Committed, ApplyError> {
-        let guard = (differs && guards::on(Guard::OneView)).then(|| self.0.write());
+        let guard = (differs && guards::on(Guard::OneView)).then(|| self.current.write());
         let committed = write()?;
         if differs {
             drover_seams::blocking::reached(Place::ApplyWritten);
         }
-        let mut current = guard.unwrap_or_else(|| self.0.write());
+        let mut current = guard.unwrap_or_else(|| self.current.write());
         current.state = Arc::clone(&committed.state);
         current.catalog = Arc::clone(&committed.catalog);
         current.applied = committed.applied.clone();
@@ -114,7 +125,8 @@ impl StateCell {
 
     /// Publishes a new store and its state, and returns the previous value.
     pub fn replace(&self, next: Current) -> Current {
-        std::mem::replace(&mut self.0.write(), next)
+        self.watch.skip_to(next.state.max_commit_ts);
+        std::mem::replace(&mut self.current.write(), next)
     }
 }
 
@@ -145,7 +157,7 @@ mod tests {
         };
         for differs in [false, true] {
             let write = || {
-                assert_eq!(cell.0.try_read().is_none(), differs, "only a reader-visible change blocks readers");
+                assert_eq!(cell.current.try_read().is_none(), differs, "only a reader-visible change blocks readers");
                 Ok(committed())
             };
             cell.publish(differs, write).unwrap();

@@ -18,6 +18,7 @@ use crate::codec::applied::Applied;
 use crate::digest::{self, DigestCache};
 use crate::group_dir::GroupDir;
 use crate::state::GroupState;
+use crate::watch::WatchIndex;
 
 /// State shared by the driver, the handles and background tasks.
 pub(crate) struct Shared {
@@ -62,6 +63,11 @@ impl FsmHandle {
     /// Watches the last log id whose effects are known to be durable. The log may be purged up to it, never past it.
     pub fn flushed_log_id(&self) -> watch::Receiver<Option<LogId>> {
         self.shared.flushed.subscribe()
+    }
+
+    /// Returns the index of watched spans.
+    pub fn watch_index(&self) -> &Arc<WatchIndex> {
+        &self.shared.cell.watch
     }
 
     /// Returns the live store, for metrics and tests. Installing a snapshot may replace it at any time.

@@ -58,6 +58,7 @@ pub mod moving;
 mod ownership;
 mod read;
 mod state;
+pub mod watch;
 
 pub use drover_mvcc::RecordPosition;
 
@@ -87,6 +88,7 @@ pub use read::{
     SCAN_BUDGET_BYTES, SCAN_BUDGET_ROWS, UnsettledTxn, VERSION_BYTES, ValidationLimits, admit, may_become_visible,
     recheck_snapshot,
 };
+pub use read::{SpanOutcome, Walk, WatchRead};
 pub use state::{GroupState, InvalidState, OracleCeiling, OwnedInterval};
 
 // Name in release 0.2.

@@ -621,6 +621,18 @@ guards! {
     ChangesKeptFromStart:
         "drover-fsm" "read::tests::h58_changes_that_garbage_collection_overtakes_are_refused";
 
+    // Watch.
+
+    /// H67: a watch would resolve a timestamp at which a transaction has committed in only some of its groups.
+    WatchWaitsForLocks:
+        "drover-coordinator::integration" "watch::h67_a_transaction_whose_coordinator_stopped_arrives_whole";
+    /// H67: a watch would skip the events that did not fit into one group's page.
+    WatchWaitsForAllParts:
+        "drover-coordinator::integration" "watch::h67_events_of_any_size_arrive_once_and_in_order";
+    /// H68: a watch would miss the versions from before its span was indexed, and evicted ones.
+    WatchIndexComplete:
+        "drover-fsm::integration" "watch::h68_the_index_agrees_with_the_store_through_arming_and_eviction";
+
     // Structural guards. Disabling one introduces the bug that a type, a format or an order of steps normally rules
     // out.
 

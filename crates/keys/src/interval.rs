@@ -111,6 +111,13 @@ impl Interval {
         Self { start, end }
     }
 
+    /// A copy that does not keep the message that the bounds came from in memory.
+    #[must_use]
+    pub fn detached(&self) -> Self {
+        let end = self.end.as_key().map_or(End::Unbounded, |end| End::Key(Bytes::copy_from_slice(end)));
+        Self { start: Bytes::copy_from_slice(&self.start), end }
+    }
+
     /// Inclusive lower bound.
     pub fn start(&self) -> &Bytes {
         &self.start

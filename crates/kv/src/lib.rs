@@ -18,6 +18,8 @@ mod outcome;
 mod read;
 mod reservation;
 mod txn;
+#[doc(hidden)]
+pub mod watch;
 mod write;
 
 pub use changes::{Change, ChangesCursor, ChangesPage, ChangesQuery};

@@ -2,6 +2,7 @@ use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_keys::{End, Interval};
 
+use crate::watch::{WatchOp, WatchReply};
 use crate::{ChangesPage, ChangesQuery, LockInfo, ReadSet, TxnId, TxnStatus};
 
 /// One read on route keys of one group.
@@ -15,6 +16,8 @@ pub enum ReadOp {
     Scan(ScanRequest),
     /// One page of the versions between two timestamps. Since cluster version 0.3.
     Changes(ChangesQuery),
+    /// A request of a watching node. Since cluster version 0.3.
+    Watch(WatchOp),
     /// The commit timestamp of a key's newest version, including deletions.
     LatestCommitTs { key: Bytes },
     /// Whether a transaction's reads would be the same at `commit_ts` as they were at `start_ts`.
@@ -121,6 +124,8 @@ pub enum ReadReply {
     Scan(ScanPage),
     /// Response to [`ReadOp::Changes`].
     Changes(ChangesPage),
+    /// Response to [`ReadOp::Watch`].
+    Watch(WatchReply),
     /// Response to [`ReadOp::LatestCommitTs`]; `None` if no version is known.
     LatestCommitTs(Option<Timestamp>),
     /// Response to [`ReadOp::Refresh`]: nothing has changed.

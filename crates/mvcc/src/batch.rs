@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
-use drover_keys::{Interval, JobId, LogicalKey, ShardId, key_prefix, split_versioned_key};
+use drover_keys::{Interval, JobId, KeyFamily, LogicalKey, ShardId, key_prefix, split_versioned_key};
 use parking_lot::Mutex;
 use rocksdb::WriteBatch;
 
@@ -90,6 +90,16 @@ impl<'a> Batch<'a> {
     /// Returns the size of the buffered keys and values, in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// Lists the route key and commit timestamp of each version of a plain key in the batch, however it was added.
+    pub fn versions(&self) -> impl Iterator<Item = Result<(Vec<u8>, Timestamp), StoreError>> {
+        let decoded = self.data.keys().map(|row| {
+            let (prefix, commit_ts) = scan::split(row)?;
+            let row = scan::RowPrefix::decode(prefix)?;
+            Ok((row.family == KeyFamily::PLAIN).then_some((row.route_key, commit_ts)))
+        });
+        decoded.filter_map(Result::transpose)
     }
 
     /// Returns the newest version of a row, even if it is a tombstone or has expired.

@@ -47,7 +47,7 @@ pub(crate) struct RowPrefix {
     pub(crate) route_key: Vec<u8>,
     /// Length of `shard | memcomparable(route_key)`.
     route_len: usize,
-    family: KeyFamily,
+    pub(crate) family: KeyFamily,
 }
 
 impl RowPrefix {

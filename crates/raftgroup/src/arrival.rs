@@ -51,6 +51,8 @@ pub(crate) fn read(op: &ReadOp) -> Vec<Interval> {
         ReadOp::BatchGet { keys, .. } => keys.iter().map(|key| Interval::point(key.clone())).collect(),
         ReadOp::Scan(request) => vec![request.interval.clone()],
         ReadOp::Changes(query) => vec![query.interval.clone()],
+        // One span must not hold up the others of its batch.
+        ReadOp::Watch(_) => Vec::new(),
         ReadOp::Refresh(request) => intervals(&request.reads).collect(),
         ReadOp::TxnStatus { primary, .. } => vec![Interval::point(primary.clone())],
         ReadOp::Locks { interval, .. } => vec![interval.clone()],

@@ -50,6 +50,7 @@ mod suspend;
 mod throttle;
 mod timestamps;
 mod transfer;
+mod watch;
 mod write_queue;
 
 pub use duties::{FloorSource, GrantSource, granted};
@@ -65,3 +66,4 @@ pub use stats::{GroupStats, GroupStatsSnapshot};
 pub use step::reached;
 pub use suspend::{ClockLead, clock_lead};
 pub use timestamps::{SharedTimestamps, TimestampSource};
+pub use watch::{WATCH_LEASE, WATCH_POLL_WAIT, WatchBudget};

@@ -5,6 +5,8 @@ use drover_fsm::{DeleteBounds, ValidationLimits};
 use drover_guards::{self as guards, Guard};
 use drover_kv::Limits;
 
+use crate::watch::WatchBudget;
+
 /// Bulk reads may wait for the disk, so a small machine runs more of them than it has cores.
 const MIN_BULK_READS: usize = 8;
 
@@ -88,6 +90,8 @@ pub struct GroupOptions {
     pub transfer_catch_up: Duration,
     /// The length of each window in which a leader measures load. `None` disables the measurement.
     pub load_window: Option<Duration>,
+    /// Limits the watch indexes of the replicas that share it.
+    pub watch: Arc<WatchBudget>,
 }
 
 impl GroupOptions {
@@ -137,6 +141,7 @@ impl Default for GroupOptions {
             learner_max_lag: 1_000,
             transfer_catch_up: Duration::from_millis(500),
             load_window: Some(Duration::from_secs(10)),
+            watch: WatchBudget::new(64 << 20),
         }
     }
 }

@@ -120,6 +120,7 @@ impl Group {
                 self.record_load(&Request::changes(&query, &page));
                 Ok(ReadReply::Changes(page))
             }
+            ReadOp::Watch(op) => Box::pin(self.watch(op, deadline)).await.map(ReadReply::Watch),
             ReadOp::Refresh(request) => {
                 self.admit_read(&Scope::Reads(&request.reads), Some(request.commit_ts), deadline).await?;
                 let (keys, intervals) = (request.reads.keys.len(), request.reads.intervals.len());

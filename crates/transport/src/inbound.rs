@@ -196,6 +196,8 @@ fn may_change(request: &v1::GroupRequest) -> bool {
             | Body::BatchGet(_)
             | Body::Scan(_)
             | Body::Changes(_)
+            | Body::WatchRead(_)
+            | Body::WatchPoll(_)
             | Body::LatestCommitTs(_)
             | Body::Digest(_)
             | Body::Describe(_)

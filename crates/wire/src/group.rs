@@ -21,6 +21,7 @@ use crate::txn::{
     encode_txn_status,
 };
 use crate::version::{decode_version, encode_version, optional_ts, raw_ts};
+use crate::watch;
 
 /// An operation on one group that a node sends to another node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -248,6 +249,8 @@ pub fn decode_group_request(request: v1::GroupRequest) -> Result<GroupCall, Wire
         Body::Get(get) => read(ReadOp::Get { key: get.key, read_ts: optional_ts(get.read_ts) }),
         Body::BatchGet(get) => read(ReadOp::BatchGet { keys: get.keys, read_ts: Timestamp::from_raw(get.read_ts) }),
         Body::Scan(scan) => read(ReadOp::Scan(decode_scan(scan)?)),
+        Body::WatchRead(spans) => read(ReadOp::Watch(watch::decode_read(spans)?)),
+        Body::WatchPoll(poll) => read(ReadOp::Watch(watch::decode_poll(poll))),
         Body::Changes(query) => read(ReadOp::Changes(decode_changes_query(query)?)),
         Body::LatestCommitTs(latest) => read(ReadOp::LatestCommitTs { key: latest.key }),
         Body::TxnRefresh(refresh) => read(ReadOp::Refresh(decode_refresh(refresh)?)),
@@ -307,6 +310,7 @@ fn encode_read(op: &ReadOp) -> v1::group_request::Body {
             limit_rows: scan.limits.rows,
             limit_bytes: scan.limits.bytes,
         }),
+        ReadOp::Watch(op) => watch::encode_op(op),
         ReadOp::Changes(query) => Body::Changes(encode_changes_query(query)),
         ReadOp::LatestCommitTs { key } => Body::LatestCommitTs(v1::GroupLatestCommitTs { key: key.clone() }),
         ReadOp::Refresh(refresh) => Body::TxnRefresh(encode_refresh(refresh)),
@@ -348,6 +352,7 @@ pub fn encode_group_response(result: Result<GroupReply, Error>) -> v1::GroupResp
             count: page.count,
             cursor: page.cursor.map(|c| c.0),
         }),
+        Ok(GroupReply::Read(ReadReply::Watch(reply))) => watch::encode_reply(reply),
         Ok(GroupReply::Read(ReadReply::Changes(page))) => Body::Changes(encode_changes_page(page)),
         Ok(GroupReply::Read(ReadReply::LatestCommitTs(ts))) => Body::LatestCommitTs(raw_ts(ts)),
         Ok(GroupReply::Read(ReadReply::Refreshed)) => Body::TxnRefreshed(v1::Unit {}),
@@ -442,6 +447,8 @@ fn decode_body(response: v1::GroupResponse) -> Result<Result<GroupReply, Error>,
             versions: got.versions.into_iter().map(|v| v.version.map(decode_version)).collect(),
         }),
         Body::Scan(scanned) => read(ReadReply::Scan(decode_page(scanned)?)),
+        Body::WatchPages(pages) => read(ReadReply::Watch(watch::decode_pages(pages)?)),
+        Body::WatchHints(hints) => read(ReadReply::Watch(watch::decode_hints(hints))),
         Body::Changes(page) => read(ReadReply::Changes(decode_changes_page(page))),
         Body::LatestCommitTs(raw) => read(ReadReply::LatestCommitTs(optional_ts(raw))),
         Body::TxnRefreshed(v1::Unit {}) => read(ReadReply::Refreshed),

@@ -39,6 +39,7 @@ mod strategies;
 mod topology;
 mod txn;
 mod version;
+mod watch;
 
 pub use access::{decode_role_change, decode_user_change, encode_grant};
 pub use base_checksum::{decode_base_checksum, encode_base_checksum};
@@ -68,6 +69,7 @@ pub use txn::{
     encode_update,
 };
 pub use version::{decode_version, encode_version};
+pub use watch::{WATCH_CREDIT_BYTES, encode_watch_event, watch_event_cost};
 
 // Name in release 0.2.
 #[doc(hidden)]

@@ -11,3 +11,4 @@ mod parking;
 mod settle;
 mod support;
 mod txn;
+mod watch;

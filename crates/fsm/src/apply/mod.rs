@@ -69,7 +69,7 @@ impl DecodedEntry {
 /// The effects of a batch of entries, not yet written.
 #[must_use = "nothing has been written yet"]
 pub struct Prepared<'a> {
-    batch: Batch<'a>,
+    pub(crate) batch: Batch<'a>,
     /// The state after the batch.
     pub state: GroupState,
     /// The catalog after the batch; empty in every group but the default one.

@@ -9,12 +9,16 @@ mod point;
 mod scan;
 mod txn;
 mod validation;
+mod walk;
+mod watch;
 
 pub use maintenance::{Bounded, DeleteBounds, ExpiredRecords, ExpiredTxnRecords, UnsettledTxn};
 pub use moving::{MoveView, RangeLocks};
 pub use page::{PAGE_BYTES, SCAN_BUDGET_BYTES, SCAN_BUDGET_ROWS};
 pub use point::{At, ReadOutcome, VERSION_BYTES};
 pub use validation::ValidationLimits;
+pub use walk::Walk;
+pub use watch::{SpanOutcome, WatchRead};
 
 use std::ops::ControlFlow;
 

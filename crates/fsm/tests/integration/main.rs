@@ -13,3 +13,4 @@ mod openraft_suite;
 mod reads;
 mod support;
 mod txn;
+mod watch;

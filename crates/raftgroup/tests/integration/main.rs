@@ -12,3 +12,4 @@ mod reads_and_writes;
 mod slow_writers;
 mod support;
 mod transactions;
+mod watch;

@@ -121,6 +121,11 @@ impl Caller {
         self.check(footprint, |_| ()).inspect_err(|error| self.record(error))
     }
 
+    /// Checks with the policy at hand that the caller may still do `footprint`.
+    pub(crate) fn recheck(&self, footprint: Footprint<'_>) -> Result<(), Error> {
+        self.check(footprint, |_| ()).inspect_err(|error| self.record(error))
+    }
+
     fn record(&self, error: &Error) {
         if let Some((known, authority)) = self.enforced() {
             authority.denials.record(error, known.remote);

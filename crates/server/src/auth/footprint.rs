@@ -22,6 +22,8 @@ pub enum Footprint<'a> {
     Method(&'a Method),
     /// To run a key-value request or a commit.
     Request(&'a Request),
+    /// To watch these keys of a keyspace.
+    Range(u32, &'a Interval),
     /// To query or change one of its own transactions, which has this primary key.
     Transaction(&'a [u8]),
     /// To hold off the writers of those of these ranges that it may write.
@@ -36,6 +38,8 @@ impl Footprint<'_> {
             Footprint::Nothing => Ok(()),
             Footprint::Method(method) => check_method(method, permissions),
             Footprint::Request(request) => check_request(request, &read, &write),
+            Footprint::Range(0, interval) => read.range(interval),
+            Footprint::Range(..) => read.range(&Interval::all()),
             Footprint::Transaction(primary) => write.key(primary),
             Footprint::Reservation(ranges) if ranges.iter().any(|range| permissions.write.covers(range)) => Ok(()),
             Footprint::Reservation(_) => Err("write any of the ranges to reserve".to_owned()),

@@ -54,6 +54,8 @@ pub const RULES: &[(&str, Rule)] = &[
     ("/drover.v1.Kv/Settle", Keys),
     ("/drover.v1.Kv/Session", Keys),
     ("/drover.v1.History/Changes", Keys),
+    ("/drover.v1.Watch/Watch", Keys),
+    ("/drover.v1.Watch/WatchOne", Keys),
     // Transactions. Only the last two methods reach those of other users.
     ("/drover.v1.Txn/Begin", User),
     ("/drover.v1.Txn/Commit", Keys),

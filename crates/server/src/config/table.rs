@@ -361,6 +361,19 @@ group = 3
         "max_validated_keys" => max_validated_keys: u64, default "1000000", range 1..=1_000_000_000;
     }
 
+    /// Watches.
+    watch: Watch {
+        /// Maximum watches of this node's clients. Further ones fail with `OVERLOADED`.
+        "max_watchers" => max_watchers: u64, default "50000", range 0..=1_000_000;
+        /// Memory for the events that this node reads for its watches. Further reads wait.
+        "buffer_bytes" => buffer_bytes: ByteSize, default "128MiB", range MIB..=2 * GIB;
+        /// Memory in which this node's leaders index the changes of watched ranges. A watch that is behind the index
+        /// costs a scan of its range.
+        "index_bytes" => index_bytes: ByteSize, default "64MiB", range 64 * KIB..=1024 * GIB;
+        /// How long a client may leave a stream unread before it ends with `OVERLOADED`.
+        "stall_timeout_ms" => stall_timeout: Duration, default "30s", range SECOND..=DAY;
+    }
+
     /// Range moves. The leader of group 1 drives all jobs, so use the same values on all nodes.
     migration: Migration {
         /// Maximum chunk size. A chunk is one entry in the target's log and delays requests behind it, so chunks

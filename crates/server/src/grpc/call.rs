@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use drover_kv::{Error, Reason};
 use drover_wire::error_to_status;
+use futures::TryStreamExt;
 use hyper::body::Incoming;
 use hyper::{Request, Response};
 use tonic::Status;
@@ -16,6 +17,7 @@ use super::connection::Connection;
 use super::inbound::Messages;
 use super::outbound::{self, Outbound};
 use super::peer::{is_from_peer, is_internal};
+use crate::auth::Caller;
 use crate::connections::Slot;
 use crate::services::{CallMemory, check_cluster_header, grpc_timeout, session, unread};
 
@@ -73,7 +75,15 @@ async fn route(
     // tonic's codec would keep buffers of a session's largest messages for as long as the session lasts.
     if head.uri.path() == "/drover.v1.Kv/Session" {
         let responses = session::serve(Arc::clone(&server.front), admitted.caller, messages.into_session());
-        return Ok(outbound::session(connection, responses));
+        return Ok(outbound::streamed(connection, responses));
+    }
+    if head.uri.path() == "/drover.v1.Watch/Watch" {
+        let responses = server.watch.watch(admitted.caller, Arc::clone(&connection.responses), messages.into_stream());
+        return Ok(outbound::streamed(connection, responses));
+    }
+    if head.uri.path() == "/drover.v1.Watch/WatchOne" {
+        let timeout = grpc_timeout(&MetadataMap::from_headers(head.headers));
+        return Box::pin(watch_one(connection, admitted.caller, messages, timeout)).await;
     }
     let memory = CallMemory::new(Arc::clone(&server.budget), Arc::clone(&connection.responses));
     head.extensions.insert(Arc::clone(&memory));
@@ -81,6 +91,18 @@ async fn route(
     let request = Request::from_parts(head, messages.into_body(Arc::clone(&memory)));
     let response = generated(connection, request).await;
     Ok(response.map(|body| outbound::charged(connection, admitted.until_revoked(body), memory.take_response())))
+}
+
+async fn watch_one(
+    connection: &Arc<Connection>,
+    caller: Caller,
+    messages: Messages,
+    timeout: Option<Duration>,
+) -> Result<Response<Outbound>, Status> {
+    let request = messages.into_stream().try_next().await?.ok_or_else(|| unread::malformed("it is missing"))?;
+    let responses =
+        connection.server.watch.watch_one(caller, Arc::clone(&connection.responses), request, timeout).await?;
+    Ok(outbound::streamed(connection, responses))
 }
 
 /// Calls one of tonic's generated services.

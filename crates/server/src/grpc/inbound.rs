@@ -9,6 +9,7 @@ use bytes::{Buf, Bytes};
 use drover_kv::{Error, Reason};
 use drover_wire::error_to_status;
 use drover_wire::proto::v1::SessionRequest;
+use futures::stream::BoxStream;
 use futures::{StreamExt, stream};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Frame, Incoming};
@@ -61,6 +62,16 @@ impl Messages {
             memory.set_request(charge);
             messages.may_wait = true;
             Ok(Some(((request, Some(memory)), messages)))
+        })
+        .boxed()
+    }
+
+    /// The decoded messages of a call that keeps no part of them.
+    pub(super) fn into_stream<M: Message + Default + 'static>(self) -> BoxStream<'static, Result<M, Status>> {
+        stream::try_unfold(self, |mut messages| async move {
+            let Some((message, _charge)) = messages.next().await? else { return Ok(None) };
+            messages.may_wait = true;
+            Ok(Some((M::decode(message.slice(HEADER_BYTES..)).map_err(unread::malformed)?, messages)))
         })
         .boxed()
     }

@@ -30,6 +30,7 @@ use crate::connections::{ConnectionLimits, Connections};
 use crate::listen::{Incoming, accept};
 use crate::metrics::PortMetrics;
 use crate::services::Front;
+use crate::services::watch::WatchService;
 use crate::tls::NodeTls;
 use connection::Socket;
 
@@ -38,6 +39,7 @@ pub struct GrpcServer {
     cluster: ClusterId,
     routes: Routes,
     front: Arc<Front>,
+    watch: Arc<WatchService>,
     budget: Arc<Budget>,
     tls: Arc<NodeTls>,
     authority: Arc<Authority>,
@@ -79,6 +81,7 @@ impl GrpcServer {
         Arc::new(Self {
             cluster: config.cluster.id,
             routes: routes.prepare(),
+            watch: WatchService::new(config, Arc::clone(&front)),
             front,
             budget,
             tls,

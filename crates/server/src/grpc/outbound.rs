@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::{Buf, BufMut, Bytes};
-use futures::stream::{self, StreamExt};
+use futures::stream::{self, BoxStream, StreamExt};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
@@ -17,7 +17,6 @@ use tonic::metadata::GRPC_CONTENT_TYPE;
 
 use super::connection::Connection;
 use crate::budget::Charge;
-use crate::services::session;
 
 /// The header of a gRPC message: a compression flag and a length.
 pub(super) const HEADER_BYTES: usize = 5;
@@ -96,8 +95,11 @@ pub(super) fn charged(connection: &Arc<Connection>, body: Body, mut reserved: Op
     body.map_frame(move |frame| frame.map_data(&mut chunk)).boxed_unsync()
 }
 
-/// Encodes a session's messages, followed by its final status.
-pub(super) fn session(connection: &Arc<Connection>, responses: session::Responses) -> Response<Outbound> {
+/// Encodes the messages of a session or a watch, followed by its final status.
+pub(super) fn streamed<M: Message + 'static>(
+    connection: &Arc<Connection>,
+    responses: BoxStream<'static, Result<(M, Vec<Charge>), Status>>,
+) -> Response<Outbound> {
     let connection = Arc::clone(connection);
     // The body ends with the first trailers.
     let frames = responses.chain(stream::iter([Err(Status::ok(""))])).map(move |next| match next {

@@ -21,6 +21,7 @@ mod requests;
 mod seconds;
 mod tls;
 pub(crate) mod traffic;
+mod watch;
 
 use drover_keys::NodeId;
 use parking_lot::Mutex;
@@ -54,6 +55,8 @@ pub struct Metrics {
     pub jobs: JobMetrics,
     /// Garbage collection holds.
     pub(crate) holds: holds::HoldMetrics,
+    /// Watches.
+    pub(crate) watch: watch::WatchMetrics,
     /// The authorization point.
     pub(crate) auth: auth::AuthMetrics,
     /// The planner.
@@ -181,6 +184,7 @@ impl Metrics {
             traffic: traffic::TrafficRing::default(),
             parking: ParkingMetrics::register(&families),
             auth: auth::AuthMetrics::register(&families),
+            watch: watch::WatchMetrics::register(&families),
             planner: planner::PlannerMetrics::register(&families),
             jobs: JobMetrics::register(&families),
             holds: holds::HoldMetrics::register(&families),

@@ -57,6 +57,7 @@ fn response_signature(request: &v1::GroupRequest) -> Option<u64> {
         group_request::Body::BatchGet(get) => Some(signature(&get.keys)),
         group_request::Body::Scan(scan) => Some(signature(v1::GroupScan { read_ts: 0, ..scan.clone() })),
         group_request::Body::Changes(query) => Some(signature(query)),
+        group_request::Body::WatchRead(read) => Some(signature(&read.spans)),
         group_request::Body::Write(write) => match write.operation.as_ref()?.kind.as_ref()? {
             Kind::CompareAndSet(compare) => Some(signature((&compare.key, "compare"))),
             _ => None,

@@ -13,7 +13,7 @@ use crate::admin::{Readiness, ReadinessReport};
 const HEALTH_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The service names in the gRPC health service. The empty name is the whole node.
-const SERVICES: [&str; 11] = [
+const SERVICES: [&str; 12] = [
     "",
     "drover.v1.Auth",
     "drover.v1.Balance",
@@ -25,6 +25,7 @@ const SERVICES: [&str; 11] = [
     "drover.v1.Distribution",
     "drover.v1.Merge",
     "drover.v1.Compat",
+    "drover.v1.Watch",
 ];
 
 pub(crate) async fn set_health(health: &HealthReporter, ready: bool) {

@@ -397,8 +397,8 @@ fn peer_options(config: &Config, data: &DataDir) -> PeerOptions {
             keep_alive_timeout_ms: millis(server.http2_keepalive_timeout),
             // Each round trip is shorter than the election timeout.
             connect_timeout_ms: tuning.connect_timeout_ms.max(millis(config.raft.election_min * (round_trips + 1))),
-            // Fit the largest entry plus its encoding overhead.
-            max_message_bytes: tuning.max_message_bytes.max(batch.saturating_mul(2)),
+            // Fit the largest entry plus its encoding overhead, and an event with two of the largest values.
+            max_message_bytes: tuning.max_message_bytes.max(batch.saturating_mul(2).saturating_add(1 << 20)),
             stream_window_bytes: window.max(tuning.stream_window_bytes),
             snapshot_bytes_per_second: Some(config.raft.snapshot_bytes_per_second.0),
             ..tuning

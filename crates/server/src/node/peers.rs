@@ -151,10 +151,12 @@ impl NodeService for PeerService {
             };
             return encode_group_response(reserved.await.map(|()| GroupReply::Read(ReadReply::Refreshed)));
         }
+        // Polls follow each other without a pause, so the drain cannot wait for them.
+        let is_poll = matches!(request.body, Some(v1::group_request::Body::WatchPoll(_)));
         let call = decode_group_request(request);
         // A checksum scans a whole range, so the drain does not wait for it. The caller retries on another node.
         let is_checksum = call.as_ref().is_ok_and(|call| matches!(call.op, GroupOp::SumRange { .. }));
-        let _in_flight = (!is_checksum).then(|| self.calls.token());
+        let _in_flight = (!is_checksum && !is_poll).then(|| self.calls.token());
         let result = match call {
             Ok(call) if self.disk.borrow().refuses(space_use(&call.op)) => Err(disk_full()),
             Ok(call) => {

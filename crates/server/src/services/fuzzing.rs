@@ -205,6 +205,7 @@ pub(crate) fn unary_request(bytes: &[u8]) -> bool {
         42 => read(bytes, |request: v1::RevokeTokenRequest| {
             is_change(&request.request_id, String::new(), auth::revocation(&request.id).map(CatalogCommandKind::Access))
         }),
+        43 => read(bytes, |request| super::watch::request::Create::decode(request, &Default::default()).is_ok()),
         _ => false,
     }
 }
@@ -370,6 +371,8 @@ pub(crate) fn unary_requests() -> Vec<Vec<u8>> {
         }
         .encode_to_vec(),
         v1::RevokeTokenRequest { id: "0123456789abcdef".into(), request_id: id(), timeout_ms: 50 }.encode_to_vec(),
+        v1::WatchCreate { keys: range().map(v1::watch_create::Keys::Range), progress_ms: 100, ..Default::default() }
+            .encode_to_vec(),
     ];
     (0u8..).zip(requests).map(|(call, request)| [&[call][..], &request].concat()).collect()
 }

@@ -24,6 +24,7 @@ pub(crate) mod session;
 mod space;
 mod txn;
 pub mod unread;
+pub(crate) mod watch;
 
 pub use cluster::ClusterService;
 pub use compat::CompatService;

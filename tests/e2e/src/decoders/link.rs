@@ -124,6 +124,11 @@ fn reads() -> Vec<v1::group_request::Body> {
         }),
         Body::TxnStatus(v1::GroupTxnStatus { txn_id: super::txn_id(), primary: "p".into() }),
         Body::Locks(v1::GroupLocks { range: Some(range()), limit: 9 }),
+        Body::WatchRead(v1::GroupWatchRead {
+            node_id: 1,
+            spans: vec![v1::WatchSpanRead { range: Some(range()), through_ts: 6, ..Default::default() }],
+        }),
+        Body::WatchPoll(v1::GroupWatchPoll { node_id: 1, term: 3 }),
     ]
 }
 
@@ -192,6 +197,13 @@ fn group_responses() -> Vec<v1::group_response::Body> {
         written(Outcome::TxnResolved(v1::Unit {})),
         Body::TxnRefreshed(v1::Unit {}),
         Body::Locks(v1::GroupLocked { locks: vec![lock()], resume: Some("n".into()) }),
+        Body::WatchPages(v1::GroupWatchPages {
+            pages: vec![v1::WatchSpanPage {
+                events: vec![v1::WatchEvent { version: Some(version()), ..Default::default() }],
+                ..Default::default()
+            }],
+        }),
+        Body::WatchHints(v1::GroupWatchHints { term: 3, hints: vec![v1::WatchHint { topic: 4, commit_ts: 6 }] }),
     ];
     plain.into_iter().chain(status).collect()
 }

@@ -14,6 +14,7 @@ use futures::TryStreamExt;
 
 use crate::cli::Cli;
 use crate::upgrade::{OWN_VERSION, cluster_version, replace};
+use crate::watch_service::{self, One};
 
 const ACTOR: &str = "test";
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -32,7 +33,7 @@ async fn connect(cluster: &Cluster, version: &str) -> (Client, Cli) {
 }
 
 /// Waits until the safe point of `key` has reached `at`, and returns it. A new leader advances it at once.
-async fn collect(cluster: &Cluster, client: &Client, key: &'static str, at: Timestamp) -> Timestamp {
+pub async fn collect(cluster: &Cluster, client: &Client, key: &'static str, at: Timestamp) -> Timestamp {
     let reached = wait_until("the safe point to advance", TIMEOUT, async || {
         let found = client.route_ownership(key).await?;
         let safe_point = Timestamp::from_raw(found.ownership.map_or(0, |owned| owned.safe_point));
@@ -194,6 +195,8 @@ async fn h23_a_frozen_cluster_collects_without_holds_and_grants_none_on_that_tim
     replace(&cluster, NodeId(1), &None).await;
     let (client, cli) = connect(&cluster, "0.2").await;
     assert_unavailable(&client, "requires version 0.3").await;
+    let watch = One::open(watch_service::connect(&cluster, NodeId(1)), watch_service::prefix("")).await;
+    assert!(watch.unwrap_err().message.contains("requires version 0.3"));
     let safe_point = collect(&cluster, &client, "k", old.next().unwrap()).await;
     let dump = cli.run("dump").await;
     assert!(dump.out == "k\tv\n" && dump.err.starts_with("warning: the dump has no hold"), "{}", dump.err);

@@ -61,3 +61,4 @@ mod txn_crashes;
 mod txn_load;
 mod txn_probes;
 mod upgrade;
+mod watch_service;

@@ -322,6 +322,7 @@ const SERVICES: &[&str] = &[
     "drover.v1.Merge",
     "drover.v1.Reservations",
     "drover.v1.Txn",
+    "drover.v1.Watch",
     "grpc.health.v1.Health",
     "grpc.reflection.v1.ServerReflection",
 ];

@@ -232,6 +232,7 @@ fn group_options(config: &Config, promised_ms: u64) -> GroupOptions {
             max_keys: config.txn.max_validated_keys,
         },
         txn_max_age: config.txn.max_age,
+        watch: drover_raftgroup::WatchBudget::new(usize::try_from(config.watch.index_bytes.0).unwrap_or(usize::MAX)),
         load_window: config.statistics.enabled.then_some(config.statistics.window),
         ..GroupOptions::default()
     }

@@ -15,6 +15,7 @@ mod merge;
 mod moving;
 mod topology;
 mod txn;
+mod watch;
 
 use std::fmt::Debug;
 
@@ -51,6 +52,7 @@ pub fn all() -> Vec<Case> {
         cluster::cases(),
         compat::cases(),
         txn::cases(),
+        watch::cases(),
     ];
     files.into_iter().flatten().collect()
 }

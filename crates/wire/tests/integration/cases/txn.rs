@@ -43,7 +43,7 @@ fn reads() -> ReadSet {
     ReadSet { keys: vec!["r".into()], intervals: vec![interval, Interval::new("n", End::Unbounded).unwrap()] }
 }
 
-fn lock() -> LockInfo {
+pub fn lock() -> LockInfo {
     LockInfo { key: "k".into(), txn: TXN, primary: "p".into(), start_ts: ts(5), expire_at: ts(6) }
 }
 

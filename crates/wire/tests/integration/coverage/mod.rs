@@ -23,6 +23,7 @@ const FILES: &[&str] = &[
     "drover/v1/compat.proto",
     "drover/v1/statistics.proto",
     "drover/v1/txn.proto",
+    "drover/v1/watch.proto",
 ];
 
 pub struct Seen {

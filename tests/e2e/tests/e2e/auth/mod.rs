@@ -3,6 +3,7 @@
 mod isolation;
 mod lifecycle;
 mod walk;
+mod watch;
 
 use std::time::Duration;
 

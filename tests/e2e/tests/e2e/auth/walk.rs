@@ -25,8 +25,9 @@ fn allowed(service: &str, method: &str) -> &'static str {
         | ("Cluster", "GetNodeStatus" | "WatchTopology")
         | ("Distribution", "ListRoutes" | "WatchRoutes" | "GetIntersectingRoutes")
         | ("Kv", "Session")
+        | ("Watch", "Watch")
         | ("Txn", "Begin") => USERS,
-        ("Kv", "Get" | "BatchGet" | "Scan" | "LatestCommitTs") | ("History", "Changes") => {
+        ("Kv", "Get" | "BatchGet" | "Scan" | "LatestCommitTs") | ("History", "Changes") | ("Watch", "WatchOne") => {
             "reader owner bearer admin root node"
         }
         ("Kv", "Put" | "Delete" | "Settle")
@@ -78,6 +79,9 @@ fn request(service: &str, method: &str) -> Vec<u8> {
         }
         ("History", "Changes") => {
             v1::ChangesRequest { range, after_ts: 1, read_ts: 2, ..Default::default() }.encode_to_vec()
+        }
+        ("Watch", "WatchOne") => {
+            v1::WatchCreate { keys: range.map(v1::watch_create::Keys::Range), ..Default::default() }.encode_to_vec()
         }
         ("Txn", "Commit") => {
             let mutations = vec![v1::Mutation { key, update: Some(v1::mutation::Update::Delete(v1::DeleteUpdate {})) }];

@@ -1,0 +1,195 @@
+//! A node's feeds and links, and the timer that keeps idle feeds resolved.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use drover_hlc::Timestamp;
+use drover_keys::{GroupId, Interval};
+use drover_kv::Error;
+use drover_kv::watch::{Position, SpanPage, SpanRead, Topic};
+use drover_raftgroup::WATCH_LEASE;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+
+use super::feed::{Feed, WatchSpec};
+use super::link::Link;
+use super::page::PageSize;
+use super::watcher::Watcher;
+use crate::Coordinator;
+
+/// The timer's period, and so the shortest [`WatchSpec::progress`].
+pub const MIN_PROGRESS: Duration = Duration::from_millis(100);
+/// How often an idle feed is read, which renews its subscriptions and covers lost hints.
+const REFRESH: Duration = Duration::from_secs(1);
+/// Replaces [`REFRESH`] above [`MANY_WATCHERS`].
+const SLOW_REFRESH: Duration = Duration::from_secs(5);
+const MANY_WATCHERS: usize = 2_000;
+/// How long a new watch waits for its subscriptions.
+const SUBSCRIBE_TIMEOUT: Duration = Duration::from_millis(500);
+
+const _: () = assert!(SLOW_REFRESH.as_secs() * 2 < WATCH_LEASE.as_secs());
+
+/// The watches of one node.
+pub struct Hub {
+    pub(super) coordinator: Arc<Coordinator>,
+    buffers: Arc<Semaphore>,
+    buffer_bytes: u32,
+    registry: Mutex<Registry>,
+    /// Subscriptions or hints may have been lost.
+    is_suspect: AtomicBool,
+    reads: AtomicU64,
+}
+
+/// A hub's current use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct HubStats {
+    /// Groups whose leaders are polled for hints.
+    pub links: usize,
+    /// The memory of rounds and pages.
+    pub buffer_bytes: usize,
+    /// Spans read so far.
+    pub reads: u64,
+}
+
+#[derive(Default)]
+struct Registry {
+    /// The timer runs exactly while this is not empty. Only the timer removes topics.
+    feeds: BTreeMap<Topic, Vec<Weak<Feed>>>,
+    /// With the tick of each one's last read.
+    links: BTreeMap<GroupId, (Link, u64)>,
+    tick: u64,
+    watchers: usize,
+}
+
+fn ticks(duration: Duration) -> u64 {
+    (duration.div_duration_f64(MIN_PROGRESS) as u64).max(1)
+}
+
+impl Registry {
+    /// Forgets what is unused, and returns the feeds to refresh. `None` if no feed is left.
+    fn tick(&mut self, refresh_all: bool) -> Option<Vec<Arc<Feed>>> {
+        let refresh = if std::mem::take(&mut self.watchers) > MANY_WATCHERS { SLOW_REFRESH } else { REFRESH };
+        let mut due = Vec::new();
+        self.tick += 1;
+        self.feeds.retain(|topic, feeds| {
+            feeds.retain(|feed| feed.strong_count() > 0);
+            for feed in feeds.iter().filter_map(Weak::upgrade) {
+                self.watchers += feed.target.receiver_count();
+                // The topic spreads the feeds over the period.
+                let period = ticks(feed.spec.progress.min(refresh));
+                if refresh_all || self.tick.wrapping_add(topic.0).is_multiple_of(period) {
+                    due.push(feed);
+                }
+            }
+            !feeds.is_empty()
+        });
+        self.links.retain(|_, (_, used)| !self.feeds.is_empty() && self.tick - *used < ticks(WATCH_LEASE));
+        (!self.feeds.is_empty()).then_some(due)
+    }
+}
+
+impl Hub {
+    /// Creates a hub whose reads use at most `buffer_bytes`, or the size of one larger event.
+    pub fn new(coordinator: Arc<Coordinator>, buffer_bytes: u32) -> Arc<Self> {
+        let (registry, is_suspect, reads) = Default::default();
+        let buffers = Arc::new(Semaphore::new(buffer_bytes as usize));
+        Arc::new(Self { coordinator, buffers, buffer_bytes, registry, is_suspect, reads })
+    }
+
+    /// Starts a watch above `after`, or from now. The caller must have passed [`Coordinator::check_history`].
+    ///
+    /// # Errors
+    /// If `after` has not been issued, or the range cannot be read in this keyspace; definite.
+    pub fn watch(
+        self: &Arc<Self>,
+        spec: WatchSpec,
+        after: Option<Timestamp>,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<Watcher, Error>> {
+        async move {
+            let mut now = self.coordinator.fresh(deadline).await?;
+            self.coordinator.admit(after, deadline).await?;
+            let is_one_key = spec.interval == Interval::point(spec.interval.start().clone());
+            let feed = self.feed(spec);
+            if after.is_none() && !is_one_key {
+                // Start after the leaders have begun to index the range. If they are late, the watch costs a walk.
+                let subscribed = feed.round(self, &Position::after(now), now, PageSize::default());
+                tokio::time::timeout(SUBSCRIBE_TIMEOUT, subscribed).await.ok().transpose()?;
+                now = self.coordinator.fresh(deadline).await?;
+            }
+            Ok(Watcher::new(Arc::clone(self), feed, after.unwrap_or(now), now))
+        }
+        .boxed()
+    }
+
+    /// The hub's current use.
+    pub fn stats(&self) -> HubStats {
+        let buffer_bytes = self.buffer_bytes as usize - self.buffers.available_permits();
+        HubStats { links: self.registry.lock().links.len(), buffer_bytes, reads: self.reads.load(Relaxed) }
+    }
+
+    fn feed(self: &Arc<Self>, spec: WatchSpec) -> Arc<Feed> {
+        let mut registry = self.registry.lock();
+        if registry.feeds.is_empty() {
+            tokio::spawn(Arc::clone(self).run_timer());
+        }
+        let feeds = registry.feeds.entry(spec.topic()).or_default();
+        feeds.iter().filter_map(Weak::upgrade).find(|feed| feed.spec == spec).unwrap_or_else(|| {
+            let feed = Arc::new(Feed::new(spec));
+            feeds.push(Arc::downgrade(&feed));
+            feed
+        })
+    }
+
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: sets the deadline of a timestamp request")]
+    async fn run_timer(self: Arc<Self>) {
+        let mut routed_by = self.coordinator.routes().current().version();
+        loop {
+            tokio::time::sleep(MIN_PROGRESS).await;
+            let version = self.coordinator.routes().current().version();
+            let all = self.is_suspect.swap(false, Relaxed) | (std::mem::replace(&mut routed_by, version) != version);
+            let Some(due) = self.registry.lock().tick(all) else { return };
+            if !due.is_empty() {
+                match self.coordinator.fresh(Instant::now() + SLOW_REFRESH).await {
+                    Ok(now) => due.iter().for_each(|feed| feed.raise(now)),
+                    Err(_) => self.refresh_all(),
+                }
+            }
+        }
+    }
+
+    /// Makes every feed read, and so subscribe, at the next tick.
+    pub(super) fn refresh_all(&self) {
+        self.is_suspect.store(true, Relaxed);
+    }
+
+    pub(super) fn hint(&self, topic: Topic, commit_ts: Timestamp) {
+        let registry = self.registry.lock();
+        registry
+            .feeds
+            .get(&topic)
+            .into_iter()
+            .flatten()
+            .filter_map(Weak::upgrade)
+            .for_each(|feed| feed.raise(commit_ts));
+    }
+
+    pub(super) async fn reserve(&self, bytes: usize) -> OwnedSemaphorePermit {
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).min(self.buffer_bytes);
+        Arc::clone(&self.buffers).acquire_many_owned(bytes).await.expect("the semaphore is never closed")
+    }
+
+    pub(super) fn read(self: &Arc<Self>, group: GroupId, span: SpanRead) -> oneshot::Receiver<Result<SpanPage, Error>> {
+        self.reads.fetch_add(1, Relaxed);
+        let Registry { links, tick, .. } = &mut *self.registry.lock();
+        let (link, used) = links.entry(group).or_insert_with(|| (Link::open(self, group), 0));
+        *used = *tick;
+        link.read(span)
+    }
+}

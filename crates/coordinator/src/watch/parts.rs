@@ -1,0 +1,70 @@
+//! Cuts a watched range into the spans that groups store, and translates positions between user keys and route keys.
+
+use bytes::Bytes;
+use drover_catalog::RouteMap;
+use drover_keys::{End, GroupId, Interval, KeyMapping, KeyspaceId};
+use drover_kv::watch::{Position, SpanPage};
+use drover_kv::{Error, Reason};
+
+use super::feed::WatchSpec;
+
+/// Adjacent route keys of one group under one mapping.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Part {
+    pub group: GroupId,
+    pub stored: Interval,
+    /// The cursor, in route keys.
+    pub from: Position,
+    mapping: KeyMapping,
+}
+
+/// The parts that hold the events from `from` on.
+pub(super) fn parts(routes: &RouteMap, spec: &WatchSpec, from: &Position) -> Result<Vec<Part>, Error> {
+    if spec.keyspace != KeyspaceId::DEFAULT {
+        let message = format!("there is no keyspace {}; nothing happened", spec.keyspace);
+        return Err(Error::definite(Reason::FailedPrecondition, message));
+    }
+    let mapping = KeyMapping::default();
+    let part = |(group, stored)| Part { group, stored, from: route_position(&mapping, from), mapping: mapping.clone() };
+    Ok(by_group(routes, &spec.interval).into_iter().map(part).collect())
+}
+
+/// Adjacent routes of a group stay together, so that a split does not replace their span in the leader's index.
+fn by_group(routes: &RouteMap, interval: &Interval) -> Vec<(GroupId, Interval)> {
+    let mut pieces: Vec<(GroupId, Interval)> = Vec::new();
+    let mut start = interval.start();
+    loop {
+        let route = routes.route_of(start);
+        let piece = route.interval.intersection(interval).expect("the route contains a key of the interval");
+        match pieces.last_mut() {
+            Some((group, last)) if *group == route.group => *last = last.hull(&piece),
+            _ => pieces.push((route.group, piece)),
+        }
+        match route.interval.end() {
+            End::Key(end) if interval.contains(end) => start = end,
+            _ => return pieces,
+        }
+    }
+}
+
+/// The cursor's key may belong to another mapping, and then lies below or above all keys of this one.
+fn route_position(mapping: &KeyMapping, Position { ts, key }: &Position) -> Position {
+    match mapping.user_prefix() {
+        prefix if key.starts_with(prefix) => Position { ts: *ts, key: mapping.route_key(key) },
+        prefix if key < prefix => Position { ts: *ts, key: Bytes::new() },
+        _ => Position::after(*ts),
+    }
+}
+
+impl Part {
+    /// Translates the group's page to user keys.
+    pub(super) fn translate(&self, mut page: SpanPage) -> Result<SpanPage, Error> {
+        let next = Some(&mut page.next).filter(|next| !next.key.is_empty());
+        for Position { key, .. } in page.events.iter_mut().map(|event| &mut event.position).chain(next) {
+            *key = self.mapping.user_key(key).filter(|_| self.stored.contains(key)).ok_or_else(|| {
+                Error::definite(Reason::Internal, "a group returned a key outside the watched range; nothing happened")
+            })?;
+        }
+        Ok(page)
+    }
+}

@@ -1,0 +1,113 @@
+//! Reads one page of a range from all its groups, and retries for as long as the cause can pass.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use drover_catalog::RouteMap;
+use drover_hlc::Timestamp;
+use drover_kv::watch::{Position, SpanRead};
+use drover_kv::{Error, Reason};
+use futures::future::try_join_all;
+
+use super::feed::Feed;
+use super::hub::Hub;
+use super::link::READ_TIMEOUT;
+use super::page::{Page, PageSize, merge};
+use super::parts::{Part, parts};
+use crate::dispatch::Attempts;
+use crate::retry::is_misrouted;
+use crate::routing::Backoff;
+
+/// Most locks are gone after this many attempts.
+const EAGER_ATTEMPTS: u32 = 3;
+
+pub(super) struct Round {
+    pub hub: Arc<Hub>,
+    pub feed: Arc<Feed>,
+    pub from: Position,
+    /// The same in every attempt, so that new transactions cannot starve the round.
+    pub through: Timestamp,
+    pub size: PageSize,
+}
+
+impl Drop for Round {
+    fn drop(&mut self) {
+        self.feed.round_ended(&self.from);
+    }
+}
+
+impl Round {
+    pub(super) async fn run(self) -> Result<Arc<Page>, Error> {
+        let (mut backoff, mut failures, mut is_probe) = (Backoff::default(), 0_u32, false);
+        loop {
+            let routes = self.hub.coordinator.routes().current();
+            match self.attempt(&routes, is_probe).await {
+                Ok(_) if is_probe => is_probe = false,
+                Ok(page) => return Ok(Arc::new(page)),
+                Err(error)
+                    if error.is_transient() || matches!(error.reason, Reason::Timeout | Reason::UnknownGroup) =>
+                {
+                    // Ask for no events until all parts respond, so that a stalled range takes no memory from others.
+                    failures = failures.saturating_add(1);
+                    is_probe = error.lock.is_none() || failures >= EAGER_ATTEMPTS;
+                    Box::pin(self.recover(&error, &routes, &mut backoff)).await;
+                }
+                Err(error) if error.reason == Reason::SnapshotTooOld => return Err(self.too_old()),
+                Err(error) => return Err(error.for_read()),
+            }
+        }
+    }
+
+    async fn attempt(&self, routes: &RouteMap, is_probe: bool) -> Result<Page, Error> {
+        let Self { hub, feed, from, through, size } = self;
+        let parts = parts(routes, &feed.spec, from)?;
+        let max_bytes =
+            |part: &Part| if is_probe { 0 } else { size.part_bytes(parts.len(), part.stored.contains(&part.from.key)) };
+        let memory = hub.reserve(parts.iter().map(max_bytes).sum()).await;
+        let timeout = || Error::definite(Reason::Timeout, "a group did not respond in time; nothing happened");
+        let mut pages = Vec::with_capacity(parts.len());
+        for part in &parts {
+            let span = SpanRead {
+                interval: part.stored.clone(),
+                observed: routes.version(),
+                topic: feed.topic,
+                from: part.from.clone(),
+                through: *through,
+                previous: feed.spec.previous,
+                max_bytes: max_bytes(part),
+            };
+            let page = hub.read(part.group, span);
+            pages.push(async move { part.translate(page.await.map_err(|_| timeout())??) });
+        }
+        let pages = tokio::time::timeout(READ_TIMEOUT, try_join_all(pages)).await.map_err(|_| timeout())??;
+        let merged = merge(pages, *through);
+        // Versions from before the subscription have caused no hint.
+        if merged.newest > *through {
+            feed.raise(merged.newest);
+        }
+        Ok(Page::new(merged, memory))
+    }
+
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: limits each wait")]
+    async fn recover(&self, error: &Error, routes: &RouteMap, backoff: &mut Backoff) {
+        let (coordinator, attempts) = (&self.hub.coordinator, Attempts::default());
+        let deadline = Instant::now() + READ_TIMEOUT;
+        // These fail only at the deadline, and a watch has none.
+        let _ = if error.lock.is_some() {
+            coordinator.unblock(error, backoff, &attempts, deadline).await
+        } else if is_misrouted(error.reason) || matches!(error.reason, Reason::RouteFenced | Reason::UnknownGroup) {
+            coordinator.newer_routes(routes.version(), backoff, &attempts, deadline).await
+        } else {
+            coordinator.back_off(backoff, &attempts, deadline).await
+        };
+    }
+
+    fn too_old(&self) -> Error {
+        let message = format!(
+            "the changes after {} are no longer kept (storage.gc_retention_ms); no event was skipped; scan the range, \
+             and watch after the scan's timestamp",
+            self.from.resolved()
+        );
+        Error::definite(Reason::SnapshotTooOld, message)
+    }
+}

@@ -1,0 +1,285 @@
+//! The contents of the index. Half of its memory is for new positions and half for the results of walks, and each half
+//! evicts its oldest first.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use bytes::Bytes;
+use drover_guards::{self as guards, Guard};
+use drover_hlc::Timestamp;
+use drover_keys::{CatalogVersion, Interval, NodeId};
+use drover_kv::watch::{EVENT_OVERHEAD_BYTES, Position, SpanRead, Topic};
+use drover_kv::{Error, Reason};
+
+use super::span_table::{SpanId, SpanTable};
+
+/// The number of sweeps that a subscription survives without a read.
+pub const LEASE_SWEEPS: u32 = 4;
+/// The memory of a span besides its bounds.
+const SPAN_BYTES: usize = 512;
+/// Limits the spans themselves, which outlive their watches by a lease.
+const MAX_SPAN_BYTES: usize = 128 << 20;
+/// Limits how long a reader blocks apply.
+const MAX_LISTED: usize = 4_096;
+
+/// The memory of a position in a collection.
+pub(crate) fn position_bytes(position: &Position) -> usize {
+    position.key.len() + 128
+}
+
+/// All positions of a span in `[from, end)`, in order.
+#[derive(Debug)]
+pub struct Segment {
+    pub(crate) from: Position,
+    pub(crate) end: Position,
+    pub(crate) positions: Vec<Position>,
+}
+
+impl Segment {
+    /// The positions that `read` may have room for. `known` lists all from its lower bound up to `end`.
+    fn cut<'a>(read: &SpanRead, known: impl Iterator<Item = &'a Position>, end: Position) -> Self {
+        let (mut positions, mut bytes, from) = (Vec::new(), 0, read.from.clone());
+        for position in known.take_while(|position| **position < end) {
+            if bytes > read.max_bytes || positions.len() == MAX_LISTED {
+                return Self { from, end: position.clone(), positions };
+            }
+            bytes += position.key.len() + EVENT_OVERHEAD_BYTES;
+            positions.push(position.clone());
+        }
+        Self { from, end, positions }
+    }
+
+    fn bytes(&self) -> usize {
+        self.positions.iter().chain([&self.from, &self.end]).map(position_bytes).sum()
+    }
+}
+
+/// What the index knows of a read's first positions.
+pub(crate) enum Listing {
+    Known(Segment),
+    /// Nothing, but a walk of the span is running.
+    Walking,
+    Unknown,
+}
+
+#[derive(Default)]
+struct Span {
+    /// Changes whenever the group may have received versions of the span without indexing them.
+    acquired: Option<CatalogVersion>,
+    /// `recent` lists every version above this timestamp.
+    complete_after: Timestamp,
+    recent: BTreeSet<Position>,
+    /// Oldest first.
+    walked: VecDeque<Segment>,
+    is_walking: bool,
+    /// With the number of sweeps since each one's last read.
+    subscribers: Vec<((NodeId, Topic), u32)>,
+    own_bytes: usize,
+}
+
+impl Span {
+    fn list(&self, read: &SpanRead) -> Listing {
+        let (from, end) = (&read.from, Position::after(read.through));
+        if *from >= end || from.ts > self.complete_after || !guards::on(Guard::WatchIndexComplete) {
+            return Listing::Known(Segment::cut(read, self.recent.range(from..), end));
+        }
+        match self.walked.iter().find(|segment| (&segment.from..&segment.end).contains(&from)) {
+            Some(Segment { positions, end: walked_to, .. }) => {
+                let rest = &positions[positions.partition_point(|position| position < from)..];
+                Listing::Known(Segment::cut(read, rest.iter(), end.min(walked_to.clone())))
+            }
+            None if self.is_walking => Listing::Walking,
+            None => Listing::Unknown,
+        }
+    }
+}
+
+/// The hints that wait for one node.
+#[derive(Default)]
+struct Inbox {
+    hints: BTreeMap<Topic, Timestamp>,
+    last_poll: u64,
+}
+
+/// The spans of the items of one kind, in order of insertion.
+#[derive(Default)]
+struct EvictionQueue {
+    owners: VecDeque<SpanId>,
+    bytes: usize,
+}
+
+impl EvictionQueue {
+    fn push(&mut self, owner: SpanId, bytes: usize) {
+        self.owners.push_back(owner);
+        self.bytes += bytes;
+    }
+
+    fn retain(&mut self, keep: impl Fn(&SpanId) -> bool) {
+        self.owners.retain(keep);
+        self.owners.shrink_to_fit();
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Spans {
+    table: SpanTable,
+    spans: BTreeMap<SpanId, Span>,
+    last_id: u64,
+    span_bytes: usize,
+    recent: EvictionQueue,
+    walked: EvictionQueue,
+    limit_bytes: usize,
+    inboxes: BTreeMap<NodeId, Inbox>,
+}
+
+impl Spans {
+    /// Every version above `start` is yet to be recorded.
+    pub(super) fn subscribe(
+        &mut self,
+        node: NodeId,
+        read: &SpanRead,
+        acquired: CatalogVersion,
+        start: Timestamp,
+    ) -> Result<(Listing, Timestamp), Error> {
+        let id = self.table.get(&read.interval).map_or_else(|| self.insert(&read.interval), Ok)?;
+        let span = self.spans.get_mut(&id).expect("the table lists only existing spans");
+        if span.acquired.replace(acquired) != Some(acquired) {
+            span.complete_after = span.complete_after.max(start);
+            if !span.walked.is_empty() {
+                self.walked.bytes -= span.walked.drain(..).map(|segment| segment.bytes()).sum::<usize>();
+                self.walked.retain(|owner| *owner != id);
+            }
+        }
+        match span.subscribers.iter_mut().find(|(subscriber, _)| *subscriber == (node, read.topic)) {
+            Some((_, age)) => *age = 0,
+            None => span.subscribers.push(((node, read.topic), 0)),
+        }
+        let newest = span.recent.last().map_or(span.complete_after, |last| last.ts.max(span.complete_after));
+        Ok((span.list(read), newest))
+    }
+
+    fn insert(&mut self, interval: &Interval) -> Result<SpanId, Error> {
+        if self.span_bytes >= MAX_SPAN_BYTES {
+            let message = "too many distinct ranges of the group are watched; nothing happened, try again later";
+            return Err(Error::definite(Reason::Overloaded, message));
+        }
+        let own_bytes = SPAN_BYTES + interval.start().len() + interval.end().as_key().map_or(0, Bytes::len);
+        self.span_bytes += own_bytes;
+        self.last_id += 1;
+        let id = SpanId(self.last_id);
+        self.table.insert(interval.detached(), id);
+        self.spans.insert(id, Span { own_bytes, ..Span::default() });
+        Ok(id)
+    }
+
+    /// Returns whether the version causes a hint.
+    pub(super) fn record(&mut self, key: &[u8], ts: Timestamp) -> bool {
+        let mut recorded = None;
+        for id in self.table.containing(key) {
+            let span = self.spans.get_mut(&id).expect("the table lists only existing spans");
+            if ts <= span.complete_after {
+                continue;
+            }
+            let position = recorded.get_or_insert_with(|| Position { ts, key: Bytes::copy_from_slice(key) });
+            if span.recent.insert(position.clone()) {
+                self.recent.push(id, position_bytes(position));
+            }
+            for ((node, topic), _) in &span.subscribers {
+                let hinted = self.inboxes.entry(*node).or_default().hints.entry(*topic).or_default();
+                *hinted = ts.max(*hinted);
+            }
+        }
+        self.evict();
+        recorded.is_some()
+    }
+
+    pub(super) fn skip_to(&mut self, ts: Timestamp) {
+        self.spans.values_mut().for_each(|span| span.complete_after = span.complete_after.max(ts));
+    }
+
+    pub(super) fn set_limit(&mut self, bytes: usize) {
+        self.limit_bytes = bytes;
+        self.evict();
+    }
+
+    fn evict(&mut self) {
+        while self.recent.bytes > self.limit_bytes / 2
+            && let Some(span) = self.recent.owners.pop_front().and_then(|id| self.spans.get_mut(&id))
+            && let Some(oldest) = span.recent.pop_first()
+        {
+            span.complete_after = span.complete_after.max(oldest.ts);
+            self.recent.bytes -= position_bytes(&oldest);
+        }
+        // The last walk stays whatever the limit, or its reader would never advance.
+        while self.walked.bytes > self.limit_bytes / 2
+            && self.walked.owners.len() > 1
+            && let Some(span) = self.walked.owners.pop_front().and_then(|id| self.spans.get_mut(&id))
+            && let Some(oldest) = span.walked.pop_front()
+        {
+            self.walked.bytes -= oldest.bytes();
+        }
+    }
+
+    pub(super) fn contains(&self, interval: &Interval) -> bool {
+        self.table.get(interval).is_some()
+    }
+
+    pub(super) fn begin_walk(&mut self, interval: &Interval) -> bool {
+        let span = self.table.get(interval).and_then(|id| self.spans.get_mut(&id));
+        span.is_some_and(|span| !std::mem::replace(&mut span.is_walking, true))
+    }
+
+    pub(super) fn end_walk(&mut self, interval: &Interval, segment: Option<Segment>) {
+        let Some(id) = self.table.get(interval) else { return };
+        let span = self.spans.get_mut(&id).expect("the table lists only existing spans");
+        span.is_walking = false;
+        if let Some(segment) = segment {
+            self.walked.push(id, segment.bytes());
+            span.walked.push_back(segment);
+            self.evict();
+        }
+    }
+
+    pub(super) fn begin_poll(&mut self, node: NodeId) -> u64 {
+        let inbox = self.inboxes.entry(node).or_default();
+        inbox.last_poll += 1;
+        inbox.last_poll
+    }
+
+    /// `None` if the poll should keep waiting.
+    pub(super) fn take_hints(&mut self, node: NodeId, poll: u64) -> Option<Vec<(Topic, Timestamp)>> {
+        match self.inboxes.get_mut(&node).filter(|inbox| inbox.last_poll == poll) {
+            Some(inbox) if inbox.hints.is_empty() => None,
+            Some(inbox) => Some(std::mem::take(&mut inbox.hints).into_iter().collect()),
+            None => Some(Vec::new()),
+        }
+    }
+
+    /// Returns whether any span is left.
+    pub(super) fn sweep(&mut self) -> bool {
+        let before = self.spans.len();
+        self.spans.retain(|_, span| {
+            span.subscribers.iter_mut().for_each(|(_, age)| *age += 1);
+            span.subscribers.retain(|(_, age)| *age <= LEASE_SWEEPS);
+            if span.subscribers.is_empty() {
+                self.span_bytes -= span.own_bytes;
+                self.recent.bytes -= span.recent.iter().map(position_bytes).sum::<usize>();
+                self.walked.bytes -= span.walked.iter().map(Segment::bytes).sum::<usize>();
+            }
+            !span.subscribers.is_empty()
+        });
+        if self.spans.len() < before {
+            let exists = |id: &SpanId| self.spans.contains_key(id);
+            self.table.retain(exists);
+            self.recent.retain(exists);
+            self.walked.retain(exists);
+        }
+        if self.spans.is_empty() {
+            self.inboxes.clear();
+        }
+        !self.spans.is_empty()
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.span_bytes + self.recent.bytes + self.walked.bytes
+    }
+}

@@ -1,0 +1,130 @@
+//! Serves watching nodes: resolved reads, polls for hints, and the background work of the index.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::time::{Duration, Instant};
+
+use drover_fsm::watch::{LEASE_SWEEPS, Segment, WatchIndex};
+use drover_fsm::{FsmHandle, ReadError, SpanOutcome, Walk};
+use drover_keys::NodeId;
+use drover_kv::watch::{SpanRead, WatchOp, WatchReply};
+use drover_kv::{Error, ReadSet, Reason};
+use drover_seams::blocking;
+use tokio::sync::Semaphore;
+
+use crate::group::Group;
+use crate::read::{Scope, read_store};
+
+/// How long a poll waits for hints.
+pub const WATCH_POLL_WAIT: Duration = Duration::from_secs(1);
+/// How long a subscription lasts without a read.
+pub const WATCH_LEASE: Duration = Duration::from_secs(20);
+/// Long walks that run on a node at once.
+const MAX_WALKS: usize = 2;
+
+/// What the watch indexes of a node's replicas share.
+#[derive(Debug)]
+pub struct WatchBudget {
+    index_bytes: usize,
+    /// Indexes that have spans. They get equal shares.
+    indexes: AtomicUsize,
+    walking: Semaphore,
+    walks: AtomicU64,
+}
+
+impl WatchBudget {
+    /// Creates a budget of `index_bytes`.
+    pub fn new(index_bytes: usize) -> Arc<Self> {
+        Arc::new(Self { index_bytes, indexes: 0.into(), walking: Semaphore::new(MAX_WALKS), walks: 0.into() })
+    }
+
+    /// The long walks that have started.
+    pub fn walks(&self) -> u64 {
+        self.walks.load(Relaxed)
+    }
+
+    fn share(&self) -> usize {
+        self.index_bytes / self.indexes.load(Relaxed).max(1)
+    }
+
+    async fn sweep(self: Arc<Self>, index: Arc<WatchIndex>) {
+        self.indexes.fetch_add(1, Relaxed);
+        loop {
+            index.set_limit(self.share());
+            tokio::time::sleep(WATCH_LEASE / LEASE_SWEEPS).await;
+            if !index.sweep() {
+                break;
+            }
+        }
+        self.indexes.fetch_sub(1, Relaxed);
+    }
+
+    /// A walk that fails has no result. The next read of the span reports the cause.
+    async fn walk(&self, fsm: &FsmHandle, walk: &mut Walk) -> Option<Segment> {
+        let _turn = self.walking.acquire().await.expect("the semaphore is never closed");
+        self.walks.fetch_add(1, Relaxed);
+        while fsm.watch_index().is_watched(walk.interval()) {
+            match blocking::here(|| walk.step(fsm)) {
+                Ok(None) => tokio::task::yield_now().await,
+                Ok(segment) => return segment,
+                Err(ReadError::Failed(error)) if error.reason == Reason::ReplicaStopped => {
+                    fsm.report_failure(&error.message);
+                    break;
+                }
+                Err(_) => break,
+            }
+        }
+        None
+    }
+}
+
+impl Group {
+    pub(crate) async fn watch(&self, op: WatchOp, deadline: Instant) -> Result<WatchReply, Error> {
+        match op {
+            WatchOp::Read { node, spans } => self.read_spans(node, &spans, deadline).await,
+            // Hints only trigger reads, so they need no proof of leadership.
+            WatchOp::Poll { node, term } => {
+                let leadership = self.leadership()?;
+                let wait = if term == leadership.term { WATCH_POLL_WAIT } else { Duration::ZERO };
+                let hints = tokio::time::timeout(wait, self.fsm.watch_index().hints(node));
+                let hints = leadership.wait(deadline, hints).await?.unwrap_or_default();
+                Ok(WatchReply::Hints { term: leadership.term, hints })
+            }
+        }
+    }
+
+    async fn read_spans(&self, node: NodeId, spans: &[SpanRead], deadline: Instant) -> Result<WatchReply, Error> {
+        let reads = ReadSet { keys: Vec::new(), intervals: spans.iter().map(|span| span.interval.clone()).collect() };
+        self.admit_read(&Scope::Reads(&reads), spans.iter().map(|span| span.through).max(), deadline).await?;
+        let (index, budget) = (self.fsm.watch_index(), &self.options.watch);
+        index.set_limit(budget.share());
+        let read = self.fsm.watch(node, spans);
+        if index.needs_sweeper() {
+            tokio::spawn(Arc::clone(budget).sweep(Arc::clone(index)));
+        }
+        let (keys, intervals) = read.work();
+        // The results of all running walks fit into the half of the share that keeps them.
+        let outcomes = read_store(keys, intervals, || read.run(budget.share() / 2 / (MAX_WALKS + 1)));
+        let pages = outcomes.into_iter().map(|outcome| {
+            match outcome.map_err(|error| self.read_error(error))? {
+                SpanOutcome::Page(page) => return Ok(page),
+                SpanOutcome::NeedWalk(walk) => self.start_walk(walk)?,
+                SpanOutcome::Walking => {}
+            }
+            Err(Error::definite(Reason::Overloaded, "the range's history is being read; nothing happened, try again"))
+        });
+        Ok(WatchReply::Pages(pages.collect()))
+    }
+
+    fn start_walk(&self, mut walk: Walk) -> Result<(), Error> {
+        let (leadership, fsm, budget) = (self.leadership()?, self.fsm.clone(), Arc::clone(&self.options.watch));
+        if fsm.watch_index().begin_walk(walk.interval()) {
+            tokio::spawn(async move {
+                let segment = leadership.over.run_until_cancelled(budget.walk(&fsm, &mut walk)).await;
+                fsm.watch_index().end_walk(walk.interval(), segment.flatten());
+            });
+        }
+        Ok(())
+    }
+}
