@@ -20,6 +20,7 @@
 //!
 //! `docs/model.md` describes the coverage, the limits and how to run the model.
 
+pub mod adoption;
 pub mod catalog;
 pub mod client;
 pub mod ghost;

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "test helpers may panic and print")]
 
+mod adoption;
 mod guards;
 mod move_model;
 mod rows;
