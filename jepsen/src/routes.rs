@@ -281,7 +281,9 @@ mod tests {
             end: end.map(Bytes::from),
             ..Route::default()
         };
-        let part = |more, routes| RouteEventKind::Snapshot(RouteSnapshotPart { version: 4, routes, more });
+        let part = |more, routes| {
+            RouteEventKind::Snapshot(RouteSnapshotPart { version: 4, routes, more, ..Default::default() })
+        };
         let delta = |version, removed, upserted| RouteEventKind::Delta(RouteDelta { version, removed, upserted });
         let table = [
             (part(true, vec![route(9, "", Some("m"))]), Ok(false), 0),

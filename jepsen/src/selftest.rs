@@ -658,7 +658,12 @@ mod tests {
 
     /// Guards that only their witness tests cover. The planner checks the same conditions before it proposes a command,
     /// or the harm needs an interleaving that no nemesis forces.
-    const WITHOUT_MUTANT: [Guard; 24] = [
+    const WITHOUT_MUTANT: [Guard; 29] = [
+        Guard::KeyspaceVersionRequired,
+        Guard::SwitchInItsPause,
+        Guard::SwitchAfterDrain,
+        Guard::AdoptionHoldsFloor,
+        Guard::AdoptionVerified,
         Guard::BackupParentHeld,
         Guard::RestoreAfterItsTime,
         Guard::RestoreFenced,

@@ -9,6 +9,7 @@ use drover_keys::{CatalogVersion, GroupId, Interval, JobId, NodeId};
 use crate::access::Access;
 use crate::hold::Holds;
 use crate::job::SplitJob;
+use crate::keyspace::KeyspaceRows;
 use crate::placement::Placement;
 use crate::row::{AuditEvent, CatalogRow, Meta, RequestRecord};
 use crate::{
@@ -39,6 +40,7 @@ pub(crate) struct Contents {
     /// Live jobs and retained ended jobs.
     pub(crate) jobs: BTreeMap<JobId, Arc<SplitJob>>,
     pub(crate) holds: Holds,
+    pub(crate) keyspaces: KeyspaceRows,
     pub(crate) access: Arc<Access>,
     pub(crate) placement: Placement,
 }
@@ -74,10 +76,10 @@ impl Catalog {
         self.contents.as_ref().map_or(PhysicalMs::default(), |contents| contents.meta.clock)
     }
 
-    /// The deltas from `version` to the current map, oldest first. Returns `None` if they were trimmed or `version` is
-    /// in the future, in which case the caller needs a snapshot.
+    /// The deltas from `version` to the current map, oldest first. Returns `None` if they were trimmed, a keyspace has
+    /// changed or `version` is in the future, in which case the caller needs a snapshot.
     pub fn deltas_since(&self, version: CatalogVersion) -> Option<impl Iterator<Item = &Arc<RouteDelta>>> {
-        let contents = self.contents.as_ref()?;
+        let contents = self.contents.as_ref().filter(|contents| contents.routes.keyspaces().version() <= version)?;
         let behind = contents.meta.version.0.checked_sub(version.0)?;
         let skip = contents.deltas.len().checked_sub(usize::try_from(behind).ok()?)?;
         Some(contents.deltas.iter().skip(skip))
@@ -224,6 +226,7 @@ impl Contents {
             .chain(self.placement.rows())
             .chain(self.access.rows().map(CatalogRow::Access))
             .chain(self.holds.rows())
+            .chain(self.keyspaces.rows())
     }
 
     /// Applies a row change in memory. Skips routes, because the route map is replaced as a whole.
@@ -245,6 +248,8 @@ impl Contents {
                 CatalogRow::Access(row) => Arc::make_mut(&mut self.access).put(row.clone()),
                 CatalogRow::Hold(hold) => drop(self.holds.by_name.insert(hold.name.clone(), hold.clone())),
                 CatalogRow::GcFloor(floor) => self.holds.floor = Some(*floor),
+                CatalogRow::Registry(registry) => self.keyspaces.registry = Some(registry.clone()),
+                CatalogRow::Keyspace(record) => drop(self.keyspaces.records.insert(record.keyspace.id, record.clone())),
                 CatalogRow::Policy(policy) => self.placement.policy = Some(policy.clone()),
                 CatalogRow::Placement(id, group) => drop(self.placement.groups.insert(*id, group.clone())),
                 CatalogRow::RemovedGroup(id) => drop(self.placement.removed_groups.insert(*id)),
@@ -268,7 +273,13 @@ impl Contents {
                 RowKey::Placement(id) => drop(self.placement.groups.remove(id)),
                 RowKey::Decommission(node) => drop(self.placement.decommissioning.remove(node)),
                 RowKey::Boundary(key) => drop(self.placement.boundaries.remove(key)),
-                RowKey::Meta | RowKey::RemovedNode(_) | RowKey::Policy | RowKey::GcFloor | RowKey::RemovedGroup(_) => {
+                RowKey::Keyspace(id) => drop(self.keyspaces.records.remove(id)),
+                RowKey::Meta
+                | RowKey::Registry
+                | RowKey::RemovedNode(_)
+                | RowKey::Policy
+                | RowKey::GcFloor
+                | RowKey::RemovedGroup(_) => {
                     unreachable!("these rows are never deleted")
                 }
             },

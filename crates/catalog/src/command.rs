@@ -9,6 +9,7 @@ use drover_keys::{CatalogVersion, GroupId, Interval, JobEpoch, JobId, NodeId, Re
 
 use crate::access::{ACCESS_SINCE, AccessCommand};
 use crate::job::{JobEvent, JobOptions, MAX_FAILURE_REASON_BYTES};
+use crate::keyspace::{KEYSPACES_SINCE, KeyspaceCommand};
 use crate::node::{check_addresses, check_capabilities};
 use crate::{
     CatalogRefusal, CatalogSettings, HISTORY_SINCE, HoldCommand, MAX_PLAN_REASON_BYTES, PLACEMENT_SINCE,
@@ -168,6 +169,8 @@ pub enum CatalogCommandKind {
     Access(AccessCommand),
     /// Changes a hold or the garbage collection floor.
     Hold(HoldCommand),
+    /// Changes a keyspace or their registry.
+    Keyspace(KeyspaceCommand),
     /// Applies a command of the planner, unless it is stale.
     Planned(Box<Planned>),
 }
@@ -278,6 +281,7 @@ impl CatalogCommandKind {
             CatalogCommandKind::Heartbeat(heartbeat) => check_capabilities(&heartbeat.capabilities),
             CatalogCommandKind::Access(command) => command.check().map_err(|why| CatalogRefusal::BadCommand { why }),
             CatalogCommandKind::Hold(command) => command.check(),
+            CatalogCommandKind::Keyspace(command) => command.check().map_err(|why| CatalogRefusal::BadCommand { why }),
             CatalogCommandKind::SplitRange { .. }
             | CatalogCommandKind::DrainNode { .. }
             | CatalogCommandKind::RemoveNode { .. }
@@ -309,6 +313,7 @@ impl CatalogCommandKind {
     /// Whether the reply is recorded for retries. Periodic commands are safe to repeat, and would displace the others.
     pub(crate) fn is_recorded(&self) -> bool {
         !matches!(self, Self::Heartbeat(_) | Self::Hold(HoldCommand::Renew { .. } | HoldCommand::AdvanceFloor { .. }))
+            && !matches!(self, Self::Keyspace(command) if command.is_internal())
     }
 
     /// Whether the command is allowed when disks are full, because the cluster needs it to keep running or operators
@@ -327,6 +332,7 @@ impl CatalogCommandKind {
             | CatalogCommandKind::Found { .. }
             | CatalogCommandKind::Access(_)
             | CatalogCommandKind::Hold(_)
+            | CatalogCommandKind::Keyspace(_)
             | CatalogCommandKind::Placement(_)
             | CatalogCommandKind::Planned(_)
             | CatalogCommandKind::JobEvent { .. } => true,
@@ -353,7 +359,7 @@ impl CatalogCommandKind {
         match self {
             CatalogCommandKind::AddReplica { .. } | CatalogCommandKind::RemoveReplicas { .. } => Some(CHANGES_REPLICAS),
             CatalogCommandKind::StartJob(_) | CatalogCommandKind::StartMerge { .. } => Some(MOVES_RANGES),
-            CatalogCommandKind::Access(_) | CatalogCommandKind::Hold(_) => None,
+            CatalogCommandKind::Access(_) | CatalogCommandKind::Hold(_) | CatalogCommandKind::Keyspace(_) => None,
             CatalogCommandKind::Found { .. } | CatalogCommandKind::Placement(_) | CatalogCommandKind::Planned(_) => {
                 None
             }
@@ -394,6 +400,7 @@ impl CatalogCommandKind {
             CatalogCommandKind::StartJob(_) => Some(MOVES_SINCE),
             CatalogCommandKind::Access(_) => Some(ACCESS_SINCE),
             CatalogCommandKind::Hold(_) => Some(HISTORY_SINCE),
+            CatalogCommandKind::Keyspace(_) => Some(KEYSPACES_SINCE),
             CatalogCommandKind::StartMerge { .. } | CatalogCommandKind::MergeRoutes { .. } => Some(PLACEMENT_SINCE),
             CatalogCommandKind::Found { .. } | CatalogCommandKind::Placement(_) | CatalogCommandKind::Planned(_) => {
                 Some(PLACEMENT_SINCE)

@@ -14,6 +14,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::access::{AccessCommand, Edit};
 use crate::job::{HandoverTerms, JobEvent};
+use crate::keyspace::KeyspaceCommand;
 use crate::{
     Bootstrap, CatalogCommand, CatalogCommandKind as Kind, HoldCommand, PlacementCommand, Route, RouteState, Version,
 };
@@ -116,6 +117,10 @@ impl Canonical {
                 self.tag(16);
                 self.bootstrap(bootstrap);
             }
+            Kind::Keyspace(command) => {
+                self.tag(80);
+                self.keyspace(command);
+            }
             Kind::Hold(command) => {
                 self.tag(50);
                 self.hold(command);
@@ -187,6 +192,35 @@ impl Canonical {
             }
             // Their replies are not recorded.
             HoldCommand::Renew { .. } | HoldCommand::AdvanceFloor { .. } => {}
+        }
+    }
+
+    fn keyspace(&mut self, command: &KeyspaceCommand) {
+        match command {
+            KeyspaceCommand::Create { name, prefix, adopt } => {
+                self.numbers([1, adopt.map_or(2, u64::from)]);
+                self.field(name.as_bytes());
+                self.field(prefix.as_deref().unwrap_or_default());
+            }
+            KeyspaceCommand::Adopt { name, max_pause_ms, max_bytes_per_second: rate } => {
+                self.numbers([2, max_pause_ms.unwrap_or(0), rate.is_some().into(), rate.unwrap_or(0)]);
+                self.field(name.as_bytes());
+            }
+            KeyspaceCommand::SetLegacy { name, refuse } => {
+                self.numbers([3, (*refuse).into()]);
+                self.field(name.as_bytes());
+            }
+            KeyspaceCommand::Drop { name } => {
+                self.numbers([4]);
+                self.field(name.as_bytes());
+            }
+            KeyspaceCommand::SetPolicy { adopt } => self.numbers([5, (*adopt).into()]),
+            // Their replies are not recorded.
+            KeyspaceCommand::DrawMarker { .. }
+            | KeyspaceCommand::MarkerReserved { .. }
+            | KeyspaceCommand::Advance { .. }
+            | KeyspaceCommand::Tried { .. }
+            | KeyspaceCommand::CompleteBootstrap => {}
         }
     }
 

@@ -20,7 +20,8 @@
 //! - Route ids are unique within a map. Routes may share a shard; a shard belongs to one group.
 //! - Route, shard, group, node and replica ids are never reused.
 //! - A refusal changes nothing, not even the clock. A request id applies once, and a retry gets the original reply.
-//! - Every route change increments the version. Every observable change, except to holds, increments the revision.
+//! - Every change of a route or a keyspace increments the version. Every observable change, except to holds and to an
+//!   adoption's progress, increments the revision.
 //! - The garbage collection floor never decreases, and never passes a hold.
 //! - A group runs one replica change at a time. Learners catch up before they vote, and voters are added one by one.
 //! - The cluster version never decreases, and nodes below it are refused.
@@ -39,6 +40,7 @@ mod fingerprint;
 mod group;
 mod hold;
 pub mod job;
+pub mod keyspace;
 mod load;
 mod membership;
 mod node;

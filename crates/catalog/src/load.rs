@@ -7,6 +7,7 @@ use drover_keys::{CatalogVersion, GroupId, JobId, NodeId, StoreId};
 use crate::access::Access;
 use crate::catalog::{Catalog, Contents};
 use crate::hold::Holds;
+use crate::keyspace::KeyspaceRows;
 use crate::node::{check_addresses, check_capabilities};
 use crate::placement::Placement;
 use crate::row::CatalogRow;
@@ -39,6 +40,9 @@ pub enum InvalidCatalog {
     /// A user or token is invalid.
     #[error("{why}")]
     Access { why: String },
+    /// The keyspaces are invalid.
+    #[error("the keyspaces are invalid: {why}")]
+    Keyspaces { why: String },
     /// A job is invalid.
     #[error("job {job}: {why}")]
     Job { job: JobId, why: String },
@@ -57,7 +61,7 @@ impl Catalog {
         let (mut deltas, mut audit, mut requests) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         let (mut nodes, mut removed, mut groups) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         let (mut jobs, mut placement, mut holds) = (BTreeMap::new(), Placement::default(), Holds::default());
-        let mut access = Access::default();
+        let (mut access, mut keyspaces) = (Access::default(), KeyspaceRows::default());
         for row in rows {
             any = true;
             match row {
@@ -73,6 +77,8 @@ impl Catalog {
                 CatalogRow::Access(row) => access.put(row),
                 CatalogRow::Hold(hold) => drop(holds.by_name.insert(hold.name.clone(), hold)),
                 CatalogRow::GcFloor(floor) => holds.floor = Some(floor),
+                CatalogRow::Registry(registry) => keyspaces.registry = Some(registry),
+                CatalogRow::Keyspace(record) => drop(keyspaces.records.insert(record.keyspace.id, record)),
                 CatalogRow::Policy(policy) => placement.policy = Some(policy),
                 CatalogRow::Placement(id, group) => drop(placement.groups.insert(id, group)),
                 CatalogRow::RemovedGroup(id) => drop(placement.removed_groups.insert(id)),
@@ -82,7 +88,8 @@ impl Catalog {
         }
         let Some(meta) = meta else { return if any { Err(InvalidCatalog::NoMeta) } else { Ok(Self::default()) } };
         let contents = Contents {
-            routes: RouteMap::new(meta.version, routes)?,
+            routes: RouteMap::new(meta.version, routes)?.with_keyspaces(keyspaces.published()),
+            keyspaces,
             meta,
             nodes,
             removed,
@@ -120,6 +127,7 @@ impl Contents {
         self.validate_nodes()?;
         self.validate_placement()?;
         self.access.validate().map_err(|why| InvalidCatalog::Access { why })?;
+        self.keyspaces.validate(self.meta.version).map_err(|why| InvalidCatalog::Keyspaces { why })?;
         self.validate_logs()?;
         self.validate_jobs()?;
         self.validate_compat()

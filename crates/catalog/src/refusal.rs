@@ -200,6 +200,9 @@ pub enum CatalogRefusal {
     /// The users, roles or tokens do not allow the change.
     #[error("{why}; nothing was changed")]
     Access { why: String },
+    /// The keyspaces do not allow the change.
+    #[error("{why}; nothing was changed")]
+    Keyspace { why: String },
     /// The node is being emptied.
     #[error(
         "node {node} is being decommissioned; nothing was changed; choose another node or run `drover node \

@@ -6,6 +6,7 @@ use drover_hlc::{PhysicalMs, Timestamp};
 use drover_keys::{CatalogVersion, NodeId};
 
 use crate::job::SplitJob;
+use crate::keyspace::KeyspaceRecord;
 use crate::{GroupDescriptor, Hold, Route, Version};
 
 /// The reply to a command that applied, now or in an earlier attempt.
@@ -63,6 +64,8 @@ pub enum CatalogReply {
     Hold(Arc<Hold>),
     /// The garbage collection floor, after the command.
     GcFloor(Timestamp),
+    /// A keyspace, after the command.
+    Keyspace(Arc<KeyspaceRecord>),
     /// The compatibility state, after the command.
     Compat {
         /// The command's outcome.

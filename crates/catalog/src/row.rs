@@ -8,6 +8,7 @@ use drover_keys::{CatalogVersion, GroupId, JobId, NodeId, RouteId, ShardId};
 
 use crate::access::{AccessKey, AccessRow};
 use crate::job::SplitJob;
+use crate::keyspace::{KeyspaceRecord, Registry};
 use crate::{
     CatalogReply, CatalogSettings, Freeze, GroupDescriptor, GroupPlacement, Hold, NodeEntry, Policy, RemovedNode,
     RequestId, Route, RouteDelta, Version,
@@ -59,6 +60,10 @@ pub enum CatalogRow {
     Hold(Arc<Hold>),
     /// The timestamp up to which groups may collect garbage.
     GcFloor(Timestamp),
+    /// The state that all keyspaces share.
+    Registry(Arc<Registry>),
+    /// A keyspace.
+    Keyspace(Arc<KeyspaceRecord>),
 }
 
 /// The key of a catalog row.
@@ -98,6 +103,10 @@ pub enum RowKey {
     Hold(String),
     /// The single garbage collection floor.
     GcFloor,
+    /// The single keyspace registry.
+    Registry,
+    /// A keyspace, by id.
+    Keyspace(u32),
 }
 
 /// The catalog's singleton state: settings, counters and versions.
@@ -186,6 +195,8 @@ impl CatalogRow {
             CatalogRow::Access(row) => RowKey::Access(row.key()),
             CatalogRow::Hold(hold) => RowKey::Hold(hold.name.clone()),
             CatalogRow::GcFloor(_) => RowKey::GcFloor,
+            CatalogRow::Registry(_) => RowKey::Registry,
+            CatalogRow::Keyspace(record) => RowKey::Keyspace(record.keyspace.id),
         }
     }
 }

@@ -149,6 +149,9 @@ impl GroupDirectory {
                 GroupOp::JoinIntervals { interval } => {
                     group.join_intervals(interval, deadline).await.map(GroupReply::Moved)
                 }
+                GroupOp::Keyspace { step, observed_version } => {
+                    group.keyspace_step(step, observed_version, deadline).await.map(|()| GroupReply::Moved(true))
+                }
                 GroupOp::ForgetJobs { below } => group.forget_jobs(below, deadline).await.map(GroupReply::Moved),
                 GroupOp::SlowWriters { job, epoch, bytes_per_second, duration_ms } => {
                     let duration = Duration::from_millis(duration_ms.into());

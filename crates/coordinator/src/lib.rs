@@ -42,6 +42,7 @@ mod leaders;
 mod options;
 pub mod parking;
 mod reads;
+mod registry;
 mod retry;
 mod route_cache;
 mod routing;

@@ -179,6 +179,7 @@ fn new_write_bytes(op: &GroupOp) -> Option<usize> {
         | GroupOp::SumRange { .. }
         | GroupOp::ForgetJobs { .. }
         | GroupOp::JoinIntervals { .. }
+        | GroupOp::Keyspace { .. }
         | GroupOp::SlowWriters { .. } => None,
     }
 }

@@ -1,6 +1,6 @@
 //! Estimates the work of applying entries. The estimate chooses batches and threads, and never affects a result.
 
-use drover_kv::WriteKind;
+use drover_kv::{KeyspaceStep, WriteKind};
 
 use crate::apply::{Body, DecodedEntry};
 use crate::codec::command::Command;
@@ -38,6 +38,7 @@ impl Cost {
             Command::RemoveRecords(names) => names.len() * LOOKUP,
             Command::RemoveTxnRecords(names) => names.len() * LOOKUP,
             Command::Move(command) if matches!(command.step, MoveStep::ImportChunk(_)) => SCAN,
+            Command::Keyspace(KeyspaceStep::Backfill(changes), _) => changes.len() * LOOKUP,
             _ => LOOKUP,
         };
     }

@@ -62,7 +62,7 @@ pub fn join_intervals<E>(
 
 /// Returns the positions of the intervals to join. They include all pieces of an interval that a move has cut: a piece
 /// that was left out could no longer coalesce with the others, and a route across that cut could never move.
-fn positions(owned: &[OwnedInterval], interval: &Interval) -> std::ops::Range<usize> {
+pub(crate) fn positions(owned: &[OwnedInterval], interval: &Interval) -> std::ops::Range<usize> {
     let start = owned.partition_point(|part| !part.interval.end().is_above(interval.start()));
     let end = owned.partition_point(|part| interval.end().is_above(part.interval.start()));
     let is_cut = |pair: &&[OwnedInterval]| pair[0].continues_in(&pair[1]) && guards::on(Guard::JoinAllPieces);

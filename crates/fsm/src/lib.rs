@@ -62,7 +62,7 @@ pub mod watch;
 
 pub use drover_mvcc::RecordPosition;
 
-pub use apply::{Body, Committed, DecodedEntry, Prepared, advance_safe_point, apply_batch};
+pub use apply::{Body, Committed, DecodedEntry, Prepared, advance_safe_point, apply_batch, check_keyspace_step};
 pub use cell::{Current, StateCell, View};
 pub use codec::applied::Applied;
 pub use codec::catalog::{

@@ -14,7 +14,7 @@ pub struct OwnedInterval {
     pub route: RouteId,
     /// Physical keyspace of the rows.
     pub shard: ShardId,
-    /// Catalog version at which this uninterrupted ownership began.
+    /// Catalog version at which this uninterrupted ownership began, or a later one that a join or a keyspace requires.
     pub acquired_version: CatalogVersion,
     /// Commits at or below this timestamp are refused.
     pub floor_ts: Timestamp,

@@ -572,6 +572,24 @@ guards! {
     RecoveryBlocksStart:
         "drover-recovery" "disk::tests::h66_apply_resumes_after_each_step_and_no_old_member_starts";
 
+    // Keyspaces.
+
+    /// H69: a node with an old map would keep using a prefix after its switch.
+    KeyspaceVersionRequired:
+        "drover-fsm::integration" "moving::keyspace::h69_a_required_version_survives_every_phase_of_a_move";
+    /// H69: a delayed switch would apply in a later pause, which has not drained.
+    SwitchInItsPause:
+        "drover-catalog" "apply::tests::keyspaces::h69_a_switch_applies_only_in_its_own_pause";
+    /// H69: a transaction would commit in the fallback after the switch, where the fast path loses it.
+    SwitchAfterDrain:
+        "drover-migrator::integration" "keyspaces::h69_a_lock_in_an_empty_prefix_delays_the_switch_and_is_copied";
+    /// H70: garbage collection would remove a tombstone from the primary while the fallback has the value.
+    AdoptionHoldsFloor:
+        "drover-catalog" "apply::tests::keyspaces::h70_the_floor_waits_until_the_fallback_is_purged";
+    /// H70: an adoption would complete, and purge its fallback, although the copy lacks a version.
+    AdoptionVerified:
+        "drover-migrator::integration" "keyspaces::a_copy_that_lost_rows_is_repeated_before_it_completes";
+
     // Merges.
 
     /// H53: dropping a copy would also delete the rows of the neighbour that shares its shard.

@@ -13,6 +13,7 @@ mod changes;
 mod denial;
 mod error;
 mod expiry;
+mod keyspace;
 mod limits;
 mod outcome;
 mod read;
@@ -24,6 +25,7 @@ mod write;
 
 pub use changes::{Change, ChangesCursor, ChangesPage, ChangesQuery};
 pub use error::{Certainty, Error, Reason};
+pub use keyspace::{KeyspaceStep, Summary};
 pub use limits::Limits;
 pub use outcome::{OpResult, Outcome, Refusal, RouteHint};
 pub use read::{Entry, ReadOp, ReadReply, RefreshRequest, ScanCursor, ScanLimits, ScanPage, ScanRequest, Versioned};

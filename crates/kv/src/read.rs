@@ -3,7 +3,7 @@ use drover_hlc::Timestamp;
 use drover_keys::{End, Interval};
 
 use crate::watch::{WatchOp, WatchReply};
-use crate::{ChangesPage, ChangesQuery, LockInfo, ReadSet, TxnId, TxnStatus};
+use crate::{ChangesCursor, ChangesPage, ChangesQuery, Idempotency, LockInfo, ReadSet, Summary, TxnId, TxnStatus};
 
 /// One read on route keys of one group.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,6 +26,17 @@ pub enum ReadOp {
     TxnStatus { id: TxnId, primary: Bytes },
     /// Locks in an interval, at most `limit`, in key order.
     Locks { interval: Interval, limit: u32 },
+    /// Like `BatchGet`, but also returns expired versions, without their value, and deletions, which expire at their
+    /// commit timestamp. With one key, `Timestamp::MAX` makes it a latest read.
+    PrimaryGet { keys: Vec<Bytes>, read_ts: Timestamp },
+    /// Like `Scan`, with the versions that `PrimaryGet` returns.
+    PrimaryScan(ScanRequest),
+    /// Whether this idempotency key has a record under `key`, or may have had one. If so, its write cannot apply.
+    HasOutcome { key: Bytes, idempotency: Idempotency },
+    /// Like `Changes`, plus each key's version that is live at the lower timestamp. Ignores locks and pending writes.
+    Export(ChangesQuery),
+    /// A number that describes one page of an interval.
+    Summarize { query: Box<ChangesQuery>, summary: Summary },
 }
 
 /// Checks that a transaction's reads in one group are still valid.
@@ -134,4 +145,8 @@ pub enum ReadReply {
     TxnStatus(TxnStatus),
     /// Response to [`ReadOp::Locks`]. `resume` is the start of the next page, if there may be more locks.
     Locks { locks: Vec<LockInfo>, resume: Option<Bytes> },
+    /// Response to [`ReadOp::HasOutcome`].
+    HasOutcome(bool),
+    /// Response to [`ReadOp::Summarize`]. `cursor` is the start of the next page, if there is one.
+    Summary { value: u64, cursor: Option<ChangesCursor> },
 }

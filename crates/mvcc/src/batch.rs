@@ -45,6 +45,8 @@ pub struct Batch<'a> {
     deleted_ranges: Vec<(Family, PhysicalRange)>,
     /// The deleted ranges of versions, locks and records. Reads ignore the committed rows in them.
     hidden: Vec<PhysicalRange>,
+    /// Likewise for versions alone. It includes `hidden`.
+    hidden_versions: Vec<PhysicalRange>,
     tracking: Vec<Tracking>,
     /// Upper bound on the timestamps of all committed versions.
     max_commit_ts: Timestamp,
@@ -79,6 +81,7 @@ impl<'a> Batch<'a> {
             tracker: Overlay::new(),
             deleted_ranges: Vec::new(),
             hidden: Vec::new(),
+            hidden_versions: Vec::new(),
             tracking: Vec::new(),
             max_commit_ts: Timestamp::MAX,
             absent_record: Mutex::default(),
@@ -116,7 +119,7 @@ impl<'a> Batch<'a> {
     ) -> Result<Option<(Timestamp, Stored)>, StoreError> {
         let prefix = key_prefix(shard, key);
         let own = self.own_version(&prefix, at)?;
-        if own.as_ref().is_some_and(|(commit_ts, _)| *commit_ts == at) || self.is_hidden(&prefix) {
+        if own.as_ref().is_some_and(|(commit_ts, _)| *commit_ts == at) || self.is_version_hidden(&prefix) {
             return Ok(own);
         }
         let base = self.base.version(&prefix, at)?;
@@ -128,6 +131,10 @@ impl<'a> Batch<'a> {
 
     fn is_hidden(&self, key: &[u8]) -> bool {
         self.hidden.iter().any(|range| range.contains(key))
+    }
+
+    fn is_version_hidden(&self, key: &[u8]) -> bool {
+        self.hidden_versions.iter().any(|range| range.contains(key))
     }
 
     fn own_version(&self, prefix: &[u8], at: Timestamp) -> Result<Option<(Timestamp, Stored)>, StoreError> {
@@ -151,7 +158,8 @@ impl<'a> Batch<'a> {
         visit: &mut Visit<'_>,
     ) -> Result<(), StoreError> {
         let range = PhysicalRange::new(shard, interval);
-        let under = MaskedCursor { rows: self.base.rows(Family::Data, &range, Caching::Fill), hidden: &self.hidden };
+        let under =
+            MaskedCursor { rows: self.base.rows(Family::Data, &range, Caching::Fill), hidden: &self.hidden_versions };
         let mut rows = MergedCursor { over: OverlayCursor::new(&self.data), under };
         scan::forward(&mut rows, &range, at, &mut |key, version| scan::visit_version(visit, key, version))
     }
@@ -261,7 +269,7 @@ impl<'a> Batch<'a> {
             },
             RowKind::Version => match self.data.get(row) {
                 Some(own) => Ok(Some(Bytes::copy_from_slice(own))),
-                None if self.is_hidden(row) => Ok(None),
+                None if self.is_version_hidden(row) => Ok(None),
                 None => self.base.get(Family::Data, row),
             },
         }
@@ -294,11 +302,10 @@ impl<'a> Batch<'a> {
     pub fn delete_range(&mut self, shard: ShardId, interval: &Interval) {
         let range = PhysicalRange::new(shard, interval);
         let is_outside = |key: &Vec<u8>| !range.contains(key);
-        self.data.retain(|key, _| is_outside(key));
+        self.delete_versions(shard, interval);
         self.locks.retain(|key, _| is_outside(key));
         self.records.retain(|key, _| is_outside(key));
-        self.deleted_ranges
-            .extend([Family::Data, Family::Locks, Family::Records].map(|family| (family, range.clone())));
+        self.deleted_ranges.extend([Family::Locks, Family::Records].map(|family| (family, range.clone())));
         if guards::on(Guard::BatchSeesDeletes) {
             self.hidden.push(range);
         }
@@ -308,6 +315,16 @@ impl<'a> Batch<'a> {
     #[doc(hidden)]
     pub fn empty(&mut self, shard: ShardId, interval: &Interval) {
         self.delete_range(shard, interval);
+    }
+
+    /// Deletes all versions in an interval, which must not be tracked. Locks and records stay.
+    pub fn delete_versions(&mut self, shard: ShardId, interval: &Interval) {
+        let range = PhysicalRange::new(shard, interval);
+        self.data.retain(|key, _| !range.contains(key));
+        self.deleted_ranges.push((Family::Data, range.clone()));
+        if guards::on(Guard::BatchSeesDeletes) {
+            self.hidden_versions.push(range);
+        }
     }
 
     /// Deletes a job's tracker.

@@ -143,11 +143,12 @@ pub(crate) fn forward<C: Cursor>(
 }
 
 /// Visits the versions in `(after, through]` of plain keys, from the position of `rows` to its bound. Of a key's newer
-/// and older versions, it visits only the first of each.
+/// and older versions, it visits only the first of each. `with_base` also decodes that older version.
 pub(crate) fn between(
     rows: &mut RawIter<'_>,
     after: Timestamp,
     through: Timestamp,
+    with_base: bool,
     visit: &mut VisitRow<'_>,
 ) -> Result<(), StoreError> {
     let mut prefix = Vec::new();
@@ -159,7 +160,8 @@ pub(crate) fn between(
             rows.seek(row.route_end(&prefix));
             continue;
         }
-        let version = (after < commit_ts && commit_ts <= through).then(|| decode_value(key, value)).transpose()?;
+        let is_wanted = (with_base || after < commit_ts) && commit_ts <= through;
+        let version = is_wanted.then(|| decode_value(key, value)).transpose()?;
         if visit(row.route_key.into(), commit_ts, key.len() + value.len(), version).is_break() {
             return Ok(());
         }

@@ -112,6 +112,31 @@ impl StoreSnapshot {
         resume: Option<(&Bytes, Timestamp)>,
         visit: &mut VisitRow<'_>,
     ) -> Result<(), StoreError> {
+        self.versions(shard, interval, (after, through), resume, false, visit)
+    }
+
+    /// Like [`StoreSnapshot::scan_versions`], but also passes each key's newest version at or below `after`. `resume`
+    /// must not be that version, or an older one would take its place.
+    pub fn scan_history(
+        &self,
+        shard: ShardId,
+        interval: &Interval,
+        (after, through): (Timestamp, Timestamp),
+        resume: Option<(&Bytes, Timestamp)>,
+        visit: &mut VisitRow<'_>,
+    ) -> Result<(), StoreError> {
+        self.versions(shard, interval, (after, through), resume, true, visit)
+    }
+
+    fn versions(
+        &self,
+        shard: ShardId,
+        interval: &Interval,
+        (after, through): (Timestamp, Timestamp),
+        resume: Option<(&Bytes, Timestamp)>,
+        with_base: bool,
+        visit: &mut VisitRow<'_>,
+    ) -> Result<(), StoreError> {
         let range = PhysicalRange::new(shard, interval);
         let start = resume.map_or_else(Vec::new, |(key, commit_ts)| {
             let mut done = scan::version_key(&key_prefix(shard, &LogicalKey::plain(key.clone())), commit_ts);
@@ -121,7 +146,7 @@ impl StoreSnapshot {
         self.view(|view| {
             let mut rows = view.rows(Family::Data, &range, Caching::Bypass);
             rows.seek(std::cmp::max(&start, &range.lower));
-            scan::between(&mut rows, after, through, visit)
+            scan::between(&mut rows, after, through, with_base, visit)
         })
     }
 

@@ -261,7 +261,10 @@ impl Oracle {
             ControlReply::Done => {}
             // An unchanged ceiling is valid only if it was set in this term.
             ControlReply::AlreadyDone if self.group.fsm().state().oracle_ceiling.term == leadership.term => {}
-            reply @ (ControlReply::AlreadyDone | ControlReply::Refused(_) | ControlReply::Catalog(_)) => {
+            reply @ (ControlReply::AlreadyDone
+            | ControlReply::Refused(_)
+            | ControlReply::Catalog(_)
+            | ControlReply::Gated(_)) => {
                 let message = format!("the ceiling was not raised: {reply:?}; nothing was issued");
                 return Err(Error::definite(Reason::Unavailable, message));
             }

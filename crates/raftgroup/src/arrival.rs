@@ -47,14 +47,19 @@ pub(crate) fn written(kind: &WriteKind) -> Vec<Interval> {
 /// Returns the intervals that a read touches.
 pub(crate) fn read(op: &ReadOp) -> Vec<Interval> {
     match op {
-        ReadOp::Get { key, .. } | ReadOp::LatestCommitTs { key } => vec![Interval::point(key.clone())],
-        ReadOp::BatchGet { keys, .. } => keys.iter().map(|key| Interval::point(key.clone())).collect(),
-        ReadOp::Scan(request) => vec![request.interval.clone()],
-        ReadOp::Changes(query) => vec![query.interval.clone()],
         // One span must not hold up the others of its batch.
         ReadOp::Watch(_) => Vec::new(),
+        ReadOp::Get { key, .. } | ReadOp::LatestCommitTs { key } | ReadOp::HasOutcome { key, .. } => {
+            vec![Interval::point(key.clone())]
+        }
+        ReadOp::BatchGet { keys, .. } | ReadOp::PrimaryGet { keys, .. } => {
+            keys.iter().map(|key| Interval::point(key.clone())).collect()
+        }
+        ReadOp::Scan(request) | ReadOp::PrimaryScan(request) => vec![request.interval.clone()],
+        ReadOp::Changes(query) | ReadOp::Export(query) => vec![query.interval.clone()],
         ReadOp::Refresh(request) => intervals(&request.reads).collect(),
         ReadOp::TxnStatus { primary, .. } => vec![Interval::point(primary.clone())],
+        ReadOp::Summarize { query, .. } => vec![query.interval.clone()],
         ReadOp::Locks { interval, .. } => vec![interval.clone()],
     }
 }

@@ -32,6 +32,7 @@ mod contact;
 mod duties;
 mod group;
 mod horizon;
+mod keyspace;
 mod leadership;
 mod link;
 mod load;

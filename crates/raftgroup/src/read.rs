@@ -29,7 +29,7 @@ use crate::step::reached;
 
 /// Reads of up to this many keys run inline, like a single-key read. Handing off the worker thread would cost more than
 /// the read.
-const MAX_INLINE_KEYS: usize = 16;
+pub(crate) const MAX_INLINE_KEYS: usize = 16;
 
 /// Runs a store read of `keys` keys and `intervals` intervals. Treats it as blocking work unless it has few keys and no
 /// interval.
@@ -136,6 +136,12 @@ impl Group {
                 let status = self.fsm.txn_status(id, &primary, observed);
                 Ok(ReadReply::TxnStatus(status.map_err(|error| self.read_error(error))?))
             }
+            // Boxed, so that they do not enlarge every read's future.
+            ReadOp::PrimaryGet { .. }
+            | ReadOp::PrimaryScan(_)
+            | ReadOp::HasOutcome { .. }
+            | ReadOp::Export(_)
+            | ReadOp::Summarize { .. } => Box::pin(self.keyspace_read(op, observed, deadline)).await,
             ReadOp::Locks { interval, limit } => {
                 self.admit_read(&Scope::Nothing, None, deadline).await?;
                 let found = blocking::here(|| self.fsm.locks(&interval, limit, observed));
@@ -194,7 +200,7 @@ impl Group {
         Ok(ReadReply::Get { version, read_ts: Some(at) })
     }
 
-    async fn bulk_read_turn(&self, deadline: Instant) -> Result<SemaphorePermit<'_>, Error> {
+    pub(crate) async fn bulk_read_turn(&self, deadline: Instant) -> Result<SemaphorePermit<'_>, Error> {
         let turn = tokio::time::timeout_at(deadline.into(), self.options.bulk_reads.acquire()).await;
         turn.ok().and_then(Result::ok).ok_or_else(|| {
             Error::definite(

@@ -40,6 +40,8 @@ pub enum ControlReply {
     AlreadyDone,
     /// The command was refused for the given reason. Nothing was changed.
     Refused(String),
+    /// A gate refused a routed command. Nothing was changed.
+    Gated(Box<drover_kv::Refusal>),
     /// The catalog's reply or refusal. A refusal changes nothing.
     Catalog(Box<Result<CatalogReply, CatalogRefusal>>),
 }

@@ -53,6 +53,7 @@ fn carry_over(mut row: CatalogRow, plan: &Plan, meta: &Meta) -> Option<CatalogRo
         // History may have gaps now, so no backup may continue from a hold.
         CatalogRow::Hold(_) | CatalogRow::GcFloor(_) => false,
         CatalogRow::Access(_) | CatalogRow::Policy(_) | CatalogRow::RemovedGroup(_) => true,
+        CatalogRow::Registry(_) | CatalogRow::Keyspace(_) => true,
         CatalogRow::RemovedNode(removed) => plan.survivors.iter().all(|survivor| survivor.node != removed.id),
         CatalogRow::Audit(event) => event.seq + u64::from(meta.settings.audit_log) >= meta.next_audit,
         CatalogRow::Boundary(key) => {

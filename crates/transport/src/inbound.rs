@@ -190,7 +190,7 @@ fn may_change(request: &v1::GroupRequest) -> bool {
     use v1::group_request::Body;
     match request.body {
         Some(Body::Write(_) | Body::Catalog(_) | Body::MoveStep(_) | Body::ForgetJobs(_)) => true,
-        Some(Body::JoinIntervals(_)) => true,
+        Some(Body::JoinIntervals(_) | Body::Keyspace(_)) => true,
         Some(
             Body::Get(_)
             | Body::BatchGet(_)
@@ -207,6 +207,11 @@ fn may_change(request: &v1::GroupRequest) -> bool {
             | Body::TxnRefresh(_)
             | Body::TxnStatus(_)
             | Body::Locks(_)
+            | Body::PrimaryGet(_)
+            | Body::PrimaryScan(_)
+            | Body::HasOutcome(_)
+            | Body::Export(_)
+            | Body::Summarize(_)
             | Body::ObserveMove(_)
             | Body::SumRange(_)
             // Setting a throttle is safe to lose or repeat.

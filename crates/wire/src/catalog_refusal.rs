@@ -38,6 +38,7 @@ fn reason(refusal: &CatalogRefusal) -> Reason {
         }
         CatalogRefusal::AlreadyBootstrapped
         | CatalogRefusal::Access { .. }
+        | CatalogRefusal::Keyspace { .. }
         | CatalogRefusal::RouteInMove { .. }
         | CatalogRefusal::RangeInMove { .. }
         | CatalogRefusal::SameGroup { .. }

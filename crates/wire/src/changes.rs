@@ -61,10 +61,10 @@ pub fn decode_changes_page(response: v1::ChangesResponse) -> ChangesPage {
     page
 }
 
-fn encode_cursor(cursor: ChangesCursor) -> v1::ChangesCursor {
+pub(crate) fn encode_cursor(cursor: ChangesCursor) -> v1::ChangesCursor {
     v1::ChangesCursor { key: cursor.key, commit_ts: cursor.commit_ts.raw() }
 }
 
-fn decode_cursor(cursor: v1::ChangesCursor) -> ChangesCursor {
+pub(crate) fn decode_cursor(cursor: v1::ChangesCursor) -> ChangesCursor {
     ChangesCursor::new(cursor.key, Timestamp::from_raw(cursor.commit_ts))
 }

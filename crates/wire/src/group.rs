@@ -4,13 +4,16 @@ use drover_catalog::job::{BaseChecksum, JobProgress};
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, GroupId, Interval, JobEpoch, JobId, ShardId};
 use drover_kv::{Entry, Error, Outcome, ReadOp, ReadReply, Reason, ScanCursor, ScanLimits, ScanPage, ScanRequest};
-use drover_kv::{Versioned, WriteOp};
+use drover_kv::{Idempotency, KeyspaceStep, Summary, Versioned, WriteOp};
 
 use crate::WireError;
 use crate::base_checksum::{decode_base_checksum, encode_base_checksum};
-use crate::changes::{decode_changes_page, decode_changes_query, encode_changes_page, encode_changes_query};
+use crate::changes::{
+    decode_changes_page, decode_changes_query, decode_cursor, encode_changes_page, encode_changes_query, encode_cursor,
+};
 use crate::error::{error_to_status_bytes, status_bytes_to_error};
 use crate::jobs::{decode_job_progress, encode_job_progress};
+use crate::keyspace_state::{decode_keyspace_step, encode_keyspace_step};
 use crate::operation::{decode_operation, encode_operation};
 use crate::proto::v1;
 use crate::range::{decode_range, encode_range, interval};
@@ -49,6 +52,8 @@ pub enum GroupOp {
     ForgetJobs { below: JobId },
     /// Joins the owned intervals that cover this one. Leader only, since cluster version 0.3.
     JoinIntervals { interval: Interval },
+    /// Logs a keyspace step, and responds with [`GroupReply::Moved`]. Leader only, since cluster version 0.3.
+    Keyspace { step: KeyspaceStep, observed_version: CatalogVersion },
     /// Temporarily throttles writes to an outgoing range. Leader only; the throttle is kept in memory.
     SlowWriters {
         /// The job that is moving the range.
@@ -77,6 +82,8 @@ pub enum CatalogPart {
     Groups,
     /// The garbage collection floor, then the holds, oldest first. Since cluster version 0.3.
     Holds,
+    /// The keyspace registry, then the keyspaces. Since cluster version 0.3.
+    Keyspaces,
     /// The access revision, then the users, roles and tokens. Since cluster version 0.3.
     Access,
     /// The newest audit events.
@@ -194,6 +201,7 @@ pub fn encode_group_request(call: &GroupCall) -> v1::GroupRequest {
                 CatalogPart::Nodes => (v1::group_read_catalog::Part::Nodes, 0),
                 CatalogPart::Groups => (v1::group_read_catalog::Part::Groups, 0),
                 CatalogPart::Holds => (v1::group_read_catalog::Part::Holds, 0),
+                CatalogPart::Keyspaces => (v1::group_read_catalog::Part::Keyspaces, 0),
                 CatalogPart::Access => (v1::group_read_catalog::Part::Access, 0),
                 CatalogPart::Audit => (v1::group_read_catalog::Part::Audit, 0),
                 CatalogPart::Jobs { newest } => (v1::group_read_catalog::Part::Jobs, newest.0),
@@ -210,6 +218,9 @@ pub fn encode_group_request(call: &GroupCall) -> v1::GroupRequest {
             (None, Body::SumRange(v1::GroupSumRange { job_id: job.0, armed_at: *armed_at }))
         }
         GroupOp::JoinIntervals { interval } => (None, Body::JoinIntervals(encode_range(interval))),
+        GroupOp::Keyspace { step, observed_version } => {
+            (Some(*observed_version), Body::Keyspace(encode_keyspace_step(step, *observed_version)))
+        }
         GroupOp::ForgetJobs { below } => (None, Body::ForgetJobs(v1::GroupForgetJobs { below: below.0 })),
         GroupOp::SlowWriters { job, epoch, bytes_per_second, duration_ms } => {
             let (bytes_per_second, duration_ms) = (*bytes_per_second, *duration_ms);
@@ -269,6 +280,7 @@ pub fn decode_group_request(request: v1::GroupRequest) -> Result<GroupCall, Wire
                 Ok(v1::group_read_catalog::Part::Nodes) => CatalogPart::Nodes,
                 Ok(v1::group_read_catalog::Part::Groups) => CatalogPart::Groups,
                 Ok(v1::group_read_catalog::Part::Holds) => CatalogPart::Holds,
+                Ok(v1::group_read_catalog::Part::Keyspaces) => CatalogPart::Keyspaces,
                 Ok(v1::group_read_catalog::Part::Access) => CatalogPart::Access,
                 Ok(v1::group_read_catalog::Part::Audit) => CatalogPart::Audit,
                 Ok(v1::group_read_catalog::Part::Jobs) => CatalogPart::Jobs { newest: JobId(newest_job) },
@@ -282,6 +294,21 @@ pub fn decode_group_request(request: v1::GroupRequest) -> Result<GroupCall, Wire
         Body::ObserveMove(v1::GroupObserveMove { job_id }) => GroupOp::ObserveMove { job: JobId(job_id) },
         Body::SumRange(v1::GroupSumRange { job_id, armed_at }) => GroupOp::SumRange { job: JobId(job_id), armed_at },
         Body::JoinIntervals(range) => GroupOp::JoinIntervals { interval: decode_range(Some(range))? },
+        Body::Keyspace(step) => {
+            let (step, observed_version) = decode_keyspace_step(step)?;
+            GroupOp::Keyspace { step, observed_version }
+        }
+        Body::PrimaryGet(get) => read(ReadOp::PrimaryGet { keys: get.keys, read_ts: Timestamp::from_raw(get.read_ts) }),
+        Body::PrimaryScan(scan) => read(ReadOp::PrimaryScan(decode_scan(scan)?)),
+        Body::HasOutcome(v1::GroupHasOutcome { key, idempotency_key, not_after }) => {
+            let idempotency = Idempotency { key: idempotency_key, not_after: Timestamp::from_raw(not_after) };
+            read(ReadOp::HasOutcome { key, idempotency })
+        }
+        Body::Export(query) => read(ReadOp::Export(decode_changes_query(query)?)),
+        Body::Summarize(v1::GroupSummarize { query, prefix_bytes }) => read(ReadOp::Summarize {
+            query: Box::new(decode_changes_query(query.ok_or(WireError::Missing("query"))?)?),
+            summary: prefix_bytes.map_or(Summary::RecordBound, |prefix_bytes| Summary::Checksum { prefix_bytes }),
+        }),
         Body::ForgetJobs(v1::GroupForgetJobs { below }) => GroupOp::ForgetJobs { below: JobId(below) },
         Body::SlowWriters(v1::GroupSlowWriters { job_id, epoch, bytes_per_second, duration_ms }) => {
             GroupOp::SlowWriters { job: JobId(job_id), epoch: JobEpoch(epoch), bytes_per_second, duration_ms }
@@ -301,14 +328,23 @@ fn encode_read(op: &ReadOp) -> v1::group_request::Body {
         ReadOp::BatchGet { keys, read_ts } => {
             Body::BatchGet(v1::GroupBatchGet { keys: keys.clone(), read_ts: read_ts.raw() })
         }
-        ReadOp::Scan(scan) => Body::Scan(v1::GroupScan {
-            range: Some(encode_range(&scan.interval)),
-            read_ts: scan.read_ts.raw(),
-            reverse: scan.reverse,
-            keys_only: scan.keys_only,
-            count_only: scan.count_only,
-            limit_rows: scan.limits.rows,
-            limit_bytes: scan.limits.bytes,
+        ReadOp::Scan(scan) => Body::Scan(encode_scan(scan)),
+        ReadOp::PrimaryScan(scan) => Body::PrimaryScan(encode_scan(scan)),
+        ReadOp::PrimaryGet { keys, read_ts } => {
+            Body::PrimaryGet(v1::GroupBatchGet { keys: keys.clone(), read_ts: read_ts.raw() })
+        }
+        ReadOp::HasOutcome { key, idempotency } => Body::HasOutcome(v1::GroupHasOutcome {
+            key: key.clone(),
+            idempotency_key: idempotency.key.clone(),
+            not_after: idempotency.not_after.raw(),
+        }),
+        ReadOp::Export(query) => Body::Export(encode_changes_query(query)),
+        ReadOp::Summarize { query, summary } => Body::Summarize(v1::GroupSummarize {
+            query: Some(encode_changes_query(query)),
+            prefix_bytes: match summary {
+                Summary::Checksum { prefix_bytes } => Some(*prefix_bytes),
+                Summary::RecordBound => None,
+            },
         }),
         ReadOp::Watch(op) => watch::encode_op(op),
         ReadOp::Changes(query) => Body::Changes(encode_changes_query(query)),
@@ -320,6 +356,18 @@ fn encode_read(op: &ReadOp) -> v1::group_request::Body {
         ReadOp::Locks { interval, limit } => {
             Body::Locks(v1::GroupLocks { range: Some(encode_range(interval)), limit: *limit })
         }
+    }
+}
+
+fn encode_scan(scan: &ScanRequest) -> v1::GroupScan {
+    v1::GroupScan {
+        range: Some(encode_range(&scan.interval)),
+        read_ts: scan.read_ts.raw(),
+        reverse: scan.reverse,
+        keys_only: scan.keys_only,
+        count_only: scan.count_only,
+        limit_rows: scan.limits.rows,
+        limit_bytes: scan.limits.bytes,
     }
 }
 
@@ -355,6 +403,10 @@ pub fn encode_group_response(result: Result<GroupReply, Error>) -> v1::GroupResp
         Ok(GroupReply::Read(ReadReply::Watch(reply))) => watch::encode_reply(reply),
         Ok(GroupReply::Read(ReadReply::Changes(page))) => Body::Changes(encode_changes_page(page)),
         Ok(GroupReply::Read(ReadReply::LatestCommitTs(ts))) => Body::LatestCommitTs(raw_ts(ts)),
+        Ok(GroupReply::Read(ReadReply::HasOutcome(found))) => Body::HasOutcome(found),
+        Ok(GroupReply::Read(ReadReply::Summary { value, cursor })) => {
+            Body::Summary(v1::GroupSummary { value, cursor: cursor.map(encode_cursor) })
+        }
         Ok(GroupReply::Read(ReadReply::Refreshed)) => Body::TxnRefreshed(v1::Unit {}),
         Ok(GroupReply::Read(ReadReply::TxnStatus(status))) => Body::TxnStatus(encode_txn_status(status)),
         Ok(GroupReply::Read(ReadReply::Locks { locks, resume })) => {
@@ -451,6 +503,10 @@ fn decode_body(response: v1::GroupResponse) -> Result<Result<GroupReply, Error>,
         Body::WatchHints(hints) => read(ReadReply::Watch(watch::decode_hints(hints))),
         Body::Changes(page) => read(ReadReply::Changes(decode_changes_page(page))),
         Body::LatestCommitTs(raw) => read(ReadReply::LatestCommitTs(optional_ts(raw))),
+        Body::HasOutcome(found) => read(ReadReply::HasOutcome(found)),
+        Body::Summary(v1::GroupSummary { value, cursor }) => {
+            read(ReadReply::Summary { value, cursor: cursor.map(decode_cursor) })
+        }
         Body::TxnRefreshed(v1::Unit {}) => read(ReadReply::Refreshed),
         Body::TxnStatus(known) => read(ReadReply::TxnStatus(decode_txn_status(known)?)),
         Body::Locks(v1::GroupLocked { locks, resume }) => {

@@ -27,6 +27,7 @@ mod changes;
 mod error;
 mod group;
 mod jobs;
+mod keyspace_state;
 mod operation;
 mod range;
 mod refusal;
@@ -53,6 +54,10 @@ pub use group::{
     decode_group_response, encode_group_request, encode_group_response, take_newer_routes,
 };
 pub use jobs::{decode_job_progress, decode_phase, encode_job, encode_job_progress, encode_phase};
+pub use keyspace_state::{
+    decode_keyspace_location, decode_keyspace_step, decode_keyspaces, encode_keyspace_location, encode_keyspace_step,
+    encode_keyspaces,
+};
 pub use operation::{decode_operation, encode_operation};
 pub use range::{WireError, decode_key_range, decode_range, encode_key_range, encode_range};
 pub use refusal::refusal_to_error;

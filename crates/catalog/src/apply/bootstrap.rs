@@ -129,6 +129,7 @@ pub(super) fn create(bootstrap: &Bootstrap, now: PhysicalMs) -> Plan {
         request_ids: BTreeMap::new(),
         jobs: BTreeMap::new(),
         holds: Holds::default(),
+        keyspaces: Default::default(),
         access: Default::default(),
         placement: Placement::default(),
     };

@@ -60,13 +60,14 @@ impl Evaluator<'_> {
 
     fn advance_floor(&self, to: Timestamp) -> Plan {
         let holds = self.contents.holds.live(self.now).filter(|_| guards::on(Guard::FloorBehindHolds));
-        let floor = holds.map(|hold| hold.at).fold(to, Timestamp::min).max(self.gc_floor());
+        let held = holds.map(|hold| hold.at).chain(self.contents.keyspaces.held());
+        let floor = held.fold(to, Timestamp::min).max(self.gc_floor());
         self.hold_plan(floor, CatalogReply::GcFloor(floor), None)
     }
 
     /// The floor, or else the first one. A leader that saw a cluster version without holds collects without asking, and
     /// may not have finished. It read the time before this command did, but its retention is unknown.
-    fn gc_floor(&self) -> Timestamp {
+    pub(super) fn gc_floor(&self) -> Timestamp {
         self.contents.holds.floor.unwrap_or_else(|| match guards::on(Guard::FirstFloorIsRecent) {
             true => Timestamp::new(self.now.saturating_sub_ms(MIN_RETENTION_MS), 0),
             false => Timestamp::ZERO,

@@ -21,7 +21,7 @@ impl Evaluator<'_> {
         let meta = &self.contents.meta;
         self.check_map_version(*expected_version)?;
         options.check().map_err(|why| CatalogRefusal::BadJobOptions { why })?;
-        let limit = meta.settings.max_key_bytes;
+        let limit = self.max_route_key_bytes();
         let bounds = [Some(interval.start()), interval.end().as_key()];
         if let Some(key) = bounds.into_iter().flatten().find(|key| key.len() > limit as usize) {
             return Err(CatalogRefusal::KeyTooLarge { bytes: key.len(), limit });

@@ -9,6 +9,7 @@ mod compat;
 mod groups;
 mod holds;
 mod jobs;
+mod keyspaces;
 mod merge;
 mod nodes;
 mod placement;
@@ -160,6 +161,7 @@ impl Catalog {
             contents.routes = routes;
         }
         rows.iter().for_each(|row| contents.apply_change(row));
+        contents.publish_keyspaces();
         let mut changes = rows;
         let advanced = contents.advance_cluster_version();
         if visible || advanced {
@@ -187,6 +189,18 @@ impl Contents {
                 Err(CatalogRefusal::ClusterVersionTooLow { required, have: self.meta.cluster_version })
             }
             Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Copies changed keyspaces into the route map.
+    fn publish_keyspaces(&mut self) {
+        if self
+            .keyspaces
+            .registry
+            .as_ref()
+            .is_some_and(|registry| registry.version != self.routes.keyspaces().version())
+        {
+            self.routes = self.routes.clone().with_keyspaces(self.keyspaces.published());
         }
     }
 
@@ -258,6 +272,7 @@ impl Evaluator<'_> {
             Kind::DropReplica { group, node, replica } => self.drop_replica(*group, *node, *replica),
             Kind::Access(command) => self.access(command),
             Kind::Hold(command) => self.hold(command),
+            Kind::Keyspace(command) => self.keyspace(command),
             Kind::Freeze => self.freeze(),
             Kind::Unfreeze => self.unfreeze(),
             Kind::ReadCompat => self.read_compat(),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drover_keys::{CatalogVersion, End, Interval, RouteId};
+use drover_keys::{CatalogVersion, End, Interval, Marker, RouteId};
 
 use super::{AuditNote, Decision, Evaluator, PendingReply, format_key};
 use crate::row::CatalogRow;
@@ -13,7 +13,7 @@ impl Evaluator<'_> {
     pub(super) fn split(&self, expected: CatalogVersion, id: RouteId, key: &Bytes) -> Result<Decision, CatalogRefusal> {
         let meta = &self.contents.meta;
         self.check_map_version(expected)?;
-        let limit = meta.settings.max_key_bytes;
+        let limit = self.max_route_key_bytes();
         if key.len() > limit as usize {
             return Err(CatalogRefusal::KeyTooLarge { bytes: key.len(), limit });
         }
@@ -39,6 +39,14 @@ impl Evaluator<'_> {
             .put(CatalogRow::Route(right))
             .put(CatalogRow::Delta(Arc::new(delta)))
             .decided()
+    }
+
+    /// A key in a keyspace is stored behind the marker or, for an alias, behind its prefix.
+    pub(super) fn max_route_key_bytes(&self) -> u32 {
+        let keyspaces = self.contents.routes.keyspaces();
+        let prefixes = keyspaces.iter().filter_map(|keyspace| keyspace.prefix.as_ref().map(Bytes::len));
+        let added = prefixes.chain(keyspaces.marker().map(|_| Marker::OVERHEAD_BYTES)).max().unwrap_or(0);
+        self.contents.meta.settings.max_key_bytes.saturating_add(added as u32)
     }
 
     pub(super) fn check_map_version(&self, expected: CatalogVersion) -> Result<(), CatalogRefusal> {

@@ -6,6 +6,7 @@ use drover_keys::{CatalogVersion, End, GroupId, Interval, RouteId, ShardId, esca
 
 use super::tiles::Tiles;
 use super::{DeltaError, Route, RouteDelta, delta};
+use crate::keyspace::Keyspaces;
 
 /// The routes do not form a valid route map.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -39,12 +40,15 @@ pub struct RouteMap {
     tiles: Arc<Tiles>,
     /// An upper bound on all route ids.
     highest: RouteId,
+    keyspaces: Arc<Keyspaces>,
 }
 
-/// Maps are equal if their versions and routes are equal.
+/// Maps are equal if their versions, routes and keyspaces are equal.
 impl PartialEq for RouteMap {
     fn eq(&self, other: &Self) -> bool {
-        self.version == other.version && (Arc::ptr_eq(&self.tiles, &other.tiles) || self.tiles == other.tiles)
+        self.version == other.version
+            && (Arc::ptr_eq(&self.tiles, &other.tiles) || self.tiles == other.tiles)
+            && self.keyspaces == other.keyspaces
     }
 }
 
@@ -58,7 +62,7 @@ impl RouteMap {
     pub fn new(version: CatalogVersion, mut routes: Vec<Route>) -> Result<Self, RouteMapError> {
         routes.sort_by(|a, b| a.interval.start().cmp(b.interval.start()));
         let highest = routes.iter().map(|route| route.id).max().unwrap_or_default();
-        let map = Self { version, tiles: Arc::new(Tiles::of(&routes)), highest };
+        let map = Self { version, tiles: Arc::new(Tiles::of(&routes)), highest, keyspaces: Arc::default() };
         if guards::on(Guard::RoutesTile) {
             map.validate()?;
         }
@@ -82,7 +86,7 @@ impl RouteMap {
             tiles.replace(first, last, &run.routes);
         }
         let highest = delta.upserted.iter().map(|route| route.id).fold(self.highest, RouteId::max);
-        Ok(Self { version: delta.version, tiles: Arc::new(tiles), highest })
+        Ok(Self { version: delta.version, tiles: Arc::new(tiles), highest, keyspaces: Arc::clone(&self.keyspaces) })
     }
 
     /// Checks the invariants of the type.
@@ -118,6 +122,17 @@ impl RouteMap {
     /// The catalog version of this map.
     pub fn version(&self) -> CatalogVersion {
         self.version
+    }
+
+    /// The keyspaces at this version. No delta describes a change to them; it takes a whole map.
+    pub fn keyspaces(&self) -> &Arc<Keyspaces> {
+        &self.keyspaces
+    }
+
+    /// Returns this map with other keyspaces.
+    #[must_use]
+    pub fn with_keyspaces(self, keyspaces: Arc<Keyspaces>) -> Self {
+        Self { keyspaces, ..self }
     }
 
     /// The number of routes.

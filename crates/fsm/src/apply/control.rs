@@ -33,6 +33,7 @@ impl Prepared<'_> {
             Command::SetCeiling(physical) => Ok(set_ceiling(state, *physical, term)),
             Command::AdvanceSafePoint(to) => self.advance_safe_point(*to),
             Command::JoinIntervals(interval) => self.join_intervals(index, interval),
+            Command::Keyspace(step, observed) => self.keyspace_step(index, step, *observed),
             Command::AdvanceTxnHorizon(to) => Ok(advance_txn_horizon(state, *to)),
             Command::RemoveTxnRecords(names) => self.remove_txn_records(names),
             Command::AdvanceRecordHorizon(to) => Ok(raise(&mut state.record_horizon, *to)),

@@ -2,11 +2,13 @@
 
 mod catalog;
 mod control;
+mod keyspace;
 mod moving;
 mod txn;
 mod write;
 
 pub use control::advance_safe_point;
+pub use keyspace::check_keyspace_step;
 
 use std::sync::Arc;
 

@@ -3,10 +3,13 @@
 use drover_catalog::CatalogCommand;
 use drover_hlc::{PhysicalMs, Timestamp};
 use drover_keys::{CatalogVersion, Interval, JobEpoch, JobId, RouteId, ShardId};
-use drover_kv::{Error, Reason, TxnId, WriteKind, WriteOp};
+use drover_kv::{Error, KeyspaceStep, Reason, TxnId, WriteKind, WriteOp};
 use drover_rafttypes::CommandBytes;
 use drover_wire::proto::storage::v1 as pb;
-use drover_wire::{decode_operation, decode_range, decode_txn_id, encode_operation, encode_range, encode_txn_id};
+use drover_wire::{
+    decode_keyspace_step, decode_operation, decode_range, decode_txn_id, encode_keyspace_step, encode_operation,
+    encode_range, encode_txn_id,
+};
 use pb::command::Body;
 use prost::Message;
 
@@ -99,6 +102,8 @@ pub enum Command {
     AdvanceJobHorizon(JobId),
     /// Joins the owned intervals that cover this one. Since cluster version 0.3.
     JoinIntervals(Interval),
+    /// A keyspace step, and the version of the map that routed it. Since cluster version 0.3.
+    Keyspace(KeyspaceStep, CatalogVersion),
 }
 
 impl Command {
@@ -145,6 +150,7 @@ impl Command {
             Command::Move(command) => Body::Move(moving::encode(command)),
             Command::AdvanceJobHorizon(job) => Body::AdvanceJobHorizon(pb::AdvanceJobHorizon { job_id: job.0 }),
             Command::JoinIntervals(interval) => Body::JoinIntervals(encode_range(interval)),
+            Command::Keyspace(step, observed) => Body::Keyspace(encode_keyspace_step(step, *observed)),
             Command::Catalog(command) => {
                 command.check().map_err(|refusal| Error::definite(Reason::InvalidArgument, refusal.to_string()))?;
                 Body::Catalog(catalog::command::encode(command))
@@ -203,6 +209,11 @@ impl Command {
             Body::AdvanceJobHorizon(advance) => Command::AdvanceJobHorizon(JobId(advance.job_id)),
             Body::JoinIntervals(range) => {
                 Command::JoinIntervals(decode_range(Some(range)).map_err(|e| bad(e.to_string()))?)
+            }
+            Body::Keyspace(message) if message.step.is_none() => return Err(ApplyError::UnknownEntry { index }),
+            Body::Keyspace(message) => {
+                let (step, observed) = decode_keyspace_step(message).map_err(|e| bad(e.to_string()))?;
+                Command::Keyspace(step, observed)
             }
             Body::Catalog(command) if command.kind.is_none() => return Err(ApplyError::UnknownEntry { index }),
             Body::Catalog(command) => Command::Catalog(Box::new(catalog::command::decode(command).map_err(bad)?)),

@@ -47,6 +47,30 @@ impl FsmHandle {
         self.recheck_snapshot(&query.interval, oldest)?;
         Ok(builder.page)
     }
+
+    /// Like [`FsmHandle::changes`], plus each key's version that is live at `query.after`. The result does not depend
+    /// on garbage collection. Ignores locks, so nothing may be left to commit up to `query.through`.
+    ///
+    /// # Errors
+    /// See [`FsmHandle::get`].
+    pub fn export(&self, query: &ChangesQuery, observed: Option<CatalogVersion>) -> Result<ChangesPage, ReadError> {
+        let view = self.view();
+        let admitted = Admitted::check(&view, &query.interval, observed, Some(query.after))?;
+        let resume = query.cursor.as_ref().map(|cursor| (&cursor.key, cursor.commit_ts));
+        let mut builder = Builder { limits: query.limits, ..Builder::default() };
+        for (owned, part) in admitted.parts() {
+            let mut visit = |key, commit_ts, bytes, version: Option<Stored>| {
+                let version = version.filter(|version| commit_ts > query.after || !version.is_absent_at(query.after));
+                builder.visit(key, commit_ts, bytes, version)
+            };
+            view.snapshot.scan_history(owned.shard, &part, (query.after, query.through), resume, &mut visit)?;
+            if builder.page.cursor.is_some() {
+                break;
+            }
+        }
+        self.recheck_snapshot(&query.interval, query.after)?;
+        Ok(builder.page)
+    }
 }
 
 /// Builds a page. It always consumes the first row, so that every page makes progress.

@@ -1,6 +1,7 @@
 //! The read path, which is the only way to read user data. Each read checks gates, locks and rows in a single view.
 
 mod changes;
+mod keyspace;
 mod maintenance;
 mod moving;
 mod outcome;
@@ -26,7 +27,8 @@ use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, Interval, LogicalKey};
-use drover_kv::{Error, Reason};
+use drover_kv::{Error, Reason, Versioned};
+use drover_mvcc::Stored;
 
 use crate::cell::View;
 use crate::codec::txn::Lock;
@@ -38,6 +40,9 @@ use crate::state::{GroupState, OwnedInterval};
 /// A page of records or locks ends once its keys reach this many bytes. The leader puts the keys in one log entry,
 /// which must fit in one message regardless of key length.
 const MAX_LISTED_KEY_BYTES: usize = 1 << 20;
+
+/// Turns the newest stored version at a timestamp into the one that a read returns.
+type Visibility = fn(Option<(Timestamp, Stored)>, Timestamp) -> Option<Versioned>;
 
 /// A read that passed the gates on its whole interval.
 struct Admitted<'a> {

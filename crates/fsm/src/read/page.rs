@@ -7,6 +7,7 @@ use drover_hlc::Timestamp;
 use drover_kv::{Entry, ScanCursor, ScanPage, ScanRequest};
 use drover_mvcc::Stored;
 
+use super::Visibility;
 use crate::gate::conditions::live;
 
 /// The maximum number of keys scanned per page, including deleted and expired keys and keys newer than the snapshot.
@@ -20,6 +21,7 @@ pub const PAGE_BYTES: u64 = 4 << 20;
 pub struct PageBuilder<'a> {
     request: &'a ScanRequest,
     page: ScanPage,
+    pub(super) visibility: Visibility,
     returned_bytes: u64,
     scanned_rows: u64,
     scanned_bytes: u64,
@@ -28,7 +30,14 @@ pub struct PageBuilder<'a> {
 impl<'a> PageBuilder<'a> {
     /// Creates an empty page for `request`.
     pub fn new(request: &'a ScanRequest) -> Self {
-        Self { request, page: ScanPage::default(), returned_bytes: 0, scanned_rows: 0, scanned_bytes: 0 }
+        Self {
+            request,
+            page: ScanPage::default(),
+            visibility: live,
+            returned_bytes: 0,
+            scanned_rows: 0,
+            scanned_bytes: 0,
+        }
     }
 
     /// Visits the next key in scan order with its newest version in the snapshot, or ends the page before that key.
@@ -39,7 +48,7 @@ impl<'a> PageBuilder<'a> {
         }
         self.scanned_rows += 1;
         self.scanned_bytes += key_bytes + version.as_ref().map_or(0, |(_, stored)| value_bytes(stored));
-        let Some(mut version) = live(version, self.request.read_ts) else {
+        let Some(mut version) = (self.visibility)(version, self.request.read_ts) else {
             return ControlFlow::Continue(());
         };
         let limits = self.request.limits;

@@ -6,7 +6,7 @@ use drover_keys::{CatalogVersion, Interval, LogicalKey};
 use drover_kv::{Limits, Versioned};
 use drover_mvcc::Stored;
 
-use super::Admitted;
+use super::{Admitted, Visibility};
 use crate::cell::View;
 use crate::error::ReadError;
 use crate::gate::conditions::live;
@@ -91,13 +91,25 @@ impl FsmHandle {
         observed: Option<CatalogVersion>,
         limits: &Limits,
     ) -> Result<Vec<Option<Versioned>>, ReadError> {
+        self.batch_get_with(view, keys, at, observed, limits, live)
+    }
+
+    pub(super) fn batch_get_with(
+        &self,
+        view: &View,
+        keys: &[Bytes],
+        at: Timestamp,
+        observed: Option<CatalogVersion>,
+        limits: &Limits,
+        visibility: Visibility,
+    ) -> Result<Vec<Option<Versioned>>, ReadError> {
         let intervals: Vec<Interval> = keys.iter().map(|key| Interval::point(key.clone())).collect();
         let (mut versions, mut bytes) = (Vec::with_capacity(keys.len()), 0);
         for (key, interval) in keys.iter().zip(&intervals) {
             let admitted = Admitted::check(view, interval, observed, Some(at))?;
             let logical = LogicalKey::plain(key.clone());
             admitted.key_unlocked(&logical, Some(at))?;
-            let version = live(view.snapshot.visible(admitted.owned[0].shard, &logical, at)?, at);
+            let version = visibility(view.snapshot.visible(admitted.owned[0].shard, &logical, at)?, at);
             bytes += version.as_ref().map_or(0, |version| version.value.len().max(VERSION_BYTES));
             limits.check_response(bytes).map_err(ReadError::Failed)?;
             versions.push(version);

@@ -4,10 +4,11 @@ use drover_guards::Place;
 use drover_keys::CatalogVersion;
 use drover_kv::{ScanPage, ScanRequest};
 
-use super::Admitted;
 use super::page::PageBuilder;
+use super::{Admitted, Visibility};
 use crate::cell::View;
 use crate::error::ReadError;
+use crate::gate::conditions::live;
 use crate::handle::FsmHandle;
 
 impl FsmHandle {
@@ -26,6 +27,16 @@ impl FsmHandle {
         request: &ScanRequest,
         observed: Option<CatalogVersion>,
     ) -> Result<ScanPage, ReadError> {
+        self.scan_with(view, request, observed, live)
+    }
+
+    pub(super) fn scan_with(
+        &self,
+        view: &View,
+        request: &ScanRequest,
+        observed: Option<CatalogVersion>,
+        visibility: Visibility,
+    ) -> Result<ScanPage, ReadError> {
         let admitted = Admitted::check(view, &request.interval, observed, Some(request.read_ts))?;
         admitted.interval_unlocked(request.read_ts)?;
         drover_seams::blocking::reached(Place::ScanAdmitted);
@@ -34,6 +45,7 @@ impl FsmHandle {
             parts.reverse();
         }
         let mut page = PageBuilder::new(request);
+        page.visibility = visibility;
         for (owned, part) in parts {
             let mut visit = |key, version| page.visit(key, version);
             view.snapshot.scan_keys(owned.shard, &part, request.read_ts, request.reverse, &mut visit)?;

@@ -7,6 +7,7 @@ mod catalog;
 mod changes;
 mod determinism;
 mod driver;
+mod keyspace;
 mod moving;
 mod moving_job;
 mod openraft_suite;

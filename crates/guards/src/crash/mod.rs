@@ -219,6 +219,22 @@ named! {
         StartClaimed: "start.claimed";
         /// `drover recover apply` has made one more change to the data directory.
         RecoveryStep: "recovery.step";
+        /// The marker's owners refuse older maps, but the catalog has not recorded the reservation.
+        KeyspaceReserved: "keyspace.reserved";
+        /// An adoption has paused its prefix in the catalog, but the groups still accept older maps.
+        KeyspacePaused: "keyspace.paused";
+        /// An adoption has its switch timestamp but has not recorded it.
+        KeyspaceDrained: "keyspace.drained";
+        /// An adoption has read a chunk but has not written it to the primary.
+        KeyspaceExported: "keyspace.exported";
+        /// An adoption has written a chunk but has not saved its cursor.
+        KeyspaceBackfilled: "keyspace.backfilled";
+        /// An adoption has compared both sides but has not recorded its completion.
+        KeyspaceVerified: "keyspace.verified";
+        /// The versions of a fallback or a dropped keyspace are deleted, but the catalog has not recorded it.
+        KeyspacePurged: "keyspace.purged";
+        /// An attempt at the bootstrap copy is recorded but has not run.
+        KeyspaceBootstrap: "keyspace.bootstrap";
     }
 }
 

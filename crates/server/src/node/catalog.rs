@@ -22,7 +22,7 @@ use drover_wire::proto::v1;
 use drover_wire::proto::v1::cluster_client::ClusterClient;
 use drover_wire::proto::v1::distribution_client::DistributionClient;
 use drover_wire::proto::v1::route_event::Event;
-use drover_wire::{CatalogPart, decode_route, decode_route_delta, decode_topology};
+use drover_wire::{CatalogPart, decode_keyspaces, decode_route, decode_route_delta, decode_topology};
 use futures::FutureExt;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -218,7 +218,8 @@ async fn follow_routes(channel: Channel, caches: &CatalogCaches) -> Result<(), F
                         parts.pop();
                     }
                     let version = CatalogVersion(part.version);
-                    routes.replace(drover_catalog::RouteMap::new(version, std::mem::take(&mut parts))?);
+                    let map = drover_catalog::RouteMap::new(version, std::mem::take(&mut parts))?;
+                    routes.replace(map.with_keyspaces(Arc::new(decode_keyspaces(&part.keyspaces)?)));
                 }
             }
             Some(Event::Delta(delta)) => {

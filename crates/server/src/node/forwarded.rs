@@ -54,10 +54,12 @@ pub async fn serve(
 fn response_signature(request: &v1::GroupRequest) -> Option<u64> {
     match request.body.as_ref()? {
         group_request::Body::Get(get) => Some(signature(&get.key)),
-        group_request::Body::BatchGet(get) => Some(signature(&get.keys)),
-        group_request::Body::Scan(scan) => Some(signature(v1::GroupScan { read_ts: 0, ..scan.clone() })),
-        group_request::Body::Changes(query) => Some(signature(query)),
         group_request::Body::WatchRead(read) => Some(signature(&read.spans)),
+        group_request::Body::BatchGet(get) | group_request::Body::PrimaryGet(get) => Some(signature(&get.keys)),
+        group_request::Body::Scan(scan) | group_request::Body::PrimaryScan(scan) => {
+            Some(signature(v1::GroupScan { read_ts: 0, ..scan.clone() }))
+        }
+        group_request::Body::Changes(query) | group_request::Body::Export(query) => Some(signature(query)),
         group_request::Body::Write(write) => match write.operation.as_ref()?.kind.as_ref()? {
             Kind::CompareAndSet(compare) => Some(signature((&compare.key, "compare"))),
             _ => None,

@@ -11,7 +11,7 @@ use drover_fsm::{
 };
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, GroupId, NodeId, ReplicaId};
-use drover_kv::{Error, ReadReply, Reason, WriteKind};
+use drover_kv::{Error, KeyspaceStep, ReadReply, Reason, WriteKind};
 use drover_oracle::{Oracle, OracleNetwork};
 use drover_transport::{Held, NodeService, PeerPool, RaftEndpoint, Sent};
 use drover_wire::proto::v1;
@@ -247,6 +247,8 @@ fn space_use(op: &GroupOp) -> SpaceUse {
             Ok(command) if !command.kind.is_allowed_on_full_disk() => SpaceUse::Room,
             Ok(_) | Err(_) => SpaceUse::Nothing,
         },
+        GroupOp::Keyspace { step: KeyspaceStep::Backfill(_), .. } => SpaceUse::Room,
+        GroupOp::Keyspace { .. } => SpaceUse::Nothing,
         // Let running moves finish: their steps need almost no space and free more than they use.
         GroupOp::MoveStep { .. }
         | GroupOp::ObserveMove { .. }

@@ -280,6 +280,10 @@ fn snapshot(front: &Front, map: &RouteMap, permissions: &Permissions) -> Vec<v1:
             version: map.version().0,
             routes: routes.to_vec(),
             more: at < last,
+            keyspaces: match at == last && permissions.sees_all_keys() {
+                true => drover_wire::encode_keyspaces(map.keyspaces()),
+                false => Default::default(),
+            },
         })),
     };
     parts.into_iter().enumerate().map(event).collect()

@@ -1,6 +1,7 @@
 //! Decoders for the catalog's storage and wire formats.
 
 use bytes::Bytes;
+use drover_catalog::keyspace::{Keyspace, KeyspaceState, Keyspaces};
 use drover_catalog::{
     CatalogCommand, CatalogCommandKind, CatalogReply, CatalogRow, GroupDescriptor, RequestId, Route, RouteDelta,
     RouteMap, RouteState, Split,
@@ -106,6 +107,8 @@ pub(super) fn route_event(bytes: &[u8]) -> bool {
     let event = v1::RouteEvent::decode(bytes).ok().and_then(|event| event.event);
     match event {
         Some(Event::Snapshot(part)) => {
+            let Ok(keyspaces) = drover_wire::decode_keyspaces(&part.keyspaces) else { return false };
+            assert_eq!(drover_wire::decode_keyspaces(&drover_wire::encode_keyspaces(&keyspaces)).ok(), Some(keyspaces));
             let routes = part.routes.into_iter().map(drover_wire::decode_route).collect::<Result<Vec<_>, _>>();
             let map = routes.ok().and_then(|routes| RouteMap::new(CatalogVersion(part.version), routes).ok());
             map.is_some_and(|map| {
@@ -140,7 +143,9 @@ fn two_routes() -> Vec<Route> {
 pub(super) fn route_event_seeds() -> Vec<Vec<u8>> {
     use v1::route_event::Event;
     let routes = two_routes().iter().map(|route| drover_wire::encode_route(route, Some(NodeId(1)))).collect();
-    let snapshot = v1::RouteSnapshotPart { version: 2, routes, more: false };
+    let alias = Keyspace::new(1, "a".to_owned(), Some("a/".into()), KeyspaceState::Alias);
+    let keyspaces = drover_wire::encode_keyspaces(&Keyspaces::new(CatalogVersion(2), None, false, [alias]));
+    let snapshot = v1::RouteSnapshotPart { version: 2, routes, more: false, keyspaces };
     let state = RouteState::WriteFenced { job: JobId(5) };
     let fenced = Route { id: RouteId(9), state, ..two_routes().remove(1) };
     let delta = RouteDelta { version: CatalogVersion(3), removed: vec![RouteId(2)], upserted: vec![fenced] };

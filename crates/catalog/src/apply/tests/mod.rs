@@ -5,6 +5,7 @@ mod compat;
 mod groups;
 mod holds;
 mod jobs;
+mod keyspaces;
 mod merge;
 mod nodes;
 mod placement;

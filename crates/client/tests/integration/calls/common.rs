@@ -423,7 +423,7 @@ impl Distribution for MockCluster {
         let parts = self.routes.chunks(2).map(<[Route]>::to_vec);
         let last = parts.len().saturating_sub(1);
         let events = parts.enumerate().map(|(at, routes)| {
-            let part = RouteSnapshotPart { version, routes, more: at < last };
+            let part = RouteSnapshotPart { version, routes, more: at < last, ..Default::default() };
             Ok(RouteEvent { event: Some(route_event::Event::Snapshot(part)) })
         });
         let events: Vec<_> = events.collect();

@@ -13,6 +13,7 @@ use prost::Message;
 use super::access;
 use super::hold;
 use super::job;
+use super::keyspace;
 use super::parts::{
     bytes16, decode_group, decode_routes, decode_settings, decode_version, encode_group, encode_route, encode_settings,
     encode_version, map, missing, set, time,
@@ -103,6 +104,7 @@ fn encode_kind(kind: &CatalogCommandKind) -> Kind {
         }),
         CatalogCommandKind::Access(command) => Kind::Access(access::encode_command(command)),
         CatalogCommandKind::Hold(command) => Kind::Hold(hold::encode_command(command)),
+        CatalogCommandKind::Keyspace(command) => Kind::Keyspace(keyspace::encode_command(command)),
         CatalogCommandKind::Placement(command) => Kind::Placement(placement::encode_command(command)),
         CatalogCommandKind::Planned(planned) => Kind::Planned(Box::new(encode_planned(planned))),
     }
@@ -172,6 +174,7 @@ fn decode_kind(kind: Kind) -> Result<CatalogCommandKind, String> {
         },
         Kind::Access(command) => CatalogCommandKind::Access(access::decode_command(command)?),
         Kind::Hold(command) => CatalogCommandKind::Hold(hold::decode_command(command)?),
+        Kind::Keyspace(command) => CatalogCommandKind::Keyspace(keyspace::decode_command(command)?),
         Kind::Placement(command) => CatalogCommandKind::Placement(placement::decode_command(command)?),
         Kind::Planned(planned) => CatalogCommandKind::Planned(Box::new(decode_planned(*planned)?)),
     })

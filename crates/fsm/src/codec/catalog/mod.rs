@@ -8,6 +8,7 @@ mod access;
 pub mod command;
 mod hold;
 mod job;
+mod keyspace;
 mod parts;
 mod placement;
 mod reply;
@@ -70,6 +71,11 @@ pub fn catalog_rows(catalog: &Catalog, part: CatalogPart, limit: usize) -> Vec<(
             holds.sort_by_key(|hold| hold.at);
             let floor = catalog.gc_floor().map(CatalogRow::GcFloor);
             floor.into_iter().chain(holds.into_iter().map(CatalogRow::Hold)).map(stored).take(limit).collect()
+        }
+        CatalogPart::Keyspaces => {
+            let registry = catalog.keyspace_registry().cloned().map(CatalogRow::Registry);
+            let records = catalog.keyspaces().cloned().map(CatalogRow::Keyspace);
+            registry.into_iter().chain(records).map(stored).take(limit).collect()
         }
         CatalogPart::Access => {
             let rows = catalog.access().into_iter().flat_map(|access| access.rows());

@@ -11,7 +11,7 @@ use super::parts::{
     decode_freeze, decode_group, decode_known_version, decode_route, decode_version, encode_freeze, encode_group,
     encode_route, encode_version, missing, time,
 };
-use super::{hold, job};
+use super::{hold, job, keyspace};
 
 pub(super) fn encode(reply: &CatalogReply) -> pb::CatalogReply {
     let reply = match reply {
@@ -41,6 +41,7 @@ pub(super) fn encode(reply: &CatalogReply) -> pb::CatalogReply {
         CatalogReply::Job(job) => Reply::Job(job::encode(job)),
         CatalogReply::Hold(held) => Reply::Hold(hold::encode(held)),
         CatalogReply::GcFloor(floor) => Reply::GcFloor(floor.raw()),
+        CatalogReply::Keyspace(record) => Reply::Keyspace(keyspace::encode(record)),
         CatalogReply::Compat { outcome, state } => Reply::Compat(encode_compat(*outcome, state)),
         CatalogReply::Done { changed } => Reply::Done(*changed),
     };
@@ -77,6 +78,7 @@ pub(super) fn decode(reply: Option<pb::CatalogReply>) -> Result<CatalogReply, St
         Reply::Job(job) => CatalogReply::Job(Box::new(job::decode(job)?)),
         Reply::Hold(held) => CatalogReply::Hold(hold::decode(held)?),
         Reply::GcFloor(floor) => CatalogReply::GcFloor(Timestamp::from_raw(floor)),
+        Reply::Keyspace(record) => CatalogReply::Keyspace(keyspace::decode(record)?),
         Reply::Compat(compat) => decode_compat(compat)?,
         Reply::Done(changed) => CatalogReply::Done { changed },
     })

@@ -8,6 +8,7 @@ use drover_catalog::job::{
     BaseChecksum, ClosedSince, CopyTime, Failure, Handover, HandoverTerms, JobAdjustment, JobEvent, JobOptions,
     JobPause, JobPhase, SplitJob,
 };
+use drover_catalog::keyspace::{Keyspace, KeyspaceCommand, KeyspaceEvent, KeyspaceRecord, KeyspaceState, Registry};
 use drover_catalog::*;
 use drover_hlc::{PhysicalMs, Timestamp};
 use drover_keys::{
@@ -111,6 +112,7 @@ fn any_kind() -> impl Strategy<Value = CatalogCommandKind> {
         (group(), any_nodes()).prop_map(|(group, nodes)| Kind::RemoveReplicas { group, nodes }),
         replica().prop_map(|(group, node, replica)| Kind::PromoteReplica { group, node, replica }),
         replica().prop_map(|(group, node, replica)| Kind::DropReplica { group, node, replica }),
+        any_keyspace_command().prop_map(Kind::Keyspace),
         Just(Kind::Freeze),
         Just(Kind::Unfreeze),
         Just(Kind::ReadCompat),
@@ -135,6 +137,53 @@ fn any_kind() -> impl Strategy<Value = CatalogCommandKind> {
         (any::<u64>(), option::of(any::<u64>().prop_map(JobEpoch)), any_event())
             .prop_map(|(job, epoch, event)| Kind::JobEvent { job: JobId(job), epoch, event }),
     ]
+}
+
+fn any_keyspace_command() -> impl Strategy<Value = KeyspaceCommand> {
+    use {KeyspaceCommand as Command, KeyspaceEvent as Event};
+    ("[a-z]{0,4}", any::<(u32, [u64; 2], bool)>()).prop_flat_map(|(name, (id, [m, n], on))| {
+        let (key, at) = (Bytes::from(name.repeat(2)), Timestamp::from_raw(m));
+        let events = [
+            Event::Pause,
+            Event::Resume,
+            Event::Switch { at, is_empty: on },
+            Event::RecordsBounded(at),
+            Event::Copied { from: on.then(|| ("a".into(), at)), to: Some((key.clone(), at)), rows: n },
+            Event::Verifying,
+            Event::Verified,
+            Event::Purged,
+            Event::Removed,
+        ];
+        let mut all = vec![
+            Command::Create { name: name.clone(), prefix: on.then(|| key.clone()), adopt: Some(on) },
+            Command::Adopt { name: name.clone(), max_pause_ms: Some(m), max_bytes_per_second: on.then_some(0) },
+            Command::SetLegacy { name: name.clone(), refuse: on },
+            Command::Drop { name: name.clone() },
+            Command::SetPolicy { adopt: on },
+            Command::DrawMarker { marker: key.clone() },
+            Command::MarkerReserved { marker: key },
+            Command::Tried { id: on.then_some(id), error: Some(name) },
+            Command::CompleteBootstrap,
+        ];
+        all.extend(events.map(|event| Command::Advance { id, version: CatalogVersion(n), event }));
+        proptest::sample::select(all)
+    })
+}
+
+fn any_keyspace_rows() -> impl Strategy<Value = Vec<CatalogRow>> {
+    (any::<(u32, [u64; 4], [bool; 3])>(), any_options(), [any_time(), any_time()]).prop_map(|(values, options, at)| {
+        let (id, n, flags) = values;
+        let mut record = KeyspaceRecord::new(Keyspace::new(id, "a".to_owned(), None, KeyspaceState::Copying));
+        [record.holds_gc, record.scans_records, record.is_copied] = flags;
+        [record.progressed_at, record.tries.last_attempt_at] = at;
+        (record.options, record.tries.last_error) = (options, "down".to_owned());
+        record.cursor = Some(("k".into(), Timestamp::from_raw(n[3])));
+        let mut registry = Registry::default();
+        [record.rows, record.tries.attempts, registry.version.0, registry.legacy_changes] = n;
+        [registry.is_reserved, registry.adopt, registry.bootstrap_pending] = flags;
+        (registry.marker, registry.last_id, registry.bootstrap_tries) = (Some("m".into()), id, record.tries.clone());
+        vec![CatalogRow::Registry(Arc::new(registry)), CatalogRow::Keyspace(Arc::new(record))]
+    })
 }
 
 fn any_options() -> impl Strategy<Value = JobOptions> {
@@ -346,6 +395,7 @@ pub(super) fn any_row() -> impl Strategy<Value = CatalogRow> {
                 CatalogRow::Delta(Arc::new(RouteDelta { version: CatalogVersion(version), removed, upserted }))
             }
         ),
+        any_keyspace_rows().prop_flat_map(proptest::sample::select),
         any_node().prop_map(CatalogRow::Node),
         (any::<u64>(), option::of(any::<[u8; 16]>().prop_map(StoreId)), any_time())
             .prop_map(|(id, store, at)| CatalogRow::RemovedNode(RemovedNode { id: NodeId(id), store, at })),
@@ -365,6 +415,8 @@ pub(super) fn any_row() -> impl Strategy<Value = CatalogRow> {
 pub(super) fn any_key() -> impl Strategy<Value = RowKey> {
     let number = any::<u64>;
     prop_oneof![
+        Just(RowKey::Registry),
+        any::<u32>().prop_map(RowKey::Keyspace),
         Just(RowKey::Meta),
         any::<Vec<u8>>().prop_map(|start| RowKey::Route(Bytes::from(start))),
         number().prop_map(|n| RowKey::Delta(CatalogVersion(n))),

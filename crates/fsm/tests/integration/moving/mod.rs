@@ -1,5 +1,6 @@
 //! Tests each step of a range move, in and out of order, with concurrent writes.
 
+mod keyspace;
 mod merge;
 mod random;
 mod range;

@@ -38,7 +38,7 @@ fn ownership() -> Ownership {
 
 pub fn cases() -> Vec<Case> {
     let routes = vec![active(), fenced()];
-    let snapshot = RouteSnapshotPart { version: 3, routes: routes.clone(), more: true };
+    let snapshot = RouteSnapshotPart { version: 3, routes: routes.clone(), more: true, ..Default::default() };
     let request_id = vec![7; 16].into();
     let split = SplitRangeRequest {
         expected_version: 3,

@@ -1,5 +1,6 @@
 //! One value for each case of `golden.txt`.
 
+mod adoption;
 mod auth;
 mod balance;
 mod cluster;
@@ -37,6 +38,7 @@ pub struct Case {
 /// Every case.
 pub fn all() -> Vec<Case> {
     let files = [
+        adoption::cases(),
         auth::cases(),
         balance::cases(),
         kv::cases(),

@@ -11,6 +11,8 @@
 //!     | 40 | …                  users, roles and tokens: see `access.rs`
 //!     | 50 | name               a hold
 //!     | 51                      the garbage collection floor
+//!     | 80                      the keyspace registry
+//!     | 81 | id (8, BE)         a keyspace
 //! ```
 //!
 //! Tags match the protobuf field numbers and are never reused. Encoded keys sort in [`RowKey`] order.
@@ -31,7 +33,7 @@ use super::parts::{
     bytes16, decode_freeze, decode_group, decode_known_version, decode_route, decode_routes, decode_settings,
     decode_version, encode_freeze, encode_group, encode_route, encode_settings, encode_version, missing, set, time,
 };
-use super::{access, hold, job, placement, reply};
+use super::{access, hold, job, keyspace, placement, reply};
 use crate::ApplyError;
 
 /// Encodes a row's storage key.
@@ -55,6 +57,8 @@ pub fn encode_key(key: &RowKey) -> Vec<u8> {
         RowKey::Access(key) => access::encode_key(key),
         RowKey::Hold(name) => [&[50][..], name.as_bytes()].concat(),
         RowKey::GcFloor => vec![51],
+        RowKey::Registry => vec![80],
+        RowKey::Keyspace(id) => numbered(81, (*id).into()),
     }
 }
 
@@ -98,6 +102,8 @@ pub fn encode(row: &CatalogRow) -> Bytes {
         CatalogRow::Access(row) => Row::Access(access::encode_row(row)),
         CatalogRow::Hold(row) => Row::Hold(hold::encode(row)),
         CatalogRow::GcFloor(floor) => Row::GcFloor(floor.raw()),
+        CatalogRow::Registry(registry) => Row::Registry(keyspace::encode_registry(registry)),
+        CatalogRow::Keyspace(record) => Row::Keyspace(keyspace::encode(record)),
     };
     pb::CatalogRow { row: Some(row) }.encode_to_vec().into()
 }
@@ -158,6 +164,8 @@ fn decode_row(row: Row) -> Result<CatalogRow, String> {
         Row::Access(row) => CatalogRow::Access(access::decode_row(row)?),
         Row::Hold(row) => CatalogRow::Hold(hold::decode(row)?),
         Row::GcFloor(floor) => CatalogRow::GcFloor(Timestamp::from_raw(floor)),
+        Row::Registry(registry) => CatalogRow::Registry(keyspace::decode_registry(registry)?),
+        Row::Keyspace(record) => CatalogRow::Keyspace(keyspace::decode(record)?),
     })
 }
 

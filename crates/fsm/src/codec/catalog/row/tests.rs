@@ -151,3 +151,24 @@ proptest! {
         let _ = decode(&key, bytes.into());
     }
 }
+
+#[test]
+fn keyspace_rows_have_golden_bytes() {
+    use drover_catalog::keyspace::{Keyspace, KeyspaceRecord, KeyspaceState, Registry};
+    let mut registry = Registry::default();
+    (registry.version, registry.last_id, registry.bootstrap_pending) = (CatalogVersion(5), 2, true);
+    let mut record = KeyspaceRecord::new(Keyspace::new(2, "a".to_owned(), Some("p".into()), KeyspaceState::Paused));
+    (record.options.max_bytes_per_second, record.holds_gc, record.rows) = (9, true, 7);
+    let rows: [(_, &[u8], &[u8]); 2] = [
+        (CatalogRow::Registry(Arc::new(registry)), &[80], &[130, 5, 8, 8, 5, 32, 2, 56, 1, 66, 0]),
+        (
+            CatalogRow::Keyspace(Arc::new(record)),
+            &[81, 0, 0, 0, 0, 0, 0, 0, 2],
+            &[138, 5, 23, 10, 10, 8, 2, 18, 1, 97, 26, 1, 112, 32, 3, 16, 232, 7, 24, 9, 32, 1, 64, 7, 82, 0],
+        ),
+    ];
+    for (row, key, value) in rows {
+        assert_eq!((&encode_key(&row.key())[..], &encode(&row)[..]), (key, value));
+        assert_eq!(decode(key, value.into()).unwrap(), row);
+    }
+}

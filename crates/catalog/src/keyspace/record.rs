@@ -1,0 +1,144 @@
+//! The lifecycle of a keyspace: its next step, and the effect of each event.
+
+use bytes::Bytes;
+use drover_hlc::{PhysicalMs, Timestamp};
+
+use super::{Keyspace, KeyspaceEvent, KeyspaceState};
+use crate::job::JobOptions;
+
+/// A switch cannot project its pause as a move does, so its limit must also suit a slow cluster.
+const DEFAULT_PAUSE_MS: u32 = 1_000;
+
+/// A key of the keyspace. Lower keys are copied, and so are its versions at or above the timestamp.
+pub type CopyCursor = (Bytes, Timestamp);
+
+/// The driver's attempts at a task. No decision depends on them.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Tries {
+    /// The number of attempts. One starts with each new leader and after each error.
+    pub attempts: u64,
+    /// When the last attempt started.
+    pub last_attempt_at: PhysicalMs,
+    /// The last error, or empty if there has been progress since.
+    pub last_error: String,
+}
+
+impl Tries {
+    pub(crate) fn record(&mut self, error: Option<&String>, now: PhysicalMs) {
+        match error {
+            None => (self.attempts, self.last_attempt_at) = (self.attempts.saturating_add(1), now),
+            Some(error) => self.last_error.clone_from(error),
+        }
+    }
+}
+
+/// A keyspace and the progress of its adoption.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct KeyspaceRecord {
+    /// The part that is in the route map.
+    pub keyspace: Keyspace,
+    /// The adoption's limits.
+    pub options: JobOptions,
+    /// Whether the adoption holds garbage collection at its `history_start`. The hold has no lease.
+    pub holds_gc: bool,
+    /// Whether `records_until` is provisional.
+    pub scans_records: bool,
+    /// The position of a running copy.
+    pub cursor: Option<CopyCursor>,
+    /// Whether the copy has reached its end.
+    pub is_copied: bool,
+    /// The number of versions copied.
+    pub rows: u64,
+    /// When the driver's work last started or advanced.
+    pub progressed_at: PhysicalMs,
+    /// The driver's attempts.
+    pub tries: Tries,
+}
+
+/// What the driver does next for a keyspace.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DriverStep {
+    /// Waits for old locks, then pauses the prefix.
+    Pause,
+    /// Drains the prefix, and records the switch or resumes.
+    Switch,
+    /// Finds the highest `not_after` in the fallback.
+    BoundRecords,
+    /// Copies one chunk.
+    Copy,
+    /// Compares both sides.
+    Verify,
+    /// Deletes the fallback's versions and releases the hold.
+    Purge,
+    /// Deletes the primary's versions and the keyspace.
+    Remove,
+}
+
+impl KeyspaceRecord {
+    /// Creates a record without an adoption.
+    pub fn new(keyspace: Keyspace) -> Self {
+        Self {
+            keyspace,
+            options: JobOptions { max_pause_ms: DEFAULT_PAUSE_MS, ..JobOptions::default() },
+            holds_gc: false,
+            scans_records: false,
+            cursor: None,
+            is_copied: false,
+            rows: 0,
+            progressed_at: PhysicalMs::default(),
+            tries: Tries::default(),
+        }
+    }
+
+    /// Whether the driver has a step to take.
+    pub fn has_work(&self) -> bool {
+        self.next_step().is_some()
+    }
+
+    /// The driver's next step.
+    pub fn next_step(&self) -> Option<DriverStep> {
+        Some(match self.keyspace.state {
+            KeyspaceState::Switching => DriverStep::Pause,
+            KeyspaceState::Paused => DriverStep::Switch,
+            _ if self.scans_records => DriverStep::BoundRecords,
+            KeyspaceState::Copying if self.is_copied => DriverStep::Verify,
+            KeyspaceState::Copying => DriverStep::Copy,
+            _ if self.holds_gc => DriverStep::Purge,
+            KeyspaceState::Dropping => DriverStep::Remove,
+            KeyspaceState::Alias | KeyspaceState::Complete => return None,
+        })
+    }
+
+    /// The record after `event`, or `None` if the event does not belong to the next step.
+    pub(crate) fn after(&self, event: &KeyspaceEvent, now: PhysicalMs) -> Option<Self> {
+        let mut next = self.clone();
+        let keyspace = &mut next.keyspace;
+        match (self.next_step()?, event) {
+            (DriverStep::Pause, KeyspaceEvent::Pause) => keyspace.state = KeyspaceState::Paused,
+            (DriverStep::Switch, KeyspaceEvent::Resume) => keyspace.state = KeyspaceState::Switching,
+            (DriverStep::Switch, KeyspaceEvent::Switch { at, is_empty }) => {
+                keyspace.state = if *is_empty { KeyspaceState::Complete } else { KeyspaceState::Copying };
+                (keyspace.switch_ts, keyspace.records_until) = (Some(*at), Timestamp::MAX);
+                (next.scans_records, next.is_copied) = (true, *is_empty);
+            }
+            (DriverStep::BoundRecords, KeyspaceEvent::RecordsBounded(until)) => {
+                (keyspace.records_until, next.scans_records) = (*until, false);
+            }
+            (DriverStep::Copy, KeyspaceEvent::Copied { from, to, rows }) if *from == self.cursor => {
+                (next.cursor, next.is_copied) = (to.clone(), to.is_none());
+                next.rows = self.rows.saturating_add(*rows);
+            }
+            (DriverStep::Verify, KeyspaceEvent::Verified) => keyspace.state = KeyspaceState::Complete,
+            (DriverStep::Purge, KeyspaceEvent::Purged) => next.holds_gc = false,
+            (DriverStep::Verify, KeyspaceEvent::Verifying) | (DriverStep::Remove, KeyspaceEvent::Removed) => {}
+            _ => return None,
+        }
+        if !matches!(event, KeyspaceEvent::Pause | KeyspaceEvent::Resume) {
+            next.progressed_at = now;
+            next.tries.last_error.clear();
+        }
+        Some(next)
+    }
+}

@@ -1,0 +1,163 @@
+//! The commands and rows of `keyspace.proto`.
+
+use std::sync::Arc;
+
+use drover_catalog::job::JobOptions;
+use drover_catalog::keyspace::{CopyCursor, KeyspaceCommand, KeyspaceEvent, KeyspaceRecord, Registry, Tries};
+use drover_hlc::Timestamp;
+use drover_keys::CatalogVersion;
+use drover_wire::proto::storage::v1 as pb;
+use drover_wire::{decode_keyspace_location, encode_keyspace_location};
+use pb::advance_keyspace::{Copied, Event, Plain, Switch};
+use pb::keyspace_command::{Adopt, Command, CompleteBootstrap, Create, SetLegacy, Tried};
+
+use super::parts::{missing, time};
+
+pub(super) fn encode_command(command: &KeyspaceCommand) -> pb::KeyspaceCommand {
+    let command = match command.clone() {
+        KeyspaceCommand::Create { name, prefix, adopt } => Command::Create(Create { name, prefix, adopt }),
+        KeyspaceCommand::Adopt { name, max_pause_ms, max_bytes_per_second } => {
+            Command::Adopt(Adopt { name, max_pause_ms, max_bytes_per_second })
+        }
+        KeyspaceCommand::SetLegacy { name, refuse } => Command::SetLegacy(SetLegacy { name, refuse }),
+        KeyspaceCommand::Drop { name } => Command::Drop(name),
+        KeyspaceCommand::SetPolicy { adopt } => Command::SetPolicy(adopt),
+        KeyspaceCommand::DrawMarker { marker } => Command::DrawMarker(marker),
+        KeyspaceCommand::MarkerReserved { marker } => Command::MarkerReserved(marker),
+        KeyspaceCommand::Tried { id, error } => Command::Tried(Tried { id, error }),
+        KeyspaceCommand::CompleteBootstrap => Command::CompleteBootstrap(CompleteBootstrap {}),
+        KeyspaceCommand::Advance { id, version, event } => {
+            Command::Advance(pb::AdvanceKeyspace { id, version: version.0, event: Some(encode_event(event)) })
+        }
+    };
+    pb::KeyspaceCommand { command: Some(command) }
+}
+
+pub(super) fn decode_command(command: pb::KeyspaceCommand) -> Result<KeyspaceCommand, String> {
+    Ok(match command.command.ok_or_else(missing("the keyspace command"))? {
+        Command::Create(Create { name, prefix, adopt }) => KeyspaceCommand::Create { name, prefix, adopt },
+        Command::Adopt(Adopt { name, max_pause_ms, max_bytes_per_second }) => {
+            KeyspaceCommand::Adopt { name, max_pause_ms, max_bytes_per_second }
+        }
+        Command::SetLegacy(SetLegacy { name, refuse }) => KeyspaceCommand::SetLegacy { name, refuse },
+        Command::Drop(name) => KeyspaceCommand::Drop { name },
+        Command::SetPolicy(adopt) => KeyspaceCommand::SetPolicy { adopt },
+        Command::DrawMarker(marker) => KeyspaceCommand::DrawMarker { marker },
+        Command::MarkerReserved(marker) => KeyspaceCommand::MarkerReserved { marker },
+        Command::Tried(Tried { id, error }) => KeyspaceCommand::Tried { id, error },
+        Command::CompleteBootstrap(CompleteBootstrap {}) => KeyspaceCommand::CompleteBootstrap,
+        Command::Advance(pb::AdvanceKeyspace { id, version, event }) => {
+            let event = decode_event(event.ok_or_else(missing("the keyspace event"))?);
+            KeyspaceCommand::Advance { id, version: CatalogVersion(version), event }
+        }
+    })
+}
+
+fn encode_event(event: KeyspaceEvent) -> Event {
+    match event {
+        KeyspaceEvent::Pause => Event::Pause(Plain {}),
+        KeyspaceEvent::Resume => Event::Resume(Plain {}),
+        KeyspaceEvent::Verifying => Event::Verifying(Plain {}),
+        KeyspaceEvent::Verified => Event::Verified(Plain {}),
+        KeyspaceEvent::Purged => Event::Purged(Plain {}),
+        KeyspaceEvent::Removed => Event::Removed(Plain {}),
+        KeyspaceEvent::Switch { at, is_empty } => Event::Switch(Switch { at: at.raw(), is_empty }),
+        KeyspaceEvent::RecordsBounded(until) => Event::RecordsBounded(until.raw()),
+        KeyspaceEvent::Copied { from, to, rows } => {
+            Event::Copied(Copied { from: from.map(encode_cursor), to: to.map(encode_cursor), rows })
+        }
+    }
+}
+
+fn decode_event(event: Event) -> KeyspaceEvent {
+    match event {
+        Event::Pause(_) => KeyspaceEvent::Pause,
+        Event::Resume(_) => KeyspaceEvent::Resume,
+        Event::Verifying(_) => KeyspaceEvent::Verifying,
+        Event::Verified(_) => KeyspaceEvent::Verified,
+        Event::Purged(_) => KeyspaceEvent::Purged,
+        Event::Removed(_) => KeyspaceEvent::Removed,
+        Event::Switch(Switch { at, is_empty }) => KeyspaceEvent::Switch { at: Timestamp::from_raw(at), is_empty },
+        Event::RecordsBounded(until) => KeyspaceEvent::RecordsBounded(Timestamp::from_raw(until)),
+        Event::Copied(Copied { from, to, rows }) => {
+            KeyspaceEvent::Copied { from: from.map(decode_cursor), to: to.map(decode_cursor), rows }
+        }
+    }
+}
+
+fn encode_cursor((key, commit_ts): CopyCursor) -> pb::KeyspaceCursor {
+    pb::KeyspaceCursor { key, commit_ts: commit_ts.raw() }
+}
+
+fn decode_cursor(cursor: pb::KeyspaceCursor) -> CopyCursor {
+    (cursor.key, Timestamp::from_raw(cursor.commit_ts))
+}
+
+fn encode_tries(tries: &Tries) -> pb::KeyspaceTries {
+    let Tries { attempts, last_attempt_at, last_error, .. } = tries.clone();
+    pb::KeyspaceTries { attempts, last_attempt_at_ms: last_attempt_at.unix_ms(), last_error }
+}
+
+fn decode_tries(message: Option<pb::KeyspaceTries>) -> Result<Tries, String> {
+    let message = message.ok_or_else(missing("the attempts"))?;
+    let mut tries = Tries::default();
+    (tries.attempts, tries.last_error) = (message.attempts, message.last_error);
+    tries.last_attempt_at = time(message.last_attempt_at_ms)?;
+    Ok(tries)
+}
+
+pub(super) fn encode_registry(registry: &Registry) -> pb::KeyspaceRegistry {
+    pb::KeyspaceRegistry {
+        version: registry.version.0,
+        marker: registry.marker.clone(),
+        is_reserved: registry.is_reserved,
+        last_id: registry.last_id,
+        adopt: registry.adopt,
+        legacy_changes: registry.legacy_changes,
+        bootstrap_pending: registry.bootstrap_pending,
+        bootstrap_tries: Some(encode_tries(&registry.bootstrap_tries)),
+    }
+}
+
+pub(super) fn decode_registry(message: pb::KeyspaceRegistry) -> Result<Arc<Registry>, String> {
+    let mut registry = Registry::default();
+    registry.version = CatalogVersion(message.version);
+    registry.marker = message.marker;
+    registry.is_reserved = message.is_reserved;
+    registry.last_id = message.last_id;
+    registry.adopt = message.adopt;
+    registry.legacy_changes = message.legacy_changes;
+    registry.bootstrap_pending = message.bootstrap_pending;
+    registry.bootstrap_tries = decode_tries(message.bootstrap_tries)?;
+    Ok(Arc::new(registry))
+}
+
+pub(super) fn encode(record: &KeyspaceRecord) -> pb::CatalogKeyspace {
+    pb::CatalogKeyspace {
+        location: Some(encode_keyspace_location(&record.keyspace)),
+        max_pause_ms: record.options.max_pause_ms,
+        max_bytes_per_second: record.options.max_bytes_per_second,
+        holds_gc: record.holds_gc,
+        scans_records: record.scans_records,
+        cursor: record.cursor.clone().map(encode_cursor),
+        is_copied: record.is_copied,
+        rows: record.rows,
+        progressed_at_ms: record.progressed_at.unix_ms(),
+        tries: Some(encode_tries(&record.tries)),
+    }
+}
+
+pub(super) fn decode(message: pb::CatalogKeyspace) -> Result<Arc<KeyspaceRecord>, String> {
+    let pb::CatalogKeyspace { max_pause_ms, max_bytes_per_second, .. } = message;
+    let keyspace = decode_keyspace_location(message.location.ok_or_else(missing("the keyspace"))?);
+    let mut record = KeyspaceRecord::new(keyspace.map_err(|error| error.to_string())?);
+    record.options = JobOptions { max_pause_ms, max_bytes_per_second };
+    record.holds_gc = message.holds_gc;
+    record.scans_records = message.scans_records;
+    record.cursor = message.cursor.map(decode_cursor);
+    record.is_copied = message.is_copied;
+    record.rows = message.rows;
+    record.progressed_at = time(message.progressed_at_ms)?;
+    record.tries = decode_tries(message.tries)?;
+    Ok(Arc::new(record))
+}

@@ -1,0 +1,116 @@
+//! Converts the keyspaces of a route map, and a group's keyspace steps, to and from storage messages.
+
+use bytes::Bytes;
+use drover_catalog::keyspace::{Keyspace, KeyspaceState, Keyspaces};
+use drover_hlc::Timestamp;
+use drover_keys::CatalogVersion;
+use drover_kv::{Change, KeyspaceStep};
+use prost::Message;
+
+use crate::proto::storage::v1 as pb;
+use crate::proto::storage::v1::keyspace_location::State;
+use crate::proto::storage::v1::keyspace_step::{Backfill, Step, Version};
+use crate::{WireError, decode_range, encode_range};
+
+/// Encodes the keyspaces of a map as a `drover.storage.v1.KeyspaceMap`. It is empty if there never was a keyspace.
+pub fn encode_keyspaces(keyspaces: &Keyspaces) -> Bytes {
+    let message = pb::KeyspaceMap {
+        version: keyspaces.version().0,
+        marker: keyspaces.marker().cloned(),
+        is_reserved: keyspaces.is_reserved(),
+        keyspaces: keyspaces.iter().map(encode_keyspace_location).collect(),
+    };
+    message.encode_to_vec().into()
+}
+
+/// Decodes the keyspaces of a map.
+///
+/// # Errors
+/// If they are malformed or invalid.
+pub fn decode_keyspaces(bytes: &[u8]) -> Result<Keyspaces, WireError> {
+    let map = pb::KeyspaceMap::decode(bytes).map_err(|_| WireError::Malformed("keyspaces"))?;
+    let all: Vec<_> = map.keyspaces.into_iter().map(decode_keyspace_location).collect::<Result<_, _>>()?;
+    let keyspaces = Keyspaces::new(CatalogVersion(map.version), map.marker, map.is_reserved, all);
+    keyspaces.validate().map_err(|_| WireError::Malformed("keyspaces"))?;
+    Ok(keyspaces)
+}
+
+/// Encodes one keyspace of a map.
+pub fn encode_keyspace_location(keyspace: &Keyspace) -> pb::KeyspaceLocation {
+    let state = match keyspace.state {
+        KeyspaceState::Alias => State::Alias,
+        KeyspaceState::Switching => State::Switching,
+        KeyspaceState::Paused => State::Paused,
+        KeyspaceState::Copying => State::Copying,
+        KeyspaceState::Complete => State::Complete,
+        KeyspaceState::Dropping => State::Dropping,
+    };
+    pb::KeyspaceLocation {
+        id: keyspace.id,
+        name: keyspace.name.clone(),
+        prefix: keyspace.prefix.clone(),
+        state: state.into(),
+        refuse: keyspace.refuse,
+        refused_at: keyspace.refused_at.raw(),
+        version: keyspace.version.0,
+        history_start: keyspace.history_start.raw(),
+        switch_ts: keyspace.switch_ts.map(Timestamp::raw),
+        records_until: keyspace.records_until.raw(),
+    }
+}
+
+/// Decodes one keyspace of a map.
+///
+/// # Errors
+/// If this build does not know its state.
+pub fn decode_keyspace_location(message: pb::KeyspaceLocation) -> Result<Keyspace, WireError> {
+    let state = match message.state() {
+        State::Alias => KeyspaceState::Alias,
+        State::Switching => KeyspaceState::Switching,
+        State::Paused => KeyspaceState::Paused,
+        State::Copying => KeyspaceState::Copying,
+        State::Complete => KeyspaceState::Complete,
+        State::Dropping => KeyspaceState::Dropping,
+        State::Unspecified => return Err(WireError::Malformed("keyspace state")),
+    };
+    let mut keyspace = Keyspace::new(message.id, message.name, message.prefix, state);
+    keyspace.refuse = message.refuse;
+    keyspace.refused_at = Timestamp::from_raw(message.refused_at);
+    keyspace.version = CatalogVersion(message.version);
+    keyspace.history_start = Timestamp::from_raw(message.history_start);
+    keyspace.switch_ts = message.switch_ts.map(Timestamp::from_raw);
+    keyspace.records_until = Timestamp::from_raw(message.records_until);
+    Ok(keyspace)
+}
+
+/// Encodes a step with the version of the map that routed it.
+pub fn encode_keyspace_step(step: &KeyspaceStep, observed_version: CatalogVersion) -> pb::KeyspaceStep {
+    let version = |change: &Change| Version {
+        key: change.key.clone(),
+        commit_ts: change.commit_ts.raw(),
+        value: change.value.clone(),
+        expire_at: change.expire_at.map(Timestamp::raw),
+    };
+    let step = match step {
+        KeyspaceStep::RequireVersion(interval) => Step::RequireVersion(encode_range(interval)),
+        KeyspaceStep::Backfill(changes) => Step::Backfill(Backfill { versions: changes.iter().map(version).collect() }),
+        KeyspaceStep::Purge(interval) => Step::Purge(encode_range(interval)),
+    };
+    pb::KeyspaceStep { observed_version: observed_version.0, step: Some(step) }
+}
+
+/// Decodes a step and the version of the map that routed it.
+///
+/// # Errors
+/// If the step is missing or its range is invalid.
+pub fn decode_keyspace_step(message: pb::KeyspaceStep) -> Result<(KeyspaceStep, CatalogVersion), WireError> {
+    let change = |Version { key, commit_ts, value, expire_at }| {
+        Change::new(key, Timestamp::from_raw(commit_ts), value, expire_at.map(Timestamp::from_raw))
+    };
+    let step = match message.step.ok_or(WireError::Missing("step"))? {
+        Step::RequireVersion(range) => KeyspaceStep::RequireVersion(decode_range(Some(range))?),
+        Step::Backfill(Backfill { versions }) => KeyspaceStep::Backfill(versions.into_iter().map(change).collect()),
+        Step::Purge(range) => KeyspaceStep::Purge(decode_range(Some(range))?),
+    };
+    Ok((step, CatalogVersion(message.observed_version)))
+}
