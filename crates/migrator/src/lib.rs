@@ -14,6 +14,8 @@
 //! source leader ([`convergence`], [`throttle`]). Jobs beyond the concurrency limit wait ([`admission`]), and a job
 //! that makes no progress eventually fails ([`stall`]).
 //!
+//! The same leader drives the adoption and removal of keyspaces ([`keyspace`]).
+//!
 //! # Invariants
 //!
 //! - No step relies on cached state: the driver reads the job, the source and the target after a proof of leadership.
@@ -34,6 +36,7 @@ mod convergence;
 mod copy;
 mod deferral;
 mod driver;
+mod keyspace;
 mod locks;
 mod measure;
 mod migrator;

@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::cluster::Cluster;
 use crate::driver::Driver;
+use crate::keyspace;
 use crate::options::MigratorOptions;
 use crate::respawn::Respawn;
 
@@ -47,6 +48,7 @@ impl Migrator {
                     () = leadership.over.cancelled() => {}
                     () = self.lead(&group, &leadership) => {}
                     () = self.forget(&group) => {}
+                    () = keyspace::drive(&self.cluster, &self.options, &group) => {}
                 }
             }
         }

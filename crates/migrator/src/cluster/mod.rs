@@ -61,7 +61,7 @@ pub(crate) type Lag = BTreeMap<NodeId, Instant>;
 
 /// A job driver's access to the groups and the catalog.
 pub struct Cluster {
-    parts: ClusterParts,
+    pub(crate) parts: ClusterParts,
 }
 
 impl Cluster {
@@ -325,7 +325,13 @@ impl Cluster {
         }
     }
 
-    async fn call(&self, group: GroupId, op: GroupOp, repeat: Repeat, deadline: Instant) -> Result<GroupReply, Error> {
+    pub(crate) async fn call(
+        &self,
+        group: GroupId,
+        op: GroupOp,
+        repeat: Repeat,
+        deadline: Instant,
+    ) -> Result<GroupReply, Error> {
         // Boxed, like all calls in this file: the nested borrows are too deep for a spawned task's type.
         let called: BoxFuture<'_, _> = Box::pin(self.parts.coordinator.dispatcher().call(group, op, repeat, deadline));
         called.await

@@ -9,9 +9,10 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drover_catalog::job::{JobEvent, JobOptions, SplitJob};
+use drover_catalog::keyspace::KEYSPACES_SINCE;
 use drover_catalog::{
-    Bootstrap, BootstrapNode, CatalogCommandKind, CatalogReply, CatalogSettings, MOVES_RANGES, MOVES_SINCE,
-    RegisterNode, RequestId, Route, RouteMap, RouteState, StartJob,
+    Bootstrap, BootstrapNode, CatalogCommandKind, CatalogReply, CatalogSettings, MOVES_RANGES, RegisterNode, RequestId,
+    Route, RouteMap, RouteState, StartJob,
 };
 use drover_coordinator::{Answer, Coordinator, CoordinatorOptions, Dispatcher, GroupDirectory, Replica, RouteCache};
 use drover_fsm::moving::{ChunkRows, MoveStep};
@@ -22,7 +23,7 @@ use drover_hlc::{PhysicalMs, Timestamp};
 use drover_keys::{
     CatalogVersion, ClusterId, End, GroupId, Interval, JobId, NodeId, ReplicaId, RouteId, ShardId, StoreId,
 };
-use drover_kv::{Error, Reason, WriteKind};
+use drover_kv::{Error, KeyspaceStep, Reason, WriteKind};
 use drover_migrator::{Cluster, ClusterParts, Migrator, MigratorOptions};
 use drover_mvcc::{StoreEnv, StoreEnvOptions};
 use drover_raftgroup::{AnyNetwork, Group, GroupOptions, GroupParts, TimestampSource};
@@ -30,7 +31,7 @@ use drover_raftlog::{LogOptions, NodeLog};
 use drover_rafttypes::Node;
 use drover_transport::{NodeService, PeerIdentities, PeerOptions, PeerPool, RaftEndpoint};
 use drover_wire::proto::v1;
-use drover_wire::{Request, WriteOptions};
+use drover_wire::{GroupCall, GroupOp, Request, WriteOptions, decode_group_request, encode_group_response};
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt, TryStreamExt};
@@ -78,6 +79,8 @@ pub struct LocalService {
     pub received: AtomicUsize,
     /// Number of chunks that the target rejected.
     pub refused: AtomicUsize,
+    /// The keyspace steps received.
+    pub steps: watch::Sender<Vec<GroupCall>>,
 }
 
 /// Which chunks the service holds or rejects.
@@ -89,8 +92,10 @@ pub enum Held {
     All,
     /// The first chunk received.
     First,
-    /// Chunks of tracked writes are rejected, as if the disk had filled up.
+    /// Backfills and chunks of tracked writes are rejected, as if the disk had filled up.
     Refused,
+    /// Backfills are acknowledged but write nothing.
+    Lost,
 }
 
 #[tonic::async_trait]
@@ -99,8 +104,19 @@ impl NodeService for LocalService {
         None
     }
 
-    async fn group_call(&self, _: v1::GroupRequest) -> v1::GroupResponse {
-        unreachable!("group calls go through the coordinator")
+    async fn group_call(&self, request: v1::GroupRequest) -> v1::GroupResponse {
+        let mut call = decode_group_request(request).unwrap();
+        self.steps.send_modify(|steps| steps.push(call.clone()));
+        if let GroupOp::Keyspace { step: KeyspaceStep::Backfill(changes), .. } = &mut call.op {
+            match *self.held.borrow() {
+                Held::Refused => {
+                    return encode_group_response(Err(Error::definite(Reason::DiskFull, "the disk is full")));
+                }
+                Held::Lost => changes.clear(),
+                _ => {}
+            }
+        }
+        encode_group_response(self.directory.serve(call, soon()).await)
     }
 
     async fn timestamps(&self, _: u32, _: bool) -> Result<Timestamp, Error> {
@@ -123,7 +139,7 @@ impl NodeService for LocalService {
         let MoveStep::ImportChunk(chunk) = &command.step else { unreachable!("{:?}", command.step) };
         let (last, listed) = (chunk.close.is_some(), matches!(chunk.rows, ChunkRows::Tracked { .. }));
         let passes = |held: &Held| match held {
-            Held::Nothing | Held::Refused => true,
+            Held::Nothing | Held::Refused | Held::Lost => true,
             Held::Last => !last,
             Held::First => !first,
             Held::All => false,
@@ -235,6 +251,7 @@ impl Fixture {
             held: watch::Sender::new(Held::Nothing),
             received: AtomicUsize::new(0),
             refused: AtomicUsize::new(0),
+            steps: watch::Sender::default(),
         });
         let cluster = Cluster::new(ClusterParts {
             node: ME,
@@ -268,7 +285,7 @@ impl Fixture {
             store: StoreId([1; 16]),
             address: "a:1".to_owned(),
             admin_address: "a:2".to_owned(),
-            version: MOVES_SINCE,
+            version: KEYSPACES_SINCE,
             capabilities: capabilities.iter().map(|name| (*name).to_owned()).collect(),
         };
         self.catalog(CatalogCommandKind::RegisterNode(register)).await;
