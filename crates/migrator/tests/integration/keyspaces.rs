@@ -18,7 +18,9 @@ use drover_wire::GroupOp;
 
 use crate::support::*;
 
-const NOT_AFTER: Timestamp = Timestamp::from_raw(1_060_000 << 16);
+fn not_after() -> Timestamp {
+    Timestamp::from_raw(1_060_000 << 16)
+}
 
 fn put(key: impl Into<Bytes>, ttl_ms: Option<u64>) -> WriteKind {
     WriteKind::Put { key: key.into(), value: "value".into(), ttl_ms }
@@ -75,7 +77,7 @@ impl Fixture {
 
     async fn write(&self, kind: WriteKind, map: CatalogVersion) -> Result<Outcome, Error> {
         let key = rand::random::<[u8; 8]>().to_vec().into();
-        let idempotency = (!matches!(kind, WriteKind::Txn(_))).then_some(Idempotency { key, not_after: NOT_AFTER });
+        let idempotency = (!matches!(kind, WriteKind::Txn(_))).then_some(Idempotency { key, not_after: not_after() });
         let group = &self.groups[&self.map().route_of(kind.record_key()).group];
         group.write(WriteOp { kind, observed_version: Some(map), idempotency }, soon()).await
     }
@@ -116,7 +118,7 @@ async fn two_drivers_resume_a_copy_while_both_sides_move_and_late_steps_change_n
     let first = fixture.drive(small_chunks());
     let stopped = fixture.record(|record| record.rows > 0).await;
     drop(first);
-    assert_eq!((stopped.keyspace.state, stopped.keyspace.records_until), (KeyspaceState::Copying, NOT_AFTER));
+    assert_eq!((stopped.keyspace.state, stopped.keyspace.records_until), (KeyspaceState::Copying, not_after()));
     assert_eq!(fixture.write(put("a/0", None), CatalogVersion::FIRST).await.unwrap_err().reason, Reason::StaleRoute);
 
     let options = JobOptions { max_pause_ms: 60_000, max_bytes_per_second: 0 };

@@ -10,7 +10,7 @@ use crate::HoldCommand;
 use crate::keyspace::KeyspaceState::{self, *};
 use crate::keyspace::{KeyspaceCommand as Command, KeyspaceEvent as Event, KeyspaceRecord};
 
-const SWITCH: Event = Event::Switch { at: Timestamp::from_raw(1 << 50), is_empty: false };
+const SWITCH: Event = Event::Switch { at: Timestamp::MAX, is_empty: false };
 /// Every event of an adoption, in order.
 static ADOPTION: [Event; 6] = [
     Event::Pause,
