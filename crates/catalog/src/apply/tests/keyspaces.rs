@@ -141,7 +141,7 @@ fn invalid_commands_are_refused_with_their_cause() {
 }
 
 #[test]
-fn h67_a_switch_applies_only_in_its_own_pause() {
+fn h69_a_switch_applies_only_in_its_own_pause() {
     let mut world = reserved([create("a", "a/", Some(true))]);
     world.drive_keyspace(1, &[Event::Pause]);
     let late = [SWITCH, Event::Resume].map(|event| world.keyspace_event(1, &event));
@@ -153,7 +153,7 @@ fn h67_a_switch_applies_only_in_its_own_pause() {
 }
 
 #[test]
-fn h68_the_floor_waits_until_the_fallback_is_purged() {
+fn h70_the_floor_waits_until_the_fallback_is_purged() {
     let mut world = reserved([create("a", "a/", Some(true))]);
     let (held, to) = (world.keyspace_record(1).keyspace.history_start, Timestamp::from_raw(1 << 60));
     for event in ADOPTION.chunks(1) {

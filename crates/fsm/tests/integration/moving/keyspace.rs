@@ -26,7 +26,7 @@ fn is_fenced(reply: ControlReply) -> bool {
 }
 
 #[test]
-fn h67_a_required_version_survives_every_phase_of_a_move() {
+fn h69_a_required_version_survives_every_phase_of_a_move() {
     let phases: [fn(&mut Move); 2] = [Move::begin, Move::finish_copy];
     for (done, abandons) in [(0, false), (1, false), (2, false), (1, true), (2, true)] {
         let mut this = Move::new();
