@@ -683,6 +683,10 @@ mod tests {
         Guard::JoinAllPieces,
         Guard::NeighbourHeld,
         Guard::BatchSeesDeletes,
+        // No workload fragments a watched transaction, derives expiries or takes locks.
+        Guard::ResumeDropsFragment,
+        Guard::WriteCancelsExpiry,
+        Guard::LockOwnerChecked,
         // No workload takes holds or reads changes.
         Guard::FloorBehindHolds,
         Guard::HoldAboveFloor,

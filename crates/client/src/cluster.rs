@@ -198,7 +198,11 @@ fn is_node_specific(error: &Error) -> bool {
 }
 
 pub(crate) fn node_error(node: &Node, status: &Status) -> Error {
-    let (at, why) = (node.address(), describe(status));
+    address_error(node.address(), status)
+}
+
+pub(crate) fn address_error(at: &str, status: &Status) -> Error {
+    let why = describe(status);
     if was_not_sent(status) {
         let message = format!("{at} cannot be reached ({why}); nothing was sent to it");
         return Error::definite(Reason::Unavailable, message);

@@ -41,7 +41,7 @@
 //!
 //! # Invariants
 //!
-//! - A call returns by its deadline, whatever the network does.
+//! - A call returns by its deadline, whatever the network does. Only waits for a [`Watch`] or a lock have none.
 //! - A write that was never sent is never reported as unknown. A write that was sent and got no response always is.
 //! - Read errors are always definite, because reads change nothing.
 //!
@@ -55,10 +55,13 @@ mod client;
 mod cluster;
 mod credentials;
 mod drive;
+#[doc(hidden)]
+pub mod fuzzing;
 mod holds;
 mod identity;
 mod init;
 mod jobs;
+mod lock;
 mod membership;
 mod merge;
 mod node;
@@ -72,6 +75,7 @@ mod session;
 mod statistics;
 mod topology;
 mod txn;
+mod watch;
 
 pub use access::{Grant, Identity, ImportedAccess, NewToken, RoleInfo};
 pub use balance::BalanceSubject;
@@ -103,6 +107,7 @@ pub use drover_wire::proto::v1::{TokenInfo, UserInfo};
 pub use holds::{Hold, HoldKeeper, Holds};
 pub use init::Initialized;
 pub use jobs::{JobAction, JobFilter, JobWatch, MoveRequest, MoveWhat, has_ended};
+pub use lock::{Holder, LockGuard, LockOptions, Observer};
 pub use membership::{CompatAction, NewNode};
 pub use merge::{MergeOptions, MergeProgress};
 pub use range_delete::RangeProgress;
@@ -114,3 +119,4 @@ pub use txn::{
     PreparedPage, PreparedTransaction, Snapshot, Transaction, TransactionContents, TransactionOptions,
     TransactionStatus,
 };
+pub use watch::{EventKind, Watch, WatchBatch, WatchEvent, WatchQuery};

@@ -31,6 +31,7 @@ use tonic::{Request, Status};
 use crate::credentials::Credentials;
 use crate::request::payload_bytes;
 use crate::session::{NoResponse, Session};
+use crate::watch::Multiplexer;
 
 /// How long to avoid a failed node while others are available.
 const FAILURE_BACKOFF: Duration = Duration::from_millis(500);
@@ -103,6 +104,7 @@ pub(crate) struct Node {
     link: Link,
     session: ArcSwapOption<Session>,
     opening: Mutex<()>,
+    watches: Mutex<Option<Multiplexer>>,
     started: Instant,
     /// End of the current backoff, in milliseconds after `started`.
     backoff_until_ms: AtomicU64,
@@ -155,6 +157,7 @@ impl Node {
             link: InterceptedService::new(caller.dialer.connect_lazy(endpoint), caller.clone()),
             session: ArcSwapOption::empty(),
             opening: Mutex::new(()),
+            watches: Mutex::new(None),
             started: Instant::now(),
             backoff_until_ms: AtomicU64::new(0),
             last_response_ms: AtomicU64::new(0),
@@ -261,6 +264,11 @@ impl Node {
             self.session.store(Some(session.clone()));
             session
         })
+    }
+
+    /// The stream that carries the watches on this node.
+    pub(crate) fn watches(&self) -> Multiplexer {
+        Multiplexer::get_or_open(&mut self.watches.lock(), &self.link, &self.address)
     }
 
     /// Avoids the node briefly after a failure.

@@ -35,7 +35,7 @@ impl RetryPolicy {
 
     /// Exponential backoff with jitter: half is fixed, and `random` (in `0..1`) scales the other half, so that clients
     /// that failed together do not retry together.
-    fn backoff(&self, attempts: u32, random: f64) -> Duration {
+    pub(crate) fn backoff(&self, attempts: u32, random: f64) -> Duration {
         let doublings = attempts.saturating_sub(1).min(20);
         let full = self.first_backoff.saturating_mul(1 << doublings).min(self.max_backoff);
         full.mul_f64(0.5 + 0.5 * random.clamp(0.0, 1.0))
@@ -128,6 +128,11 @@ pub fn decide(
         // The server cannot rule out earlier attempts, but the client knows all attempts with a key it generated.
         ErrorClass::Expired => Decision::Fail(final_error(error, before || history.foreign_key)),
     }
+}
+
+/// Whether a caller without a deadline should try again after a call has failed.
+pub(crate) fn is_temporary(error: &Error) -> bool {
+    error.is_transient() || error.is_unknown() || error.reason == Reason::Timeout
 }
 
 fn pause(policy: &RetryPolicy, history: History, error: &Error, random: f64) -> Duration {

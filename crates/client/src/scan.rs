@@ -135,6 +135,10 @@ impl Scan {
         Ok(Some(page))
     }
 
+    pub(crate) fn is_finished(&self) -> bool {
+        self.finished
+    }
+
     fn request(&self) -> Result<Call, Error> {
         let ScanQuery { interval, at, reverse, keys_only, count_only, limit, page } = &self.query;
         let left = limit - self.rows.min(*limit);

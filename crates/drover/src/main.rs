@@ -45,6 +45,9 @@ fn command() -> clap::Command {
 }
 
 fn main() -> ExitCode {
+    if let Some(code) = cli::watchdog::run_if_requested() {
+        return code;
+    }
     let drover = match command().try_get_matches().and_then(|matches| Drover::from_arg_matches(&matches)) {
         Ok(drover) => drover,
         Err(error) => return cli::report_parse_error(error),

@@ -671,6 +671,18 @@ guards! {
     UnboundedIsAbove:
         "drover-keys" "interval::tests::h32_an_empty_end_key_is_not_an_unbounded_end";
 
+    // Watches and locks in the client.
+
+    /// H71: a resumed watch would keep the first part of a transaction, which the next node sends again.
+    ResumeDropsFragment:
+        "drover-client::integration" "calls::watches::h71_a_watch_that_is_cut_between_fragments_returns_the_transaction_whole_and_once";
+    /// H72: a watch would report the expiry of a value that was replaced in time.
+    WriteCancelsExpiry:
+        "drover-client::integration" "calls::watches::h72_a_renewal_that_arrives_late_causes_no_expiry";
+    /// H73: a former holder would commit under the next holder's lock, and release it.
+    LockOwnerChecked:
+        "drover-client::integration" "calls::locks::h73_a_holder_that_missed_its_expiry_can_neither_commit_nor_release";
+
     // Backup and restore.
 
     /// H59: an incremental backup would extend the chain of an earlier cluster with the same id.

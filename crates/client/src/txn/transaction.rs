@@ -267,7 +267,7 @@ impl Transaction {
         }
     }
 
-    async fn version(&self, key: &Bytes) -> Result<Option<Versioned>, Error> {
+    pub(crate) async fn version(&self, key: &Bytes) -> Result<Option<Versioned>, Error> {
         let (start_ts, _snapshot_lock) = self.read_at().await;
         let mut got = self.record_failure(self.client().batch_get(vec![key.clone()], start_ts).await)?;
         let mut inner = self.inner.lock();

@@ -13,13 +13,14 @@ Exit codes:
   0  success
   1  negative result: key not found, comparison or verification failed, replicas differ,
      move would be refused, job abandoned, transaction not found, settled write not applied,
-     cluster degraded
+     cluster degraded, lock not acquired
   2  usage error, such as an invalid argument, empty key or invalid endpoint; nothing was sent
   3  the outcome is unknown: no response arrived, or Ctrl-C or SIGTERM interrupted the operation;
      it may have happened or may still happen
   4  the cluster refused or cannot be reached; the operation did not happen
   5  local failure: a file cannot be read or written, or the input is malformed
   6  the watched job failed and stays stopped until it is retried or abandoned
+  7  the lock or leadership was lost
   130, 143  Ctrl-C or SIGTERM (128 plus the signal number) with no change in flight";
 
 /// The outcome of a command.
@@ -39,12 +40,16 @@ pub enum Exit {
     Local,
     /// The watched job failed and needs an operator.
     JobFailed,
+    /// The lock was lost while it was needed.
+    LockLost,
+    /// The program that ran under a lock ended with this code.
+    Command(u8),
 }
 
 impl Exit {
-    /// Every outcome.
-    pub const ALL: [Exit; 7] =
-        [Exit::Done, Exit::No, Exit::Usage, Exit::Unknown, Exit::Refused, Exit::Local, Exit::JobFailed];
+    /// Every outcome with a fixed code.
+    pub const ALL: [Exit; 8] =
+        [Exit::Done, Exit::No, Exit::Usage, Exit::Unknown, Exit::Refused, Exit::Local, Exit::JobFailed, Exit::LockLost];
 
     /// The exit code.
     pub fn code(self) -> u8 {
@@ -56,6 +61,8 @@ impl Exit {
             Exit::Refused => 4,
             Exit::Local => 5,
             Exit::JobFailed => 6,
+            Exit::LockLost => 7,
+            Exit::Command(code) => code,
         }
     }
 }
@@ -70,6 +77,11 @@ impl From<Exit> for ExitCode {
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct UsageError(pub String);
+
+/// The loss of a lock.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct LockLost(#[source] pub Error);
 
 /// Escapes the control characters in the arguments that a clap error quotes.
 pub fn escape_arguments(mut error: clap::Error) -> clap::Error {
@@ -100,6 +112,9 @@ pub fn exit_for(error: &anyhow::Error) -> Exit {
     for cause in error.chain() {
         if let Some(error) = cause.downcast_ref::<Error>() {
             return if error.is_unknown() { Exit::Unknown } else { Exit::Refused };
+        }
+        if cause.is::<LockLost>() {
+            return Exit::LockLost;
         }
         if cause.is::<UsageError>() {
             return Exit::Usage;

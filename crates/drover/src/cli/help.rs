@@ -6,6 +6,7 @@ use super::exit::EXIT_CODES;
 
 const TASKS: &[(&str, &[&str])] = &[
     ("Read and write", &["put", "get", "del", "scan", "kv", "txn", "shell"]),
+    ("Coordinate", &["watch", "lock", "elect"]),
     ("Import and export", &["load", "dump", "backup", "restore", "hold"]),
     ("Start a cluster", &["server", "init", "cert", "dev"]),
     ("Check a cluster", &["status", "health", "audit", "bench"]),

@@ -19,7 +19,7 @@ use super::interrupt::{change, unless_interrupted};
 use super::notation::{Notation, RangeArgs, format_hex, parse_duration, parse_hex, parse_time};
 use super::output::Output;
 use super::settle::{Settle, print_verdict};
-use super::{Global, notice};
+use super::{Global, notice, watch};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -73,6 +73,8 @@ pub enum Command {
         #[arg(long)]
         all: bool,
     },
+    /// Print the changes to a key or a range as they commit
+    Watch(watch::Args),
     /// Settle a write with an unknown outcome
     ///
     /// Reports its result, or ensures that it never applies.
@@ -248,6 +250,7 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
             print_count(global, output, rows)
         }
         Command::DeleteRange { range, all } => delete_range(global, &range, all, output).await,
+        Command::Watch(args) => watch::run(global, args, output).await,
         Command::Settle(args) => {
             let key = notation.parse_key(&args.key)?;
             let (client, idempotency) = (global.connect().await?, args.idempotency());

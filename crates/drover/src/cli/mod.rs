@@ -37,6 +37,7 @@ mod job;
 mod join;
 mod kv;
 mod load;
+mod lock;
 mod node;
 mod notation;
 mod output;
@@ -51,6 +52,7 @@ mod short;
 mod status;
 mod terminal;
 mod txn;
+mod watch;
 
 use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
@@ -62,6 +64,7 @@ pub use exit::UsageError;
 use exit::{Exit, escape_arguments, exit_for, usage_error};
 pub use failure::format_error;
 use failure::{Syntax, print_failure, report_error};
+pub use lock::watchdog;
 use notation::Notation;
 use output::Output;
 
@@ -147,6 +150,8 @@ pub enum Command {
     /// All key commands, with escapes such as \xNN in their arguments
     #[command(subcommand)]
     Kv(kv::Command),
+    #[command(flatten)]
+    Lock(lock::Command),
     /// Import rows from a TSV, CSV or JSON file, or verify them
     Load(load::Args),
     /// Export a snapshot of a range to a file or standard output
@@ -229,6 +234,7 @@ async fn dispatch(global: &Global, command: Command) -> anyhow::Result<Exit> {
         Command::Cert(command) => cert::run(global, command, &mut output),
         Command::Short(command) => kv::run(global, command.into_kv(short::Quoting::of(global))?, &mut output).await,
         // The buffer is flushed on drop, where a closed pipe cannot replace the exit code.
+        Command::Lock(command) => return lock::run(global, command, &mut output).await,
         Command::Health => return health::run(global, &mut output).await,
         Command::Kv(command) => kv::run(global, command, &mut output).await,
         Command::Load(args) => load::run(global, args, &mut output).await,

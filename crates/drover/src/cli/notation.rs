@@ -112,6 +112,14 @@ pub fn parse_duration(text: &str) -> Result<std::time::Duration, String> {
     }
 }
 
+/// Requires a unit: `--keep-for 7` must not delete all but seven seconds of backups.
+pub fn parse_period(text: &str) -> Result<std::time::Duration, String> {
+    if !text.trim_end().ends_with(['s', 'm', 'h', 'd']) {
+        return Err("end it with a unit: s, m (minutes), h or d, as in 15s or 30d".to_owned());
+    }
+    parse_duration(text)
+}
+
 /// Parses the argument of `--at`: a timestamp, or an RFC 3339 time, which stands for the start of its millisecond.
 pub fn parse_time(text: &str) -> Result<Timestamp, String> {
     let Ok(time) = chrono::DateTime::parse_from_rfc3339(text) else {

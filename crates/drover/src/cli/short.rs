@@ -1,4 +1,4 @@
-//! `drover put`, `get`, `del` and `scan`, which follow etcdctl. Each translates into a `drover kv` command.
+//! `drover put`, `get`, `del`, `scan` and `watch`, which follow etcdctl. Each translates into a `drover kv` command.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
@@ -10,7 +10,7 @@ use drover_client::Timestamp;
 
 use super::exit::UsageError;
 use super::notation::{RangeArgs, parse_duration};
-use super::{Global, kv};
+use super::{Global, kv, watch};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -41,6 +41,13 @@ pub enum Command {
         #[command(flatten)]
         options: kv::ScanOptions,
     },
+    /// Print the changes to a key or a range as they commit
+    Watch {
+        #[command(flatten)]
+        keys: Keys,
+        #[command(flatten)]
+        options: watch::Options,
+    },
 }
 
 /// How keys and values are written in the arguments.
@@ -59,7 +66,7 @@ impl Quoting {
     }
 
     /// The argument as `drover kv` takes it.
-    fn text(self, argument: OsString) -> String {
+    pub fn text(self, argument: OsString) -> String {
         match self {
             Quoting::Literal => drover_keys::escape(argument.as_bytes()),
             Quoting::Notation => argument.to_string_lossy().into_owned(),
@@ -194,6 +201,10 @@ impl Command {
                 Selection::Range(range) => kv::Command::DeleteRange { range, all: false },
             },
             Command::Scan { bounds, options } => kv::Command::Scan { range: bounds.range(quoting)?, options },
+            Command::Watch { keys, options } => kv::Command::Watch(match keys.select(quoting) {
+                Selection::Key(key) => watch::Args { key: Some(key), range: RangeArgs::default(), options },
+                Selection::Range(range) => watch::Args { key: None, range, options },
+            }),
         })
     }
 }

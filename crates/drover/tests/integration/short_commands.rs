@@ -84,3 +84,25 @@ fn the_program_describes_itself() {
     assert!(pages.join("drover.1").exists() && !pages.join("drover-man.1").exists());
     assert_eq!(code(&run(server, &["man", "/dev/null/man1"])), 5);
 }
+
+#[test]
+fn watch_lock_and_elect_refuse_bad_arguments() {
+    let server = Memory::start();
+    let table = [
+        ("watch ", "the key is empty"),
+        ("watch k --after 9.0 --until 8.0", "--until is before --after"),
+        ("kv watch", "required"),
+        ("kv watch k --prefix p", "cannot be used with"),
+        ("lock  -- true", "the key is empty"),
+        ("lock l true", "-- <COMMAND>"),
+        ("lock l --ttl 15", "unit"),
+        ("lock l --ttl 999ms", "between 1s and 1d"),
+        ("lock l --wait 5", "unit"),
+        ("elect e -- true", "VALUE"),
+        ("elect e v --observe", "cannot be used with"),
+    ];
+    for (line, why) in table {
+        let refused = run(server, &line.split(' ').collect::<Vec<_>>());
+        assert!(code(&refused) == 2 && err(&refused).contains(why), "{line}: {}", err(&refused));
+    }
+}

@@ -47,6 +47,7 @@ pub const ALL: &[Decoder] = &[
     Decoder { name: "escaped_text", run: escaped_text, seeds: text_seeds },
     Decoder { name: "data_file", run: drover_records::fuzzing::data_file, seeds: drover_records::fuzzing::data_files },
     Decoder { name: "journal_object", run: drover_journal::fuzzing::object, seeds: drover_journal::fuzzing::objects },
+    Decoder { name: "lock_value", run: drover_client::fuzzing::lock_value, seeds: drover_client::fuzzing::lock_values },
     Decoder { name: "timestamp_text", run: timestamp_text, seeds: timestamp_seeds },
     Decoder { name: "backup_catalog", run: backup::catalog, seeds: backup::catalogs },
     Decoder { name: "backup_location", run: backup::location, seeds: backup::locations },

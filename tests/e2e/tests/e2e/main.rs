@@ -14,6 +14,7 @@ mod cli;
 mod clock_jumps;
 mod compat;
 mod connect;
+mod coordination;
 mod corruption;
 mod crashes;
 mod decoders;

@@ -19,6 +19,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tonic::{Request, Response, Status, Streaming};
 
+use super::watches;
+
 /// What the server does with one call.
 pub enum Action {
     /// Responds with this leader hint (zero for none).
@@ -72,6 +74,8 @@ pub struct Server {
     pub calls: Arc<AtomicUsize>,
     /// Number of connections accepted.
     pub connections: Arc<AtomicUsize>,
+    /// The watch streams that clients open.
+    pub watches: mpsc::UnboundedReceiver<watches::Stream>,
     stop: Option<oneshot::Sender<()>>,
     task: tokio::task::JoinHandle<()>,
 }
@@ -104,11 +108,13 @@ impl Server {
         }
         let (messages, calls, connections) = <(Arc<AtomicUsize>, Arc<AtomicUsize>, Arc<AtomicUsize>)>::default();
         let (stop, stopped) = oneshot::channel();
+        let (streams, watches) = mpsc::unbounded_channel();
         let kv = Scripted { script, messages: messages.clone(), calls: calls.clone() };
         let incoming = accepting(listener, connections.clone());
         let task = tokio::spawn(async move {
             let serving = tonic::transport::Server::builder()
                 .add_service(KvServer::new(kv).max_decoding_message_size(64 << 20))
+                .add_service(watch_server::WatchServer::new(watches::Streams(streams)))
                 .add_service(DistributionServer::new(cluster.clone()))
                 .add_service(CompatServer::new(cluster.clone()))
                 .add_service(TxnServer::new(cluster.clone()))
@@ -119,7 +125,7 @@ impl Server {
                 _ = stopped => {}
             }
         });
-        Server { address, messages, calls, connections, stop: Some(stop), task }
+        Server { address, messages, calls, connections, watches, stop: Some(stop), task }
     }
 
     pub fn endpoint(&self) -> String {

@@ -1,7 +1,9 @@
 //! Tests the client against a scripted server over a real socket.
 
 mod common;
+mod locks;
 mod transactions;
+mod watches;
 
 use std::collections::HashSet;
 use std::net::SocketAddr;

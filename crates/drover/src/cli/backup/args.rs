@@ -7,7 +7,7 @@ use clap::{ArgGroup, Args, Subcommand, value_parser};
 use drover_backup::{Id, MAX_HOLD};
 use drover_client::Timestamp;
 
-use crate::cli::notation::{RangeArgs, parse_duration, parse_time};
+use crate::cli::notation::{RangeArgs, parse_period, parse_time};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -138,14 +138,6 @@ pub struct RestoreArgs {
     pub read_only: bool,
     #[command(flatten)]
     pub speed: SpeedArgs,
-}
-
-/// Requires a unit: `--keep-for 7` must not delete all but seven seconds of backups.
-fn parse_period(text: &str) -> Result<Duration, String> {
-    if !text.trim_end().ends_with(['s', 'm', 'h', 'd']) {
-        return Err("end it with a unit: s, m (minutes), h or d, as in 30d".to_owned());
-    }
-    parse_duration(text)
 }
 
 fn parse_lease(text: &str) -> Result<Duration, String> {

@@ -1,0 +1,210 @@
+//! Watches: ordered streams of the changes to a range. They need cluster version 0.3.
+//!
+//! ```text
+//! Watch ── initial scan, Expiries (pure)
+//!   └─ Feed ── Cursor (pure): the resolved timestamp, and the events above it
+//!        └─ Subscription ── Multiplexer: one stream and one task per node
+//! ```
+//!
+//! A watch has no task of its own. It returns credit and reconnects inside [`Watch::next`], and keeps all state outside
+//! that future, so the caller may cancel it at any point.
+
+mod cursor;
+mod event;
+mod expiries;
+mod feed;
+mod multiplexer;
+mod query;
+
+use std::time::Duration;
+
+use drover_hlc::Timestamp;
+use drover_kv::{Error, Reason};
+use futures::future::BoxFuture;
+use futures::{FutureExt, Stream};
+use tokio::time::{Instant, sleep, timeout_at};
+
+pub use self::event::{EventKind, WatchBatch, WatchEvent};
+use self::expiries::Expiries;
+use self::feed::Feed;
+pub(crate) use self::multiplexer::Multiplexer;
+pub use self::query::WatchQuery;
+use crate::retry::is_temporary;
+use crate::{Client, Scan, ScanQuery};
+
+/// Delay after a failed page of the initial scan.
+const SCAN_RETRY_DELAY: Duration = Duration::from_millis(100);
+/// Bounds on the delay until a progress request for an expiry. The lower one limits the rate of requests.
+const MIN_EXPIRY_DELAY: Duration = Duration::from_millis(20);
+const MAX_EXPIRY_DELAY: Duration = Duration::from_secs(3_600);
+
+/// A running watch. Dropping it cancels it.
+#[derive(Debug)]
+pub struct Watch {
+    client: Client,
+    query: WatchQuery,
+    feed: Feed,
+    phase: Phase,
+    start_ts: Timestamp,
+    expiries: Expiries,
+    /// When to request progress. Only the response proves an expiry, so this may be early or late.
+    expiry_due: Option<Instant>,
+    returns_empty: bool,
+}
+
+#[derive(Debug)]
+enum Phase {
+    Starting,
+    Scanning(Box<Scan>),
+    Streaming,
+    Failed(Error),
+}
+
+impl Client {
+    /// Starts a watch, and returns once a node has accepted it. It reports every write that starts after that.
+    ///
+    /// # Errors
+    /// `TIMESTAMP_IN_FUTURE`, `SNAPSHOT_TOO_OLD`, `OVERLOADED` at the limit on watchers, or `FAILED_PRECONDITION` below
+    /// cluster version 0.3. Always definite.
+    pub async fn watch(&self, query: impl Into<WatchQuery>) -> Result<Watch, Error> {
+        let query = query.into();
+        if query.after == Some(Timestamp::ZERO) {
+            let message = "there is no history at timestamp zero; nothing was changed; watch with an initial scan";
+            return Err(Error::definite(Reason::SnapshotTooOld, message));
+        }
+        let mut watch = Watch::new(self.clone(), query);
+        match timeout_at(self.due(), watch.step()).await {
+            Ok(started) => started.map(|_| watch),
+            Err(_) => Err(watch.interruption().cloned().unwrap_or_else(|| {
+                let message = "no node accepted the watch in time; nothing was changed; use a longer deadline";
+                Error::definite(Reason::Timeout, message)
+            })),
+        }
+    }
+}
+
+impl Watch {
+    /// Creates a watch that starts, without a deadline, in the first call of [`Watch::next`].
+    pub(crate) fn new(client: Client, query: WatchQuery) -> Self {
+        Self {
+            feed: Feed::new(client.clone(), query.clone()),
+            phase: Phase::Starting,
+            start_ts: Timestamp::ZERO,
+            expiries: Expiries::new(query.previous),
+            expiry_due: None,
+            returns_empty: query.progress.is_some(),
+            client,
+            query,
+        }
+    }
+
+    /// The timestamp after which the watch reports changes, and the snapshot of its initial scan.
+    pub fn start_ts(&self) -> Timestamp {
+        self.start_ts
+    }
+
+    /// Why the watch is reconnecting, if it is.
+    pub fn interruption(&self) -> Option<&Error> {
+        self.feed.interruption()
+    }
+
+    /// Asks the node to advance `resolved_ts` to the present. From then on [`Watch::next`] also returns batches without
+    /// events. Earlier ones may come first, so read until `resolved_ts` is high enough.
+    pub fn request_progress(&mut self) {
+        self.returns_empty = true;
+        self.feed.request_progress();
+    }
+
+    /// Waits for the next events. If the node fails or stalls, the watch resumes on any node, whatever the client's
+    /// deadline and retry policy. Cancelling the call loses nothing.
+    ///
+    /// # Errors
+    /// `SNAPSHOT_TOO_OLD` if garbage collection has passed the watch, a denial if its access was revoked, or
+    /// `FAILED_PRECONDITION` if its keyspace is gone. The watch has then ended, and later calls repeat the error.
+    pub async fn next(&mut self) -> Result<WatchBatch, Error> {
+        loop {
+            if let Some(batch) = self.step().await.inspect_err(|error| self.fail(error))? {
+                return Ok(batch);
+            }
+        }
+    }
+
+    /// Converts the watch into a stream, which ends after an error.
+    pub fn into_stream(self) -> impl Stream<Item = Result<WatchBatch, Error>> + Send {
+        futures::stream::try_unfold(self, |mut watch| async move { Ok(Some((watch.next().await?, watch))) })
+    }
+
+    fn fail(&mut self, error: &Error) {
+        self.feed.unsubscribe();
+        self.phase = Phase::Failed(error.clone());
+    }
+
+    fn step(&mut self) -> BoxFuture<'_, Result<Option<WatchBatch>, Error>> {
+        match self.phase {
+            Phase::Starting => self.start().boxed(),
+            Phase::Scanning(_) => self.scan_page().boxed(),
+            Phase::Streaming => self.receive().boxed(),
+            Phase::Failed(ref error) => std::future::ready(Err(error.clone())).boxed(),
+        }
+    }
+
+    async fn start(&mut self) -> Result<Option<WatchBatch>, Error> {
+        self.start_ts = self.feed.next().await?.resolved_ts;
+        let WatchQuery { ref interval, initial, previous, expiries, .. } = self.query;
+        self.phase = if initial || expiries {
+            let query = ScanQuery { keys_only: !initial && !previous, ..ScanQuery::new(interval.clone()) };
+            Phase::Scanning(Box::new(self.client.scan(query.at(self.start_ts))))
+        } else {
+            Phase::Streaming
+        };
+        Ok(None)
+    }
+
+    async fn scan_page(&mut self) -> Result<Option<WatchBatch>, Error> {
+        let Phase::Scanning(scan) = &mut self.phase else { unreachable!("`step` has checked the phase") };
+        let rows = match scan.next_page().await {
+            Ok(page) => page.map(|page| page.entries).unwrap_or_default(),
+            Err(error) if is_temporary(&error) => {
+                tracing::debug!(%error, "the initial scan of a watch failed; retrying");
+                sleep(SCAN_RETRY_DELAY).await;
+                return Ok(None);
+            }
+            Err(error) => return Err(error),
+        };
+        if self.query.expiries {
+            rows.iter().for_each(|row| self.expiries.track(&row.key, Some(&row.version)));
+        }
+        let is_last = scan.is_finished();
+        if is_last {
+            self.phase = Phase::Streaming;
+            // The start may be long ago, so it does not tell when the first expiry is due.
+            self.expiry_due = self.expiries.earliest().map(|_| Instant::now());
+        }
+        Ok((self.query.initial && (is_last || !rows.is_empty())).then(|| WatchBatch {
+            events: rows.into_iter().map(WatchEvent::initial).collect(),
+            resolved_ts: if is_last { self.start_ts } else { Timestamp::ZERO },
+        }))
+    }
+
+    async fn receive(&mut self) -> Result<Option<WatchBatch>, Error> {
+        let received = match self.expiry_due {
+            Some(due) => timeout_at(due, self.feed.next()).await.ok(),
+            None => Some(self.feed.next().await),
+        };
+        let Some(mut batch) = received.transpose()? else {
+            self.expiry_due = None;
+            self.feed.request_progress();
+            return Ok(None);
+        };
+        if self.query.expiries {
+            self.expiries.add_to(&mut batch);
+            self.expiry_due = self.expiries.earliest().map(|expire_at| {
+                let left_ms = expire_at.physical().unix_ms().saturating_sub(batch.resolved_ts.physical().unix_ms());
+                let due = Instant::now() + Duration::from_millis(left_ms + 1).clamp(MIN_EXPIRY_DELAY, MAX_EXPIRY_DELAY);
+                // `resolved_ts` lags the cluster time, so the earliest estimate is the best.
+                self.expiry_due.map_or(due, |earlier| earlier.min(due))
+            });
+        }
+        Ok((self.returns_empty || !batch.events.is_empty()).then_some(batch))
+    }
+}

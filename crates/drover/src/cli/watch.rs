@@ -1,0 +1,188 @@
+//! `drover watch` and `drover kv watch`: print changes as they commit.
+
+use std::io::{self, IsTerminal};
+use std::time::{Duration, Instant};
+
+use clap::ArgGroup;
+use drover_client::{Error, Interval, Reason, Timestamp, Watch, WatchEvent, WatchQuery};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use serde_json::{Value, json};
+
+use super::exit::{Exit, UsageError};
+use super::kv::{no_value_json, row_json};
+use super::notation::{Notation, RangeArgs, parse_time};
+use super::output::Output;
+use super::{Global, notice};
+
+/// The interval of `--progress`, and the precision with which `--until` ends.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+/// How often to check whether standard output still has a reader.
+const PIPE_POLL: Duration = Duration::from_millis(200);
+/// How long a stream may be silent before the command warns of an interruption.
+const WARN_AFTER: Duration = Duration::from_secs(10);
+
+#[derive(Debug, clap::Args)]
+#[command(group(ArgGroup::new("keys").required(true).multiple(true).args(["key", "start", "end", "prefix"])))]
+pub struct Args {
+    /// The key, unless a range is given
+    #[arg(conflicts_with_all = ["start", "end", "prefix"])]
+    pub key: Option<String>,
+    #[command(flatten)]
+    pub range: RangeArgs,
+    #[command(flatten)]
+    pub options: Options,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Options {
+    /// Start after this timestamp or RFC 3339 time [default: now]
+    #[arg(long, value_name = "TIMESTAMP", value_parser = parse_time)]
+    after: Option<Timestamp>,
+    /// Exit after the changes up to and including this timestamp or time
+    #[arg(long, value_name = "TIMESTAMP", value_parser = parse_time)]
+    until: Option<Timestamp>,
+    /// First print the rows that exist at the start
+    #[arg(long)]
+    initial: bool,
+    /// Also print the value that each change replaced
+    #[arg(long, alias = "prev-kv")]
+    previous: bool,
+    /// Also print values that expire; keeps all keys with a TTL in memory
+    #[arg(long)]
+    expiries: bool,
+    /// Also print resolved timestamps, which --after can resume from
+    #[arg(long, alias = "progress-notify")]
+    progress: bool,
+}
+
+impl Options {
+    fn query(&self, interval: Interval) -> Result<WatchQuery, UsageError> {
+        let mut query = WatchQuery::new(interval);
+        if let Some(after) = self.after {
+            if self.until.is_some_and(|until| until < after) {
+                return Err(UsageError("--until is before --after; nothing was sent".to_owned()));
+            }
+            query = query.after(after);
+        }
+        query = if self.initial { query.initial() } else { query };
+        query = if self.previous { query.previous() } else { query };
+        query = if self.expiries { query.expiries() } else { query };
+        Ok(if self.progress || self.until.is_some() { query.progress(PROGRESS_INTERVAL) } else { query })
+    }
+}
+
+pub async fn run(global: &Global, Args { key, range, options }: Args, output: &mut Output) -> anyhow::Result<Exit> {
+    let notation = global.notation();
+    let query = options.query(match key {
+        Some(key) => Interval::point(notation.parse_key(&key)?),
+        None => range.interval(notation)?,
+    })?;
+    let mut watch = global.connect().await?.watch(query).await?;
+    let (start, until) = (watch.start_ts(), options.until.unwrap_or(Timestamp::MAX));
+    if until < start {
+        let message = format!("--until is before the cluster time {start}; nothing was changed; pass --after too");
+        return Err(Error::definite(Reason::InvalidArgument, message).into());
+    }
+    if options.until.is_some() {
+        watch.request_progress();
+    } else if io::stderr().is_terminal() {
+        notice(&format!("watching after {start}; Ctrl-C stops"));
+    }
+    let (mut resolved, mut waiter) = (if options.initial { Timestamp::ZERO } else { start }, Waiter::default());
+    loop {
+        if options.progress && resolved != Timestamp::ZERO {
+            match global.json {
+                true => output.json(&json!({ "type": "resolved", "timestamp": resolved.to_string() }))?,
+                false => output.line(&format!("{resolved}\tresolved"))?,
+            }
+        }
+        output.flush()?;
+        if resolved == until {
+            return Ok(Exit::Done);
+        }
+        let batch = waiter.next(&mut watch, Watch::next, Watch::interruption).await?;
+        for event in batch.events.iter().take_while(|event| event.timestamp <= until) {
+            match global.json {
+                true => output.json(&event_json(notation, event))?,
+                false => output.line(&event_line(notation, event))?,
+            }
+        }
+        resolved = batch.resolved_ts.min(until);
+    }
+}
+
+/// Waits for the items of a stream that reconnects silently, and tells the user of long interruptions.
+#[derive(Debug, Default)]
+pub struct Waiter {
+    interrupted_since: Option<Instant>,
+    warned: bool,
+}
+
+impl Waiter {
+    /// Fails with a broken pipe once standard output has no reader, so that `drover watch KEY | head -1` ends.
+    pub async fn next<S, T>(
+        &mut self,
+        stream: &mut S,
+        next: impl AsyncFn(&mut S) -> Result<T, Error>,
+        interruption: impl Fn(&S) -> Option<&Error>,
+    ) -> anyhow::Result<T> {
+        loop {
+            let item = tokio::select! {
+                biased;
+                item = tokio::time::timeout(WARN_AFTER, next(stream)) => item.ok().transpose()?,
+                error = reader_gone() => return Err(error.into()),
+            };
+            self.report(interruption(stream));
+            if let Some(item) = item {
+                return Ok(item);
+            }
+        }
+    }
+
+    fn report(&mut self, interruption: Option<&Error>) {
+        let Some(error) = interruption else {
+            if std::mem::take(self).warned {
+                notice("the watch has resumed");
+            }
+            return;
+        };
+        if self.interrupted_since.get_or_insert_with(Instant::now).elapsed() >= WARN_AFTER && !self.warned {
+            self.warned = true;
+            notice(&format!("warning: the watch is interrupted and keeps trying to resume: {error}"));
+        }
+    }
+}
+
+async fn reader_gone() -> io::Error {
+    loop {
+        tokio::time::sleep(PIPE_POLL).await;
+        // Errors and hangups are reported without being requested.
+        let mut stdout = [PollFd::from_borrowed_fd(rustix::stdio::stdout(), PollFlags::empty())];
+        if poll(&mut stdout, Some(&Timespec::default())).is_ok_and(|ready| ready > 0) {
+            return io::ErrorKind::BrokenPipe.into();
+        }
+    }
+}
+
+/// Timestamp, type, key, value and previous value. Absent fields at the end are omitted.
+fn event_line(notation: Notation, event: &WatchEvent) -> String {
+    let [value, previous] =
+        [&event.version, &event.previous].map(|version| Some(notation.format(&version.as_ref()?.value)));
+    let line = format!("{}\t{}\t{}", event.timestamp, event.kind.as_str(), notation.format(&event.key));
+    match (value, previous) {
+        (None, None) => line,
+        (Some(value), None) => format!("{line}\t{value}"),
+        (value, Some(previous)) => format!("{line}\t{}\t{previous}", value.unwrap_or_default()),
+    }
+}
+
+fn event_json(notation: Notation, event: &WatchEvent) -> Value {
+    let row = |version| row_json(notation, &event.key, version, false);
+    let mut object = event.version.as_ref().map_or_else(|| no_value_json(notation, &event.key), row);
+    object["type"] = event.kind.as_str().into();
+    object["timestamp"] = event.timestamp.to_string().into();
+    if let Some(previous) = &event.previous {
+        object["previous"] = row(previous);
+    }
+    object
+}
