@@ -63,7 +63,8 @@ async fn a_watch_reports_every_change_once_although_its_node_dies() {
     let expire = json!({ "type": "expire", "timestamp": expired.to_string(), "key": "z", "value": null });
     let resolved = json!({ "type": "resolved", "timestamp": expired.to_string() });
     assert!(objects.ends_with(&[expire, resolved]), "{objects:?}");
-    cli.refused("watch a --after 2999-01-01T00:00:00Z --timeout 1m", "TIMESTAMP_IN_FUTURE").await;
+    let early = cli.run("watch a --after 2999-01-01T00:00:00Z --timeout 1m").await;
+    assert!(early.code == 4 && early.err.contains("TIMESTAMP_IN_FUTURE"), "{}", early.err);
     cli.refused("watch a --until 1.0 --timeout 1m", "INVALID_ARGUMENT").await;
 }
 
