@@ -4,24 +4,27 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
+use bytes::Bytes;
 use drover_catalog::job::JobProgress;
 use drover_catalog::{CatalogCommand, CatalogCommandKind, CatalogReply, CatalogRow, RequestId};
 use drover_fsm::{decode_catalog_reply, decode_catalog_row, encode_catalog_command};
 use drover_guards::{self as guards, Guard};
 use drover_hlc::{PhysicalMs, Timestamp};
-use drover_keys::{GroupId, JobId};
-use drover_kv::{Error, Idempotency, Limits, ReadOp, ReadReply, Reason, WriteKind};
+use drover_keys::{GroupId, JobId, KeyspaceId};
+use drover_kv::{Error, Idempotency, Limits, ReadReply, Reason, WriteKind};
 use drover_raftgroup::SharedTimestamps;
 use drover_wire::{CatalogPart, GroupOp, GroupReply, IdempotencyKey, Request};
-use futures::FutureExt;
 use futures::future::BoxFuture;
+use futures::{FutureExt, TryFutureExt};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::answer::{Answer, Hold};
 use crate::cursor::Cursor;
-use crate::dispatch::Dispatcher;
+use crate::dispatch::{Attempts, Dispatcher};
+use crate::keyspace::{Layout, Scope, needs_current_map, with_user_keys};
 use crate::options::CoordinatorOptions;
 use crate::parking::Parking;
+use crate::reads::PointRead;
 use crate::retry::Repeat;
 use crate::route_cache::RouteCache;
 use crate::txn::Backlog;
@@ -84,6 +87,12 @@ impl Coordinator {
     /// The group that owns `key` according to the cached route map.
     pub fn group_of(&self, key: &[u8]) -> GroupId {
         self.routes().current().route_of(key).group
+    }
+
+    /// The group that receives the writes of a user key according to the cached route map, if that has the keyspace.
+    pub fn group_in(&self, keyspace: KeyspaceId, key: &Bytes) -> Option<GroupId> {
+        let routes = self.routes().peek();
+        Some(routes.route_of(&Layout::new(&routes, keyspace).ok()?.route_key(key)).group)
     }
 
     /// Runs a catalog command. The catalog deduplicates by request id, so a retry gets the original reply.
@@ -187,36 +196,43 @@ impl Coordinator {
         deadline: Instant,
         hold: Hold<'a>,
     ) -> BoxFuture<'a, Result<Answer, Error>> {
+        let (keyspace, request) = request.into_parts();
         async move {
+            if needs_current_map(&self.routes().peek(), keyspace, &request) {
+                let is_resent = matches!(&request, Request::Commit(commit) if commit.number > 1);
+                let confirmed = Box::pin(self.current_routes(deadline)).await;
+                confirmed.map_err(|error| Attempts::after(is_resent).failed_before_sending(error))?;
+            }
             match request {
+                Request::InKeyspace { .. } => unreachable!("`into_parts` removes the keyspace"),
                 Request::Get { key, options } => {
                     self.options.limits.check_key(&key)?;
                     let read_ts = self.admit(options.read_ts, deadline).await?;
-                    let op = ReadOp::Get { key: key.clone(), read_ts };
-                    match self.read(&key, op, deadline).await? {
+                    match self.read(keyspace, &key, PointRead::Get(read_ts), deadline).await? {
                         ReadReply::Get { version, read_ts } => Ok(Answer::Get { version, read_ts }),
                         other => Err(unexpected_response(&other)),
                     }
                 }
                 Request::BatchGet { keys, options } => {
                     let read_ts = self.snapshot(options.read_ts, deadline).await?;
-                    let versions = self.batch_get(keys, read_ts, deadline, hold).await?;
+                    let versions = self.batch_get(keyspace, keys, read_ts, deadline, hold).await?;
                     Ok(Answer::BatchGet { versions, read_ts })
                 }
                 Request::Write { kind, options } => {
                     let idempotency = self.idempotency(options.idempotency)?;
-                    self.write(kind, idempotency, deadline).await.map(Answer::Written)
+                    self.write(keyspace, kind, idempotency, deadline).await.map(Answer::Written)
                 }
-                Request::Scan(scan) => self.scan(scan, deadline, hold).await,
-                Request::Changes { query, .. } => Box::pin(self.changes(query, deadline)).await.map(Answer::Changes),
+                Request::Scan(scan) => self.scan(keyspace, scan, deadline, hold).await,
+                Request::Changes { query, .. } => {
+                    Box::pin(self.changes(keyspace, query, deadline)).await.map(Answer::Changes)
+                }
                 Request::DeleteRange { interval, cursor, options } => {
                     let idempotency = self.idempotency(options.idempotency)?;
-                    self.delete_range(&interval, cursor, idempotency, deadline).await
+                    self.delete_range(keyspace, &interval, cursor, idempotency, deadline).await
                 }
                 Request::LatestCommitTs { key, options: _ } => {
                     self.options.limits.check_key(&key)?;
-                    let op = ReadOp::LatestCommitTs { key: key.clone() };
-                    match self.read(&key, op, deadline).await? {
+                    match self.read(keyspace, &key, PointRead::LatestCommitTs, deadline).await? {
                         ReadReply::LatestCommitTs(commit_ts) => Ok(Answer::LatestCommitTs(commit_ts)),
                         other => Err(unexpected_response(&other)),
                     }
@@ -225,12 +241,17 @@ impl Coordinator {
                     let key = cursor.map_or(Ok(key), |token| Cursor::start_of(&token))?;
                     let key_to_settle = IdempotencyKey { key: idempotency_key, not_after: Some(not_after) };
                     let idempotency = self.idempotency(Some(key_to_settle))?;
-                    self.write(WriteKind::Settle { key }, idempotency, deadline).await.map(Answer::Settled)
+                    self.check_position(keyspace, &key)?;
+                    let (scope, settle) = (Scope::Keyspace(keyspace), WriteKind::Settle { key });
+                    self.routed_write(scope, settle, idempotency, deadline).await.map(Answer::Settled)
                 }
                 // Boxed because the commit future is far larger than the others and would inflate every request.
-                Request::Commit(commit) => Box::pin(self.commit(commit, deadline)).await.map(Answer::Committed),
+                Request::Commit(commit) => {
+                    Box::pin(self.commit_in(keyspace, commit, deadline)).await.map(Answer::Committed)
+                }
             }
         }
+        .map_err(move |error| with_user_keys(&self.routes().peek(), keyspace, error))
         .boxed()
     }
 

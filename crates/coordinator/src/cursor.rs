@@ -5,11 +5,11 @@
 //! ```
 //!
 //! The hash identifies the request that the token continues, so a token sent with a different request is rejected. A
-//! range delete has no snapshot; its `read_ts` is zero.
+//! range delete has no snapshot; its `read_ts` is zero. The key is a user key, so a token outlives an adoption.
 
 use bytes::Bytes;
 use drover_hlc::Timestamp;
-use drover_keys::Interval;
+use drover_keys::{Interval, KeyspaceId};
 use drover_kv::{Error, Reason};
 use xxhash_rust::xxh3::Xxh3;
 
@@ -46,6 +46,11 @@ pub fn request_hash(interval: &Interval, flags: &[bool]) -> u64 {
     hash.digest()
 }
 
+/// Like [`request_hash`], but different in every keyspace.
+pub(crate) fn request_hash_in(keyspace: KeyspaceId, interval: &Interval, flags: &[bool]) -> u64 {
+    request_hash(interval, flags) ^ u64::from(keyspace.0)
+}
+
 impl Cursor {
     /// Encodes the cursor as a token.
     pub fn encode(&self) -> Bytes {
@@ -66,7 +71,7 @@ impl Cursor {
     pub fn decode(token: &Bytes, request: u64) -> Result<Self, Error> {
         let cursor = Self::parse(token).ok_or_else(|| invalid("it was not issued by this service or was damaged"))?;
         if cursor.request != request {
-            return Err(invalid("it belongs to a request with a different range or options"));
+            return Err(invalid("it belongs to a request with a different range or options, or to another keyspace"));
         }
         Ok(cursor)
     }

@@ -49,6 +49,19 @@ impl Attempts {
         parking_rejected(self.unknown, error)
     }
 
+    /// The error to return when the next attempt fails before it is sent.
+    pub(crate) fn failed_before_sending(&self, error: Error) -> Error {
+        match error.reason {
+            Reason::Timeout if self.unknown => at_deadline(true, Some(&Failure::Answered(error))),
+            _ => preserve_unknown(self.unknown, error),
+        }
+    }
+
+    /// Records an error that did not come from the operation's own call.
+    pub(crate) fn note(&mut self, error: Error) {
+        self.last = Some(Failure::Answered(error));
+    }
+
     /// Records that the operation is parked before being sent.
     pub(crate) fn note_parked(&mut self) {
         let why = || Failure::NotSent("writes to the range are paused for a cutover".to_owned());
@@ -67,6 +80,13 @@ pub enum CallError {
     Blocked(Error),
     /// The range is write-fenced.
     Fenced(Error),
+}
+
+impl From<Error> for CallError {
+    /// Classifies an error that arose before anything was sent.
+    fn from(error: Error) -> Self {
+        if error.reason == Reason::RouteFenced { CallError::Fenced(error) } else { CallError::Failed(error) }
+    }
 }
 
 /// A leader hint and the node that gave it.

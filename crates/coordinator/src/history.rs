@@ -4,15 +4,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use drover_catalog::{CatalogRefusal, CatalogRow, HISTORY_SINCE, Hold, Route};
+use drover_catalog::{CatalogRefusal, CatalogRow, HISTORY_SINCE, Hold};
 use drover_hlc::Timestamp;
-use drover_keys::Interval;
+use drover_keys::{Interval, KeyspaceId};
 use drover_kv::{ChangesCursor, ChangesPage, ChangesQuery, Error, ReadOp, ReadReply, Reason};
-use drover_wire::{CatalogPart, GroupOp, GroupReply, catalog_refusal_to_error};
-use parking_lot::Mutex;
+use drover_wire::{CatalogPart, catalog_refusal_to_error};
 
 use crate::coordinator::{Coordinator, unexpected_response};
-use crate::retry::Repeat;
+use crate::dispatch::{Attempts, CallError};
+use crate::keyspace::{Layout, Span, merge, to_user_keys, within_one_route};
+use crate::routing::{Backoff, Reader, unexpected};
 use crate::scan::within;
 
 impl Coordinator {
@@ -63,32 +64,74 @@ impl Coordinator {
     }
 
     /// Reads one page of changes. A page ends with its route, so no rows wait in memory for another group.
-    pub(crate) async fn changes(&self, query: ChangesQuery, deadline: Instant) -> Result<ChangesPage, Error> {
+    pub(crate) async fn changes(
+        &self,
+        keyspace: KeyspaceId,
+        query: ChangesQuery,
+        deadline: Instant,
+    ) -> Result<ChangesPage, Error> {
         self.limits().check_interval(&query.interval)?;
         let rest = Interval::new(query.next_key().clone(), query.interval.end().clone());
         let rest = rest.ok().filter(|rest| query.interval.covers(rest)).ok_or_else(|| {
             Error::definite(Reason::CursorInvalid, "the cursor points outside of the range; nothing happened")
         })?;
-        self.limits().check_interval(&rest)?;
+        self.check_position(keyspace, rest.start())?;
         self.check_history(deadline).await?;
         self.admit(Some(query.through), deadline).await?;
         let rows = within(query.limits.rows, self.options().scan_rows);
         let bytes = within(query.limits.bytes, self.page_row_bytes().max(1));
-        // The start of the next route, according to the map of the last attempt.
-        let next_route = Mutex::new(None);
-        let operation = |version, route: &Route| {
-            let mut part = query.clone().page(rows, bytes);
-            part.interval = route.interval.intersection(&rest).expect("the route contains the first key");
-            *next_route.lock() = route.interval.end().as_key().filter(|end| rest.contains(end)).cloned();
-            GroupOp::Read { op: ReadOp::Changes(part), observed_version: Some(version) }
-        };
-        match self.routed(rest.start(), Repeat::Read, deadline, operation).await? {
-            GroupReply::Read(ReadReply::Changes(mut page)) => {
-                page.cursor =
-                    page.cursor.or(next_route.into_inner().map(|key| ChangesCursor::new(key, Timestamp::MAX)));
-                Ok(page)
+        let query = query.page(rows, bytes);
+        let (mut attempts, mut backoff) = (Attempts::default(), Backoff::default());
+        loop {
+            let routes = self.routes().current();
+            match self.reader(&routes, &mut attempts, deadline).changes(keyspace, &query, &rest).await {
+                Ok(page) => return Ok(page),
+                Err(error) => self.before_retry(error, routes.version(), &mut backoff, &mut attempts, deadline).await?,
             }
-            other => Err(unexpected_response(&other)),
         }
+    }
+}
+
+impl Reader<'_> {
+    /// Reads the changes at the start of `rest`.
+    async fn changes(
+        &mut self,
+        keyspace: KeyspaceId,
+        query: &ChangesQuery,
+        rest: &Interval,
+    ) -> Result<ChangesPage, CallError> {
+        let layout = Layout::new(self.routes, keyspace)?;
+        layout.check_interval(&query.interval)?;
+        let mut page = ChangesPage::default();
+        let Some(mut span) = layout.first_span(rest, false) else { return Ok(page) };
+        if !span.location.is_refused() {
+            for mapping in span.location.fallback().iter().chain([&span.location.mapping]) {
+                span.keys = within_one_route(self.routes, mapping, &span.keys, false);
+            }
+            page = self.span_changes(&span, query).await?;
+        }
+        let next = span.keys.end().as_key().filter(|end| rest.contains(end));
+        page.cursor = page.cursor.or_else(|| Some(ChangesCursor::new(next?.clone(), Timestamp::MAX)));
+        Ok(page)
+    }
+
+    /// Reads the changes of a span that lies in one route on each side.
+    async fn span_changes(&mut self, span: &Span<'_>, query: &ChangesQuery) -> Result<ChangesPage, CallError> {
+        let resume = query.cursor.as_ref().filter(|cursor| cursor.key == span.keys.start());
+        let mut pages = Vec::new();
+        for window in span.windows(query.after, query.through)? {
+            let start = window.stored.start().clone();
+            let mut part = ChangesQuery::new(window.stored, window.after, window.through);
+            part.limits = query.limits;
+            part.cursor = resume.map(|cursor| ChangesCursor::new(start.clone(), cursor.commit_ts));
+            let mut page = match self.read(&start, ReadOp::Changes(part)).await? {
+                ReadReply::Changes(page) => page,
+                other => return Err(unexpected(&other)),
+            };
+            let keys = page.changes.iter_mut().map(|change| &mut change.key);
+            to_user_keys(&window.mapping, keys.chain(page.cursor.as_mut().map(|cursor| &mut cursor.key)))?;
+            pages.push(page);
+        }
+        Ok(merge::changes(pages, query.limits))
     }
 }

@@ -9,7 +9,8 @@
 //! Each attempt goes to the believed leader. One pure function ([`retry::decide`]) determines whether a failed attempt
 //! is safe to retry. If a group does not own the keys, or the map was stale, the coordinator waits for a newer map
 //! ([`RouteCache`]) and routes the operation again: each attempt carries the version of the map that routed it. New
-//! writes to a fenced range wait in one bounded queue ([`parking`]).
+//! writes to a fenced range wait in one bounded queue ([`parking`]). The same map translates the attempt's user keys
+//! into route keys ([`keyspace`]).
 //!
 //! # Formats
 //!
@@ -38,6 +39,7 @@ mod dispatch;
 mod history;
 mod job_board;
 mod join;
+pub mod keyspace;
 mod leaders;
 mod options;
 pub mod parking;

@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use bytes::Bytes;
-use drover_catalog::Route;
+use drover_catalog::RouteMap;
+use drover_guards::Place;
 use drover_hlc::Timestamp;
-use drover_keys::GroupId;
-use drover_kv::{Error, ReadOp, ReadReply, Versioned};
+use drover_keys::{GroupId, KeyspaceId};
+use drover_kv::{Error, Limits, ReadOp, ReadReply, Versioned};
+use drover_raftgroup::reached;
 use drover_wire::{GroupOp, GroupReply};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -15,47 +17,73 @@ use futures::stream::FuturesUnordered;
 use crate::answer::Hold;
 use crate::coordinator::{Coordinator, unexpected_response};
 use crate::dispatch::{Attempts, CallError};
+use crate::keyspace::{Layout, StoredSize, merge};
 use crate::retry::Repeat;
-use crate::routing::Backoff;
+use crate::routing::{Backoff, Reader};
+
+/// A read of one key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum PointRead {
+    /// The value at a snapshot, or the latest one.
+    Get(Option<Timestamp>),
+    LatestCommitTs,
+}
+
+impl Reader<'_> {
+    pub(crate) fn point(
+        &mut self,
+        route_key: &Bytes,
+        read: PointRead,
+    ) -> impl Future<Output = Result<ReadReply, CallError>> {
+        let op = match read {
+            PointRead::Get(read_ts) => ReadOp::Get { key: route_key.clone(), read_ts },
+            PointRead::LatestCommitTs => ReadOp::LatestCommitTs { key: route_key.clone() },
+        };
+        self.read(route_key, op)
+    }
+}
+
+/// A key of a batch that has no result yet.
+#[derive(Clone, Copy)]
+struct Open {
+    index: usize,
+    /// The key is being copied, and the primary has no version of it.
+    missed_primary: bool,
+}
+
+/// Open keys and their route keys, by group and by whether they are read from the primary of a copy.
+type Parts = BTreeMap<(GroupId, bool), (Vec<Open>, Vec<Bytes>)>;
 
 impl Coordinator {
-    pub(crate) async fn read(&self, key: &Bytes, op: ReadOp, deadline: Instant) -> Result<ReadReply, Error> {
-        let op = match op {
-            // A latest read that hits a lock retries at a fresh snapshot, so that later locks cannot block it.
-            ReadOp::Get { key: latest, read_ts: None } => match self.read_latest(&latest, deadline).await? {
-                Some(answer) => return Ok(answer),
-                None => ReadOp::Get { key: latest, read_ts: Some(self.fresh(deadline).await?) },
-            },
-            op => op,
-        };
-        let operation = |version, _: &Route| GroupOp::Read { op: op.clone(), observed_version: Some(version) };
-        match self.routed(key, Repeat::Read, deadline, operation).await? {
-            GroupReply::Read(answer) => Ok(answer),
-            other => Err(unexpected_response(&other)),
-        }
-    }
-
-    /// Reads the latest value of a key. If a lock blocks the read, resolves it or backs off, and returns `None`.
-    async fn read_latest(&self, key: &Bytes, deadline: Instant) -> Result<Option<ReadReply>, Error> {
+    pub(crate) async fn read(
+        &self,
+        keyspace: KeyspaceId,
+        key: &Bytes,
+        mut read: PointRead,
+        deadline: Instant,
+    ) -> Result<ReadReply, Error> {
         let (mut attempts, mut backoff) = (Attempts::default(), Backoff::default());
         loop {
-            let (group, version) = {
-                let routes = self.routes().current();
-                (routes.route_of(key).group, routes.version())
+            let routes = self.routes().current();
+            let is_latest = read == PointRead::Get(None);
+            if !is_latest {
+                reached(Place::RequestRouted).await;
+            }
+            let mut reader = self.reader(&routes, &mut attempts, deadline);
+            let reply = match Layout::new(&routes, keyspace).and_then(|layout| route_keys(&layout, key, read)) {
+                Ok((key, None)) => reader.point(&key, read).await,
+                Ok((key, Some(fallback))) => Box::pin(reader.dual_point(&key, &fallback, read)).await,
+                Err(error) => Err(error.into()),
             };
-            let op = ReadOp::Get { key: key.clone(), read_ts: None };
-            let op = GroupOp::Read { op, observed_version: Some(version) };
-            match self.dispatcher().call_routed(group, op, Repeat::Read, &mut attempts, deadline).await {
-                Ok(GroupReply::Read(answer)) => return Ok(Some(answer)),
-                Ok(other) => return Err(unexpected_response(&other)),
-                Err(CallError::Failed(error)) => return Err(error),
-                Err(CallError::Misrouted(_) | CallError::Fenced(_)) => {
-                    self.newer_routes(version, &mut backoff, &attempts, deadline).await?
-                }
-                Err(CallError::Blocked(error)) => {
-                    self.unblock(&error, &mut backoff, &attempts, deadline).await?;
-                    return Ok(None);
-                }
+            let error = match reply {
+                Ok(reply) => return Ok(reply),
+                Err(error) => error,
+            };
+            let is_blocked = matches!(error, CallError::Blocked(_));
+            self.before_retry(error, routes.version(), &mut backoff, &mut attempts, deadline).await?;
+            // A latest read that hits a lock retries at a fresh snapshot, so that later locks cannot block it.
+            if is_blocked && is_latest {
+                read = PointRead::Get(Some(self.fresh(deadline).await?));
             }
         }
     }
@@ -63,6 +91,7 @@ impl Coordinator {
     /// Reads keys at one snapshot, with one concurrent request per group.
     pub(crate) async fn batch_get(
         &self,
+        keyspace: KeyspaceId,
         keys: Vec<Bytes>,
         read_ts: Timestamp,
         deadline: Instant,
@@ -72,36 +101,42 @@ impl Coordinator {
         let (mut versions, mut bytes) = (vec![None; keys.len()], 0);
         let mut backoff = Backoff::default();
         let mut attempts: BTreeMap<GroupId, Attempts> = BTreeMap::new();
-        let mut open: Vec<usize> = (0..keys.len()).collect();
+        let mut open: Vec<Open> = (0..keys.len()).map(|index| Open { index, missed_primary: false }).collect();
         while !open.is_empty() {
-            let mut by_group: BTreeMap<GroupId, Vec<usize>> = BTreeMap::new();
-            let routed_by = {
-                let routes = self.routes().current();
-                for index in open.drain(..) {
-                    by_group.entry(routes.route_of(&keys[index]).group).or_default().push(index);
+            let routes = self.routes().current();
+            let routed_by = routes.version();
+            let parts = match partition(&routes, keyspace, &keys, &open, read_ts, self.limits()) {
+                Ok(parts) => parts,
+                Err(error) => {
+                    self.before_retry(error.into(), routed_by, &mut backoff, &mut Attempts::default(), deadline)
+                        .await?;
+                    continue;
                 }
-                routes.version()
             };
-            let calls = by_group.into_iter().map(|(group, indexes)| {
-                let keys = indexes.iter().map(|index| keys[*index].clone()).collect();
-                let op = ReadOp::BatchGet { keys, read_ts };
+            open.clear();
+            let calls = parts.into_iter().map(|((group, is_primary), (indexes, keys))| {
+                let op =
+                    if is_primary { ReadOp::PrimaryGet { keys, read_ts } } else { ReadOp::BatchGet { keys, read_ts } };
                 let mut tried = attempts.remove(&group).unwrap_or_default();
                 async move {
                     let op = GroupOp::Read { op, observed_version: Some(routed_by) };
                     let answer = self.dispatcher().call_routed(group, op, Repeat::Read, &mut tried, deadline).await;
-                    (group, indexes, tried, answer)
+                    (group, is_primary, indexes, tried, answer)
                 }
             });
             let (mut misrouted, mut blocked) = (None, None);
             let mut calls: FuturesUnordered<_> = calls.collect();
-            while let Some((group, indexes, tried, answer)) = calls.next().await {
+            while let Some((group, is_primary, indexes, tried, answer)) = calls.next().await {
                 match answer {
                     Ok(GroupReply::Read(ReadReply::BatchGet { versions: found })) if found.len() == indexes.len() => {
                         bytes += found.iter().flatten().map(|version| version.value.len()).sum::<usize>();
                         self.limits().check_response(bytes)?;
                         hold(bytes + size_of_val(&versions[..]))?;
-                        for (index, version) in indexes.into_iter().zip(found) {
-                            versions[index] = version;
+                        for (Open { index, .. }, version) in indexes.into_iter().zip(found) {
+                            match version {
+                                None if is_primary => open.push(Open { index, missed_primary: true }),
+                                version => versions[index] = version.filter(|found| merge::is_live(found, read_ts)),
+                            }
                         }
                     }
                     Ok(other) => return Err(unexpected_response(&other)),
@@ -126,4 +161,36 @@ impl Coordinator {
         }
         Ok(versions)
     }
+}
+
+/// The route key of `key`, and its route key in the fallback during a copy.
+fn route_keys(layout: &Layout<'_>, key: &Bytes, read: PointRead) -> Result<(Bytes, Option<Bytes>), Error> {
+    let location = layout.locate(key);
+    match read {
+        PointRead::Get(Some(read_ts)) => location.check_snapshot(read_ts)?,
+        PointRead::Get(None) | PointRead::LatestCommitTs => location.check()?,
+    }
+    Ok((location.mapping.route_key(key), location.fallback().map(|fallback| fallback.route_key(key))))
+}
+
+fn partition(
+    routes: &RouteMap,
+    keyspace: KeyspaceId,
+    keys: &[Bytes],
+    open: &[Open],
+    read_ts: Timestamp,
+    limits: &Limits,
+) -> Result<Parts, Error> {
+    let (layout, mut size, mut parts) = (Layout::new(routes, keyspace)?, StoredSize::new(limits), Parts::new());
+    for open in open {
+        let (route_key, is_primary) = match route_keys(&layout, &keys[open.index], PointRead::Get(Some(read_ts)))? {
+            (_, Some(fallback)) if open.missed_primary => (fallback, false),
+            (route_key, fallback) => (route_key, fallback.is_some()),
+        };
+        size.add(route_key.len())?;
+        let (indexes, route_keys) = parts.entry((routes.route_of(&route_key).group, is_primary)).or_default();
+        indexes.push(*open);
+        route_keys.push(route_key);
+    }
+    Ok(parts)
 }

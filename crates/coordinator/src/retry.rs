@@ -4,6 +4,9 @@ use drover_guards::{self as guards, Guard};
 use drover_keys::NodeId;
 use drover_kv::{Error, Reason};
 
+/// Precedes the message of an error that follows an attempt with an unknown outcome.
+pub(crate) const EARLIER_ATTEMPT: &str = "an earlier attempt may have happened: ";
+
 /// How an operation behaves when it is sent twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Repeat {
@@ -176,7 +179,7 @@ pub(crate) fn preserve_unknown(unknown: bool, error: Error) -> Error {
     if !unknown || from_apply || !guards::on(Guard::UnknownSticks) {
         return error;
     }
-    let message = format!("an earlier attempt may have happened: {}", error.message);
+    let message = format!("{EARLIER_ATTEMPT}{}", error.message);
     // A client on its first attempt treats an expired key as a definite rejection: it cannot see this node's retries.
     let reason = if error.reason == Reason::IdempotencyExpired { Reason::TimeoutIndefinite } else { error.reason };
     Error { certainty: drover_kv::Certainty::Unknown, reason, message, ..error }

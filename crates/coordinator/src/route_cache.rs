@@ -111,6 +111,11 @@ impl RouteCache {
         self.map.load_full()
     }
 
+    /// The current map, for a brief lookup that should not touch its shared reference count.
+    pub(crate) fn peek(&self) -> arc_swap::Guard<Arc<RouteMap>> {
+        self.map.load()
+    }
+
     /// Subscribes to the current map's version.
     pub fn versions(&self) -> watch::Receiver<CatalogVersion> {
         self.version.subscribe()

@@ -1,66 +1,102 @@
-//! The routing loop, and its waits for newer routes, locks and fences.
+//! The parts of a routing loop: one attempt under one map, and the waits for newer routes, locks and fences.
 
 use std::time::{Duration, Instant};
 
-use drover_catalog::Route;
-use drover_guards::{InjectedBug, Place, is_injected};
+use drover_catalog::RouteMap;
 use drover_keys::CatalogVersion;
-use drover_kv::{Error, LockInfo, Reason, TxnRef, WriteKind};
-use drover_raftgroup::reached;
+use drover_kv::{Error, LockInfo, ReadOp, ReadReply, Reason, TxnRef};
 use drover_wire::{GroupOp, GroupReply};
+use futures::FutureExt;
 use rand::Rng;
 
-use crate::coordinator::Coordinator;
-use crate::dispatch::{Attempts, CallError};
-use crate::parking::{Interest, ParkError, ParkState, WakeReason, is_fenced};
+use crate::coordinator::{Coordinator, unexpected_response};
+use crate::dispatch::{Attempts, CallError, Dispatcher};
+use crate::parking::{Interest, ParkError, ParkState, WakeReason};
 use crate::retry::Repeat;
 use crate::txn::{Held, Resolution};
 
+/// Sends operations that have no visible effect, all routed by one map and stamped with its version.
+pub(crate) struct Reader<'a> {
+    pub routes: &'a RouteMap,
+    dispatcher: &'a Dispatcher,
+    attempts: &'a mut Attempts,
+    deadline: Instant,
+}
+
+impl Reader<'_> {
+    /// Runs `op` on the group that owns `route_key`.
+    pub(crate) fn call(
+        &mut self,
+        route_key: &[u8],
+        op: GroupOp,
+    ) -> impl Future<Output = Result<GroupReply, CallError>> {
+        let group = self.routes.route_of(route_key).group;
+        self.dispatcher.call_routed(group, op, Repeat::Read, self.attempts, self.deadline)
+    }
+
+    /// Like [`Reader::call`], for a read.
+    pub(crate) fn read(&mut self, route_key: &[u8], op: ReadOp) -> impl Future<Output = Result<ReadReply, CallError>> {
+        let op = GroupOp::Read { op, observed_version: Some(self.routes.version()) };
+        self.call(route_key, op).map(|reply| match reply? {
+            GroupReply::Read(reply) => Ok(reply),
+            other => Err(unexpected(&other)),
+        })
+    }
+}
+
+pub(crate) fn unexpected<T: std::fmt::Debug>(reply: &T) -> CallError {
+    CallError::Failed(unexpected_response(reply))
+}
+
 impl Coordinator {
-    /// Runs an operation on the group that owns `key`, and routes it again after each routing error. `operation` builds
-    /// each attempt from the map version and the route.
-    pub(crate) async fn routed(
-        &self,
-        key: &[u8],
-        repeat: Repeat,
+    /// Starts an attempt under `routes`. Do not pass the `attempts` of a write: a read clears an unknown outcome.
+    pub(crate) fn reader<'a>(
+        &'a self,
+        routes: &'a RouteMap,
+        attempts: &'a mut Attempts,
         deadline: Instant,
-        operation: impl Fn(CatalogVersion, &Route) -> GroupOp + Send + Sync,
-    ) -> Result<GroupReply, Error> {
-        let (mut attempts, mut backoff, mut park_state) =
-            (Attempts::default(), Backoff::default(), ParkState::default());
-        let mut woken = WakeReason::News;
-        loop {
-            let routes = self.routes().current();
-            let (route, version) = (routes.route_of(key), routes.version());
-            let mut op = operation(version, route);
-            if let GroupOp::Write(write) = &mut op
-                && is_injected(InjectedBug::NoVersion)
-            {
-                write.observed_version = None;
+    ) -> Reader<'a> {
+        Reader { routes, dispatcher: self.dispatcher(), attempts, deadline }
+    }
+
+    /// Waits until an attempt that the map at `version` routed is worth repeating, or returns the final error.
+    pub(crate) async fn before_retry(
+        &self,
+        error: CallError,
+        version: CatalogVersion,
+        backoff: &mut Backoff,
+        attempts: &mut Attempts,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        match error {
+            CallError::Failed(error) => Err(error),
+            // Boxed because lock resolution is rare, and its future would be the largest part of a request's.
+            CallError::Blocked(error) => {
+                attempts.note(error.clone());
+                Box::pin(self.unblock(&error, backoff, attempts, deadline)).await
             }
-            let parks = new_write_bytes(&op);
-            let interest = || Interest::new([key], &routes);
-            if let Some(bytes) = parks
-                && is_fenced(route)
-                && woken == WakeReason::News
-            {
-                attempts.note_parked();
-                woken = self.park(interest(), bytes, &mut park_state, &attempts, deadline).await?;
-                continue;
-            }
-            reached(Place::RequestRouted).await;
-            let call = self.dispatcher().call_routed(route.group, op, repeat, &mut attempts, deadline);
-            match call.await {
-                Ok(answer) => return Ok(answer),
-                Err(CallError::Failed(error)) => return Err(error),
-                Err(CallError::Misrouted(_)) => self.newer_routes(version, &mut backoff, &attempts, deadline).await?,
-                Err(CallError::Blocked(error)) => self.unblock(&error, &mut backoff, &attempts, deadline).await?,
-                Err(CallError::Fenced(_)) => match parks {
-                    Some(bytes) => woken = self.park(interest(), bytes, &mut park_state, &attempts, deadline).await?,
-                    None => self.newer_routes(version, &mut backoff, &attempts, deadline).await?,
-                },
+            CallError::Misrouted(error) | CallError::Fenced(error) => {
+                attempts.note(error);
+                self.newer_routes(version, backoff, attempts, deadline).await
             }
         }
+    }
+
+    /// Parks a new write whose keys `routes` shows as paused for a switch.
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: sets the deadline of a poll")]
+    pub(crate) async fn park_for_switch(
+        &self,
+        routes: &RouteMap,
+        bytes: usize,
+        park_state: &mut ParkState,
+        attempts: &Attempts,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        if self.park(Interest::in_keyspaces(routes), bytes, park_state, attempts, deadline).await? != WakeReason::News {
+            // The write is not sent, so no group can reveal that an update was lost. Ask the cache's feeder.
+            self.routes().newer_than(routes.version(), deadline.min(Instant::now() + Backoff::LONGEST)).await;
+        }
+        Ok(())
     }
 
     /// Parks a new write of `bytes` until the routes in `interest` change or its backoff elapses. The write's
@@ -159,31 +195,6 @@ impl Coordinator {
 /// Retry hint when the parking queue is full. A fence typically lasts tens of milliseconds.
 const RETRY_AFTER_MS: u64 = 50;
 
-/// The payload size of an operation that a write fence blocks, or `None` for any other. A fence waits for the steps
-/// that end transactions, so those are sent regardless of the map.
-fn new_write_bytes(op: &GroupOp) -> Option<usize> {
-    match op {
-        GroupOp::Write(op) => match &op.kind {
-            WriteKind::Txn(step) if step.ends_a_transaction() => None,
-            kind => Some(kind.payload_bytes()),
-        },
-        GroupOp::Read { .. }
-        | GroupOp::Digest { .. }
-        | GroupOp::Describe { .. }
-        | GroupOp::ReadCatalog { .. }
-        | GroupOp::Catalog { .. }
-        | GroupOp::JudgeCatalog { .. }
-        | GroupOp::JobProgress { .. }
-        | GroupOp::MoveStep { .. }
-        | GroupOp::ObserveMove { .. }
-        | GroupOp::SumRange { .. }
-        | GroupOp::ForgetJobs { .. }
-        | GroupOp::JoinIntervals { .. }
-        | GroupOp::Keyspace { .. }
-        | GroupOp::SlowWriters { .. } => None,
-    }
-}
-
 /// Exponential backoff between routing attempts, with jitter so that coordinators do not retry in lockstep.
 #[derive(Debug)]
 pub(crate) struct Backoff {
@@ -205,47 +216,5 @@ impl Backoff {
         let pause = self.pause.mul_f64(rand::rng().random_range(0.5..1.5));
         self.pause = (self.pause * 2).min(Self::LONGEST);
         pause
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use drover_keys::Interval;
-    use drover_kv::{
-        ReadOp, RollbackCause, TxnFinish, TxnHeartbeat, TxnId, TxnPrepare, TxnRef, TxnRollback, TxnWrite, WriteOp,
-    };
-
-    use super::*;
-
-    #[test]
-    fn steps_that_end_a_transaction_are_never_parked() {
-        let txn = TxnRef { id: TxnId([1; 16]), attempt: drover_kv::Attempt::default() };
-        let (start_ts, primary) = (drover_hlc::Timestamp::from_raw(1), bytes::Bytes::from_static(b"k"));
-        let rollback = TxnRollback { txn, start_ts, primary: primary.clone(), cause: RollbackCause::Asked };
-        let prepare = TxnPrepare {
-            txn,
-            start_ts,
-            primary: primary.clone(),
-            fingerprint: 0,
-            ttl_ms: 1,
-            supersedes: false,
-            mutations: Vec::new(),
-        };
-        let step = |step| WriteKind::Txn(Box::new(step));
-        let table = [
-            (WriteKind::Put { key: "k".into(), value: "value".into(), ttl_ms: None }, Some(6)),
-            (WriteKind::DeleteRange { interval: Interval::point("k"), resume: None }, Some(3)),
-            (WriteKind::Settle { key: "k".into() }, Some(1)),
-            (step(TxnWrite::Prepare(prepare)), Some(1)),
-            (step(TxnWrite::Rollback(rollback)), None),
-            (step(TxnWrite::Heartbeat(TxnHeartbeat { txn, primary: primary.clone(), ttl_ms: 1 })), None),
-            (step(TxnWrite::Finish(TxnFinish { txn, primary })), None),
-        ];
-        for (kind, expect) in table {
-            let op = WriteOp { kind, observed_version: None, idempotency: None };
-            assert_eq!(new_write_bytes(&GroupOp::Write(op.clone())), expect, "{op:?}");
-        }
-        let op = ReadOp::Get { key: "k".into(), read_ts: None };
-        assert_eq!(new_write_bytes(&GroupOp::Read { op, observed_version: None }), None);
     }
 }

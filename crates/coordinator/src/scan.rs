@@ -5,27 +5,35 @@ use std::time::Instant;
 use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
-use drover_keys::{End, Interval};
+use drover_keys::{End, Interval, KeyMapping, KeyspaceId};
 use drover_kv::{Entry, Error, ReadOp, ReadReply, Reason, ScanCursor, ScanLimits, ScanPage, ScanRequest};
-use drover_wire::{GroupOp, GroupReply, ScanPageRequest};
+use drover_wire::{ReadOptions, ScanPageRequest};
 
 use crate::answer::{Answer, Hold, entries_bytes};
-use crate::coordinator::{Coordinator, unexpected_response};
-use crate::cursor::{Cursor, request_hash};
+use crate::coordinator::Coordinator;
+use crate::cursor::{Cursor, request_hash_in};
 use crate::dispatch::{Attempts, CallError};
-use crate::retry::Repeat;
-use crate::routing::Backoff;
+use crate::keyspace::{Layout, Scope, merge, to_user_keys, within_one_route};
+use crate::routing::{Backoff, Reader, unexpected};
 
 /// Upper bound on the tags, lengths and timestamps of an encoded row.
 const ROW_OVERHEAD_BYTES: u64 = 48;
 /// Upper bound on the rest of an encoded page, except for the key in its cursor.
 const PAGE_OVERHEAD_BYTES: u64 = 256;
+/// The rows read from each side of a copy. The minimum lets a short page pass a run of deleted keys quickly.
+const DUAL_ROWS: (u64, u64) = (32, 10_000);
 
 impl Coordinator {
     /// Reads one page of a scan, visiting groups in key order until the page is full.
-    pub(crate) async fn scan(&self, scan: ScanPageRequest, deadline: Instant, hold: Hold<'_>) -> Result<Answer, Error> {
+    pub(crate) async fn scan(
+        &self,
+        keyspace: KeyspaceId,
+        scan: ScanPageRequest,
+        deadline: Instant,
+        hold: Hold<'_>,
+    ) -> Result<Answer, Error> {
         self.limits().check_interval(&scan.interval)?;
-        let hash = request_hash(&scan.interval, &[scan.reverse, scan.keys_only, scan.count_only]);
+        let hash = request_hash_in(keyspace, &scan.interval, &[scan.reverse, scan.keys_only, scan.count_only]);
         let cursor = scan.cursor.as_ref().map(|token| Cursor::decode(token, hash)).transpose()?;
         let read_ts = match (&cursor, scan.options.read_ts) {
             (Some(cursor), at) if at.is_none_or(|at| at == cursor.read_ts) => Some(cursor.read_ts),
@@ -41,10 +49,24 @@ impl Coordinator {
             _ => self.snapshot(read_ts, deadline).await?,
         };
         let start = cursor.map(|cursor| cursor.next);
-        let mut page = self.collect(&scan, start, read_ts, deadline, hold).await?;
-        truncate(&mut page, self.page_row_bytes(), scan.reverse);
+        let mut page = self.collect(Scope::Keyspace(keyspace), &scan, start, read_ts, deadline, hold).await?;
+        let encoded = ScanLimits { rows: u64::MAX, bytes: self.page_row_bytes() };
+        truncate(&mut page, encoded, ROW_OVERHEAD_BYTES, scan.reverse);
         let cursor = page.cursor.map(|next| Cursor { request: hash, read_ts, next: next.0 }.encode());
         Ok(Answer::Scan { entries: page.entries, count: page.count, cursor, read_ts })
+    }
+
+    /// Counts the live rows in a range of route keys, whatever their keyspace. Returns `None` if one page cannot.
+    ///
+    /// # Errors
+    /// All errors are definite.
+    pub async fn count_rows(&self, interval: Interval, deadline: Instant) -> Result<Option<u64>, Error> {
+        let (limits, options) = (ScanLimits::default(), ReadOptions::default());
+        let (reverse, keys_only, count_only, cursor) = (false, true, true, None);
+        let scan = ScanPageRequest { interval, reverse, keys_only, count_only, limits, cursor, options };
+        let read_ts = self.fresh(deadline).await?;
+        let page = self.collect(Scope::RouteKeys, &scan, None, read_ts, deadline, &|_| Ok(())).await?;
+        Ok(page.cursor.is_none().then_some(page.count))
     }
 
     /// The space for encoded rows in a page.
@@ -55,6 +77,7 @@ impl Coordinator {
     #[expect(clippy::disallowed_methods, reason = "I/O driver: checks the deadline between reads")]
     async fn collect(
         &self,
+        scope: Scope,
         scan: &ScanPageRequest,
         start: Option<Bytes>,
         read_ts: Timestamp,
@@ -74,39 +97,20 @@ impl Coordinator {
         let page_deadline = begun + deadline.saturating_duration_since(begun) / 2;
         while let Some(interval) = rest.clone() {
             hold(entries_bytes(&page.entries))?;
-            let (group, version, part) = {
-                let routes = self.routes().current();
-                let route = if scan.reverse {
-                    routes.intersecting(&interval).next_back()
-                } else {
-                    routes.intersecting(&interval).next()
-                };
-                let route = route.ok_or_else(|| Error::definite(Reason::Internal, "the route map has a gap"))?;
-                let part = route
-                    .interval
-                    .intersection(&interval)
-                    .ok_or_else(|| Error::definite(Reason::Internal, "a route that intersects shares no key"))?;
-                (route.group, routes.version(), part)
-            };
+            let routes = self.routes().current();
             let request = ScanRequest {
-                interval: part.clone(),
+                interval: interval.clone(),
                 read_ts,
                 reverse: scan.reverse,
                 keys_only: scan.keys_only,
                 count_only: scan.count_only,
                 limits: left,
             };
-            let op = GroupOp::Read { op: ReadOp::Scan(request), observed_version: Some(version) };
-            let found = match self.dispatcher().call_routed(group, op, Repeat::Read, &mut attempts, deadline).await {
-                Ok(GroupReply::Read(ReadReply::Scan(found))) => found,
-                Ok(other) => return Err(unexpected_response(&other)),
-                Err(CallError::Failed(error)) => return Err(error),
-                Err(CallError::Misrouted(_) | CallError::Fenced(_)) => {
-                    self.newer_routes(version, &mut backoff, &attempts, deadline).await?;
-                    continue;
-                }
-                Err(CallError::Blocked(error)) => {
-                    self.unblock(&error, &mut backoff, &attempts, deadline).await?;
+            let mut reader = self.reader(&routes, &mut attempts, deadline);
+            let (found, part) = match reader.scan_next(scope, &scan.interval, request).await {
+                Ok(found) => found,
+                Err(error) => {
+                    self.before_retry(error, routes.version(), &mut backoff, &mut attempts, deadline).await?;
                     continue;
                 }
             };
@@ -139,14 +143,82 @@ impl Coordinator {
     }
 }
 
-/// Ends a page before the row whose encoding would exceed `encoded_bytes`. Always keeps the first row.
-fn truncate(page: &mut ScanPage, encoded_bytes: u64, reverse: bool) {
-    let mut total = 0;
-    let fitting = page.entries.iter().take_while(|entry| {
-        total += size(entry) + ROW_OVERHEAD_BYTES;
-        total <= encoded_bytes
-    });
-    let rows = fitting.count().max(1);
+impl Reader<'_> {
+    /// Scans the first part of `request`, which is the rest of `whole`. Returns that part too.
+    async fn scan_next(
+        &mut self,
+        scope: Scope,
+        whole: &Interval,
+        mut request: ScanRequest,
+    ) -> Result<(ScanPage, Interval), CallError> {
+        let layout = Layout::of(self.routes, scope)?;
+        layout.check_interval(whole)?;
+        let span = match layout.first_span(&request.interval, request.reverse) {
+            None => return Ok((ScanPage::default(), request.interval)),
+            Some(span) if span.location.is_refused() => return Ok((ScanPage::default(), span.keys)),
+            Some(span) => span,
+        };
+        span.location.check_snapshot(request.read_ts)?;
+        let mapping = &span.location.mapping;
+        request.interval = within_one_route(self.routes, mapping, &span.keys, request.reverse);
+        if let Some(fallback) = span.location.fallback() {
+            return Box::pin(self.scan_both(mapping, &fallback, request)).await;
+        }
+        let mut page = self.scan(mapping, &request, ReadOp::Scan).await?;
+        if mapping.user_prefix().len() > mapping.stored_prefix().len() {
+            truncate(&mut page, request.limits, 0, request.reverse);
+        }
+        Ok((page, request.interval))
+    }
+
+    /// Like [`Reader::scan_next`], during a copy. A count needs the keys of both sides.
+    async fn scan_both(
+        &mut self,
+        primary: &KeyMapping,
+        fallback: &KeyMapping,
+        request: ScanRequest,
+    ) -> Result<(ScanPage, Interval), CallError> {
+        let ScanRequest { reverse, count_only, limits, .. } = request;
+        let each = ScanRequest {
+            interval: within_one_route(self.routes, fallback, &request.interval, reverse),
+            keys_only: request.keys_only || count_only,
+            count_only: false,
+            limits: ScanLimits { rows: limits.rows.clamp(DUAL_ROWS.0, DUAL_ROWS.1), ..limits },
+            ..request
+        };
+        let mut page = self.dual_scan(primary, fallback, &each).await?;
+        // The keys before the cursor are those that a scan in the other direction would have left.
+        let part = remaining(&each.interval, page.cursor.take().map(|next| next.0), !reverse)?;
+        let part = part.ok_or_else(|| Error::definite(Reason::Internal, "a scan made no progress"))?;
+        truncate(&mut page, if count_only { ScanLimits { bytes: u64::MAX, ..limits } } else { limits }, 0, reverse);
+        if count_only {
+            page.entries.clear();
+        }
+        Ok((page, part))
+    }
+
+    /// Scans user keys that `mapping` stores in one route.
+    pub(crate) async fn scan(
+        &mut self,
+        mapping: &KeyMapping,
+        request: &ScanRequest,
+        op: fn(ScanRequest) -> ReadOp,
+    ) -> Result<ScanPage, CallError> {
+        let interval = mapping.route_interval(&request.interval);
+        let start = interval.start().clone();
+        let mut page = match self.read(&start, op(ScanRequest { interval, ..*request })).await? {
+            ReadReply::Scan(page) => page,
+            other => return Err(unexpected(&other)),
+        };
+        let keys = page.entries.iter_mut().map(|entry| &mut entry.key);
+        to_user_keys(mapping, keys.chain(page.cursor.as_mut().map(|next| &mut next.0)))?;
+        Ok(page)
+    }
+}
+
+/// Ends a page before the row that would exceed `limits`. Always keeps the first row.
+fn truncate(page: &mut ScanPage, limits: ScanLimits, row_overhead_bytes: u64, reverse: bool) {
+    let rows = merge::fitting(page.entries.iter().map(|entry| size(entry) + row_overhead_bytes), limits);
     if let Some(next) = page.entries.get(rows) {
         page.cursor = Some(ScanCursor::before(next.key.clone(), reverse));
         page.entries.truncate(rows);

@@ -3,38 +3,45 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use drover_catalog::Route;
+use drover_catalog::RouteMap;
+use drover_guards::{InjectedBug, Place, is_injected};
 use drover_hlc::Timestamp;
-use drover_keys::Interval;
-use drover_kv::{Error, Idempotency, Outcome, ReadOp, ReadReply, Reason, Update, Versioned, WriteKind, WriteOp};
+use drover_keys::{End, Interval, KeyspaceId};
+use drover_kv::{Error, Idempotency, Outcome, ReadReply, Reason, Update, Versioned, WriteKind, WriteOp};
+use drover_raftgroup::reached;
 use drover_wire::{GroupOp, GroupReply};
 
 use crate::answer::Answer;
 use crate::coordinator::{Coordinator, unexpected_response};
-use crate::cursor::{Cursor, request_hash};
+use crate::cursor::{Cursor, request_hash_in};
+use crate::dispatch::{Attempts, CallError};
+use crate::keyspace::{Layout, Scope, Target};
+use crate::parking::{Interest, ParkState, WakeReason, is_fenced};
+use crate::reads::PointRead;
 use crate::retry::Repeat;
+use crate::routing::Backoff;
 use crate::scan::remaining;
 
 impl Coordinator {
     pub(crate) async fn write(
         &self,
+        keyspace: KeyspaceId,
         kind: WriteKind,
         idempotency: Option<Idempotency>,
         deadline: Instant,
     ) -> Result<Outcome, Error> {
         self.limits().check_write(&kind)?;
         self.check_ttl(&kind)?;
-        let repeat = if idempotency.is_some() { Repeat::Recognised } else { Repeat::Never };
         let compared = match &kind {
             WriteKind::CompareAndSet { key, .. } => Some(key.clone()),
             _ => None,
         };
         let is_recorded = idempotency.is_some();
-        let outcome = self.routed_write(kind, idempotency, repeat, deadline).await?;
+        let outcome = self.routed_write(Scope::Keyspace(keyspace), kind, idempotency, deadline).await?;
         match (compared, outcome) {
             // Either the value is empty, or this is a retry served from an idempotency record, which stores no values.
             (Some(key), Outcome::CompareFailed { current: Some(seen) }) if is_recorded && seen.value.is_empty() => {
-                let current = Some(self.compared_version(key, seen.commit_ts, deadline).await?);
+                let current = Some(self.compared_version(keyspace, key, seen.commit_ts, deadline).await?);
                 Ok(Outcome::CompareFailed { current })
             }
             (_, outcome) => Ok(outcome),
@@ -42,10 +49,16 @@ impl Coordinator {
     }
 
     /// Reads the version committed at `commit_ts`, which a failed comparison recently found to be the latest.
-    async fn compared_version(&self, key: Bytes, commit_ts: Timestamp, deadline: Instant) -> Result<Versioned, Error> {
+    async fn compared_version(
+        &self,
+        keyspace: KeyspaceId,
+        key: Bytes,
+        commit_ts: Timestamp,
+        deadline: Instant,
+    ) -> Result<Versioned, Error> {
         // Read at `commit_ts`, or read the latest version if that snapshot is too old.
         for read_ts in [Some(commit_ts), None] {
-            match self.read(&key, ReadOp::Get { key: key.clone(), read_ts }, deadline).await {
+            match self.read(keyspace, &key, PointRead::Get(read_ts), deadline).await {
                 Ok(ReadReply::Get { version: Some(found), .. }) if found.commit_ts == commit_ts => return Ok(found),
                 Ok(ReadReply::Get { .. }) => {}
                 Ok(other) => return Err(unexpected_response(&other)),
@@ -58,28 +71,85 @@ impl Coordinator {
         Err(Error::definite(Reason::FailedPrecondition, message))
     }
 
-    /// Routes and runs a validated write.
+    /// Runs a validated write, and translates and routes it again after each routing error. A transaction step must be
+    /// idempotent, and only a rollback may name a user key.
     pub(crate) async fn routed_write(
         &self,
+        scope: Scope,
         kind: WriteKind,
         idempotency: Option<Idempotency>,
-        repeat: Repeat,
         deadline: Instant,
     ) -> Result<Outcome, Error> {
-        let key = kind.record_key().clone();
-        let operation = |version, route: &Route| {
-            let (kind, idempotency) = (within_route(&kind, route), idempotency.clone());
-            GroupOp::Write(WriteOp { kind, observed_version: Some(version), idempotency })
-        };
-        match self.routed(&key, repeat, deadline, operation).await? {
-            GroupReply::Written(outcome) => {
-                if let Outcome::Written { commit_ts } | Outcome::RangeDeleted { commit_ts, .. } = &outcome {
-                    self.note_issued(*commit_ts);
+        let is_recognised = idempotency.is_some() || matches!(kind, WriteKind::Txn(_));
+        let repeat = if is_recognised { Repeat::Recognised } else { Repeat::Never };
+        let (mut attempts, mut backoff, mut park_state) =
+            (Attempts::default(), Backoff::default(), ParkState::default());
+        let (parks, mut woken) = (new_write_bytes(&kind), WakeReason::News);
+        loop {
+            let routes = self.routes().current();
+            let version = routes.version();
+            let target = match (self.target(&routes, scope, &kind, idempotency.as_ref(), deadline).await, parks) {
+                (Ok(target), _) => target,
+                (Err(CallError::Failed(error)), _) => return Err(attempts.failed_before_sending(error)),
+                (Err(CallError::Fenced(error)), Some(bytes)) => {
+                    attempts.note(error);
+                    self.park_for_switch(&routes, bytes, &mut park_state, &attempts, deadline).await?;
+                    continue;
                 }
-                Ok(outcome)
+                (Err(error), _) => {
+                    self.before_retry(error, version, &mut backoff, &mut attempts, deadline).await?;
+                    continue;
+                }
+            };
+            let key = target.mapping.route_key(&target.key);
+            let (route, interest) = (routes.route_of(&key), || Interest::new([&key[..]], &routes));
+            if let Some(bytes) = parks.filter(|_| is_fenced(route) && woken == WakeReason::News) {
+                attempts.note_parked();
+                woken = self.park(interest(), bytes, &mut park_state, &attempts, deadline).await?;
+                continue;
             }
-            other => Err(unexpected_response(&other)),
+            reached(Place::RequestRouted).await;
+            let op = GroupOp::Write(WriteOp {
+                kind: target.stored(&routes, &kind, &key),
+                observed_version: Some(version).filter(|_| !is_injected(InjectedBug::NoVersion)),
+                idempotency: idempotency.clone(),
+            });
+            match (self.dispatcher().call_routed(route.group, op, repeat, &mut attempts, deadline).await, parks) {
+                (Ok(GroupReply::Written(outcome)), _) => {
+                    if let Outcome::Written { commit_ts } | Outcome::RangeDeleted { commit_ts, .. } = &outcome {
+                        self.note_issued(*commit_ts);
+                    }
+                    return Ok(target.user_outcome(outcome));
+                }
+                (Ok(other), _) => return Err(unexpected_response(&other)),
+                (Err(CallError::Fenced(_)), Some(bytes)) => {
+                    woken = self.park(interest(), bytes, &mut park_state, &attempts, deadline).await?;
+                }
+                (Err(error), _) => self.before_retry(error, version, &mut backoff, &mut attempts, deadline).await?,
+            }
         }
+    }
+
+    /// Decides where an attempt under `routes` goes. [`CallError::Fenced`] means that a switch is paused.
+    async fn target(
+        &self,
+        routes: &RouteMap,
+        scope: Scope,
+        kind: &WriteKind,
+        idempotency: Option<&Idempotency>,
+        deadline: Instant,
+    ) -> Result<Target, CallError> {
+        let (mut target, location) = Target::new(&Layout::of(routes, scope)?, kind)?;
+        if location.fallback().is_some() || idempotency.is_some_and(|key| location.pinned_write(key).is_some()) {
+            let mut attempts = Attempts::default();
+            let mut reader = self.reader(routes, &mut attempts, deadline);
+            match Box::pin(reader.prepare_write(&location, &mut target, kind, idempotency)).await {
+                // A move has fenced the backfill, and ends with a change of routes.
+                Err(CallError::Fenced(error)) => return Err(CallError::Misrouted(error)),
+                prepared => prepared?,
+            }
+        }
+        Ok(target)
     }
 
     fn check_ttl(&self, kind: &WriteKind) -> Result<(), Error> {
@@ -114,76 +184,94 @@ impl Coordinator {
     /// Runs one batch of a range delete.
     pub(crate) async fn delete_range(
         &self,
+        keyspace: KeyspaceId,
         interval: &Interval,
         cursor: Option<Bytes>,
         idempotency: Option<Idempotency>,
         deadline: Instant,
     ) -> Result<Answer, Error> {
         self.limits().check_interval(interval)?;
-        let hash = request_hash(interval, &[]);
+        let hash = request_hash_in(keyspace, interval, &[]);
         let start = cursor.map(|token| Cursor::decode(&token, hash)).transpose()?.map(|cursor| cursor.next);
+        let token = |next| Cursor { request: hash, read_ts: Timestamp::ZERO, next }.encode();
         let Some(rest) = remaining(interval, start, false)? else {
             return Ok(Answer::RangeDeleted { deleted: 0, cursor: None, commit_ts: Timestamp::ZERO });
         };
+        self.check_position(keyspace, rest.start())?;
+        let routes = self.routes_with(keyspace, deadline).await?;
+        // Skipping is a batch of its own, because `Settle` finds a batch's record by the key at which it starts.
+        if let Some(end) = skipped(&Layout::new(&routes, keyspace)?, interval, &rest)? {
+            let cursor = end.as_key().filter(|next| rest.contains(next)).cloned().map(token);
+            return Ok(Answer::RangeDeleted { deleted: 0, cursor, commit_ts: self.fresh(deadline).await? });
+        }
         let kind = WriteKind::DeleteRange { interval: rest, resume: None };
-        match self.write(kind, idempotency, deadline).await? {
+        match self.routed_write(Scope::Keyspace(keyspace), kind, idempotency, deadline).await? {
             Outcome::RangeDeleted { commit_ts, deleted, resume } => {
-                let cursor = resume.map(|next| Cursor { request: hash, read_ts: Timestamp::ZERO, next }.encode());
-                Ok(Answer::RangeDeleted { deleted, cursor, commit_ts })
+                Ok(Answer::RangeDeleted { deleted, cursor: resume.map(token), commit_ts })
             }
             other => Err(unexpected_response(&other)),
         }
     }
+
+    /// Checks the length of a key at which a range resumes. A forwarded key may exceed the limit by its prefix.
+    pub(crate) fn check_position(&self, keyspace: KeyspaceId, key: &Bytes) -> Result<(), Error> {
+        let routes = self.routes().current();
+        let adopted = routes.keyspaces().of_legacy_key(key).filter(|_| keyspace == KeyspaceId::DEFAULT);
+        let prefix_bytes = adopted.and_then(|adopted| adopted.prefix.as_ref()).map_or(0, Bytes::len);
+        self.limits().check_write(&WriteKind::Settle { key: key.slice(prefix_bytes..) })
+    }
 }
 
-/// Clips a write to `route`. A range delete stores its resume key in the recorded outcome, so a retry routed by a
-/// different map reports exactly the part that was deleted.
-fn within_route(kind: &WriteKind, route: &Route) -> WriteKind {
+/// The end of the keys at the start of `rest` that a delete of `interval` leaves alone, if there are any.
+fn skipped(layout: &Layout<'_>, interval: &Interval, rest: &Interval) -> Result<Option<End>, Error> {
+    layout.check_interval(interval)?;
+    Ok(match layout.first_span(rest, false) {
+        Some(span) => span.location.is_refused().then(|| span.keys.end().clone()),
+        None => Some(End::Unbounded),
+    })
+}
+
+/// The payload size of a write that a fence blocks, or `None` for any other. A fence waits for the steps that end
+/// transactions, so those are sent regardless of the map.
+fn new_write_bytes(kind: &WriteKind) -> Option<usize> {
     match kind {
-        WriteKind::DeleteRange { interval, resume } => match route.interval.intersection(interval) {
-            Some(part) if part.end() != interval.end() => {
-                WriteKind::DeleteRange { resume: part.end().as_key().cloned(), interval: part }
-            }
-            Some(_) | None => WriteKind::DeleteRange { interval: interval.clone(), resume: resume.clone() },
-        },
-        WriteKind::Put { .. }
-        | WriteKind::Delete { .. }
-        | WriteKind::CompareAndSet { .. }
-        | WriteKind::Settle { .. }
-        | WriteKind::Txn(_) => kind.clone(),
+        WriteKind::Txn(step) if step.ends_a_transaction() => None,
+        kind => Some(kind.payload_bytes()),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use drover_keys::{End, GroupId};
+    use drover_kv::{RollbackCause, TxnFinish, TxnHeartbeat, TxnId, TxnPrepare, TxnRef, TxnRollback, TxnWrite};
 
     use super::*;
 
-    fn interval(start: &'static str, end: Option<&'static str>) -> Interval {
-        Interval::new(start, end.map_or(End::Unbounded, |end| End::Key(end.into()))).unwrap()
-    }
-
     #[test]
-    fn a_range_delete_stops_at_the_route_end_and_returns_a_resume_key() {
-        let delete = |interval, resume| WriteKind::DeleteRange { interval, resume };
-        let route = |interval| Route {
-            id: drover_keys::RouteId(1),
-            interval,
-            group: GroupId(2),
-            shard: drover_keys::ShardId(1),
-            state: drover_catalog::RouteState::Active,
+    fn steps_that_end_a_transaction_are_never_parked() {
+        let txn = TxnRef { id: TxnId([1; 16]), attempt: drover_kv::Attempt::default() };
+        let (start_ts, primary) = (drover_hlc::Timestamp::from_raw(1), bytes::Bytes::from_static(b"k"));
+        let rollback = TxnRollback { txn, start_ts, primary: primary.clone(), cause: RollbackCause::Asked };
+        let prepare = TxnPrepare {
+            txn,
+            start_ts,
+            primary: primary.clone(),
+            fingerprint: 0,
+            ttl_ms: 1,
+            supersedes: false,
+            mutations: Vec::new(),
         };
-        let whole = delete(interval("b", Some("y")), None);
+        let step = |step| WriteKind::Txn(Box::new(step));
         let table = [
-            (interval("a", Some("m")), delete(interval("b", Some("m")), Some("m".into()))),
-            (interval("a", Some("y")), delete(interval("b", Some("y")), None)),
-            (interval("b", None), delete(interval("b", Some("y")), None)),
+            (WriteKind::Put { key: "k".into(), value: "value".into(), ttl_ms: None }, Some(6)),
+            (WriteKind::DeleteRange { interval: Interval::point("k"), resume: None }, Some(3)),
+            (WriteKind::Settle { key: "k".into() }, Some(1)),
+            (step(TxnWrite::Prepare(prepare)), Some(1)),
+            (step(TxnWrite::Rollback(rollback)), None),
+            (step(TxnWrite::Heartbeat(TxnHeartbeat { txn, primary: primary.clone(), ttl_ms: 1 })), None),
+            (step(TxnWrite::Finish(TxnFinish { txn, primary })), None),
         ];
-        for (covered, expect) in table {
-            assert_eq!(within_route(&whole, &route(covered)), expect);
+        for (kind, expect) in table {
+            assert_eq!(new_write_bytes(&kind), expect, "{kind:?}");
         }
-        let unbounded = within_route(&delete(interval("b", None), None), &route(interval("a", Some("m"))));
-        assert_eq!(unbounded, delete(interval("b", Some("m")), Some("m".into())));
     }
 }

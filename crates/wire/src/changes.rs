@@ -1,13 +1,14 @@
 //! Converts reads of changes to and from messages. Clients and peers use the same ones.
 
 use drover_hlc::Timestamp;
+use drover_keys::KeyspaceId;
 use drover_kv::{Change, ChangesCursor, ChangesPage, ChangesQuery};
 
 use crate::proto::v1;
 use crate::version::{optional_ts, raw_ts};
 use crate::{Request, WireError, decode_key_range, encode_key_range};
 
-/// Encodes the request for one page, without a timeout.
+/// Encodes the request for one page, without a timeout or keyspace.
 pub fn encode_changes_query(query: &ChangesQuery) -> v1::ChangesRequest {
     v1::ChangesRequest {
         range: Some(encode_key_range(&query.interval)),
@@ -17,6 +18,7 @@ pub fn encode_changes_query(query: &ChangesQuery) -> v1::ChangesRequest {
         limit_rows: query.limits.rows,
         limit_bytes: query.limits.bytes,
         timeout_ms: 0,
+        keyspace_id: 0,
     }
 }
 
@@ -36,7 +38,8 @@ impl TryFrom<v1::ChangesRequest> for Request {
 
     fn try_from(request: v1::ChangesRequest) -> Result<Self, WireError> {
         let timeout_ms = (request.timeout_ms != 0).then_some(request.timeout_ms);
-        Ok(Request::Changes { query: decode_changes_query(request)?, timeout_ms })
+        let keyspace = KeyspaceId(request.keyspace_id);
+        Ok(Request::Changes { query: decode_changes_query(request)?, timeout_ms }.in_keyspace(keyspace))
     }
 }
 

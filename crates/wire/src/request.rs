@@ -1,6 +1,6 @@
 use bytes::Bytes;
 use drover_hlc::Timestamp;
-use drover_keys::Interval;
+use drover_keys::{Interval, KeyspaceId};
 use drover_kv::{ChangesQuery, Expectation, Mutation, ReadSet, ScanLimits, TxnId, Update, WriteKind};
 
 use crate::WireError;
@@ -76,6 +76,8 @@ pub enum Request {
     Settle { key: Bytes, cursor: Option<Bytes>, idempotency_key: Bytes, not_after: Timestamp, timeout_ms: Option<u32> },
     /// `Commit` of a transaction.
     Commit(CommitRequest),
+    /// Any other request, in a named keyspace. Build it with [`Request::in_keyspace`].
+    InKeyspace { keyspace: KeyspaceId, request: Box<Request> },
 }
 
 /// A client's request to commit a transaction.
@@ -101,6 +103,10 @@ fn timeout(timeout_ms: u32) -> Option<u32> {
 
 fn present(bytes: Bytes) -> Option<Bytes> {
     (!bytes.is_empty()).then_some(bytes)
+}
+
+fn keyspace_of(options: Option<&v1::Options>) -> KeyspaceId {
+    KeyspaceId(options.map_or(0, |options| options.keyspace_id))
 }
 
 fn read_options(options: Option<v1::Options>) -> Result<ReadOptions, WireError> {
@@ -133,7 +139,8 @@ impl TryFrom<v1::GetRequest> for Request {
     type Error = WireError;
 
     fn try_from(request: v1::GetRequest) -> Result<Self, WireError> {
-        Ok(Request::Get { key: request.key, options: read_options(request.options)? })
+        let keyspace = keyspace_of(request.options.as_ref());
+        Ok(Request::Get { key: request.key, options: read_options(request.options)? }.in_keyspace(keyspace))
     }
 }
 
@@ -141,7 +148,8 @@ impl TryFrom<v1::BatchGetRequest> for Request {
     type Error = WireError;
 
     fn try_from(request: v1::BatchGetRequest) -> Result<Self, WireError> {
-        Ok(Request::BatchGet { keys: request.keys, options: read_options(request.options)? })
+        let keyspace = keyspace_of(request.options.as_ref());
+        Ok(Request::BatchGet { keys: request.keys, options: read_options(request.options)? }.in_keyspace(keyspace))
     }
 }
 
@@ -149,8 +157,9 @@ impl TryFrom<v1::PutRequest> for Request {
     type Error = WireError;
 
     fn try_from(request: v1::PutRequest) -> Result<Self, WireError> {
+        let keyspace = keyspace_of(request.options.as_ref());
         let kind = WriteKind::Put { key: request.key, value: request.value, ttl_ms: ttl(request.ttl_ms) };
-        Ok(Request::Write { kind, options: write_options(request.options)? })
+        Ok(Request::Write { kind, options: write_options(request.options)? }.in_keyspace(keyspace))
     }
 }
 
@@ -158,7 +167,9 @@ impl TryFrom<v1::DeleteRequest> for Request {
     type Error = WireError;
 
     fn try_from(request: v1::DeleteRequest) -> Result<Self, WireError> {
-        Ok(Request::Write { kind: WriteKind::Delete { key: request.key }, options: write_options(request.options)? })
+        let keyspace = keyspace_of(request.options.as_ref());
+        Ok(Request::Write { kind: WriteKind::Delete { key: request.key }, options: write_options(request.options)? }
+            .in_keyspace(keyspace))
     }
 }
 
@@ -166,6 +177,7 @@ impl TryFrom<v1::CompareAndSetRequest> for Request {
     type Error = WireError;
 
     fn try_from(request: v1::CompareAndSetRequest) -> Result<Self, WireError> {
+        let keyspace = keyspace_of(request.options.as_ref());
         let expect = match request.expect.and_then(|e| e.expect).ok_or(WireError::Missing("expect"))? {
             v1::expectation::Expect::Absent(_) => Expectation::Absent,
             v1::expectation::Expect::Present(_) => Expectation::Present,
@@ -177,7 +189,7 @@ impl TryFrom<v1::CompareAndSetRequest> for Request {
             v1::compare_and_set_request::Update::Delete(_) => Update::Delete,
         };
         let kind = WriteKind::CompareAndSet { key: request.key, expect, update };
-        Ok(Request::Write { kind, options: write_options(request.options)? })
+        Ok(Request::Write { kind, options: write_options(request.options)? }.in_keyspace(keyspace))
     }
 }
 
@@ -185,6 +197,7 @@ impl TryFrom<v1::ScanRequest> for Request {
     type Error = WireError;
 
     fn try_from(request: v1::ScanRequest) -> Result<Self, WireError> {
+        let keyspace = keyspace_of(request.options.as_ref());
         Ok(Request::Scan(ScanPageRequest {
             interval: decode_key_range(request.range)?,
             reverse: request.reverse,
@@ -193,7 +206,8 @@ impl TryFrom<v1::ScanRequest> for Request {
             limits: ScanLimits { rows: request.limit_rows, bytes: request.limit_bytes },
             cursor: present(request.cursor),
             options: read_options(request.options)?,
-        }))
+        })
+        .in_keyspace(keyspace))
     }
 }
 
@@ -201,13 +215,15 @@ impl TryFrom<v1::DeleteRangeRequest> for Request {
     type Error = WireError;
 
     fn try_from(request: v1::DeleteRangeRequest) -> Result<Self, WireError> {
+        let keyspace = keyspace_of(request.options.as_ref());
         // An accidentally omitted range must not delete everything.
         let range = request.range.ok_or(WireError::Missing("range"))?;
         Ok(Request::DeleteRange {
             interval: decode_key_range(Some(range))?,
             cursor: present(request.cursor),
             options: write_options(request.options)?,
-        })
+        }
+        .in_keyspace(keyspace))
     }
 }
 
@@ -215,11 +231,12 @@ impl TryFrom<v1::LatestCommitTsRequest> for Request {
     type Error = WireError;
 
     fn try_from(request: v1::LatestCommitTsRequest) -> Result<Self, WireError> {
+        let keyspace = keyspace_of(request.options.as_ref());
         let options = read_options(request.options)?;
         if options.read_ts.is_some() {
             return Err(WireError::Contradiction("LatestCommitTs takes no read_ts"));
         }
-        Ok(Request::LatestCommitTs { key: request.key, options })
+        Ok(Request::LatestCommitTs { key: request.key, options }.in_keyspace(keyspace))
     }
 }
 
@@ -227,6 +244,7 @@ impl TryFrom<v1::SettleRequest> for Request {
     type Error = WireError;
 
     fn try_from(request: v1::SettleRequest) -> Result<Self, WireError> {
+        let keyspace = keyspace_of(request.options.as_ref());
         let options = write_options(request.options)?;
         let idempotency = options.idempotency.ok_or(WireError::Missing("idempotency_key"))?;
         let cursor = present(request.cursor);
@@ -239,7 +257,8 @@ impl TryFrom<v1::SettleRequest> for Request {
             idempotency_key: idempotency.key,
             not_after: idempotency.not_after.ok_or(WireError::Missing("not_after"))?,
             timeout_ms: options.timeout_ms,
-        })
+        }
+        .in_keyspace(keyspace))
     }
 }
 
@@ -259,6 +278,7 @@ impl TryFrom<v1::TxnCommitRequest> for Request {
     type Error = WireError;
 
     fn try_from(request: v1::TxnCommitRequest) -> Result<Self, WireError> {
+        let keyspace = KeyspaceId(request.keyspace_id);
         let intervals = request.read_ranges.into_iter().map(|range| decode_key_range(Some(range)));
         Ok(Request::Commit(CommitRequest {
             id: decode_txn_id(&request.txn_id)?,
@@ -270,7 +290,8 @@ impl TryFrom<v1::TxnCommitRequest> for Request {
             mutations: request.mutations.into_iter().map(mutation).collect::<Result<_, _>>()?,
             reads: ReadSet { keys: request.read_keys, intervals: intervals.collect::<Result<_, _>>()? },
             timeout_ms: timeout(request.timeout_ms),
-        }))
+        })
+        .in_keyspace(keyspace))
     }
 }
 
@@ -304,6 +325,35 @@ impl Request {
             Request::Write { options, .. } | Request::DeleteRange { options, .. } => options.timeout_ms,
             Request::Settle { timeout_ms, .. } | Request::Changes { timeout_ms, .. } => *timeout_ms,
             Request::Commit(commit) => commit.timeout_ms,
+            Request::InKeyspace { request, .. } => request.timeout_ms(),
+        }
+    }
+
+    /// Sets the keyspace.
+    #[must_use]
+    pub fn in_keyspace(self, keyspace: KeyspaceId) -> Self {
+        let (_, request) = self.into_parts();
+        match keyspace {
+            KeyspaceId::DEFAULT => request,
+            _ => Request::InKeyspace { keyspace, request: Box::new(request) },
+        }
+    }
+
+    /// The keyspace of the request's keys.
+    pub fn keyspace(&self) -> KeyspaceId {
+        if let Request::InKeyspace { keyspace, .. } = self { *keyspace } else { KeyspaceId::DEFAULT }
+    }
+
+    /// The request without its keyspace.
+    pub fn inner(&self) -> &Self {
+        if let Request::InKeyspace { request, .. } = self { request.inner() } else { self }
+    }
+
+    /// Splits the request into [`Request::keyspace`] and [`Request::inner`].
+    pub fn into_parts(self) -> (KeyspaceId, Self) {
+        match self {
+            Request::InKeyspace { keyspace, request } => (keyspace, request.into_parts().1),
+            request => (KeyspaceId::DEFAULT, request),
         }
     }
 }
@@ -316,7 +366,7 @@ mod tests {
     use super::*;
 
     fn options(read_ts: u64, key: &'static str, not_after: u64, timeout_ms: u32) -> Option<v1::Options> {
-        Some(v1::Options { read_ts, idempotency_key: key.into(), not_after, timeout_ms })
+        Some(v1::Options { read_ts, idempotency_key: key.into(), not_after, timeout_ms, keyspace_id: 0 })
     }
 
     #[test]
@@ -375,6 +425,7 @@ mod tests {
             read_keys: vec!["r".into()],
             read_ranges: vec![v1::KeyRange { start: "a".into(), end: None }],
             timeout_ms: 9,
+            keyspace_id: 0,
         };
         let expect = CommitRequest {
             id: TxnId([7; 16]),
@@ -436,6 +487,41 @@ mod tests {
                     let _ = Request::try_from(call);
                 }
             }
+        }
+    }
+
+    #[test]
+    fn every_call_keeps_its_keyspace() {
+        use v1::session_call::Call;
+        let read = || Some(v1::Options { keyspace_id: 7, timeout_ms: 8, ..Default::default() });
+        let write = || read().map(|read| v1::Options { idempotency_key: "i".into(), not_after: 1, ..read });
+        let expect = Some(v1::Expectation { expect: Some(v1::expectation::Expect::CommitTs(1)) });
+        let update = Some(v1::compare_and_set_request::Update::Delete(Default::default()));
+        let (range, txn_id) = (Some(v1::KeyRange::default()), vec![1; 16].into());
+        let calls = [
+            Call::Get(v1::GetRequest { options: read(), ..Default::default() }),
+            Call::BatchGet(v1::BatchGetRequest { options: read(), ..Default::default() }),
+            Call::Scan(v1::ScanRequest { options: read(), ..Default::default() }),
+            Call::LatestCommitTs(v1::LatestCommitTsRequest { options: read(), ..Default::default() }),
+            Call::Put(v1::PutRequest { options: write(), ..Default::default() }),
+            Call::Delete(v1::DeleteRequest { options: write(), ..Default::default() }),
+            Call::CompareAndSet(v1::CompareAndSetRequest { expect, update, options: write(), ..Default::default() }),
+            Call::DeleteRange(v1::DeleteRangeRequest { range, options: write(), ..Default::default() }),
+            Call::Settle(v1::SettleRequest { options: write(), ..Default::default() }),
+            Call::Commit(v1::TxnCommitRequest {
+                txn_id,
+                attempt: 1,
+                start_ts: 1,
+                timeout_ms: 8,
+                keyspace_id: 7,
+                ..Default::default()
+            }),
+        ];
+        let changes = v1::ChangesRequest { read_ts: 1, timeout_ms: 8, keyspace_id: 7, ..Default::default() };
+        let requests = calls.map(|call| Request::try_from(v1::SessionCall { id: 1, call: Some(call) }));
+        for request in requests.into_iter().chain([changes.try_into()]).map(Result::unwrap) {
+            assert_eq!((request.keyspace(), request.timeout_ms()), (KeyspaceId(7), Some(8)), "{request:?}");
+            assert_eq!(&request.clone().in_keyspace(KeyspaceId::DEFAULT), request.inner());
         }
     }
 }

@@ -82,6 +82,7 @@ impl Transaction {
             read_keys: reads.keys,
             read_ranges: reads.intervals.iter().map(encode_key_range).collect(),
             timeout_ms: 0,
+            keyspace_id: 0,
         });
         let sent = Some(Arc::clone(&self.sent));
         let pending = PendingCall { call, key: primary.clone(), class: Class::NamedWrite, foreign_key: false, sent };

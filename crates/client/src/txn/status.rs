@@ -75,7 +75,8 @@ impl Client {
     pub async fn transaction_status(&self, id: TxnId, primary: impl Into<Bytes>) -> Result<TransactionStatus, Error> {
         let primary = primary.into();
         let call = self.read_any_node(|node, timeout_ms| {
-            let request = TxnStatusRequest { txn_id: encode_txn_id(id), primary: primary.clone(), timeout_ms };
+            let request =
+                TxnStatusRequest { txn_id: encode_txn_id(id), primary: primary.clone(), timeout_ms, keyspace_id: 0 };
             let mut txn = node.txn();
             async move { txn.status(request).await }
         });
@@ -96,7 +97,7 @@ impl Client {
         let primary = primary.into();
         let call = self.call_any_node(|node, timeout_ms| {
             let (txn_id, primary) = (encode_txn_id(id), primary.clone());
-            let request = TxnAbortRequest { txn_id, primary, start_ts: start_ts.raw(), timeout_ms };
+            let request = TxnAbortRequest { txn_id, primary, start_ts: start_ts.raw(), timeout_ms, keyspace_id: 0 };
             let mut txn = node.txn();
             async move { txn.abort(request).await }
         });
@@ -114,7 +115,8 @@ impl Client {
     ) -> Result<TransactionStatus, Error> {
         let primary = primary.into();
         let call = self.call_any_node(|node, timeout_ms| {
-            let request = TxnHeartbeatRequest { txn_id: encode_txn_id(id), primary: primary.clone(), timeout_ms };
+            let request =
+                TxnHeartbeatRequest { txn_id: encode_txn_id(id), primary: primary.clone(), timeout_ms, keyspace_id: 0 };
             let mut txn = node.txn();
             async move { txn.heartbeat(request).await }
         });

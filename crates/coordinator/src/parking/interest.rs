@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use drover_catalog::{Route, RouteMap, RouteState};
+use drover_keys::CatalogVersion;
 
 /// The state of a parked request's routes in a route map.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -20,6 +21,8 @@ pub enum RouteStatus {
 pub struct Interest {
     /// Each route, with one of the request's keys in it.
     seen: Vec<(Bytes, Route)>,
+    /// The version of the keyspaces, if the request waits for a switch.
+    paused_at: Option<CatalogVersion>,
 }
 
 impl Interest {
@@ -32,12 +35,18 @@ impl Interest {
                 seen.push((Bytes::copy_from_slice(key), routes.route_of(key).clone()));
             }
         }
-        Self { seen }
+        Self { seen, paused_at: None }
+    }
+
+    /// Waits for the keyspaces of `routes` to change.
+    pub(crate) fn in_keyspaces(routes: &RouteMap) -> Self {
+        Self { seen: Vec::new(), paused_at: Some(routes.keyspaces().version()) }
     }
 
     /// Compares `routes` with the last observation and records the new state.
     pub fn observe(&mut self, routes: &RouteMap) -> RouteStatus {
-        let (mut changed, mut fenced) = (false, false);
+        let mut fenced = self.paused_at == Some(routes.keyspaces().version());
+        let mut changed = self.paused_at.is_some();
         for (key, seen) in &mut self.seen {
             let route = routes.route_of(key);
             fenced |= is_fenced(route);

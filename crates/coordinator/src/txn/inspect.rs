@@ -8,9 +8,7 @@ use bytes::Bytes;
 use drover_fsm::RecordPosition;
 use drover_hlc::Timestamp;
 use drover_keys::{End, GroupId, Interval};
-use drover_kv::{
-    Attempt, Error, LockInfo, ReadOp, ReadReply, Reason, TxnHeartbeat, TxnId, TxnRef, TxnStatus, TxnWrite,
-};
+use drover_kv::{Attempt, Error, LockInfo, ReadOp, ReadReply, Reason, TxnId, TxnStatus};
 use drover_raftgroup::Group;
 use drover_seams::blocking;
 use drover_wire::{GroupOp, GroupReply};
@@ -65,27 +63,6 @@ const RESOLVE_CONCURRENCY: usize = 16;
 const STEP_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Coordinator {
-    /// Extends the lock TTL of a transaction if its commit is in flight, and returns its status.
-    ///
-    /// # Errors
-    /// The same errors as a write. The call is safe to retry.
-    pub async fn keep_alive(&self, id: TxnId, primary: Bytes, deadline: Instant) -> Result<TxnStatus, Error> {
-        self.limits().check_key(&primary)?;
-        let status = self.txn_status(id, &primary, deadline).await?;
-        let TxnStatus::Prepared { attempt, start_ts, .. } = status else { return Ok(status) };
-        let txn = TxnRef { id, attempt };
-        let heartbeat = TxnHeartbeat { txn, primary: primary.clone(), ttl_ms: self.lock_ttl_ms() };
-        match self.txn_step(TxnWrite::Heartbeat(heartbeat), deadline).await {
-            Ok(drover_kv::Outcome::TxnLocked { expire_at, .. }) => {
-                Ok(TxnStatus::Prepared { attempt, start_ts, expire_at })
-            }
-            Ok(drover_kv::Outcome::TxnCommitted { .. }) => self.txn_status(id, &primary, deadline).await,
-            Ok(other) => Err(unexpected_response(&other)),
-            Err(error) if error.reason == Reason::TxnAborted => self.txn_status(id, &primary, deadline).await,
-            Err(error) => Err(error),
-        }
-    }
-
     /// Lists transactions that hold locks at or after route key `from`, reading up to `limit` locks (at least 1). Skips
     /// unavailable groups.
     #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
@@ -114,7 +91,7 @@ impl Coordinator {
                 let soon = deadline.min(Instant::now() + STEP_TIMEOUT);
                 let status = match away.contains(&primary_group) {
                     true => None,
-                    false => self.txn_status(lock.txn.id, &lock.primary, soon).await.ok(),
+                    false => self.stored_status(lock.txn.id, &lock.primary, soon).await.ok(),
                 };
                 if status.is_none() {
                     away.insert(primary_group);
@@ -238,12 +215,13 @@ impl Coordinator {
             from = next;
         }
         match (last, away.pop_first()) {
-            (Some(lock), _) => {
-                self.txn_status(id, &lock.primary, deadline.max(Instant::now() + STEP_TIMEOUT)).await.map_err(|error| {
+            (Some(lock), _) => self
+                .stored_status(id, &lock.primary, deadline.max(Instant::now() + STEP_TIMEOUT))
+                .await
+                .map_err(|error| {
                     let message = format!("transaction {id} was settled, check its status: {error}");
                     Error::unknown(Reason::TimeoutIndefinite, message)
-                })
-            }
+                }),
             (None, Some((_, error))) => Err(error),
             (None, None) => {
                 let message = format!("transaction {id} holds no lock; nothing was changed");

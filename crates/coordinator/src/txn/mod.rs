@@ -4,6 +4,7 @@ mod backlog;
 mod commit;
 mod held;
 mod inspect;
+mod outcome;
 mod plan;
 mod reserve;
 mod resolve;

@@ -3,8 +3,8 @@
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use drover_catalog::{CatalogRow, Version};
-use drover_keys::{CatalogVersion, GroupId, Interval};
+use drover_catalog::{CatalogRow, RouteMap, Version};
+use drover_keys::{CatalogVersion, GroupId, Interval, KeyspaceId};
 use drover_kv::{Error, ReadSet, Reason, Reservation};
 use drover_wire::proto::v1;
 use drover_wire::{CatalogPart, decode_group_response, encode_reservation};
@@ -12,6 +12,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 
 use crate::coordinator::Coordinator;
+use crate::keyspace::Layout;
 use crate::txn::plan::partition_reads;
 
 /// The cluster version from which peers understand reservations.
@@ -24,23 +25,37 @@ impl Coordinator {
     /// # Errors
     /// If a bound is too long; definite.
     pub fn reserve(&self, reservation: Reservation, deadline: Instant) -> BoxFuture<'_, Result<bool, Error>> {
+        self.reserve_in(KeyspaceId::DEFAULT, reservation, deadline)
+    }
+
+    /// Like [`Coordinator::reserve`], in any keyspace.
+    ///
+    /// # Errors
+    /// Also if there is no such keyspace.
+    pub fn reserve_in(
+        &self,
+        keyspace: KeyspaceId,
+        reservation: Reservation,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<bool, Error>> {
         async move {
             reservation.intervals().iter().try_for_each(|interval| self.limits().check_interval(interval))?;
-            let reserved = self.reserve_all(&reservation, deadline).await;
+            let routes = self.routes_with(keyspace, deadline).await?;
+            let (reservation, is_whole) = Layout::new(&routes, keyspace)?.reservation(&reservation);
+            let reserved = self.reserve_all(&routes, &reservation, deadline).await;
             if let Err(error) = &reserved {
                 tracing::debug!(txn = %reservation.id(), %error, "reservation not granted");
             }
-            Ok(reserved.is_ok())
+            Ok(reserved.is_ok() && is_whole)
         }
         .boxed()
     }
 
-    async fn reserve_all(&self, reservation: &Reservation, deadline: Instant) -> Result<(), Error> {
-        let routes = self.routes().current();
+    async fn reserve_all(&self, routes: &RouteMap, reservation: &Reservation, deadline: Instant) -> Result<(), Error> {
         let keys = ReadSet { keys: Vec::new(), intervals: reservation.intervals().to_vec() };
         let mut calls = Vec::new();
-        for (group, part) in partition_reads(&routes, &keys) {
-            calls.push(self.reserve_in(group, share(reservation, part.intervals), routes.version(), deadline));
+        for (group, part) in partition_reads(routes, &keys) {
+            calls.push(self.reserve_group(group, share(reservation, part.intervals), routes.version(), deadline));
         }
         if reservation.lease().is_zero() {
             return join_all(calls).await.into_iter().collect();
@@ -53,7 +68,7 @@ impl Coordinator {
     }
 
     /// Tries each member once, starting with the believed leader. A follower forwards the request.
-    async fn reserve_in(
+    async fn reserve_group(
         &self,
         group: GroupId,
         reservation: Reservation,

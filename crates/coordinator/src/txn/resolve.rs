@@ -5,16 +5,16 @@ use std::time::Instant;
 use drover_fsm::TxnCrash;
 use drover_guards::{InjectedBug, Moment, is_injected};
 use drover_hlc::Timestamp;
+use drover_keys::KeyspaceId;
 use drover_kv::{
-    Error, LockInfo, Outcome, ReadOp, ReadReply, Reason, RollbackCause, TxnFinish, TxnResolve, TxnRollback, TxnStatus,
-    TxnWrite, Verdict,
+    Error, LockInfo, Outcome, Reason, RollbackCause, TxnFinish, TxnResolve, TxnRollback, TxnStatus, TxnWrite, Verdict,
 };
 use drover_raftgroup::reached;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
 use crate::coordinator::{Coordinator, unexpected_response};
-use crate::retry::Repeat;
+use crate::keyspace::Scope;
 use crate::txn::held::Held;
 use crate::txn::plan::{partition_keys, partition_keys_by_route};
 
@@ -63,7 +63,7 @@ impl Coordinator {
         async move {
             let Held { lock, keys } = &held;
             loop {
-                let verdict = match lock_step(lock, &self.txn_status(lock.txn.id, &lock.primary, deadline).await?) {
+                let verdict = match lock_step(lock, &self.stored_status(lock.txn.id, &lock.primary, deadline).await?) {
                     LockStep::Resolve(verdict) => verdict,
                     LockStep::RollBackAfter(at) => {
                         // Prefer `Expired`: it needs no explicit request, and works however old the transaction is.
@@ -100,22 +100,6 @@ impl Coordinator {
             }
         }
         .boxed()
-    }
-
-    /// Reads a transaction's status from its primary's group.
-    ///
-    /// # Errors
-    /// All errors are definite.
-    pub async fn txn_status(
-        &self,
-        id: drover_kv::TxnId,
-        primary: &bytes::Bytes,
-        deadline: Instant,
-    ) -> Result<TxnStatus, Error> {
-        match self.read(primary, ReadOp::TxnStatus { id, primary: primary.clone() }, deadline).await? {
-            ReadReply::TxnStatus(status) => Ok(status),
-            other => Err(unexpected_response(&other)),
-        }
     }
 
     /// Resolves a committed transaction's locks on its `remote` keys, then marks its record as finished.
@@ -163,10 +147,24 @@ impl Coordinator {
 
     /// Runs a transaction step, routed by its first key. The step must be idempotent.
     pub(super) async fn txn_step(&self, step: TxnWrite, deadline: Instant) -> Result<Outcome, Error> {
+        self.txn_step_in(Scope::RouteKeys, step, deadline).await
+    }
+
+    /// Runs a rollback whose primary is a user key, in the one place where the transaction can commit.
+    pub(super) async fn roll_back(
+        &self,
+        keyspace: KeyspaceId,
+        rollback: TxnRollback,
+        deadline: Instant,
+    ) -> Result<Outcome, Error> {
+        self.txn_step_in(Scope::Keyspace(keyspace), TxnWrite::Rollback(rollback), deadline).await
+    }
+
+    async fn txn_step_in(&self, scope: Scope, step: TxnWrite, deadline: Instant) -> Result<Outcome, Error> {
         let crash = TxnCrash::of(&step);
         reached(crash.point(Moment::Unsent)).await;
         let kind = drover_kv::WriteKind::Txn(Box::new(step));
-        let outcome = self.routed_write(kind, None, Repeat::Recognised, deadline).await?;
+        let outcome = self.routed_write(scope, kind, None, deadline).await?;
         reached(crash.point(Moment::Answered)).await;
         Ok(outcome)
     }

@@ -69,6 +69,7 @@ fn check_request(request: &Request, read: &Right<'_>, write: &Right<'_>) -> Resu
     match request {
         Request::Get { key, options: _ } | Request::LatestCommitTs { key, options: _ } => read.key(key),
         Request::BatchGet { keys, options: _ } => keys.iter().try_for_each(|key| read.key(key)),
+        Request::InKeyspace { .. } => read.range(&Interval::all()).and_then(|()| write.range(&Interval::all())),
         Request::Scan(scan) => read.range(&scan.interval),
         Request::Changes { query, timeout_ms: _ } => read.range(&query.interval),
         Request::Write { kind, options: _ } => match kind {

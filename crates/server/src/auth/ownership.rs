@@ -50,6 +50,7 @@ impl Owner<'_> {
                 options.idempotency.as_mut().map(|idempotency| &mut idempotency.key)
             }
             Request::Settle { idempotency_key, .. } => Some(idempotency_key),
+            Request::InKeyspace { request, .. } => return self.claim(request, key_limit),
             Request::Commit(commit) => {
                 let renamed = Renamed { sent: commit.id, stored: self.txn_id(commit.id) };
                 commit.id = renamed.stored;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use drover_catalog::{CatalogCommandKind, CatalogReply, RequestId};
 use drover_coordinator::{Answer, Coordinator, Hold};
-use drover_keys::NodeId;
+use drover_keys::{KeyspaceId, NodeId};
 use drover_kv::{Error, Reason, Update};
 use drover_wire::{Request, WireError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
@@ -141,7 +141,7 @@ impl Front {
     ) -> Result<(Answer, Option<Charge>), Error> {
         let mut request = request?;
         let mut allowed = self.allowed(request.timeout_ms().unwrap_or(0), transport_deadline);
-        if matches!(request, Request::Commit(_)) {
+        if matches!(request.inner(), Request::Commit(_)) {
             // Bound how long the commit can hold locks.
             allowed = allowed.min(self.parts.max_commit);
         }
@@ -169,7 +169,7 @@ impl Front {
         charges: impl Send + 'static,
     ) -> Result<Answer, Error> {
         let permit = self.admit(&request)?;
-        if !matches!(request, Request::Commit(_)) {
+        if !matches!(request.inner(), Request::Commit(_)) {
             return self.parts.coordinator.handle_within(request, deadline, hold).await;
         }
         // A commit runs to completion, and keeps its permit, even if the client disconnects.
@@ -256,8 +256,12 @@ impl Front {
 
     /// The last known leader of the group that owns `key`.
     pub fn leader_hint(&self, key: &Bytes) -> Option<NodeId> {
+        self.leader_hint_in(KeyspaceId::DEFAULT, key)
+    }
+
+    pub(super) fn leader_hint_in(&self, keyspace: KeyspaceId, key: &Bytes) -> Option<NodeId> {
         let coordinator = &self.parts.coordinator;
-        coordinator.dispatcher().believed_leader(coordinator.group_of(key))
+        coordinator.dispatcher().believed_leader(coordinator.group_in(keyspace, key)?)
     }
 }
 
@@ -281,6 +285,7 @@ fn space_use(request: &Request) -> SpaceUse {
         Request::Commit(commit) if commit.mutations.is_empty() => SpaceUse::Nothing,
         Request::Commit(commit) if commit.mutations.iter().all(|one| one.update == Update::Delete) => SpaceUse::Little,
         Request::Commit(_) => SpaceUse::Room,
+        Request::InKeyspace { request, .. } => space_use(request),
         Request::Get { .. }
         | Request::BatchGet { .. }
         | Request::Scan(_)
@@ -303,6 +308,7 @@ fn method(request: &Request) -> &'static str {
         Request::LatestCommitTs { .. } => "LatestCommitTs",
         Request::Settle { .. } => "Settle",
         Request::Commit(_) => "Commit",
+        Request::InKeyspace { request, .. } => method(request),
     }
 }
 

@@ -263,11 +263,13 @@ pub(crate) fn unary_requests() -> Vec<Vec<u8>> {
             read_keys: vec![key()],
             read_ranges: range().into_iter().collect(),
             timeout_ms: 50,
+            keyspace_id: 0,
         }
         .encode_to_vec(),
-        v1::TxnAbortRequest { txn_id: id(), primary: key(), start_ts: 5, timeout_ms: 50 }.encode_to_vec(),
-        v1::TxnHeartbeatRequest { txn_id: id(), primary: key(), timeout_ms: 50 }.encode_to_vec(),
-        v1::TxnStatusRequest { txn_id: id(), primary: key(), timeout_ms: 50 }.encode_to_vec(),
+        v1::TxnAbortRequest { txn_id: id(), primary: key(), start_ts: 5, timeout_ms: 50, keyspace_id: 0 }
+            .encode_to_vec(),
+        v1::TxnHeartbeatRequest { txn_id: id(), primary: key(), timeout_ms: 50, keyspace_id: 0 }.encode_to_vec(),
+        v1::TxnStatusRequest { txn_id: id(), primary: key(), timeout_ms: 50, keyspace_id: 0 }.encode_to_vec(),
         v1::TxnResolveRequest { txn_id: id(), force: true, ..v1::TxnResolveRequest::default() }.encode_to_vec(),
         v1::RegisterNodeRequest {
             store_id: vec![5; 16].into(),
@@ -345,6 +347,7 @@ pub(crate) fn unary_requests() -> Vec<Vec<u8>> {
                 lease_ms: 50,
             }),
             timeout_ms: 50,
+            keyspace_id: 0,
         }
         .encode_to_vec(),
         v1::SetPolicyRequest { name: "dead_after".into(), value: "5m".into(), request_id: id(), ..Default::default() }

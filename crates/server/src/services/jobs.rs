@@ -11,13 +11,12 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use drover_catalog::job::{JobAdjustment, JobEvent, JobOptions, JobPhase, JobProgress, JobRefusal, SplitJob};
 use drover_catalog::{CatalogCommandKind, CatalogRefusal, CatalogReply, CatalogRow, RequestId, RouteMap, StartJob};
-use drover_coordinator::Answer;
 use drover_keys::{CatalogVersion, End, GroupId, Interval, JobId, RouteId};
-use drover_kv::{Error, Reason, ScanLimits};
+use drover_kv::{Error, Reason};
 use drover_wire::proto::v1::{self, start_split_migration_request::What};
 use drover_wire::{
-    CatalogPart, ReadOptions, Request, ScanPageRequest, WireError, catalog_refusal_to_error, decode_key_range,
-    encode_job, encode_job_progress, error_to_status,
+    CatalogPart, WireError, catalog_refusal_to_error, decode_key_range, encode_job, encode_job_progress,
+    error_to_status,
 };
 use futures::StreamExt;
 use futures::future::join_all;
@@ -275,14 +274,7 @@ impl Jobs {
 
     /// The number of live keys, if one scan page can count them all.
     async fn keys(&self, interval: Interval, deadline: Instant) -> Option<u64> {
-        let limits = ScanLimits { rows: 0, bytes: 0 };
-        let options = ReadOptions { read_ts: None, timeout_ms: None };
-        let (reverse, keys_only, count_only, cursor) = (false, true, true, None);
-        let scan = ScanPageRequest { interval, reverse, keys_only, count_only, limits, cursor, options };
-        match self.front.coordinator().handle(Request::Scan(scan), deadline).await {
-            Ok(Answer::Scan { count, cursor: None, .. }) => Some(count),
-            Ok(_) | Err(_) => None,
-        }
+        self.front.coordinator().count_rows(interval, deadline).await.ok().flatten()
     }
 
     /// Reads a job and its progress.

@@ -80,7 +80,7 @@ impl CallMemory {
 
     /// Charges a request of many short keys, which takes far more memory than its message.
     fn charge_keys(&self, request: &Request) -> Result<Option<Charge>, Error> {
-        let keys = match request {
+        let keys = match request.inner() {
             Request::BatchGet { keys, .. } => keys.len(),
             Request::Commit(commit) => commit.mutations.len() + commit.reads.keys.len() + commit.reads.intervals.len(),
             _ => 1,
@@ -102,6 +102,7 @@ fn response_signature(request: &Request) -> Option<u64> {
         }
         Request::Changes { query, .. } => Some(signature(encode_changes_query(query))),
         Request::Write { kind: WriteKind::CompareAndSet { key, .. }, .. } => Some(signature((key, "compare"))),
+        Request::InKeyspace { keyspace, request } => Some(signature((keyspace, response_signature(request)?))),
         Request::Write { .. }
         | Request::DeleteRange { .. }
         | Request::LatestCommitTs { .. }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use drover_keys::KeyspaceId;
 use drover_kv::Reservation;
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::reservations_server::Reservations;
@@ -23,6 +24,7 @@ impl Reservations for ReservationService {
         let now = Instant::now();
         let deadline = now + (deadline.saturating_duration_since(now) / 2).min(Reservation::MAX_LEASE * 2);
         let caller = Caller::of(&request);
+        let keyspace = KeyspaceId(request.get_ref().keyspace_id);
         let granted = async {
             self.0.may_settle()?;
             let _permit = self.0.permit()?;
@@ -33,7 +35,7 @@ impl Reservations for ReservationService {
             ranges.retain(|range| permissions.write.covers(range));
             let is_whole = ranges.len() == wanted.intervals().len();
             let allowed = Reservation::new(caller.owner().txn_id(wanted.id()), ranges, wanted.lease());
-            self.0.coordinator().reserve(allowed, deadline).await.map(|granted| granted && is_whole)
+            self.0.coordinator().reserve_in(keyspace, allowed, deadline).await.map(|granted| granted && is_whole)
         };
         let granted = granted.await.map_err(|error| error_to_status(&error))?;
         Ok(Response::new(v1::ReserveResponse { granted }))

@@ -157,6 +157,7 @@ async fn execute(
     };
     let key = call.call.as_ref().and_then(key_of);
     let request = Request::try_from(call);
+    let keyspace = request.as_ref().map(Request::keyspace).unwrap_or_default();
     let allowed = request.as_ref().ok().and_then(Request::timeout_ms);
     let left = allowed.map(|ms| Duration::from_millis(u64::from(ms)).saturating_sub(waited));
     let result = front.run_within(&caller, request, left, memory.as_ref()).await;
@@ -166,7 +167,7 @@ async fn execute(
         .and_then(|(answer, charge)| Ok((kind.pack(answer)?, charge)))
         .unwrap_or_else(|error| (session_answer::Answer::Error(error_to_status_bytes(&error)), None));
     let charge = charge.or_else(|| Some(memory?.force_response(answer.encoded_len())));
-    let leader_hint = key.and_then(|key| front.leader_hint(&key)).map_or(0, |node| node.0);
+    let leader_hint = key.and_then(|key| front.leader_hint_in(keyspace, &key)).map_or(0, |node| node.0);
     (v1::SessionAnswer { id, leader_hint, answer: Some(answer) }, charge)
 }
 

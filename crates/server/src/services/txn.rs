@@ -3,8 +3,10 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use drover_catalog::RouteMap;
 use drover_coordinator::txn::{Prepared, PreparedTxn};
 use drover_hlc::Timestamp;
+use drover_keys::KeyspaceId;
 use drover_kv::{Attempt, Error, Reason, TxnId, TxnStatus};
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::txn_server::Txn;
@@ -43,13 +45,15 @@ fn state(status: &TxnStatus) -> v1::TxnState {
     }
 }
 
-fn prepared(txn: PreparedTxn) -> v1::PreparedTxn {
+fn prepared(mut txn: PreparedTxn, routes: &RouteMap) -> v1::PreparedTxn {
+    let keyspace = txn.translate(routes);
     v1::PreparedTxn {
         txn_id: encode_txn_id(txn.lock.txn.id),
         start_ts: txn.lock.start_ts.raw(),
         primary: txn.lock.primary,
         keys: txn.keys,
         state: txn.status.as_ref().map(state),
+        keyspace_id: keyspace.0,
     }
 }
 
@@ -90,12 +94,12 @@ impl Txn for TxnService {
     async fn abort(&self, request: Request<v1::TxnAbortRequest>) -> Result<Response<v1::TxnState>, Status> {
         let deadline = self.front.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
         let caller = Caller::of(&request);
-        let v1::TxnAbortRequest { txn_id, primary, start_ts, .. } = request.into_inner();
+        let v1::TxnAbortRequest { txn_id, primary, start_ts, keyspace_id, .. } = request.into_inner();
         let aborted = async {
             let id = own_id(&caller, &txn_id, &primary, deadline).await?;
             self.front.may_settle()?;
             let start_ts = Timestamp::from_raw(start_ts);
-            self.front.coordinator().abort(id, primary, start_ts, deadline).await
+            self.front.coordinator().abort_in(KeyspaceId(keyspace_id), id, primary, start_ts, deadline).await
         };
         respond(aborted.await.map(|status| state(&status)).map_err(|error| caller.redact(error)))
     }
@@ -103,11 +107,11 @@ impl Txn for TxnService {
     async fn heartbeat(&self, request: Request<v1::TxnHeartbeatRequest>) -> Result<Response<v1::TxnState>, Status> {
         let deadline = self.front.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
         let caller = Caller::of(&request);
-        let v1::TxnHeartbeatRequest { txn_id, primary, .. } = request.into_inner();
+        let v1::TxnHeartbeatRequest { txn_id, primary, keyspace_id, .. } = request.into_inner();
         let kept = async {
             let id = own_id(&caller, &txn_id, &primary, deadline).await?;
             self.front.may_settle()?;
-            self.front.coordinator().keep_alive(id, primary, deadline).await
+            self.front.coordinator().keep_alive_in(KeyspaceId(keyspace_id), id, primary, deadline).await
         };
         respond(kept.await.map(|status| state(&status)).map_err(|error| caller.redact(error)))
     }
@@ -115,14 +119,14 @@ impl Txn for TxnService {
     async fn status(&self, request: Request<v1::TxnStatusRequest>) -> Result<Response<v1::TxnState>, Status> {
         let deadline = self.front.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
         let caller = Caller::of(&request);
-        let v1::TxnStatusRequest { txn_id, primary, .. } = request.into_inner();
+        let v1::TxnStatusRequest { txn_id, primary, keyspace_id, .. } = request.into_inner();
         let known = async {
             let id = own_id(&caller, &txn_id, &primary, deadline).await?;
             if primary.is_empty() {
                 let message = "the key of the first mutation is missing: the outcome is recorded there";
                 return Err(Error::definite(Reason::KeyEmpty, message));
             }
-            self.front.coordinator().txn_status(id, &primary, deadline).await
+            self.front.coordinator().txn_status_in(KeyspaceId(keyspace_id), id, &primary, deadline).await
         };
         respond(known.await.map(|status| state(&status)).map_err(|error| caller.redact(error)))
     }
@@ -135,8 +139,9 @@ impl Txn for TxnService {
         let v1::ListPreparedRequest { limit_locks, cursor, .. } = request.into_inner();
         let limit = if limit_locks == 0 { LOCKS_PER_PAGE } else { limit_locks };
         let Prepared { transactions, rest, away } = self.front.coordinator().prepared(cursor, limit, deadline).await;
+        let routes = self.front.coordinator().routes().current();
         Ok(Response::new(v1::ListPreparedResponse {
-            transactions: transactions.into_iter().map(prepared).collect(),
+            transactions: transactions.into_iter().map(|txn| prepared(txn, &routes)).collect(),
             cursor: rest.unwrap_or_default(),
             away: away.into_iter().map(|group| group.0).collect(),
         }))

@@ -532,6 +532,7 @@ fn session_request_seeds() -> Vec<Vec<u8>> {
             read_keys: vec!["r".into()],
             read_ranges: range.into_iter().collect(),
             timeout_ms: 50,
+            keyspace_id: 0,
         }),
         Call::Settle(v1::SettleRequest { key: "k".into(), options, ..Default::default() }),
     ];

@@ -52,13 +52,14 @@ impl Fixture {
     }
 
     async fn status(&mut self, id: u8, primary: &'static str) -> Result<v1::TxnState, Error> {
-        let request = v1::TxnStatusRequest { txn_id: txn_id(id), primary: primary.into(), timeout_ms: 1_000 };
+        let request =
+            v1::TxnStatusRequest { txn_id: txn_id(id), primary: primary.into(), timeout_ms: 1_000, keyspace_id: 0 };
         self.txn.status(request).await.map(tonic::Response::into_inner).map_err(|status| status_to_error(&status))
     }
 
     async fn abort(&mut self, id: u8, primary: &'static str, start_ts: Timestamp) -> v1::TxnState {
         let (txn_id, primary) = (txn_id(id), primary.into());
-        let request = v1::TxnAbortRequest { txn_id, primary, start_ts: start_ts.raw(), timeout_ms: 0 };
+        let request = v1::TxnAbortRequest { txn_id, primary, start_ts: start_ts.raw(), timeout_ms: 0, keyspace_id: 0 };
         self.txn.abort(request).await.unwrap().into_inner()
     }
 
@@ -120,7 +121,7 @@ async fn an_unknown_transaction_id_has_no_status_and_can_be_committed() {
     let start_ts = this.begin().await;
     // Such an id may come from a client that lost its state, or from another cluster.
     assert_eq!(this.status(1, LEFT).await.unwrap().kind(), Kind::Nothing);
-    let heartbeat = v1::TxnHeartbeatRequest { txn_id: txn_id(1), primary: LEFT.into(), timeout_ms: 0 };
+    let heartbeat = v1::TxnHeartbeatRequest { txn_id: txn_id(1), primary: LEFT.into(), timeout_ms: 0, keyspace_id: 0 };
     assert_eq!(this.txn.heartbeat(heartbeat).await.unwrap().into_inner().kind(), Kind::Nothing);
     let resolve = v1::TxnResolveRequest { txn_id: txn_id(1), force: true, timeout_ms: 0 };
     let resolved = this.txn.resolve(resolve).await.map_err(|status| status_to_error(&status));
@@ -481,7 +482,12 @@ impl Fixture {
         let known = wait_until("an outcome", TIMEOUT, || {
             let mut txn = self.txn.clone();
             async move {
-                let request = v1::TxnStatusRequest { txn_id: txn_id(id), primary: primary.into(), timeout_ms: 1_000 };
+                let request = v1::TxnStatusRequest {
+                    txn_id: txn_id(id),
+                    primary: primary.into(),
+                    timeout_ms: 1_000,
+                    keyspace_id: 0,
+                };
                 let state = txn.status(request).await.map_err(|status| status.to_string())?.into_inner();
                 match state.kind() {
                     Kind::Committed | Kind::RolledBack => Ok(state),

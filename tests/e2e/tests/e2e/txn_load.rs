@@ -89,7 +89,7 @@ async fn a_reservation_is_checked_and_an_abandoned_one_expires() {
     let mut service = ReservationsClient::connect(format!("http://{}", cluster.endpoints()[0])).await.unwrap();
     let mut reserve = async |id_bytes, ranges| {
         let reservation = Some(v1::Reservation { txn_id: vec![1; id_bytes].into(), ranges, lease_ms: u32::MAX });
-        let response = service.reserve(v1::ReserveRequest { reservation, timeout_ms: 60_000 }).await;
+        let response = service.reserve(v1::ReserveRequest { reservation, timeout_ms: 60_000, keyspace_id: 0 }).await;
         response
             .map(|response| response.get_ref().granted)
             .map_err(|status| drover_wire::status_to_error(&status).reason)
@@ -148,6 +148,7 @@ async fn validating_ranges_of_large_values_stays_within_the_memory_bound() {
             read_keys: Vec::new(),
             read_ranges: vec![range.clone()],
             timeout_ms: 60_000,
+            keyspace_id: 0,
         };
         service.clone().commit(request).await.unwrap();
     };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use drover_fsm::TxnCrash;
 use drover_guards::{self as guards, Guard, Moment, Place};
 use drover_hlc::Timestamp;
-use drover_kv::{Certainty, Error, Outcome, Reason, TxnCommit, TxnWrite};
+use drover_kv::{Certainty, Error, Outcome, Reason, TxnCommit, TxnDecide, TxnWrite};
 use drover_raftgroup::reached;
 use drover_wire::GroupReply;
 
@@ -59,18 +59,59 @@ impl CommitAttempt<'_> {
         if !unknown {
             return Err(error.into());
         }
-        // A different transaction committed under this id, and stays committed.
         if error.reason == Reason::TxnReused {
-            return Err(Error { certainty: Certainty::Definite, ..error }.into());
+            return Err(self.reused(error).await);
         }
         // The transaction's record may have been garbage collected, so its outcome cannot be determined.
         if error.reason == Reason::TxnTooOld {
             return Err(Error { certainty: Certainty::Unknown, ..error }.into());
         }
-        match self.coordinator.txn_step(self.rollback(), self.deadline).await {
+        match self.settle().await {
             Ok(Outcome::TxnCommitted { commit_ts }) => Ok(commit_ts),
             Ok(Outcome::TxnRolledBack) => Err(Error { certainty: Certainty::Definite, ..error }.into()),
             Ok(_) | Err(_) => Err(self.unknown(error, plan).into()),
+        }
+    }
+
+    /// Rolls back this attempt and all lower ones, unless one has committed.
+    async fn settle(&self) -> Result<Outcome, Error> {
+        self.coordinator.roll_back(self.origin.keyspace, self.rollback(&self.origin.primary), self.deadline).await
+    }
+
+    /// Handles a resent commit that met another fingerprint under its id. Fingerprints cover route keys, so with a stale
+    /// map that may be its own earlier attempt.
+    async fn reused(&self, error: Error) -> Ended {
+        match self.coordinator.current_routes(self.deadline).await {
+            Ok(routes) if routes.keyspaces().version() != self.origin.keyspaces_version => Ended::Again,
+            // A different transaction committed under this id, and stays committed.
+            Ok(_) => Error { certainty: Certainty::Definite, ..error }.into(),
+            Err(error) => Attempts::after(true).failed_before_sending(error).into(),
+        }
+    }
+
+    /// Ends a transaction that a switch has overtaken, with its recorded outcome or a conflict.
+    pub(super) async fn end_after_switch(&self, plan: &Plan, unknown: bool) -> Result<Timestamp, Ended> {
+        let settled = match self.settle().await {
+            // A repeated decision changes nothing, and compares the fingerprint.
+            Ok(Outcome::TxnCommitted { commit_ts }) => {
+                let (txn, start_ts, fingerprint) = (self.txn, self.request.start_ts, self.fingerprint);
+                let (keys, remote) = (vec![self.primary().clone()], Vec::new());
+                let decide = TxnDecide { txn, start_ts, commit_ts, fingerprint, keys, remote };
+                self.coordinator.txn_step(TxnWrite::Decide(decide), self.deadline).await
+            }
+            Err(error) if !unknown => return Err(error.for_read().into()),
+            settled => settled,
+        };
+        match settled {
+            Ok(Outcome::TxnCommitted { commit_ts }) => Ok(commit_ts),
+            Ok(Outcome::TxnRolledBack) => {
+                let message = "some of the transaction's keys were adopted into a keyspace while it ran; nothing was \
+                               changed; run the transaction again";
+                Err(Error::definite(Reason::TxnConflict, message).into())
+            }
+            Ok(other) => Err(unexpected_response(&other).into()),
+            Err(error) if error.reason == Reason::TxnReused => Err(error.for_read().into()),
+            Err(error) => Err(self.unknown(error, plan).into()),
         }
     }
 
@@ -78,7 +119,7 @@ impl CommitAttempt<'_> {
     /// returns the outcome.
     pub(super) fn unknown(&self, error: Error, plan: &Plan) -> Error {
         self.settle_in_the_background(plan);
-        let (id, primary) = (self.txn.id, drover_keys::escape(self.primary()));
+        let (id, primary) = (self.txn.id, drover_keys::escape(&self.origin.primary));
         let why = match error.reason {
             Reason::TimeoutIndefinite => "the deadline passed without a response, and it may have been committed",
             _ => &error.message,
@@ -133,8 +174,10 @@ impl CommitAttempt<'_> {
         if !guards::on(Guard::TxnAnswerAfterDecision) {
             let (coordinator, request, txn) = (Arc::clone(self.coordinator), self.request.clone(), self.txn);
             let (fingerprint, deadline, prepared_by) = (self.fingerprint, self.deadline, plan.version);
+            let origin = self.origin.clone();
             tokio::spawn(async move {
-                let this = CommitAttempt { coordinator: &coordinator, request: &request, txn, fingerprint, deadline };
+                let this =
+                    CommitAttempt { coordinator: &coordinator, request: &request, origin, txn, fingerprint, deadline };
                 drop(this.decide(commit_ts, prepared_by).await);
             });
             return Ok(commit_ts);

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use drover_fsm::UnsettledTxn;
 use drover_hlc::Timestamp;
-use drover_kv::{Outcome, TxnResolve, TxnStatus, Verdict};
+use drover_kv::{Outcome, TxnResolve, TxnStatus, TxnWrite, Verdict};
 use futures::FutureExt;
 
 use super::CommitAttempt;
@@ -54,7 +54,8 @@ impl CommitAttempt<'_> {
     pub(super) fn settle_in_the_background(&self, plan: &Plan) {
         let coordinator = Arc::clone(self.coordinator);
         let (txn, start_ts, primary) = (self.txn, self.request.start_ts, self.primary().clone());
-        let (rollback, steps, keys) = (self.rollback(), self.undo(plan), self.keys());
+        let (keyspace, rollback) = (self.origin.keyspace, self.rollback(&self.origin.primary));
+        let (steps, keys) = (self.undo(plan), self.keys());
         self.detach(plan, async move {
             let deadline = Instant::now() + SETTLE_TIMEOUT;
             let Some(_permit) = coordinator.settle_permit(deadline).await else {
@@ -62,12 +63,12 @@ impl CommitAttempt<'_> {
                 return;
             };
             let settled = async {
-                match coordinator.txn_step(rollback, deadline).await? {
+                match coordinator.roll_back(keyspace, rollback, deadline).await? {
                     Outcome::TxnRolledBack => {
                         let resolved = steps.into_iter().map(|step| coordinator.resolve_keys(step, deadline));
                         futures::future::try_join_all(resolved).await.map(|_| ())
                     }
-                    _ => match coordinator.txn_status(txn.id, &primary, deadline).await? {
+                    _ => match coordinator.stored_status(txn.id, &primary, deadline).await? {
                         TxnStatus::Committed { attempt, commit_ts } if attempt == txn.attempt => {
                             let committed = UnsettledTxn { txn, start_ts, commit_ts, primary, remote: keys };
                             coordinator.finish_txn(&committed, deadline).await
@@ -92,7 +93,7 @@ impl CommitAttempt<'_> {
     #[expect(clippy::disallowed_methods, reason = "I/O driver: the spawned task sets its deadline")]
     pub(super) fn roll_back_in_the_background(&self, plan: &Plan) {
         let (coordinator, txn) = (Arc::clone(self.coordinator), self.txn);
-        let (record, steps) = (self.rollback(), self.undo(plan));
+        let (record, steps) = (TxnWrite::Rollback(self.rollback(self.primary())), self.undo(plan));
         self.detach(plan, async move {
             let deadline = Instant::now() + CLEANUP_TIMEOUT;
             let resolved = steps.into_iter().map(|step| coordinator.resolve_keys(step, deadline));

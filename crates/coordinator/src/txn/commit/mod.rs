@@ -23,17 +23,19 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use drover_catalog::RouteMap;
 use drover_fsm::txn_fingerprint;
 use drover_hlc::Timestamp;
+use drover_keys::{CatalogVersion, KeyspaceId};
 use drover_kv::{
-    Attempt, Error, LockInfo, Mutation, Outcome, Reason, RollbackCause, TxnId, TxnRef, TxnRollback, TxnStatus,
-    TxnWrite, WriteKind, WriteOp,
+    Attempt, Error, LockInfo, Mutation, Reason, RollbackCause, TxnRef, TxnRollback, TxnWrite, WriteKind, WriteOp,
 };
 use drover_wire::{CommitRequest, GroupOp};
 use rand::Rng;
 
-use crate::coordinator::{Coordinator, unexpected_response};
+use crate::coordinator::Coordinator;
 use crate::dispatch::Attempts;
+use crate::keyspace::{Layout, StoredCommit};
 use crate::parking::{Interest, ParkState, WakeReason, is_fenced};
 use crate::routing::Backoff;
 use crate::txn::plan::Plan;
@@ -69,10 +71,21 @@ impl From<Error> for Ended {
     }
 }
 
+/// What the route keys of an attempt were translated from.
+#[derive(Clone)]
+struct Origin {
+    keyspace: KeyspaceId,
+    /// The primary as a user key.
+    primary: Bytes,
+    keyspaces_version: CatalogVersion,
+}
+
 /// One attempt to commit a transaction.
 struct CommitAttempt<'a> {
     coordinator: &'a Arc<Coordinator>,
+    /// The transaction in route keys.
     request: &'a CommitRequest,
+    origin: Origin,
     txn: TxnRef,
     fingerprint: u64,
     deadline: Instant,
@@ -87,6 +100,15 @@ impl Coordinator {
     /// [`Reason::TxnTooOld`], [`Reason::TxnReused`], [`Reason::Overloaded`], or the same errors as a write. After an
     /// unknown outcome, the client may resend the request with a higher attempt number or query the status.
     pub async fn commit(self: &Arc<Self>, request: CommitRequest, deadline: Instant) -> Result<Timestamp, Error> {
+        self.commit_in(KeyspaceId::DEFAULT, request, deadline).await
+    }
+
+    pub(crate) async fn commit_in(
+        self: &Arc<Self>,
+        keyspace: KeyspaceId,
+        request: CommitRequest,
+        deadline: Instant,
+    ) -> Result<Timestamp, Error> {
         self.limits().check_txn(&request.mutations, &request.reads)?;
         for mutation in &request.mutations {
             match mutation.update.as_until() {
@@ -96,40 +118,52 @@ impl Coordinator {
         }
         self.admit(Some(request.start_ts), deadline).await?;
         if request.mutations.is_empty() {
-            return Ok(request.start_ts);
+            return self.routes_with(keyspace, deadline).await.map(|_| request.start_ts);
         }
-        self.commit_with_retries(&request, deadline).await
+        self.commit_with_retries(keyspace, &request, deadline).await
     }
 
     async fn commit_with_retries(
         self: &Arc<Self>,
+        keyspace: KeyspaceId,
         request: &CommitRequest,
         deadline: Instant,
     ) -> Result<Timestamp, Error> {
-        let fingerprint = txn_fingerprint(request.start_ts, &request.mutations);
         // The top bit is clear so that this coordinator can increment the value for each retry.
         let mut attempt = Attempt { number: request.number, coordinator: rand::rng().random::<u64>() >> 1 };
         // This coordinator does not know the outcome of the client's earlier attempts.
         let mut attempts = Attempts::after(request.number > 1);
         let (mut backoff, mut first) = (Backoff::default(), true);
         let (mut park_state, mut woken) = (ParkState::default(), WakeReason::News);
+        // The fingerprint in the locks that earlier attempts may have left. No other one can replace them.
+        let mut locked_as = None;
         loop {
-            let routes = self.routes().current();
+            let (routes, stored) = self.translate(keyspace, request, &mut park_state, &mut attempts, deadline).await?;
+            let primary = request.mutations[0].key.clone();
+            let origin = Origin { keyspace, primary, keyspaces_version: routes.keyspaces().version() };
+            let request = &*stored.request;
+            let fingerprint = txn_fingerprint(request.start_ts, &request.mutations);
             let plan = Plan::new(&routes, &request.mutations, &request.reads);
             if first {
                 self.backlog.admit(&plan.written_groups())?;
             }
             let txn = TxnRef { id: request.id, attempt };
-            let this = CommitAttempt { coordinator: self, request, txn, fingerprint, deadline };
+            let this = CommitAttempt { coordinator: self, request, origin, txn, fingerprint, deadline };
             let held = woken == WakeReason::News && this.keys_written().any(|key| is_fenced(routes.route_of(key)));
             let ended = match plan.single() {
+                _ if stored.is_pinned || locked_as.is_some_and(|earlier| earlier != fingerprint) => {
+                    Box::pin(this.end_after_switch(&plan, attempts.is_unknown())).await
+                }
                 // The attempt holds no locks yet, so it can park.
                 _ if held => {
                     attempts.note_parked();
                     Err(Ended::Fenced)
                 }
                 Some(_) => this.commit_single_group(&plan, &mut attempts).await,
-                None => this.commit_multi_group(&plan, first && request.number <= 1, attempts.is_unknown()).await,
+                None => {
+                    locked_as = Some(fingerprint);
+                    this.commit_multi_group(&plan, first && request.number <= 1, attempts.is_unknown()).await
+                }
             };
             match ended {
                 Ok(commit_ts) => {
@@ -159,37 +193,32 @@ impl Coordinator {
         }
     }
 
-    /// Rolls back all attempts of a transaction unless it has committed, and returns its status.
-    ///
-    /// # Errors
-    /// The same errors as a write. The call is safe to retry.
-    pub async fn abort(
+    /// Translates a transaction by the current map. Parks it while a switch of its keys is paused.
+    async fn translate<'r>(
         &self,
-        id: TxnId,
-        primary: Bytes,
-        start_ts: Timestamp,
+        keyspace: KeyspaceId,
+        request: &'r CommitRequest,
+        park_state: &mut ParkState,
+        attempts: &mut Attempts,
         deadline: Instant,
-    ) -> Result<TxnStatus, Error> {
-        self.limits().check_key(&primary)?;
-        self.admit(Some(start_ts), deadline).await?;
-        let txn = TxnRef { id, attempt: Attempt::MAX };
-        let rollback = TxnRollback { txn, start_ts, primary: primary.clone(), cause: RollbackCause::Asked };
-        match self.txn_step(TxnWrite::Rollback(rollback), deadline).await? {
-            Outcome::TxnRolledBack => Ok(TxnStatus::RolledBack { through: Attempt::MAX }),
-            Outcome::TxnCommitted { .. } => self.txn_status(id, &primary, deadline).await,
-            other => Err(unexpected_response(&other)),
+    ) -> Result<(Arc<RouteMap>, StoredCommit<'r>), Error> {
+        loop {
+            let routes = self.routes().current();
+            match Layout::new(&routes, keyspace).and_then(|layout| StoredCommit::new(&layout, request, self.limits())) {
+                Ok(stored) => return Ok((routes, stored)),
+                Err(error) if error.reason == Reason::RouteFenced => attempts.note(error),
+                Err(error) => return Err(attempts.failed_before_sending(error)),
+            }
+            let bytes = request.mutations.iter().map(Mutation::payload_bytes).sum();
+            self.park_for_switch(&routes, bytes, park_state, attempts, deadline).await?;
         }
     }
 }
 
 impl CommitAttempt<'_> {
-    fn rollback(&self) -> TxnWrite {
-        TxnWrite::Rollback(TxnRollback {
-            txn: self.txn,
-            start_ts: self.request.start_ts,
-            primary: self.primary().clone(),
-            cause: RollbackCause::Asked,
-        })
+    fn rollback(&self, primary: &Bytes) -> TxnRollback {
+        let (txn, start_ts) = (self.txn, self.request.start_ts);
+        TxnRollback { txn, start_ts, primary: primary.clone(), cause: RollbackCause::Asked }
     }
 
     fn write(&self, plan: &Plan, step: TxnWrite) -> GroupOp {

@@ -26,6 +26,10 @@ impl CommitAttempt<'_> {
         let mut open = to_refresh(&self.request.reads, &locked, changes_at, commit_ts);
         while !open.is_empty() {
             let routes = self.coordinator.routes().current();
+            // The route keys may be outdated, and the newer version would hide that from the groups.
+            if routes.keyspaces().version() != self.origin.keyspaces_version {
+                return Err(Ended::Again);
+            }
             let version = routes.version();
             let parts = partition_reads(&routes, &open);
             drop(routes);

@@ -147,7 +147,10 @@ impl Rows {
                 let verdict = settle_response::Verdict::Never.into();
                 Answer::Settle(SettleResponse { verdict, succeeded: false, commit_ts: 0 })
             }
-            WireRequest::LatestCommitTs { .. } | WireRequest::Commit(_) | WireRequest::Changes { .. } => {
+            WireRequest::LatestCommitTs { .. }
+            | WireRequest::Commit(_)
+            | WireRequest::Changes { .. }
+            | WireRequest::InKeyspace { .. } => {
                 return Err(Error::definite(Reason::FailedPrecondition, "not served"));
             }
         })

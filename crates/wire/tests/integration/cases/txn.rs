@@ -138,6 +138,7 @@ pub fn commit() -> v1::TxnCommitRequest {
         read_keys: vec!["r".into()],
         read_ranges: vec![v1::KeyRange { start: "a".into(), end: Some("m".into()) }],
         timeout_ms: 8,
+        keyspace_id: 0,
     }
 }
 
@@ -151,7 +152,10 @@ fn public() -> Vec<Case> {
         v1::SessionResponse { answers: vec![answer] }
     };
     vec![
-        case("ReserveRequest/plain", v1::ReserveRequest { reservation: Some(reservation()), timeout_ms: 8 }),
+        case(
+            "ReserveRequest/plain",
+            v1::ReserveRequest { reservation: Some(reservation()), timeout_ms: 8, keyspace_id: 0 },
+        ),
         case("ReserveResponse/granted", v1::ReserveResponse { granted: true }),
         case("GroupRequest/reserve", v1::GroupRequest { reserve: Some(reservation()), ..Default::default() }),
         case("TxnBeginRequest/plain", v1::TxnBeginRequest { timeout_ms: 8 }),
@@ -178,14 +182,29 @@ fn status_and_admin() -> Vec<Case> {
         primary: primary(),
         keys: keys(),
         state: Some(state(Kind::Prepared, 0, 301)),
+        keyspace_id: 0,
     };
     vec![
         case(
             "TxnAbortRequest/plain",
-            v1::TxnAbortRequest { txn_id: id(), primary: primary(), start_ts: 300, timeout_ms: 8 },
+            v1::TxnAbortRequest { txn_id: id(), primary: primary(), start_ts: 300, timeout_ms: 8, keyspace_id: 0 },
         ),
-        case("TxnHeartbeatRequest/plain", v1::TxnHeartbeatRequest { txn_id: id(), primary: primary(), timeout_ms: 8 }),
-        case("TxnStatusRequest/plain", v1::TxnStatusRequest { txn_id: id(), primary: primary(), timeout_ms: 8 }),
+        case(
+            "TxnHeartbeatRequest/plain",
+            v1::TxnHeartbeatRequest { txn_id: id(), primary: primary(), timeout_ms: 8, keyspace_id: 0 },
+        ),
+        case(
+            "TxnStatusRequest/plain",
+            v1::TxnStatusRequest { txn_id: id(), primary: primary(), timeout_ms: 8, keyspace_id: 0 },
+        ),
+        case("Options/keyspace", v1::Options { keyspace_id: 7, ..Default::default() }),
+        case("TxnCommitRequest/keyspace", v1::TxnCommitRequest { keyspace_id: 7, ..Default::default() }),
+        case("ChangesRequest/keyspace", v1::ChangesRequest { keyspace_id: 7, ..Default::default() }),
+        case("ReserveRequest/keyspace", v1::ReserveRequest { keyspace_id: 7, ..Default::default() }),
+        case("TxnAbortRequest/keyspace", v1::TxnAbortRequest { keyspace_id: 7, ..Default::default() }),
+        case("TxnHeartbeatRequest/keyspace", v1::TxnHeartbeatRequest { keyspace_id: 7, ..Default::default() }),
+        case("TxnStatusRequest/keyspace", v1::TxnStatusRequest { keyspace_id: 7, ..Default::default() }),
+        case("PreparedTxn/keyspace", v1::PreparedTxn { keyspace_id: 7, ..Default::default() }),
         case("TxnState/nothing", state(Kind::Nothing, 0, 0)),
         case("TxnState/prepared", state(Kind::Prepared, 0, 301)),
         case("TxnState/committed", state(Kind::Committed, 300, 0)),

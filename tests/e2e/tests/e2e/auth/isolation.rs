@@ -154,7 +154,7 @@ async fn only_writable_ranges_are_reserved(cluster: &Cluster, root: &Client) {
     for (prefixes, granted) in [(&["a/"][..], None), (&["a/", "m/"], Some(false)), (&["m/"], Some(true))] {
         let ranges = prefixes.iter().map(|prefix| encode_key_range(&Interval::prefix(*prefix))).collect();
         let reservation = Some(v1::Reservation { txn_id: vec![1; 16].into(), ranges, lease_ms: 0 });
-        let reserved = raw.reserve(v1::ReserveRequest { reservation, timeout_ms: 0 }).await;
+        let reserved = raw.reserve(v1::ReserveRequest { reservation, timeout_ms: 0, keyspace_id: 0 }).await;
         assert_eq!(reserved.ok().map(|response| response.into_inner().granted), granted);
     }
 }

@@ -88,11 +88,11 @@ fn request(service: &str, method: &str) -> Vec<u8> {
             v1::TxnCommitRequest { txn_id, attempt: 1, start_ts: 1, mutations, ..Default::default() }.encode_to_vec()
         }
         ("Txn", "Abort" | "Heartbeat" | "Status") => {
-            v1::TxnStatusRequest { txn_id, primary: key, timeout_ms: 0 }.encode_to_vec()
+            v1::TxnStatusRequest { txn_id, primary: key, timeout_ms: 0, keyspace_id: 0 }.encode_to_vec()
         }
         ("Reservations", "Reserve") => {
             let reservation = Some(v1::Reservation { txn_id, ranges: Vec::from_iter(range), lease_ms: 0 });
-            v1::ReserveRequest { reservation, timeout_ms: 0 }.encode_to_vec()
+            v1::ReserveRequest { reservation, timeout_ms: 0, keyspace_id: 0 }.encode_to_vec()
         }
         _ => Vec::new(),
     }

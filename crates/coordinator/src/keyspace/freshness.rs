@@ -1,0 +1,85 @@
+//! Confirms with the catalog what no group can confirm.
+//!
+//! A group refuses a request that was translated by a stale map. A request for an unknown keyspace or a refused prefix
+//! reaches no group, so the coordinator first makes sure that its map is current.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::Bytes;
+use drover_catalog::{CatalogRefusal, CatalogRow, RouteMap};
+use drover_keys::{CatalogVersion, Interval, KeyspaceId};
+use drover_kv::{Error, Reason};
+use drover_wire::{CatalogPart, Request, catalog_refusal_to_error};
+
+use super::Layout;
+use super::location::is_refused;
+use crate::coordinator::Coordinator;
+
+impl Coordinator {
+    /// Returns a route map that is at least as new as the catalog was at the call.
+    ///
+    /// # Errors
+    /// If the catalog cannot be read, or its routes do not arrive in time; definite.
+    pub async fn current_routes(&self, deadline: Instant) -> Result<Arc<RouteMap>, Error> {
+        let version = match self.read_catalog(CatalogPart::Meta, 1, deadline).await?.first() {
+            Some(CatalogRow::Meta(meta)) => meta.version,
+            _ => return Err(catalog_refusal_to_error(&CatalogRefusal::NotBootstrapped)),
+        };
+        if self.routes().current().version() < version {
+            self.routes_after(CatalogVersion(version.0 - 1), deadline).await?;
+        }
+        Ok(self.routes().current())
+    }
+
+    /// Returns a route map that can serve `keyspace`. Asks the catalog only if the cached map cannot.
+    ///
+    /// # Errors
+    /// [`Reason::FailedPrecondition`] if there is no such keyspace, or as [`Coordinator::current_routes`].
+    pub async fn routes_with(&self, keyspace: KeyspaceId, deadline: Instant) -> Result<Arc<RouteMap>, Error> {
+        if Layout::new(&self.routes().current(), keyspace).is_err() {
+            Box::pin(self.current_routes(deadline)).await?;
+        }
+        loop {
+            let routes = self.routes().current();
+            match Layout::new(&routes, keyspace).err() {
+                None => return Ok(routes),
+                Some(error) if error.reason == Reason::RouteFenced => {
+                    self.routes_after(routes.version(), deadline).await?
+                }
+                Some(error) => return Err(error),
+            }
+        }
+    }
+
+    async fn routes_after(&self, version: CatalogVersion, deadline: Instant) -> Result<(), Error> {
+        if self.routes().newer_than(version, deadline).await {
+            return Ok(());
+        }
+        let message = "the deadline passed while this node waited for newer routes; nothing happened; retry";
+        Err(Error::definite(Reason::Timeout, message))
+    }
+}
+
+/// Whether `routes` would refuse the request, or skip some of its keys.
+pub(crate) fn needs_current_map(routes: &RouteMap, keyspace: KeyspaceId, request: &Request) -> bool {
+    let Ok(layout) = Layout::new(routes, keyspace) else { return true };
+    if keyspace != KeyspaceId::DEFAULT || layout.is_plain() {
+        return false;
+    }
+    let refuses = |key: &Bytes| routes.keyspaces().of_legacy_key(key).is_some_and(is_refused);
+    let skips = |interval: &Interval| !layout.refused(interval).is_empty();
+    match request {
+        Request::Get { key, .. } | Request::LatestCommitTs { key, .. } | Request::Settle { key, .. } => refuses(key),
+        Request::BatchGet { keys, .. } => keys.iter().any(refuses),
+        Request::Write { kind, .. } => refuses(kind.record_key()),
+        Request::Scan(scan) => skips(&scan.interval),
+        Request::Changes { query, .. } => skips(&query.interval),
+        Request::DeleteRange { interval, .. } => skips(interval),
+        Request::Commit(commit) => {
+            commit.mutations.iter().map(|mutation| &mutation.key).chain(&commit.reads.keys).any(refuses)
+                || commit.reads.intervals.iter().any(skips)
+        }
+        Request::InKeyspace { keyspace, request } => needs_current_map(routes, *keyspace, request),
+    }
+}

@@ -1,0 +1,161 @@
+//! Queries and settles a transaction by its primary, given as a user key.
+
+use std::time::Instant;
+
+use bytes::Bytes;
+use drover_hlc::Timestamp;
+use drover_keys::KeyspaceId;
+use drover_kv::{
+    Attempt, Error, Outcome, ReadOp, ReadReply, Reason, RollbackCause, TxnHeartbeat, TxnId, TxnRef, TxnRollback,
+    TxnStatus, TxnWrite,
+};
+
+use crate::coordinator::{Coordinator, unexpected_response};
+use crate::dispatch::{Attempts, CallError};
+use crate::keyspace::{Layout, Scope};
+use crate::routing::{Backoff, Reader, unexpected};
+
+impl Coordinator {
+    /// Reads a transaction's status from its primary's group.
+    ///
+    /// # Errors
+    /// All errors are definite.
+    pub async fn txn_status(&self, id: TxnId, primary: &Bytes, deadline: Instant) -> Result<TxnStatus, Error> {
+        self.txn_status_in(KeyspaceId::DEFAULT, id, primary, deadline).await
+    }
+
+    /// Like [`Coordinator::txn_status`], in any keyspace.
+    ///
+    /// # Errors
+    /// Also if there is no such keyspace.
+    pub async fn txn_status_in(
+        &self,
+        keyspace: KeyspaceId,
+        id: TxnId,
+        primary: &Bytes,
+        deadline: Instant,
+    ) -> Result<TxnStatus, Error> {
+        self.routes_with(keyspace, deadline).await?;
+        Ok(self.find_txn(Scope::Keyspace(keyspace), id, primary, deadline).await?.0)
+    }
+
+    /// Reads the status under a route key.
+    pub(super) async fn stored_status(
+        &self,
+        id: TxnId,
+        primary: &Bytes,
+        deadline: Instant,
+    ) -> Result<TxnStatus, Error> {
+        Ok(self.find_txn(Scope::RouteKeys, id, primary, deadline).await?.0)
+    }
+
+    /// Rolls back all attempts of a transaction unless it has committed, and returns its status.
+    ///
+    /// # Errors
+    /// The same errors as a write. The call is safe to retry.
+    pub async fn abort(
+        &self,
+        id: TxnId,
+        primary: Bytes,
+        start_ts: Timestamp,
+        deadline: Instant,
+    ) -> Result<TxnStatus, Error> {
+        self.abort_in(KeyspaceId::DEFAULT, id, primary, start_ts, deadline).await
+    }
+
+    /// Like [`Coordinator::abort`], in any keyspace.
+    ///
+    /// # Errors
+    /// Also if there is no such keyspace.
+    pub async fn abort_in(
+        &self,
+        keyspace: KeyspaceId,
+        id: TxnId,
+        primary: Bytes,
+        start_ts: Timestamp,
+        deadline: Instant,
+    ) -> Result<TxnStatus, Error> {
+        self.limits().check_key(&primary)?;
+        self.routes_with(keyspace, deadline).await?;
+        self.admit(Some(start_ts), deadline).await?;
+        let txn = TxnRef { id, attempt: Attempt::MAX };
+        let rollback = TxnRollback { txn, start_ts, primary: primary.clone(), cause: RollbackCause::Asked };
+        match self.roll_back(keyspace, rollback, deadline).await? {
+            Outcome::TxnRolledBack => Ok(TxnStatus::RolledBack { through: Attempt::MAX }),
+            Outcome::TxnCommitted { .. } => self.txn_status_in(keyspace, id, &primary, deadline).await,
+            other => Err(unexpected_response(&other)),
+        }
+    }
+
+    /// Extends the lock TTL of a transaction if its commit is in flight, and returns its status.
+    ///
+    /// # Errors
+    /// The same errors as a write. The call is safe to retry.
+    pub async fn keep_alive(&self, id: TxnId, primary: Bytes, deadline: Instant) -> Result<TxnStatus, Error> {
+        self.keep_alive_in(KeyspaceId::DEFAULT, id, primary, deadline).await
+    }
+
+    /// Like [`Coordinator::keep_alive`], in any keyspace.
+    ///
+    /// # Errors
+    /// Also if there is no such keyspace.
+    pub async fn keep_alive_in(
+        &self,
+        keyspace: KeyspaceId,
+        id: TxnId,
+        primary: Bytes,
+        deadline: Instant,
+    ) -> Result<TxnStatus, Error> {
+        self.limits().check_key(&primary)?;
+        self.routes_with(keyspace, deadline).await?;
+        let (status, primary) = self.find_txn(Scope::Keyspace(keyspace), id, &primary, deadline).await?;
+        let TxnStatus::Prepared { attempt, start_ts, .. } = status else { return Ok(status) };
+        let txn = TxnRef { id, attempt };
+        let heartbeat = TxnHeartbeat { txn, primary: primary.clone(), ttl_ms: self.lock_ttl_ms() };
+        match self.txn_step(TxnWrite::Heartbeat(heartbeat), deadline).await {
+            Ok(Outcome::TxnLocked { expire_at, .. }) => Ok(TxnStatus::Prepared { attempt, start_ts, expire_at }),
+            Ok(Outcome::TxnCommitted { .. }) => self.stored_status(id, &primary, deadline).await,
+            Ok(other) => Err(unexpected_response(&other)),
+            Err(error) if error.reason == Reason::TxnAborted => self.stored_status(id, &primary, deadline).await,
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns a transaction's status, and the route key that has it.
+    async fn find_txn(
+        &self,
+        scope: Scope,
+        id: TxnId,
+        primary: &Bytes,
+        deadline: Instant,
+    ) -> Result<(TxnStatus, Bytes), Error> {
+        let (mut attempts, mut backoff) = (Attempts::default(), Backoff::default());
+        loop {
+            let routes = self.routes().current();
+            match self.reader(&routes, &mut attempts, deadline).find_txn(scope, id, primary).await {
+                Ok(found) => return Ok(found),
+                Err(error) => self.before_retry(error, routes.version(), &mut backoff, &mut attempts, deadline).await?,
+            }
+        }
+    }
+}
+
+impl Reader<'_> {
+    /// An adoption does not copy records, so the outcome of an earlier transaction is under the former route key.
+    async fn find_txn(&mut self, scope: Scope, id: TxnId, primary: &Bytes) -> Result<(TxnStatus, Bytes), CallError> {
+        let location = Layout::of(self.routes, scope)?.locate(primary);
+        location.check_settle()?;
+        let current = self.txn_status(id, location.mapping.route_key(primary)).await?;
+        match (location.former(), &current.0) {
+            (Some(former), TxnStatus::Nothing) => self.txn_status(id, former.route_key(primary)).await,
+            _ => Ok(current),
+        }
+    }
+
+    async fn txn_status(&mut self, id: TxnId, primary: Bytes) -> Result<(TxnStatus, Bytes), CallError> {
+        match self.read(&primary, ReadOp::TxnStatus { id, primary: primary.clone() }).await? {
+            ReadReply::TxnStatus(status) => Ok((status, primary)),
+            other => Err(unexpected(&other)),
+        }
+    }
+}
