@@ -105,7 +105,7 @@ async fn a_commit_responds_only_after_its_decision_is_logged() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_retried_commit_gets_its_original_response_despite_later_writes() {
-    let fixture = Fixture::new().await;
+    let fixture = Fixture::new().await.with_catalog().await;
     for (id, mutations) in [(1, vec![set("a", "1")]), (2, vec![set("a", "2"), set("z", "2")])] {
         let start_ts = fixture.now().await;
         let request = request(id, start_ts, mutations, &["b"]);

@@ -1,6 +1,7 @@
 //! Test fixture: one node with two groups on the real log and state machine, a coordinator, and a timestamp source that
 //! can run a hook on each request.
 
+mod catalog;
 pub mod moving;
 pub mod peer;
 
@@ -120,9 +121,11 @@ pub struct Fixture {
     pub coordinator: Arc<Coordinator>,
     pub clock: Arc<Clock>,
     pub groups: BTreeMap<GroupId, Arc<Group>>,
+    peers: Arc<PeerPool>,
+    stop: CancellationToken,
     _stop: tokio_util::sync::DropGuard,
-    _log: NodeLog,
-    _dir: tempfile::TempDir,
+    log: NodeLog,
+    dir: tempfile::TempDir,
 }
 
 pub fn side(id: GroupId) -> Interval {
@@ -160,6 +163,17 @@ pub async fn open(
     group
 }
 
+/// Waits until `group` leads and owns `grants`, then registers it.
+async fn start(group: &Arc<Group>, grants: Vec<Grant>, directory: &GroupDirectory, stop: &CancellationToken) {
+    tokio::spawn(Arc::clone(group).run_duties(drover_raftgroup::granted(grants), stop.clone()));
+    let mut applied = group.fsm().applied_log_id();
+    while !group.fsm().state().bootstrapped || !group.is_leader() {
+        let _ = tokio::time::timeout(Duration::from_millis(20), applied.changed()).await;
+    }
+    directory.set(group.id(), Replica::Running(Arc::clone(group)));
+    directory.set_members(group.id(), vec![NodeId(1)]);
+}
+
 impl Fixture {
     pub async fn new() -> Self {
         let options = CoordinatorOptions { txn_lock_ttl: TTL, ..CoordinatorOptions::default() };
@@ -183,21 +197,15 @@ impl Fixture {
             let group = open(dir.path(), id, &log, &clock, &peers, group_options.clone()).await;
             let (route, shard) = (RouteId(id.0), ShardId(id.0));
             let grant = Grant { interval: side(id), route, shard, acquired_version: CatalogVersion::FIRST };
-            tokio::spawn(Arc::clone(&group).run_duties(drover_raftgroup::granted(vec![grant]), stop.clone()));
-            let mut applied = group.fsm().applied_log_id();
-            while !group.fsm().state().bootstrapped || !group.is_leader() {
-                let _ = tokio::time::timeout(Duration::from_millis(20), applied.changed()).await;
-            }
-            directory.set(id, Replica::Running(Arc::clone(&group)));
-            directory.set_members(id, vec![NodeId(1)]);
+            start(&group, vec![grant], &directory, &stop).await;
             routes.push(Route { id: route, interval: side(id), group: id, shard, state: RouteState::Active });
             groups.insert(id, group);
         }
         let cache = RouteCache::new(RouteMap::new(CatalogVersion::FIRST, routes).unwrap());
-        let dispatcher = Arc::new(Dispatcher::new(NodeId(1), directory, peers, cache));
+        let dispatcher = Arc::new(Dispatcher::new(NodeId(1), directory, Arc::clone(&peers), cache));
         let source = Arc::new(ForCoordinator(Arc::clone(&clock)));
         let coordinator = Arc::new(Coordinator::new(dispatcher, source, options));
-        Self { coordinator, clock, groups, _stop: stop.drop_guard(), _log: log, _dir: dir }
+        Self { coordinator, clock, groups, peers, _stop: stop.clone().drop_guard(), stop, log, dir }
     }
 
     pub fn on_timestamp(&self, hook: impl Fn(Timestamp) -> BoxFuture<'static, ()> + Send + Sync + 'static) {
