@@ -7,7 +7,8 @@ use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_keys::{End, Interval, KeyMapping};
 use drover_kv::{
-    Change, Entry, Idempotency, KeyspaceStep, ReadOp, ReadReply, ScanLimits, ScanPage, ScanRequest, WriteKind,
+    Change, Entry, Idempotency, KeyspaceStep, ReadOp, ReadReply, ScanLimits, ScanPage, ScanRequest, Versioned,
+    WriteKind,
 };
 use drover_wire::GroupOp;
 
@@ -27,23 +28,38 @@ impl Reader<'_> {
         fallback: &Bytes,
         read: PointRead,
     ) -> Result<ReadReply, CallError> {
-        let read_ts = match read {
-            PointRead::Get(Some(read_ts)) => read_ts,
-            _ if self.has_version(primary).await? => return self.point(primary, read).await,
-            _ => match self.point(fallback, read).await? {
-                // The value expires. The primary may have been written after it was checked and before the expiry.
-                ReadReply::Get { version: _, read_ts: Some(read_ts) } => read_ts,
-                reply => return Ok(reply),
-            },
+        let PointRead::Get(mut read_ts) = read else {
+            return match self.point(primary, read).await? {
+                ReadReply::LatestCommitTs(None) => self.point(fallback, read).await,
+                reply => Ok(reply),
+            };
         };
-        match self.read(primary, ReadOp::PrimaryGet { keys: vec![primary.clone()], read_ts }).await? {
-            ReadReply::BatchGet { mut versions } if versions.len() == 1 => match versions.remove(0) {
-                None => self.point(fallback, PointRead::Get(Some(read_ts))).await,
-                found => {
-                    let version = found.filter(|version| merge::is_live(version, read_ts));
-                    Ok(ReadReply::Get { version, read_ts: Some(read_ts) })
+        loop {
+            match (self.primary_version(primary, read_ts).await?, read_ts) {
+                (Some(version), None) if version.expire_at.is_some() => return self.point(primary, read).await,
+                (Some(version), _) => {
+                    let is_live = read_ts.is_none_or(|at| merge::is_live(&version, at));
+                    return Ok(ReadReply::Get { version: is_live.then_some(version), read_ts });
                 }
-            },
+                (None, _) => match self.point(fallback, PointRead::Get(read_ts)).await? {
+                    // The fallback chose a snapshot because its value expires. The primary may have been written
+                    // between its read and the expiry, so read both at that snapshot.
+                    ReadReply::Get { read_ts: chosen, .. } if chosen != read_ts => read_ts = chosen,
+                    reply => return Ok(reply),
+                },
+            }
+        }
+    }
+
+    /// The primary's version at a snapshot, or its latest, even if it is a tombstone or has expired.
+    async fn primary_version(
+        &mut self,
+        key: &Bytes,
+        read_ts: Option<Timestamp>,
+    ) -> Result<Option<Versioned>, CallError> {
+        let op = ReadOp::PrimaryGet { keys: vec![key.clone()], read_ts: read_ts.unwrap_or(Timestamp::MAX) };
+        match self.read(key, op).await? {
+            ReadReply::BatchGet { mut versions } if versions.len() == 1 => Ok(versions.remove(0)),
             other => Err(unexpected(&other)),
         }
     }

@@ -167,3 +167,22 @@ async fn history_that_an_adoption_does_not_copy_is_refused() {
         assert_eq!(adoption.run(APP, request).await.err().map(|error| error.reason), expect);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_that_is_replaced_before_its_fallback_value_expires_is_never_absent() {
+    let adoption = Adoption::new("app/").await;
+    put_expiring(&adoption, "k").await;
+    adoption.pause_and_switch().await;
+    let mut asked = adoption.clock.asked.subscribe();
+    adoption.clock.held.send_replace(true);
+    // The read misses the primary, and is not polled again once the fallback waits for a timestamp.
+    let mut read = std::pin::pin!(adoption.value(APP, "k"));
+    tokio::select! {
+        value = &mut read => panic!("{value:?} was read without a timestamp"),
+        _ = asked.changed() => {}
+    }
+    adoption.clock.held.send_replace(false);
+    adoption.run(APP, put("k", "new")).await.unwrap();
+    adoption.clock.advance(Duration::from_millis(5));
+    assert_eq!(read.await.unwrap(), "new");
+}
