@@ -19,6 +19,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use super::feed::{Feed, WatchSpec};
 use super::link::Link;
 use super::page::PageSize;
+use super::previous::CONCURRENT_LOOKUPS;
+use super::refused::Refused;
 use super::watcher::Watcher;
 use crate::Coordinator;
 
@@ -37,6 +39,7 @@ const _: () = assert!(SLOW_REFRESH.as_secs() * 2 < WATCH_LEASE.as_secs());
 /// The watches of one node.
 pub struct Hub {
     pub(super) coordinator: Arc<Coordinator>,
+    pub(super) lookups: Semaphore,
     buffers: Arc<Semaphore>,
     buffer_bytes: u32,
     registry: Mutex<Registry>,
@@ -99,7 +102,8 @@ impl Hub {
     pub fn new(coordinator: Arc<Coordinator>, buffer_bytes: u32) -> Arc<Self> {
         let (registry, is_suspect, reads) = Default::default();
         let buffers = Arc::new(Semaphore::new(buffer_bytes as usize));
-        Arc::new(Self { coordinator, buffers, buffer_bytes, registry, is_suspect, reads })
+        let lookups = Semaphore::new(CONCURRENT_LOOKUPS);
+        Arc::new(Self { coordinator, lookups, buffers, buffer_bytes, registry, is_suspect, reads })
     }
 
     /// Starts a watch above `after`, or from now. The caller must have passed [`Coordinator::check_history`].
@@ -113,10 +117,11 @@ impl Hub {
         deadline: Instant,
     ) -> BoxFuture<'_, Result<Watcher, Error>> {
         async move {
+            let refused = Refused::at_start(&self.coordinator, &spec, after, deadline).await?;
             let mut now = self.coordinator.fresh(deadline).await?;
             self.coordinator.admit(after, deadline).await?;
             let is_one_key = spec.interval == Interval::point(spec.interval.start().clone());
-            let feed = self.feed(spec);
+            let feed = self.feed(spec, refused);
             if after.is_none() && !is_one_key {
                 // Start after the leaders have begun to index the range. If they are late, the watch costs a walk.
                 let subscribed = feed.round(self, &Position::after(now), now, PageSize::default());
@@ -134,14 +139,15 @@ impl Hub {
         HubStats { links: self.registry.lock().links.len(), buffer_bytes, reads: self.reads.load(Relaxed) }
     }
 
-    fn feed(self: &Arc<Self>, spec: WatchSpec) -> Arc<Feed> {
+    fn feed(self: &Arc<Self>, spec: WatchSpec, refused: Refused) -> Arc<Feed> {
         let mut registry = self.registry.lock();
         if registry.feeds.is_empty() {
             tokio::spawn(Arc::clone(self).run_timer());
         }
         let feeds = registry.feeds.entry(spec.topic()).or_default();
-        feeds.iter().filter_map(Weak::upgrade).find(|feed| feed.spec == spec).unwrap_or_else(|| {
-            let feed = Arc::new(Feed::new(spec));
+        let equal = feeds.iter().filter_map(Weak::upgrade).find(|feed| feed.spec == spec && feed.refused == refused);
+        equal.unwrap_or_else(|| {
+            let feed = Arc::new(Feed::new(spec, refused));
             feeds.push(Arc::downgrade(&feed));
             feed
         })

@@ -94,10 +94,12 @@ impl Calls {
 
     async fn read(&self, batch: Vec<Queued>) {
         let (spans, replies): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
-        let pages = match self.call(WatchOp::Read { node: self.node, spans }, Repeat::Read, READ_TIMEOUT).await {
+        // The short attempts of `Repeat::Read` might never suffice for a large event. The round retries anyway.
+        let repeat = if spans.iter().any(|span| span.max_bytes > BATCH_BYTES) { Repeat::Never } else { Repeat::Read };
+        let pages = match self.call(WatchOp::Read { node: self.node, spans }, repeat, READ_TIMEOUT).await {
             Ok(GroupReply::Read(ReadReply::Watch(WatchReply::Pages(pages)))) if pages.len() == replies.len() => pages,
             Ok(other) => vec![Err(unexpected_response(&other)); replies.len()],
-            Err(error) => vec![Err(error); replies.len()],
+            Err(error) => vec![Err(error.for_read()); replies.len()],
         };
         for (reply, page) in replies.into_iter().zip(pages) {
             // The round may have given up.

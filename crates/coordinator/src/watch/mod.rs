@@ -19,6 +19,8 @@ mod hub;
 mod link;
 mod page;
 mod parts;
+mod previous;
+mod refused;
 mod round;
 mod watcher;
 

@@ -2,11 +2,12 @@
 
 use bytes::Bytes;
 use drover_catalog::RouteMap;
-use drover_keys::{End, GroupId, Interval, KeyMapping, KeyspaceId};
+use drover_hlc::Timestamp;
+use drover_keys::{GroupId, Interval, KeyMapping};
 use drover_kv::watch::{Position, SpanPage};
 use drover_kv::{Error, Reason};
 
-use super::feed::WatchSpec;
+use crate::keyspace::Window;
 
 /// Adjacent route keys of one group under one mapping.
 #[derive(Debug, PartialEq, Eq)]
@@ -15,36 +16,34 @@ pub(super) struct Part {
     pub stored: Interval,
     /// The cursor, in route keys.
     pub from: Position,
+    /// Below the round's upper bound for the fallback of an adoption, where the page then ends.
+    pub through: Timestamp,
     mapping: KeyMapping,
 }
 
-/// The parts that hold the events from `from` on.
-pub(super) fn parts(routes: &RouteMap, spec: &WatchSpec, from: &Position) -> Result<Vec<Part>, Error> {
-    if spec.keyspace != KeyspaceId::DEFAULT {
-        let message = format!("there is no keyspace {}; nothing happened", spec.keyspace);
-        return Err(Error::definite(Reason::FailedPrecondition, message));
+/// The parts of `windows`, from the cursor `from` on.
+pub(super) fn parts(routes: &RouteMap, windows: &[Window], from: &Position) -> Vec<Part> {
+    let mut parts = Vec::new();
+    for Window { stored, after, through, mapping } in windows {
+        let from = route_position(mapping, from).max(Position::after(*after));
+        for (group, stored) in by_group(routes, stored) {
+            parts.push(Part { group, stored, from: from.clone(), through: *through, mapping: mapping.clone() });
+        }
     }
-    let mapping = KeyMapping::default();
-    let part = |(group, stored)| Part { group, stored, from: route_position(&mapping, from), mapping: mapping.clone() };
-    Ok(by_group(routes, &spec.interval).into_iter().map(part).collect())
+    parts
 }
 
 /// Adjacent routes of a group stay together, so that a split does not replace their span in the leader's index.
 fn by_group(routes: &RouteMap, interval: &Interval) -> Vec<(GroupId, Interval)> {
     let mut pieces: Vec<(GroupId, Interval)> = Vec::new();
-    let mut start = interval.start();
-    loop {
-        let route = routes.route_of(start);
-        let piece = route.interval.intersection(interval).expect("the route contains a key of the interval");
+    for route in routes.intersecting(interval) {
+        let piece = route.interval.intersection(interval).expect("the route intersects the interval");
         match pieces.last_mut() {
             Some((group, last)) if *group == route.group => *last = last.hull(&piece),
             _ => pieces.push((route.group, piece)),
         }
-        match route.interval.end() {
-            End::Key(end) if interval.contains(end) => start = end,
-            _ => return pieces,
-        }
     }
+    pieces
 }
 
 /// The cursor's key may belong to another mapping, and then lies below or above all keys of this one.

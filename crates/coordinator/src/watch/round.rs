@@ -5,7 +5,8 @@ use std::time::Instant;
 
 use drover_catalog::RouteMap;
 use drover_hlc::Timestamp;
-use drover_kv::watch::{Position, SpanRead};
+use drover_keys::CatalogVersion;
+use drover_kv::watch::{Position, SpanPage, SpanRead};
 use drover_kv::{Error, Reason};
 use futures::future::try_join_all;
 
@@ -14,7 +15,9 @@ use super::hub::Hub;
 use super::link::READ_TIMEOUT;
 use super::page::{Page, PageSize, merge};
 use super::parts::{Part, parts};
+use super::previous;
 use crate::dispatch::Attempts;
+use crate::keyspace::Layout;
 use crate::retry::is_misrouted;
 use crate::routing::Backoff;
 
@@ -41,7 +44,7 @@ impl Round {
         let (mut backoff, mut failures, mut is_probe) = (Backoff::default(), 0_u32, false);
         loop {
             let routes = self.hub.coordinator.routes().current();
-            match self.attempt(&routes, is_probe).await {
+            match self.attempt(Arc::clone(&routes), is_probe).await {
                 Ok(_) if is_probe => is_probe = false,
                 Ok(page) => return Ok(Arc::new(page)),
                 Err(error)
@@ -58,34 +61,37 @@ impl Round {
         }
     }
 
-    async fn attempt(&self, routes: &RouteMap, is_probe: bool) -> Result<Page, Error> {
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: limits each wait")]
+    async fn attempt(&self, cached: Arc<RouteMap>, is_probe: bool) -> Result<Page, Error> {
         let Self { hub, feed, from, through, size } = self;
-        let parts = parts(routes, &feed.spec, from)?;
+        let (spec, deadline) = (&feed.spec, || Instant::now() + READ_TIMEOUT);
+        let routes = feed.refused.confirm(&hub.coordinator, cached, deadline()).await?;
+        let layout = Layout::new(&routes, spec.keyspace)?;
+        feed.refused.check(&layout, &spec.interval)?;
+        let parts = parts(&routes, &layout.windows(&spec.interval, from.resolved(), *through)?, from);
         let max_bytes =
             |part: &Part| if is_probe { 0 } else { size.part_bytes(parts.len(), part.stored.contains(&part.from.key)) };
-        let memory = hub.reserve(parts.iter().map(max_bytes).sum()).await;
-        let timeout = || Error::definite(Reason::Timeout, "a group did not respond in time; nothing happened");
-        let mut pages = Vec::with_capacity(parts.len());
-        for part in &parts {
-            let span = SpanRead {
-                interval: part.stored.clone(),
-                observed: routes.version(),
-                topic: feed.topic,
-                from: part.from.clone(),
-                through: *through,
-                previous: feed.spec.previous,
-                max_bytes: max_bytes(part),
-            };
-            let page = hub.read(part.group, span);
-            pages.push(async move { part.translate(page.await.map_err(|_| timeout())??) });
+        let reserved = parts.iter().map(max_bytes).sum();
+        let memory = hub.reserve(reserved).await;
+        let reads: Vec<_> = parts.iter().map(|part| self.read(part, routes.version(), max_bytes(part))).collect();
+        let pages = tokio::time::timeout(READ_TIMEOUT, try_join_all(reads)).await.map_err(|_| timeout())??;
+        let mut merged = merge(pages, *through);
+        let lookups = if spec.previous { previous::lookups(&routes, &layout, &mut merged) } else { Vec::new() };
+        if !lookups.is_empty() {
+            Box::pin(previous::complete(hub, &mut merged, lookups, reserved, deadline())).await?;
         }
-        let pages = tokio::time::timeout(READ_TIMEOUT, try_join_all(pages)).await.map_err(|_| timeout())??;
-        let merged = merge(pages, *through);
         // Versions from before the subscription have caused no hint.
         if merged.newest > *through {
             feed.raise(merged.newest);
         }
         Ok(Page::new(merged, memory))
+    }
+
+    async fn read(&self, part: &Part, observed: CatalogVersion, max_bytes: usize) -> Result<SpanPage, Error> {
+        let (interval, from, through) = (part.stored.clone(), part.from.clone(), part.through);
+        let (topic, previous) = (self.feed.topic, self.feed.spec.previous);
+        let span = SpanRead { interval, observed, topic, from, through, previous, max_bytes };
+        part.translate(self.hub.read(part.group, span).await.map_err(|_| timeout())??)
     }
 
     #[expect(clippy::disallowed_methods, reason = "I/O driver: limits each wait")]
@@ -110,4 +116,8 @@ impl Round {
         );
         Error::definite(Reason::SnapshotTooOld, message)
     }
+}
+
+fn timeout() -> Error {
+    Error::definite(Reason::Timeout, "a group did not respond in time; nothing happened")
 }

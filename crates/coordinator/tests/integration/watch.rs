@@ -14,7 +14,7 @@ use futures::future::join_all;
 
 use crate::support::*;
 
-pub fn hub(fixture: &Fixture) -> Arc<Hub> {
+fn hub(fixture: &Fixture) -> Arc<Hub> {
     Hub::new(Arc::clone(&fixture.coordinator), 1 << 20)
 }
 

@@ -4,3 +4,4 @@ mod adoption;
 mod differential;
 mod isolation;
 mod switch;
+mod watch;

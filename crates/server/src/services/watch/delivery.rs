@@ -18,7 +18,7 @@ use super::Stream;
 use crate::auth::Footprint;
 
 /// A response holds this much, or one larger event.
-const RESPONSE_BYTES: usize = 60 << 10;
+const RESPONSE_BYTES: usize = 30 << 10;
 /// How long a watch may keep memory that others need: events that it cannot send, or space that it cannot fill.
 const HOLD: Duration = Duration::from_secs(2);
 /// How long a request for progress waits for the oracle before the watch attends to its events.

@@ -16,7 +16,7 @@ use tonic::Status;
 use crate::budget::{Charge, Pool};
 
 /// The queue holds this much, or one larger response.
-const QUEUE_BYTES: u32 = 128 << 10;
+const QUEUE_BYTES: u32 = 64 << 10;
 /// The memory of a response besides its events.
 const RESPONSE_BYTES: usize = 256;
 /// The pause after the pool has refused another waiter.
@@ -135,7 +135,7 @@ mod tests {
         while let Some(ticket) = outbox.reserve(10_000).now_or_never() {
             outbox.send(v1::WatchResponse::default(), ticket);
         }
-        assert!((100_000..=QUEUE_BYTES as usize).contains(&pool.used_bytes()));
+        assert!((50_000..=QUEUE_BYTES as usize).contains(&pool.used_bytes()));
         outbox.stalled(timeout).await;
         outbox.abort(Status::aborted("stalled"));
         outbox.send(v1::WatchResponse::default(), late);

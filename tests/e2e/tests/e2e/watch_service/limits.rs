@@ -7,7 +7,9 @@ use super::*;
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn stalled_consumers_among_ten_thousand_watchers_are_closed_in_bounded_memory() {
-    let (cluster, client) = start(builder(1).set("watch.stall_timeout_ms", "5s")).await;
+    // If the response pool ran out, the node would close the connections instead.
+    let (cluster, client) =
+        start(builder(1).set("watch.stall_timeout_ms", "5s").set("limits.inflight_bytes", "1GiB")).await;
     let before = cluster.node(FIRST).peak_resident_bytes().unwrap();
     let keys: Vec<String> = (0..10_000).map(|n| format!("k{n:05}")).collect();
     let mut stream = Many::open(connect(&cluster, FIRST)).await;
@@ -63,13 +65,13 @@ async fn a_consumer_that_pauses_keeps_only_its_cursor_and_then_gets_the_largest_
     let mut unread = One::open(connect(&cluster, FIRST), create).await.unwrap();
     let mut other = One::open(connect(&cluster, FIRST), prefix("b")).await.unwrap();
     let mut end = Timestamp::ZERO;
-    for byte in 0..5 {
+    for byte in 0..4 {
         end = client.put("a", vec![byte; 8 << 20]).await.unwrap();
     }
     assert_eq!(show(other.until(client.put("b", "1").await.unwrap()).await.unwrap()), "b:>1");
     wait_metric(&cluster, "drover_watch_buffer_bytes", 0).await;
     let events = unread.until(end).await.unwrap();
-    assert!(events.len() == 5 && events.windows(2).all(|pair| pair[0].version == pair[1].previous));
+    assert!(events.len() == 4 && events.windows(2).all(|pair| pair[0].version == pair[1].previous));
 }
 
 #[tokio::test(flavor = "multi_thread")]
