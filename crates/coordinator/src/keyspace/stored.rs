@@ -111,3 +111,49 @@ impl Layout<'_> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use drover_catalog::RouteMap;
+    use drover_catalog::keyspace::{Keyspace, KeyspaceState, Keyspaces};
+    use drover_hlc::Timestamp;
+    use drover_keys::{CatalogVersion, KeyspaceId, Marker};
+    use drover_kv::TxnId;
+
+    use super::*;
+    use crate::RouteCache;
+
+    /// Keyspace 1 is an alias of the longest prefix.
+    fn routes() -> RouteMap {
+        let alias = Keyspace::new(1, "app".to_owned(), Some(vec![b'p'; 256].into()), KeyspaceState::Alias);
+        let marker = Some(Marker::new([7; 16]).as_bytes().to_vec().into());
+        let keyspaces = Keyspaces::new(CatalogVersion(1), marker, true, [alias]);
+        RouteMap::clone(&RouteCache::unknown().current()).with_keyspaces(Arc::new(keyspaces))
+    }
+
+    #[test]
+    fn the_growth_of_a_transaction_is_bounded() {
+        let (routes, limits) = (routes(), Limits { batch_bytes: 1 << 20, ..Limits::default() });
+        let reads = ReadSet { keys: vec!["k".into(); 70_000], intervals: Vec::new() };
+        let (id, start_ts) = (TxnId([1; 16]), Timestamp::ZERO);
+        let request = CommitRequest { id, number: 1, start_ts, mutations: Vec::new(), reads, timeout_ms: None };
+        let translate = |id| StoredCommit::new(&Layout::new(&routes, KeyspaceId(id))?, &request, &limits);
+        assert!(matches!(translate(0), Ok(StoredCommit { request: Cow::Borrowed(_), .. })));
+        assert!(matches!(translate(1), Err(Error { reason: Reason::BatchTooLarge, .. })));
+    }
+
+    #[test]
+    fn a_reservation_that_outgrows_its_limits_is_shortened_and_not_widened() {
+        let routes = routes();
+        let layout = Layout::new(&routes, KeyspaceId(1)).unwrap();
+        for (count, expect) in [(2, true), (200, false)] {
+            let ranges = (0..count).map(|n| Interval::point(format!("{n:03}"))).collect();
+            let (stored, is_whole) =
+                layout.reservation(&Reservation::new(TxnId([1; 16]), ranges, Reservation::MAX_LEASE));
+            let reserved = ["000", "000x", "001"].map(|key| stored.contains(&layout.route_key(&key.into())));
+            assert_eq!((reserved, is_whole), ([true, false, true], expect));
+        }
+    }
+}

@@ -9,7 +9,7 @@ use drover_kv::{Certainty, Error, Outcome, Reason, TxnCommit, TxnDecide, TxnWrit
 use drover_raftgroup::reached;
 use drover_wire::GroupReply;
 
-use super::{CommitAttempt, Ended};
+use super::{CommitAttempt, Ended, Origin};
 use crate::coordinator::unexpected_response;
 use crate::dispatch::{Attempts, CallError};
 use crate::retry::Repeat;
@@ -75,7 +75,21 @@ impl CommitAttempt<'_> {
 
     /// Rolls back this attempt and all lower ones, unless one has committed.
     async fn settle(&self) -> Result<Outcome, Error> {
-        self.coordinator.roll_back(self.origin.keyspace, self.rollback(&self.origin.primary), self.deadline).await
+        let Origin { keyspace, primary, .. } = &self.origin;
+        let version = || self.coordinator.routes().peek().keyspaces().version();
+        loop {
+            let before = version();
+            let outcome = self.coordinator.roll_back(*keyspace, self.rollback(primary), self.deadline).await?;
+            if outcome != Outcome::TxnRolledBack {
+                return Ok(outcome);
+            }
+            // Apply answers from a record before it checks the map's version, and another stale node may have left one
+            // under the former route key. A read checks the version first.
+            self.coordinator.txn_status_in(*keyspace, self.txn.id, primary, self.deadline).await?;
+            if version() == before {
+                return Ok(outcome);
+            }
+        }
     }
 
     /// Handles a resent commit that met another fingerprint under its id. Fingerprints cover route keys, so with a stale

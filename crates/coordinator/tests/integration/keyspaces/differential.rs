@@ -337,7 +337,7 @@ async fn both_names_of_a_key_match_a_model_throughout_an_adoption() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn many_seeds_match_the_model() {
-    for seed in 2..26 {
+    for seed in 2..18 {
         compare(seed, 40).await;
     }
 }

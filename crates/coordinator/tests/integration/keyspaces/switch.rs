@@ -6,7 +6,10 @@ use std::time::{Duration, Instant};
 use drover_coordinator::Answer;
 use drover_hlc::Timestamp;
 use drover_keys::Interval;
-use drover_kv::{Expectation, Mutation, Outcome, Reason, TxnId, TxnStatus, Update, WriteKind};
+use drover_kv::{
+    Attempt, Expectation, Mutation, Outcome, Reason, RollbackCause, TxnId, TxnRef, TxnRollback, TxnStatus, TxnWrite,
+    Update, WriteKind, WriteOp,
+};
 use drover_wire::{CommitRequest, ReadOptions, Request};
 use futures::FutureExt;
 use futures::future::join_all;
@@ -59,6 +62,11 @@ async fn a_retry_across_the_switch_applies_once() {
     let (new_ts, mixed_ts) =
         (adoption.commit(new.clone()).await.unwrap(), adoption.commit(mixed.clone()).await.unwrap());
     assert_eq!(delete_all(&adoption.coordinator, APP).await, 4);
+    // A stale node that resent `new` has cleaned up its attempt under the former key.
+    let txn = TxnRef { id: new.id, attempt: Attempt { number: 3, coordinator: 0 } };
+    let rollback = TxnRollback { txn, start_ts: new.start_ts, primary: "app/u".into(), cause: RollbackCause::Asked };
+    let (kind, observed_version) = (WriteKind::Txn(Box::new(TxnWrite::Rollback(rollback))), Some(paused.version()));
+    adoption.left().write(WriteOp { kind, observed_version, idempotency: None }, soon()).await.unwrap();
     for is_complete in [false, true] {
         if is_complete {
             adoption.complete().await;
