@@ -55,7 +55,7 @@ fn key_offset(error: &Error) -> Option<usize> {
 }
 
 impl PreparedTxn {
-    /// Replaces the route keys with user keys, and returns their keyspace. That is the default keyspace unless one named
+    /// Replaces the route keys with user keys, and returns their keyspace. That is `default` unless one named
     /// keyspace stores all the keys.
     pub fn translate(&mut self, routes: &RouteMap) -> KeyspaceId {
         let Some(marker) = marker_of(routes) else { return KeyspaceId::DEFAULT };

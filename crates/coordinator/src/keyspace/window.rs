@@ -21,11 +21,11 @@ pub struct Window {
 }
 
 impl Layout<'_> {
-    /// The windows that hold each change of `interval` in `(after, through]` exactly once. Read them with the version of
+    /// The windows that hold each change of `interval` in `(after, through]` exactly once. Send the version of
     /// this layout's map.
     ///
     /// # Errors
-    /// As [`Layout::spans`]; `ROUTE_FENCED` while a switch is paused; `SNAPSHOT_TOO_OLD` if an adoption did not copy the
+    /// As [`Layout::spans`]; `ROUTE_FENCED` during a pause; `SNAPSHOT_TOO_OLD` if an adoption did not copy the
     /// history from `after` on.
     pub fn windows(&self, interval: &Interval, after: Timestamp, through: Timestamp) -> Result<Vec<Window>, Error> {
         let mut windows = Vec::new();

@@ -92,7 +92,7 @@ impl CommitAttempt<'_> {
         }
     }
 
-    /// Handles a resent commit that met another fingerprint under its id. Fingerprints cover route keys, so with a stale
+    /// Handles a resent commit whose id has another fingerprint. Fingerprints cover route keys, so with a stale
     /// map that may be its own earlier attempt.
     async fn reused(&self, error: Error) -> Ended {
         match self.coordinator.current_routes(self.deadline).await {
