@@ -14,6 +14,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "drover/v1/history.proto",
         "drover/v1/init.proto",
         "drover/v1/internal.proto",
+        "drover/v1/keyspaces.proto",
         "drover/v1/statistics.proto",
         "drover/v1/merge.proto",
         "drover/v1/txn.proto",

@@ -102,6 +102,18 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'drover_adoptions_stalled{job="drover", instance="a"}', values: '1x30'}
+      - {series: 'drover_adoptions_stalled{job="drover-other", instance="c"}', values: '0x30'}
+    alert_rule_test:
+      - {alertname: DroverAdoptionStalled, eval_time: 4m, exp_alerts: []}
+      - alertname: DroverAdoptionStalled
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: drover}
+            exp_annotations: {summary: "An adoption has stalled and holds back garbage collection. Run `drover status`."}
+
+  - interval: 1m
+    input_series:
       - {series: 'drover_request_errors_total{job="drover", instance="a", reason="UNAVAILABLE"}', values: '0+6x30'}
       - {series: 'drover_request_seconds_count{job="drover", instance="a"}', values: '0+100x30'}
       - {series: 'drover_request_errors_total{job="drover-other", instance="c", reason="TXN_CONFLICT"}', values: '0+50x30'}

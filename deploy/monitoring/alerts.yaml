@@ -51,6 +51,13 @@ groups:
         annotations:
           summary: "A hold keeps over two days of old versions. Run `drover hold list`."
 
+      - alert: DroverAdoptionStalled
+        expr: max by (job) (drover_adoptions_stalled) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "An adoption has stalled and holds back garbage collection. Run `drover status`."
+
       - alert: DroverMoveFailed
         expr: max by (job) (drover_migration_jobs{state="failed"}) > 0
         for: 5m

@@ -49,8 +49,9 @@ impl Changes {
         let (inner, due) = (&self.client.inner, self.client.due());
         let remaining = || due.saturating_duration_since(Instant::now());
         let (mut history, mut failed) = (History::default(), None::<Arc<Node>>);
+        let key = self.client.route_key(self.query.next_key());
         loop {
-            let node = inner.topology.load().pick(self.query.next_key(), failed.as_ref()).ok_or_else(no_nodes)?;
+            let node = inner.topology.load().pick(&key, failed.as_ref()).ok_or_else(no_nodes)?;
             // Leave time for another node, in case this one hangs.
             let has_fallback = inner.settings.retry.retries() && inner.topology.load().nodes().len() > 1;
             let limit = if has_fallback { remaining().min(MIN_NODE_TIMEOUT.max(remaining() / 2)) } else { remaining() };
@@ -72,8 +73,11 @@ impl Changes {
     }
 
     async fn attempt(&self, node: &Node, remaining: Duration, limit: Duration) -> Result<ChangesPage, Error> {
-        let request =
-            v1::ChangesRequest { timeout_ms: server_timeout_ms(remaining), ..encode_changes_query(&self.query) };
+        let request = v1::ChangesRequest {
+            timeout_ms: server_timeout_ms(remaining),
+            keyspace_id: self.client.keyspace_id(),
+            ..encode_changes_query(&self.query)
+        };
         match tokio::time::timeout(limit, node.history().changes(request)).await {
             Ok(Ok(response)) => Ok(decode_changes_page(response.into_inner())),
             Ok(Err(status)) => Err(node_error(node, &status)),

@@ -29,6 +29,8 @@ const MAX_DEADLINE: Duration = Duration::from_secs(86_400);
 pub struct Client {
     pub(crate) inner: Arc<Inner>,
     deadline: Duration,
+    /// The keyspace as it was resolved, or `None` for `default`.
+    pub(crate) keyspace: Option<Arc<v1::Keyspace>>,
 }
 
 /// The result of a compare-and-set. A failed comparison is not an error.
@@ -125,17 +127,17 @@ impl Client {
         Ok(client)
     }
 
-    fn with_topology(settings: ClientBuilder, topology: Topology, caller: Caller) -> Client {
+    pub(crate) fn with_topology(settings: ClientBuilder, topology: Topology, caller: Caller) -> Client {
         let deadline = settings.deadline.min(MAX_DEADLINE);
         let inner = Arc::new(Inner::new(settings, topology, caller));
         tokio::spawn(refresh::refresh_loop(Arc::downgrade(&inner), inner.refresh.clone()));
-        Client { inner, deadline }
+        Client { inner, deadline, keyspace: None }
     }
 
     /// Returns a client with a different per-call deadline, up to one day. Both clients share their connections.
     #[must_use]
     pub fn with_deadline(&self, deadline: Duration) -> Client {
-        Client { inner: self.inner.clone(), deadline: deadline.min(MAX_DEADLINE) }
+        Client { deadline: deadline.min(MAX_DEADLINE), ..self.clone() }
     }
 
     /// The total time allowed for a call, including retries.
@@ -148,7 +150,7 @@ impl Client {
     }
 
     pub(crate) async fn read(&self, call: Call, key: Bytes) -> Result<Answer, Error> {
-        self.inner.drive(PendingCall::read(call, key), self.due()).await
+        self.inner.drive(self.in_keyspace(PendingCall::read(call, key)), self.due()).await
     }
 
     /// Checks a request against the client-side limits, if the caller set any.
@@ -276,7 +278,7 @@ impl Client {
         let (due, mut key_is_final) = (self.due(), foreign_key);
         loop {
             let call = write_call(&kind, options.cursor.clone(), idempotency.as_ref());
-            let pending = PendingCall { call, key: key.clone(), class, foreign_key, sent: None };
+            let pending = self.in_keyspace(PendingCall { call, key: key.clone(), class, foreign_key, sent: None });
             let error = match self.inner.drive(pending, due).await {
                 Ok(response) => return self.decode_written(response, !foreign_key),
                 Err(error) if error.reason == Reason::IdempotencyExpired => error,

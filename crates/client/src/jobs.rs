@@ -112,7 +112,7 @@ pub(crate) fn encode_options(
     pause.into_iter().chain(rate).collect()
 }
 
-fn start_request(spec: &MoveRequest, actor: &str, dry_run: bool) -> StartSplitMigrationRequest {
+fn start_request(spec: &MoveRequest, keyspace_id: u32, actor: &str, dry_run: bool) -> StartSplitMigrationRequest {
     let what = match &spec.what {
         MoveWhat::From(key) => What::SplitKey(key.clone()),
         MoveWhat::Range(interval) => What::Range(encode_key_range(interval)),
@@ -126,6 +126,7 @@ fn start_request(spec: &MoveRequest, actor: &str, dry_run: bool) -> StartSplitMi
         request_id: request_id(),
         actor: actor.to_owned(),
         dry_run,
+        keyspace_id,
         timeout_ms: 0,
     }
 }
@@ -142,7 +143,7 @@ impl Client {
     /// `VERSION_MISMATCH`, `UNKNOWN_ROUTE`, `UNKNOWN_GROUP`, `INVALID_ARGUMENT` if the range is outside the route or an
     /// option is invalid, `FAILED_PRECONDITION` if the move is not possible now. Unknown if a response was lost.
     pub async fn start_move(&self, spec: &MoveRequest, actor: &str) -> Result<SplitJob, Error> {
-        let request = start_request(spec, actor, false);
+        let request = start_request(spec, self.keyspace_id(), actor, false);
         let response = self.call_any_node(|node, timeout_ms| start(node, &request, timeout_ms)).await?;
         response.job.ok_or_else(empty_response)
     }
@@ -152,7 +153,7 @@ impl Client {
     /// # Errors
     /// Definite. If [`Client::start_move`] would be refused, the plan contains the refusal.
     pub async fn plan_move(&self, spec: &MoveRequest, actor: &str) -> Result<MovePlan, Error> {
-        let request = start_request(spec, actor, true);
+        let request = start_request(spec, self.keyspace_id(), actor, true);
         let response = self.read_any_node(|node, timeout_ms| start(node, &request, timeout_ms)).await?;
         response.plan.ok_or_else(|| empty_response().for_read())
     }

@@ -61,6 +61,7 @@ mod holds;
 mod identity;
 mod init;
 mod jobs;
+mod keyspace;
 mod lock;
 mod membership;
 mod merge;
@@ -75,6 +76,7 @@ mod session;
 mod statistics;
 mod topology;
 mod txn;
+mod update;
 mod watch;
 
 pub use access::{Grant, Identity, ImportedAccess, NewToken, RoleInfo};
@@ -102,11 +104,17 @@ pub use drover_wire::proto::v1::{
 pub use drover_wire::proto::v1::{BalancePlan, BalancePolicy, BalanceSetting, BlockedAction, PlannedAction};
 /// Load and size statistics, generated from `proto/drover/v1/statistics.proto`.
 pub use drover_wire::proto::v1::{GroupStatistics, HotKey, RouteStatistics, SplitPoint};
+/// Keyspaces, generated from `proto/drover/v1/keyspaces.proto`.
+pub use drover_wire::proto::v1::{
+    Keyspace, KeyspaceBootstrap, KeyspacesStatus, Tries, keyspace::State as KeyspaceState,
+    keyspace_bootstrap::State as KeyspaceBootstrapState,
+};
 /// Users and tokens, generated from `proto/drover/v1/auth.proto`.
 pub use drover_wire::proto::v1::{TokenInfo, UserInfo};
 pub use holds::{Hold, HoldKeeper, Holds};
 pub use init::Initialized;
 pub use jobs::{JobAction, JobFilter, JobWatch, MoveRequest, MoveWhat, has_ended};
+pub use keyspace::{AdoptOptions, DEFAULT_KEYSPACE, KeyspaceOptions};
 pub use lock::{Holder, LockGuard, LockOptions, Observer};
 pub use membership::{CompatAction, NewNode};
 pub use merge::{MergeOptions, MergeProgress};
@@ -119,4 +127,5 @@ pub use txn::{
     PreparedPage, PreparedTransaction, Snapshot, Transaction, TransactionContents, TransactionOptions,
     TransactionStatus,
 };
+pub use update::{Edit, Updated, WriteId};
 pub use watch::{EventKind, Watch, WatchBatch, WatchEvent, WatchQuery};

@@ -16,6 +16,7 @@ use drover_wire::proto::v1::compat_client::CompatClient;
 use drover_wire::proto::v1::distribution_client::DistributionClient;
 use drover_wire::proto::v1::history_client::HistoryClient;
 use drover_wire::proto::v1::init_client::InitClient;
+use drover_wire::proto::v1::keyspaces_client::KeyspacesClient;
 use drover_wire::proto::v1::merge_client::MergeClient;
 use drover_wire::proto::v1::reservations_client::ReservationsClient;
 use drover_wire::proto::v1::session_call::Call;
@@ -208,6 +209,10 @@ impl Node {
 
     pub(crate) fn distribution(&self) -> DistributionClient<Link> {
         DistributionClient::new(self.link.clone()).max_decoding_message_size(crate::session::MAX_MESSAGE_BYTES)
+    }
+
+    pub(crate) fn keyspaces(&self) -> KeyspacesClient<Link> {
+        KeyspacesClient::new(self.link.clone()).max_decoding_message_size(crate::session::MAX_MESSAGE_BYTES)
     }
 
     pub(crate) fn merge(&self) -> MergeClient<Link> {

@@ -17,6 +17,7 @@ use tonic::{Code, Status, Streaming};
 
 use crate::ClientBuilder;
 use crate::drive::Inner;
+use crate::keyspace::Locations;
 use crate::node::{Caller, Node, normalize};
 use crate::routes::all_routes;
 use crate::session::describe;
@@ -48,9 +49,9 @@ pub(crate) async fn initial_topology(
     caller: &Caller,
 ) -> Result<(Topology, bool), Error> {
     let (first, complete) = tokio::join!(first_routes(known), identify_majority(known, settings.connect_timeout));
-    let (from, routes) = first?;
+    let (from, routes, locations) = first?;
     pin_cluster(known, &from, caller).await?;
-    let topology = Topology::new(known.to_vec(), &routes);
+    let topology = Topology::new(known.to_vec(), &routes).with_locations(locations);
     if settings.only_endpoints || topology.knows_all_leaders() {
         return Ok((topology, complete));
     }
@@ -110,10 +111,10 @@ async fn pin_cluster(known: &[Arc<Node>], from: &Arc<Node>, caller: &Caller) -> 
 /// `UNAVAILABLE` (definite) if no node responds. The topology is then unchanged.
 async fn refresh(inner: &Inner) -> Result<Option<Streaming<NodeMap>>, Error> {
     let known = inner.topology.load_full();
-    let (from, routes) = first_routes(known.nodes()).await?;
+    let (from, routes, locations) = first_routes(known.nodes()).await?;
     pin_cluster(known.nodes(), &from, &inner.caller).await?;
     // Publish the routes before waiting for nodes that may hang.
-    let topology = Arc::new(Topology::new(known.nodes().to_vec(), &routes));
+    let topology = Arc::new(Topology::new(known.nodes().to_vec(), &routes).with_locations(locations));
     inner.topology.store(Arc::clone(&topology));
     identify(topology.nodes()).await;
     let (nodes, changes) = match inner.settings.only_endpoints {
@@ -162,12 +163,14 @@ async fn bounded<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, 
 
 /// Queries all nodes concurrently and returns the first to respond, with its routes. A server without the
 /// `Distribution` service counts as having no routes.
-async fn first_routes(nodes: &[Arc<Node>]) -> Result<(Arc<Node>, Vec<Route>), Error> {
+async fn first_routes(nodes: &[Arc<Node>]) -> Result<(Arc<Node>, Vec<Route>, Locations), Error> {
     let calls = nodes.iter().map(|node| {
         Box::pin(async move {
             match bounded(all_routes(node, false, CALL_TIMEOUT_MS)).await {
-                Ok(routes) => Ok((Arc::clone(node), routes.routes)),
-                Err(status) if status.code() == Code::Unimplemented => Ok((Arc::clone(node), Vec::new())),
+                Ok((map, locations)) => Ok((Arc::clone(node), map.routes, locations)),
+                Err(status) if status.code() == Code::Unimplemented => {
+                    Ok((Arc::clone(node), Vec::new(), Locations::default()))
+                }
                 Err(status) => Err((node.address(), status)),
             }
         })

@@ -119,6 +119,14 @@ pub(crate) fn set_timeout(call: &mut Call, timeout_ms: u32) {
     }
 }
 
+/// Sets the call's keyspace.
+pub(crate) fn set_keyspace(call: &mut Call, keyspace_id: u32) {
+    match call {
+        Call::Commit(request) => request.keyspace_id = keyspace_id,
+        _ => options_of(call).get_or_insert_default().keyspace_id = keyspace_id,
+    }
+}
+
 /// The payload size of a call in bytes, used for batching. Excludes the fixed per-call overhead.
 pub(crate) fn payload_bytes(call: &Call) -> usize {
     match call {

@@ -14,6 +14,7 @@ use tonic::Status;
 
 use crate::Client;
 use crate::cluster::node_error;
+use crate::keyspace::Locations;
 use crate::node::Node;
 
 /// One node's view of the route map.
@@ -41,18 +42,19 @@ impl RouteWatch {
     }
 }
 
-/// Reads the whole route map from one node.
+/// Reads the whole route map and the locations of the keyspaces from one node.
 ///
 /// # Errors
 /// Returns the node's error status.
-pub(crate) async fn all_routes(node: &Node, with_sizes: bool, timeout_ms: u32) -> Result<Routes, Status> {
+pub(crate) async fn all_routes(node: &Node, with_sizes: bool, timeout_ms: u32) -> Result<(Routes, Locations), Status> {
     let page = async |start| {
         let request = ListRoutesRequest { start, with_sizes, timeout_ms, ..ListRoutesRequest::default() };
         Ok::<ListRoutesResponse, Status>(node.distribution().list_routes(request).await?.into_inner())
     };
     let first = page(Bytes::new()).await?;
+    let locations = Locations::new(first.keyspaces);
     if first.next.is_none() {
-        return Ok(Routes { version: CatalogVersion(first.version), routes: first.routes });
+        return Ok((Routes { version: CatalogVersion(first.version), routes: first.routes }, locations));
     }
     // During rapid splits each page may come from a different map version. A watch's initial snapshot is consistent.
     let mut map = snapshot(node).await?;
@@ -66,7 +68,7 @@ pub(crate) async fn all_routes(node: &Node, with_sizes: bool, timeout_ms: u32) -
         }
         merge_details(&mut map.routes, &details);
     }
-    Ok(map)
+    Ok((map, locations))
 }
 
 /// Reads the initial snapshot of a route watch.
@@ -104,14 +106,21 @@ impl Client {
     /// Returns the route map. With `with_sizes`, each group also reports the size of its routes and the catalog version
     /// at which it acquired them.
     ///
+    /// In a named keyspace, the routes are cut to it, and their bounds are its keys, as [`Client::split_route`] and
+    /// [`Client::start_move`] take them. Each size is still that of the whole route.
+    ///
     /// # Errors
     /// Always definite.
     pub async fn list_routes(&self, with_sizes: bool) -> Result<Routes, Error> {
-        self.read_any_node(|node, timeout_ms| {
+        let call = self.read_any_node(|node, timeout_ms| {
             let node = node.clone();
             async move { all_routes(&node, with_sizes, timeout_ms).await.map(tonic::Response::new) }
+        });
+        let (map, locations) = call.await?;
+        Ok(match &self.keyspace {
+            Some(keyspace) => Routes { routes: locations.cut(keyspace, map.routes), ..map },
+            None => map,
         })
-        .await
     }
 
     /// Returns the route map without sizes.
@@ -129,14 +138,14 @@ impl Client {
     pub async fn route_ownership(&self, key: impl Into<Bytes>) -> Result<GetRouteOwnershipResponse, Error> {
         let key = key.into();
         self.read_any_node(|node, timeout_ms| {
-            let request = GetRouteOwnershipRequest { key: key.clone(), timeout_ms };
+            let request = GetRouteOwnershipRequest { key: key.clone(), timeout_ms, keyspace_id: self.keyspace_id() };
             let mut distribution = node.distribution();
             async move { distribution.get_route_ownership(request).await }
         })
         .await
     }
 
-    /// Watches the route map from a known version, or starting with a full snapshot.
+    /// Watches the routes of all keyspaces from a known version, or starting with a full snapshot.
     ///
     /// # Errors
     /// Fails if no node responds.
@@ -174,6 +183,7 @@ impl Client {
             let request = SplitRangeRequest {
                 expected_version: expected.0,
                 route_id: route.0,
+                keyspace_id: self.keyspace_id(),
                 key: key.clone(),
                 request_id: Bytes::copy_from_slice(&id),
                 actor: actor.to_owned(),

@@ -37,11 +37,13 @@ impl Client {
     }
 
     /// Returns all routes, by descending recent load, then average load, then size. Routes of unknown load come last.
+    /// Statistics are per route, so this covers all keyspaces, and its keys are route keys.
     ///
     /// # Errors
     /// Always definite. An unavailable group is not an error: its routes have no statistics.
     pub async fn hot_routes(&self) -> Result<Vec<HotRoute>, Error> {
-        let (routes, status) = tokio::try_join!(self.routes(), self.status_with_statistics())?;
+        let cluster = self.with_keyspace(None);
+        let (routes, status) = tokio::try_join!(cluster.routes(), self.status_with_statistics())?;
         Ok(rank(routes.routes, &status.nodes))
     }
 }

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use drover_keys::NodeId;
 use drover_wire::proto::v1::Route;
 
+use crate::keyspace::Locations;
 use crate::node::Node;
 
 #[derive(Debug, Clone)]
@@ -34,6 +35,7 @@ pub(crate) struct Topology {
     nodes: Vec<Arc<Node>>,
     by_id: HashMap<NodeId, Arc<Node>>,
     next: AtomicUsize,
+    pub(crate) locations: Locations,
 }
 
 impl Topology {
@@ -53,14 +55,25 @@ impl Topology {
             .collect();
         entries.sort_by(|a, b| a.start.cmp(&b.start));
         let by_id = by_id(&nodes);
-        Self { routes: entries, leaders, nodes, by_id, next: AtomicUsize::new(0) }
+        Self { routes: entries, leaders, locations: Locations::default(), nodes, by_id, next: AtomicUsize::new(0) }
     }
 
     /// Returns a copy with the same routes and leaders but different nodes.
     pub(crate) fn with_nodes(&self, nodes: Vec<Arc<Node>>) -> Self {
         let leaders = self.leaders.iter().map(|leader| AtomicU64::new(leader.load(Ordering::Relaxed))).collect();
         let by_id = by_id(&nodes);
-        Self { routes: self.routes.clone(), leaders, nodes, by_id, next: AtomicUsize::new(0) }
+        Self {
+            routes: self.routes.clone(),
+            leaders,
+            locations: self.locations.clone(),
+            nodes,
+            by_id,
+            next: AtomicUsize::new(0),
+        }
+    }
+
+    pub(crate) fn with_locations(self, locations: Locations) -> Self {
+        Self { locations, ..self }
     }
 
     pub(crate) fn nodes(&self) -> &[Arc<Node>] {
@@ -69,6 +82,7 @@ impl Topology {
 
     /// The cached leader of the group that owns `key`.
     fn leader_slot(&self, key: &[u8]) -> Option<&AtomicU64> {
+        let key = &*self.locations.forward(key);
         let after = self.routes.partition_point(|route| route.start.as_ref() <= key);
         self.routes.get(after.checked_sub(1)?).map(|route| &self.leaders[route.group])
     }

@@ -44,11 +44,18 @@ fn command() -> clap::Command {
     cli::help::describe(Drover::command())
 }
 
+fn parse() -> Result<Drover, clap::Error> {
+    let matches = command().try_get_matches()?;
+    let mut drover = Drover::from_arg_matches(&matches)?;
+    drover.global.keyspace = cli::scope::keyspace(&matches)?;
+    Ok(drover)
+}
+
 fn main() -> ExitCode {
     if let Some(code) = cli::watchdog::run_if_requested() {
         return code;
     }
-    let drover = match command().try_get_matches().and_then(|matches| Drover::from_arg_matches(&matches)) {
+    let drover = match parse() {
         Ok(drover) => drover,
         Err(error) => return cli::report_parse_error(error),
     };

@@ -82,11 +82,11 @@ impl Transaction {
             read_keys: reads.keys,
             read_ranges: reads.intervals.iter().map(encode_key_range).collect(),
             timeout_ms: 0,
-            keyspace_id: 0,
+            keyspace_id: self.client.keyspace_id(),
         });
         let sent = Some(Arc::clone(&self.sent));
         let pending = PendingCall { call, key: primary.clone(), class: Class::NamedWrite, foreign_key: false, sent };
-        let response = self.client.inner.drive(pending, self.client().due()).await;
+        let response = self.client.inner.drive(self.client.in_keyspace(pending), self.client().due()).await;
         if response.as_ref().is_err_and(|error| !error.is_unknown()) {
             self.sent.mark_failed();
         }
@@ -126,7 +126,7 @@ impl Transaction {
 }
 
 /// Whether a rerun with a newer snapshot may succeed.
-fn is_conflict(reason: Reason) -> bool {
+pub(crate) fn is_conflict(reason: Reason) -> bool {
     matches!(reason, Reason::TxnConflict | Reason::TxnAborted | Reason::TxnTooOld)
 }
 

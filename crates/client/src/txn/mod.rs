@@ -16,6 +16,7 @@ mod snapshot;
 mod status;
 mod transaction;
 
+pub(crate) use commit::is_conflict;
 pub use options::TransactionOptions;
 pub use snapshot::Snapshot;
 pub use status::{PreparedPage, PreparedTransaction, TransactionStatus};

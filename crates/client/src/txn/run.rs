@@ -101,8 +101,11 @@ impl Client {
     async fn reserve(&self, reservation: &Reservation, timeout: Duration) {
         let client = self.with_deadline(timeout);
         let call = client.read_any_node(|node, timeout_ms| {
-            let request =
-                ReserveRequest { reservation: Some(encode_reservation(reservation)), timeout_ms, keyspace_id: 0 };
+            let request = ReserveRequest {
+                reservation: Some(encode_reservation(reservation)),
+                timeout_ms,
+                keyspace_id: self.keyspace_id(),
+            };
             let mut reservations = node.reservations();
             async move { reservations.reserve(request).await }
         });

@@ -1,5 +1,7 @@
 //! Queries transaction outcomes and resolves orphaned transactions.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_keys::GroupId;
@@ -75,8 +77,12 @@ impl Client {
     pub async fn transaction_status(&self, id: TxnId, primary: impl Into<Bytes>) -> Result<TransactionStatus, Error> {
         let primary = primary.into();
         let call = self.read_any_node(|node, timeout_ms| {
-            let request =
-                TxnStatusRequest { txn_id: encode_txn_id(id), primary: primary.clone(), timeout_ms, keyspace_id: 0 };
+            let request = TxnStatusRequest {
+                txn_id: encode_txn_id(id),
+                primary: primary.clone(),
+                timeout_ms,
+                keyspace_id: self.keyspace_id(),
+            };
             let mut txn = node.txn();
             async move { txn.status(request).await }
         });
@@ -97,7 +103,13 @@ impl Client {
         let primary = primary.into();
         let call = self.call_any_node(|node, timeout_ms| {
             let (txn_id, primary) = (encode_txn_id(id), primary.clone());
-            let request = TxnAbortRequest { txn_id, primary, start_ts: start_ts.raw(), timeout_ms, keyspace_id: 0 };
+            let request = TxnAbortRequest {
+                txn_id,
+                primary,
+                start_ts: start_ts.raw(),
+                timeout_ms,
+                keyspace_id: self.keyspace_id(),
+            };
             let mut txn = node.txn();
             async move { txn.abort(request).await }
         });
@@ -115,8 +127,12 @@ impl Client {
     ) -> Result<TransactionStatus, Error> {
         let primary = primary.into();
         let call = self.call_any_node(|node, timeout_ms| {
-            let request =
-                TxnHeartbeatRequest { txn_id: encode_txn_id(id), primary: primary.clone(), timeout_ms, keyspace_id: 0 };
+            let request = TxnHeartbeatRequest {
+                txn_id: encode_txn_id(id),
+                primary: primary.clone(),
+                timeout_ms,
+                keyspace_id: self.keyspace_id(),
+            };
             let mut txn = node.txn();
             async move { txn.heartbeat(request).await }
         });
@@ -124,20 +140,35 @@ impl Client {
     }
 
     /// Lists one page of the transactions that hold locks, starting at the previous page's cursor.
+    /// A client of `default` lists those of all keyspaces.
     ///
     /// # Errors
     /// Always definite.
     pub async fn prepared_transactions(&self, cursor: Option<Bytes>) -> Result<PreparedPage, Error> {
+        self.prepared_transactions_with_keyspaces(cursor).await.map(|(page, _)| page)
+    }
+
+    /// Like [`Client::prepared_transactions`], and returns the keyspace id of each transaction outside `default`.
+    ///
+    /// # Errors
+    /// Always definite.
+    pub async fn prepared_transactions_with_keyspaces(
+        &self,
+        cursor: Option<Bytes>,
+    ) -> Result<(PreparedPage, BTreeMap<TxnId, u32>), Error> {
         let cursor = cursor.unwrap_or_default();
         let call = self.read_any_node(|node, timeout_ms| {
             let request = ListPreparedRequest { limit_locks: 0, cursor: cursor.clone(), timeout_ms };
             let mut txn = node.txn();
             async move { txn.list_prepared(request).await }
         });
-        let page = call.await?;
+        let (mut page, mut keyspaces) = (call.await?, BTreeMap::new());
+        page.transactions.retain(|txn| self.keyspace.is_none() || txn.keyspace_id == self.keyspace_id());
         let decode = |txn: v1::PreparedTxn| {
+            let id = decode_txn_id(&txn.txn_id).map_err(|_| malformed(Class::Read, "a transaction without an id"))?;
+            keyspaces.extend((txn.keyspace_id != 0).then_some((id, txn.keyspace_id)));
             Ok(PreparedTransaction {
-                id: decode_txn_id(&txn.txn_id).map_err(|_| malformed(Class::Read, "a transaction without an id"))?,
+                id,
                 start_ts: Timestamp::from_raw(txn.start_ts),
                 primary: txn.primary,
                 keys: txn.keys,
@@ -145,11 +176,12 @@ impl Client {
             })
         };
         let transactions = page.transactions.into_iter().map(decode).collect::<Result<_, Error>>();
-        Ok(PreparedPage {
+        let page = PreparedPage {
             transactions: transactions.map_err(Error::for_read)?,
             cursor: (!page.cursor.is_empty()).then_some(page.cursor),
             away: page.away.into_iter().map(GroupId).collect(),
-        })
+        };
+        Ok((page, keyspaces))
     }
 
     /// Resolves a transaction that holds locks and returns its status. `force` rolls it back before its locks expire.

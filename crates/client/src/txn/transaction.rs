@@ -198,6 +198,11 @@ impl Transaction {
         self.inner.lock().read_interval(interval);
     }
 
+    /// Like [`Transaction::add_read_range`], for one key.
+    pub(crate) fn add_read_key(&self, key: &Bytes) {
+        self.inner.lock().read_key(key);
+    }
+
     /// Buffers a put until the commit.
     pub fn put(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) {
         self.inner.lock().write(key.into(), Update::Put { value: value.into(), ttl_ms: None });

@@ -86,13 +86,15 @@ impl Feed {
 
     fn subscribe(&mut self) -> Result<(), Error> {
         let topology = self.client.inner.topology.load();
-        let node = topology.pick(self.query.interval.start(), self.node.as_ref()).ok_or_else(no_nodes)?;
+        let node = topology
+            .pick(&self.client.route_key(self.query.interval.start()), self.node.as_ref())
+            .ok_or_else(no_nodes)?;
         self.subscription = Some(node.watches().subscribe(WatchCreate {
             keys: Some(Keys::Range(encode_key_range(&self.query.interval))),
             after_ts: self.cursor.rewind().raw(),
             previous: self.query.previous,
             progress_ms: u32::try_from(self.query.notice_interval().as_millis()).unwrap_or(u32::MAX),
-            keyspace_id: 0,
+            keyspace_id: self.client.keyspace_id(),
         }));
         self.node = Some(node);
         self.set_timeout(MIN_TIMEOUT);

@@ -12,8 +12,8 @@ use super::{Global, notice};
 /// The syntax in which to suggest the command that settles an unknown outcome.
 #[derive(Debug, Clone, Copy)]
 pub enum Syntax<'a> {
-    /// A `drover` command with these endpoints and further flags.
-    Cli(&'a [String], &'a str),
+    /// A `drover` command with these endpoints, further flags, and flags for a command that takes a key.
+    Cli(&'a [String], &'a str, &'a str),
     /// A `drover shell` command in this notation.
     Shell(Notation),
 }
@@ -21,7 +21,11 @@ pub enum Syntax<'a> {
 impl Syntax<'_> {
     fn command(self, settle: &Settle) -> Option<String> {
         match self {
-            Syntax::Cli(endpoints, flags) => settle.command(endpoints).map(|command| command + flags),
+            Syntax::Cli(endpoints, flags, key_flags) => {
+                let key_flags =
+                    if matches!(settle, Settle::Write { .. } | Settle::Txn { .. }) { key_flags } else { "" };
+                settle.command(endpoints).map(|command| command + flags + key_flags)
+            }
             Syntax::Shell(notation) => settle.shell_command(notation),
         }
     }
@@ -160,7 +164,7 @@ mod tests {
     }
 
     fn shown(error: &anyhow::Error) -> Value {
-        failure_json(Syntax::Cli(&["n:1".to_owned(), "n:2".to_owned()], ""), error, exit_for(error))
+        failure_json(Syntax::Cli(&["n:1".to_owned(), "n:2".to_owned()], "", ""), error, exit_for(error))
     }
 
     #[test]
@@ -263,5 +267,13 @@ mod tests {
                 "REPLICA_STOPPED"
             ]
         );
+    }
+
+    #[test]
+    fn a_write_is_settled_in_its_keyspace() {
+        let command = |settle| Syntax::Cli(&[], "", " --keyspace app").command(&settle).unwrap();
+        let txn = Settle::Txn { id: drover_client::TxnId([0; 16]), primary: "k".into() };
+        assert!(command(txn).ends_with(" --keyspace app"));
+        assert!(!command(Settle::Check("job list".to_owned())).contains("keyspace"));
     }
 }

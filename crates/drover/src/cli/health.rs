@@ -51,12 +51,18 @@ pub async fn fetch(client: &Client) -> Result<Report, Error> {
         direct.node_status(&node.grpc_address).await.ok().filter(|found| found.node_id == node.node_id)
     });
     let failed = JobFilter { phases: vec![JobPhase::Failed], ..JobFilter::default() };
-    let (policy, groups, jobs, reached) =
-        tokio::join!(client.balance_policy(), client.cached_groups(), client.jobs(&failed), join_all(silent));
+    let (policy, groups, jobs, keyspaces, reached) = tokio::join!(
+        client.balance_policy(),
+        client.cached_groups(),
+        client.jobs(&failed),
+        client.keyspaces(false),
+        join_all(silent)
+    );
     let mut observed = Observation::default();
     (observed.nodes, observed.policy, observed.groups) = (status.nodes.clone(), policy.ok(), groups.ok());
     observed.reached_directly = reached.into_iter().flatten().collect();
     observed.failed_jobs = jobs.ok().map(|jobs| jobs.into_iter().filter_map(|status| status.job).collect());
+    observed.keyspaces = keyspaces.ok().map(|status| status.keyspaces);
     observed.clock_unix_ms = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as u64);
     Ok(Report { status, health: assess(&observed), policy: observed.policy })
 }

@@ -5,12 +5,12 @@ use clap::Command;
 use super::exit::EXIT_CODES;
 
 const TASKS: &[(&str, &[&str])] = &[
-    ("Read and write", &["put", "get", "del", "scan", "kv", "txn", "shell"]),
+    ("Read and write", &["put", "get", "del", "scan", "increment", "touch", "kv", "txn", "shell"]),
     ("Coordinate", &["watch", "lock", "elect"]),
     ("Import and export", &["load", "dump", "backup", "restore", "hold"]),
     ("Start a cluster", &["server", "init", "cert", "dev"]),
     ("Check a cluster", &["status", "health", "audit", "bench"]),
-    ("Change a cluster", &["node", "group", "route", "job", "balance", "compat", "recover"]),
+    ("Change a cluster", &["node", "group", "route", "job", "balance", "keyspace", "compat", "recover"]),
     ("Control access", &["user", "role", "token"]),
     ("About this program", &["version", "completion"]),
 ];

@@ -19,7 +19,7 @@ use super::interrupt::{change, unless_interrupted};
 use super::notation::{Notation, RangeArgs, format_hex, parse_duration, parse_hex, parse_time};
 use super::output::Output;
 use super::settle::{Settle, print_verdict};
-use super::{Global, notice, watch};
+use super::{Global, notice, update, watch};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -48,6 +48,20 @@ pub enum Command {
     ///
     /// The exit code is 1 if it is not.
     Cas(CasArgs),
+    /// Add to a counter and print the sum
+    ///
+    /// A counter is a decimal 64-bit integer, and an absent key counts as 0. The key keeps its expiry.
+    Increment {
+        key: String,
+        #[command(flatten)]
+        args: update::IncrementArgs,
+    },
+    /// Replace the TTL of a key; exit code 1 if it has no value
+    Touch {
+        key: String,
+        #[command(flatten)]
+        args: update::TouchArgs,
+    },
     /// Print the keys and values in a range, one row per line
     Scan {
         #[command(flatten)]
@@ -240,6 +254,8 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
             write(global, WriteKind::CompareAndSet { key: notation.parse_key(&args.key)?, expect, update }, output)
                 .await
         }
+        Command::Increment { key, args } => update::increment(global, notation.parse_key(&key)?, args, output).await,
+        Command::Touch { key, args } => update::touch(global, notation.parse_key(&key)?, args, output).await,
         Command::Scan { range, options } => scan(global, &range, &options, output).await,
         Command::Count { range, at } => {
             let interval = range.interval(notation)?;
@@ -287,7 +303,8 @@ pub fn no_value_json(notation: Notation, key: &[u8]) -> Value {
     Value::Object(object)
 }
 
-fn print_found(global: &Global, output: &mut Output, key: &[u8], found: Option<Versioned>) -> anyhow::Result<Exit> {
+/// Prints the result of a single-key read.
+pub fn print_found(global: &Global, output: &mut Output, key: &[u8], found: Option<Versioned>) -> anyhow::Result<Exit> {
     let notation = global.notation();
     let Some(version) = found else {
         if global.json {
@@ -511,6 +528,7 @@ mod tests {
             hex: false,
             timeout: Duration::from_secs(1),
             actor: None,
+            keyspace: None,
             expect_cluster: None,
             credentials: Default::default(),
         };

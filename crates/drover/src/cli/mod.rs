@@ -35,23 +35,28 @@ mod init;
 mod interrupt;
 mod job;
 mod join;
+mod keyspace;
 mod kv;
 mod load;
 mod lock;
 mod node;
 mod notation;
 mod output;
+mod pace;
 mod records;
 mod recover;
 mod route;
 mod route_hot;
+mod route_keys;
 mod route_merge;
+pub mod scope;
 mod settle;
 mod shell;
 mod short;
 mod status;
 mod terminal;
 mod txn;
+mod update;
 mod watch;
 
 use std::io::{IsTerminal, Write};
@@ -59,7 +64,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use drover_client::{Client, ClientBuilder, ClusterId, Error, Reason};
+use drover_client::{Client, ClientBuilder, ClusterId, DEFAULT_KEYSPACE, Error, Reason};
 pub use exit::UsageError;
 use exit::{Exit, escape_arguments, exit_for, usage_error};
 pub use failure::format_error;
@@ -86,6 +91,9 @@ pub struct Global {
     pub expect_cluster: Option<ClusterId>,
     #[command(flatten)]
     pub credentials: credentials::Credentials,
+    /// The keyspace of commands that take keys [default: default]
+    #[arg(long, global = true, env = "DROVER_KEYSPACE", value_name = "NAME")]
+    pub keyspace: Option<String>,
     /// Print results and failures as JSON
     #[arg(long, global = true)]
     pub json: bool,
@@ -120,13 +128,20 @@ impl Global {
         }
     }
 
+    /// Connects to the selected keyspace.
     async fn connect(&self) -> anyhow::Result<Client> {
-        connect(self.builder()).await
+        self.connect_with(self.builder()).await
     }
-}
 
-async fn connect(builder: ClientBuilder) -> anyhow::Result<Client> {
-    builder.connect().await.map_err(endpoint_error)
+    async fn connect_with(&self, builder: ClientBuilder) -> anyhow::Result<Client> {
+        let client = builder.connect().await.map_err(endpoint_error)?;
+        Ok(client.keyspace(self.keyspace.as_deref().unwrap_or(DEFAULT_KEYSPACE)).await?)
+    }
+
+    /// Connects to `default`, whichever keyspace is selected.
+    async fn connect_cluster(&self) -> anyhow::Result<Client> {
+        self.builder().connect().await.map_err(endpoint_error)
+    }
 }
 
 /// An invalid endpoint is a usage error, because nothing was sent.
@@ -150,6 +165,9 @@ pub enum Command {
     /// All key commands, with escapes such as \xNN in their arguments
     #[command(subcommand)]
     Kv(kv::Command),
+    /// Manage isolated sets of keys, and move a live prefix into one
+    #[command(subcommand)]
+    Keyspace(keyspace::Command),
     #[command(flatten)]
     Lock(lock::Command),
     /// Import rows from a TSV, CSV or JSON file, or verify them
@@ -237,6 +255,7 @@ async fn dispatch(global: &Global, command: Command) -> anyhow::Result<Exit> {
         Command::Lock(command) => return lock::run(global, command, &mut output).await,
         Command::Health => return health::run(global, &mut output).await,
         Command::Kv(command) => kv::run(global, command, &mut output).await,
+        Command::Keyspace(command) => keyspace::run(global, command, &mut output).await,
         Command::Load(args) => load::run(global, args, &mut output).await,
         Command::Dump(args) => dump::run(global, args, &mut output).await,
         Command::Backup(command) => return backup::run(global, command, &mut output).await,
@@ -268,7 +287,8 @@ pub fn report_parse_error(error: clap::Error) -> ExitCode {
     let error = escape_arguments(error);
     // Ignore write errors: the reader may have closed the stream.
     if error.use_stderr() && std::env::args_os().any(|argument| argument == "--json") {
-        let _ = print_failure(Syntax::Cli(&[], ""), &mut Output::stdout(), &usage_error(&error).into(), Exit::Usage);
+        let _ =
+            print_failure(Syntax::Cli(&[], "", ""), &mut Output::stdout(), &usage_error(&error).into(), Exit::Usage);
     }
     match error.use_stderr() {
         true => notice(error.render().to_string().trim_end()),
@@ -280,10 +300,12 @@ pub fn report_parse_error(error: clap::Error) -> ExitCode {
 fn failed(global: &Global, error: &anyhow::Error) -> Exit {
     let end = exit_for(error);
     if end != Exit::Done {
+        // In another keyspace, `kv settle` would report that the write never happened.
+        let keyspace = global.keyspace.as_ref().map_or(String::new(), |name| format!(" --keyspace {name}"));
         // Ignore write errors: the reader may have closed standard output.
         let _ = report_error(
             global,
-            Syntax::Cli(&global.endpoints, &global.credentials.flags()),
+            Syntax::Cli(&global.endpoints, &global.credentials.flags(), &keyspace),
             &mut Output::stdout(),
             error,
             end,

@@ -1,19 +1,23 @@
 //! `drover route`: which group serves which keys.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytesize::ByteSize;
 use clap::Subcommand;
 use drover_client::{
-    CatalogVersion, Client, End as KeyEnd, Error, GetRouteOwnershipResponse, GroupId, Interval, JobId, MoveRequest,
-    MoveWhat, Ownership, Reason, Route, RouteEvent, RouteEventKind, RouteId, RouteState, Routes, Timestamp,
+    CatalogVersion, Client, DEFAULT_KEYSPACE, End as KeyEnd, Error, GetRouteOwnershipResponse, GroupId, Interval,
+    JobId, MoveRequest, MoveWhat, Ownership, Reason, Route, RouteEvent, RouteEventKind, RouteId, RouteState, Routes,
+    Timestamp,
 };
 use serde_json::{Map, Value, json};
 
 use super::exit::{Exit, UsageError};
 use super::interrupt::unless_interrupted;
-use super::notation::{Notation, parse_duration};
+use super::notation::Notation;
 use super::output::Output;
+use super::pace::Pace;
+use super::route_keys::RouteKeys;
 use super::settle::Settle;
 use super::{Global, job};
 
@@ -49,7 +53,7 @@ pub enum Command {
     },
     /// Start moving all or part of a route to another group
     ///
-    /// The range keeps serving traffic; see `drover job`.
+    /// The range keeps serving traffic; see `drover job`. With --keyspace, only that keyspace's part moves.
     Move {
         /// Route id; see `route list`
         route: RouteId,
@@ -83,12 +87,8 @@ pub enum Command {
 /// Options of a move.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct MoveArgs {
-    /// Maximum write pause [default: 100ms]
-    #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
-    max_pause: Option<Duration>,
-    /// Maximum bytes copied per second; 0 for no limit [default: the node's setting, normally 50MiB]
-    #[arg(long, value_name = "BYTES")]
-    max_rate: Option<ByteSize>,
+    #[command(flatten)]
+    pace: Pace,
     /// Print the plan without creating a job; exit code 1 if the move would be refused
     #[arg(long)]
     dry_run: bool,
@@ -99,7 +99,7 @@ pub struct MoveArgs {
 
 impl MoveArgs {
     fn is_empty(&self) -> bool {
-        self.max_pause.is_none() && self.max_rate.is_none() && !self.dry_run && !self.wait
+        self.pace == Pace::default() && !self.dry_run && !self.wait
     }
 }
 
@@ -107,16 +107,19 @@ impl MoveArgs {
 const SPLIT_ATTEMPTS: usize = 20;
 
 pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Result<Exit> {
-    let printer = Printer { notation: global.notation(), json: global.json };
+    let notation = global.notation();
     match command {
         Command::List => {
-            let routes = global.connect().await?.list_routes(true).await?;
-            printer.list(output, routes.version, &routes.routes)?;
+            let client = global.connect().await?;
+            let Routes { version, mut routes } = client.keyspace(DEFAULT_KEYSPACE).await?.list_routes(true).await?;
+            routes.retain(serves_keyspace(&client).await?);
+            Printer::new(global, &client).list(output, version, &routes)?;
         }
         Command::Hot(args) => super::route_hot::run(global, args, output).await?,
         Command::Show { key } => {
-            let key = printer.notation.parse(&key)?;
+            let key = notation.parse(&key)?;
             let client = global.connect().await?;
+            let printer = Printer::new(global, &client);
             match client.route_ownership(key.clone()).await {
                 Ok(found) => printer.ownership(output, &found)?,
                 // The group did not respond. Print the catalog's route anyway: the operator needs it most in an outage.
@@ -134,16 +137,15 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
             }
         }
         Command::Split { route, key, expect_version, to_group: Some(group), options } => {
-            let key = printer.notation.parse(&key)?;
+            let key = notation.parse(&key)?;
             let what = |_: &[Route]| Ok(MoveWhat::From(key.clone()));
             return run_move(global, MoveParams { route, expect_version, group, options }, what, output).await;
         }
         Command::Move { route, from, to_key, to_group: group, expect_version, options } => {
-            let key = |text: Option<String>| text.map(|text| printer.notation.parse(&text)).transpose();
+            let key = |text: Option<String>| text.map(|text| notation.parse(&text)).transpose();
             let (from, to) = (key(from)?, key(to_key)?);
-            let what = |routes: &[Route]| {
-                within(routes, route, from.clone(), to.clone(), printer.notation).map(MoveWhat::Range)
-            };
+            let what =
+                |routes: &[Route]| within(routes, route, from.clone(), to.clone(), notation).map(MoveWhat::Range);
             return run_move(global, MoveParams { route, expect_version, group, options }, what, output).await;
         }
         Command::Merge(args) => return super::route_merge::run(global, args, output).await,
@@ -152,14 +154,24 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
             return Err(UsageError(why.to_owned()).into());
         }
         Command::Split { route, key, expect_version, .. } => {
-            let key = printer.notation.parse(&key)?;
-            let split = split(&global.connect().await?, route, key, expect_version, &global.actor()).await?;
+            let key = notation.parse(&key)?;
+            let client = global.connect().await?;
+            let split = split(&client, route, key, expect_version, &global.actor()).await?;
             let halves: Vec<Route> = split.left.into_iter().chain(split.right).collect();
-            printer.list(output, CatalogVersion(split.version), &halves)?;
+            Printer::new(global, &client).list(output, CatalogVersion(split.version), &halves)?;
         }
-        Command::Watch { from } => watch(&global.connect().await?, &printer, from, output).await?,
+        Command::Watch { from } => watch(global, from, output).await?,
     }
     Ok(Exit::Done)
+}
+
+/// Returns the test for a route that has keys of the client's keyspace. A client of `default` sees all routes.
+pub(super) async fn serves_keyspace(client: &Client) -> Result<impl Fn(&Route) -> bool + use<>, Error> {
+    let ids: Option<BTreeSet<u64>> = match client.keyspace_id() {
+        0 => None,
+        _ => Some(client.routes().await?.routes.iter().map(|route| route.route_id).collect()),
+    };
+    Ok(move |route: &Route| ids.as_ref().is_none_or(|ids| ids.contains(&route.route_id)))
 }
 
 async fn split(
@@ -250,7 +262,7 @@ async fn run_move(
     output: &mut Output,
 ) -> anyhow::Result<Exit> {
     let client = global.connect().await?;
-    let printer = job::Printer { notation: global.notation(), json: global.json };
+    let printer = job::Printer::new(global, &client);
     let mut last = None;
     for _ in 0..SPLIT_ATTEMPTS {
         let routes = client.routes().await?;
@@ -259,8 +271,8 @@ async fn run_move(
             route: params.route,
             what: what(&routes.routes)?,
             target: params.group,
-            max_pause: params.options.max_pause,
-            max_bytes_per_second: params.options.max_rate.map(|rate| rate.as_u64()),
+            max_pause: params.options.pace.max_pause,
+            max_bytes_per_second: params.options.pace.max_bytes_per_second(),
         };
         if params.options.dry_run {
             let plan = client.plan_move(&request, &global.actor()).await?;
@@ -286,18 +298,13 @@ async fn run_move(
     Err(last.expect("there was an attempt").into())
 }
 
-async fn watch(
-    client: &Client,
-    printer: &Printer,
-    from: Option<CatalogVersion>,
-    output: &mut Output,
-) -> anyhow::Result<()> {
-    let mut known = from;
+async fn watch(global: &Global, from: Option<CatalogVersion>, output: &mut Output) -> anyhow::Result<()> {
+    let (client, mut known) = (global.connect().await?, from);
     loop {
         let mut events = client.watch_routes(known).await?;
         // The stream closes when its node stops. Resume on another node from the last known version.
         while let Ok(Some(event)) = events.next().await {
-            known = printer.event(output, &event)?.or(known);
+            known = Printer::new(global, &client).event(output, &event)?.or(known);
             output.flush()?;
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
@@ -305,21 +312,21 @@ async fn watch(
 }
 
 pub(super) struct Printer {
-    pub(super) notation: Notation,
-    pub(super) json: bool,
+    keys: RouteKeys,
+    json: bool,
 }
 
 impl Printer {
-    fn key(&self, key: &[u8]) -> String {
-        self.notation.format(key)
+    pub fn new(global: &Global, client: &Client) -> Self {
+        Self { keys: RouteKeys::new(global, client), json: global.json }
     }
 
     fn json_route(&self, route: &Route) -> Value {
         let mut object = Map::new();
         object.insert("route".to_owned(), route.route_id.into());
-        self.notation.add_json(&mut object, "start", &route.start);
+        self.keys.add_json(&mut object, "start", &route.start);
         if let Some(end) = &route.end {
-            self.notation.add_json(&mut object, "end", end);
+            self.keys.add_json(&mut object, "end", end);
         }
         object.insert("group".to_owned(), route.group_id.into());
         object.insert("shard".to_owned(), route.shard_id.into());
@@ -345,8 +352,8 @@ impl Printer {
         let rows = routes.iter().map(|route| {
             vec![
                 route.route_id.to_string(),
-                self.key(&route.start),
-                route.end.as_ref().map_or_else(|| "-".to_owned(), |end| self.key(end)),
+                self.keys.format(&route.start),
+                route.end.as_ref().map_or_else(|| "-".to_owned(), |end| self.keys.format(end)),
                 route.group_id.to_string(),
                 route.shard_id.to_string(),
                 state(route),
@@ -370,8 +377,8 @@ impl Printer {
             None => output.line("the group does not own the key now"),
             Some(owned) => output.line(&format!(
                 "the group owns [{}, {}) since version {}; floor {}, history from {}, safe point {}",
-                self.key(&owned.start),
-                owned.end.as_ref().map_or_else(|| "-".to_owned(), |end| self.key(end)),
+                self.keys.format(&owned.start),
+                owned.end.as_ref().map_or_else(|| "-".to_owned(), |end| self.keys.format(end)),
                 owned.acquired_version,
                 Timestamp::from_raw(owned.floor_ts),
                 Timestamp::from_raw(owned.history_start),
@@ -382,9 +389,9 @@ impl Printer {
 
     fn json_ownership(&self, owned: &Ownership) -> Value {
         let mut object = Map::new();
-        self.notation.add_json(&mut object, "start", &owned.start);
+        self.keys.add_json(&mut object, "start", &owned.start);
         if let Some(end) = &owned.end {
-            self.notation.add_json(&mut object, "end", end);
+            self.keys.add_json(&mut object, "end", end);
         }
         let numbers = [
             ("shard", owned.shard_id),
@@ -459,7 +466,7 @@ mod tests {
         };
         let captured = Captured::default();
         let mut output = Output::to(captured.clone());
-        Printer { notation: Notation::Escaped, json }.list(&mut output, CatalogVersion(7), &[route, last]).unwrap();
+        Printer { keys: RouteKeys::PLAIN, json }.list(&mut output, CatalogVersion(7), &[route, last]).unwrap();
         output.flush().unwrap();
         captured.text()
     }

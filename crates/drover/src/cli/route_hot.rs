@@ -8,8 +8,9 @@ use drover_client::{HotKey, HotRoute, RouteStatistics, SplitPoint};
 use serde_json::{Value, json};
 
 use super::Global;
-use super::notation::Notation;
 use super::output::Output;
+use super::route::serves_keyspace;
+use super::route_keys::RouteKeys;
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
@@ -19,15 +20,17 @@ pub struct Args {
 }
 
 pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Result<()> {
-    let routes = global.connect().await?.hot_routes().await?;
-    let (shown, notation) = (&routes[..routes.len().min(args.limit.get())], global.notation());
+    let client = global.connect().await?;
+    let (mut routes, is_shown) = (client.hot_routes().await?, serves_keyspace(&client).await?);
+    routes.retain(|hot| is_shown(&hot.route));
+    let (shown, keys) = (&routes[..routes.len().min(args.limit.get())], &RouteKeys::new(global, &client));
     let total = routes.len();
     let unknown = routes.iter().filter(|hot| load(hot).is_none()).count();
     if global.json {
-        let shown: Vec<Value> = shown.iter().map(|hot| json_route(hot, notation)).collect();
+        let shown: Vec<Value> = shown.iter().map(|hot| json_route(hot, keys)).collect();
         return Ok(output.json(&json!({ "routes": shown, "total_routes": total, "unknown_routes": unknown }))?);
     }
-    table(output, shown, notation)?;
+    table(output, shown, keys)?;
     if shown.iter().any(|hot| !hot.complete && load(hot).is_some()) {
         output.line("~ marks an early estimate: the group has a new leader or a new range")?;
     }
@@ -44,20 +47,20 @@ fn load(hot: &HotRoute) -> Option<u64> {
     hot.statistics.as_ref()?.load
 }
 
-fn table(output: &mut Output, routes: &[HotRoute], notation: Notation) -> io::Result<()> {
+fn table(output: &mut Output, routes: &[HotRoute], keys: &RouteKeys) -> io::Result<()> {
     let rows = routes.iter().map(|hot| {
         let (route, statistics) = (&hot.route, hot.statistics.clone().unwrap_or_default());
         let early = if hot.complete { "" } else { "~" };
         vec![
             route.route_id.to_string(),
-            notation.format(&route.start),
-            route.end.as_ref().map_or_else(|| "-".to_owned(), |end| notation.format(end)),
+            keys.format(&route.start),
+            route.end.as_ref().map_or_else(|| "-".to_owned(), |end| keys.format(end)),
             route.group_id.to_string(),
             or_unknown(hot.leader),
             or_unknown(statistics.recent_load),
             or_unknown(statistics.load.map(|load| format!("{early}{load}"))),
             or_unknown(statistics.bytes.map(ByteSize)),
-            pattern(&statistics, notation),
+            pattern(&statistics, keys),
         ]
     });
     output.table(&["route", "start", "end", "group", "leader", "now/s", "average/s", "size", "pattern"], rows.collect())
@@ -67,18 +70,18 @@ fn or_unknown(figure: Option<impl ToString>) -> String {
     figure.map_or_else(|| "?".to_owned(), |figure| figure.to_string())
 }
 
-fn pattern(statistics: &RouteStatistics, notation: Notation) -> String {
+fn pattern(statistics: &RouteStatistics, keys: &RouteKeys) -> String {
     match (&statistics.hot_key, &statistics.load_split, &statistics.tail_split) {
-        (Some(hot), _, _) => format!("hot key {} ({}/s)", notation.format(&hot.key), hot.load),
-        (_, Some(split), _) => format!("divides at {}", notation.format(&split.key)),
-        (_, _, Some(tail)) => format!("sequential at {}", notation.format(&tail.key)),
+        (Some(hot), _, _) => format!("hot key {} ({}/s)", keys.format(&hot.key), hot.load),
+        (_, Some(split), _) => format!("divides at {}", keys.format(&split.key)),
+        (_, _, Some(tail)) => format!("sequential at {}", keys.format(&tail.key)),
         (None, None, None) => "-".to_owned(),
     }
 }
 
-fn json_route(hot: &HotRoute, notation: Notation) -> Value {
+fn json_route(hot: &HotRoute, keys: &RouteKeys) -> Value {
     let with_key = |mut object: Value, name: &str, key: &[u8]| {
-        notation.add_json(object.as_object_mut().expect("keys are added only to objects"), name, key);
+        keys.add_json(object.as_object_mut().expect("keys are added only to objects"), name, key);
         object
     };
     let split = |split: SplitPoint| {

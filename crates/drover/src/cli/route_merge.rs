@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 
 use super::exit::Exit;
 use super::interrupt::change;
-use super::notation::parse_duration;
 use super::output::Output;
+use super::pace::Pace;
 use super::settle::Settle;
 use super::{Global, job, notice, route};
 
@@ -22,12 +22,8 @@ pub struct Args {
     left: RouteId,
     /// The route that starts where LEFT ends
     right: RouteId,
-    /// Maximum write pause of each move [default: 100ms]
-    #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
-    max_pause: Option<Duration>,
-    /// Maximum bytes copied per second; 0 for no limit [default: the node's setting, normally 50MiB]
-    #[arg(long, value_name = "BYTES")]
-    max_rate: Option<ByteSize>,
+    #[command(flatten)]
+    pace: Pace,
     /// Print the steps without running them; exit code 1 if the merge would be refused
     #[arg(long)]
     dry_run: bool,
@@ -36,7 +32,7 @@ pub struct Args {
 pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Result<Exit> {
     let client = global.connect().await?;
     let mut options = MergeOptions::default();
-    (options.max_pause, options.max_bytes_per_second) = (args.max_pause, args.max_rate.map(|rate| rate.as_u64()));
+    (options.max_pause, options.max_bytes_per_second) = (args.pace.max_pause, args.pace.max_bytes_per_second());
     match client.plan_merge(args.left, args.right, options).await {
         Ok(plan) if args.dry_run => Ok(print_plan(global, &args, &plan, output).map(|()| Exit::Done)?),
         Ok(plan) => {
@@ -73,13 +69,14 @@ async fn merge(
     options: MergeOptions,
     output: &mut Output,
 ) -> anyhow::Result<Exit> {
-    let (notation, json, actor) = (global.notation(), global.json, global.actor());
+    let (json, actor) = (global.json, global.actor());
     let mut waiting = String::new();
     loop {
         match change(Settle::Check("route list".to_owned()), client.advance_merge(plan, options, &actor)).await? {
             MergeProgress::Moving(job) => {
                 let exit =
-                    job::watch(client, &job::Printer { notation, json }, JobId(job.job_id), Some(*job), output).await?;
+                    job::watch(client, &job::Printer::new(global, client), JobId(job.job_id), Some(*job), output)
+                        .await?;
                 if exit != Exit::Done {
                     return Ok(exit);
                 }
@@ -93,7 +90,7 @@ async fn merge(
                 waiting = why;
             }
             MergeProgress::Merged(version, merged) => {
-                route::Printer { notation, json }.list(output, version, &[merged])?;
+                route::Printer::new(global, client).list(output, version, &[merged])?;
                 return Ok(Exit::Done);
             }
             _ => tokio::time::sleep(JOIN_INTERVAL).await,

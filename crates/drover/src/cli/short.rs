@@ -1,4 +1,4 @@
-//! `drover put`, `get`, `del`, `scan` and `watch`, which follow etcdctl. Each translates into a `drover kv` command.
+//! The top-level key commands, which follow etcdctl. Each translates into a `drover kv` command.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
@@ -10,7 +10,7 @@ use drover_client::Timestamp;
 
 use super::exit::UsageError;
 use super::notation::{RangeArgs, parse_duration};
-use super::{Global, kv, watch};
+use super::{Global, kv, update, watch};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -34,6 +34,22 @@ pub enum Command {
     ///
     /// A range is deleted in batches, and only each batch is atomic.
     Del(Keys),
+    /// Add to a counter and print the sum
+    ///
+    /// A counter is a decimal 64-bit integer, and an absent key counts as 0. The key keeps its expiry.
+    Increment {
+        /// The key, taken literally
+        key: OsString,
+        #[command(flatten)]
+        args: update::IncrementArgs,
+    },
+    /// Replace the TTL of a key; exit code 1 if it has no value
+    Touch {
+        /// The key, taken literally
+        key: OsString,
+        #[command(flatten)]
+        args: update::TouchArgs,
+    },
     /// Print the keys and values in a range, one row per line
     Scan {
         #[command(flatten)]
@@ -200,6 +216,8 @@ impl Command {
                 Selection::Key(key) => kv::Command::Delete { key },
                 Selection::Range(range) => kv::Command::DeleteRange { range, all: false },
             },
+            Command::Increment { key, args } => kv::Command::Increment { key: quoting.text(key), args },
+            Command::Touch { key, args } => kv::Command::Touch { key: quoting.text(key), args },
             Command::Scan { bounds, options } => kv::Command::Scan { range: bounds.range(quoting)?, options },
             Command::Watch { keys, options } => kv::Command::Watch(match keys.select(quoting) {
                 Selection::Key(key) => watch::Args { key: Some(key), range: RangeArgs::default(), options },

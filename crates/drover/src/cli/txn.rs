@@ -244,28 +244,33 @@ fn print(global: &Global, output: &mut Output, key: &[u8], value: Option<&Bytes>
 }
 
 async fn list(global: &Global, output: &mut Output) -> anyhow::Result<Exit> {
-    let (found, notation) = (prepared(&global.connect().await?).await?, global.notation());
+    let ((found, names), notation) = (prepared(&global.connect().await?).await?, global.notation());
     if global.json {
-        found.transactions.iter().try_for_each(|txn| output.json(&prepared_json(notation, txn)))?;
+        found.transactions.iter().try_for_each(|txn| output.json(&prepared_json(notation, &names, txn)))?;
     } else {
-        prepared_table(notation, output, &found.transactions)?;
+        prepared_table(notation, &names, output, &found.transactions)?;
     }
     found.whole()?;
     Ok(Exit::Done)
 }
 
+/// The keyspace of each listed transaction outside `default`.
+pub type KeyspaceNames = std::collections::BTreeMap<TxnId, String>;
+
 /// Fetches all transactions that hold locks, merged into one page.
-pub async fn prepared(client: &Client) -> Result<PreparedPage, Error> {
-    let mut found = PreparedPage::default();
+pub async fn prepared(client: &Client) -> Result<(PreparedPage, KeyspaceNames), Error> {
+    let (mut found, mut names, known) = (PreparedPage::default(), KeyspaceNames::new(), client.cached_keyspaces());
+    let name = |id: u32| known.iter().find(|one| one.id == id).map_or_else(|| id.to_string(), |one| one.name.clone());
     loop {
-        let page = client.prepared_transactions(found.cursor.take()).await?;
+        let (page, keyspaces) = client.prepared_transactions_with_keyspaces(found.cursor.take()).await?;
+        names.extend(keyspaces.into_iter().map(|(txn, id)| (txn, name(id))));
         join_pages(&mut found.transactions, page.transactions);
         found.away.extend(page.away);
         found.away.sort_unstable();
         found.away.dedup();
         found.cursor = page.cursor;
         if found.cursor.is_none() {
-            return Ok(found);
+            return Ok((found, names));
         }
     }
 }
@@ -284,10 +289,11 @@ fn join_pages(found: &mut Vec<PreparedTransaction>, page: Vec<PreparedTransactio
 }
 
 /// A transaction that holds locks, as JSON.
-pub fn prepared_json(notation: Notation, txn: &PreparedTransaction) -> Value {
+pub fn prepared_json(notation: Notation, names: &KeyspaceNames, txn: &PreparedTransaction) -> Value {
     let mut row = Map::new();
     row.insert("id".to_owned(), txn.id.to_string().into());
     row.insert("start_ts".to_owned(), txn.start_ts.to_string().into());
+    row.extend(names.get(&txn.id).map(|name| ("keyspace".to_owned(), name.as_str().into())));
     notation.add_json(&mut row, "primary", &txn.primary);
     let keys = txn.keys.iter().map(|key| notation.format(key));
     row.insert("keys".to_owned(), keys.collect::<Vec<_>>().into());
@@ -297,11 +303,16 @@ pub fn prepared_json(notation: Notation, txn: &PreparedTransaction) -> Value {
 }
 
 /// Prints a table of transactions that hold locks.
-pub fn prepared_table(notation: Notation, output: &mut Output, found: &[PreparedTransaction]) -> std::io::Result<()> {
+pub fn prepared_table(
+    notation: Notation,
+    names: &KeyspaceNames,
+    output: &mut Output,
+    found: &[PreparedTransaction],
+) -> std::io::Result<()> {
     let row = |txn: &PreparedTransaction| {
         vec![
             txn.id.to_string(),
-            notation.format(&txn.primary),
+            names.get(&txn.id).map_or(String::new(), |name| format!("[{name}]")) + &notation.format(&txn.primary),
             txn.keys.len().to_string(),
             txn.start_ts.to_string(),
             waits_for(txn.status),

@@ -14,6 +14,7 @@ use crate::auth::Authority;
 use crate::config::Config;
 use crate::node::planner::PlannerDriver;
 use crate::services::balance::BalanceService;
+use crate::services::keyspaces::KeyspacesService;
 use crate::services::{ClusterService, CompatService, DistributionService, Nodes};
 use crate::tls::NodeTls;
 
@@ -32,6 +33,7 @@ pub struct Services {
     pub distribution: DistributionService,
     pub balance: BalanceService,
     pub compat: CompatService,
+    pub keyspaces: KeyspacesService,
     pub last_known: LastKnown,
 }
 
@@ -62,6 +64,7 @@ impl Api {
                 distribution: DistributionService::new(config.cluster.id, front(), nodes(), config.job_options()),
                 balance: BalanceService { nodes: nodes(), planner: Arc::clone(planner) },
                 compat: CompatService::new(front()),
+                keyspaces: KeyspacesService(front()),
                 last_known: LastKnown::default(),
             })
         }));

@@ -114,6 +114,14 @@ pub const RULES: &[(&str, Rule)] = &[
     ("/drover.v1.History/RenewHold", BACKUP),
     ("/drover.v1.History/ListHolds", AnyOf(&[Monitor, Backup])),
     ("/drover.v1.History/ReleaseHold", AnyOf(&[Operate, Backup])),
+    // Keyspaces. An operator may not delete values or change who reaches them.
+    ("/drover.v1.Keyspaces/Get", User),
+    ("/drover.v1.Keyspaces/Status", AnyOf(&[Monitor, Backup])),
+    ("/drover.v1.Keyspaces/Create", OPERATOR),
+    ("/drover.v1.Keyspaces/Adopt", OPERATOR),
+    ("/drover.v1.Keyspaces/SetPolicy", OPERATOR),
+    ("/drover.v1.Keyspaces/SetLegacy", ADMIN),
+    ("/drover.v1.Keyspaces/Drop", ADMIN),
     // Users, roles and tokens.
     ("/drover.v1.Auth/WhoAmI", User),
     ("/drover.v1.Auth/ListAccess", AnyOf(&[Admin, Backup])),

@@ -14,7 +14,7 @@ use std::fmt;
 
 use cluster::Cluster;
 pub(crate) use cluster::leader_of;
-use drover_wire::proto::v1::{BalancePolicy, GroupTopology, NodeStatus, SplitJob};
+use drover_wire::proto::v1::{BalancePolicy, GroupTopology, Keyspace, NodeStatus, SplitJob};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -32,6 +32,8 @@ pub struct Observation {
     pub policy: Option<BalancePolicy>,
     /// The jobs in the failed phase.
     pub failed_jobs: Option<Vec<SplitJob>>,
+    /// The keyspaces.
+    pub keyspaces: Option<Vec<Keyspace>>,
     /// The observer's clock, which breaks a tie between the nodes' clocks.
     pub clock_unix_ms: u64,
 }
@@ -88,6 +90,8 @@ pub enum ProblemKind {
     ReplicaLagging,
     /// A move has failed.
     MoveFailed,
+    /// An adoption makes no progress, and holds back garbage collection.
+    AdoptionStalled,
 }
 
 impl ProblemKind {

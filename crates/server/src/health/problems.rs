@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use drover_keys::GroupId;
+use drover_wire::proto::v1::keyspace::State;
 use drover_wire::proto::v1::replica_status::Role;
-use drover_wire::proto::v1::{NodeStatus, SplitJob};
+use drover_wire::proto::v1::{Keyspace, NodeStatus, SplitJob};
 
 use super::cluster::{Cluster, Group, MAX_CLOCK_OFFSET_MS};
 use super::{Problem, ProblemKind as Kind, balance_summary, fixes};
@@ -26,6 +27,7 @@ pub fn find(cluster: &Cluster) -> Vec<Problem> {
         problems.extend(cluster.up.values().filter_map(|node| replica(cluster, group, node)));
     }
     problems.extend(cluster.observed.failed_jobs.iter().flatten().map(failed_move));
+    problems.extend(cluster.observed.keyspaces.iter().flatten().filter(|one| one.stalled).map(stalled_adoption));
     problems
 }
 
@@ -135,6 +137,20 @@ fn failed_move(job: &SplitJob) -> Problem {
     }
 }
 
+fn stalled_adoption(keyspace: &Keyspace) -> Problem {
+    let (name, error) = (&keyspace.name, keyspace.tries.as_ref().map_or("", |tries| &tries.last_error));
+    let why = if error.is_empty() { String::new() } else { format!(": {error}") };
+    let limit = match keyspace.state() {
+        State::Switching => format!(", or allow a longer pause with `drover keyspace adopt {name} --max-pause 10s`"),
+        _ => String::new(),
+    };
+    Problem {
+        kind: Kind::AdoptionStalled,
+        message: format!("the adoption of keyspace {name} has stalled and holds back garbage collection{why}"),
+        fix: format!("remove the cause{limit}; it resumes by itself"),
+    }
+}
+
 pub fn warnings(cluster: &Cluster) -> Vec<String> {
     let (observed, mut warnings) = (cluster.observed, Vec::new());
     for (voters, risk) in [(1, "one voter, which tolerates no failure"), (2, "two voters, which tolerate no failure")] {
@@ -161,6 +177,9 @@ pub fn warnings(cluster: &Cluster) -> Vec<String> {
     }
     if observed.failed_jobs.is_none() {
         warnings.push("moves were not checked; run `drover job list`".to_owned());
+    }
+    if observed.keyspaces.is_none() && observed.policy.as_ref().is_none_or(|policy| policy.available) {
+        warnings.push("adoptions were not checked; run `drover keyspace status`".to_owned());
     }
     if let Some(offset) = cluster.clock().and_then(|clock| offset(observed.clock_unix_ms, clock)) {
         warnings.push(format!("this machine's clock is {offset} the cluster's; correct the one that is wrong"));

@@ -1,3 +1,4 @@
+use drover_wire::proto::v1::keyspace::State;
 use drover_wire::proto::v1::replica_status::Role;
 use drover_wire::proto::v1::{BalanceSetting, GroupReplica, ReplicaStatus};
 
@@ -30,6 +31,7 @@ fn cluster(nodes: u64, groups: &[&[u64]]) -> Observation {
         groups: Some(listed.collect()),
         policy: Some(BalancePolicy { mode: "full".into(), paused: false, available: true, settings }),
         failed_jobs: Some(Vec::new()),
+        keyspaces: Some(vec![Keyspace { holds_gc: true, ..Default::default() }]),
         clock_unix_ms: NOW,
     }
 }
@@ -64,6 +66,11 @@ impl Observation {
         self.replica(node, |one| {
             *one = ReplicaStatus { group_id: 2, role: Role::Stopped.into(), error, ..Default::default() }
         })
+    }
+
+    fn stalled(self, state: State) -> Self {
+        let keyspace = Keyspace { name: "app".into(), state: state.into(), stalled: true, ..Default::default() };
+        Self { keyspaces: Some(vec![keyspace]), ..self }
     }
 
     fn full(self, id: usize) -> Self {
@@ -158,6 +165,8 @@ fn a_fault_that_leaves_a_majority_degrades_and_has_a_fix_for_the_balance_mode() 
             (cluster(2, &[&[1, 2]]).clock(2, NOW - HOUR), &[ClockWrong], "node 2 is 1h behind"),
             (nodes(3).failed_move(0), &[MoveFailed], "retry 7`, or cancel it with `drover job abandon 7`"),
             (nodes(3).failed_move(9), &[MoveFailed], "!abandon"),
+            (nodes(3).stalled(State::Switching), &[AdoptionStalled], "adopt app --max-pause"),
+            (nodes(3).stalled(State::Copying), &[AdoptionStalled], "!--max-pause"),
         ],
     );
 }

@@ -13,10 +13,11 @@ use crate::admin::{Readiness, ReadinessReport};
 const HEALTH_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The service names in the gRPC health service. The empty name is the whole node.
-const SERVICES: [&str; 12] = [
+const SERVICES: [&str; 13] = [
     "",
     "drover.v1.Auth",
     "drover.v1.Balance",
+    "drover.v1.Keyspaces",
     "drover.v1.Kv",
     "drover.v1.Txn",
     "drover.v1.History",

@@ -15,6 +15,7 @@ use drover_wire::proto::v1::compat_server::CompatServer;
 use drover_wire::proto::v1::distribution_server::DistributionServer;
 use drover_wire::proto::v1::history_server::HistoryServer;
 use drover_wire::proto::v1::init_server::InitServer;
+use drover_wire::proto::v1::keyspaces_server::KeyspacesServer;
 use drover_wire::proto::v1::kv_server::KvServer;
 use drover_wire::proto::v1::merge_server::MergeServer;
 use drover_wire::proto::v1::reservations_server::ReservationsServer;
@@ -40,6 +41,7 @@ use crate::metrics::{Metrics, follow_total};
 use crate::services::auth::AuthService;
 use crate::services::balance::BalanceService;
 use crate::services::history::HistoryService;
+use crate::services::keyspaces::KeyspacesService;
 use crate::services::merge::MergeService;
 use crate::services::reservations::ReservationService;
 use crate::services::{ClusterService, CompatService, DistributionService, KvService, TxnService};
@@ -96,6 +98,7 @@ pub fn start(
         .add_service(balance)
         .add_service(cluster)
         .add_service(distribution)
+        .add_service(KeyspacesServer::new(KeyspacesService(Arc::clone(&front))))
         .add_service(merge)
         .add_service(compat)
         .add_service(txn)

@@ -22,6 +22,7 @@ use futures::stream::BoxStream;
 use tonic::{Request, Response, Status};
 
 use super::jobs::Jobs;
+use super::keyspaces::routes::{locations, mapping, mapping_in};
 use super::{Front, Nodes};
 use crate::auth::{Caller, Permissions};
 
@@ -90,7 +91,7 @@ impl DistributionService {
         let page: Vec<Route> = found.by_ref().take(limit).collect();
         let next = found.next().map(|route| route.interval.start().clone());
         let facts = match request.with_sizes && permissions.sees_all_keys() {
-            true => self.facts(&page, deadline).await,
+            true => facts(&self.front, &page, deadline).await,
             false => Vec::new(),
         };
         // Encode after fetching the facts, which refreshes the leader hints.
@@ -100,38 +101,16 @@ impl DistributionService {
             route.acquired_version =
                 facts.and_then(|facts| facts.owned.iter().map(|owned| owned.acquired_version.0).max());
         }
-        Ok(v1::ListRoutesResponse { version: map.version().0, routes, next })
-    }
-
-    /// Fetches facts about the routes from their groups' leaders, concurrently. A group that does not respond within a
-    /// second yields `None`, because operators need the listing most when a group is down.
-    async fn facts(&self, routes: &[Route], deadline: Instant) -> Vec<Option<RangeFacts>> {
-        let until = deadline.min(Instant::now() + DESCRIBE_TIMEOUT);
-        let mut by_group: BTreeMap<GroupId, Vec<usize>> = BTreeMap::new();
-        for (index, route) in routes.iter().enumerate() {
-            by_group.entry(route.group).or_default().push(index);
-        }
-        let requested = by_group.into_iter().map(|(group, indexes)| async move {
-            let intervals = indexes.iter().map(|index| routes[*index].interval.clone()).collect();
-            let facts = describe(&self.front, group, intervals, until).await;
-            let facts =
-                facts.inspect_err(|error| tracing::debug!(%group, %error, "a group failed to describe its ranges"));
-            (indexes, facts.unwrap_or_default())
-        });
-        let mut found = vec![None; routes.len()];
-        for (indexes, facts) in futures::future::join_all(requested).await {
-            for (index, facts) in indexes.into_iter().zip(facts) {
-                found[index] = Some(facts);
-            }
-        }
-        found
+        let keyspaces = if rest.start().is_empty() { locations(&map, &permissions) } else { Vec::new() };
+        Ok(v1::ListRoutesResponse { version: map.version().0, routes, next, keyspaces })
     }
 
     async fn ownership(&self, request: v1::GetRouteOwnershipRequest) -> Result<v1::GetRouteOwnershipResponse, Error> {
         let deadline = deadline(request.timeout_ms);
+        let key = mapping(&self.front, request.keyspace_id, deadline).await?.route_key(&request.key);
         let map = self.map(deadline).await?;
-        let route = map.route_of(&request.key);
-        let facts = describe(&self.front, route.group, vec![Interval::point(request.key)], deadline).await?;
+        let route = map.route_of(&key);
+        let facts = describe(&self.front, route.group, vec![Interval::point(key)], deadline).await?;
         let ownership = facts.into_iter().flat_map(|facts| facts.owned).next().map(|owned| ownership(&owned));
         Ok(v1::GetRouteOwnershipResponse {
             version: map.version().0,
@@ -154,6 +133,7 @@ impl DistributionService {
         if map.version() != version {
             return Err(version_mismatch(version, &map));
         }
+        let interval = mapping_in(&map, request.keyspace_id)?.route_interval(&interval);
         let permissions = caller.listing_permissions().await?;
         let visible = map.intersecting(&interval).flat_map(|route| permissions.visible_parts(route));
         // A part outside the interval would show that no boundary lies between the two.
@@ -168,7 +148,7 @@ impl DistributionService {
         let kind = CatalogCommandKind::SplitRange {
             expected_version: CatalogVersion(request.expected_version),
             route: RouteId(request.route_id),
-            key: request.key,
+            key: mapping(&self.front, request.keyspace_id, deadline).await?.route_key(&request.key),
         };
         match self.front.change_catalog(id, actor(request.actor), kind, deadline).await? {
             CatalogReply::Split(split) => Ok(v1::SplitRangeResponse {
@@ -179,6 +159,29 @@ impl DistributionService {
             other => Err(unexpected_reply(&other)),
         }
     }
+}
+
+/// Fetches facts about the routes from their groups' leaders, concurrently. A group that does not respond within a
+/// second yields `None`, because operators need the listing most when a group is down.
+pub(super) async fn facts(front: &Front, routes: &[Route], deadline: Instant) -> Vec<Option<RangeFacts>> {
+    let until = deadline.min(Instant::now() + DESCRIBE_TIMEOUT);
+    let mut by_group: BTreeMap<GroupId, Vec<usize>> = BTreeMap::new();
+    for (index, route) in routes.iter().enumerate() {
+        by_group.entry(route.group).or_default().push(index);
+    }
+    let requested = by_group.into_iter().map(|(group, indexes)| async move {
+        let intervals = indexes.iter().map(|index| routes[*index].interval.clone()).collect();
+        let facts = describe(front, group, intervals, until).await;
+        let facts = facts.inspect_err(|error| tracing::debug!(%group, %error, "a group failed to describe its ranges"));
+        (indexes, facts.unwrap_or_default())
+    });
+    let mut found = vec![None; routes.len()];
+    for (indexes, facts) in futures::future::join_all(requested).await {
+        for (index, facts) in indexes.into_iter().zip(facts) {
+            found[index] = Some(facts);
+        }
+    }
+    found
 }
 
 /// Requests facts about `intervals` from a group's leader. The results are in input order.

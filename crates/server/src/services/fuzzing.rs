@@ -16,6 +16,7 @@ use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use super::distribution::{actor, check_cluster, request_id};
 use super::front::grpc_timeout;
 use super::job_list::{JobFilter, decode_token, encode_token};
+use super::keyspaces::change::Change;
 use super::{auth, history, jobs, membership, merge, policy_text, txn};
 
 /// Whether the bytes are a `grpc-timeout` header.
@@ -61,6 +62,13 @@ fn is_change(id: &Bytes, named: String, kind: Result<CatalogCommandKind, Error>)
     let Ok(sent) = drover_fsm::encode_catalog_command(&command) else { return false };
     assert_eq!(drover_fsm::decode_catalog_command(sent).ok(), Some(command));
     true
+}
+
+fn is_keyspace_change<M: Message + Default + Into<Change>>(bytes: &[u8]) -> bool {
+    read(bytes, |request: M| {
+        let Change { request_id, actor, command } = request.into();
+        is_change(&request_id, actor, Ok(CatalogCommandKind::Keyspace(command)))
+    })
 }
 
 /// Whether the bytes are a valid request of a unary or streaming RPC. The first byte selects the RPC.
@@ -206,6 +214,11 @@ pub(crate) fn unary_request(bytes: &[u8]) -> bool {
             is_change(&request.request_id, String::new(), auth::revocation(&request.id).map(CatalogCommandKind::Access))
         }),
         43 => read(bytes, |request| super::watch::request::Create::decode(request, &Default::default()).is_ok()),
+        44 => is_keyspace_change::<v1::CreateKeyspaceRequest>(bytes),
+        45 => is_keyspace_change::<v1::AdoptKeyspaceRequest>(bytes),
+        46 => is_keyspace_change::<v1::SetKeyspaceLegacyRequest>(bytes),
+        47 => is_keyspace_change::<v1::DropKeyspaceRequest>(bytes),
+        48 => is_keyspace_change::<v1::SetKeyspacePolicyRequest>(bytes),
         _ => false,
     }
 }
@@ -297,6 +310,7 @@ pub(crate) fn unary_requests() -> Vec<Vec<u8>> {
         }
         .encode_to_vec(),
         v1::SplitRangeRequest {
+            keyspace_id: 0,
             expected_version: 2,
             route_id: 4,
             key: key(),
@@ -310,10 +324,17 @@ pub(crate) fn unary_requests() -> Vec<Vec<u8>> {
             .encode_to_vec(),
         v1::WatchRoutesRequest { known_version: 3, cluster_id }.encode_to_vec(),
         v1::ListRoutesRequest { start: key(), limit: 7, version: 2, with_sizes: true, timeout_ms: 50 }.encode_to_vec(),
-        v1::GetIntersectingRoutesRequest { start: "a".into(), end: Some("b".into()), version: 2, timeout_ms: 50 }
-            .encode_to_vec(),
-        v1::GetRouteOwnershipRequest { key: key(), timeout_ms: 50 }.encode_to_vec(),
+        v1::GetIntersectingRoutesRequest {
+            keyspace_id: 0,
+            start: "a".into(),
+            end: Some("b".into()),
+            version: 2,
+            timeout_ms: 50,
+        }
+        .encode_to_vec(),
+        v1::GetRouteOwnershipRequest { keyspace_id: 0, key: key(), timeout_ms: 50 }.encode_to_vec(),
         v1::StartSplitMigrationRequest {
+            keyspace_id: 0,
             expected_version: 2,
             route_id: 4,
             what: Some(v1::start_split_migration_request::What::Range(v1::KeyRange {
@@ -376,6 +397,11 @@ pub(crate) fn unary_requests() -> Vec<Vec<u8>> {
         v1::RevokeTokenRequest { id: "0123456789abcdef".into(), request_id: id(), timeout_ms: 50 }.encode_to_vec(),
         v1::WatchCreate { keys: range().map(v1::watch_create::Keys::Range), progress_ms: 100, ..Default::default() }
             .encode_to_vec(),
+        v1::CreateKeyspaceRequest { name: "app".into(), request_id: id(), ..Default::default() }.encode_to_vec(),
+        v1::AdoptKeyspaceRequest { name: "app".into(), request_id: id(), ..Default::default() }.encode_to_vec(),
+        v1::SetKeyspaceLegacyRequest { name: "app".into(), request_id: id(), ..Default::default() }.encode_to_vec(),
+        v1::DropKeyspaceRequest { name: "app".into(), request_id: id(), ..Default::default() }.encode_to_vec(),
+        v1::SetKeyspacePolicyRequest { request_id: id(), ..Default::default() }.encode_to_vec(),
     ];
     (0u8..).zip(requests).map(|(call, request)| [&[call][..], &request].concat()).collect()
 }

@@ -28,6 +28,7 @@ use tonic::Status;
 use super::copy_time::likely_copy_ms;
 use super::distribution::{actor, deadline, describe, request_id, unexpected_reply, version_mismatch};
 use super::job_list::{JobFilter, decode_token, encode_token};
+use super::keyspaces::routes::translate_move;
 use super::space::{RangeSize, check_space, set_pending, space_of};
 use super::{Front, Nodes};
 
@@ -61,9 +62,10 @@ impl Jobs {
 
     pub(super) async fn start(
         &self,
-        request: v1::StartSplitMigrationRequest,
+        mut request: v1::StartSplitMigrationRequest,
     ) -> Result<v1::StartSplitMigrationResponse, Error> {
         let deadline = deadline(request.timeout_ms);
+        translate_move(&self.front, &mut request, deadline).await?;
         if request.dry_run {
             let plan = Some(self.plan(&request, deadline).await?);
             return Ok(v1::StartSplitMigrationResponse { job: None, plan });

@@ -12,6 +12,7 @@ pub(crate) mod fuzzing;
 pub(crate) mod history;
 mod job_list;
 mod jobs;
+pub(crate) mod keyspaces;
 mod kv;
 mod leaders;
 mod membership;

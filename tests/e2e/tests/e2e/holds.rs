@@ -71,6 +71,8 @@ pub async fn assert_unavailable(client: &Client, cause: &str) {
         client.renew_hold("h", HOUR).await.unwrap_err(),
         client.release_hold("h", ACTOR).await.unwrap_err(),
         client.holds().await.unwrap_err(),
+        client.create_keyspace("app", Default::default(), ACTOR).await.unwrap_err(),
+        client.keyspace("app").await.unwrap_err(),
         read(client, ChangesQuery::new(Interval::all(), now, now)).await.unwrap_err(),
         put_until(client, &["until"], Timestamp::from_raw(1 << 61)).await.unwrap_err(),
     ];

@@ -54,6 +54,7 @@ impl Fixture {
         let routes = self.client.routes().await.unwrap();
         self.next += 1;
         v1::StartSplitMigrationRequest {
+            keyspace_id: 0,
             expected_version: routes.version.0,
             route_id: routes.routes[0].route_id,
             what: Some(What::SplitKey("c".into())),

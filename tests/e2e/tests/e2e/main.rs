@@ -31,6 +31,7 @@ mod interrupted_snapshot;
 mod job_control;
 mod job_requests;
 mod jobs_bad_input;
+mod keyspaces;
 mod large_responses;
 mod linearizable;
 mod load;

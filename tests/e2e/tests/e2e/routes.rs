@@ -200,6 +200,7 @@ async fn intersecting_routes_are_returned_at_exactly_the_requested_version() {
     let present = client.routes().await.unwrap().version.0;
     // By default, the boundary between groups 2 and 3 is "n".
     let request = |start: &str, end: Option<&str>, version, timeout_ms| GetIntersectingRoutesRequest {
+        keyspace_id: 0,
         start: Bytes::copy_from_slice(start.as_bytes()),
         end: end.map(|end| Bytes::copy_from_slice(end.as_bytes())),
         version,
@@ -318,6 +319,7 @@ const SERVICES: &[&str] = &[
     "drover.v1.History",
     "drover.v1.Init",
     "drover.v1.Internal",
+    "drover.v1.Keyspaces",
     "drover.v1.Kv",
     "drover.v1.Merge",
     "drover.v1.Reservations",

@@ -38,11 +38,13 @@ pub struct AdminResponses {
     pub refusal: Status,
     /// The outcome of every compat request. It is a raw number so that tests can send an unknown value.
     pub outcome: Option<i32>,
+    /// The response to an abort.
+    pub aborted: Option<TxnState>,
 }
 
 impl Default for AdminResponses {
     fn default() -> Self {
-        Self { refusal: Status::unimplemented("not in these tests"), outcome: None }
+        Self { refusal: Status::unimplemented("not in these tests"), outcome: None, aborted: None }
     }
 }
 
@@ -87,7 +89,11 @@ impl Server {
 
     /// Starts a server that handles administrative requests and never responds to session calls.
     pub async fn admin_only(node_id: u64, routes: Vec<Route>, admin: AdminResponses) -> Server {
-        Self::serve(MockCluster::new(node_id, routes, Vec::new(), admin), Arc::new(|_| Action::Silence)).await
+        Self::with_admin(node_id, routes, admin, Arc::new(|_| Action::Silence)).await
+    }
+
+    pub async fn with_admin(node_id: u64, routes: Vec<Route>, admin: AdminResponses, script: Script) -> Server {
+        Self::serve(MockCluster::new(node_id, routes, Vec::new(), admin), script).await
     }
 
     /// Starts a server that advertises itself but reports its cluster id only after the test sets it.
@@ -290,7 +296,7 @@ impl Txn for MockCluster {
     }
 
     async fn abort(&self, _: Request<TxnAbortRequest>) -> Result<Response<TxnState>, Status> {
-        Err(self.admin.refusal.clone())
+        self.admin.aborted.map(Response::new).ok_or_else(|| self.admin.refusal.clone())
     }
 
     async fn heartbeat(&self, _: Request<TxnHeartbeatRequest>) -> Result<Response<TxnState>, Status> {
@@ -421,7 +427,7 @@ impl Distribution for MockCluster {
         let mut routes: Vec<Route> = rest.by_ref().take(2).cloned().collect();
         routes.iter_mut().for_each(|route| route.approximate_bytes = with_sizes.then_some(route.route_id));
         let next = rest.next().map(|route| route.start.clone());
-        Ok(Response::new(ListRoutesResponse { version, routes, next }))
+        Ok(Response::new(ListRoutesResponse { version, routes, next, keyspaces: Vec::new() }))
     }
 
     async fn watch_routes(&self, _: Request<WatchRoutesRequest>) -> Result<Response<Self::WatchRoutesStream>, Status> {

@@ -3,6 +3,7 @@
 mod common;
 mod locks;
 mod transactions;
+mod updates;
 mod watches;
 
 use std::collections::HashSet;

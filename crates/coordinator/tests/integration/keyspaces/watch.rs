@@ -74,7 +74,8 @@ async fn every_state_of_an_adoption_gives_the_same_events() {
 
     adoption.pause().await;
     tokio::join!(check(), adoption.switch());
-    commit(&adoption, 2, vec![set("c", "3"), Mutation { key: "b/j".into(), update: Update::Delete }, set("b/k", "3")]).await;
+    commit(&adoption, 2, vec![set("c", "3"), Mutation { key: "b/j".into(), update: Update::Delete }, set("b/k", "3")])
+        .await;
     adoption.run(APP, put("j", "4")).await.unwrap();
     check().await;
     adoption.copy(50).await;
@@ -99,7 +100,8 @@ async fn many_and_large_previous_values_come_from_the_fallback() {
     let mutations = |update: &dyn Fn(usize) -> Update| {
         (0..160).map(|n| Mutation { key: format!("b/{n:03}").into(), update: update(n) }).collect()
     };
-    let after = commit(&adoption, 1, mutations(&|n| Update::Put { value: vec![0; size(n)].into(), ttl_ms: None })).await;
+    let after =
+        commit(&adoption, 1, mutations(&|n| Update::Put { value: vec![0; size(n)].into(), ttl_ms: None })).await;
     adoption.pause_and_switch().await;
     let end = commit(&adoption, 2, mutations(&|_| Update::Delete)).await;
     let events = until(&mut watch(&adoption.coordinator, APP, "", Some(after)).await.unwrap(), end).await;

@@ -3,7 +3,7 @@ use drover_client::{Client, CompareAndSet, Expectation, IdempotencyKeys, Timesta
 
 use super::System;
 use super::etcd::Etcd;
-use crate::cli::{Global, UsageError, connect};
+use crate::cli::{Global, UsageError};
 
 /// Whether a request had its intended effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,11 +26,14 @@ impl Target {
         match system {
             System::Drover => {
                 let keys = if keyed { IdempotencyKeys::On } else { IdempotencyKeys::Off };
-                let client = connect(global.builder().idempotency_keys(keys)).await?;
+                let client = global.connect_with(global.builder().idempotency_keys(keys)).await?;
                 Ok(Target::Drover(client))
             }
             System::Etcd if global.credentials.certs_dir.is_some() => {
                 Err(UsageError("the etcd benchmark does not use TLS; omit --certs-dir".to_owned()).into())
+            }
+            System::Etcd if global.keyspace.is_some() => {
+                Err(UsageError("etcd has no keyspaces; omit --keyspace and DROVER_KEYSPACE".to_owned()).into())
             }
             System::Etcd => Ok(Target::Etcd(Etcd::connect(&global.endpoints, global.timeout).await?)),
         }

@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytesize::ByteSize;
 use clap::{Subcommand, ValueEnum};
 use drover_client::{
-    GroupId, JobAction, JobFilter, JobId, JobPhase, MovePlan, NodeRoom, SplitJob, SplitJobPause, SplitJobProgress,
-    SplitJobStatus, has_ended,
+    Client, GroupId, JobAction, JobFilter, JobId, JobPhase, MovePlan, NodeRoom, SplitJob, SplitJobPause,
+    SplitJobProgress, SplitJobStatus, has_ended,
 };
 use serde_json::{Map, Value, json};
 pub use watch::watch;
@@ -17,8 +17,9 @@ use super::Global;
 use super::compat::format_time;
 use super::exit::Exit;
 use super::interrupt::change;
-use super::notation::{Notation, parse_duration};
+use super::notation::parse_duration;
 use super::output::Output;
+use super::route_keys::RouteKeys;
 use super::settle::Settle;
 
 #[derive(Debug, Subcommand)]
@@ -132,7 +133,7 @@ fn phase_name(phase: JobPhase) -> &'static str {
 
 pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Result<Exit> {
     let client = global.connect().await?;
-    let printer = Printer { notation: global.notation(), json: global.json };
+    let printer = Printer::new(global, &client);
     let (job, action) = match command {
         Command::List(args) => {
             let filter = JobFilter {
@@ -251,13 +252,17 @@ fn rate(bytes_per_second: u64) -> String {
 
 /// Prints jobs and move plans.
 pub struct Printer {
-    pub notation: Notation,
-    pub json: bool,
+    keys: RouteKeys,
+    json: bool,
 }
 
 impl Printer {
+    pub fn new(global: &Global, client: &Client) -> Self {
+        Self { keys: RouteKeys::new(global, client), json: global.json }
+    }
+
     fn end(&self, end: Option<&bytes::Bytes>) -> String {
-        end.map_or_else(|| "-".to_owned(), |end| self.notation.format(end))
+        end.map_or_else(|| "-".to_owned(), |end| self.keys.format(end))
     }
 
     fn json_job(&self, job: &SplitJob) -> Map<String, Value> {
@@ -265,9 +270,9 @@ impl Printer {
         object.insert("job".to_owned(), job.job_id.into());
         object.insert("phase".to_owned(), phase_name(job.phase()).into());
         object.insert("paused".to_owned(), job.paused.into());
-        self.notation.add_json(&mut object, "start", &job.start);
+        self.keys.add_json(&mut object, "start", &job.start);
         if let Some(end) = &job.end {
-            self.notation.add_json(&mut object, "end", end);
+            self.keys.add_json(&mut object, "end", end);
         }
         let numbers = [
             ("epoch", job.epoch),
@@ -343,7 +348,7 @@ impl Printer {
             Some(vec![
                 job.job_id.to_string(),
                 format!("{}{}", phase_name(job.phase()), if is_paused(job) { " (paused)" } else { "" }),
-                self.notation.format(&job.start),
+                self.keys.format(&job.start),
                 self.end(job.end.as_ref()),
                 job.source_group.to_string(),
                 job.target_group.to_string(),
@@ -363,7 +368,7 @@ impl Printer {
         }
         let Some(job) = &status.job else { return Ok(()) };
         output.line(&headline(job))?;
-        let (start, end) = (self.notation.format(&job.start), self.end(job.end.as_ref()));
+        let (start, end) = (self.keys.format(&job.start), self.end(job.end.as_ref()));
         output.line(&format!("range [{start}, {end}) of route {}", job.from_route))?;
         let (pause, limit) = (job.max_pause_ms, rate(job.max_bytes_per_second));
         output.line(&format!("maximum write pause {pause} ms, copied at {limit}"))?;
@@ -403,7 +408,7 @@ impl Printer {
         if self.json {
             return output.json(&self.json_plan(plan));
         }
-        let (start, end) = (self.notation.format(&plan.start), self.end(plan.end.as_ref()));
+        let (start, end) = (self.keys.format(&plan.start), self.end(plan.end.as_ref()));
         let source = if plan.source_group == 0 { "?".to_owned() } else { plan.source_group.to_string() };
         output.line(&format!("would move [{start}, {end}) from group {source} to group {}", plan.target_group))?;
         if let Some(bytes) = plan.approximate_bytes {
@@ -438,9 +443,9 @@ impl Printer {
 
     fn json_plan(&self, plan: &MovePlan) -> Value {
         let mut object = Map::new();
-        self.notation.add_json(&mut object, "start", &plan.start);
+        self.keys.add_json(&mut object, "start", &plan.start);
         if let Some(end) = &plan.end {
-            self.notation.add_json(&mut object, "end", end);
+            self.keys.add_json(&mut object, "end", end);
         }
         let space = |space: &NodeRoom| {
             let error = (!space.error.is_empty()).then_some(&space.error);
@@ -511,8 +516,8 @@ mod tests {
         captured.text()
     }
 
-    const TEXT: Printer = Printer { notation: Notation::Escaped, json: false };
-    const JSON: Printer = Printer { notation: Notation::Escaped, json: true };
+    const TEXT: Printer = Printer { keys: RouteKeys::PLAIN, json: false };
+    const JSON: Printer = Printer { keys: RouteKeys::PLAIN, json: true };
 
     #[test]
     fn the_status_line_includes_all_known_progress() {

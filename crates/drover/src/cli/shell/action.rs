@@ -103,6 +103,9 @@ impl Action {
         let parsed = if external::is_external(words) {
             let matches = crate::command().no_binary_name(true).try_get_matches_from(words);
             matches.map(|matches| external::check_input(&matches).map(|()| Action::External(words.to_vec())))
+        } else if words.iter().take_while(|word| *word != "--").any(|word| word.split('=').next() == Some("--keyspace"))
+        {
+            return Err(UsageError("a shell stays in one keyspace; pass --keyspace to `drover shell`".to_owned()));
         } else {
             Line::try_parse_from(words).map(|line| Action::of(line.command, notation))
         };

@@ -12,9 +12,30 @@ use super::super::exit::{Exit, UsageError};
 use super::interrupt::Interrupts;
 
 /// The top-level commands, besides `kv delete-range` and `txn run`.
-pub const COMMANDS: [&str; 20] = [
-    "health", "audit", "node", "group", "route", "job", "balance", "compat", "user", "role", "token", "load", "dump",
-    "backup", "restore", "hold", "init", "cert", "bench", "version",
+pub const COMMANDS: [&str; 23] = [
+    "health",
+    "audit",
+    "node",
+    "group",
+    "route",
+    "job",
+    "balance",
+    "compat",
+    "user",
+    "role",
+    "token",
+    "load",
+    "dump",
+    "backup",
+    "restore",
+    "hold",
+    "init",
+    "cert",
+    "bench",
+    "version",
+    "keyspace",
+    "increment",
+    "touch",
 ];
 
 /// Removes a leading `drover`, and a `kv` before a command that the shell has itself.
@@ -69,6 +90,8 @@ pub async fn run(global: &Global, words: &[String], interrupts: &mut Interrupts)
         .args(global.expect_cluster.map(|cluster| format!("--expect-cluster={cluster}")))
         .args(global.json.then_some("--json"))
         .args(global.hex.then_some("--hex"))
+        // Unlike the flag, the variable is accepted by every command.
+        .envs(global.keyspace.iter().map(|name| ("DROVER_KEYSPACE", name)))
         .args(words)
         .stdin(Stdio::null())
         // The child gets each signal once, from the shell. A second one could end it before it reports its outcome.

@@ -49,9 +49,10 @@ impl Session {
 
     /// The prompt for the next line.
     pub fn prompt(&self) -> String {
+        let keyspace = self.global.keyspace.as_ref().map_or(String::new(), |name| format!("[{name}]"));
         match &self.open {
-            None => "drover> ".to_owned(),
-            Some(open) => format!("drover txn {:.4}…> ", open.txn.id().to_string()),
+            None => format!("drover{keyspace}> "),
+            Some(open) => format!("drover{keyspace} txn {:.4}…> ", open.txn.id().to_string()),
         }
     }
 
@@ -210,18 +211,23 @@ impl Session {
     }
 
     async fn txn_list(&mut self, output: &mut Output) -> anyhow::Result<Exit> {
-        let found = self.interrupts.run_cancellable(txn::prepared(&self.client)).await.ok_or(Interrupted)??;
-        for txn in &found.transactions {
+        let (found, names) =
+            self.interrupts.run_cancellable(txn::prepared(&self.client)).await.ok_or(Interrupted)??;
+        // `txn status` looks only in the session's keyspace.
+        for txn in
+            found.transactions.iter().filter(|txn| self.client.keyspace_id() != 0 || !names.contains_key(&txn.id))
+        {
             self.known.txn(txn.id, txn.primary.clone());
         }
         let notation = self.global.notation();
         if self.global.json {
-            let all: Vec<Value> = found.transactions.iter().map(|txn| txn::prepared_json(notation, txn)).collect();
+            let all: Vec<Value> =
+                found.transactions.iter().map(|txn| txn::prepared_json(notation, &names, txn)).collect();
             output.json(&json!({ "transactions": all }))?;
         } else if found.transactions.is_empty() && found.away.is_empty() {
             output.line("no transaction holds a lock")?;
         } else {
-            txn::prepared_table(notation, output, &found.transactions)?;
+            txn::prepared_table(notation, &names, output, &found.transactions)?;
         }
         found.whole()?;
         Ok(Exit::Done)

@@ -69,6 +69,7 @@ impl Move {
         let pause = self.max_pause_ms.map(|ms| ("max_pause_ms".to_owned(), ms.0.to_string()));
         let rate = self.max_bytes_per_second.map(|rate| ("max_bytes_per_second".to_owned(), rate.0));
         call.request(v1::StartSplitMigrationRequest {
+            keyspace_id: 0,
             expected_version: self.expected_version.0,
             route_id: self.route_id.0,
             what: Some(What::Range(v1::KeyRange { start: self.start.0, end: self.end.map(|end| end.0) })),

@@ -5,6 +5,7 @@ use drover_wire::encode_topology;
 use drover_wire::proto::v1::balance_server::Balance;
 use drover_wire::proto::v1::cluster_server::Cluster;
 use drover_wire::proto::v1::distribution_server::Distribution;
+use drover_wire::proto::v1::keyspaces_server::Keyspaces;
 use drover_wire::proto::v1::{self, split_job::Phase};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -86,10 +87,11 @@ struct ReplicaStatus {
 pub async fn get_status(Extension(call): Extension<Call>) -> Reply<Status> {
     let (services, timeout_ms) = (&call.services, CATALOG_TIMEOUT_MS);
     let failed = v1::ListSplitJobsRequest { phases: vec![Phase::Failed.into()], timeout_ms, ..Default::default() };
-    let (status, policy, jobs) = tokio::join!(
+    let (status, policy, jobs, keyspaces) = tokio::join!(
         services.cluster.get_status(call.request(Default::default())),
         services.balance.get_policy(call.request(v1::GetPolicyRequest { timeout_ms })),
         services.distribution.list_split_jobs(call.request(failed)),
+        services.keyspaces.status(call.request(v1::GetKeyspacesStatusRequest { with_sizes: false, timeout_ms })),
     );
     let (status, view) = (status?.into_inner(), services.nodes.view());
     let observed = Observation {
@@ -97,6 +99,7 @@ pub async fn get_status(Extension(call): Extension<Call>) -> Reply<Status> {
         groups: present(encode_topology(&view.topology.current()).groups),
         policy: policy.ok().map(tonic::Response::into_inner),
         failed_jobs: jobs.ok().map(|jobs| jobs.into_inner().jobs.into_iter().filter_map(|one| one.job).collect()),
+        keyspaces: keyspaces.ok().map(|status| status.into_inner().keyspaces),
         clock_unix_ms: view.clock.wall().unix_ms(),
         ..Observation::default()
     };

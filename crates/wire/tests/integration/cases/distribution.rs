@@ -41,6 +41,7 @@ pub fn cases() -> Vec<Case> {
     let snapshot = RouteSnapshotPart { version: 3, routes: routes.clone(), more: true, ..Default::default() };
     let request_id = vec![7; 16].into();
     let split = SplitRangeRequest {
+        keyspace_id: 0,
         expected_version: 3,
         route_id: 1,
         key: "k".into(),
@@ -49,8 +50,13 @@ pub fn cases() -> Vec<Case> {
         timeout_ms: 8,
     };
     let list = ListRoutesRequest { start: "a".into(), limit: 2, version: 3, with_sizes: true, timeout_ms: 8 };
-    let intersecting =
-        GetIntersectingRoutesRequest { start: "a".into(), end: Some("b".into()), version: 3, timeout_ms: 8 };
+    let intersecting = GetIntersectingRoutesRequest {
+        keyspace_id: 0,
+        start: "a".into(),
+        end: Some("b".into()),
+        version: 3,
+        timeout_ms: 8,
+    };
     let owner = GetRouteOwnershipResponse { version: 3, route: Some(active()), ownership: Some(ownership()) };
     vec![
         case("Route/active", active()),
@@ -61,11 +67,14 @@ pub fn cases() -> Vec<Case> {
         case("RouteEvent/delta", RouteEvent { event: Some(Event::Delta(delta())) }),
         case("ListRoutesRequest/all", list),
         case("ListRoutesResponse/page", {
-            ListRoutesResponse { version: 3, routes: routes.clone(), next: Some("n".into()) }
+            ListRoutesResponse { version: 3, routes: routes.clone(), next: Some("n".into()), keyspaces: Vec::new() }
         }),
         case("WatchRoutesRequest/known", WatchRoutesRequest { known_version: 3, cluster_id: String::new() }),
         case("WatchRoutesRequest/cluster", WatchRoutesRequest { known_version: 3, cluster_id: "0f".into() }),
-        case("GetRouteOwnershipRequest/key", GetRouteOwnershipRequest { key: "k".into(), timeout_ms: 8 }),
+        case(
+            "GetRouteOwnershipRequest/key",
+            GetRouteOwnershipRequest { keyspace_id: 0, key: "k".into(), timeout_ms: 8 },
+        ),
         case("GetRouteOwnershipResponse/owned", owner),
         case("GetIntersectingRoutesRequest/range", intersecting),
         case("GetIntersectingRoutesResponse/routes", GetIntersectingRoutesResponse { routes }),

@@ -78,6 +78,7 @@ fn plan() -> MovePlan {
 pub fn cases() -> Vec<Case> {
     // Use a single option, because map order is not deterministic.
     let start = |what| StartSplitMigrationRequest {
+        keyspace_id: 0,
         expected_version: 3,
         route_id: 2,
         what: Some(what),

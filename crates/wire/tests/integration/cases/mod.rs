@@ -11,6 +11,7 @@ mod history;
 mod init;
 mod internal;
 mod jobs;
+mod keyspace_service;
 mod kv;
 mod merge;
 mod moving;
@@ -41,6 +42,7 @@ pub fn all() -> Vec<Case> {
         adoption::cases(),
         auth::cases(),
         balance::cases(),
+        keyspace_service::cases(),
         kv::cases(),
         history::cases(),
         init::cases(),

@@ -13,6 +13,7 @@ use prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorSet};
 const FILES: &[&str] = &[
     "drover/v1/auth.proto",
     "drover/v1/balance.proto",
+    "drover/v1/keyspaces.proto",
     "drover/v1/kv.proto",
     "drover/v1/history.proto",
     "drover/v1/init.proto",

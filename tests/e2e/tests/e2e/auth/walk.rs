@@ -54,6 +54,10 @@ fn allowed(service: &str, method: &str) -> &'static str {
         ("History", "ReleaseHold") => "backup operator admin root node",
         ("History", "SetHold" | "RenewHold") | ("Auth", "ListAccess") => "backup admin root node",
         ("Auth", "ChangeUser" | "ChangeRole" | "CreateToken" | "ListTokens" | "RevokeToken") => "admin root node",
+        ("Keyspaces", "Get") => USERS,
+        ("Keyspaces", "Status") => "backup monitor operator admin root node",
+        ("Keyspaces", "Create" | "Adopt" | "SetPolicy") => "operator admin root node",
+        ("Keyspaces", "SetLegacy" | "Drop") => "admin root node",
         ("Internal", _) | ("Cluster", "RegisterNode") => "node",
         _ => panic!("who may call {service}/{method}? Add it here, and to crates/server/src/auth/rules.rs"),
     }

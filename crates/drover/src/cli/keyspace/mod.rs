@@ -1,0 +1,172 @@
+//! `drover keyspace`: named sets of keys, and the adoption of a prefix into one.
+
+mod report;
+
+use std::time::{Duration, Instant};
+
+use bytesize::ByteSize;
+use clap::{Subcommand, ValueEnum};
+use drover_client::{AdoptOptions, Client, Keyspace, KeyspaceOptions, KeyspaceState, Reason};
+
+use super::exit::{Exit, UsageError};
+use super::interrupt::change;
+use super::notation::parse_period;
+use super::output::Output;
+use super::scope::parse_name;
+use super::settle::Settle;
+use super::{Global, notice};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Interval between lines of progress within one state.
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Create a keyspace, empty or from a prefix; safe to repeat
+    Create {
+        /// Up to 63 of a-z, 0-9, - and _, starting with a letter
+        #[arg(value_parser = parse_name)]
+        name: String,
+        /// The prefix of `default` that holds its keys now, with escapes as for `drover kv`
+        #[arg(long, value_name = "PREFIX")]
+        from_prefix: Option<String>,
+        /// Whether to start moving the keys out of the prefix [default: the cluster's policy]
+        #[arg(long, requires = "from_prefix")]
+        adopt: Option<Choice>,
+    },
+    /// Move a keyspace's keys out of its prefix while both keep serving
+    ///
+    /// An adoption cannot be undone. Run the command again to change its limits.
+    Adopt {
+        #[arg(value_parser = parse_name)]
+        name: String,
+        /// Maximum pause of requests for each attempt to switch [initially: 1s]
+        #[arg(long, value_parser = parse_period, value_name = "DURATION")]
+        max_pause: Option<Duration>,
+        /// Maximum bytes copied per second; 0 for no limit [initially: 50MiB]
+        #[arg(long, value_name = "BYTES")]
+        max_rate: Option<ByteSize>,
+        /// Print the progress until the adoption has finished; Ctrl-C ends only the wait
+        #[arg(long)]
+        wait: bool,
+    },
+    /// Choose whether `create --from-prefix` adopts by default
+    Policy {
+        /// Applies only to keyspaces that are created later
+        #[arg(long)]
+        adopt: Choice,
+    },
+    /// Forward or refuse requests for an adopted prefix in `default`
+    Legacy {
+        #[arg(value_parser = parse_name)]
+        name: String,
+        mode: Legacy,
+    },
+    /// List the keyspaces with their states and sizes
+    List,
+    /// Show the policy and the progress of adoptions, or one keyspace
+    Status {
+        #[arg(value_parser = parse_name)]
+        name: Option<String>,
+    },
+    /// Delete a keyspace and its keys; of an alias, only the name
+    Drop {
+        #[arg(value_parser = parse_name)]
+        name: String,
+        /// Confirm the deletion
+        #[arg(long)]
+        yes: bool,
+    },
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Choice {
+    Yes,
+    No,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Legacy {
+    Forward,
+    Refuse,
+}
+
+pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Result<Exit> {
+    let (connect, actor) = (global.connect_cluster(), &global.actor());
+    let check = Settle::Check("keyspace status".to_owned());
+    match command {
+        Command::Create { name, from_prefix, adopt } => {
+            let mut options = KeyspaceOptions::default();
+            options.prefix = from_prefix.map(|prefix| global.notation().parse(&prefix)).transpose()?;
+            options.adopt = adopt.map(|choice| choice == Choice::Yes);
+            let created = change(Settle::Again, connect.await?.create_keyspace(&name, options, actor)).await?;
+            report::one(global, output, &created)?;
+        }
+        Command::Adopt { name, max_pause, max_rate, wait } => {
+            let (client, mut options) = (connect.await?, AdoptOptions::default());
+            (options.max_pause, options.max_bytes_per_second) = (max_pause, max_rate.map(|rate| rate.as_u64()));
+            let started = change(Settle::Again, client.adopt_keyspace(&name, options, actor)).await?;
+            report::one(global, output, &started)?;
+            if wait {
+                follow(global, &client, started, output).await?;
+            }
+        }
+        Command::Policy { adopt } => {
+            let status = change(check, connect.await?.set_keyspace_policy(adopt == Choice::Yes, actor)).await?;
+            report::policy(global, output, status.adopt)?;
+        }
+        Command::Legacy { name, mode } => {
+            let changed =
+                change(check, connect.await?.set_keyspace_legacy(&name, mode == Legacy::Refuse, actor)).await?;
+            report::one(global, output, &changed)?;
+        }
+        Command::List => report::list(global, output, &connect.await?.keyspaces(true).await?.keyspaces)?,
+        Command::Status { name: None } => report::status(global, output, &connect.await?.keyspaces(true).await?)?,
+        Command::Status { name: Some(name) } => {
+            report::one(global, output, &connect.await?.keyspace_status(&name, true).await?)?
+        }
+        Command::Drop { name, yes: false } => {
+            return Err(
+                UsageError(format!("dropping {name} cannot be undone; nothing was sent; confirm with --yes")).into()
+            );
+        }
+        Command::Drop { name, yes: true } => {
+            let client = connect.await?;
+            let dropping = change(check, client.drop_keyspace(&name, actor)).await?;
+            let is_gone = tokio::time::timeout(global.timeout, gone(&client, dropping.id)).await.is_ok();
+            report::dropped(global, output, &name, is_gone)?;
+        }
+    }
+    Ok(Exit::Done)
+}
+
+/// Prints the progress of an adoption until it has finished.
+async fn follow(global: &Global, client: &Client, mut shown: Keyspace, output: &mut Output) -> anyhow::Result<()> {
+    let mut shown_at = Instant::now();
+    let phase = |keyspace: &Keyspace| (keyspace.state, keyspace.holds_gc, keyspace.stalled);
+    while shown.holds_gc || matches!(shown.state(), KeyspaceState::Switching | KeyspaceState::Copying) {
+        output.flush()?;
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let is_due = shown_at.elapsed() >= REPORT_INTERVAL;
+        match client.keyspace_status(&shown.name, false).await {
+            Ok(now) if phase(&now) != phase(&shown) || (is_due && now != shown) => {
+                report::one(global, output, &now)?;
+                shown = now;
+            }
+            Err(error) if !error.is_transient() && error.reason != Reason::Timeout => {
+                return Err(anyhow::Error::from(error).context("the adoption was started, but cannot be followed"));
+            }
+            Err(error) if is_due => notice(&format!("waiting for the cluster: {error}")),
+            Ok(_) | Err(_) => continue,
+        }
+        shown_at = Instant::now();
+    }
+    Ok(())
+}
+
+/// Waits until a dropped keyspace's name is free.
+async fn gone(client: &Client, id: u32) {
+    while !client.keyspaces(false).await.is_ok_and(|status| status.keyspaces.iter().all(|other| other.id != id)) {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}

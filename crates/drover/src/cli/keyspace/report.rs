@@ -1,0 +1,137 @@
+//! Prints keyspaces as text or JSON.
+
+use std::io;
+
+use bytesize::ByteSize;
+use drover_client::{Keyspace, KeyspaceState, KeyspacesStatus, Timestamp, Tries};
+use serde_json::{Value, json};
+
+use super::super::Global;
+use super::super::compat::format_time;
+use super::super::notation::Notation;
+use super::super::output::Output;
+
+pub fn one(global: &Global, output: &mut Output, keyspace: &Keyspace) -> io::Result<()> {
+    match global.json {
+        true => output.json(&to_json(global.notation(), keyspace)),
+        false => output.line(&summary(global.notation(), keyspace)),
+    }
+}
+
+pub fn list(global: &Global, output: &mut Output, keyspaces: &[Keyspace]) -> io::Result<()> {
+    let notation = global.notation();
+    if global.json {
+        let keyspaces: Vec<_> = keyspaces.iter().map(|keyspace| to_json(notation, keyspace)).collect();
+        return output.json(&json!({ "keyspaces": keyspaces }));
+    }
+    let row = |keyspace: &Keyspace| {
+        vec![
+            keyspace.name.clone(),
+            keyspace.id.to_string(),
+            state(keyspace),
+            if keyspace.prefix.is_empty() { "-".to_owned() } else { notation.format(&keyspace.prefix) },
+            legacy(keyspace).unwrap_or("-").to_owned(),
+            keyspace.approximate_bytes.map_or_else(|| "?".to_owned(), |bytes| ByteSize(bytes).to_string()),
+        ]
+    };
+    output.table(&["name", "id", "state", "prefix", "legacy", "size"], keyspaces.iter().map(row).collect())
+}
+
+pub fn status(global: &Global, output: &mut Output, status: &KeyspacesStatus) -> io::Result<()> {
+    let bootstrap = status.bootstrap.clone().unwrap_or_default();
+    let (phase, tries) = (state_name(bootstrap.state().as_str_name()), bootstrap.tries.unwrap_or_default());
+    if global.json {
+        let keyspaces: Vec<_> = status.keyspaces.iter().map(|keyspace| to_json(global.notation(), keyspace)).collect();
+        let bootstrap = json!({ "state": phase, "tries": tries_json(&tries) });
+        return output.json(&json!({ "adopt": status.adopt, "keyspaces": keyspaces, "bootstrap": bootstrap }));
+    }
+    policy(global, output, status.adopt)?;
+    output.line(&format!("bootstrap copy of grants: {phase}{}", attempts(&tries)))?;
+    status.keyspaces.iter().try_for_each(|keyspace| one(global, output, keyspace))
+}
+
+pub fn policy(global: &Global, output: &mut Output, adopt: bool) -> io::Result<()> {
+    match adopt {
+        _ if global.json => output.json(&json!({ "adopt": adopt })),
+        true => output.line("a new keyspace adopts its prefix by default"),
+        false => output.line("a new keyspace is an alias of its prefix by default"),
+    }
+}
+
+pub fn dropped(global: &Global, output: &mut Output, name: &str, is_gone: bool) -> io::Result<()> {
+    match is_gone {
+        _ if global.json => {
+            output.json(&json!({ "name": name, "state": if is_gone { "dropped" } else { "dropping" } }))
+        }
+        true => output.line(&format!("{name}: dropped")),
+        false => output.line(&format!("{name}: dropping; to follow it: drover keyspace status")),
+    }
+}
+
+fn summary(notation: Notation, keyspace: &Keyspace) -> String {
+    let prefix = notation.format(&keyspace.prefix);
+    let mut parts = vec![state(keyspace)];
+    parts.extend(legacy(keyspace).map(|legacy| format!("prefix {prefix} ({legacy})")));
+    parts.extend(keyspace.approximate_bytes.map(|bytes| ByteSize(bytes).to_string()));
+    parts.extend((keyspace.rows > 0).then(|| format!("{} versions copied", keyspace.rows)));
+    match keyspace.state() {
+        KeyspaceState::Copying if !keyspace.cursor.is_empty() => {
+            parts.push(format!("at {}", notation.format(&keyspace.cursor)))
+        }
+        KeyspaceState::Complete if keyspace.holds_gc => parts.push("emptying the prefix".to_owned()),
+        _ => {}
+    }
+    let is_running = keyspace.holds_gc || keyspace.state() == KeyspaceState::Dropping;
+    let tries = keyspace.tries.as_ref().filter(|_| is_running).map(attempts).unwrap_or_default();
+    format!("{}: {}{tries}", keyspace.name, parts.join(", "))
+}
+
+fn state(keyspace: &Keyspace) -> String {
+    state_name(keyspace.state().as_str_name()) + if keyspace.stalled { " (stalled)" } else { "" }
+}
+
+fn state_name(protobuf_name: &str) -> String {
+    protobuf_name.trim_start_matches("STATE_").to_lowercase()
+}
+
+fn legacy(keyspace: &Keyspace) -> Option<&'static str> {
+    (!keyspace.prefix.is_empty()).then_some(if keyspace.refuse { "refuse" } else { "forward" })
+}
+
+fn attempts(Tries { attempts, last_attempt_unix_ms, last_error }: &Tries) -> String {
+    let time = format_time(*last_attempt_unix_ms);
+    match attempts {
+        0 => String::new(),
+        _ if last_error.is_empty() => format!("; attempt {attempts} at {time}"),
+        _ => format!("; attempt {attempts} at {time}; last error: {last_error}"),
+    }
+}
+
+fn tries_json(tries: &Tries) -> Value {
+    json!({
+        "attempts": tries.attempts,
+        "last_attempt_unix_ms": (tries.attempts > 0).then_some(tries.last_attempt_unix_ms),
+        "last_error": (!tries.last_error.is_empty()).then_some(&tries.last_error),
+    })
+}
+
+fn to_json(notation: Notation, keyspace: &Keyspace) -> Value {
+    let mut object = json!({
+        "id": keyspace.id,
+        "name": keyspace.name,
+        "state": state_name(keyspace.state().as_str_name()),
+        "legacy": legacy(keyspace),
+        "switch_ts": (keyspace.switch_ts != 0).then(|| Timestamp::from_raw(keyspace.switch_ts).to_string()),
+        "rows": keyspace.rows,
+        "tries": keyspace.tries.as_ref().map(tries_json),
+        "holds_gc": keyspace.holds_gc,
+        "stalled": keyspace.stalled,
+        "approximate_bytes": keyspace.approximate_bytes,
+    });
+    for (field, key) in [("prefix", &keyspace.prefix), ("cursor", &keyspace.cursor)] {
+        if !key.is_empty() {
+            notation.add_json(object.as_object_mut().expect("it was built as an object"), field, key);
+        }
+    }
+    object
+}

@@ -1,0 +1,76 @@
+//! Prints route keys so that those of a named keyspace are readable: `[shop]cart/1`.
+
+use drover_client::{Client, Interval, Keyspace};
+use serde_json::{Map, Value};
+
+use super::Global;
+use super::notation::Notation;
+
+pub struct RouteKeys {
+    notation: Notation,
+    keyspaces: Vec<Keyspace>,
+}
+
+impl RouteKeys {
+    /// Uses the names that came with the routes, so it works while the catalog is down.
+    pub fn new(global: &Global, client: &Client) -> Self {
+        let mut keyspaces = client.cached_keyspaces();
+        keyspaces.retain(|keyspace| !keyspace.route_prefix.is_empty());
+        Self { notation: global.notation(), keyspaces }
+    }
+
+    #[cfg(test)]
+    pub const PLAIN: Self = Self { notation: Notation::Escaped, keyspaces: Vec::new() };
+
+    /// The keyspace of a route key, and its key there. The end of a keyspace has no key.
+    fn locate<'a>(&self, route_key: &'a [u8]) -> Option<(&str, Option<&'a [u8]>)> {
+        let within =
+            self.keyspaces.iter().find_map(|one| Some((one, Some(route_key.strip_prefix(&one.route_prefix[..])?))));
+        let ends = |one: &&Keyspace| {
+            Interval::prefix(one.route_prefix.clone()).end().as_key().is_some_and(|end| end == route_key)
+        };
+        within.or_else(|| Some((self.keyspaces.iter().find(ends)?, None))).map(|(one, key)| (one.name.as_str(), key))
+    }
+
+    pub fn format(&self, route_key: &[u8]) -> String {
+        match self.locate(route_key) {
+            Some((name, Some(key))) => format!("[{name}]{}", self.notation.format(key)),
+            Some((name, None)) => format!("[end of {name}]"),
+            None => self.notation.format(route_key),
+        }
+    }
+
+    /// Adds the route key as [`Notation::add_json`] does, and its keyspace and key as `FIELD_in`.
+    pub fn add_json(&self, object: &mut Map<String, Value>, field: &str, route_key: &[u8]) {
+        self.notation.add_json(object, field, route_key);
+        if let Some((name, key)) = self.locate(route_key) {
+            let mut place = Map::from_iter([("keyspace".to_owned(), name.into())]);
+            if let Some(key) = key {
+                self.notation.add_json(&mut place, "key", key);
+            }
+            object.insert(format!("{field}_in"), place.into());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn keys_of_keyspaces_are_named_and_json_keeps_the_route_key() {
+        let keyspaces = [("a", "~1"), ("b", "~2")].map(|(name, prefix)| Keyspace {
+            name: name.into(),
+            route_prefix: prefix.into(),
+            ..Default::default()
+        });
+        let keys = RouteKeys { notation: Notation::Escaped, keyspaces: keyspaces.into() };
+        let texts = ["k", "~1k", "~2", "~3", "~3k"].map(|key| keys.format(key.as_bytes()));
+        assert_eq!(texts, ["k", "[a]k", "[b]", "[end of b]", "~3k"]);
+        let mut object = Map::new();
+        keys.add_json(&mut object, "start", b"~1k");
+        assert_eq!(Value::from(object), json!({ "start": "~1k", "start_in": { "keyspace": "a", "key": "k" } }));
+    }
+}

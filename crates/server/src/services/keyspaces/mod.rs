@@ -1,0 +1,168 @@
+//! `drover.v1.Keyspaces`. The catalog validates every change, and the driver in `migrator` carries it out.
+
+pub(super) mod change;
+pub(super) mod routes;
+mod sizes;
+mod status;
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use change::Change;
+use drover_catalog::keyspace::{KeyspaceRecord, Keyspaces as Map, check_name};
+use drover_catalog::{CatalogCommandKind, CatalogReply, RouteMap};
+use drover_kv::{Error, Reason};
+use drover_wire::error_to_status;
+use drover_wire::proto::v1::{self, keyspaces_server::Keyspaces};
+pub(crate) use status::is_stalled;
+use tonic::{Request, Response, Status};
+
+use super::distribution::{actor, request_id, unexpected_reply};
+use super::front::{Front, grpc_timeout};
+use crate::auth::Caller;
+
+type Reply<T> = Result<Response<T>, Status>;
+
+/// `drover.v1.Keyspaces`.
+pub(crate) struct KeyspacesService(pub(crate) Arc<Front>);
+
+impl KeyspacesService {
+    async fn propose(&self, change: Change, deadline: Instant) -> Result<CatalogReply, Error> {
+        let (id, kind) = (request_id(&change.request_id)?, CatalogCommandKind::Keyspace(change.command));
+        // A leader of release 0.2 could not decode the command.
+        self.0.coordinator().check_history(deadline).await?;
+        self.0.change_catalog(id, actor(change.actor), kind, deadline).await
+    }
+
+    async fn change(&self, change: Change, deadline: Instant) -> Result<v1::Keyspace, Error> {
+        let record = match self.propose(change, deadline).await? {
+            CatalogReply::Keyspace(record) => record,
+            other => return Err(unexpected_reply(&other)),
+        };
+        let map = self.map_with(&record, deadline).await.map_err(after_change)?;
+        let now = self.0.coordinator().fresh(deadline).await.map_err(after_change)?;
+        Ok(status::progress(&record, map.keyspaces(), now.physical()))
+    }
+
+    async fn change_policy(&self, change: Change, deadline: Instant) -> Result<v1::KeyspacesStatus, Error> {
+        self.propose(change, deadline).await?;
+        self.all(false, deadline).await.map_err(after_change)
+    }
+
+    /// Waits until this node routes by `record` or a later state. A cluster's first keyspace also needs the marker.
+    async fn map_with(&self, record: &KeyspaceRecord, deadline: Instant) -> Result<Arc<RouteMap>, Error> {
+        let (cache, keyspace) = (self.0.coordinator().routes(), &record.keyspace);
+        let is_ready = |map: &Map| map.is_reserved() || map.get(keyspace.id).is_none();
+        loop {
+            let map = cache.current();
+            if map.version() >= keyspace.version && is_ready(map.keyspaces()) {
+                return Ok(map);
+            }
+            if !cache.newer_than(map.version(), deadline).await {
+                let message = format!(
+                    "keyspace {:?} is not served yet; nothing was changed; check `drover status`",
+                    keyspace.name
+                );
+                return Err(Error::definite(Reason::Timeout, message));
+            }
+        }
+    }
+
+    async fn one(
+        &self,
+        caller: Caller,
+        request: v1::GetKeyspaceRequest,
+        deadline: Instant,
+    ) -> Result<v1::Keyspace, Error> {
+        let (coordinator, permissions) = (self.0.coordinator(), caller.listing_permissions().await?);
+        let mut found = status::default_keyspace();
+        if request.name != found.name {
+            let record = self.record(&request.name, deadline).await?;
+            let map = self.map_with(&record, deadline).await?;
+            found = match permissions.sees_all_keys() {
+                true => status::progress(&record, map.keyspaces(), coordinator.fresh(deadline).await?.physical()),
+                false => status::location(&record.keyspace, map.keyspaces()),
+            };
+            if !routes::is_visible(&record.keyspace, &map, &permissions) {
+                found.prefix.clear();
+            }
+        }
+        if request.with_sizes && permissions.sees_all_keys() {
+            sizes::add(&self.0, std::slice::from_mut(&mut found), deadline).await?;
+        }
+        Ok(found)
+    }
+
+    async fn record(&self, name: &str, deadline: Instant) -> Result<Arc<KeyspaceRecord>, Error> {
+        check_name(name)
+            .map_err(|why| Error::definite(Reason::InvalidArgument, format!("{why}; nothing was changed")))?;
+        let (_, records) = self.0.coordinator().keyspace_records(deadline).await?;
+        records.into_iter().find(|record| record.keyspace.name == name).ok_or_else(|| {
+            let message = format!("there is no keyspace {name:?}; nothing was changed; see `drover keyspace list`");
+            Error::definite(Reason::FailedPrecondition, message)
+        })
+    }
+
+    async fn all(&self, with_sizes: bool, deadline: Instant) -> Result<v1::KeyspacesStatus, Error> {
+        let coordinator = self.0.coordinator();
+        let (registry, records) = match coordinator.history_refusal(deadline).await? {
+            None => coordinator.keyspace_records(deadline).await?,
+            // Below cluster version 0.3 there is only `default`.
+            Some(_) => Default::default(),
+        };
+        let mut status = status::all(&registry, &records, coordinator.fresh(deadline).await?.physical());
+        if with_sizes {
+            sizes::add(&self.0, &mut status.keyspaces, deadline).await?;
+        }
+        Ok(status)
+    }
+}
+
+/// A definite error would claim that nothing was changed.
+fn after_change(error: Error) -> Error {
+    let message =
+        format!("the change was recorded, but could not be confirmed ({}); check `drover status`", error.name());
+    Error::unknown(Reason::TimeoutIndefinite, message)
+}
+
+fn respond<T>(result: Result<T, Error>) -> Reply<T> {
+    result.map(Response::new).map_err(|error| error_to_status(&error))
+}
+
+#[tonic::async_trait]
+impl Keyspaces for KeyspacesService {
+    async fn create(&self, request: Request<v1::CreateKeyspaceRequest>) -> Reply<v1::Keyspace> {
+        let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
+        respond(self.change(request.into_inner().into(), deadline).await)
+    }
+
+    async fn adopt(&self, request: Request<v1::AdoptKeyspaceRequest>) -> Reply<v1::Keyspace> {
+        let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
+        respond(self.change(request.into_inner().into(), deadline).await)
+    }
+
+    async fn set_legacy(&self, request: Request<v1::SetKeyspaceLegacyRequest>) -> Reply<v1::Keyspace> {
+        let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
+        respond(self.change(request.into_inner().into(), deadline).await)
+    }
+
+    async fn drop(&self, request: Request<v1::DropKeyspaceRequest>) -> Reply<v1::Keyspace> {
+        let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
+        respond(self.change(request.into_inner().into(), deadline).await)
+    }
+
+    async fn set_policy(&self, request: Request<v1::SetKeyspacePolicyRequest>) -> Reply<v1::KeyspacesStatus> {
+        let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
+        respond(self.change_policy(request.into_inner().into(), deadline).await)
+    }
+
+    async fn get(&self, request: Request<v1::GetKeyspaceRequest>) -> Reply<v1::Keyspace> {
+        let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
+        respond(self.one(Caller::of(&request), request.into_inner(), deadline).await)
+    }
+
+    async fn status(&self, request: Request<v1::GetKeyspacesStatusRequest>) -> Reply<v1::KeyspacesStatus> {
+        let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
+        respond(self.all(request.get_ref().with_sizes, deadline).await)
+    }
+}

@@ -1,0 +1,90 @@
+//! Encodes the catalog's keyspaces for clients. Does no I/O.
+
+use std::sync::Arc;
+
+use drover_catalog::keyspace::{Keyspace, KeyspaceRecord, KeyspaceState, Keyspaces, Registry, Tries};
+use drover_hlc::{PhysicalMs, Timestamp};
+use drover_wire::proto::v1::keyspace_bootstrap::State as Phase;
+use drover_wire::proto::v1::{self, keyspace::State};
+
+/// Longer than the longest pause that a switch may take.
+const STALLED_AFTER_MS: u64 = 120_000;
+
+/// Whether an adoption holds back garbage collection without making progress.
+pub fn is_stalled(record: &KeyspaceRecord, now: PhysicalMs) -> bool {
+    record.holds_gc && now >= record.progressed_at.saturating_add_ms(STALLED_AFTER_MS)
+}
+
+pub fn default_keyspace() -> v1::Keyspace {
+    v1::Keyspace { name: "default".to_owned(), state: State::Complete.into(), ..Default::default() }
+}
+
+/// A keyspace without its progress. `map` supplies the marker.
+pub fn location(keyspace: &Keyspace, map: &Keyspaces) -> v1::Keyspace {
+    let state = match keyspace.state {
+        KeyspaceState::Alias => State::Alias,
+        KeyspaceState::Switching | KeyspaceState::Paused => State::Switching,
+        KeyspaceState::Copying => State::Copying,
+        KeyspaceState::Complete => State::Complete,
+        KeyspaceState::Dropping => State::Dropping,
+    };
+    // A marker may be drawn again until it is reserved.
+    let primary = map.primary(keyspace.id).filter(|_| map.is_reserved());
+    v1::Keyspace {
+        id: keyspace.id,
+        name: keyspace.name.clone(),
+        prefix: keyspace.prefix.clone().unwrap_or_default(),
+        state: state.into(),
+        refuse: keyspace.refuse,
+        switch_ts: keyspace.switch_ts.map_or(0, Timestamp::raw),
+        route_prefix: primary.map(|keys| keys.start().clone()).unwrap_or_default(),
+        ..Default::default()
+    }
+}
+
+pub fn progress(record: &KeyspaceRecord, map: &Keyspaces, now: PhysicalMs) -> v1::Keyspace {
+    v1::Keyspace {
+        cursor: record.cursor.as_ref().map(|(key, _)| key.clone()).unwrap_or_default(),
+        rows: record.rows,
+        tries: Some(tries(&record.tries)),
+        stalled: is_stalled(record, now),
+        holds_gc: record.holds_gc,
+        ..location(&record.keyspace, map)
+    }
+}
+
+pub fn all(registry: &Registry, records: &[Arc<KeyspaceRecord>], now: PhysicalMs) -> v1::KeyspacesStatus {
+    let keyspaces = records.iter().map(|record| record.keyspace.clone());
+    let map = Keyspaces::new(registry.version, registry.marker.clone(), registry.is_reserved, keyspaces);
+    let named = records.iter().map(|record| progress(record, &map, now));
+    let phase = if registry.bootstrap_pending { Phase::Pending } else { Phase::Complete };
+    v1::KeyspacesStatus {
+        adopt: registry.adopt,
+        keyspaces: [default_keyspace()].into_iter().chain(named).collect(),
+        bootstrap: Some(v1::KeyspaceBootstrap { state: phase.into(), tries: Some(tries(&registry.bootstrap_tries)) }),
+        legacy_changes: registry.legacy_changes,
+    }
+}
+
+fn tries(tries: &Tries) -> v1::Tries {
+    v1::Tries {
+        attempts: tries.attempts,
+        last_attempt_unix_ms: tries.last_attempt_at.unix_ms(),
+        last_error: tries.last_error.clone(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_adoption_can_stall_until_it_releases_its_hold_however_often_it_tries() {
+        let mut record = KeyspaceRecord::new(Keyspace::new(1, "a".to_owned(), None, KeyspaceState::Complete));
+        for (holds_gc, idle_ms, stalled) in [(true, 119_999, false), (true, 120_000, true), (false, 120_000, false)] {
+            let now = record.progressed_at.saturating_add_ms(idle_ms);
+            (record.holds_gc, record.tries.last_attempt_at) = (holds_gc, now);
+            assert_eq!(progress(&record, &Keyspaces::default(), now).stalled, stalled);
+        }
+    }
+}

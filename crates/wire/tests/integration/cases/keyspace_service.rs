@@ -1,0 +1,82 @@
+//! The `Keyspaces` service, and keyspaces in route requests.
+
+use drover_wire::proto::v1::*;
+
+use super::{Case, case};
+
+pub fn cases() -> Vec<Case> {
+    let tries = || Some(Tries { attempts: 1, last_attempt_unix_ms: 2, last_error: "e".into() });
+    let (name, id, actor, timeout_ms) = (|| "app".to_owned(), || "id".into(), || "me".to_owned(), 5);
+    let keyspace = Keyspace {
+        id: 1,
+        name: name(),
+        prefix: "p".into(),
+        state: 1,
+        refuse: true,
+        switch_ts: 2,
+        cursor: "k".into(),
+        rows: 3,
+        tries: tries(),
+        route_prefix: "r".into(),
+        approximate_bytes: Some(4),
+        stalled: true,
+        holds_gc: true,
+    };
+    let keyspaces = || (2..=5).map(|state| Keyspace { state, ..Default::default() }).collect();
+    let bootstrap = Some(KeyspaceBootstrap { state: 1, tries: tries() });
+    vec![
+        case("Keyspace/all", keyspace),
+        case(
+            "KeyspacesStatus/all",
+            KeyspacesStatus { adopt: true, keyspaces: keyspaces(), bootstrap, legacy_changes: 2 },
+        ),
+        case("KeyspaceBootstrap/complete", KeyspaceBootstrap { state: 2, tries: None }),
+        case(
+            "CreateKeyspaceRequest/all",
+            CreateKeyspaceRequest {
+                name: name(),
+                prefix: "p".into(),
+                adopt: Some(false),
+                request_id: id(),
+                actor: actor(),
+                timeout_ms,
+            },
+        ),
+        case(
+            "AdoptKeyspaceRequest/all",
+            AdoptKeyspaceRequest {
+                name: name(),
+                max_pause_ms: Some(1),
+                max_bytes_per_second: Some(0),
+                request_id: id(),
+                actor: actor(),
+                timeout_ms,
+            },
+        ),
+        case(
+            "SetKeyspaceLegacyRequest/all",
+            SetKeyspaceLegacyRequest { name: name(), refuse: true, request_id: id(), actor: actor(), timeout_ms },
+        ),
+        case("GetKeyspaceRequest/all", GetKeyspaceRequest { name: name(), with_sizes: true, timeout_ms }),
+        case(
+            "DropKeyspaceRequest/all",
+            DropKeyspaceRequest { name: name(), request_id: id(), actor: actor(), timeout_ms },
+        ),
+        case(
+            "SetKeyspacePolicyRequest/all",
+            SetKeyspacePolicyRequest { adopt: true, request_id: id(), actor: actor(), timeout_ms },
+        ),
+        case("GetKeyspacesStatusRequest/all", GetKeyspacesStatusRequest { with_sizes: true, timeout_ms }),
+        case("ListRoutesResponse/keyspaces", ListRoutesResponse { keyspaces: keyspaces(), ..Default::default() }),
+        case("GetRouteOwnershipRequest/keyspace", GetRouteOwnershipRequest { keyspace_id: 1, ..Default::default() }),
+        case(
+            "GetIntersectingRoutesRequest/keyspace",
+            GetIntersectingRoutesRequest { keyspace_id: 1, ..Default::default() },
+        ),
+        case("SplitRangeRequest/keyspace", SplitRangeRequest { keyspace_id: 1, ..Default::default() }),
+        case(
+            "StartSplitMigrationRequest/keyspace",
+            StartSplitMigrationRequest { keyspace_id: 1, ..Default::default() },
+        ),
+    ]
+}
