@@ -142,6 +142,7 @@ fn stalled_adoption(keyspace: &Keyspace) -> Problem {
     let why = if error.is_empty() { String::new() } else { format!(": {error}") };
     let limit = match keyspace.state() {
         State::Switching => format!(", or allow a longer pause with `drover keyspace adopt {name} --max-pause 10s`"),
+        State::Copying => format!(", or raise a very low rate with `drover keyspace adopt {name} --max-rate 50MiB`"),
         _ => String::new(),
     };
     Problem {

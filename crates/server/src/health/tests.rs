@@ -166,7 +166,7 @@ fn a_fault_that_leaves_a_majority_degrades_and_has_a_fix_for_the_balance_mode() 
             (nodes(3).failed_move(0), &[MoveFailed], "retry 7`, or cancel it with `drover job abandon 7`"),
             (nodes(3).failed_move(9), &[MoveFailed], "!abandon"),
             (nodes(3).stalled(State::Switching), &[AdoptionStalled], "adopt app --max-pause"),
-            (nodes(3).stalled(State::Copying), &[AdoptionStalled], "!--max-pause"),
+            (nodes(3).stalled(State::Copying), &[AdoptionStalled], "adopt app --max-rate"),
         ],
     );
 }

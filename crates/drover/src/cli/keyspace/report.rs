@@ -34,7 +34,7 @@ pub fn list(global: &Global, output: &mut Output, keyspaces: &[Keyspace]) -> io:
             keyspace.approximate_bytes.map_or_else(|| "?".to_owned(), |bytes| ByteSize(bytes).to_string()),
         ]
     };
-    output.table(&["name", "id", "state", "prefix", "legacy", "size"], keyspaces.iter().map(row).collect())
+    output.table(&["name", "id", "state", "prefix", "legacy", "flushed size"], keyspaces.iter().map(row).collect())
 }
 
 pub fn status(global: &Global, output: &mut Output, status: &KeyspacesStatus) -> io::Result<()> {
@@ -72,8 +72,8 @@ fn summary(notation: Notation, keyspace: &Keyspace) -> String {
     let prefix = notation.format(&keyspace.prefix);
     let mut parts = vec![state(keyspace)];
     parts.extend(legacy(keyspace).map(|legacy| format!("prefix {prefix} ({legacy})")));
-    parts.extend(keyspace.approximate_bytes.map(|bytes| ByteSize(bytes).to_string()));
-    parts.extend((keyspace.rows > 0).then(|| format!("{} versions copied", keyspace.rows)));
+    parts.extend(keyspace.approximate_bytes.map(|bytes| format!("{} flushed", ByteSize(bytes))));
+    parts.extend((keyspace.rows > 0).then(|| format!("versions copied: {}", keyspace.rows)));
     match keyspace.state() {
         KeyspaceState::Copying if !keyspace.cursor.is_empty() => {
             parts.push(format!("at {}", notation.format(&keyspace.cursor)))
