@@ -1,0 +1,176 @@
+"""Locks and elections, with the protocol of docs/locks.md: a key with a TTL, written only by compare-and-set."""
+
+import logging
+import math
+import os
+import random
+import sys
+import threading
+import time
+from dataclasses import replace
+
+from . import _holder
+from ._errors import DefiniteError, DroverError, LockBusyError, LockLostError, UnknownOutcomeError
+from ._session import Session
+from ._transaction import Transaction
+from ._types import TICKS_PER_SECOND, Duration, to_seconds, to_ttl_ms
+from ._watch import Watch
+from .v1 import kv_pb2 as kv
+from .v1.watch_pb2 import WatchCreate
+
+_log = logging.getLogger("drover")
+
+
+class Lock:
+    """An acquired lock, which a thread renews until it is released or lost.
+
+    Holders can overlap, for example if a process pauses. Only `token` and `check` are safe against that.
+    """
+
+    token: int = 0
+    """The fencing token. Each later holder has a higher one."""
+
+    def __init__(self, session: Session, name: bytes, value: bytes, ttl: float) -> None:
+        self._session, self._name, self._value, self._ttl = session, name, value, ttl
+        self._owner = os.urandom(16).hex()
+        self._commit_ts = 0
+        # When the last confirmed write was first sent.
+        self._sent_at = _now()
+        self._ended = threading.Event()
+        self._released = False
+
+    @property
+    def held(self) -> bool:
+        """False once the lock is released or lost. It never becomes true again."""
+        if self._lease_left() <= 0:
+            self._ended.set()
+        return not self._ended.is_set()
+
+    def wait_lost(self, timeout: Duration | None = None) -> bool:
+        """Waits until the lock is no longer held. Returns false if the timeout passes first."""
+        return not self._hold_until(math.inf if timeout is None else _now() + to_seconds("timeout", timeout))
+
+    def check(self, txn: Transaction) -> None:
+        """Lets `txn` commit only while the cluster records this holder. Raises `LockLostError` if it does not."""
+        entry = txn.get_entry(self._name)
+        if not (entry and _holder.is_owned_by(entry, self._owner)):
+            raise self._lost()
+
+    def release(self) -> None:
+        """Raises `LockLostError` if the lock was lost before. After any other error, the lock expires with its TTL."""
+        if self._released:
+            return
+        was_held, self._released = self.held, True
+        self._ended.set()
+        try:
+            deleted = self._replace(None, self._session.timeout)
+        except DroverError as error:
+            if was_held:
+                raise
+            raise self._lost() from error
+        if not (was_held and deleted):
+            raise self._lost()
+
+    def __enter__(self) -> "Lock":
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        try:
+            self.release()
+        except DroverError as error:
+            if kind is None:
+                raise
+            _log.warning("cannot release the lock %r: %s", self._name, error)
+
+    def _lost(self) -> LockLostError:
+        message = f"the lock {self._name!r} with token {self.token} was lost; another client may have taken it"
+        return LockLostError("FAILED_PRECONDITION", message)
+
+    def _lease_left(self) -> float:
+        return self._sent_at + self._ttl * 2 / 3 - _now()
+
+    def _renewal_due(self) -> float:
+        return self._sent_at + self._ttl / 3
+
+    def _hold_until(self, deadline: float) -> bool:
+        while self.held and _now() < deadline:
+            # Timers stop while the machine is suspended, so check the clock each second.
+            self._ended.wait(min(self._lease_left(), deadline - _now(), 1))
+        return self.held
+
+    def _record(self) -> kv.PutUpdate:
+        return kv.PutUpdate(value=_holder.encode(self._owner, self.token, self._value), ttl_ms=to_ttl_ms(self._ttl))
+
+    def _try_acquire(self) -> bool:
+        try:
+            token = self._session.compare_and_set(self._name, kv.Expectation(absent=kv.Unit()), self._record())
+        except UnknownOutcomeError as error:
+            token = self._session.settle(error.request)
+            if token is None and not self._session.get(self._name):
+                raise DefiniteError(
+                    "TIMEOUT", f"the lock {self._name!r} was not acquired in time; try again"
+                ) from error
+        if token is None:
+            return False
+        self.token = self._commit_ts = token
+        # A late response leaves too little of the lease.
+        deadline = _now() + self._session.timeout
+        while _now() >= self._renewal_due():
+            self._sent_at = _now()
+            if not self._replace(self._record(), deadline - _now()):
+                return False
+        threading.Thread(target=self._renew, name="drover-lock", daemon=True).start()
+        return True
+
+    def _renew(self) -> None:
+        while self._hold_until(self._renewal_due()):
+            sent_at = _now()
+            try:
+                if self._replace(self._record(), min(self._lease_left(), self._session.timeout)) and self.held:
+                    self._sent_at = sent_at
+                else:
+                    self._ended.set()
+            except DroverError as error:
+                if self.held:
+                    _log.warning("cannot renew the lock %r: %s", self._name, error)
+                self.wait_lost(self._ttl / 15)
+
+    def _replace(self, put: kv.PutUpdate | None, timeout: float) -> bool:
+        """Rewrites or deletes the key. Returns false if it is no longer this holder's."""
+        session, expected = replace(self._session, timeout=timeout), self._commit_ts
+        while (commit_ts := session.compare_and_set(self._name, kv.Expectation(commit_ts=expected), put)) is None:
+            # A renewal that is in flight, or whose outcome was unknown, may have applied.
+            entry = session.get(self._name)
+            if not (entry and _holder.is_owned_by(entry, self._owner)):
+                return False
+            expected = entry.commit_ts
+        self._commit_ts = commit_ts
+        return True
+
+
+def acquire(session: Session, name: bytes, value: bytes, ttl: float, wait: float) -> Lock:
+    deadline = _now() + wait
+    while not (lock := Lock(session, name, value, ttl))._try_acquire():
+        _wait_until_vacant(session, name, deadline)
+        time.sleep(random.uniform(0, 0.05))
+    return lock
+
+
+def _wait_until_vacant(session: Session, name: bytes, deadline: float) -> None:
+    while True:
+        (entry,), read_ts = session.get_many([name])
+        holder = _holder.decode(entry)
+        if not (entry and holder):
+            return
+        if _now() >= deadline:
+            raise LockBusyError("LOCKED", f"the lock {name!r} is held with token {holder.token}; nothing was changed")
+        expires_in = (entry.expire_at - read_ts) / TICKS_PER_SECOND if entry.expire_at else math.inf
+        with Watch(session, WatchCreate(key=name, after_ts=read_ts)) as watch:
+            watch.poll(max(min(expires_in, deadline - _now()), 0.01))
+
+
+def _now() -> float:
+    """Monotonic seconds, which on Linux include the time that the machine was suspended."""
+    if sys.platform == "linux":
+        return time.clock_gettime(time.CLOCK_BOOTTIME)
+    return time.monotonic()

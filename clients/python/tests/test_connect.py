@@ -1,0 +1,76 @@
+import pytest
+
+import drover
+from cluster import TIMEOUT, Cluster
+from drover import AccessDeniedError, DefiniteError, _dial
+
+
+@pytest.fixture(scope="module")
+def secure(tmp_path_factory):
+    with Cluster(tmp_path_factory.mktemp("secure"), tls=True) as cluster:
+        cluster.cli("role", "create", "orders", "--read=orders/", "--write=orders/")
+        cluster.cli("user", "create", "shop", "--role=orders")
+        cluster.cli("cert", "client", "shop")
+        yield cluster
+
+
+def test_endpoints_are_normalized():
+    found = _dial.addresses(" http://localhost:1/, localhost:1,[::1]:2,", tls=False, token=True)
+    assert found == ["localhost:1", "[::1]:2"]
+
+
+@pytest.mark.parametrize(
+    ("endpoints", "text"),
+    [
+        ([], "no endpoint"),
+        ("localhost", "use host:port"),
+        ("localhost:65536", "use host:port"),
+        ("https://localhost:1", "needs TLS"),
+        ("localhost.invalid:1", "in plaintext"),
+    ],
+)
+def test_bad_endpoints_are_refused(endpoints, text):
+    with pytest.raises(ValueError, match=text):
+        _dial.addresses(endpoints, tls=False, token=True)
+
+
+def test_a_certificate_or_a_token_grants_its_users_keys(secure):
+    for identity in ({"user": "shop"}, {"token": secure.cli("token", "create", "shop") + "\r\n"}):
+        with secure.connect(**identity) as db, db.watch(prefix="orders/") as watch:
+            assert db.increment("orders/count") == int(next(watch).value)
+            with pytest.raises(AccessDeniedError, match="PERMISSION_DENIED"):
+                db.put("salaries/ada", "1")
+
+
+def test_bad_credentials_are_reported_with_their_cause(secure, tmp_path):
+    certs, other = secure.certs, Cluster(tmp_path, tls=True).certs
+    for options, kind, text in [
+        ({"token": "wrong"}, AccessDeniedError, "UNAUTHENTICATED"),
+        ({"certs_dir": None, "ca_file": certs / "ca.crt"}, AccessDeniedError, "UNAUTHENTICATED"),
+        ({"certs_dir": None}, DefiniteError, "requires TLS"),
+        ({"ca_file": other / "ca.crt"}, DefiniteError, "^FAILED_PRECONDITION: TLS with"),
+        ({"certs_dir": other, "ca_file": certs / "ca.crt"}, DefiniteError, "^FAILED_PRECONDITION: TLS with"),
+        ({"token": ""}, ValueError, "one word"),
+        ({"token": "t", "user": "shop"}, ValueError, "only one of"),
+        ({"user": "nobody"}, FileNotFoundError, "client.nobody.crt"),
+        ({"ca_file": certs / "ca.key"}, ValueError, "ca.key is not"),
+        ({"certificate": (certs / "client.shop.crt", certs / "client.root.key")}, ValueError, "its unencrypted key"),
+    ]:
+        with pytest.raises(kind, match=text):
+            secure.connect(**options)
+
+
+def test_a_client_never_fails_over_to_another_cluster(db, cluster, tmp_path):
+    with Cluster(tmp_path) as other:
+        with pytest.raises(DefiniteError, match=r"^WRONG_CLUSTER"):
+            cluster.connect(expect_cluster=other.id)
+        endpoints = cluster.endpoints + other.endpoints
+        with drover.connect(endpoints, timeout=TIMEOUT, expect_cluster=other.id) as client:
+            client.put("k", "other")
+        assert db.get("k") is None
+
+        with drover.connect(endpoints[::-1], timeout=TIMEOUT) as client:
+            # A slow first endpoint may have been skipped.
+            pinned = client.get("k")
+            client._session.pool.leave(client._session.pool._current)
+            assert client.get("k") == pinned

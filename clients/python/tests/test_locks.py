@@ -1,0 +1,109 @@
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+
+import pytest
+
+from cluster import TIMEOUT, wait_for
+from drover import ConflictError, Holder, LockBusyError, LockLostError, _lock
+from proxy import lose_response, refuse
+
+TTL = 3000
+RECORD = b"drover-lock/1 000000000000000000000000000000ab 65537 db1:80"
+
+
+@pytest.fixture
+def skip(monkeypatch):
+    """Advances the clock of the leases by some seconds."""
+    skipped, now = [], _lock._now
+    monkeypatch.setattr(_lock, "_now", lambda: now() + sum(skipped))
+    return skipped.append
+
+
+def test_locks_exclude_those_of_the_cli(db, cluster, proxied, proxy):
+    with db.lock("l", ttl=TTL) as first:
+        cluster.cli("lock", "l", "--wait=0s", "--", "true", status=1)
+    with ThreadPoolExecutor() as threads, cluster.spawn("elect", "l", "rust", f"--ttl={TTL}s") as cli:
+        try:
+            token = int(cli.stdout.readline())
+            assert db.holder("l") == Holder(token, b"rust")
+            with pytest.raises(LockBusyError):
+                db.lock("l", wait=0.1)
+            waiter = threads.submit(proxied.lock, "l", ttl=TTL, wait=TIMEOUT)
+            wait_for(lambda: proxy.requests["WatchOne"])
+        finally:
+            cli.terminate()
+        with waiter.result() as last:
+            assert first.token < token < last.token
+
+
+def test_an_observer_sees_holders_and_vacancies_but_no_renewals(db, skip):
+    with closing(db.observe("l")) as observer:
+        assert next(observer) is None
+        db.put("l", RECORD, ttl=0.2)
+        with db.elect("l", "py thon\n", ttl=TTL) as leader:
+            skip(TTL / 2)
+            wait_for(lambda: leader._renewal_due() > _lock._now())
+            assert db.get_entry("l").commit_ts > leader.token
+            skip(TTL / 4)
+        db.put("l", RECORD, ttl=0.01)
+        crashed = Holder(65537, b"db1:80")
+        for expected in (crashed, None, Holder(leader.token, b"py thon\n"), None, crashed, None):
+            assert next(observer) == expected
+
+
+def test_a_replaced_holder_can_neither_commit_nor_release(db, skip):
+    lock = db.lock("l", ttl=TTL)
+    db.transaction(lock.check)
+
+    def replaced_before_the_commit():
+        with db.begin() as txn:
+            lock.check(txn)
+            txn.put("z", "")
+            db.put("l", RECORD)
+
+    with pytest.raises(ConflictError):
+        replaced_before_the_commit()
+    with pytest.raises(LockLostError):
+        db.transaction(lock.check)
+    skip(TTL / 3)
+    assert lock.wait_lost(TIMEOUT)
+    with pytest.raises(LockLostError):
+        lock.release()
+    assert db.get_many(["l", "z"]) == [RECORD, None]
+
+
+def test_a_paused_holder_gives_up_before_its_key_expires(db, skip):
+    with pytest.raises(LockLostError), db.lock("l", ttl=TTL):
+        skip(TTL * 2 / 3)
+    assert db.holder("l") is None
+
+
+def test_unknown_outcomes_of_the_acquisition_and_a_renewal_are_resolved(proxied, proxy, skip):
+    proxy.faults["CompareAndSet"] = [lose_response, refuse("DISK_FULL")] * 2
+    with proxied.lock("l", ttl=TTL, wait=0) as lock:
+        skip(TTL / 3)
+        wait_for(lambda: not proxy.faults["CompareAndSet"])
+        assert proxied.holder("l").token == lock.token
+    assert proxied.holder("l") is None
+
+
+def test_a_lock_that_arrives_late_is_renewed_first(proxied, proxy, skip):
+    def delay(forward, _):
+        skip(TTL)
+        return forward()
+
+    proxy.faults["CompareAndSet"] = [delay]
+    with proxied.lock("l", ttl=TTL) as lock:
+        assert proxied.get_entry("l").commit_ts > lock.token
+
+
+@pytest.mark.deep
+def test_contending_holders_lose_no_update(db):
+    def add_one(_):
+        with db.lock("l", ttl=TTL) as lock:
+            count = int(db.get("z") or 0)
+            db.put("z", str(count + 1))
+            return lock.token, count
+
+    with ThreadPoolExecutor(8) as threads:
+        assert [count for _, count in sorted(threads.map(add_one, range(40)))] == list(range(40))

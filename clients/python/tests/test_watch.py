@@ -1,0 +1,97 @@
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from itertools import islice
+
+import pytest
+
+from cluster import TIMEOUT, wait_for
+from drover import DefiniteError, Entry, Event, SnapshotTooOldError
+from drover.v1.watch_pb2 import WatchEvent, WatchResponse
+from proxy import lose_request, refuse
+
+
+def write_pair(db):
+    with db.begin() as txn:
+        txn.put("z", "2")
+        txn.put("a", "1")
+    return [Event(b"a", b"1", txn.commit_ts), Event(b"z", b"2", txn.commit_ts)]
+
+
+def test_a_watch_reports_later_writes_to_its_key(db):
+    old = db.put("k", "old")
+    with db.watch("k", previous=True) as watch:
+        db.put("k2", "")
+        assert watch.poll(0.05) == []
+        put, deleted = db.put("k", ""), db.delete("k")
+        assert next(watch) == Event(b"k", b"", put, previous=Entry(b"k", b"old", old))
+        assert next(watch) == Event(b"k", None, deleted, previous=Entry(b"k", b"", put))
+
+
+def test_resuming_inside_a_transaction_returns_all_of_it(db):
+    with db.watch() as watch:
+        events = write_pair(db)
+        assert next(watch) == events[0]
+    with db.watch(after=watch.resolved_ts) as resumed:
+        assert resumed.poll(TIMEOUT) == events
+        assert resumed.resolved_ts >= events[0].commit_ts
+
+
+def test_a_disconnect_between_fragments_repeats_nothing(proxied, proxy):
+    start, events = proxied.timestamp(), write_pair(proxied)
+
+    def send_half(forward, context):
+        half = WatchEvent(key=b"a", commit_ts=events[0].commit_ts, version={"value": b"1"})
+        yield WatchResponse(resolved_ts=start).SerializeToString()
+        yield WatchResponse(resolved_ts=start, events=[half], fragment=True).SerializeToString()
+        lose_request(forward, context)
+
+    proxy.faults["WatchOne"] = [send_half, refuse("OVERLOADED")]
+    with proxied.watch(after=start) as watch:
+        assert watch.poll(TIMEOUT) == events
+
+
+def test_a_watch_leaves_a_node_that_makes_no_progress(proxied, proxy, monkeypatch):
+    def repeat_first(forward, context):
+        first, ended = next(forward()), threading.Event()
+        context.add_callback(ended.set)
+        while not ended.wait(0.02):
+            yield first
+
+    monkeypatch.setattr("drover._watch._STALL_TIMEOUT", 0.2)
+    proxy.faults["WatchOne"] = [repeat_first]
+    with proxied.watch() as watch:
+        assert write_pair(proxied) == watch.poll(TIMEOUT)
+
+
+def test_a_watch_behind_the_safe_point_fails_for_good(proxied, proxy):
+    proxy.faults["WatchOne"] = [lambda forward, _: islice(forward(), 1), refuse("SNAPSHOT_TOO_OLD")]
+    with proxied.watch() as watch:
+        for _ in range(2):
+            with pytest.raises(SnapshotTooOldError):
+                watch.poll(TIMEOUT)
+
+
+def test_another_thread_can_close_a_watch_or_its_client(db):
+    first, second = db.watch(), db.watch()
+    with ThreadPoolExecutor() as threads:
+        ended, failed = threads.submit(list, first), threads.submit(list, second)
+        first.close()
+        assert ended.result() == []
+        db.close()
+        with pytest.raises(DefiniteError, match="client is closed"):
+            failed.result()
+
+
+def test_an_abandoned_watch_ends_its_thread(db):
+    watch = db.watch()
+    readers = [thread for thread in threading.enumerate() if thread.name == "drover-watch"]
+    assert readers
+    del watch
+    wait_for(lambda: not any(reader.is_alive() for reader in readers))
+
+
+@pytest.mark.deep
+def test_a_large_transaction_arrives_whole(db):
+    with db.watch() as watch:
+        db.transaction(lambda txn: [txn.put(key, bytes(1 << 20)) for key in "abcxyz"])
+        assert b"".join(event.key for event in watch.poll(TIMEOUT)) == b"abcxyz"
