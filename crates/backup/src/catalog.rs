@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use drover_client::{Interval, Timestamp};
+use drover_client::Timestamp;
 
 use crate::error::refuse;
 use crate::format::fact::Fact;
-use crate::{BackupJob, Id, RestoreJob, Result, Summary};
+use crate::{BackupJob, Id, RestoreJob, Result, Series, Summary};
 
 /// The state of a backup or restore. It only advances.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -117,8 +117,8 @@ impl Catalog {
     }
 
     /// The newest complete backup of a series.
-    pub(crate) fn newest(&self, cluster: &str, range: &Interval) -> Option<&Backup> {
-        self.complete().find(|backup| backup.job.is_of(cluster, range))
+    pub(crate) fn newest(&self, series: Series<'_>) -> Option<&Backup> {
+        self.complete().find(|backup| backup.job.series() == series)
     }
 
     /// Looks up a backup in any state.
@@ -141,12 +141,19 @@ impl Catalog {
         }
     }
 
+    /// The start of a chain, through the first backup that reaches `at`.
+    pub(crate) fn chain_to(&self, id: &Id, at: Timestamp) -> Result<Vec<&Backup>> {
+        let mut chain = self.chain(id)?;
+        chain.truncate(chain.partition_point(|backup| backup.job.at < at) + 1);
+        Ok(chain)
+    }
+
     /// A backup and its ancestors, from the full backup onwards.
     pub fn chain(&self, id: &Id) -> Result<Vec<&Backup>> {
         let mut child = self.backup(id)?;
         let mut chain = vec![child];
         while let Some(id) = &child.job.parent {
-            let fits = |job: &BackupJob| job.at < child.job.at && job.is_of(&child.job.cluster, &child.job.range);
+            let fits = |job: &BackupJob| job.at < child.job.at && job.series() == child.job.series();
             let Some(parent) = self.backups.get(id).filter(|parent| fits(&parent.job)) else {
                 refuse!("the catalog lacks {id}, the parent of backup {}; choose another backup", child.job.id);
             };

@@ -1,19 +1,23 @@
 //! What backup and restore need from a cluster, and its implementation on the client.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use drover_client::{
-    Change, ChangesCursor, ChangesQuery, Client, Entry, Error, Interval, Reason, ScanQuery, Timestamp,
+    AdoptOptions, Change, ChangesCursor, ChangesQuery, Client, Entry, Error, Interval, KeyspaceOptions, KeyspaceState,
+    Reason, ScanQuery, Timestamp,
 };
+use drover_keys::Marker;
 use futures::stream::{self, BoxStream, StreamExt};
 
 use crate::format::block::between;
-use crate::{Cursor, Row, Settings};
+use crate::{Cursor, Keyspace, Row, Settings};
 
 const PAGE_BYTES: u64 = 2 << 20;
+const ADOPTION_POLL: Duration = Duration::from_millis(100);
 /// The pauses between attempts. Each attempt has the client's whole deadline.
 pub(crate) const BACKOFF_MS: [u64; 7] = [50, 200, 500, 1_000, 2_000, 4_000, 8_000];
 
@@ -24,6 +28,22 @@ pub struct Holds {
     pub now: Timestamp,
     /// The timestamp of each hold, by name.
     pub at: BTreeMap<String, Timestamp>,
+}
+
+/// A cluster's keyspaces.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Keyspaces {
+    /// All but `default` and those that are being dropped.
+    pub named: Vec<Keyspace>,
+    /// How often forwarding was turned off or on. Each time, keys left or entered `default` without a write.
+    pub legacy_changes: u64,
+}
+
+impl Keyspaces {
+    pub(crate) fn get(&self, name: &str) -> Option<&Keyspace> {
+        self.named.iter().find(|keyspace| keyspace.name == name)
+    }
 }
 
 /// The rows to read.
@@ -37,7 +57,7 @@ pub struct Read {
     pub after: Option<Cursor>,
 }
 
-/// A cluster. All methods but [`Cluster::insert`] retry temporary failures.
+/// A cluster, with the keys of one keyspace. All methods but [`Cluster::insert`] retry temporary failures.
 #[async_trait]
 pub trait Cluster: Send + Sync {
     async fn id(&self) -> Result<String, Error>;
@@ -63,7 +83,13 @@ pub trait Cluster: Send + Sync {
     /// Writes ascending rows atomically, unless a key from the first to the last has changed since `snapshot`.
     async fn insert(&self, snapshot: Timestamp, rows: &[Row]) -> Result<(), Error>;
     async fn settings(&self) -> Result<Settings, Error>;
-    async fn set_settings(&self, settings: &Settings) -> Result<(), Error>;
+    /// Returns the keyspaces whose grants were left out, because the cluster lacks them.
+    async fn set_settings(&self, settings: &Settings) -> Result<Vec<String>, Error>;
+    async fn keyspaces(&self) -> Result<Keyspaces, Error>;
+    /// The same cluster, with the keys of a named keyspace.
+    async fn keyspace(&self, name: &str) -> Result<Arc<dyn Cluster>, Error>;
+    /// Creates a keyspace unless it exists, and gives it this adoption and forwarding.
+    async fn set_up_keyspace(&self, keyspace: &Keyspace) -> Result<(), Error>;
 }
 
 /// A real cluster.
@@ -74,7 +100,7 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// `actor` is the name for the audit log.
+    /// `client` is in `default`. `actor` is the name for the audit log.
     pub fn new(client: Client, actor: String) -> Self {
         Self { client, actor }
     }
@@ -108,7 +134,11 @@ impl Cluster for Connection {
     }
 
     async fn route_starts(&self) -> Result<Vec<Bytes>, Error> {
-        Ok(retry!(self.client.routes())?.routes.into_iter().map(|route| route.start).collect())
+        let starts = retry!(self.client.routes())?.routes.into_iter().map(|route| route.start);
+        if self.client.keyspace_id() != 0 {
+            return Ok(starts.collect());
+        }
+        Ok(default_keys(starts, &retry!(self.client.keyspaces(false))?.keyspaces))
     }
 
     async fn holds(&self) -> Result<Holds, Error> {
@@ -180,11 +210,15 @@ impl Cluster for Connection {
     async fn settings(&self) -> Result<Settings, Error> {
         let policy = retry!(self.client.balance_policy())?;
         let balance = policy.settings.into_iter().map(|setting| (setting.name, setting.value)).collect();
-        Ok(Settings { access: retry!(self.client.export_access())?, balance })
+        let adopt = retry!(self.client.keyspaces(false))?.adopt;
+        Ok(Settings { access: retry!(self.client.export_access())?, balance, adopt })
     }
 
-    async fn set_settings(&self, settings: &Settings) -> Result<(), Error> {
-        let current = self.settings().await?.balance;
+    async fn set_settings(&self, settings: &Settings) -> Result<Vec<String>, Error> {
+        let Settings { balance: current, adopt, .. } = self.settings().await?;
+        if adopt != settings.adopt {
+            retry!(self.client.set_keyspace_policy(settings.adopt, &self.actor))?;
+        }
         let mut changes: Vec<_> =
             settings.balance.iter().filter(|(name, value)| current.get(*name) != Some(value)).collect();
         // The mode starts the planner, which should see the other values by then.
@@ -193,8 +227,59 @@ impl Cluster for Connection {
             retry!(self.client.set_balance_policy(name, value, &self.actor))?;
         }
         // Last, because it may replace the caller's own roles.
-        retry!(self.client.import_access(&settings.access)).map(drop)
+        Ok(retry!(self.client.import_access(&settings.access))?.missing_keyspaces)
     }
+
+    async fn keyspaces(&self) -> Result<Keyspaces, Error> {
+        let status = retry!(self.client.keyspaces(false))?;
+        let named = status.keyspaces.into_iter().filter(|one| one.id != 0 && one.state() != KeyspaceState::Dropping);
+        let named = named.map(|one| {
+            let alias = one.state() == KeyspaceState::Alias;
+            Keyspace { name: one.name, id: one.id, prefix: one.prefix, alias, refuse: one.refuse, splits: Vec::new() }
+        });
+        Ok(Keyspaces { named: named.collect(), legacy_changes: status.legacy_changes })
+    }
+
+    async fn keyspace(&self, name: &str) -> Result<Arc<dyn Cluster>, Error> {
+        Ok(Arc::new(Self { client: retry!(self.client.keyspace(name))?, actor: self.actor.clone() }))
+    }
+
+    async fn set_up_keyspace(&self, Keyspace { name, prefix, alias, refuse, .. }: &Keyspace) -> Result<(), Error> {
+        let options = || match prefix.is_empty() {
+            true => KeyspaceOptions::default(),
+            false => KeyspaceOptions::from_prefix(prefix.clone()).adopt(!alias),
+        };
+        let mut found = retry!(self.client.create_keyspace(name, options(), &self.actor))?;
+        if found.state() == KeyspaceState::Alias && !alias {
+            found = retry!(self.client.adopt_keyspace(name, AdoptOptions::default(), &self.actor))?;
+        }
+        while matches!(found.state(), KeyspaceState::Switching | KeyspaceState::Copying) {
+            if found.stalled {
+                let message = format!("the adoption of keyspace {name} has stalled; see `drover keyspace status`");
+                return Err(Error::definite(Reason::FailedPrecondition, message));
+            }
+            tokio::time::sleep(ADOPTION_POLL).await;
+            found = retry!(self.client.keyspace_status(name, false))?;
+        }
+        if found.refuse != *refuse {
+            retry!(self.client.set_keyspace_legacy(name, *refuse, &self.actor))?;
+        }
+        Ok(())
+    }
+}
+
+/// Converts route starts to ascending keys of `default`, where a forwarded keyspace lies under its prefix.
+fn default_keys(starts: impl Iterator<Item = Bytes>, keyspaces: &[drover_client::Keyspace]) -> Vec<Bytes> {
+    let marker = keyspaces.iter().find_map(|one| Marker::from_bytes(one.route_prefix.get(..size_of::<Marker>())?));
+    let Some(marker) = marker else { return starts.collect() };
+    let is_refused = |key: &Bytes| keyspaces.iter().any(|one| one.refuse && key.starts_with(&one.prefix));
+    let keys = starts.filter_map(|start| {
+        let (id, key) = marker.decode(&start)?;
+        let keyspace = keyspaces.iter().find(|one| one.id == id.0 && (one.id == 0 || !one.prefix.is_empty()))?;
+        Some(Bytes::from([&keyspace.prefix[..], &key].concat()))
+    });
+    // A span that lies within a refused prefix could not be read.
+    keys.filter(|key| !is_refused(key)).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 fn live_row(Entry { key, version }: Entry) -> Row {

@@ -24,6 +24,9 @@ pub enum Error {
     /// The chain that an incremental backup would extend cannot be restored.
     #[error("{0}, so an incremental backup could not be restored; nothing was changed; take a full backup")]
     BrokenChain(Damage),
+    /// Keys have appeared or disappeared without a write since the parent of an incremental backup.
+    #[error("{0} since the last backup; nothing was changed; take a full backup")]
+    KeyspacesChanged(String),
 }
 
 /// A file that is missing or differs from what was written.

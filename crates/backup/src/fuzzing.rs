@@ -8,6 +8,7 @@ use crate::format::envelope;
 use crate::format::fact::Fact;
 use crate::format::manifest::{self, Manifest};
 use crate::format::part::{self, Part};
+use crate::plan::pieces::Pieces;
 use crate::{Catalog, Location, Retention};
 
 /// The same file with a correct first line, without which few mutations would pass the checksum.
@@ -50,11 +51,14 @@ pub fn catalog(bytes: &[u8]) -> bool {
         backup.job.spans();
         assert!(catalog.chain(&backup.job.id).iter().flatten().all(|link| needed.contains_key(&link.job.id)));
     }
+    for restore in catalog.open_restores() {
+        let _ = Pieces::of(&catalog, &restore.job);
+    }
     Retention::Last(1).select(&catalog, None).is_ok()
 }
 
 pub fn catalogs() -> Vec<Vec<u8>> {
-    vec![include_bytes!("format/golden/facts-1").to_vec()]
+    vec![include_bytes!("format/golden/facts-1").to_vec(), include_bytes!("format/golden/facts-keyspaces-1").to_vec()]
 }
 
 /// Parses a location and an endpoint, separated by a space. Opens nothing.

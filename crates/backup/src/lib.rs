@@ -11,7 +11,10 @@
 //! ```
 //!
 //! A full backup is a scan at one timestamp. An incremental backup has every version since its *parent*. A backup and
-//! its ancestors form a *chain*, and the backups of one cluster and range form a *series*.
+//! its ancestors form a *chain*, and the backups of one cluster, keyspace and range form a *series*.
+//!
+//! Rows have the keys that clients use. A backup of every keyspace reads forwarded keys through `default`, so creating
+//! or adopting a keyspace does not change where a chain stores them.
 //!
 //! `catalog`, `format` and `plan` do no I/O. The other modules drive them. `docs/design/0017-backup.md` has the protocol.
 //!
@@ -42,12 +45,13 @@ mod tests;
 
 pub use catalog::{Backup, Catalog, Restore, State};
 pub use chain::Verified;
-pub use cluster::{Cluster, Connection, Holds, Read};
+pub use cluster::{Cluster, Connection, Holds, Keyspaces, Read};
 pub use create::{CreateOptions, Created, MAX_HOLD};
 pub use error::{Damage, Error, Result};
 pub use format::block::{Cursor, Row};
-pub use format::fact::{BackupJob, RestoreJob, Summary};
+pub use format::fact::{BackupJob, RestoreJob, Series, Summary};
 pub use format::id::Id;
+pub use format::keyspace::Keyspace;
 pub use format::manifest::Settings;
 pub use location::Location;
 pub use plan::retention::Retention;

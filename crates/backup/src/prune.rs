@@ -58,9 +58,9 @@ impl Repository {
     /// Refuses to retire complete backups in favour of one that lacks a file.
     async fn check_successors(&self, catalog: &Catalog, retiring: &[Id]) -> Result<()> {
         let complete = retiring.iter().filter_map(|id| catalog.usable(Some(id)).ok());
-        let series: HashSet<_> = complete.map(|old| (&old.job.cluster, &old.job.range)).collect();
-        for (cluster, range) in series {
-            if let Some(newest) = catalog.newest(cluster, range)
+        let series: HashSet<_> = complete.map(|old| old.job.series()).collect();
+        for series in series {
+            if let Some(newest) = catalog.newest(series)
                 && let Some(damage) = self.find_gap(catalog, &newest.job.id).await?
             {
                 refuse!(

@@ -63,6 +63,12 @@ impl Runner {
         schedule.due(&catalog, &self.cluster.id().await?, &holds)
     }
 
+    /// This runner in a named keyspace, or else in `default`. It shares the rate and the progress.
+    pub(crate) async fn in_keyspace(&self, name: Option<&str>) -> Result<Self> {
+        let Some(name) = name else { return Ok(self.clone()) };
+        Ok(Self { cluster: self.cluster.keyspace(name).await?, ..self.clone() })
+    }
+
     /// Waits until the rate allows `bytes` more.
     pub(crate) async fn pace(&self, bytes: usize) {
         if self.bytes_per_second == 0 {

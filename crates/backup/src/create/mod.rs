@@ -9,7 +9,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 
 use crate::chain::part_files;
 use crate::error::refuse;
-use crate::format::fact::Fact;
+use crate::format::fact::{Fact, series};
 use crate::format::manifest::Manifest;
 use crate::plan::create as plan;
 use crate::{Backup, BackupJob, Catalog, Damage, Error, Id, Read, Result, Runner, Settings, State, Summary};
@@ -23,8 +23,10 @@ const DEFAULT_PARALLEL: usize = 4;
 /// What to back up.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CreateOptions {
+    /// The default is every keyspace, or `default` if the range is bounded.
+    pub keyspace: Option<String>,
     pub range: Interval,
-    /// Copy only the versions since the newest complete backup of this cluster and range.
+    /// Copy only the versions since the newest complete backup of this series.
     pub incremental: bool,
     /// The snapshot. The default is now.
     pub at: Option<Timestamp>,
@@ -34,7 +36,7 @@ pub struct CreateOptions {
 
 impl Default for CreateOptions {
     fn default() -> Self {
-        Self { range: Interval::all(), incremental: false, at: None, hold: Duration::from_secs(3_600) }
+        Self { keyspace: None, range: Interval::all(), incremental: false, at: None, hold: Duration::from_secs(3_600) }
     }
 }
 
@@ -57,25 +59,57 @@ impl Runner {
         if at > now {
             refuse!("{at} is in the future: the cluster's time is {now}; nothing was changed");
         }
-        let parent = options.incremental.then(|| plan::parent(catalog.newest(&cluster, &range), &holds, at));
+        let series = series(&cluster, options.keyspace.as_deref(), &range);
+        let parent = options.incremental.then(|| plan::parent(catalog.newest(series), &holds, at));
         let parent = parent.transpose()?;
         if let Some(parent) = parent
             && let Some(damage) = self.repository.find_gap(&catalog, &parent.id).await?
         {
             return Err(Error::BrokenChain(damage));
         }
-        let splits = plan::splits(&range, self.cluster.route_starts().await?);
         let id = Id::new(now, rand::random());
         let held = self.cluster.set_hold(&id.hold(), parent.map(|parent| parent.at).or(options.at), MIN_LEASE).await?;
         let at = if parent.is_some() { at } else { held };
-        let job = BackupJob { id: id.clone(), cluster, range, at, parent: parent.map(|job| job.id.clone()), splits };
-        if let Err(error) = self.repository.record(&[Fact::Begun(job)]).await {
+        let job = BackupJob {
+            id: id.clone(),
+            keyspace: series.1.map(str::to_owned),
+            cluster,
+            range,
+            at,
+            parent: parent.map(|job| job.id.clone()),
+            splits: Vec::new(),
+            keyspaces: Vec::new(),
+            legacy_changes: 0,
+        };
+        if let Err(error) = self.begin(job, parent).await {
             // If this fails too, the short lease ends the hold.
             let _ = self.cluster.release_hold(&id.hold()).await;
             return Err(error);
         }
         self.set_resumable(Some(&id));
         self.resume(&id, options.hold).await
+    }
+
+    /// Adds the keyspaces and spans to a job, and records it. The job has its snapshot already, so a keyspace that is
+    /// too new for this listing was empty then.
+    async fn begin(&self, mut job: BackupJob, parent: Option<&BackupJob>) -> Result<()> {
+        let found = self.cluster.keyspaces().await?;
+        let keyspaces = plan::keyspaces(&job, &found)?;
+        if let Some(why) = parent.and_then(|parent| plan::discontinuity(parent, &found)) {
+            return Err(Error::KeyspacesChanged(why));
+        }
+        if job.has_default() {
+            job.splits = plan::splits(&job.range, self.cluster.route_starts().await?);
+            job.legacy_changes = found.legacy_changes;
+        }
+        for mut keyspace in keyspaces {
+            if !job.stores_in_default(&keyspace) {
+                let starts = self.cluster.keyspace(&keyspace.name).await?.route_starts().await?;
+                keyspace.splits = plan::splits(&job.range, starts);
+            }
+            job.keyspaces.push(keyspace);
+        }
+        self.repository.record(&[Fact::Begun(job)]).await
     }
 
     /// Finishes a backup, which another process may still be running or may have completed.
@@ -126,7 +160,8 @@ impl Runner {
         }
         let hold = job.id.hold();
         self.check_hold(job, lease).await?;
-        let settings = if job.range == Interval::all() { Some(self.cluster.settings().await?) } else { None };
+        self.check_keyspaces(job).await?;
+        let settings = if job.is_whole() { Some(self.cluster.settings().await?) } else { None };
         tokio::select! {
             copied = self.copy(job, parent.map(|parent| parent.job.at), settings) => copied,
             () = self.cluster.keep_hold(&hold, lease) => Err(lost_hold()),
@@ -137,17 +172,26 @@ impl Runner {
         if self.cluster.renew_hold(&job.id.hold(), lease).await? { Ok(()) } else { Err(lost_hold()) }
     }
 
+    async fn check_keyspaces(&self, job: &BackupJob) -> Result<()> {
+        let found = self.cluster.keyspaces().await?;
+        plan::discontinuity(job, &found).or_else(|| plan::dropped(job, &found)).map(Error::Refused).map_or(Ok(()), Err)
+    }
+
     async fn copy(&self, job: &BackupJob, since: Option<Timestamp>, settings: Option<Settings>) -> Result<Summary> {
         let Some(spans) = job.spans() else { refuse!("its spans in the catalog are malformed") };
         self.progress.update(|status| status.total = spans.len() as u64);
-        let stored = self.repository.files(&job.id).await?;
-        let copies = stream::iter((0..).zip(spans)).map(|(span, interval)| {
-            self.copy_span(&job.id, span, Read { interval, at: job.at, since, after: None }, &stored)
+        let stored = &self.repository.files(&job.id).await?;
+        let spans: Vec<_> = spans.into_iter().map(|(of, keys)| (of.map(|of| of.name.clone()), keys)).collect();
+        let copies = stream::iter((0..).zip(spans)).map(|(span, (name, interval))| async move {
+            let runner = self.in_keyspace(name.as_deref()).await?;
+            runner.copy_span(&job.id, span, Read { interval, at: job.at, since, after: None }, stored).await
         });
         let mut parts = copies.buffer_unordered(self.parallel.unwrap_or(DEFAULT_PARALLEL)).try_concat().await?;
         parts.sort_by_key(|part| (part.span, part.number));
         // A cluster that was rebuilt under the same id meanwhile would have answered with no rows.
         self.check_hold(job, MIN_LEASE).await?;
+        // So would a prefix that is refused now, or a new keyspace with an old name.
+        self.check_keyspaces(job).await?;
         self.write_manifest(&Manifest { job: job.clone(), parts, settings }).await
     }
 

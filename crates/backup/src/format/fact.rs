@@ -1,11 +1,12 @@
 //! The entries of the repository's catalog. They are only added, so their order is irrelevant.
 
 use bytes::Bytes;
-use drover_client::{End, Interval, Timestamp};
+use drover_client::{DEFAULT_KEYSPACE, End, Interval, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::id::Id;
-use super::text;
+use super::keyspace::Keyspace;
+use super::{is_default, text};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -40,21 +41,65 @@ pub struct BackupJob {
     pub at: Timestamp,
     /// `None` for a full backup.
     pub parent: Option<Id>,
-    /// The keys that divide the range into spans, which are copied independently.
+    /// The keys that divide the range of `default` into spans, which are copied independently.
     #[serde(with = "text")]
     pub(crate) splits: Vec<Bytes>,
+    /// The only keyspace. `None` means `default` if the range is bounded, and otherwise every keyspace.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub keyspace: Option<String>,
+    /// The named keyspaces that it can restore.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub keyspaces: Vec<Keyspace>,
+    /// See [`crate::Keyspaces::legacy_changes`]. Zero if it has no keys of `default`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) legacy_changes: u64,
+}
+
+/// The cluster, keyspace and range that the backups of a series share.
+pub type Series<'a> = (&'a str, Option<&'a str>, &'a Interval);
+
+/// A bounded range has one series, whether or not the operator names `default`.
+pub(crate) fn series<'a>(cluster: &'a str, keyspace: Option<&'a str>, range: &'a Interval) -> Series<'a> {
+    (cluster, keyspace.filter(|name| *name != DEFAULT_KEYSPACE || *range == Interval::all()), range)
 }
 
 impl BackupJob {
-    pub(crate) fn is_of(&self, cluster: &str, range: &Interval) -> bool {
-        self.cluster == cluster && self.range == *range
+    pub fn series(&self) -> Series<'_> {
+        (&self.cluster, self.keyspace.as_deref(), &self.range)
     }
 
-    /// The spans, or `None` if the splits do not ascend within the range.
-    pub(crate) fn spans(&self) -> Option<Vec<Interval>> {
-        let starts = std::iter::once(self.range.start()).chain(&self.splits).cloned();
-        let ends = self.splits.iter().cloned().map(End::Key).chain([self.range.end().clone()]);
-        starts.zip(ends).map(|(start, end)| Interval::new(start, end).ok()).collect()
+    /// Whether it covers all keys of all keyspaces.
+    pub fn is_whole(&self) -> bool {
+        self.keyspace.is_none() && self.range == Interval::all()
+    }
+
+    pub(crate) fn has_default(&self) -> bool {
+        self.keyspace.as_deref().is_none_or(|name| name == DEFAULT_KEYSPACE)
+    }
+
+    /// The keyspaces that it can restore, including `default`.
+    pub fn keyspace_names(&self) -> impl Iterator<Item = &str> {
+        self.has_default().then_some(DEFAULT_KEYSPACE).into_iter().chain(self.keyspaces.iter().map(|one| &*one.name))
+    }
+
+    /// Whether the keys of `keyspace` are in the spans of `default`, with their prefix.
+    pub(crate) fn stores_in_default(&self, keyspace: &Keyspace) -> bool {
+        self.has_default() && keyspace.is_forwarded()
+    }
+
+    /// Each span with its named keyspace, or `None` if the splits do not ascend within the range.
+    pub(crate) fn spans(&self) -> Option<Vec<(Option<&Keyspace>, Interval)>> {
+        let default = self.has_default().then_some((None, &self.splits));
+        let named = self.keyspaces.iter().filter(|one| !self.stores_in_default(one));
+        let mut spans = Vec::new();
+        for (keyspace, splits) in default.into_iter().chain(named.map(|one| (Some(one), &one.splits))) {
+            let starts = std::iter::once(self.range.start()).chain(splits).cloned();
+            let ends = splits.iter().cloned().map(End::Key).chain([self.range.end().clone()]);
+            for (start, end) in starts.zip(ends) {
+                spans.push((keyspace, Interval::new(start, end).ok()?));
+            }
+        }
+        Some(spans)
     }
 }
 
@@ -93,6 +138,18 @@ pub struct RestoreJob {
     pub at: Timestamp,
     /// Whether to restore users, roles and the balance policy.
     pub settings: bool,
+    /// The keyspace in the backup, unless it is `default`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub keyspace: Option<String>,
+    /// The keyspace in the cluster, unless it is `default`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub to_keyspace: Option<String>,
+    /// Whether the cluster lacked `to_keyspace` at the start.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) creates_keyspace: bool,
+    /// Whether it restores the named keyspaces of the backup beside `default`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub all_keyspaces: bool,
 }
 
 impl RestoreJob {

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::fact::{BackupJob, Summary};
 use super::id::Id;
-use super::{checksum, envelope, text};
+use super::{checksum, envelope, is_default, text};
 
 pub const KIND: &str = "drover-manifest";
 
@@ -17,7 +17,7 @@ pub const KIND: &str = "drover-manifest";
 #[serde(deny_unknown_fields)]
 pub struct Manifest {
     pub job: BackupJob,
-    /// In key order.
+    /// In order of spans and keys.
     pub parts: Vec<PartEntry>,
     /// Only a backup of all keys has them.
     pub settings: Option<Settings>,
@@ -46,6 +46,9 @@ pub struct Settings {
     pub access: Bytes,
     /// The balance policy.
     pub balance: BTreeMap<String, String>,
+    /// The keyspace policy.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub adopt: bool,
 }
 
 impl Manifest {

@@ -7,6 +7,7 @@ pub mod block;
 pub mod envelope;
 pub mod fact;
 pub mod id;
+pub mod keyspace;
 pub mod manifest;
 pub mod part;
 #[cfg(test)]
@@ -15,6 +16,10 @@ mod text;
 
 use drover_guards::{self as guards, Guard};
 pub use xxhash_rust::xxh3::xxh3_64 as checksum;
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
 
 /// Checks `bytes` against the checksum that was stored for them.
 pub fn check(bytes: &[u8], expected: u64) -> Result<(), String> {

@@ -43,8 +43,19 @@ fn version_1_has_its_golden_bytes() {
     ];
     let part = write(&rows, Sizes { block_bytes: 20, part_bytes: 50 }).remove(0);
     let (cluster, range) = ("c".to_owned(), Interval::all());
-    let job = BackupJob { id: id("b"), cluster, range, at, parent: Some(id("a")), splits: vec!["k".into()] };
-    let settings = Some(Settings { access: "\n\0".into(), balance: [("mode".into(), "full".into())].into() });
+    let job = BackupJob {
+        id: id("b"),
+        cluster,
+        range,
+        at,
+        parent: Some(id("a")),
+        splits: vec!["k".into()],
+        keyspace: None,
+        keyspaces: Vec::new(),
+        legacy_changes: 0,
+    };
+    let settings =
+        Some(Settings { access: "\n\0".into(), balance: [("mode".into(), "full".into())].into(), adopt: false });
     let manifest =
         Manifest { job: job.clone(), parts: vec![Part::decode(part.clone().into()).unwrap().entry], settings };
     let (cluster, range, target) = ("d".to_owned(), Interval::all(), Interval::point("t"));
@@ -52,7 +63,19 @@ fn version_1_has_its_golden_bytes() {
         Fact::Begun(job),
         Fact::Complete { id: id("b"), summary: manifest.summary(&manifest.encode()) },
         Fact::Retired(id("a")),
-        Fact::RestoreBegun(RestoreJob { id: id("r"), backup: id("b"), cluster, range, target, at, settings: true }),
+        Fact::RestoreBegun(RestoreJob {
+            id: id("r"),
+            backup: id("b"),
+            cluster,
+            range,
+            target,
+            at,
+            settings: true,
+            keyspace: None,
+            to_keyspace: None,
+            creates_keyspace: false,
+            all_keyspaces: false,
+        }),
         Fact::RestoreProgress { id: id("r"), rows: 7 },
         Fact::RestoreComplete(id("r")),
     ];
@@ -64,10 +87,20 @@ fn version_1_has_its_golden_bytes() {
 }
 
 #[test]
+fn keyspaces_have_their_golden_bytes_and_span_numbers() {
+    let text = include_str!("golden/facts-keyspaces-1");
+    let facts: Vec<Fact> = serde_json::from_str(text).unwrap();
+    assert_eq!(serde_json::to_string(&facts).unwrap(), text);
+    let Fact::Begun(job) = &facts[0] else { panic!("{facts:?}") };
+    let spans = job.spans().unwrap().into_iter().map(|(of, keys)| format!("{} {keys}", of.map_or(0, |of| of.id)));
+    assert_eq!(spans.collect::<Vec<_>>(), ["0 [, ∞)", "2 [, m)", "2 [m, ∞)"]);
+}
+
+#[test]
 fn unknown_versions_and_fields_are_refused() {
     let text = std::str::from_utf8(MANIFEST).unwrap();
     assert!(Manifest::decode(text.replace(" 0001 ", " 0002 ").as_bytes()).unwrap_err().contains("version 2"));
-    let grow = |json: &str| json.replace("\"parent\"", "\"keyspace\":\"k\",\"parent\"");
+    let grow = |json: &str| json.replace("\"parent\"", "\"cipher\":\"k\",\"parent\"");
     let grown = envelope::wrap(manifest::KIND, grow(text.split_once('\n').unwrap().1).as_bytes());
     assert!(Manifest::decode(&grown).unwrap_err().contains("newer release"));
     for facts in [grow(FACTS), FACTS.replace("begun.1", "begun.2")] {

@@ -5,7 +5,7 @@ use drover_client::{Interval, Timestamp};
 use drover_guards::{self as guards, Guard};
 
 use crate::error::refuse;
-use crate::{Backup, BackupJob, Catalog, Holds, Result, State};
+use crate::{Backup, BackupJob, Catalog, Holds, Keyspace, Keyspaces, Result, State};
 
 /// Keeps the catalog small and the parts large, however many routes there are.
 const MAX_SPANS: usize = 64;
@@ -20,7 +20,8 @@ pub fn can_extend(parent: &BackupJob, holds: &Holds) -> bool {
 pub fn parent<'a>(newest: Option<&'a Backup>, holds: &Holds, at: Timestamp) -> Result<&'a BackupJob> {
     let Some(Backup { job, .. }) = newest else {
         refuse!(
-            "the repository has no complete backup of this cluster and range; nothing was changed; take a full backup"
+            "the repository has no complete backup of this cluster, keyspace and range; nothing was changed; \
+             take a full backup"
         );
     };
     if !can_extend(job, holds) {
@@ -36,6 +37,35 @@ pub fn parent<'a>(newest: Option<&'a Backup>, holds: &Holds, at: Timestamp) -> R
     Ok(job)
 }
 
+/// The named keyspaces that a new job covers.
+pub fn keyspaces(job: &BackupJob, found: &Keyspaces) -> Result<Vec<Keyspace>> {
+    match job.keyspace.as_deref().filter(|_| !job.has_default()) {
+        Some(name) => match found.get(name) {
+            Some(keyspace) => Ok(vec![keyspace.clone()]),
+            None => refuse!("there is no keyspace {name}; nothing was changed; see `drover keyspace list`"),
+        },
+        None if job.is_whole() => Ok(found.named.clone()),
+        None => Ok(Vec::new()),
+    }
+}
+
+/// Why the versions since `job` do not describe the changes to its keys, if so. A backup of every keyspace needs no
+/// versions for a drop, because it lists its keyspaces.
+pub fn discontinuity(job: &BackupJob, found: &Keyspaces) -> Option<String> {
+    match job.has_default() {
+        true => (job.legacy_changes != found.legacy_changes)
+            .then(|| "`drover keyspace legacy` has changed which keys `default` shows".to_owned()),
+        false => dropped(job, found),
+    }
+}
+
+/// Names a keyspace with spans in `job` that no longer exists.
+pub fn dropped(job: &BackupJob, found: &Keyspaces) -> Option<String> {
+    let mut own = job.keyspaces.iter().filter(|one| !job.stores_in_default(one));
+    let dropped = own.find(|one| found.get(&one.name).is_none_or(|now| now.id != one.id))?;
+    Some(format!("keyspace {} was dropped", dropped.name))
+}
+
 /// Chooses the keys that divide `range` into spans, from the ascending starts of the routes.
 pub fn splits(range: &Interval, mut starts: Vec<Bytes>) -> Vec<Bytes> {
     starts.retain(|start| start != range.start() && range.contains(start));
@@ -45,7 +75,7 @@ pub fn splits(range: &Interval, mut starts: Vec<Bytes>) -> Vec<Bytes> {
 
 /// The holds of the backups in the series of `new` that can no longer become a parent.
 pub fn obsolete_holds(catalog: &Catalog, new: &Backup, holds: &Holds) -> Vec<String> {
-    let series = catalog.backups().filter(|old| old.job.is_of(&new.job.cluster, &new.job.range));
+    let series = catalog.backups().filter(|old| old.job.series() == new.job.series());
     let obsolete = series.filter(|old| match old.state {
         State::Unfinished => false,
         State::Complete => old.order() < new.order(),

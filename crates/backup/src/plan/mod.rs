@@ -3,6 +3,7 @@
 pub mod batch;
 pub mod create;
 pub mod merge;
+pub mod pieces;
 pub mod restore;
 pub mod retention;
 pub mod schedule;

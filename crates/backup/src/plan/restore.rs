@@ -1,13 +1,19 @@
 //! Which backup a restore reads, and which restore a resume continues.
 
 use chrono::{DateTime, SecondsFormat};
-use drover_client::Timestamp;
+use drover_client::{DEFAULT_KEYSPACE, Timestamp};
 
 use crate::error::refuse;
-use crate::{Backup, Catalog, Id, RestoreJob, RestoreOptions, Result, State};
+use crate::{Backup, Catalog, Id, Keyspaces, RestoreJob, RestoreOptions, Result, State};
 
 /// Defines a new restore into `cluster`.
-pub fn new_job(catalog: &Catalog, options: &RestoreOptions, cluster: &str, id: Id) -> Result<RestoreJob> {
+pub fn new_job(
+    catalog: &Catalog,
+    options: &RestoreOptions,
+    cluster: &str,
+    found: &Keyspaces,
+    id: Id,
+) -> Result<RestoreJob> {
     let mut backup = catalog.usable(options.id.as_ref())?;
     if options.id.is_none() {
         let source = &backup.job.cluster;
@@ -24,8 +30,16 @@ pub fn new_job(catalog: &Catalog, options: &RestoreOptions, cluster: &str, id: I
     check(catalog, backup, options)?;
     let range = options.range.clone().unwrap_or_else(|| backup.job.range.clone());
     let target = options.to_prefix.clone().unwrap_or_else(|| range.clone());
+    let keyspace = wanted_keyspace(options).or(backup.job.keyspace.as_deref());
+    let all_keyspaces = keyspace.is_none()
+        && options.to_keyspace.is_none()
+        && catalog.chain(&backup.job.id)?.iter().any(|link| !link.job.keyspaces.is_empty());
+    let to_keyspace = options.to_keyspace.as_deref().or(keyspace).and_then(named);
+    let overlaps = |job: &RestoreJob| {
+        all_keyspaces || job.all_keyspaces || (job.to_keyspace == to_keyspace && job.target.overlaps(&target))
+    };
     let mut open = catalog.open_restores().map(|restore| &restore.job);
-    if let Some(RestoreJob { id, .. }) = open.find(|job| job.cluster == cluster && job.target.overlaps(&target))
+    if let Some(RestoreJob { id, .. }) = open.find(|job| job.cluster == cluster && overlaps(job))
         && !options.resume
     {
         refuse!(
@@ -34,7 +48,28 @@ pub fn new_job(catalog: &Catalog, options: &RestoreOptions, cluster: &str, id: I
         );
     }
     let (at, settings) = (options.at.unwrap_or(backup.job.at), options.settings);
-    Ok(RestoreJob { id, backup: backup.job.id.clone(), cluster: cluster.to_owned(), range, target, at, settings })
+    Ok(RestoreJob {
+        id,
+        backup: backup.job.id.clone(),
+        cluster: cluster.to_owned(),
+        range,
+        target,
+        at,
+        settings,
+        keyspace: keyspace.and_then(named),
+        creates_keyspace: to_keyspace.as_ref().is_some_and(|name| found.get(name).is_none()),
+        to_keyspace,
+        all_keyspaces,
+    })
+}
+
+/// As in every command, a range without a keyspace is in `default`.
+fn wanted_keyspace(options: &RestoreOptions) -> Option<&str> {
+    options.keyspace.as_deref().or(options.range.as_ref().map(|_| DEFAULT_KEYSPACE))
+}
+
+fn named(keyspace: &str) -> Option<String> {
+    (keyspace != DEFAULT_KEYSPACE).then(|| keyspace.to_owned())
 }
 
 /// Checks that a backup has all that the options ask for.
@@ -57,6 +92,14 @@ fn check(catalog: &Catalog, backup: &Backup, options: &RestoreOptions) -> Result
         let [from, to, at] = [from, to, at].map(dated);
         refuse!("backup {id} covers the times from {from} to {to}, but not {at}; nothing was changed; {advice}");
     }
+    let link = &catalog.chain_to(id, options.at.unwrap_or(to))?.pop().expect("a chain is not empty").job;
+    if let Some(name) = wanted_keyspace(options).filter(|name| link.keyspace_names().all(|has| has != *name)) {
+        refuse!(
+            "backup {} has no keyspace {name}; nothing was changed; choose a --keyspace that `drover backup show` \
+             lists, or an earlier backup or time",
+            link.id
+        );
+    }
     Ok(())
 }
 
@@ -72,6 +115,8 @@ pub fn open_job<'a>(catalog: &'a Catalog, options: &RestoreOptions, cluster: &st
             && options.id.as_ref().is_none_or(|id| *id == job.id || *id == job.backup)
             && options.range.as_ref().is_none_or(|range| *range == job.range)
             && options.to_prefix.as_ref().is_none_or(|target| *target == job.target)
+            && options.keyspace.as_deref().is_none_or(|name| named(name) == job.keyspace && !job.all_keyspaces)
+            && options.to_keyspace.as_deref().is_none_or(|name| named(name) == job.to_keyspace)
             && options.at.is_none_or(|at| at == job.at)
             && (job.settings || !options.settings)
     };

@@ -33,10 +33,10 @@ impl Retention {
         };
         let (mut ranks, mut retired) = (HashMap::<_, u32>::new(), Vec::new());
         for job in catalog.complete().map(|backup| &backup.job) {
-            let rank = ranks.entry((&job.cluster, &job.range)).or_default();
+            let rank = ranks.entry(job.series()).or_default();
             *rank += 1;
             let is_old = *rank > count.max(1) && u128::from(job.at.physical().unix_ms()) < since_ms;
-            if is_old && only.is_none_or(|only| only.is_of(&job.cluster, &job.range)) {
+            if is_old && only.is_none_or(|only| only.series() == job.series()) {
                 retired.push(job.id.clone());
             }
         }

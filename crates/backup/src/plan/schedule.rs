@@ -5,6 +5,7 @@ use std::time::Duration;
 use drover_client::{Interval, Timestamp};
 
 use super::create::can_extend;
+use crate::format::fact::series;
 use crate::{Backup, Catalog, CreateOptions, Holds, Id, MAX_HOLD, Result, State};
 
 /// Each resume renews the hold, so a backup that keeps failing would otherwise stop garbage collection for ever.
@@ -13,6 +14,7 @@ const RESUME_FOR: Duration = Duration::from_secs(86_400);
 /// How often to back up a range.
 #[derive(Debug, Clone)]
 pub struct Schedule {
+    keyspace: Option<String>,
     range: Interval,
     every: Duration,
     full_every: Duration,
@@ -28,7 +30,13 @@ pub enum Due {
 
 impl Schedule {
     pub fn new(range: Interval, every: Duration, full_every: Duration) -> Self {
-        Self { range, every, full_every }
+        Self { keyspace: None, range, every, full_every }
+    }
+
+    /// See [`CreateOptions::keyspace`].
+    #[must_use]
+    pub fn keyspace(self, keyspace: Option<String>) -> Self {
+        Self { keyspace, ..self }
     }
 
     /// How long each backup's hold lasts: the chain survives two missed backups.
@@ -38,7 +46,8 @@ impl Schedule {
 
     pub(crate) fn due(&self, catalog: &Catalog, cluster: &str, holds: &Holds) -> Result<Due> {
         let create = |incremental, at| {
-            Due::Create(CreateOptions { range: self.range.clone(), incremental, at, hold: self.hold() })
+            let (keyspace, range) = (self.keyspace.clone(), self.range.clone());
+            Due::Create(CreateOptions { keyspace, range, incremental, at, hold: self.hold() })
         };
         let counts = |backup: &&Backup| match backup.state {
             State::Unfinished => {
@@ -47,7 +56,8 @@ impl Schedule {
             }
             state => state == State::Complete,
         };
-        let newest = match catalog.backups().filter(|backup| backup.job.is_of(cluster, &self.range)).rfind(counts) {
+        let series = series(cluster, self.keyspace.as_deref(), &self.range);
+        let newest = match catalog.backups().filter(|backup| backup.job.series() == series).rfind(counts) {
             None => return Ok(create(false, None)),
             Some(backup) if backup.state == State::Unfinished => return Ok(Due::Resume(backup.job.id.clone())),
             Some(backup) => &backup.job,

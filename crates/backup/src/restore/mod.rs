@@ -1,4 +1,5 @@
-//! Restores a backup: check the target, record the job, find the files, write the rows, count them, record the end.
+//! Restores a backup: check the target, record the job, find the files, set up the keyspaces, write the rows, count
+//! them, record the end.
 //!
 //! A resumed restore compares every row again instead of trusting its recorded progress, because the target may have
 //! been changed or rebuilt in between.
@@ -6,9 +7,10 @@
 mod read;
 mod write;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use drover_client::{Interval, Timestamp};
+use drover_client::{DEFAULT_KEYSPACE, Interval, Timestamp};
 use drover_guards::{self as guards, Guard};
 use drover_keys::escape;
 use futures::TryStreamExt;
@@ -20,8 +22,9 @@ use crate::chain::{PartFile, part_files};
 use crate::error::refuse;
 use crate::format::fact::Fact;
 use crate::plan::batch::Batcher;
+use crate::plan::pieces::{Piece, Pieces};
 use crate::plan::restore as plan;
-use crate::{Id, Read, RestoreJob, Result, Row, Runner, Settings};
+use crate::{Damage, Id, Read, RestoreJob, Result, Row, Runner, Settings};
 
 /// How often to record the progress and fetch the routes.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
@@ -31,6 +34,10 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 pub struct RestoreOptions {
     /// The backup, or the restore to resume. The default is the newest complete backup that has what is asked for.
     pub id: Option<Id>,
+    /// The default is every keyspace of the backup, or `default` if there is a range.
+    pub keyspace: Option<String>,
+    /// Restore into this keyspace instead, which is created if necessary.
+    pub to_keyspace: Option<String>,
     /// The default is the backup's range.
     pub range: Option<Interval>,
     /// The keys of the prefix that replaces `range`, which must then be the keys of a prefix too.
@@ -52,39 +59,56 @@ pub struct Restored {
     pub rows: u64,
     /// Further rows that were live at the point in time, but have expired since.
     pub expired: u64,
+    /// The keyspaces that it wrote to.
+    pub keyspaces: BTreeSet<String>,
+    /// What the operator might expect, but was not restored.
+    pub warnings: Vec<String>,
 }
 
 impl Runner {
     /// Restores a backup into an empty range. With read access to the repository, it records nothing.
     pub async fn restore(&self, options: &RestoreOptions) -> Result<Restored> {
-        let job = self.define_restore(options).await?;
+        let (job, Pieces { keyspaces, pieces, mut warnings }) = self.define_restore(options).await?;
         let is_new = !options.resume && !self.repository.is_read_only;
         if is_new {
             self.repository.record(&[Fact::RestoreBegun(job.clone())]).await?;
         }
         self.set_resumable(Some(&job.id));
-        let found = self.find_files(&job, is_new).await;
+        let found = self.find_files(&job, &pieces, is_new).await;
         if found.is_err() && is_new {
             self.give_up(&job.id).await?;
         }
         let (parts, settings) = found?;
-        let (rows, expired) = self.write_rows(&job, parts).await?;
+        self.progress.update(|status| status.total = parts.iter().flatten().map(|part| part.entry.bytes).sum());
+        for keyspace in &keyspaces {
+            self.check_open(&job.id).await?;
+            self.cluster.set_up_keyspace(keyspace).await?;
+        }
+        let (mut rows, mut expired) = (0, 0);
+        for (piece, parts) in pieces.iter().zip(parts) {
+            let written = self.in_keyspace(piece.to_keyspace.as_deref()).await?.write_rows(&job, piece, parts).await?;
+            (rows, expired) = (rows + written.0, expired + written.1);
+        }
         self.check_open(&job.id).await?;
         if let Some(settings) = settings {
-            self.cluster.set_settings(&settings).await?;
+            for name in self.cluster.set_settings(&settings).await? {
+                warnings.push(format!("the cluster has no keyspace {name}, so the grants on it were not restored"));
+            }
         }
         self.report(Fact::RestoreComplete(job.id.clone())).await?;
         self.set_resumable(None);
-        Ok(Restored { job, rows, expired })
+        let names = pieces.into_iter().map(|piece| piece.to_keyspace.unwrap_or_else(|| DEFAULT_KEYSPACE.to_owned()));
+        Ok(Restored { job, rows, expired, keyspaces: names.collect(), warnings })
     }
 
-    async fn define_restore(&self, options: &RestoreOptions) -> Result<RestoreJob> {
+    async fn define_restore(&self, options: &RestoreOptions) -> Result<(RestoreJob, Pieces)> {
         let catalog = self.repository.catalog().await?;
         // Listing the holds also checks the cluster version and the caller's grant.
         let (cluster, now) = (self.cluster.id().await?, self.cluster.holds().await?.now);
+        let found = self.cluster.keyspaces().await?;
         let job = match options.resume && !self.repository.is_read_only {
             true => plan::open_job(&catalog, options, &cluster)?.clone(),
-            false => plan::new_job(&catalog, options, &cluster, Id::new(now, rand::random()))?,
+            false => plan::new_job(&catalog, options, &cluster, &found, Id::new(now, rand::random()))?,
         };
         if now <= job.at && guards::on(Guard::RestoreAfterItsTime) {
             refuse!(
@@ -93,20 +117,26 @@ impl Runner {
                 job.at
             );
         }
+        let pieces = Pieces::of(&catalog, &job)?;
+        pieces.check(&found)?;
         if !options.resume {
-            self.check_empty(&job.target).await?;
+            for (keyspace, target) in pieces.targets(&found) {
+                self.check_empty(keyspace, &target).await?;
+            }
         }
-        Ok(job)
+        Ok((job, pieces))
     }
 
-    async fn check_empty(&self, target: &Interval) -> Result<()> {
+    async fn check_empty(&self, keyspace: Option<&str>, target: &Interval) -> Result<()> {
         let at = self.cluster.now().await?;
-        let mut pages = self.cluster.read(Read { interval: target.clone(), at, since: None, after: None });
+        let cluster = self.in_keyspace(keyspace).await?.cluster;
+        let mut pages = cluster.read(Read { interval: target.clone(), at, since: None, after: None });
         while let Some(page) = pages.try_next().await? {
             if let Some(row) = page.first() {
                 refuse!(
-                    "the target range {target} is not empty: it has the key {}; nothing was changed; delete its keys, \
-                     restore a smaller range, or use --prefix with --to-prefix",
+                    "the target range {target} of keyspace {} is not empty: it has the key {}; nothing was changed; \
+                     delete its keys, restore a smaller range, or use --to-keyspace, or --prefix with --to-prefix",
+                    keyspace.unwrap_or(DEFAULT_KEYSPACE),
                     escape(&row.key)
                 );
             }
@@ -114,38 +144,50 @@ impl Runner {
         Ok(())
     }
 
-    /// Returns the parts and settings that the job needs, after checking that they exist.
-    async fn find_files(&self, job: &RestoreJob, is_new: bool) -> Result<(Vec<PartFile>, Option<Settings>)> {
+    /// Returns the parts of each piece and the settings, after checking that they exist.
+    async fn find_files(
+        &self,
+        job: &RestoreJob,
+        pieces: &[Piece],
+        is_new: bool,
+    ) -> Result<(Vec<Vec<PartFile>>, Option<Settings>)> {
         // This follows the record of the job, so a prune either shows here or sees the job.
         let catalog = self.repository.catalog().await?;
         if is_new {
             catalog.usable(Some(&job.backup))?;
         }
-        let (mut parts, mut settings) = (Vec::new(), None);
-        for backup in catalog.chain(&job.backup)? {
+        let (mut parts, mut settings) = (vec![Vec::new(); pieces.len()], None);
+        for backup in catalog.chain_to(&job.backup, job.at)? {
             let manifest = self.repository.manifest(backup).await?;
-            let is_needed = |part: &PartFile| part.entry.rows > 0 && part.entry.keys.overlaps(&job.range);
-            let needed: Vec<_> = part_files(&manifest).filter(is_needed).collect();
+            let (spans, mut needed) = (backup.job.spans().unwrap_or_default(), Vec::new());
+            for part in part_files(&manifest).filter(|part| part.entry.rows > 0) {
+                let span = spans.get(part.entry.span as usize);
+                let (keyspace, _) = span.ok_or_else(|| Damage::new(&part.path, "the catalog lacks its span"))?;
+                for (piece, parts) in pieces.iter().zip(&mut parts) {
+                    if piece.stored_in == keyspace.map(|one| one.id) && part.entry.keys.overlaps(&piece.stored) {
+                        parts.push(part.clone());
+                        needed.push(part.clone());
+                    }
+                }
+            }
             self.repository.check_present(&backup.job.id, &needed).await?;
-            parts.extend(needed);
             if job.settings && backup.job.at <= job.at {
                 settings = manifest.settings;
-            }
-            if backup.job.at >= job.at {
-                break;
             }
         }
         Ok((parts, settings))
     }
 
     /// Returns the numbers of restored and expired rows.
-    async fn write_rows(&self, job: &RestoreJob, parts: Vec<PartFile>) -> Result<(u64, u64)> {
-        let mut source = Rows::new(self, job, parts);
-        let mut batcher = Batcher::new(job.target.clone(), self.cluster.route_starts().await?, self.batch_rows);
+    async fn write_rows(&self, job: &RestoreJob, piece: &Piece, parts: Vec<PartFile>) -> Result<(u64, u64)> {
+        let mut source = Rows::new(self, &piece.stored, job.at, parts);
+        let mut batcher = Batcher::new(piece.target.clone(), self.cluster.route_starts().await?, self.batch_rows);
         let (mut writer, mut reported) = (Writer::new(self.clone(), job.id.clone()), Instant::now());
         while let Some(rows) = source.next().await? {
             for row in rows {
-                if let Some(batch) = batcher.push(Row { key: job.target_key(row.key), ..row }) {
+                // The key that equals a prefix belongs to `default`.
+                let Some(key) = piece.mapping.user_key(&row.key).filter(|key| !key.is_empty()) else { continue };
+                if let Some(batch) = batcher.push(Row { key: job.target_key(key), ..row }) {
                     writer.start(batch).await?;
                 }
             }

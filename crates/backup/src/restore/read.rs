@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use bytes::Bytes;
-use drover_client::{End, Interval};
+use drover_client::{End, Interval, Timestamp};
 use object_store::path::Path;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -13,7 +13,7 @@ use crate::format::block::Block;
 use crate::format::part::{self, Index};
 use crate::format::{check, envelope};
 use crate::plan::merge::Merge;
-use crate::{Damage, Repository, RestoreJob, Result, Row, Runner};
+use crate::{Damage, Repository, Result, Row, Runner};
 
 /// How many indexes, and how many blocks, are read ahead.
 const AHEAD: usize = 8;
@@ -22,10 +22,11 @@ const AHEAD_BYTES: u64 = 16 << 20;
 
 type Task<T> = AbortOnDropHandle<Result<T>>;
 
-/// The live rows of a chain at a job's point in time, in key order.
+/// The live rows of a chain at a point in time, in key order.
 pub struct Rows<'a> {
     runner: &'a Runner,
-    job: &'a RestoreJob,
+    range: &'a Interval,
+    at: Timestamp,
     /// In order of their first keys.
     parts: Vec<PartFile>,
     pass: Option<Pass>,
@@ -43,10 +44,9 @@ struct Pass {
 }
 
 impl<'a> Rows<'a> {
-    pub fn new(runner: &'a Runner, job: &'a RestoreJob, mut parts: Vec<PartFile>) -> Self {
+    pub fn new(runner: &'a Runner, range: &'a Interval, at: Timestamp, mut parts: Vec<PartFile>) -> Self {
         parts.sort_by(|one, other| one.entry.keys.start().cmp(other.entry.keys.start()));
-        runner.progress.update(|status| status.total = parts.iter().map(|part| part.entry.bytes).sum());
-        Self { runner, job, parts, pass: Some(Pass::new(Merge::new(job.range.clone(), job.at, runner.merge_bytes))) }
+        Self { runner, range, at, parts, pass: Some(Pass::new(Merge::new(range.clone(), at, runner.merge_bytes))) }
     }
 
     /// Returns some more rows, possibly none, or `None` at the end.
@@ -56,9 +56,8 @@ impl<'a> Rows<'a> {
         let window = pass.merge.window().clone();
         let Some((block, read)) = pass.reads.pop_front().filter(|(block, _)| block.keys.overlaps(&window)) else {
             let rows = pass.merge.take_below(&End::Unbounded);
-            let rest =
-                window.end().as_key().and_then(|key| Interval::new(key.clone(), self.job.range.end().clone()).ok());
-            self.pass = rest.map(|rest| Pass::new(Merge::new(rest, self.job.at, self.runner.merge_bytes)));
+            let rest = window.end().as_key().and_then(|key| Interval::new(key.clone(), self.range.end().clone()).ok());
+            self.pass = rest.map(|rest| Pass::new(Merge::new(rest, self.at, self.runner.merge_bytes)));
             return Ok(Some(rows));
         };
         let rows = pass.merge.take_below(&End::Key(block.keys.start().clone()));

@@ -92,7 +92,10 @@ async fn an_impossible_backup_is_refused_before_it_changes_anything() {
     for (options, expected) in [
         (CreateOptions { at: Some(first.at), ..incremental() }, "already reaches"),
         (CreateOptions { at: Some(ts(LATER_MS)), ..incremental() }, "in the future"),
-        (CreateOptions { range: range("a", "b"), ..incremental() }, "no complete backup of this cluster and range"),
+        (
+            CreateOptions { range: range("a", "b"), ..incremental() },
+            "no complete backup of this cluster, keyspace and range",
+        ),
     ] {
         assert_fails(runner.create(&options).await, expected);
     }

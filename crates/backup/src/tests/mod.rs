@@ -2,6 +2,7 @@
 
 mod create;
 mod damage;
+mod keyspaces;
 mod model;
 mod prune;
 mod restore;

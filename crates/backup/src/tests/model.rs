@@ -1,4 +1,6 @@
 //! A cluster in memory. Every instance has the same id, like a cluster that was rebuilt.
+//!
+//! A keyspace stores its keys under its prefix, or else under `~ID/`. `default` hides those that it does not forward.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -14,7 +16,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::steps::Steps;
 use crate::format::block::between;
-use crate::{Cluster, Holds, Read, Row, Settings};
+use crate::{Cluster, Holds, Keyspace, Keyspaces, Read, Row, Settings};
 
 const PAGE_ROWS: usize = 3;
 /// Lower than the batches of the tests, so that they are halved.
@@ -30,6 +32,7 @@ pub struct Data {
     pub holds: BTreeMap<String, Timestamp>,
     pub safe_point: Timestamp,
     pub settings: Settings,
+    pub keyspaces: Keyspaces,
     /// How many commits apply but lose their response.
     pub lost_responses: usize,
     versions: BTreeMap<(Bytes, Reverse<Timestamp>), Row>,
@@ -47,8 +50,16 @@ impl Data {
         commit_ts
     }
 
-    fn scan(&self, at: Timestamp) -> Vec<Row> {
-        let mut rows: Vec<_> = self.versions.values().filter(|row| row.commit_ts <= at).cloned().collect();
+    fn versions(&self, prefix: &[u8]) -> impl Iterator<Item = Row> {
+        let hidden = self.keyspaces.named.iter().filter(|one| prefix.is_empty() && !one.is_forwarded());
+        let hidden: Vec<_> = hidden.map(|one| Interval::under(&stored_prefix(one))).collect();
+        let own = Interval::under(prefix);
+        let shows = move |row: &&Row| own.contains(&row.key) && !hidden.iter().any(|keys| keys.contains(&row.key));
+        self.versions.values().filter(shows).map(|row| Row { key: row.key.slice(prefix.len()..), ..row.clone() })
+    }
+
+    fn scan(&self, prefix: &[u8], at: Timestamp) -> Vec<Row> {
+        let mut rows: Vec<_> = self.versions(prefix).filter(|row| row.commit_ts <= at).collect();
         rows.dedup_by_key(|row| row.key.clone());
         rows.retain(|row| row.value.is_some() && row.expire_at.unwrap_or(Timestamp::MAX) > at);
         rows
@@ -59,6 +70,8 @@ impl Data {
 pub struct Model {
     data: Arc<Mutex<Data>>,
     steps: Arc<Steps>,
+    /// Empty in `default`.
+    prefix: Bytes,
 }
 
 impl Model {
@@ -69,7 +82,22 @@ impl Model {
     }
 
     pub fn through(&self, steps: &Arc<Steps>) -> Self {
-        Self { data: Arc::clone(&self.data), steps: Arc::clone(steps) }
+        Self { steps: Arc::clone(steps), ..self.clone() }
+    }
+
+    pub fn named(&self, name: &str) -> Self {
+        Self { prefix: stored_prefix(self.data().keyspaces.get(name).unwrap()), ..self.clone() }
+    }
+
+    pub fn drop_keyspace(&self, name: &str) {
+        let mut data = self.data();
+        let dropped = data.keyspaces.get(name).unwrap().clone();
+        data.keyspaces.named.retain(|one| one.name != name);
+        data.versions.retain(|(key, _), _| dropped.alias || !key.starts_with(&stored_prefix(&dropped)));
+    }
+
+    fn stored(&self, row: Row) -> Row {
+        Row { key: [&self.prefix[..], &row.key].concat().into(), ..row }
     }
 
     pub fn data(&self) -> MutexGuard<'_, Data> {
@@ -83,12 +111,12 @@ impl Model {
 
     pub fn write(&self, key: &str, value: Option<&str>, expire_ms: Option<u64>) -> Timestamp {
         let (key, value) = (key.to_owned().into(), value.map(|value| value.to_owned().into()));
-        self.data().commit(Row { key, commit_ts: Timestamp::ZERO, value, expire_at: expire_ms.map(ts) })
+        self.data().commit(self.stored(Row { key, commit_ts: Timestamp::ZERO, value, expire_at: expire_ms.map(ts) }))
     }
 
     /// The live rows, without their commit timestamps.
     pub fn rows_at(&self, at: Timestamp) -> Vec<Row> {
-        self.data().scan(at).into_iter().map(|row| Row { commit_ts: Timestamp::ZERO, ..row }).collect()
+        self.data().scan(&self.prefix, at).into_iter().map(|row| Row { commit_ts: Timestamp::ZERO, ..row }).collect()
     }
 
     pub fn rows(&self) -> Vec<Row> {
@@ -98,7 +126,7 @@ impl Model {
 
     pub fn delete_all(&self) {
         for row in self.rows() {
-            self.data().commit(Row { value: None, ..row });
+            self.data().commit(self.stored(Row { value: None, ..row }));
         }
     }
 }
@@ -145,7 +173,7 @@ impl Cluster for Model {
     fn read(&self, read: Read) -> BoxStream<'static, Result<Vec<Row>, Error>> {
         let pages = stream::try_unfold((self.clone(), Some(0), read), |(model, skip, read)| async move {
             let Some(skip) = skip else { return Ok(None) };
-            let page = model.call(|data| page(data, &read, skip)).await??;
+            let page = model.call(|data| page(data, &model.prefix, &read, skip)).await??;
             let next = (page.len() == PAGE_ROWS).then_some(skip + PAGE_ROWS);
             Ok(Some((page, (model, next, read))))
         });
@@ -163,11 +191,11 @@ impl Cluster for Model {
         }
         self.steps.step().await;
         let (mut data, read) = (self.data(), between(&rows[0].key, &rows[rows.len() - 1].key));
-        if data.versions.values().any(|row| row.commit_ts > snapshot && read.contains(&row.key)) {
+        if data.versions(&self.prefix).any(|row| row.commit_ts > snapshot && read.contains(&row.key)) {
             return Err(Error::definite(Reason::TxnConflict, "changed"));
         }
         for row in rows {
-            data.commit(row.clone());
+            data.commit(self.stored(row.clone()));
         }
         self.steps.commits.fetch_add(1, SeqCst);
         let Some(left) = data.lost_responses.checked_sub(1) else { return Ok(()) };
@@ -179,16 +207,45 @@ impl Cluster for Model {
         Ok(self.data().settings.clone())
     }
 
-    async fn set_settings(&self, settings: &Settings) -> Result<(), Error> {
-        self.call(|data| data.settings = settings.clone()).await
+    async fn set_settings(&self, settings: &Settings) -> Result<Vec<String>, Error> {
+        self.call(|data| data.settings = settings.clone()).await.map(|()| Vec::new())
+    }
+
+    async fn keyspaces(&self) -> Result<Keyspaces, Error> {
+        self.call(|data| data.keyspaces.clone()).await
+    }
+
+    async fn keyspace(&self, name: &str) -> Result<Arc<dyn Cluster>, Error> {
+        Ok(Arc::new(self.named(name)))
+    }
+
+    async fn set_up_keyspace(&self, keyspace: &Keyspace) -> Result<(), Error> {
+        self.steps.step().await;
+        let mut data = self.data();
+        data.tick();
+        let old = data.keyspaces.get(&keyspace.name);
+        let (id, refused) = old.map_or((data.now_ms as u32, false), |old| (old.id, old.refuse));
+        data.keyspaces.legacy_changes += u64::from(refused != keyspace.refuse);
+        data.keyspaces.named.retain(|one| one.id != id);
+        data.keyspaces.named.push(Keyspace { id, ..keyspace.clone() });
+        Ok(())
     }
 }
 
-fn page(data: &Data, Read { interval, at, since, after }: &Read, skip: usize) -> Result<Vec<Row>, Error> {
+fn stored_prefix(keyspace: &Keyspace) -> Bytes {
+    if keyspace.prefix.is_empty() { format!("~{}/", keyspace.id).into() } else { keyspace.prefix.clone() }
+}
+
+fn page(
+    data: &Data,
+    prefix: &[u8],
+    Read { interval, at, since, after }: &Read,
+    skip: usize,
+) -> Result<Vec<Row>, Error> {
     if since.unwrap_or(*at) < data.safe_point {
         return Err(Error::definite(Reason::SnapshotTooOld, "collected"));
     }
-    let mut rows = if since.is_some() { data.versions.values().cloned().collect() } else { data.scan(*at) };
+    let mut rows = if since.is_some() { data.versions(prefix).collect() } else { data.scan(prefix, *at) };
     rows.retain(|row| interval.contains(&row.key) && Some(row.commit_ts) > *since && row.commit_ts <= *at);
     rows.retain(|row| after.as_ref().is_none_or(|after| after.is_before(row)));
     Ok(rows.into_iter().skip(skip).take(PAGE_ROWS).collect())

@@ -8,6 +8,7 @@ use drover_backup::{Id, MAX_HOLD};
 use drover_client::Timestamp;
 
 use crate::cli::notation::{RangeArgs, parse_period, parse_time};
+use crate::cli::scope;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -59,7 +60,7 @@ pub struct CreateArgs {
     pub repository: RepositoryArgs,
     #[command(flatten)]
     pub range: RangeArgs,
-    /// Copy only the changes since the newest backup of this cluster and range
+    /// Copy only the changes since the newest backup of this cluster, keyspace and range
     #[arg(long)]
     pub incremental: bool,
     /// Back up as of this timestamp or RFC 3339 time [default: now]
@@ -80,7 +81,7 @@ pub struct CreateArgs {
 pub struct PruneArgs {
     #[command(flatten)]
     pub repository: RepositoryArgs,
-    /// Keep this many backups of each cluster and range
+    /// Keep this many backups of each cluster, keyspace and range
     #[arg(long, value_name = "N", group = "retention", value_parser = value_parser!(u32).range(1..))]
     pub keep_last: Option<u32>,
     /// Keep the backups up to this age, and always the newest
@@ -106,7 +107,7 @@ pub struct ScheduleArgs {
     /// Time between full backups
     #[arg(long, value_name = "DURATION", value_parser = parse_period)]
     pub full_every: Duration,
-    /// Prune older backups of this cluster and range [default: keep all]
+    /// Prune older backups of this cluster, keyspace and range [default: keep all]
     #[arg(long, value_name = "DURATION", value_parser = parse_period)]
     pub keep_for: Option<Duration>,
     #[command(flatten)]
@@ -127,6 +128,9 @@ pub struct RestoreArgs {
     /// Replace the --prefix of each key with this one
     #[arg(long, value_name = "KEY", requires = "prefix", conflicts_with_all = ["start", "end"])]
     pub to_prefix: Option<String>,
+    /// Restore the keys of --keyspace into this keyspace, which is created if necessary
+    #[arg(long, value_name = "NAME", value_parser = scope::parse_name)]
+    pub to_keyspace: Option<String>,
     /// Also restore users, roles and the balance policy
     #[arg(long)]
     pub with_settings: bool,

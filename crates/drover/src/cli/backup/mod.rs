@@ -47,7 +47,9 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
 fn classify(error: Error) -> anyhow::Error {
     match error {
         Error::Invalid(why) => UsageError(why).into(),
-        Error::Refused(why) => drover_client::Error::definite(Reason::FailedPrecondition, why).into(),
+        Error::Refused(_) | Error::KeyspacesChanged(_) => {
+            drover_client::Error::definite(Reason::FailedPrecondition, error.to_string()).into()
+        }
         Error::Cluster(error) => error.into(),
         Error::Damaged(damage) => anyhow::anyhow!("{damage}; replace it from a copy, or use another backup"),
         error => error.into(),
@@ -68,7 +70,7 @@ impl RepositoryArgs {
     /// Opens both ends. Creates no repository unless the cluster responds.
     async fn connect(&self, global: &Global, access: Access) -> anyhow::Result<(Repository, Arc<dyn Cluster>)> {
         let location = self.parse()?;
-        let cluster = Arc::new(Connection::new(global.connect().await?, global.actor()));
+        let cluster = Arc::new(Connection::new(global.connect_cluster().await?, global.actor()));
         Ok((Repository::open(&location, access).await.map_err(classify)?, cluster))
     }
 }
@@ -87,8 +89,8 @@ async fn close(repository: Repository) {
 }
 
 async fn create(global: &Global, args: CreateArgs, output: &mut Output) -> anyhow::Result<()> {
-    let range = args.range.interval(global.notation())?;
-    let options = CreateOptions { range, incremental: args.incremental, at: args.at, hold: args.hold };
+    let (keyspace, range) = (global.keyspace.clone(), args.range.interval(global.notation())?);
+    let options = CreateOptions { keyspace, range, incremental: args.incremental, at: args.at, hold: args.hold };
     let access = if args.incremental || args.resume.is_some() { Access::Write } else { Access::Create };
     let (repository, cluster) = args.repository.connect(global, access).await?;
     let runner = args.speed.runner(&repository, &cluster);
@@ -109,9 +111,14 @@ async fn create(global: &Global, args: CreateArgs, output: &mut Output) -> anyho
 }
 
 pub async fn restore(global: &Global, args: RestoreArgs, output: &mut Output) -> anyhow::Result<Exit> {
+    if args.to_keyspace.is_some() && global.keyspace.is_none() {
+        return Err(UsageError("--to-keyspace needs --keyspace, which may be default".to_owned()).into());
+    }
     let interval = |range: &RangeArgs| (!range.is_unbounded()).then(|| range.interval(global.notation())).transpose();
     let options = RestoreOptions {
         id: args.id,
+        keyspace: global.keyspace.clone(),
+        to_keyspace: args.to_keyspace,
         range: interval(&args.range)?,
         to_prefix: interval(&RangeArgs { prefix: args.to_prefix, ..RangeArgs::default() })?,
         at: args.at,
@@ -146,6 +153,17 @@ pub async fn restore(global: &Global, args: RestoreArgs, output: &mut Output) ->
     {
         notice(&format!("warning: only {} was restored; backup {} has other keys", restored.job.range, other.job.id));
     }
+    let source = &catalog.backup(&restored.job.backup).map_err(classify)?.job;
+    let mut others = catalog.complete().filter(|other| other.job.series() != source.series());
+    if let Some(other) = others.find(|other| other.job.keyspace_names().any(|name| !restored.keyspaces.contains(name)))
+        && options.id.is_none()
+        && options.range.is_none()
+        && options.keyspace.is_none()
+        && !options.resume
+    {
+        notice(&format!("warning: backup {} has keyspaces that were not restored", other.job.id));
+    }
+    restored.warnings.iter().for_each(|warning| notice(&format!("warning: {warning}")));
     if restored.rows + restored.expired == 0 {
         notice("warning: the backup has no keys in this range at that time; check the range, the id and --at");
     }
@@ -160,10 +178,13 @@ async fn verify(global: &Global, args: BackupArgs, output: &mut Output) -> anyho
     if args.id.is_none() {
         let catalog = repository.catalog().await.map_err(classify)?;
         let checked = &catalog.backup(&verified.id).map_err(classify)?.job;
-        let mut series = HashSet::from([(&checked.cluster, &checked.range)]);
+        let mut series = HashSet::from([checked.series()]);
         for other in catalog.complete().map(|backup| &backup.job) {
-            if series.insert((&other.cluster, &other.range)) {
-                notice(&format!("warning: backup {} is of another range or cluster, and was not checked", other.id));
+            if series.insert(other.series()) {
+                notice(&format!(
+                    "warning: backup {} is of another keyspace, range or cluster, and was not checked",
+                    other.id
+                ));
             }
         }
     }

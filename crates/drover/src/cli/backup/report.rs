@@ -31,6 +31,11 @@ fn range_text(global: &Global, range: &Interval) -> String {
     format!("[{}, {end})", global.notation().format(range.start()))
 }
 
+/// A range, and its keyspace if it names one.
+fn keys_text(global: &Global, keyspace: Option<&str>, range: &Interval) -> String {
+    range_text(global, range) + &keyspace.map(|name| format!(" of {name}")).unwrap_or_default()
+}
+
 fn range_json(global: &Global, range: &Interval) -> Map<String, Value> {
     let mut object = Map::new();
     global.notation().add_json(&mut object, "start", range.start());
@@ -48,6 +53,8 @@ fn backup_json(global: &Global, backup: &Backup) -> Value {
         "state": state.name(),
         "parent": job.parent,
         "cluster": job.cluster,
+        "keyspace": job.keyspace,
+        "keyspaces": job.keyspace_names().collect::<Vec<_>>(),
         "range": range_json(global, &job.range),
         "at": job.at.to_string(),
         "time": time(job.at),
@@ -65,6 +72,8 @@ fn restore_json(global: &Global, job: &RestoreJob, state: State, rows: u64) -> V
         "backup": job.backup,
         "cluster": job.cluster,
         "range": range_json(global, &job.range),
+        "keyspace": job.keyspace,
+        "to_keyspace": job.to_keyspace,
         "target": range_json(global, &job.target),
         "at": job.at.to_string(),
         "time": time(job.at),
@@ -84,7 +93,7 @@ fn backup_table(global: &Global, backups: &[&Backup], output: &mut Output) -> io
             summary.map(|summary| summary.rows.to_string()).unwrap_or_default(),
             summary.map(|summary| ByteSize(summary.bytes).to_string()).unwrap_or_default(),
             job.cluster.chars().take(8).collect(),
-            range_text(global, &job.range),
+            keys_text(global, job.keyspace.as_deref(), &job.range),
         ]
     };
     let head = ["backup", "kind", "state", "as of", "rows", "size", "cluster", "range"];
@@ -103,7 +112,8 @@ pub fn list(global: &Global, catalog: &Catalog, output: &mut Output) -> io::Resu
     }
     backup_table(global, &backups, output)?;
     let row = |Restore { job, rows, .. }: &Restore| {
-        let (cluster, target) = (job.cluster.chars().take(8).collect(), range_text(global, &job.target));
+        let cluster = job.cluster.chars().take(8).collect();
+        let target = keys_text(global, job.to_keyspace.as_deref(), &job.target);
         vec![job.id.to_string(), job.backup.to_string(), time(job.at), rows.to_string(), cluster, target]
     };
     let restores: Vec<_> = catalog.open_restores().map(row).collect();
@@ -126,6 +136,7 @@ pub fn show(global: &Global, backup: &Backup, chain: &[&Backup], output: &mut Ou
     let fields = [
         ("backup", format!("{} ({}, {})", job.id, kind(backup), backup.state.name())),
         ("cluster", job.cluster.clone()),
+        ("keyspaces", job.keyspace_names().collect::<Vec<_>>().join(", ")),
         ("range", range_text(global, &job.range)),
         ("as of", moment(job.at)),
         ("restorable from", from.map_or_else(|| "not restorable".to_owned(), moment)),
@@ -145,20 +156,28 @@ pub fn created(global: &Global, Created { backup, hold_error, .. }: &Created, ou
     }
     let summary = backup.summary.expect("a complete backup has one");
     let (id, rows, size) = (&backup.job.id, summary.rows, ByteSize(summary.bytes));
-    output.line(&format!("{} backup {id}: {rows} rows, {size}, as of {}", kind(backup), moment(backup.job.at)))
+    output.line(&format!("{} backup {id}: {rows} rows, {size}, as of {}", kind(backup), moment(backup.job.at)))?;
+    if backup.job.keyspace.is_some() || !backup.job.keyspaces.is_empty() {
+        output.line(&format!("keyspaces: {}", backup.job.keyspace_names().collect::<Vec<_>>().join(", ")))?;
+    }
+    Ok(())
 }
 
 pub fn restored(
     global: &Global,
-    Restored { job, rows, expired, .. }: &Restored,
+    Restored { job, rows, expired, keyspaces, .. }: &Restored,
     output: &mut Output,
 ) -> io::Result<()> {
     if global.json {
         let mut object = restore_json(global, job, State::Complete, *rows);
+        object["keyspaces"] = json!(keyspaces);
         object["expired"] = (*expired).into();
         return output.json(&object);
     }
     output.line(&format!("{rows} rows restored from backup {}, as of {}", job.backup, moment(job.at)))?;
+    if job.all_keyspaces || job.to_keyspace.is_some() {
+        output.line(&format!("keyspaces: {}", Vec::from_iter(keyspaces.clone()).join(", ")))?;
+    }
     if *expired > 0 {
         output.line(&format!("{expired} more rows have expired since then"))?;
     }

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_backup::{Access, Cluster, CreateOptions, Due, Error, Repository, Retention, Schedule};
+use drover_backup::{Access, Cluster, CreateOptions, Created, Due, Error, Repository, Retention, Runner, Schedule};
 
 use super::args::ScheduleArgs;
 use super::job::{Unit, with_bar};
@@ -30,6 +30,7 @@ pub async fn run(global: &Global, args: ScheduleArgs, output: &mut Output) -> an
         return Err(UsageError("--full-every must not be shorter than --every".to_owned()).into());
     }
     let schedule = Schedule::new(args.range.interval(global.notation())?, args.every, args.full_every);
+    let schedule = schedule.keyspace(global.keyspace.clone());
     let (repository, cluster) = args.repository.connect(global, Access::Create).await?;
     let scheduler = Scheduler { global, args, schedule, repository, cluster };
     let (in_flight, mut signals) = Signals::listen()?;
@@ -66,14 +67,7 @@ impl Scheduler<'_> {
         let created = match runner.due(&self.schedule).await.map_err(classify)? {
             Due::Wait(wait) => return Ok(wait),
             Due::Resume(id) => with_bar(runner.progress(), Unit::Spans, runner.resume(&id, self.schedule.hold())).await,
-            Due::Create(options) => match with_bar(runner.progress(), Unit::Spans, runner.create(&options)).await {
-                Err(Error::BrokenChain(damage)) => {
-                    notice(&format!("warning: {damage}; taking a full backup"));
-                    let full = CreateOptions { incremental: false, ..options };
-                    with_bar(runner.progress(), Unit::Spans, runner.create(&full)).await
-                }
-                created => created,
-            },
+            Due::Create(options) => with_bar(runner.progress(), Unit::Spans, create(&runner, options)).await,
         };
         let created = created.map_err(classify)?;
         report::created(self.global, &created, output)?;
@@ -89,4 +83,15 @@ impl Scheduler<'_> {
         }
         Ok(Duration::ZERO)
     }
+}
+
+/// Takes a full backup if the chain cannot continue.
+async fn create(runner: &Runner, options: CreateOptions) -> Result<Created, Error> {
+    let why = match runner.create(&options).await {
+        Err(Error::BrokenChain(damage)) => damage.to_string(),
+        Err(Error::KeyspacesChanged(why)) => why,
+        created => return created,
+    };
+    notice(&format!("warning: {why}; taking a full backup"));
+    runner.create(&CreateOptions { incremental: false, ..options }).await
 }

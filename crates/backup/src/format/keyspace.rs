@@ -1,0 +1,33 @@
+//! A named keyspace, as a backup records it.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::text;
+
+/// What it takes to create a keyspace again.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Keyspace {
+    pub name: String,
+    /// Distinguishes the keyspaces of one chain that had the same name. A restore gets a new id.
+    pub(crate) id: u32,
+    /// The prefix of `default` that it was created from, or empty.
+    #[serde(with = "text")]
+    pub prefix: Bytes,
+    /// Whether its adoption had not started.
+    pub alias: bool,
+    /// Whether `default` refuses the prefix.
+    pub refuse: bool,
+    /// The keys that divide it into spans.
+    #[serde(with = "text")]
+    pub(crate) splits: Vec<Bytes>,
+}
+
+impl Keyspace {
+    /// Whether `default` shows its keys too.
+    pub(crate) fn is_forwarded(&self) -> bool {
+        !self.prefix.is_empty() && !self.refuse
+    }
+}

@@ -1,0 +1,121 @@
+//! Which keyspaces a restore sets up, and which stored keys go into each.
+
+use drover_client::{End, Interval};
+use drover_keys::{KeyMapping, escape};
+
+use crate::error::refuse;
+use crate::{BackupJob, Catalog, Keyspace, Keyspaces, RestoreJob, Result};
+
+/// A range of one keyspace.
+#[derive(Debug)]
+pub struct Piece {
+    /// The id of the keyspace whose spans have the rows, unless it is `default`.
+    pub stored_in: Option<u32>,
+    /// The keys in those spans.
+    pub stored: Interval,
+    /// Between the keyspace's keys and the stored ones.
+    pub mapping: KeyMapping,
+    /// The keyspace in the cluster, unless it is `default`.
+    pub to_keyspace: Option<String>,
+    pub target: Interval,
+}
+
+/// The work of one restore.
+#[derive(Debug, Default)]
+pub struct Pieces {
+    /// The keyspaces to set up first.
+    pub keyspaces: Vec<Keyspace>,
+    pub pieces: Vec<Piece>,
+    pub warnings: Vec<String>,
+}
+
+impl Pieces {
+    /// The first backup that reaches the job's time decides which keyspaces there are.
+    pub fn of(catalog: &Catalog, job: &RestoreJob) -> Result<Self> {
+        let chain = catalog.chain_to(&job.backup, job.at)?;
+        let (last, earlier) = chain.split_last().expect("a chain is not empty");
+        let mut pieces = if job.all_keyspaces { Self::of_all(&last.job) } else { Self::of_one(&last.job, job)? };
+        if let Some(parent) = earlier.last().map(|parent| &parent.job).filter(|_| job.at < last.job.at) {
+            let wanted =
+                parent.keyspaces.iter().filter(|one| job.all_keyspaces || job.keyspace.as_ref() == Some(&one.name));
+            for Keyspace { name, .. } in wanted.filter(|one| last.job.keyspaces.iter().all(|kept| kept.id != one.id)) {
+                pieces.warnings.push(format!(
+                    "keyspace {name} was dropped before backup {}, so it is not restored as it was at that time; \
+                     restore it from backup {}",
+                    last.job.id, parent.id
+                ));
+            }
+        }
+        Ok(pieces)
+    }
+
+    fn of_all(backup: &BackupJob) -> Self {
+        let default = outside_prefixes(&backup.keyspaces).into_iter().map(|keys| piece(backup, None, keys));
+        let named = backup.keyspaces.iter().map(|keyspace| piece(backup, Some(keyspace), Interval::all()));
+        Self { keyspaces: backup.keyspaces.clone(), pieces: default.chain(named).collect(), ..Self::default() }
+    }
+
+    fn of_one(backup: &BackupJob, job: &RestoreJob) -> Result<Self> {
+        let source = backup.keyspaces.iter().find(|one| Some(&one.name) == job.keyspace.as_ref());
+        if let (Some(name), None) = (&job.keyspace, source) {
+            refuse!("backup {} has no keyspace {name}; nothing was changed", backup.id);
+        }
+        // A copy under another name must not claim the prefix of the original.
+        let created = job.to_keyspace.clone().filter(|_| job.creates_keyspace).map(|name| match source {
+            Some(source) if source.name == name => source.clone(),
+            _ => Keyspace { name, ..Keyspace::default() },
+        });
+        let (to_keyspace, target) = (job.to_keyspace.clone(), job.target.clone());
+        let piece = Piece { to_keyspace, target, ..piece(backup, source, job.range.clone()) };
+        Ok(Self { keyspaces: Vec::from_iter(created), pieces: vec![piece], ..Self::default() })
+    }
+
+    /// Checks that the cluster's keyspaces allow those of the restore.
+    pub fn check(&self, found: &Keyspaces) -> Result<()> {
+        let overlap = |one: &[u8], other: &[u8]| !other.is_empty() && one.starts_with(other);
+        for new in &self.keyspaces {
+            let conflicts = |old: &&Keyspace| match old.name == new.name {
+                true => old.prefix != new.prefix,
+                false => overlap(&old.prefix, &new.prefix) || overlap(&new.prefix, &old.prefix),
+            };
+            if let Some(old) = found.named.iter().find(conflicts) {
+                let [new, old] =
+                    [new, old].map(|one| format!("{} with the prefix \"{}\"", one.name, escape(&one.prefix)));
+                refuse!(
+                    "the backup has keyspace {new}, but the cluster has {old}; nothing was changed; drop that \
+                     keyspace, or use --keyspace with --to-keyspace"
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// The ranges that must be empty, each with its named keyspace. A new keyspace would get the keys of its prefix.
+    pub fn targets(&self, found: &Keyspaces) -> Vec<(Option<&str>, Interval)> {
+        let targets = self.pieces.iter().map(|piece| (piece.to_keyspace.as_deref(), piece.target.clone()));
+        let existing = targets.filter(|(name, _)| name.is_none_or(|name| found.get(name).is_some()));
+        let new = self.keyspaces.iter().filter(|one| found.get(&one.name).is_none() && !one.prefix.is_empty());
+        existing.chain(new.map(|one| (None, Interval::under(&one.prefix)))).collect()
+    }
+}
+
+/// Restores `keys` to where they came from.
+fn piece(backup: &BackupJob, keyspace: Option<&Keyspace>, keys: Interval) -> Piece {
+    let (stored_in, mapping) = match keyspace {
+        Some(keyspace) if backup.stores_in_default(keyspace) => (None, KeyMapping::new("", keyspace.prefix.clone())),
+        _ => (keyspace.map(|keyspace| keyspace.id), KeyMapping::default()),
+    };
+    let to_keyspace = keyspace.map(|keyspace| keyspace.name.clone());
+    Piece { stored_in, stored: mapping.route_interval(&keys), mapping, to_keyspace, target: keys }
+}
+
+/// The keys of `default` that belong to none of `keyspaces`.
+fn outside_prefixes(keyspaces: &[Keyspace]) -> Vec<Interval> {
+    let prefixes = keyspaces.iter().map(|one| &one.prefix).filter(|prefix| !prefix.is_empty());
+    let mut taken: Vec<_> = prefixes.map(|prefix| Interval::under(prefix)).collect();
+    taken.sort_by(|one, other| one.start().cmp(other.start()));
+    let starts =
+        std::iter::once(Default::default()).chain(taken.iter().filter_map(|keys| keys.end().as_key().cloned()));
+    let ends = taken.iter().map(|keys| End::Key(keys.start().clone())).chain([End::Unbounded]);
+    starts.zip(ends).filter_map(|(start, end)| Interval::new(start, end).ok()).collect()
+}
