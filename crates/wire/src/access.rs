@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use bytes::Bytes;
 use drover_catalog::access::{AccessCommand, Edit, Grant};
 
 use crate::WireError;
@@ -10,20 +9,25 @@ use crate::proto::v1::{self, AccessEdit, grant::Kind};
 
 /// Encodes a grant.
 pub fn encode_grant(grant: &Grant) -> v1::Grant {
-    let (kind, prefix) = match grant {
-        Grant::Read(prefix) => (Kind::Read, prefix.clone()),
-        Grant::Write(prefix) => (Kind::Write, prefix.clone()),
-        Grant::Backup => (Kind::Backup, Bytes::new()),
+    let (kind, keyspace) = match grant {
+        Grant::Read(_) => (Kind::Read, String::new()),
+        Grant::Write(_) => (Kind::Write, String::new()),
+        Grant::Backup => (Kind::Backup, String::new()),
+        Grant::ReadIn(keyspace, _) => (Kind::Read, keyspace.clone()),
+        Grant::WriteIn(keyspace, _) => (Kind::Write, keyspace.clone()),
     };
-    v1::Grant { kind: kind.into(), prefix }
+    v1::Grant { kind: kind.into(), prefix: grant.prefix().cloned().unwrap_or_default(), keyspace }
 }
 
 fn decode_grant(grant: &v1::Grant) -> Result<Grant, WireError> {
+    let (prefix, is_default) = (grant.prefix.clone(), matches!(&*grant.keyspace, "" | "default"));
     match grant.kind() {
-        Kind::Read => Ok(Grant::Read(grant.prefix.clone())),
-        Kind::Write => Ok(Grant::Write(grant.prefix.clone())),
-        Kind::Backup if grant.prefix.is_empty() => Ok(Grant::Backup),
-        Kind::Backup => Err(WireError::Contradiction("the backup grant has no prefix")),
+        Kind::Read if is_default => Ok(Grant::Read(prefix)),
+        Kind::Write if is_default => Ok(Grant::Write(prefix)),
+        Kind::Read => Ok(Grant::ReadIn(grant.keyspace.clone(), prefix)),
+        Kind::Write => Ok(Grant::WriteIn(grant.keyspace.clone(), prefix)),
+        Kind::Backup if prefix.is_empty() && grant.keyspace.is_empty() => Ok(Grant::Backup),
+        Kind::Backup => Err(WireError::Contradiction("the backup grant has no prefix or keyspace")),
         Kind::Unspecified => Err(WireError::Missing("grants.kind")),
     }
 }
@@ -66,7 +70,10 @@ mod tests {
     #[test]
     fn an_unclear_change_is_refused_instead_of_widened() {
         let decodes = |edit: i32, kind: i32| {
-            let role = v1::RoleInfo { name: "r".into(), grants: vec![v1::Grant { kind, prefix: "p".into() }] };
+            let role = v1::RoleInfo {
+                name: "r".into(),
+                grants: vec![v1::Grant { kind, prefix: "p".into(), keyspace: String::new() }],
+            };
             decode_role_change(&v1::ChangeRoleRequest { edit, role: Some(role), ..Default::default() }).is_ok()
         };
         let (add, read) = (AccessEdit::Add.into(), Kind::Read.into());

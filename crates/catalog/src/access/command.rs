@@ -6,7 +6,7 @@ use super::{
     BUILT_IN_ROLES, Grant, MAX_GRANTS_PER_ROLE, MAX_NAME_BYTES, MAX_PREFIX_BYTES, MAX_ROLES_PER_USER, NODE, ROOT,
     Token, TokenId,
 };
-use crate::PLANNER_ACTOR;
+use crate::{PLANNER_ACTOR, keyspace};
 
 const MIN_TOKEN_TTL_MS: u64 = 1_000;
 const MAX_TOKEN_TTL_MS: u64 = 366 * 24 * 3_600_000;
@@ -82,11 +82,11 @@ impl AccessCommand {
             AccessCommand::Role(name, edit) => {
                 check_name("role", name)?;
                 edit.check_count("grants", MAX_GRANTS_PER_ROLE)?;
-                edit.items().try_for_each(|grant| match grant {
-                    Grant::Read(prefix) | Grant::Write(prefix) if prefix.len() > MAX_PREFIX_BYTES => {
+                edit.items().try_for_each(|grant| match grant.prefix() {
+                    Some(prefix) if prefix.len() > MAX_PREFIX_BYTES => {
                         Err(format!("a prefix has {} bytes, and the limit is {MAX_PREFIX_BYTES}", prefix.len()))
                     }
-                    Grant::Read(_) | Grant::Write(_) | Grant::Backup => Ok(()),
+                    Some(_) | None => grant.keyspace().map_or(Ok(()), keyspace::check_name),
                 })
             }
             AccessCommand::CreateToken(token) => {

@@ -5,13 +5,14 @@
 //! is how nodes fetch them. This module does not know what a role allows.
 
 mod command;
+mod grant;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use bytes::Bytes;
 pub use command::{AccessCommand, Edit, check_user_name};
 use drover_hlc::PhysicalMs;
+pub use grant::{ALL_KEYSPACES, Grant};
 
 use crate::{Catalog, Version};
 
@@ -38,28 +39,6 @@ pub(crate) const MAX_ROLES: usize = 1_024;
 pub(crate) const MAX_TOKENS: usize = 4_096;
 pub(crate) const MAX_ROLES_PER_USER: usize = 16;
 pub(crate) const MAX_GRANTS_PER_ROLE: usize = 32;
-
-/// A right that a custom role gives.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Grant {
-    /// Read the keys with this prefix.
-    Read(Bytes),
-    /// Write the keys with this prefix.
-    Write(Bytes),
-    /// Use holds, and read the settings that a backup contains.
-    Backup,
-}
-
-/// The text is part of audit events and fingerprints, so it must not change.
-impl fmt::Display for Grant {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Grant::Read(prefix) => write!(f, "read \"{}\"", drover_keys::escape(prefix)),
-            Grant::Write(prefix) => write!(f, "write \"{}\"", drover_keys::escape(prefix)),
-            Grant::Backup => f.write_str("backup"),
-        }
-    }
-}
 
 /// The public part of a token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -146,7 +125,7 @@ impl AccessRow {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Access {
-    /// The number of changes so far.
+    /// The number of changes so far, including those to the keyspaces that grants can name.
     pub revision: u64,
     /// The roles of each user.
     pub users: BTreeMap<String, BTreeSet<String>>,

@@ -43,7 +43,9 @@ impl Evaluator<'_> {
         let access = &*self.contents.access;
         let outcome = match command {
             AccessCommand::User(name, edit) => edit_user(access, name, edit),
-            AccessCommand::Role(name, edit) => edit_role(access, name, edit),
+            AccessCommand::Role(name, edit) => {
+                self.locate_grants(name, edit).and_then(|edit| edit_role(access, name, &edit))
+            }
             AccessCommand::CreateToken(token) => create_token(access, token),
             AccessCommand::RevokeToken(id) => revoke_token(access, *id),
         };
@@ -146,11 +148,11 @@ fn revoke_token(access: &Access, id: TokenId) -> Outcome {
     Ok((vec![delete(AccessKey::Token(id))], AuditNote { action: "revoke-token", subject, details }))
 }
 
-fn unknown(noun: &str, name: impl Display) -> String {
+pub(super) fn unknown(noun: &str, name: impl Display) -> String {
     format!("there is no {noun} {name}: see `drover {noun} list`")
 }
 
-fn put(row: AccessRow) -> CatalogChange {
+pub(super) fn put(row: AccessRow) -> CatalogChange {
     CatalogChange::Put(CatalogRow::Access(row))
 }
 

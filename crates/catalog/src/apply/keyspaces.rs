@@ -19,7 +19,7 @@ type Evaluated = Result<Plan, CatalogRefusal>;
 impl Evaluator<'_> {
     pub(super) fn keyspace(&self, command: &KeyspaceCommand) -> Result<Decision, CatalogRefusal> {
         let mut registry = self.contents.keyspaces.registry();
-        match command {
+        let mut plan = match command {
             KeyspaceCommand::Create { name, prefix, adopt } => {
                 self.create_keyspace(registry, name, prefix.as_ref(), *adopt)?
             }
@@ -64,8 +64,9 @@ impl Evaluator<'_> {
             | KeyspaceCommand::MarkerReserved { .. }
             | KeyspaceCommand::Tried { .. }
             | KeyspaceCommand::CompleteBootstrap => return Err(stale()),
-        }
-        .decided()
+        };
+        plan.rows.extend(self.grant_changes(command));
+        plan.decided()
     }
 
     fn create_keyspace(

@@ -6,6 +6,7 @@
 mod access;
 mod bootstrap;
 mod compat;
+mod grants;
 mod groups;
 mod holds;
 mod jobs;

@@ -2,6 +2,7 @@
 
 mod types;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,7 +13,7 @@ pub use types::{Grant, Identity, ImportedAccess, NewToken, RoleInfo};
 
 use crate::drive::malformed;
 use crate::membership::request_id;
-use crate::{Class, Client};
+use crate::{Class, Client, KeyspaceState};
 
 impl Client {
     /// Returns this client's user and rights.
@@ -171,10 +172,11 @@ impl Client {
     /// # Errors
     /// `INVALID_ARGUMENT` for other bytes. After any other error some may have been imported; repeating is safe.
     pub async fn import_access(&self, exported: &[u8]) -> Result<ImportedAccess, Error> {
-        let v1::ListAccessResponse { mut users, roles } = Message::decode(exported).map_err(|error| {
+        let v1::ListAccessResponse { mut users, mut roles } = Message::decode(exported).map_err(|error| {
             let message = format!("the exported users and roles are damaged ({error}); nothing was changed");
             Error::definite(Reason::InvalidArgument, message)
         })?;
+        let missing_keyspaces = self.remove_unusable_grants(&mut roles).await?;
         // The caller may lose its role admin, so it comes last.
         let me = self.who_am_i().await?.user;
         users.sort_by_key(|user| Some(&user.name) == me.as_ref());
@@ -188,7 +190,17 @@ impl Client {
         for user in &users {
             self.change_user(AccessEdit::Put, user).await.map_err(partial)?;
         }
-        Ok(ImportedAccess { users: users.len(), roles: roles.len() })
+        Ok(ImportedAccess { users: users.len(), roles: roles.len(), missing_keyspaces })
+    }
+
+    /// Removes the grants on keyspaces that do not exist, and returns their names.
+    async fn remove_unusable_grants(&self, roles: &mut [v1::RoleInfo]) -> Result<Vec<String>, Error> {
+        let existing = self.keyspaces(false).await?.keyspaces;
+        let existing = existing.iter().filter(|one| one.state() != KeyspaceState::Dropping).map(|one| &*one.name);
+        let usable: BTreeSet<_> = existing.chain(["", Grant::ALL_KEYSPACES]).collect();
+        let removed =
+            roles.iter_mut().flat_map(|role| role.grants.extract_if(.., |one| !usable.contains(&*one.keyspace)));
+        Ok(removed.map(|grant| grant.keyspace).collect::<BTreeSet<_>>().into_iter().collect())
     }
 
     async fn list_access(&self) -> Result<v1::ListAccessResponse, Error> {

@@ -13,20 +13,27 @@ use crate::drive::malformed;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Grant {
-    /// Read the keys with this prefix.
+    /// Read the keys of `default` with this prefix.
     Read(Bytes),
-    /// Put and delete the keys with this prefix. A compare-and-set or range delete also needs [`Grant::Read`].
+    /// Put and delete them. A compare-and-set or range delete also needs [`Grant::Read`].
     Write(Bytes),
     /// Use holds, and read the users, the roles and the balance policy.
     Backup,
+    /// Like [`Grant::Read`], in the keyspace of this name or in [`Grant::ALL_KEYSPACES`].
+    ReadIn(String, Bytes),
+    /// Like [`Grant::Write`], in the keyspace of this name or in [`Grant::ALL_KEYSPACES`].
+    WriteIn(String, Bytes),
 }
 
 impl Grant {
+    /// Stands for every present and future keyspace, including `default`.
+    pub const ALL_KEYSPACES: &str = "*";
+
     /// `read`, `write` or `backup`.
     pub fn name(&self) -> &'static str {
         match self {
-            Grant::Read(_) => "read",
-            Grant::Write(_) => "write",
+            Grant::Read(_) | Grant::ReadIn(..) => "read",
+            Grant::Write(_) | Grant::WriteIn(..) => "write",
             Grant::Backup => "backup",
         }
     }
@@ -34,24 +41,37 @@ impl Grant {
     /// The prefix, if the grant concerns keys.
     pub fn prefix(&self) -> Option<&Bytes> {
         match self {
-            Grant::Read(prefix) | Grant::Write(prefix) => Some(prefix),
+            Grant::Read(prefix) | Grant::Write(prefix) | Grant::ReadIn(_, prefix) | Grant::WriteIn(_, prefix) => {
+                Some(prefix)
+            }
             Grant::Backup => None,
+        }
+    }
+
+    /// The keyspace, if the grant names one.
+    pub fn keyspace(&self) -> Option<&str> {
+        match self {
+            Grant::ReadIn(keyspace, _) | Grant::WriteIn(keyspace, _) => Some(keyspace),
+            Grant::Read(_) | Grant::Write(_) | Grant::Backup => None,
         }
     }
 
     pub(super) fn encode(&self) -> v1::Grant {
         let kind = match self {
-            Grant::Read(_) => Kind::Read,
-            Grant::Write(_) => Kind::Write,
+            Grant::Read(_) | Grant::ReadIn(..) => Kind::Read,
+            Grant::Write(_) | Grant::WriteIn(..) => Kind::Write,
             Grant::Backup => Kind::Backup,
         };
-        v1::Grant { kind: kind.into(), prefix: self.prefix().cloned().unwrap_or_default() }
+        let keyspace = self.keyspace().unwrap_or_default().to_owned();
+        v1::Grant { kind: kind.into(), keyspace, prefix: self.prefix().cloned().unwrap_or_default() }
     }
 
     pub(super) fn decode_all(grants: Vec<v1::Grant>) -> Result<Vec<Self>, Error> {
         let decode = |grant: v1::Grant| match grant.kind() {
-            Kind::Read => Ok(Grant::Read(grant.prefix)),
-            Kind::Write => Ok(Grant::Write(grant.prefix)),
+            Kind::Read if grant.keyspace.is_empty() => Ok(Grant::Read(grant.prefix)),
+            Kind::Write if grant.keyspace.is_empty() => Ok(Grant::Write(grant.prefix)),
+            Kind::Read => Ok(Grant::ReadIn(grant.keyspace, grant.prefix)),
+            Kind::Write => Ok(Grant::WriteIn(grant.keyspace, grant.prefix)),
             Kind::Backup => Ok(Grant::Backup),
             Kind::Unspecified => Err(malformed(Class::Read, "a grant that this client's release does not know")),
         };
@@ -106,11 +126,13 @@ impl fmt::Debug for NewToken {
 }
 
 /// What [`crate::Client::import_access`] created or replaced.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ImportedAccess {
     /// The number of users.
     pub users: usize,
     /// The number of custom roles.
     pub roles: usize,
+    /// The keyspaces whose grants were left out, because the cluster lacks them.
+    pub missing_keyspaces: Vec<String>,
 }

@@ -118,7 +118,7 @@ impl Authority {
     fn install(&self, reading: Reading, at: Instant) {
         let proof = Proof { at, cluster_time: reading.cluster_time };
         match reading.access {
-            Some(access) => drop(self.policy.send_replace(Some(Policy::new(access, proof)))),
+            Some((access, keyspaces)) => drop(self.policy.send_replace(Some(Policy::new(access, keyspaces, proof)))),
             None => self.policy.send_modify(|policy| policy.iter_mut().for_each(|policy| policy.proof = proof)),
         }
     }

@@ -1,7 +1,7 @@
 //! What each request reads and writes, including through its response.
 
 use drover_coordinator::cursor::Cursor;
-use drover_keys::{Interval, escape};
+use drover_keys::{Interval, KeyspaceId, escape};
 use drover_kv::{ReadSet, WriteKind};
 use drover_wire::{CommitRequest, Request};
 
@@ -25,24 +25,38 @@ pub enum Footprint<'a> {
     /// To watch these keys of a keyspace.
     Range(u32, &'a Interval),
     /// To query or change one of its own transactions, which has this primary key.
-    Transaction(&'a [u8]),
+    Transaction(KeyspaceId, &'a [u8]),
     /// To hold off the writers of those of these ranges that it may write.
-    Reservation(&'a [Interval]),
+    Reservation(KeyspaceId, &'a [Interval]),
 }
 
 impl Footprint<'_> {
     /// The error completes "the user may not", and names only keys that the request contains.
     pub(super) fn check(self, permissions: &Permissions) -> Result<(), String> {
-        let (read, write) = (Right("read", &permissions.read), Right("write", &permissions.write));
-        match self {
+        let keyspace = self.keyspace();
+        let rights = permissions.keys.of(keyspace);
+        let (read, write) = (Right("read", &rights.read), Right("write", &rights.write));
+        let checked = match self {
             Footprint::Nothing => Ok(()),
             Footprint::Method(method) => check_method(method, permissions),
-            Footprint::Request(request) => check_request(request, &read, &write),
-            Footprint::Range(0, interval) => read.range(interval),
-            Footprint::Range(..) => read.range(&Interval::all()),
-            Footprint::Transaction(primary) => write.key(primary),
-            Footprint::Reservation(ranges) if ranges.iter().any(|range| permissions.write.covers(range)) => Ok(()),
-            Footprint::Reservation(_) => Err("write any of the ranges to reserve".to_owned()),
+            Footprint::Request(request) => check_request(request.inner(), &read, &write),
+            Footprint::Range(_, interval) => read.range(interval),
+            Footprint::Transaction(_, primary) => write.key(primary),
+            Footprint::Reservation(_, ranges) if ranges.iter().any(|range| rights.write.covers(range)) => Ok(()),
+            Footprint::Reservation(..) => Err("write any of the ranges to reserve".to_owned()),
+        };
+        checked.map_err(|what| match keyspace {
+            KeyspaceId::DEFAULT => what,
+            _ => format!("{what} in the keyspace with id {keyspace}"),
+        })
+    }
+
+    fn keyspace(self) -> KeyspaceId {
+        match self {
+            Footprint::Nothing | Footprint::Method(_) => KeyspaceId::DEFAULT,
+            Footprint::Request(request) => request.keyspace(),
+            Footprint::Range(id, _) => KeyspaceId(id),
+            Footprint::Transaction(keyspace, _) | Footprint::Reservation(keyspace, _) => keyspace,
         }
     }
 }
@@ -69,7 +83,7 @@ fn check_request(request: &Request, read: &Right<'_>, write: &Right<'_>) -> Resu
     match request {
         Request::Get { key, options: _ } | Request::LatestCommitTs { key, options: _ } => read.key(key),
         Request::BatchGet { keys, options: _ } => keys.iter().try_for_each(|key| read.key(key)),
-        Request::InKeyspace { .. } => read.range(&Interval::all()).and_then(|()| write.range(&Interval::all())),
+        Request::InKeyspace { .. } => Err("name two keyspaces".to_owned()),
         Request::Scan(scan) => read.range(&scan.interval),
         Request::Changes { query, timeout_ms: _ } => read.range(&query.interval),
         Request::Write { kind, options: _ } => match kind {

@@ -1,7 +1,7 @@
 //! The keys that a list of prefixes covers.
 
 use bytes::Bytes;
-use drover_keys::Interval;
+use drover_keys::{End, Interval};
 
 /// Sorted intervals with a gap between any two, so that a range is covered only if one interval covers it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,16 +21,20 @@ impl KeySet {
         Self(intervals)
     }
 
+    /// Replaces the part of the set within `hole` with `inner`, which must lie strictly inside it.
+    pub fn replace(&mut self, hole: &Interval, inner: Self) {
+        let below = Interval::new("", End::Key(hole.start().clone())).ok();
+        let above = hole.end().as_key().and_then(|end| Interval::new(end.clone(), End::Unbounded).ok());
+        let [below, above] = [below, above].map(|side| side.map_or(Vec::new(), |side| self.clip(&side).collect()));
+        self.0 = [below, inner.0, above].concat();
+    }
+
     pub fn contains(&self, key: &[u8]) -> bool {
         self.ending_above(key).first().is_some_and(|own| own.contains(key))
     }
 
     pub fn covers(&self, interval: &Interval) -> bool {
         self.ending_above(interval.start()).first().is_some_and(|own| own.covers(interval))
-    }
-
-    pub fn is_everything(&self) -> bool {
-        self.covers(&Interval::all())
     }
 
     /// The parts of `interval` that are in the set, in key order.
@@ -45,7 +49,6 @@ impl KeySet {
 
 #[cfg(test)]
 mod tests {
-    use drover_keys::End;
     use proptest::collection::vec;
     use proptest::prelude::*;
 

@@ -25,6 +25,7 @@ mod method;
 mod ownership;
 mod permissions;
 mod policy;
+mod rights;
 mod rules;
 pub(crate) mod source;
 #[cfg(test)]

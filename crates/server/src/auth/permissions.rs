@@ -5,8 +5,10 @@ use std::sync::{Arc, LazyLock};
 use bytes::Bytes;
 use drover_catalog::Route;
 use drover_catalog::access::{ADMIN, Access, Grant, MONITOR, OPERATOR};
+use drover_catalog::keyspace::Keyspaces;
 
 use super::key_set::KeySet;
+use super::rights::Rights;
 use super::rules::Privilege::{self, Admin, Backup, Monitor, Node, Operate};
 
 /// The permissions of a node, and of every caller of a node that does not enforce.
@@ -20,15 +22,12 @@ pub(super) static ADMINISTRATOR: LazyLock<Arc<Permissions>> =
 #[derive(Debug)]
 pub struct Permissions {
     privileges: Vec<Privilege>,
-    pub read: KeySet,
-    pub write: KeySet,
-    /// The keys that listings and errors may name.
-    visible: KeySet,
+    pub keys: Rights,
 }
 
 impl Permissions {
-    pub(super) fn of_user(access: &Access, user: &str) -> Arc<Self> {
-        let (mut privileges, mut read, mut write) = (Vec::new(), Vec::new(), Vec::new());
+    pub(super) fn of_user(access: &Access, keyspaces: &Keyspaces, user: &str) -> Arc<Self> {
+        let mut privileges = Vec::new();
         for role in access.users.get(user).into_iter().flatten() {
             match role.as_str() {
                 ADMIN => return Arc::clone(&ADMINISTRATOR),
@@ -37,24 +36,16 @@ impl Permissions {
                 _ => {}
             }
         }
-        for grant in access.grants_of(user) {
-            match grant {
-                Grant::Read(prefix) => read.push(prefix.clone()),
-                Grant::Write(prefix) => write.push(prefix.clone()),
-                Grant::Backup => privileges.push(Backup),
-            }
+        privileges.extend(access.grants_of(user).any(|grant| *grant == Grant::Backup).then_some(Backup));
+        let mut this = Self { privileges, keys: Rights::new(access.grants_of(user), keyspaces) };
+        if this.sees_all_keys() {
+            this.keys.visible = KeySet::of_prefixes([&Bytes::new()]);
         }
-        Self::new(privileges, &read, &write)
+        Arc::new(this)
     }
 
     fn on_all_keys(privileges: Vec<Privilege>) -> Arc<Self> {
-        Self::new(privileges, &[Bytes::new()], &[Bytes::new()])
-    }
-
-    fn new(privileges: Vec<Privilege>, read: &[Bytes], write: &[Bytes]) -> Arc<Self> {
-        let everything = privileges.contains(&Monitor).then(Bytes::new);
-        let visible = KeySet::of_prefixes(read.iter().chain(write).chain(&everything));
-        Arc::new(Self { privileges, read: KeySet::of_prefixes(read), write: KeySet::of_prefixes(write), visible })
+        Arc::new(Self { privileges, keys: Rights::unlimited() })
     }
 
     pub(super) fn has(&self, privilege: Privilege) -> bool {
@@ -68,11 +59,11 @@ impl Permissions {
 
     /// Whether the principal may see the name of any key, and the size of any range.
     pub fn sees_all_keys(&self) -> bool {
-        self.is_monitor() || self.read.is_everything()
+        self.is_monitor() || self.keys.reads_everything
     }
 
     /// The parts of a route that the principal may see.
     pub fn visible_parts(&self, route: &Route) -> impl Iterator<Item = Route> {
-        self.visible.clip(&route.interval).map(|interval| Route { interval, ..route.clone() })
+        self.keys.visible.clip(&route.interval).map(|interval| Route { interval, ..route.clone() })
     }
 }

@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use drover_catalog::access::{Access, NODE, ROOT};
+use drover_catalog::keyspace::Keyspaces;
 use drover_hlc::PhysicalMs;
 use drover_kv::{Error, Reason};
 use tokio::time::Instant;
@@ -53,15 +54,17 @@ pub(super) struct Proof {
 
 pub(super) struct Policy {
     pub access: Access,
+    /// As of the same revision. Their states are not kept current.
+    keyspaces: Keyspaces,
     pub proof: Proof,
     /// Computed at each user's first request.
     permissions: BTreeMap<String, OnceLock<Arc<Permissions>>>,
 }
 
 impl Policy {
-    pub(super) fn new(access: Access, proof: Proof) -> Self {
+    pub(super) fn new(access: Access, keyspaces: Keyspaces, proof: Proof) -> Self {
         let permissions = access.users.keys().map(|user| (user.clone(), OnceLock::new())).collect();
-        Self { access, proof, permissions }
+        Self { access, keyspaces, proof, permissions }
     }
 
     pub(super) fn is_stale(&self, now: Instant) -> bool {
@@ -75,7 +78,7 @@ impl Policy {
                  administrator to run `drover user create`"
             ))
         })?;
-        Ok(permissions.get_or_init(|| Permissions::of_user(&self.access, name)))
+        Ok(permissions.get_or_init(|| Permissions::of_user(&self.access, &self.keyspaces, name)))
     }
 
     fn bearer(&self, bearer: &Bearer, now: Instant) -> Result<&Arc<Permissions>, Error> {

@@ -1,9 +1,10 @@
-//! Reads the users, roles and tokens from the catalog's leader, which proves its leadership for each read.
+//! Reads the users, roles, tokens and keyspaces from the catalog's leader, which proves its leadership for each read.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use drover_catalog::access::{ACCESS_SINCE, Access};
+use drover_catalog::keyspace::{KeyspaceState, Keyspaces, Registry};
 use drover_catalog::{CatalogRow, Version};
 use drover_coordinator::Coordinator;
 use drover_hlc::PhysicalMs;
@@ -18,7 +19,7 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// The result of one poll.
 pub(super) struct Reading {
     /// `None` if the caller's revision is current.
-    pub access: Option<Access>,
+    pub access: Option<(Access, Keyspaces)>,
     pub cluster_time: PhysicalMs,
 }
 
@@ -27,7 +28,7 @@ pub(super) async fn poll(coordinator: Arc<Coordinator>, known: Option<u64>) -> R
     let deadline = Instant::now() + POLL_TIMEOUT;
     let cluster_time = coordinator.fresh(deadline).await?.physical();
     // Any change proves the cluster version, which never falls.
-    let first_row = match known {
+    let (first_row, _) = match known {
         Some(1..) => rows(&coordinator, 1, deadline).await?,
         Some(0) | None => read(&coordinator, 1, deadline).await?,
     };
@@ -39,10 +40,10 @@ pub(super) async fn poll(coordinator: Arc<Coordinator>, known: Option<u64>) -> R
 }
 
 /// Reads up to `limit` rows. Below [`ACCESS_SINCE`] there are none, and the leader may not know the request.
-pub async fn read(coordinator: &Coordinator, limit: u32, deadline: Instant) -> Result<Access, Error> {
+pub async fn read(coordinator: &Coordinator, limit: u32, deadline: Instant) -> Result<(Access, Keyspaces), Error> {
     match cluster_version(coordinator, deadline).await? >= Some(ACCESS_SINCE) {
         true => rows(coordinator, limit, deadline).await,
-        false => Ok(Access::default()),
+        false => Ok(Default::default()),
     }
 }
 
@@ -53,7 +54,17 @@ pub async fn cluster_version(coordinator: &Coordinator, deadline: Instant) -> Re
     })
 }
 
-async fn rows(coordinator: &Coordinator, limit: u32, deadline: Instant) -> Result<Access, Error> {
-    let rows = coordinator.read_catalog(CatalogPart::Access, limit, deadline).await?;
-    Ok(rows.into_iter().filter_map(|row| if let CatalogRow::Access(row) = row { Some(row) } else { None }).collect())
+async fn rows(coordinator: &Coordinator, limit: u32, deadline: Instant) -> Result<(Access, Keyspaces), Error> {
+    let (mut access, mut registry, mut keyspaces) = (Vec::new(), Registry::default(), Vec::new());
+    for row in coordinator.read_catalog(CatalogPart::Access, limit, deadline).await? {
+        match row {
+            CatalogRow::Access(row) => access.push(row),
+            CatalogRow::Registry(row) => registry = Arc::unwrap_or_clone(row),
+            CatalogRow::Keyspace(row) if row.keyspace.state != KeyspaceState::Dropping => {
+                keyspaces.push(row.keyspace.clone())
+            }
+            _ => {}
+        }
+    }
+    Ok((Access::from_iter(access), Keyspaces::new(registry.version, registry.marker, registry.is_reserved, keyspaces)))
 }

@@ -58,7 +58,7 @@ impl Node {
                 if is_cut_off {
                     Err(Error::definite(Reason::Timeout, ""))
                 } else {
-                    Ok(Reading { access, cluster_time })
+                    Ok(Reading { access: access.map(|access| (access, Default::default())), cluster_time })
                 }
             }
         }));
@@ -197,7 +197,7 @@ async fn without_a_proof_for_a_minute_only_root_and_nodes_are_served() {
     let ada = node.user("ada").await.unwrap();
     node.cut_off_for(45 * SECOND);
     assert_eq!(outcome(node.user("ada").await), "OK");
-    let unconfirmed = ada.authorize(Footprint::Transaction(b"x"), Instant::now().into_std()).await;
+    let unconfirmed = ada.authorize(Footprint::Transaction(Default::default(), b"x"), Instant::now().into_std()).await;
     assert_eq!(outcome(unconfirmed), "UNAVAILABLE");
     node.cut_off_for(60 * SECOND);
     for node in [&node, &waiting] {

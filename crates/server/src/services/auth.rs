@@ -55,7 +55,7 @@ impl AuthService {
     }
 
     async fn list(&self, deadline: Instant) -> Result<v1::ListAccessResponse, Error> {
-        let access = source::read(self.0.coordinator(), u32::MAX, deadline).await?;
+        let (access, _) = source::read(self.0.coordinator(), u32::MAX, deadline).await?;
         let users = access.users.into_iter().map(|(name, roles)| v1::UserInfo { name, roles: Vec::from_iter(roles) });
         let roles = access.roles.into_iter();
         let roles =
@@ -75,7 +75,7 @@ impl AuthService {
 
     async fn tokens(&self, deadline: Instant) -> Result<v1::ListTokensResponse, Error> {
         let now = self.0.coordinator().fresh(deadline).await?.physical();
-        let access = source::read(self.0.coordinator(), u32::MAX, deadline).await?;
+        let (access, _) = source::read(self.0.coordinator(), u32::MAX, deadline).await?;
         let mut tokens: Vec<_> = access.tokens.values().filter(|token| token.expires > now).map(token_info).collect();
         tokens.sort_by_key(|token| token.created_unix_ms);
         Ok(v1::ListTokensResponse { tokens })

@@ -173,7 +173,7 @@ impl Cluster for ClusterService {
         &self,
         request: tonic::Request<v1::CompareDigestsRequest>,
     ) -> Result<Response<v1::CompareDigestsResponse>, Status> {
-        let reads_all = Caller::of(&request).permissions().is_ok_and(|permissions| permissions.read.is_everything());
+        let reads_all = Caller::of(&request).permissions().is_ok_and(|permissions| permissions.keys.reads_everything);
         let mut compared = self.compare(request.into_inner()).await.map_err(|error| error_to_status(&error))?;
         if !reads_all {
             blind(&mut compared.digests);

@@ -389,7 +389,10 @@ pub(crate) fn unary_requests() -> Vec<Vec<u8>> {
         .encode_to_vec(),
         v1::ChangeRoleRequest {
             edit: v1::AccessEdit::Put.into(),
-            role: Some(v1::RoleInfo { name: "r".into(), grants: vec![v1::Grant { kind: 1, prefix: key() }] }),
+            role: Some(v1::RoleInfo {
+                name: "r".into(),
+                grants: vec![v1::Grant { kind: 1, prefix: key(), keyspace: "app".into() }],
+            }),
             request_id: id(),
             timeout_ms: 50,
         }

@@ -29,10 +29,10 @@ impl Reservations for ReservationService {
             self.0.may_settle()?;
             let _permit = self.0.permit()?;
             let wanted = decode_reservation(request.into_inner().reservation.unwrap_or_default())?;
-            caller.authorize(Footprint::Reservation(wanted.intervals()), deadline).await?;
+            caller.authorize(Footprint::Reservation(keyspace, wanted.intervals()), deadline).await?;
             // A reader must not be able to hold off writers.
             let (permissions, mut ranges) = (caller.permissions()?, wanted.intervals().to_vec());
-            ranges.retain(|range| permissions.write.covers(range));
+            ranges.retain(|range| permissions.keys.of(keyspace).write.covers(range));
             let is_whole = ranges.len() == wanted.intervals().len();
             let allowed = Reservation::new(caller.owner().txn_id(wanted.id()), ranges, wanted.lease());
             self.0.coordinator().reserve_in(keyspace, allowed, deadline).await.map(|granted| granted && is_whole)

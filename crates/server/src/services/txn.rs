@@ -66,8 +66,14 @@ pub(super) fn id(bytes: &[u8]) -> Result<TxnId, Error> {
 }
 
 /// The stored id of one of the caller's own transactions.
-async fn own_id(caller: &Caller, sent: &[u8], primary: &[u8], deadline: Instant) -> Result<TxnId, Error> {
-    caller.authorize(Footprint::Transaction(primary), deadline).await?;
+async fn own_id(
+    caller: &Caller,
+    sent: &[u8],
+    keyspace: u32,
+    primary: &[u8],
+    deadline: Instant,
+) -> Result<TxnId, Error> {
+    caller.authorize(Footprint::Transaction(KeyspaceId(keyspace), primary), deadline).await?;
     Ok(caller.owner().txn_id(id(sent)?))
 }
 
@@ -96,7 +102,7 @@ impl Txn for TxnService {
         let caller = Caller::of(&request);
         let v1::TxnAbortRequest { txn_id, primary, start_ts, keyspace_id, .. } = request.into_inner();
         let aborted = async {
-            let id = own_id(&caller, &txn_id, &primary, deadline).await?;
+            let id = own_id(&caller, &txn_id, keyspace_id, &primary, deadline).await?;
             self.front.may_settle()?;
             let start_ts = Timestamp::from_raw(start_ts);
             self.front.coordinator().abort_in(KeyspaceId(keyspace_id), id, primary, start_ts, deadline).await
@@ -109,7 +115,7 @@ impl Txn for TxnService {
         let caller = Caller::of(&request);
         let v1::TxnHeartbeatRequest { txn_id, primary, keyspace_id, .. } = request.into_inner();
         let kept = async {
-            let id = own_id(&caller, &txn_id, &primary, deadline).await?;
+            let id = own_id(&caller, &txn_id, keyspace_id, &primary, deadline).await?;
             self.front.may_settle()?;
             self.front.coordinator().keep_alive_in(KeyspaceId(keyspace_id), id, primary, deadline).await
         };
@@ -121,7 +127,7 @@ impl Txn for TxnService {
         let caller = Caller::of(&request);
         let v1::TxnStatusRequest { txn_id, primary, keyspace_id, .. } = request.into_inner();
         let known = async {
-            let id = own_id(&caller, &txn_id, &primary, deadline).await?;
+            let id = own_id(&caller, &txn_id, keyspace_id, &primary, deadline).await?;
             if primary.is_empty() {
                 let message = "the key of the first mutation is missing: the outcome is recorded there";
                 return Err(Error::definite(Reason::KeyEmpty, message));

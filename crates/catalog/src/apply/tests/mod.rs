@@ -2,6 +2,7 @@
 
 mod access;
 mod compat;
+mod grants;
 mod groups;
 mod holds;
 mod jobs;

@@ -43,7 +43,12 @@ fn format_grants(notation: Notation, grants: &[Grant]) -> String {
         Some(prefix) => format!("{} \"{}\"", grant.name(), notation.format(prefix)),
         None => grant.name().to_owned(),
     };
-    format_list(&grants.iter().map(format).collect::<Vec<_>>())
+    let with_keyspace = |grant: &Grant| match grant.keyspace() {
+        Some(Grant::ALL_KEYSPACES) => format!("{} in all keyspaces", format(grant)),
+        Some(keyspace) => format!("{} in {keyspace}", format(grant)),
+        None => format(grant),
+    };
+    format_list(&grants.iter().map(with_keyspace).collect::<Vec<_>>())
 }
 
 fn grants_json(notation: Notation, grants: &[Grant]) -> Vec<Value> {
@@ -52,6 +57,7 @@ fn grants_json(notation: Notation, grants: &[Grant]) -> Vec<Value> {
         if let Some(prefix) = grant.prefix() {
             notation.add_json(&mut object, "prefix", prefix);
         }
+        object.extend(grant.keyspace().map(|name| ("keyspace".to_owned(), name.into())));
         object.into()
     };
     grants.iter().map(object).collect()

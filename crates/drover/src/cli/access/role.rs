@@ -1,14 +1,13 @@
 //! `drover role`.
 
 use clap::Subcommand;
-use drover_client::Grant;
+use drover_client::{DEFAULT_KEYSPACE, Grant};
 use futures::TryFutureExt;
 use serde_json::json;
 
 use super::{apply, changed, format_grants, grants_json};
 use crate::cli::Global;
 use crate::cli::exit::{Exit, UsageError};
-use crate::cli::notation::Notation;
 use crate::cli::output::Output;
 
 const BUILT_IN: [[&str; 2]; 3] = [
@@ -44,20 +43,31 @@ pub struct Grants {
     /// Put and delete the keys with this prefix; may be repeated
     #[arg(long, value_name = "PREFIX")]
     write: Vec<String>,
+    /// Apply --read and --write to every present and future keyspace, instead of --keyspace
+    #[arg(long)]
+    all_keyspaces: bool,
     /// Use holds, and read the users, the roles and the balance policy
     #[arg(long)]
     backup: bool,
 }
 
 impl Grants {
-    fn parse(&self, notation: Notation) -> Result<Vec<Grant>, UsageError> {
-        let read = self.read.iter().map(|prefix| notation.parse(prefix).map(Grant::Read));
-        let write = self.write.iter().map(|prefix| notation.parse(prefix).map(Grant::Write));
+    fn parse(&self, global: &Global) -> Result<Vec<Grant>, UsageError> {
+        let keyspace = match (global.keyspace.as_deref(), self.all_keyspaces) {
+            (Some(_), true) => {
+                return Err(UsageError("--all-keyspaces conflicts with --keyspace and DROVER_KEYSPACE".to_owned()));
+            }
+            (None, true) => Grant::ALL_KEYSPACES,
+            (name, false) => name.unwrap_or(DEFAULT_KEYSPACE),
+        };
+        let parse = |prefix: &String| global.notation().parse(prefix);
+        let read = self.read.iter().map(|prefix| Ok(Grant::ReadIn(keyspace.to_owned(), parse(prefix)?)));
+        let write = self.write.iter().map(|prefix| Ok(Grant::WriteIn(keyspace.to_owned(), parse(prefix)?)));
         read.chain(write).chain(self.backup.then_some(Ok(Grant::Backup))).collect()
     }
 
-    fn parse_some(&self, notation: Notation) -> Result<Vec<Grant>, UsageError> {
-        let grants = Some(self.parse(notation)?).filter(|grants| !grants.is_empty());
+    fn parse_some(&self, global: &Global) -> Result<Vec<Grant>, UsageError> {
+        let grants = Some(self.parse(global)?).filter(|grants| !grants.is_empty());
         grants.ok_or_else(|| UsageError("specify --read PREFIX, --write PREFIX or --backup".to_owned()))
     }
 }
@@ -66,26 +76,26 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
     match &command {
         Command::List => list(global, output).await,
         Command::Create(args @ Grants { name, .. }) => {
-            let (grants, client) = (args.parse(global.notation())?, global.connect().await?);
+            let (grants, client) = (args.parse(global)?, global.connect_cluster().await?);
             apply(global, output, ("role", name), client.create_role(name, &grants).map_ok(|()| "created")).await
         }
         Command::Grant(args @ Grants { name, .. }) => {
-            let (grants, client) = (args.parse_some(global.notation())?, global.connect().await?);
+            let (grants, client) = (args.parse_some(global)?, global.connect_cluster().await?);
             apply(global, output, ("role", name), client.add_grants(name, &grants).map_ok(changed)).await
         }
         Command::Revoke(args @ Grants { name, .. }) => {
-            let (grants, client) = (args.parse_some(global.notation())?, global.connect().await?);
+            let (grants, client) = (args.parse_some(global)?, global.connect_cluster().await?);
             apply(global, output, ("role", name), client.remove_grants(name, &grants).map_ok(|()| "changed")).await
         }
         Command::Delete { name } => {
-            let client = global.connect().await?;
+            let client = global.connect_cluster().await?;
             apply(global, output, ("role", name), client.delete_role(name).map_ok(|()| "deleted")).await
         }
     }
 }
 
 async fn list(global: &Global, output: &mut Output) -> anyhow::Result<Exit> {
-    let (roles, notation) = (global.connect().await?.roles().await?, global.notation());
+    let (roles, notation) = (global.connect_cluster().await?.roles().await?, global.notation());
     if global.json {
         let roles =
             roles.iter().map(|role| json!({ "role": role.name, "grants": grants_json(notation, &role.grants) }));

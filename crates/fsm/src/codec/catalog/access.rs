@@ -9,6 +9,7 @@
 
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
 use drover_catalog::access::{AccessCommand, AccessKey, AccessRow, Edit, Grant, Token, TokenHash, TokenId};
 use drover_wire::proto::storage::v1 as pb;
 use pb::access_command::Command;
@@ -96,10 +97,14 @@ fn encode_user(name: &str, roles: &BTreeSet<String>) -> pb::AccessUser {
 }
 
 fn encode_role(name: &str, grants: &BTreeSet<Grant>) -> pb::AccessRole {
+    let keys =
+        |keyspace: &str, prefix: &Bytes| pb::AccessKeys { keyspace: keyspace.to_owned(), prefix: prefix.clone() };
     let grants = grants.iter().map(|grant| match grant {
         Grant::Read(prefix) => StoredGrant::ReadPrefix(prefix.clone()),
         Grant::Write(prefix) => StoredGrant::WritePrefix(prefix.clone()),
         Grant::Backup => StoredGrant::Backup(true),
+        Grant::ReadIn(keyspace, prefix) => StoredGrant::ReadIn(keys(keyspace, prefix)),
+        Grant::WriteIn(keyspace, prefix) => StoredGrant::WriteIn(keys(keyspace, prefix)),
     });
     let grants = grants.map(|grant| pb::AccessGrant { grant: Some(grant) }).collect();
     pb::AccessRole { name: name.to_owned(), grants }
@@ -110,6 +115,8 @@ fn decode_grants(grants: Vec<pb::AccessGrant>) -> Result<BTreeSet<Grant>, String
         Some(StoredGrant::ReadPrefix(prefix)) => Ok(Grant::Read(prefix)),
         Some(StoredGrant::WritePrefix(prefix)) => Ok(Grant::Write(prefix)),
         Some(StoredGrant::Backup(true)) => Ok(Grant::Backup),
+        Some(StoredGrant::ReadIn(keys)) => Ok(Grant::ReadIn(keys.keyspace, keys.prefix)),
+        Some(StoredGrant::WriteIn(keys)) => Ok(Grant::WriteIn(keys.keyspace, keys.prefix)),
         Some(StoredGrant::Backup(false)) | None => Err(missing("the kind of a grant")()),
     });
     set("the grants", grants.collect::<Result<Vec<_>, _>>()?)
@@ -186,6 +193,14 @@ mod tests {
             assert_eq!(encode_command(&command).encode_to_vec(), bytes);
             assert_eq!(decode_command(pb::AccessCommand::decode(&bytes[..]).unwrap()), Ok(command));
         }
+    }
+
+    #[test]
+    fn keyspace_grants_have_their_golden_bytes() {
+        let grants = [Grant::ReadIn("*".into(), "".into()), Grant::WriteIn("s".into(), "k".into())].into();
+        let role = encode_role("", &grants);
+        assert_eq!(role.encode_to_vec(), [18, 5, 34, 3, 10, 1, b'*', 18, 8, 42, 6, 10, 1, b's', 18, 1, b'k']);
+        assert_eq!(decode_grants(role.grants), Ok(grants));
     }
 
     #[test]

@@ -79,7 +79,10 @@ pub fn catalog_rows(catalog: &Catalog, part: CatalogPart, limit: usize) -> Vec<(
         }
         CatalogPart::Access => {
             let rows = catalog.access().into_iter().flat_map(|access| access.rows());
-            rows.map(CatalogRow::Access).map(stored).take(limit).collect()
+            // Grants name their keyspaces, so both must come from one state.
+            let registry = catalog.keyspace_registry().cloned().map(CatalogRow::Registry);
+            let keyspaces = registry.into_iter().chain(catalog.keyspaces().cloned().map(CatalogRow::Keyspace));
+            rows.map(CatalogRow::Access).chain(keyspaces).map(stored).take(limit).collect()
         }
         CatalogPart::Audit => {
             let newest = catalog.audit().rev().take(limit).cloned();

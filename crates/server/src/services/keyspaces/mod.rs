@@ -163,6 +163,12 @@ impl Keyspaces for KeyspacesService {
 
     async fn status(&self, request: Request<v1::GetKeyspacesStatusRequest>) -> Reply<v1::KeyspacesStatus> {
         let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
-        respond(self.all(request.get_ref().with_sizes, deadline).await)
+        // The backup grant alone shows no keys, and no sizes.
+        let sees_all_keys = Caller::of(&request).sees_all_keys();
+        let mut status = respond(self.all(request.get_ref().with_sizes && sees_all_keys, deadline).await)?;
+        for keyspace in status.get_mut().keyspaces.iter_mut().filter(|_| !sees_all_keys) {
+            (keyspace.cursor, keyspace.rows, keyspace.tries) = Default::default();
+        }
+        Ok(status)
     }
 }

@@ -5,7 +5,11 @@ use drover_wire::proto::v1::*;
 use super::{Case, case};
 
 pub fn cases() -> Vec<Case> {
-    let grant = |kind: grant::Kind, prefix: &'static str| Grant { kind: kind.into(), prefix: prefix.into() };
+    let grant = |kind: grant::Kind, prefix: &'static str| Grant {
+        kind: kind.into(),
+        prefix: prefix.into(),
+        keyspace: String::new(),
+    };
     let grants = vec![grant(grant::Kind::Read, "a"), grant(grant::Kind::Write, "b"), grant(grant::Kind::Backup, "")];
     let user = UserInfo { name: "u".into(), roles: vec!["r".into()] };
     let role = RoleInfo { name: "r".into(), grants: grants.clone() };
@@ -32,6 +36,7 @@ pub fn cases() -> Vec<Case> {
         case("ChangeUserRequest/remove", change(AccessEdit::Remove)),
         case("ChangeUserRequest/delete", change(AccessEdit::Delete)),
         case("ChangeRoleRequest/put", ChangeRoleRequest { edit, role: Some(role.clone()), request_id, timeout_ms: 5 }),
+        case("Grant/keyspace", Grant { keyspace: "s".into(), ..grant(grant::Kind::Read, "a") }),
         case("AccessChanged/all", AccessChanged { changed: true }),
         case("ListAccessRequest/all", ListAccessRequest { timeout_ms: 5 }),
         case("ListAccessResponse/all", ListAccessResponse { users: vec![user], roles: vec![role] }),
