@@ -2,17 +2,21 @@
 
 use std::sync::Arc;
 
+use drover_catalog::access::AccessRow;
+use drover_catalog::keyspace::KEYSPACES_SINCE;
 use drover_catalog::{
     AuditEvent, Catalog, CatalogRow, CatalogSettings, GroupDescriptor, GroupState, InvalidCatalog, Meta, NodeEntry,
     RemovedNode, Replica, ReplicaRole, ReplicaState, Route, RouteDelta, RouteState, Version,
 };
 use drover_keys::{CatalogVersion, ReplicaId};
 
+use crate::keyspace_rows;
 use crate::plan::{Condition, Plan, ranges_from};
 
 pub fn rebuild(old: &Catalog, plan: &Plan) -> Result<Catalog, InvalidCatalog> {
     let meta = meta(old.meta(), plan);
-    let mut rows: Vec<CatalogRow> = old.rows().filter_map(|row| carry_over(row, plan, &meta)).collect();
+    let mut rows: Vec<CatalogRow> = old.rows().filter_map(|row| carry_over(row, old, plan, &meta)).collect();
+    rows.extend(keyspace_rows::rebuild(old, plan));
     for range in &plan.ranges {
         let (group, shard, state) = (range.group, range.shard, RouteState::Active);
         let routes = range.routes.iter().cloned();
@@ -43,17 +47,21 @@ pub fn rebuild(old: &Catalog, plan: &Plan) -> Result<Catalog, InvalidCatalog> {
 }
 
 /// Decides the fate of each kind of row. There is no wildcard, so that a new kind needs a decision.
-fn carry_over(mut row: CatalogRow, plan: &Plan, meta: &Meta) -> Option<CatalogRow> {
+fn carry_over(mut row: CatalogRow, old: &Catalog, plan: &Plan, meta: &Meta) -> Option<CatalogRow> {
     let keep = match &mut row {
         // The plan replaces these.
         CatalogRow::Meta(_) | CatalogRow::Route(_) | CatalogRow::Delta(_) => false,
         CatalogRow::Node(_) | CatalogRow::Group(_) => false,
+        CatalogRow::Registry(_) | CatalogRow::Keyspace(_) => false,
+        CatalogRow::Access(AccessRow::Role(_, grants)) => {
+            grants.retain(|grant| keyspace_rows::keeps_grant(grant, old, plan));
+            true
+        }
         // Work in flight ends with the old cluster.
         CatalogRow::Job(_) | CatalogRow::Request(_) | CatalogRow::Decommission(_) => false,
         // History may have gaps now, so no backup may continue from a hold.
         CatalogRow::Hold(_) | CatalogRow::GcFloor(_) => false,
         CatalogRow::Access(_) | CatalogRow::Policy(_) | CatalogRow::RemovedGroup(_) => true,
-        CatalogRow::Registry(_) | CatalogRow::Keyspace(_) => true,
         CatalogRow::RemovedNode(removed) => plan.survivors.iter().all(|survivor| survivor.node != removed.id),
         CatalogRow::Audit(event) => event.seq + u64::from(meta.settings.audit_log) >= meta.next_audit,
         CatalogRow::Boundary(key) => {
@@ -73,6 +81,8 @@ fn carry_over(mut row: CatalogRow, plan: &Plan, meta: &Meta) -> Option<CatalogRo
 
 /// Without a surviving catalog, the cluster version is unknown until all nodes have registered.
 fn meta(old: Option<&Meta>, plan: &Plan) -> Meta {
+    // Keyspaces prove a version that an old catalog may not have reached.
+    let proven = (plan.keyspace_map.version().0 > 0).then_some(KEYSPACES_SINCE);
     Meta {
         settings: old.map_or_else(CatalogSettings::default, |old| old.settings),
         bootstrap: old.map_or(0, |old| old.bootstrap),
@@ -86,9 +96,9 @@ fn meta(old: Option<&Meta>, plan: &Plan) -> Meta {
         next_audit: old.map_or(1, |old| old.next_audit) + 1,
         next_request: 1,
         clock: plan.ceiling.physical(),
-        cluster_version: old.and_then(|old| old.cluster_version),
-        high_water: old.map_or_else(Version::default, |old| old.high_water),
-        freeze: old.and_then(|old| old.freeze.clone()),
+        cluster_version: old.and_then(|old| old.cluster_version).max(proven),
+        high_water: old.map_or_else(Version::default, |old| old.high_water).max(proven.unwrap_or_default()),
+        freeze: old.filter(|old| old.cluster_version >= proven).and_then(|old| old.freeze.clone()),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use drover_catalog::keyspace::{Keyspace, KeyspaceState, Keyspaces};
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, ClusterId, GroupId, Interval, NodeId, ReplicaId, RouteId, ShardId, StoreId};
 use drover_kv::TxnId;
@@ -21,7 +22,9 @@ pub fn inspection(bytes: &[u8]) -> bool {
 
 /// Seeds for [`inspection`].
 pub fn inspections() -> Vec<Vec<u8>> {
-    vec![sample().encode()]
+    let alias = Keyspace::new(1, "a".to_owned(), Some("a".into()), KeyspaceState::Alias);
+    let keyspaces = Keyspaces::new(CatalogVersion(2), Some(vec![0xff; 17].into()), true, [alias]);
+    vec![Inspection { keyspaces, ..sample() }.encode()]
 }
 
 /// Decodes a plan. Corrects its hash, which a mutated input would never match.
@@ -40,7 +43,7 @@ pub fn plans() -> Vec<Vec<u8>> {
 
 pub(crate) fn sample() -> Inspection {
     let (node, id, clock) = (NodeId(1), ReplicaId(1), Timestamp::from_raw(7));
-    let rows = Rows { interval: Interval::all(), shard: ShardId(1), last_commit: Some(clock) };
+    let rows = Rows { interval: Interval::all(), shard: ShardId(1), last_commit: Some(clock), prefixes: [].into() };
     let txn = AttemptName { id: TxnId([3; 16]), attempt: "1".to_owned() };
     let replica = Replica {
         group: GroupId::DEFAULT,
@@ -53,5 +56,14 @@ pub(crate) fn sample() -> Inspection {
         ..Replica::default()
     };
     let (cluster, store) = (ClusterId([1; 16]), StoreId([2; 16]));
-    Inspection { cluster, node, store, fingerprint: 1, clock, replicas: vec![replica], faults: Vec::new() }
+    Inspection {
+        cluster,
+        node,
+        store,
+        fingerprint: 1,
+        clock,
+        keyspaces: Keyspaces::default(),
+        replicas: vec![replica],
+        faults: Vec::new(),
+    }
 }

@@ -1,16 +1,18 @@
 //! The inspect file: what one node holds after replaying its logs. It contains keys, but no values or credentials.
 //!
 //! ```text
-//! magic "DROVERIN" (8) | format = 1 (1) | Inspection, as serde over bincode 2 | CRC-32C of all that precedes (4, BE)
+//! magic "DROVERIN" (8) | format = 2 (1) | Inspection, as serde over bincode 2 | CRC-32C of all that precedes (4, BE)
 //! ```
 //!
 //! The encoding is positional and the file short-lived, so any change to these types takes a new format number.
 
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
+use drover_catalog::keyspace::Keyspaces;
 use drover_hlc::Timestamp;
 use drover_keys::{
-    CatalogVersion, ClusterId, GroupId, Interval, JobEpoch, JobId, NodeId, ReplicaId, RouteId, ShardId, StoreId,
+    CatalogVersion, ClusterId, GroupId, Interval, JobEpoch, JobId, Marker, NodeId, ReplicaId, RouteId, ShardId, StoreId,
 };
 use drover_kv::{TxnId, TxnRef};
 use serde::{Deserialize, Serialize};
@@ -20,7 +22,7 @@ use crate::plan::NextIds;
 use crate::text::{self, Key};
 
 const MAGIC: &[u8] = b"DROVERIN";
-const FORMAT: u8 = 1;
+const FORMAT: u8 = 2;
 
 /// The summary of one data directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,6 +38,9 @@ pub struct Inspection {
     /// The machine's clock.
     #[serde(with = "text")]
     pub(crate) clock: Timestamp,
+    /// The node's `keyspaces` file.
+    #[serde(with = "text::keyspaces")]
+    pub(crate) keyspaces: Keyspaces,
     /// The usable replicas.
     pub replicas: Vec<Replica>,
     /// The damage that was found.
@@ -107,6 +112,8 @@ pub(crate) struct Rows {
     pub shard: ShardId,
     #[serde(with = "text::optional")]
     pub last_commit: Option<Timestamp>,
+    /// The prefixes with versions, among those that look like a primary's and the fallbacks that the node knows.
+    pub prefixes: BTreeSet<Key>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -181,6 +188,8 @@ pub(crate) struct CatalogSummary {
     pub routes: Vec<KnownRoute>,
     pub handovers: Vec<Handover>,
     pub wanted_replicas: u8,
+    #[serde(with = "text::keyspaces")]
+    pub keyspaces: Keyspaces,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -215,6 +224,13 @@ pub(crate) struct Handover {
     pub history_start: Timestamp,
     #[serde(with = "text")]
     pub record_horizon: Timestamp,
+}
+
+/// The prefix and id of the primary that a route key would be in, under any marker. The bound on the id keeps random
+/// keys of `default` from matching.
+pub(crate) fn primary_of(key: &Bytes) -> Option<(Bytes, u32)> {
+    let (id, _) = Marker::from_bytes(key.get(..size_of::<Marker>())?)?.decode(key)?;
+    (1..1 << 24).contains(&id.0).then(|| (key.slice(..Marker::OVERHEAD_BYTES), id.0))
 }
 
 impl Inspection {

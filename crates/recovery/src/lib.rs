@@ -18,6 +18,7 @@ mod error;
 #[doc(hidden)]
 pub mod fuzzing;
 mod inspection;
+mod keyspace_rows;
 mod plan;
 mod planning;
 mod text;
@@ -25,6 +26,6 @@ mod text;
 pub use disk::{Recovered, apply, inspect};
 pub use error::RecoveryError;
 pub use inspection::{AttemptName, Fault, Inspection, Position, Replica};
-pub use plan::{Condition, Group, Plan, Range, Survivor, Transaction};
+pub use plan::{Condition, Group, Keyspace, Plan, Range, Survivor, Transaction};
 pub use planning::{PlanOptions, plan};
 pub use text::Key;

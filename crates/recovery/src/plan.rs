@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use drover_catalog::Catalog;
+use drover_catalog::keyspace::Keyspaces;
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, ClusterId, GroupId, Interval, JobId, NodeId, ReplicaId, RouteId, ShardId, StoreId};
 use serde::{Deserialize, Serialize};
@@ -15,7 +16,7 @@ use crate::error::{RecoveryError, refused};
 use crate::inspection::{AttemptName, Position};
 use crate::text::{self, Key};
 
-pub(crate) const FORMAT: u32 = 1;
+pub(crate) const FORMAT: u32 = 2;
 /// Counters stay below this, so that the cluster can increment them.
 const MAX_COUNTER: u64 = 1 << 62;
 
@@ -41,6 +42,8 @@ pub struct Plan {
     pub groups: Vec<Group>,
     /// The whole key space, in order.
     pub ranges: Vec<Range>,
+    /// The named keyspaces, by id.
+    pub keyspaces: Vec<Keyspace>,
     /// The transactions that held locks or are in doubt.
     pub transactions: Vec<Transaction>,
     /// Consequences besides the loss of rows.
@@ -51,9 +54,11 @@ pub struct Plan {
     pub commands: Vec<String>,
     pub(crate) catalog_version: CatalogVersion,
     pub(crate) next: NextIds,
+    #[serde(with = "text::keyspaces")]
+    pub(crate) keyspace_map: Keyspaces,
 }
 
-/// How much of a group or range has survived.
+/// How much of a group, range or keyspace has survived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
@@ -141,6 +146,25 @@ pub(crate) struct Route {
     pub interval: Interval,
 }
 
+/// A named keyspace of the recovered cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Keyspace {
+    pub(crate) id: u32,
+    /// `recovered-ID` if only its rows have survived.
+    pub name: String,
+    /// The state in which it starts.
+    pub state: String,
+    /// The combined condition of the ranges that may hold its keys.
+    pub condition: Condition,
+    /// What the recovery does with it.
+    pub outcome: String,
+    /// Whether its copy starts again at the ceiling.
+    pub(crate) restarts: bool,
+    /// Whether its fallback has versions to delete.
+    pub(crate) purges: bool,
+}
+
 /// An unfinished transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -220,6 +244,9 @@ impl Plan {
             && self.transactions.is_sorted_by(|a, b| a.txn < b.txn);
         if !is_sorted {
             return Err("nodes, groups, ranges or transactions are repeated or out of order".to_owned());
+        }
+        if !self.keyspaces.iter().map(|one| one.id).eq(self.keyspace_map.iter().map(|one| one.id)) {
+            return Err("the keyspaces do not match their map".to_owned());
         }
         for range in &self.ranges {
             let hull = range.routes.iter().map(|route| route.interval.clone()).reduce(|a, b| a.hull(&b));

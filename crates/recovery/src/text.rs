@@ -94,3 +94,18 @@ pub mod interval {
         Interval::new(start.0, end.map_or(End::Unbounded, |end| End::Key(end.0))).map_err(D::Error::custom)
     }
 }
+
+pub mod keyspaces {
+    use drover_catalog::keyspace::Keyspaces;
+    use drover_wire::{decode_keyspaces, encode_keyspaces};
+
+    use super::*;
+
+    pub fn serialize<S: Serializer>(value: &Keyspaces, serializer: S) -> Result<S::Ok, S::Error> {
+        Key(encode_keyspaces(value)).serialize(serializer)
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Keyspaces, D::Error> {
+        decode_keyspaces(&Key::deserialize(deserializer)?.0).map_err(D::Error::custom)
+    }
+}

@@ -15,8 +15,8 @@ use std::{fs, io};
 use drover_guards::{self as guards, Guard, Place, crash_point};
 use drover_keys::NodeId;
 use drover_raftlog::{LogOptions, NodeLog};
-use drover_server::datadir::Identity;
 use drover_server::datadir::offline::{self, GROUPS, IDENTITY, RAFTLOG, RECOVERED, RECOVERING, REPLACED, RETAINED};
+use drover_server::datadir::{Identity, keyspaces};
 use drover_server::durable;
 
 use super::replay::Replayer;
@@ -143,6 +143,7 @@ impl Work<'_> {
         }
         let addresses: Vec<String> = plan.survivors.iter().filter_map(|one| one.address.clone()).collect();
         offline::write(&self.scratch, &identity, groups().map(|group| (group.id, group.replica)), &addresses)?;
+        keyspaces::advance(&self.scratch, &plan.keyspace_map)?;
         [RAFTLOG, GROUPS].iter().try_for_each(|name| files::sync(&self.scratch.join(name)))?;
         durable::sync_dir(self.root)
     }

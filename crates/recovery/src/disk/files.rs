@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
+use drover_server::datadir::keyspaces;
 use drover_server::datadir::offline::{GROUPS, IDENTITY, RAFTLOG, REPLICAS, REVERTED};
 use xxhash_rust::xxh3::Xxh3;
 
@@ -55,7 +56,7 @@ pub fn remove(dir: &Path) -> io::Result<()> {
 /// Hashes all that an inspection depends on. Ignores file times, so that a copied directory still matches.
 pub fn fingerprint(root: &Path) -> u128 {
     let mut hasher = Xxh3::new();
-    let mut pending = Vec::from([IDENTITY, REPLICAS, REVERTED, RAFTLOG, GROUPS].map(PathBuf::from));
+    let mut pending = Vec::from([IDENTITY, REPLICAS, REVERTED, RAFTLOG, GROUPS, keyspaces::FILE].map(PathBuf::from));
     while let Some(name) = pending.pop() {
         let path = root.join(&name);
         hasher.update(name.as_os_str().as_encoded_bytes());

@@ -20,11 +20,11 @@ use std::path::Path;
 
 pub use apply::{Recovered, apply};
 use drover_hlc::{PhysicalMs, Timestamp};
-use drover_server::datadir::{DirLock, Identity, offline};
+use drover_server::datadir::{DirLock, Identity, keyspaces, offline};
 use replay::Replayer;
 
 use crate::error::{RecoveryError, refused};
-use crate::inspection::Inspection;
+use crate::inspection::{Fault, Inspection};
 
 const SCRATCH: &str = "recovery.tmp";
 
@@ -42,16 +42,20 @@ pub fn inspect(root: &Path, now: PhysicalMs) -> Result<Inspection, RecoveryError
 
 fn summarize(root: &Path, identity: &Identity, now: PhysicalMs) -> io::Result<Inspection> {
     let mut replayer = Replayer::open(root)?;
+    let keyspaces = keyspaces::read(root).unwrap_or_else(|error| {
+        replayer.faults.push(Fault { group: None, message: format!("its keyspaces file is unusable: {error}") });
+        Default::default()
+    });
     let mut replicas = Vec::new();
     for (group, id) in replayer.replicas.clone() {
         if let Some(replayed) = replayer.replay(group)? {
-            replicas.push(summary::of_replica(&replayed, id)?);
+            replicas.push(summary::of_replica(&replayed, id, &keyspaces)?);
         }
         files::remove(&replayer.copy_of(group))?;
     }
     let &Identity { cluster, node, store, .. } = identity;
     let (fingerprint, clock) = (files::fingerprint(root), Timestamp::new(now, 0));
-    Ok(Inspection { cluster, node, store, fingerprint, clock, replicas, faults: replayer.faults })
+    Ok(Inspection { cluster, node, store, fingerprint, clock, keyspaces, replicas, faults: replayer.faults })
 }
 
 /// Locks a data directory, and leaves no lock file in any other.

@@ -2,15 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use drover_fsm::codec::catalog::row;
 use drover_fsm::moving::Moves;
 use drover_fsm::{Body, Command, DecodedEntry, GroupState, OracleCeiling, OwnedInterval, TimedWrite, codec};
 use drover_hlc::Timestamp;
-use drover_keys::{GroupId, Interval, ShardId};
+use drover_keys::{GroupId, Interval, LogicalKey, ShardId};
 use drover_kv::{TxnResolve, TxnWrite, Verdict, WriteKind, WriteOp};
-use drover_mvcc::{Batch, MetaKey};
+use drover_mvcc::{Batch, GroupStore, MetaKey, StoreError};
 use drover_raftlog::GroupLog;
 use drover_rafttypes::{LogId, Membership, Node, decode_log_id, decode_vote};
 use drover_wire::proto::storage::v1 as pb;
@@ -22,6 +23,8 @@ use crate::plan::{Condition, Group, Plan, Range, ranges_from};
 
 /// Bounds the memory of a batch that commits locks.
 const LOCKS_PER_BATCH: usize = 64;
+/// Bounds the memory of a batch that rewrites versions.
+const BYTES_PER_BATCH: usize = 4 << 20;
 
 /// The whole rewrite counts as one entry of a new term.
 fn log_id(group: &Group) -> LogId {
@@ -42,6 +45,12 @@ pub fn store(mut replica: Replayed, plan: &Plan, group: &Group, address: &str) -
     let locks = summary::locks(&replica.store.snapshot(), &state.owned)?;
     state.locks = locks.values().map(|(_, keys)| keys.len() as u64).sum();
 
+    // The oracle resumes above the ceiling's whole millisecond.
+    let (restarted, rewritten_at) = (restarted_primaries(&state, plan), Timestamp::new(plan.ceiling.physical(), 1));
+    if !restarted.is_empty() {
+        state.max_commit_ts = rewritten_at;
+    }
+
     let mut batch = replica.store.batch();
     drop_other_copies(&mut batch, &replica.state, plan, group.id);
     if group.id == GroupId::DEFAULT {
@@ -58,6 +67,9 @@ pub fn store(mut replica: Replayed, plan: &Plan, group: &Group, address: &str) -
     replica.state = Arc::new(state);
 
     resolve(&mut replica, locks, plan, log_id)?;
+    for (shard, interval) in restarted {
+        keep_newest(&replica.store, shard, &interval, rewritten_at).map_err(io::Error::other)?;
+    }
     let nodes = BTreeMap::from([(group.voter.0, Node::new(address, group.replica))]);
     let membership = Membership::new(vec![[group.voter.0].into()], nodes).map_err(io::Error::other)?;
     replica.apply(&[DecodedEntry { log_id, body: Body::Membership(membership) }])?;
@@ -110,6 +122,31 @@ fn drop_other_copies(batch: &mut Batch<'_>, old: &GroupState, plan: &Plan, group
     for source in &old.moves.sources {
         batch.delete_tracker(source.shard, source.job);
     }
+}
+
+/// The group's parts of the primaries whose copy starts again.
+fn restarted_primaries(state: &GroupState, plan: &Plan) -> Vec<(ShardId, Interval)> {
+    let primaries =
+        plan.keyspaces.iter().filter(|one| one.restarts).filter_map(|one| plan.keyspace_map.primary(one.id));
+    let parts =
+        |primary| state.owned.iter().filter_map(move |one| Some((one.shard, one.interval.intersection(&primary)?)));
+    primaries.flat_map(parts).collect()
+}
+
+/// Replaces each key's history with its newest version, at `at`. Tombstones and expired values stay, because they hide
+/// the fallback.
+fn keep_newest(store: &Arc<GroupStore>, shard: ShardId, interval: &Interval, at: Timestamp) -> Result<(), StoreError> {
+    let (snapshot, mut batch, mut bytes, mut written) = (store.snapshot(), store.batch(), 0, Ok(()));
+    batch.delete_versions(shard, interval);
+    snapshot.scan(shard, interval, Timestamp::MAX, false, &mut |key, _, version| {
+        bytes += key.len() + version.encode().len();
+        written = batch.put_version(shard, &LogicalKey::plain(key), at, &version);
+        if written.is_ok() && bytes >= BYTES_PER_BATCH {
+            (written, bytes) = (std::mem::replace(&mut batch, store.batch()).commit(), 0);
+        }
+        if written.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    })?;
+    written.and_then(|()| batch.commit())
 }
 
 /// Resolves every lock with the step that a running cluster uses.

@@ -1,9 +1,10 @@
 //! Extracts from a replayed replica what planning needs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use drover_catalog::keyspace::Keyspaces;
 use drover_catalog::{BalanceMode, Catalog, PolicySetting};
 use drover_fsm::codec::txn::{Lock, TxnMarker, TxnRecord, TxnState};
 use drover_fsm::moving::ImportPhase;
@@ -16,22 +17,22 @@ use drover_mvcc::{RecordKind, RecordRow, StoreSnapshot};
 use super::replay::Replayed;
 use crate::inspection::{
     AttemptName, CatalogSummary, Commit, Handover, Import, KnownGroup, KnownNode, KnownRoute, Locks, Member, Owned,
-    Release, Replica, Rows,
+    Release, Replica, Rows, primary_of,
 };
 use crate::plan::NextIds;
 use crate::text::Key;
 
-pub fn of_replica(replayed: &Replayed, id: ReplicaId) -> Result<Replica, ApplyError> {
+pub fn of_replica(replayed: &Replayed, id: ReplicaId, keyspaces: &Keyspaces) -> Result<Replica, ApplyError> {
     let (state, snapshot) = (&replayed.state, replayed.store.snapshot());
     let (moves, membership) = (&state.moves, replayed.applied.membership.stored().membership());
     let (mut owned, mut imports, mut commits) = (Vec::new(), Vec::new(), Vec::new());
     for one in &state.owned {
-        let rows = scan(&snapshot, one.shard, &one.interval, &mut commits)?;
+        let rows = scan(&snapshot, one.shard, &one.interval, keyspaces, &mut commits)?;
         let moving_to = moves.leaving(&one.interval).next().map(|source| source.target);
         owned.push(Owned { rows, route: one.route, version: one.acquired_version, moving_to });
     }
     for one in &moves.imports {
-        let rows = scan(&snapshot, one.shard, &one.interval, &mut commits)?;
+        let rows = scan(&snapshot, one.shard, &one.interval, keyspaces, &mut commits)?;
         let closed_in = (one.phase == ImportPhase::Closed).then_some(one.closed_in);
         imports.push(Import { rows, job: one.job, source: one.source, closed_in });
     }
@@ -95,15 +96,18 @@ pub fn locks(snapshot: &StoreSnapshot, owned: &[OwnedInterval]) -> Result<LockTa
     Ok(table)
 }
 
-/// Finds the newest version in an interval, and adds its records and markers to `commits`.
+/// Finds the newest version and the prefixes in an interval, and adds its records and markers to `commits`.
 fn scan(
     snapshot: &StoreSnapshot,
     shard: ShardId,
     interval: &Interval,
+    keyspaces: &Keyspaces,
     commits: &mut Vec<Commit>,
 ) -> Result<Rows, ApplyError> {
-    let (mut last_commit, mut decoded) = (None, Ok(()));
-    snapshot.scan(shard, interval, Timestamp::MAX, false, &mut |_, at, _| {
+    let (mut last_commit, mut prefixes, mut decoded) = (None, BTreeSet::new(), Ok(()));
+    snapshot.scan(shard, interval, Timestamp::MAX, false, &mut |key, at, _| {
+        let fallback = || keyspaces.of_legacy_key(&key)?.prefix.clone();
+        prefixes.extend(primary_of(&key).map(|(prefix, _)| prefix).or_else(fallback).map(Key));
         last_commit = last_commit.max(Some(at));
         ControlFlow::Continue(())
     })?;
@@ -111,7 +115,7 @@ fn scan(
         decoded = commit(row).map(|commit| commits.extend(commit));
         if decoded.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     })?;
-    decoded.map(|()| Rows { interval: interval.clone(), shard, last_commit })
+    decoded.map(|()| Rows { interval: interval.clone(), shard, last_commit, prefixes })
 }
 
 fn commit(row: RecordRow) -> Result<Option<Commit>, ApplyError> {
@@ -170,6 +174,7 @@ fn of_catalog(catalog: &Catalog) -> Option<CatalogSummary> {
         removed_groups: catalog.removed_groups().collect(),
         routes: routes.collect(),
         handovers: handovers.collect(),
+        keyspaces: Keyspaces::clone(catalog.routes()?.keyspaces()),
         wanted_replicas: u8::try_from(policy.get(PolicySetting::Replicas)).unwrap_or(u8::MAX),
     })
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use drover_catalog::keyspace::Keyspaces;
 use drover_keys::{CatalogVersion, GroupId, NodeId};
 
 use crate::error::{RecoveryError, refused};
@@ -70,6 +71,13 @@ impl<'a> Evidence<'a> {
         })
     }
 
+    /// The newest keyspaces. In a tie a node's file wins, because the catalog's last entries may not have committed.
+    pub fn keyspaces(&self) -> &'a Keyspaces {
+        let saved = self.nodes.values().map(|node| &node.keyspaces);
+        let all = self.catalog.map(|catalog| &catalog.keyspaces).into_iter().chain(saved);
+        all.max_by_key(|keyspaces| keyspaces.version()).expect("a node has survived")
+    }
+
     /// Every recorded address, the most reliable first.
     fn addresses(&self) -> impl Iterator<Item = (NodeId, &'a str)> {
         let registered = self.catalog.into_iter().chain(self.catalogs()).flat_map(|catalog| &catalog.nodes);
@@ -96,7 +104,7 @@ impl<'a> Evidence<'a> {
         let owned = self.replicas().flat_map(|replica| &replica.owned).map(|owned| owned.version);
         let released = self.replicas().flat_map(|replica| &replica.releases).map(|release| release.version);
         let highest = owned.chain(released).chain(self.catalogs().map(|catalog| catalog.version)).max();
-        CatalogVersion(highest.unwrap_or_default().0.saturating_add(1))
+        CatalogVersion(highest.unwrap_or_default().max(self.keyspaces().version()).0.saturating_add(1))
     }
 
     /// Ids above all that any replica has seen. The catalog alone may be older than the groups.

@@ -1,7 +1,8 @@
-//! Derives the plan from the inspections: first the groups, then the ranges, then the transactions. No I/O or clock.
+//! Derives the plan from the inspections: the groups, the ranges, the keyspaces, the transactions. No I/O or clock.
 
 mod evidence;
 mod groups;
+mod keyspaces;
 mod notes;
 mod ranges;
 #[cfg(test)]
@@ -61,6 +62,7 @@ pub fn plan(inspections: &[Inspection], options: PlanOptions) -> Result<Plan, Re
         store: one.store,
         fingerprint: one.fingerprint,
     };
+    let keyspaces::Planned { map: keyspace_map, keyspaces, warnings } = keyspaces::plan(&evidence, &ranges, ceiling);
     let mut plan = Plan {
         format: FORMAT,
         old_cluster: inspections[0].cluster,
@@ -69,11 +71,13 @@ pub fn plan(inspections: &[Inspection], options: PlanOptions) -> Result<Plan, Re
         survivors: evidence.nodes.values().map(survivor).collect(),
         lost_nodes: evidence.known_nodes().filter(|node| !evidence.nodes.contains_key(node)).collect(),
         transactions: transactions::plan(&evidence, &ranges),
-        warnings: notes::warnings(&evidence, &groups, ceiling),
+        warnings: [warnings, notes::warnings(&evidence, &groups, ceiling)].concat(),
         unknown: notes::unknown(&evidence, &ranges),
         commands: notes::commands(&evidence, &groups),
         groups,
         ranges,
+        keyspaces,
+        keyspace_map,
         catalog_version: evidence.next_version(),
         next,
     };
@@ -83,6 +87,8 @@ pub fn plan(inspections: &[Inspection], options: PlanOptions) -> Result<Plan, Re
 
 fn ceiling(evidence: &Evidence, options: PlanOptions) -> Result<Timestamp, RecoveryError> {
     let stored = evidence.replicas().map(|replica| replica.highest).filter(|_| guards::on(Guard::RecoveryTimeRises));
+    let stored =
+        stored.chain(evidence.keyspaces().iter().flat_map(|one| one.switch_ts.into_iter().chain([one.history_start])));
     let highest = stored.chain(evidence.nodes.values().map(|node| node.clock)).fold(options.time_above, Timestamp::max);
     let ahead_ms = u64::try_from(options.ceiling_ahead.as_millis()).unwrap_or(u64::MAX).max(1);
     match highest.physical().saturating_add_ms(ahead_ms) {

@@ -60,6 +60,10 @@ pub fn unknown(evidence: &Evidence, ranges: &[Range]) -> Vec<String> {
     }
     if !evidence.is_intact(GroupId::DEFAULT) {
         unknown.push("Whether a lost oracle ran further ahead. If clients saw later timestamps, use --time-above.");
+        unknown.push(
+            "Whether a keyspace changed after the survivors last saw the catalog. The prefix of one that is not listed \
+             may have old values.",
+        );
     }
     unknown.into_iter().map(str::to_owned).collect()
 }

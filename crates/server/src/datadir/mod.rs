@@ -11,6 +11,7 @@
 //! snapshots/      snapshots in transit
 //! peers           the store ids of known peers
 //! nodes           the last known node addresses, one per line
+//! keyspaces       the last known keyspaces, for a recovery (format in `keyspaces.rs`)
 //! promise         the longest lease that local voters may have granted, in milliseconds
 //! replicas        the replicas that this node holds (format in `replicas.rs`)
 //! REVERTED        present if the directory has lost acknowledged entries (see `node/reversion.rs`)
@@ -27,6 +28,7 @@
 
 mod error;
 mod identity;
+pub mod keyspaces;
 mod lock;
 pub mod offline;
 mod pending;

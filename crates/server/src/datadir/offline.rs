@@ -25,7 +25,8 @@ pub const RECOVERING: &str = "RECOVERING";
 /// Marks a finished recovery.
 pub const RECOVERED: &str = "RECOVERED";
 /// The entries that belong to one cluster, with the identity first.
-pub const REPLACED: [&str; 9] = [IDENTITY, REPLICAS, RAFTLOG, GROUPS, SNAPSHOTS, PEERS, NODES, REVERTED, RECOVERED];
+pub const REPLACED: [&str; 10] =
+    [IDENTITY, REPLICAS, RAFTLOG, GROUPS, SNAPSHOTS, PEERS, NODES, super::keyspaces::FILE, REVERTED, RECOVERED];
 /// The files that the node needs in either cluster.
 pub const RETAINED: [&str; 2] = [super::record::FILE, PROMISE];
 

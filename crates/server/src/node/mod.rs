@@ -24,6 +24,7 @@ mod ports;
 mod presence;
 mod replicas;
 mod reversion;
+mod saved_keyspaces;
 mod serve;
 mod stall;
 mod statistics;
@@ -329,6 +330,8 @@ pub(crate) async fn run_node(
     let (replaced, pool) = (parts.peers.replaced(), Arc::clone(&parts.peers));
     let replicas = Arc::new(Replicas::new(&config, seeds(&config, &data), parts)?);
     let me = config.advertised_grpc().as_str().to_owned();
+    let saving = saved_keyspaces::persist(Arc::clone(&caches.routes), Arc::clone(&data));
+    tokio::spawn(stop.clone().run_until_cancelled_owned(saving));
     tokio::spawn(topology::persist_addresses(caches.topology.subscribe(), Arc::clone(&data), stop.clone()));
     let (coordinator, newest) = (Arc::clone(front.coordinator()), caches.topology.subscribe());
     tokio::spawn(identities::learn(coordinator, Arc::clone(&pool), newest, stop.clone()));

@@ -52,6 +52,14 @@ pub fn planned(global: &Global, plan: &Plan, file: &Path, out: &mut Output) -> i
         vec![keys, range.condition.name().to_owned(), range.group.to_string(), last_commit, range.reason.clone()]
     });
     out.table(&["range", "condition", "group", "last surviving commit", "why"], ranges.collect())?;
+    if !plan.keyspaces.is_empty() {
+        let rows = plan.keyspaces.iter().map(|one| [&one.name, one.condition.name(), &one.state, &one.outcome]);
+        out.line("")?;
+        out.table(
+            &["keyspace", "condition", "state", "outcome"],
+            rows.map(|row| row.map(str::to_owned).into()).collect(),
+        )?;
+    }
     transactions(notation, plan, out)?;
     section("What cannot be known:", plan.unknown.iter(), out)?;
     section("Warnings:", plan.warnings.iter(), out)?;

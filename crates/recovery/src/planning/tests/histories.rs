@@ -111,7 +111,7 @@ impl History {
         // Next to a range of the target, the move is a merge.
         let (neighbour, left) = self.owner(start.saturating_sub(1));
         let shard = if neighbour == target { left.rows.shard } else { ShardId(id) };
-        let rows = Rows { interval: interval(&keys), shard, last_commit: None };
+        let rows = Rows { interval: interval(&keys), shard, last_commit: None, prefixes: [].into() };
         let (job, epoch, version) = (JobId(id), JobEpoch(1), CatalogVersion(id));
 
         let import = Import { rows: rows.clone(), job, source: GroupId(source), closed_in: None };

@@ -1,4 +1,5 @@
 mod histories;
+mod keyspaces;
 
 use drover_keys::{CatalogVersion, ClusterId, GroupId, JobEpoch, JobId, NodeId, ReplicaId, ShardId};
 
