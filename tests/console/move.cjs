@@ -44,13 +44,22 @@ async function run(page) {
   await submit("Start move");
   await card("Ended moves").getByRole("row").filter({ hasText: "Done" }).getByText(KEY, { exact: true }).waitFor();
 
+await visit("Keyspaces");
+await button("Create…").press("Enter");
+await page.getByLabel("Name").fill("app");
+await page.getByLabel("From prefix").fill(KEY);
+await submit("Create keyspace");
+await button("Adopt…").waitFor();
+assert.equal(await button("Drop…").count(), 0, "an operator is offered a drop");
+
   await button("Log out").press("Enter");
   await logIn(MONITOR_TOKEN);
   for (const [link, title, text] of [
     ["Nodes", "Groups", "Node 1 · leader"],
     ["Planner", "Policy", "mode"],
     ["Audit log", "Audit log", KEY],
-    ["Key space", "Routes", KEY],
+    ["Keyspaces", "Keyspaces", KEY],
+["Routes", "Routes", KEY],
   ]) {
     await visit(link);
     await card(title).getByText(text).first().waitFor();

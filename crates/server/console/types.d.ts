@@ -6,7 +6,7 @@ type Styles = Record<string, string | number>;
 type View = { tag: string; attributes: Attributes; children: (View | string)[] };
 type Column<T> = [title: string, cell: (row: T) => Child, className?: string];
 
-type Session = { user: string | null; may_operate: boolean };
+type Session = { user: string | null; may_operate: boolean; may_administer: boolean };
 type Status = {
   cluster_id: string;
   node_id: number;
@@ -35,6 +35,9 @@ type Group = {
   pinned: boolean;
   replicas: { node_id: number; state: string }[];
 };
+type Tries = { attempts: number; last_attempt_unix_ms: number | null; last_error: string | null };
+type Keyspace = { keyspace_id: number; name: string; state: string; prefix: string | null; legacy: string | null; approximate_bytes: number | null; cursor: string | null; rows: number; holds_gc: boolean; stalled: boolean; tries: Tries };
+type Keyspaces = { adopt: boolean; keyspaces: Keyspace[]; bootstrap: { state: string; tries: Tries } };
 type KeyRange = { start: string; end: string | null };
 type Route = KeyRange & { route_id: number; group_id: number };
 type Routes = { version: number; routes: Route[]; next: string | null };

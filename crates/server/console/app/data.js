@@ -85,6 +85,8 @@ export const traffic = new Source("/v1/traffic", 5000);
 export const nodes = new Source("/v1/nodes", 5000);
 /** @type {Source<{groups: Group[]}>} */
 export const groups = new Source("/v1/groups", 5000);
+/** @type {Source<Keyspaces>} */
+export const keyspaces = new Source("/v1/keyspaces");
 export const routes = new Source(loadRoutes);
 /** @type {Source<HotRanges>} */
 export const hotRanges = new Source("/v1/hot-ranges?limit=10000", 5000);

@@ -5,19 +5,21 @@ import { inUse, session, status } from "./data.js";
 import { h, patch, redraw } from "./dom.js";
 import { capitalize } from "./format.js";
 import { auditPage } from "../pages/audit.js";
-import { keySpacePage } from "../pages/key-space.js";
+import { keyspacesPage } from "../pages/keyspaces.js";
 import { loginPage, logOut } from "../pages/login.js";
 import { movesPage } from "../pages/moves.js";
 import { nodesPage } from "../pages/nodes.js";
 import { overviewPage } from "../pages/overview.js";
 import { plannerPage } from "../pages/planner.js";
+import { routesPage } from "../pages/routes.js";
 import { closeDialog, drawDialog } from "../parts/dialog.js";
 import { badge, card, verdictTone } from "../parts/widgets.js";
 
 const PAGES = [
   { hash: "#/", title: "Overview", draw: overviewPage },
   { hash: "#/nodes", title: "Nodes", draw: nodesPage },
-  { hash: "#/key-space", title: "Key space", draw: keySpacePage },
+  { hash: "#/keyspaces", title: "Keyspaces", draw: keyspacesPage },
+{ hash: "#/routes", title: "Routes", draw: routesPage },
   { hash: "#/moves", title: "Moves", draw: movesPage },
   { hash: "#/planner", title: "Planner", draw: plannerPage },
   { hash: "#/audit", title: "Audit log", draw: auditPage },

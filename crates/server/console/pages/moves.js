@@ -16,7 +16,7 @@ export function movesPage() {
 /** @param {Jobs} value */
 function live({ jobs }) {
   if (jobs.length > 0) return jobs.toReversed().map(liveJob);
-  const how = ["To start one, ", h("a", { href: "#/key-space" }, "choose a route"), "."];
+  const how = ["To start one, ", h("a", { href: "#/routes" }, "choose a route"), "."];
   return empty("No move is running. ", session.value?.may_operate ? how : "Starting one needs the operator role.");
 }
 

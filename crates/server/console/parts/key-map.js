@@ -21,7 +21,7 @@ export function keyMap() {
   const aside = state.zoom
     ? h("button.quiet", { onclick }, "Show all keys")
     : h("span.muted", {}, "Routes in key order. Load counts 1 per request and per 4 KiB.");
-  return card("Key space", routes, draw, { aside, also: [hotRanges, groups, liveJobs] });
+  return card("Route map", routes, draw, { aside, also: [hotRanges, groups, liveJobs] });
 }
 
 /** @param {KeyRange | undefined} zoom */

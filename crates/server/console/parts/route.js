@@ -6,7 +6,7 @@ import { h, set } from "../app/dom.js";
 import { bytes, duration, number, rate } from "../app/format.js";
 import { attempt, closeDialog, dialogFooter, openDialog } from "./dialog.js";
 import { explainButton } from "./explain.js";
-import { empty, facts, key, keyRange, notice, staleness } from "./widgets.js";
+import { empty, facts, field, key, keyRange, notice, staleness } from "./widgets.js";
 
 /** @typedef {import("./dialog.js").Attempt & {checked?: {request: object, key: string, plan: MovePlan}}} Move */
 
@@ -55,8 +55,6 @@ function moveForm(route, move) {
       { key: group_id, value: group_id },
       `Group ${group_id} (nodes ${replicas.map((one) => one.node_id).join(", ")})`,
     );
-  const field = (/** @type {string} */ label, /** @type {Attributes} */ attributes) =>
-    h("label", {}, label, h("input", { autocomplete: "off", spellcheck: "false", ...attributes }));
   const onsubmit = (/** @type {Event & {target: HTMLFormElement}} */ event) => {
     event.preventDefault();
     attempt(move, () => dryRun(route, move, event.target));

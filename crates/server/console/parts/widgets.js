@@ -85,6 +85,11 @@ export function facts(entries) {
   );
 }
 
+/** @param {string} label @param {Attributes} attributes */
+export function field(label, attributes) {
+  return h("label", {}, label, h("input", { autocomplete: "off", spellcheck: "false", ...attributes }));
+}
+
 /** @param {string} label @param {{query: string, page: number}} state */
 export function search(label, state) {
   const oninput = (/** @type {{target: HTMLInputElement}} */ { target }) =>

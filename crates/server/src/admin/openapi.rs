@@ -29,7 +29,7 @@ const BODY_ERRORS: [(&str, &str); 2] = [("413", "The body is too large."), ("415
 #[openapi(
     info(
         title = "Drover",
-        description = "The admin port. Reading needs the role `monitor`, and POST needs `operator`."
+        description = "The admin port. Reading needs the role `monitor`, and POST needs `operator` unless it says so."
     ),
     components(schemas(ApiError))
 )]

@@ -13,7 +13,7 @@ use utoipa_axum::routes;
 use super::error::ApiError;
 use super::gate::{self, GET_STATUS, Rule};
 use super::probes::{self, Probes};
-use super::v1::{balance, cluster, jobs, moves, ranges, status, traffic};
+use super::v1::{balance, cluster, jobs, keyspaces, moves, ranges, status, traffic};
 use super::{Api, compat, console, openapi};
 
 /// Fits a move between two keys of the largest size, fully escaped.
@@ -55,6 +55,13 @@ pub(super) fn table() -> Vec<(UtoipaMethodRouter, Rule)> {
         (routes!(balance::set_policy), Rpc("/drover.v1.Balance/SetPolicy")),
         (routes!(balance::get_plan), Rpc("/drover.v1.Balance/GetPlan")),
         (routes!(balance::explain), Rpc("/drover.v1.Balance/Explain")),
+        (routes!(keyspaces::list_keyspaces), Rpc("/drover.v1.Keyspaces/Status")),
+        (routes!(keyspaces::get_keyspace), Rpc("/drover.v1.Keyspaces/Status")),
+        (routes!(keyspaces::create_keyspace), Rpc("/drover.v1.Keyspaces/Create")),
+        (routes!(keyspaces::adopt_keyspace), Rpc("/drover.v1.Keyspaces/Adopt")),
+        (routes!(keyspaces::set_keyspace_legacy), Rpc("/drover.v1.Keyspaces/SetLegacy")),
+        (routes!(keyspaces::drop_keyspace), Rpc("/drover.v1.Keyspaces/Drop")),
+        (routes!(keyspaces::set_keyspace_policy), Rpc("/drover.v1.Keyspaces/SetPolicy")),
     ]
 }
 

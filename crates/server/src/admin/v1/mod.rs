@@ -7,6 +7,7 @@ pub(super) mod balance;
 pub(super) mod cluster;
 pub(super) mod fields;
 pub(super) mod jobs;
+pub(super) mod keyspaces;
 pub(super) mod moves;
 pub(super) mod ranges;
 pub(super) mod status;

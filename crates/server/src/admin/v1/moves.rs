@@ -38,7 +38,7 @@ pub struct Move {
 /// An integer that JavaScript holds exactly. As in JSON Schema, `3.0` is one too.
 #[derive(Deserialize)]
 #[serde(try_from = "f64")]
-struct Whole(u64);
+pub(super) struct Whole(pub u64);
 
 impl TryFrom<f64> for Whole {
     type Error = &'static str;
@@ -53,7 +53,7 @@ impl TryFrom<f64> for Whole {
 #[derive(Deserialize, ToSchema)]
 #[serde(try_from = "String")]
 #[schema(pattern = "^[0-9]+$")]
-struct Rate(String);
+pub(super) struct Rate(pub String);
 
 impl TryFrom<String> for Rate {
     type Error = &'static str;

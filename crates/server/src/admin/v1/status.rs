@@ -24,6 +24,8 @@ pub struct Session {
     user: Option<String>,
     /// Whether the caller may change the cluster.
     may_operate: bool,
+    /// Whether the caller may also drop keyspaces and change their forwarding.
+    may_administer: bool,
 }
 
 /// Get the caller's name and rights
@@ -31,7 +33,8 @@ pub struct Session {
 pub async fn get_session(Extension(call): Extension<Call>) -> Reply<Session> {
     let who = call.caller.describe().await?;
     let may_operate = !who.enforced || who.roles.iter().any(|role| role == "admin" || role == "operator");
-    Ok(Json(Session { user: who.enforced.then_some(who.user), may_operate }))
+    let may_administer = !who.enforced || who.roles.iter().any(|role| role == "admin");
+    Ok(Json(Session { user: who.enforced.then_some(who.user), may_operate, may_administer }))
 }
 
 #[derive(Serialize, ToSchema)]

@@ -3,6 +3,7 @@
 mod api;
 mod compat;
 mod console;
+mod keyspaces;
 mod schema;
 mod walk;
 

@@ -13,9 +13,12 @@ generation = { max-examples = 20, database = "none" }
 # A busy node may answer 503.
 checks.not_a_server_error.expected-statuses = ["2xx", "4xx", "503"]
 
-# The schema does not define valid page tokens, key ranges and policy values.
+# The schema does not define valid page tokens, key ranges, keyspace names and policy values.
 [[operations]]
-include-operation-id = ["list_jobs", "start_move", "set_policy"]
+include-operation-id = [
+    "list_jobs", "start_move", "set_policy",
+    "create_keyspace", "adopt_keyspace", "set_keyspace_legacy", "drop_keyspace",
+]
 checks.positive_data_acceptance.enabled = false
 "#;
 
@@ -31,7 +34,7 @@ async fn generated_requests_get_the_documented_responses() {
         .current_dir(cluster.dir())
         .env("no_proxy", "127.0.0.1")
         .args(["run", &format!("https://{}/openapi.json", http.address), "--phases=examples,coverage,fuzzing"])
-        .arg(format!("--header=Authorization: Bearer {}", token(&root, "olga", "operator").await))
+        .arg(format!("--header=Authorization: Bearer {}", token(&root, "ada", "admin").await))
         .arg("--tls-verify")
         .arg(cluster.certs().ca_file());
     assert_passes(&mut schemathesis).await;

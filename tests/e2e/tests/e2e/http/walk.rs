@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use Level::{Anonymous, Monitor, Operator, User};
+use Level::{Admin, Anonymous, Monitor, Operator, User};
 use drover_client::Grant;
 
 use super::{Http, secure_node, token};
@@ -15,6 +15,7 @@ enum Level {
     User,
     Monitor,
     Operator,
+    Admin,
 }
 
 /// Each route, who may use it, and the status that they get for a request without a body.
@@ -49,10 +50,21 @@ const RULES: &[(&str, Level, u16)] = &[
     ("POST /v1/balance", Operator, 400),
     ("GET /v1/balance/plan", Monitor, 200),
     ("GET /v1/balance/explain/{subject}/{id}", Monitor, 200),
+    ("GET /v1/keyspaces", Monitor, 200),
+    ("GET /v1/keyspaces/{name}", Monitor, 404),
+    ("POST /v1/keyspaces", Operator, 400),
+    ("POST /v1/keyspaces/{name}/adopt", Operator, 400),
+    ("POST /v1/keyspaces/{name}/legacy", Admin, 400),
+    ("POST /v1/keyspaces/{name}/drop", Admin, 409),
+    ("POST /v1/keyspace-policy", Operator, 400),
 ];
 
 fn example(route: &str) -> String {
-    route.replace("{folder}/{file}", "app/main.js").replace("{job_id}", "1").replace("{subject}/{id}", "node/1")
+    route
+        .replace("{folder}/{file}", "app/main.js")
+        .replace("{job_id}", "1")
+        .replace("{subject}/{id}", "node/1")
+        .replace("{name}", "app")
 }
 
 fn is_probe(route: &str) -> bool {
@@ -97,9 +109,9 @@ async fn every_route_admits_exactly_the_callers_of_its_rule() {
         ("a monitor's token", bearer(token(&client, "mona", "monitor").await), Monitor),
         ("a monitor's certificate", certified("mona"), Monitor),
         ("an operator's token", operator, Operator),
-        ("an administrator's token", admin, Operator),
-        ("root", root.clone(), Operator),
-        ("a node", certified("node"), Operator),
+        ("an administrator's token", admin, Admin),
+        ("root", root.clone(), Admin),
+        ("a node", certified("node"), Admin),
     ];
     let walks = callers.map(|(name, caller, level)| {
         walk(name, caller, move |_, needed| (level < needed).then_some(if level == Anonymous { 401 } else { 403 }))

@@ -17,7 +17,7 @@ const ORDERS = {
 };
 const state = { query: "", order: "Key order", page: 0 };
 
-export function keySpacePage() {
+export function routesPage() {
   const onchange = (/** @type {{target: HTMLSelectElement}} */ { target }) =>
     set(state, { order: target.value, page: 0 });
   const orders = Object.keys(ORDERS).map((order) => h("option", { selected: order === state.order }, order));

@@ -1,0 +1,119 @@
+// The buttons and dialogs that change keyspaces.
+
+import { idempotencyKey, post } from "../app/api.js";
+import { keyspaces, session } from "../app/data.js";
+import { h } from "../app/dom.js";
+import { attempt, closeDialog, dialogFooter, openDialog } from "./dialog.js";
+import { field } from "./widgets.js";
+
+/**
+ * @typedef {object} Change
+ * @property {string} title
+ * @property {string} effect
+ * @property {string} path
+ * @property {Child} [fields]
+ * @property {(entered: Record<string, FormDataEntryValue>) => object} [body]
+ * @property {boolean} [isDestructive]
+ */
+
+/** @param {boolean} adopts The policy. */
+export function createButton(adopts) {
+  const options = [h("option", { value: "" }, "Leave them, as an alias"), h("option", { value: "yes", selected: adopts }, "Adopt them now")];
+  return changeButton("Create", {
+    title: "Create keyspace",
+    effect: "The keyspace starts empty, or with the keys that have a prefix in default.",
+    path: "/v1/keyspaces",
+    fields: [
+      field("Name", { name: "name", required: true }),
+      field("From prefix", { name: "prefix", class: "mono", placeholder: "none" }),
+      h("label.whole", {}, "Keys of the prefix", h("select", { name: "adopt" }, options)),
+    ],
+    body: ({ name, prefix, adopt }) => (prefix ? { name, prefix, adopt: Boolean(adopt) } : { name }),
+  });
+}
+
+/** @param {boolean} adopts The policy. */
+export function policyButton(adopts) {
+  return changeButton("Change policy", {
+    title: adopts ? "Create aliases by default" : "Adopt prefixes by default",
+    effect: "The policy applies to keyspaces that are created from a prefix. Existing ones stay as they are.",
+    path: "/v1/keyspace-policy",
+    body: () => ({ adopt: !adopts }),
+  });
+}
+
+/** The changes that a keyspace's state and the user's role allow. @param {Keyspace} keyspace */
+export function keyspaceButtons(keyspace) {
+  const { keyspace_id, state, legacy } = keyspace;
+  if (keyspace_id === 0 || state === "dropping") return null;
+  const isComplete = state === "complete";
+  return [
+    !isComplete && adoptButton(keyspace),
+    session.value?.may_administer && [
+      isComplete && legacy && legacyButton(keyspace),
+      (state === "alias" || (isComplete && legacy !== "forward")) && dropButton(keyspace),
+    ],
+  ];
+}
+
+/** @param {Keyspace} keyspace */
+function adoptButton({ name, state }) {
+  const [verb, placeholder] = state === "alias" ? ["Adopt", "default"] : ["Adjust", "unchanged"];
+  return changeButton(verb, {
+    title: `${verb} ${name}`,
+    effect: "The keys move into the keyspace while clients use them. An adoption cannot be cancelled.",
+    path: `/v1/keyspaces/${name}/adopt`,
+    fields: [
+      field("Maximum pause (ms)", { name: "pause", type: "number", min: 1, placeholder }),
+      field("Maximum rate (MiB/s; 0 is unlimited)", { name: "rate", type: "number", min: 0, step: "any", placeholder }),
+    ],
+    body: ({ pause, rate }) => ({
+      max_pause_ms: pause ? Number(pause) : null,
+      max_bytes_per_second: rate ? String(Math.ceil(Number(rate) * 2 ** 20)) : null,
+    }),
+  });
+}
+
+/** @param {Keyspace} keyspace */
+function legacyButton({ name, prefix, legacy }) {
+  const [verb, outcome] = legacy === "forward" ? ["Refuse", "fail"] : ["Forward", "reach the keyspace"];
+  return changeButton(`${verb} prefix`, {
+    title: `${verb} the prefix of ${name}`,
+    effect: `Requests for ${prefix} in default will ${outcome}. The next backup of default must be a full one.`,
+    path: `/v1/keyspaces/${name}/legacy`,
+    body: () => ({ legacy: verb.toLowerCase() }),
+    isDestructive: legacy === "forward",
+  });
+}
+
+/** @param {Keyspace} keyspace */
+function dropButton({ name, state }) {
+  return changeButton("Drop", {
+    title: `Drop ${name}`,
+    effect: state === "alias" ? "This deletes the name and its grants. The keys stay in default." : "This deletes all of its keys, their history and its grants. Only a backup can bring them back.",
+    path: `/v1/keyspaces/${name}/drop`,
+    fields: field("Type the name to confirm", { required: true, pattern: name }),
+    isDestructive: true,
+  });
+}
+
+/** @param {string} label @param {Change} change */
+function changeButton(label, { title, effect, path, fields, body, isDestructive }) {
+  const onclick = () => {
+    const action = { busy: false, key: idempotencyKey() };
+    const onsubmit = (/** @type {Event & {target: HTMLFormElement}} */ event) => {
+      event.preventDefault();
+      attempt(action, async () => {
+        await post(path, body?.(Object.fromEntries(new FormData(event.target))), action.key);
+        closeDialog();
+        keyspaces.expire();
+      });
+    };
+    // An edited form is another request.
+    const oninput = () => (action.key = idempotencyKey());
+    const confirm = h("button.primary", { class: isDestructive && "bad" }, title);
+    const content = [h("p.muted", {}, effect), fields && h("div.fields", {}, fields)];
+    openDialog(title, () => h("form", { onsubmit, oninput }, content, dialogFooter(action, confirm)), action);
+  };
+  return session.value?.may_operate && h("button", { onclick }, `${label}…`);
+}

@@ -1,0 +1,246 @@
+//! Keyspaces and their adoptions.
+
+use axum::http::StatusCode;
+use axum::{Extension, Json};
+use drover_hlc::Timestamp;
+use drover_wire::proto::v1::{self, keyspaces_server::Keyspaces as _};
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+
+use super::fields::{InBody, InPath, Key, present, variant};
+use super::moves::{Rate, Whole};
+use crate::admin::call::Call;
+use crate::admin::error::{ApiError, Reply};
+
+#[derive(Serialize, ToSchema)]
+pub struct Keyspaces {
+    /// Whether a new keyspace adopts its prefix by default.
+    adopt: bool,
+    /// In order of creation, starting with `default`.
+    keyspaces: Vec<Keyspace>,
+    bootstrap: Bootstrap,
+}
+
+#[derive(Serialize, ToSchema)]
+pub struct Keyspace {
+    keyspace_id: u32,
+    name: String,
+    /// `alias`, `switching`, `copying`, `complete` or `dropping`.
+    state: String,
+    /// The prefix of `default` that it was created from.
+    prefix: Option<Key>,
+    legacy: Option<Legacy>,
+    /// The start of its route keys, once it has switched.
+    route_prefix: Option<Key>,
+    /// The estimated size on disk. Only GET reports it.
+    approximate_bytes: Option<u64>,
+    /// The timestamp from which writes go to the keyspace.
+    switch_ts: Option<String>,
+    /// The key that the copy has reached.
+    cursor: Option<Key>,
+    /// The versions copied so far.
+    rows: u64,
+    /// Whether its adoption holds back garbage collection.
+    holds_gc: bool,
+    /// Whether its adoption or drop has stopped making progress.
+    stalled: bool,
+    tries: Tries,
+}
+
+/// What happens to requests for the prefix in `default`.
+#[derive(PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+enum Legacy {
+    Forward,
+    Refuse,
+}
+
+/// The conversion of grants on adopted prefixes into grants on their keyspaces.
+#[derive(Serialize, ToSchema)]
+struct Bootstrap {
+    /// `pending` or `complete`.
+    state: String,
+    tries: Tries,
+}
+
+#[derive(Serialize, ToSchema)]
+struct Tries {
+    attempts: u64,
+    last_attempt_unix_ms: Option<u64>,
+    last_error: Option<String>,
+}
+
+impl From<v1::KeyspacesStatus> for Keyspaces {
+    fn from(status: v1::KeyspacesStatus) -> Self {
+        let bootstrap = status.bootstrap.unwrap_or_default();
+        let bootstrap = Bootstrap { state: variant(bootstrap.state().as_str_name()), tries: tries(bootstrap.tries) };
+        Self { adopt: status.adopt, keyspaces: status.keyspaces.into_iter().map(Keyspace::from).collect(), bootstrap }
+    }
+}
+
+impl From<v1::Keyspace> for Keyspace {
+    fn from(keyspace: v1::Keyspace) -> Self {
+        let legacy = if keyspace.refuse { Legacy::Refuse } else { Legacy::Forward };
+        Self {
+            keyspace_id: keyspace.id,
+            state: variant(keyspace.state().as_str_name()),
+            name: keyspace.name,
+            legacy: (!keyspace.prefix.is_empty()).then_some(legacy),
+            prefix: present(Key(keyspace.prefix)),
+            route_prefix: present(Key(keyspace.route_prefix)),
+            approximate_bytes: keyspace.approximate_bytes,
+            switch_ts: present(keyspace.switch_ts).map(|raw| Timestamp::from_raw(raw).to_string()),
+            cursor: present(Key(keyspace.cursor)),
+            rows: keyspace.rows,
+            holds_gc: keyspace.holds_gc,
+            stalled: keyspace.stalled,
+            tries: tries(keyspace.tries),
+        }
+    }
+}
+
+fn tries(tries: Option<v1::Tries>) -> Tries {
+    let v1::Tries { attempts, last_attempt_unix_ms, last_error } = tries.unwrap_or_default();
+    Tries { attempts, last_attempt_unix_ms: present(last_attempt_unix_ms), last_error: present(last_error) }
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Path)]
+pub struct KeyspacePath {
+    #[param(example = "orders")]
+    name: String,
+}
+
+/// List the keyspaces with their sizes and adoptions
+#[utoipa::path(get, path = "/v1/keyspaces", responses((status = OK, body = Keyspaces)))]
+pub async fn list_keyspaces(Extension(call): Extension<Call>) -> Reply<Keyspaces> {
+    let request = call.request(v1::GetKeyspacesStatusRequest { with_sizes: true, timeout_ms: 0 });
+    Ok(Json(call.services.keyspaces.status(request).await?.into_inner().into()))
+}
+
+/// Get a keyspace
+#[utoipa::path(get, path = "/v1/keyspaces/{name}", params(KeyspacePath), responses((status = OK, body = Keyspace)))]
+pub async fn get_keyspace(call: Extension<Call>, path: InPath<KeyspacePath>) -> Reply<Keyspace> {
+    let name = path?.0.name;
+    let found = list_keyspaces(call).await?.0.keyspaces.into_iter().find(|keyspace| keyspace.name == name);
+    let unknown = || ApiError::refused(StatusCode::NOT_FOUND, "NOT_FOUND", &format!("there is no keyspace {name:?}"));
+    found.map(Json).ok_or_else(unknown)
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(examples(json!({ "name": "orders", "prefix": "orders/" })))]
+pub struct CreateKeyspace {
+    name: String,
+    /// The prefix of `default` that holds the keys now.
+    prefix: Option<Key>,
+    /// Overrides the policy. Requires `prefix`.
+    adopt: Option<bool>,
+}
+
+/// Create a keyspace
+#[utoipa::path(post, path = "/v1/keyspaces", request_body = CreateKeyspace, responses((status = OK, body = Keyspace)))]
+pub async fn create_keyspace(Extension(call): Extension<Call>, body: InBody<CreateKeyspace>) -> Reply<Keyspace> {
+    let CreateKeyspace { name, prefix, adopt } = body?.0;
+    if prefix == Some(Key::default()) {
+        return Err(ApiError::invalid("the prefix is empty: leave it out to create an empty keyspace"));
+    }
+    let (prefix, request_id, actor) = (prefix.unwrap_or_default().0, call.request_id.clone(), call.actor.clone());
+    let request = call.request(v1::CreateKeyspaceRequest { name, prefix, adopt, request_id, actor, timeout_ms: 0 });
+    Ok(Json(call.services.keyspaces.create(request).await?.into_inner().into()))
+}
+
+/// An absent limit stays as it is.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AdoptKeyspace {
+    /// The longest that one attempt to switch may pause requests.
+    #[schema(value_type = Option<u32>)]
+    max_pause_ms: Option<Whole>,
+    max_bytes_per_second: Option<Rate>,
+}
+
+/// Start an adoption, or change the limits of a running one
+#[utoipa::path(
+    post,
+    path = "/v1/keyspaces/{name}/adopt",
+    params(KeyspacePath),
+    request_body = AdoptKeyspace,
+    responses((status = OK, body = Keyspace)),
+)]
+pub async fn adopt_keyspace(
+    Extension(call): Extension<Call>,
+    path: InPath<KeyspacePath>,
+    body: InBody<AdoptKeyspace>,
+) -> Reply<Keyspace> {
+    let AdoptKeyspace { max_pause_ms, max_bytes_per_second } = body?.0;
+    let pause = max_pause_ms.map(|ms| ms.0.try_into().map_err(|_| ApiError::invalid("max_pause_ms is too large")));
+    let rate = max_bytes_per_second
+        .map(|rate| rate.0.parse().map_err(|_| ApiError::invalid("max_bytes_per_second is too large")));
+    let request = call.request(v1::AdoptKeyspaceRequest {
+        name: path?.0.name,
+        max_pause_ms: pause.transpose()?,
+        max_bytes_per_second: rate.transpose()?,
+        request_id: call.request_id.clone(),
+        actor: call.actor.clone(),
+        timeout_ms: 0,
+    });
+    Ok(Json(call.services.keyspaces.adopt(request).await?.into_inner().into()))
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SetLegacy {
+    legacy: Legacy,
+}
+
+/// Forward or refuse requests for an adopted prefix; needs the role `admin`
+#[utoipa::path(
+    post,
+    path = "/v1/keyspaces/{name}/legacy",
+    params(KeyspacePath),
+    request_body = SetLegacy,
+    responses((status = OK, body = Keyspace)),
+)]
+pub async fn set_keyspace_legacy(
+    Extension(call): Extension<Call>,
+    path: InPath<KeyspacePath>,
+    body: InBody<SetLegacy>,
+) -> Reply<Keyspace> {
+    let (name, refuse) = (path?.0.name, body?.legacy == Legacy::Refuse);
+    let (request_id, actor) = (call.request_id.clone(), call.actor.clone());
+    let request = call.request(v1::SetKeyspaceLegacyRequest { name, refuse, request_id, actor, timeout_ms: 0 });
+    Ok(Json(call.services.keyspaces.set_legacy(request).await?.into_inner().into()))
+}
+
+/// Delete a keyspace with its keys, or the name of an alias; needs the role `admin`
+#[utoipa::path(
+    post,
+    path = "/v1/keyspaces/{name}/drop",
+    params(KeyspacePath),
+    responses((status = OK, body = Keyspace)),
+)]
+pub async fn drop_keyspace(Extension(call): Extension<Call>, path: InPath<KeyspacePath>) -> Reply<Keyspace> {
+    let (name, request_id, actor) = (path?.0.name, call.request_id.clone(), call.actor.clone());
+    let request = call.request(v1::DropKeyspaceRequest { name, request_id, actor, timeout_ms: 0 });
+    Ok(Json(call.services.keyspaces.drop(request).await?.into_inner().into()))
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct KeyspacePolicy {
+    adopt: bool,
+}
+
+/// Choose whether a new keyspace adopts its prefix by default
+#[utoipa::path(
+    post,
+    path = "/v1/keyspace-policy",
+    request_body = KeyspacePolicy,
+    responses((status = OK, body = Keyspaces)),
+)]
+pub async fn set_keyspace_policy(Extension(call): Extension<Call>, body: InBody<KeyspacePolicy>) -> Reply<Keyspaces> {
+    let (adopt, request_id, actor) = (body?.adopt, call.request_id.clone(), call.actor.clone());
+    let request = call.request(v1::SetKeyspacePolicyRequest { adopt, request_id, actor, timeout_ms: 0 });
+    Ok(Json(call.services.keyspaces.set_policy(request).await?.into_inner().into()))
+}
