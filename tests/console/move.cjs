@@ -44,13 +44,13 @@ async function run(page) {
   await submit("Start move");
   await card("Ended moves").getByRole("row").filter({ hasText: "Done" }).getByText(KEY, { exact: true }).waitFor();
 
-await visit("Keyspaces");
-await button("Create…").press("Enter");
-await page.getByLabel("Name").fill("app");
-await page.getByLabel("From prefix").fill(KEY);
-await submit("Create keyspace");
-await button("Adopt…").waitFor();
-assert.equal(await button("Drop…").count(), 0, "an operator is offered a drop");
+  await visit("Keyspaces");
+  await button("Create…").press("Enter");
+  await page.getByLabel("Name").fill("app");
+  await page.getByLabel("From prefix").fill(KEY);
+  await submit("Create keyspace");
+  await button("Adopt…").waitFor();
+  assert.equal(await button("Drop…").count(), 0, "an operator is offered a drop");
 
   await button("Log out").press("Enter");
   await logIn(MONITOR_TOKEN);
@@ -59,7 +59,7 @@ assert.equal(await button("Drop…").count(), 0, "an operator is offered a drop"
     ["Planner", "Policy", "mode"],
     ["Audit log", "Audit log", KEY],
     ["Keyspaces", "Keyspaces", KEY],
-["Routes", "Routes", KEY],
+    ["Routes", "Routes", KEY],
   ]) {
     await visit(link);
     await card(title).getByText(text).first().waitFor();

@@ -36,7 +36,19 @@ type Group = {
   replicas: { node_id: number; state: string }[];
 };
 type Tries = { attempts: number; last_attempt_unix_ms: number | null; last_error: string | null };
-type Keyspace = { keyspace_id: number; name: string; state: string; prefix: string | null; legacy: string | null; approximate_bytes: number | null; cursor: string | null; rows: number; holds_gc: boolean; stalled: boolean; tries: Tries };
+type Keyspace = {
+  keyspace_id: number;
+  name: string;
+  state: string;
+  prefix: string | null;
+  legacy: string | null;
+  approximate_bytes: number | null;
+  cursor: string | null;
+  rows: number;
+  holds_gc: boolean;
+  stalled: boolean;
+  tries: Tries;
+};
 type Keyspaces = { adopt: boolean; keyspaces: Keyspace[]; bootstrap: { state: string; tries: Tries } };
 type KeyRange = { start: string; end: string | null };
 type Route = KeyRange & { route_id: number; group_id: number };

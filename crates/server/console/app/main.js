@@ -19,7 +19,7 @@ const PAGES = [
   { hash: "#/", title: "Overview", draw: overviewPage },
   { hash: "#/nodes", title: "Nodes", draw: nodesPage },
   { hash: "#/keyspaces", title: "Keyspaces", draw: keyspacesPage },
-{ hash: "#/routes", title: "Routes", draw: routesPage },
+  { hash: "#/routes", title: "Routes", draw: routesPage },
   { hash: "#/moves", title: "Moves", draw: movesPage },
   { hash: "#/planner", title: "Planner", draw: plannerPage },
   { hash: "#/audit", title: "Audit log", draw: auditPage },

@@ -18,7 +18,10 @@ import { field } from "./widgets.js";
 
 /** @param {boolean} adopts The policy. */
 export function createButton(adopts) {
-  const options = [h("option", { value: "" }, "Leave them, as an alias"), h("option", { value: "yes", selected: adopts }, "Adopt them now")];
+  const options = [
+    h("option", { value: "" }, "Leave them, as an alias"),
+    h("option", { value: "yes", selected: adopts }, "Adopt them now"),
+  ];
   return changeButton("Create", {
     title: "Create keyspace",
     effect: "The keyspace starts empty, or with the keys that have a prefix in default.",
@@ -90,7 +93,10 @@ function legacyButton({ name, prefix, legacy }) {
 function dropButton({ name, state }) {
   return changeButton("Drop", {
     title: `Drop ${name}`,
-    effect: state === "alias" ? "This deletes the name and its grants. The keys stay in default." : "This deletes all of its keys, their history and its grants. Only a backup can bring them back.",
+    effect:
+      state === "alias"
+        ? "This deletes the name and its grants. The keys stay in default."
+        : "This deletes all of its keys, their history and its grants. Only a backup can bring them back.",
     path: `/v1/keyspaces/${name}/drop`,
     fields: field("Type the name to confirm", { required: true, pattern: name }),
     isDestructive: true,

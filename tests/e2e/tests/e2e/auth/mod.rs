@@ -1,6 +1,7 @@
 //! Users, roles and tokens on nodes that require TLS.
 
 mod isolation;
+mod keyspaces;
 mod lifecycle;
 mod walk;
 mod watch;

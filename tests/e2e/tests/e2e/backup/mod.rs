@@ -1,6 +1,7 @@
 //! `drover backup` and `drover restore` on real clusters. `crates/backup/src/tests` stops them at each step.
 
 mod commands;
+mod keyspaces;
 mod stores;
 mod workload;
 

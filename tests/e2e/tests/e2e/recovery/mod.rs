@@ -1,5 +1,6 @@
 //! `drover recover` on the directories of real nodes.
 
+mod keyspaces;
 mod phases;
 mod runbook;
 mod survivors;

@@ -1,0 +1,76 @@
+//! Backups of a cluster with keyspaces.
+
+use drover_client::{Grant, KeyspaceState};
+use serde_json::json;
+
+use super::*;
+
+impl Site {
+    async fn run(&self, lines: &[&str]) {
+        for line in lines {
+            self.expect(line, 0, "").await;
+        }
+    }
+
+    /// The prefix, forwarding and rows of every keyspace.
+    async fn keyspaces(&self) -> Vec<String> {
+        let mut all = Vec::new();
+        for one in self.client.keyspaces(false).await.unwrap().keyspaces {
+            let scan = self.client.keyspace(&one.name).await.unwrap().scan(ScanQuery::new(Interval::all()));
+            let rows = scan.into_stream().map_ok(|row| (row.key, row.version.value, row.version.expire_at));
+            let rows: Vec<_> = rows.try_collect().await.unwrap();
+            all.push(format!("{} {:?} {} {rows:?}", one.name, one.prefix, one.refuse));
+        }
+        all
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_chain_continues_through_an_adoption_and_restores_every_keyspace() {
+    let (source, mut target) = tokio::join!(Site::start(one_node()), Site::start(one_node()));
+    target.repository.clone_from(&source.repository);
+    for key in ["app/", "app/a", "app/b", "app/c", "z"] {
+        source.client.put(key, vec![b'v'; 1_000]).await.unwrap();
+    }
+    source.run(&["backup create REPO", "put app/b before", "keyspace create app --from-prefix app/"]).await;
+    source.run(&["keyspace adopt app --max-pause 60s --max-rate 1", "keyspace create new"]).await;
+    let is_copying = async || {
+        let app = source.client.keyspace_status("app", false).await.unwrap();
+        (app.state() == KeyspaceState::Copying).then_some(()).ok_or(app.state().as_str_name())
+    };
+    wait_until("the switch", TIMEOUT, is_copying).await.unwrap();
+    source.run(&["del c --keyspace app", "put app/d after --ttl 1h", "put a new --keyspace new"]).await;
+    source.client.create_role("r", &[Grant::ReadIn("new".into(), "a".into())]).await.unwrap();
+    let backup = source.json("backup create REPO --incremental").await;
+    assert_eq!([&backup["keyspaces"], &backup["rows"]], [&json!(["default", "app", "new"]), &json!(4)]);
+
+    target.wait_past(text(&backup["at"]).parse().unwrap()).await;
+    assert_eq!(target.json("restore REPO --with-settings").await["rows"], 6);
+    assert_eq!(target.keyspaces().await, source.keyspaces().await);
+    assert_eq!(target.client.roles().await.unwrap(), source.client.roles().await.unwrap());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_refused_prefix_ends_the_chain_and_a_dropped_keyspace_is_restored() {
+    let site = Site::start(one_node()).await;
+    site.run(&["put app/a 1", "put app/z 2", "route split 1 app/c", "route split 1 app/b"]).await;
+    site.run(&["keyspace create app --from-prefix app/", "backup create REPO --keyspace app", "put app/b 3"]).await;
+    let last = site.client.routes().await.unwrap().routes[2].route_id;
+    site.run(&["keyspace adopt app --wait", &format!("route split {last} m --keyspace app")]).await;
+    assert_eq!(site.json("backup create REPO").await["parts"], 4, "the spans follow the keyspace's routes");
+    site.run(&["keyspace legacy app refuse"]).await;
+    site.expect("backup create REPO --incremental", 4, "take a full backup").await;
+    site.expect("backup create REPO --keyspace typo", 4, "there is no keyspace typo").await;
+    assert_eq!(site.json("backup create REPO").await["rows"], 3);
+    assert_eq!(site.json("backup create REPO --keyspace app --incremental").await["rows"], 1);
+
+    let before = site.keyspaces().await;
+    site.run(&["keyspace drop app --yes"]).await;
+    let is_gone = async || (site.client.keyspaces(false).await.unwrap().keyspaces.len() == 1).then_some(()).ok_or("no");
+    wait_until("the drop", TIMEOUT, is_gone).await.unwrap();
+    site.expect("restore REPO", 0, "has keyspaces that were not restored").await;
+    assert_eq!(site.keyspaces().await, before);
+    site.expect("restore REPO --to-keyspace copy", 2, "needs --keyspace").await;
+    assert_eq!(site.json("restore REPO --keyspace app --to-keyspace copy --prefix z").await["rows"], 1);
+}
