@@ -40,6 +40,8 @@ pub enum KeyspaceCommand {
 /// The result of a [`super::DriverStep`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KeyspaceEvent {
+    /// One side has no history below this timestamp, which is above [`super::Keyspace::history_start`].
+    HistoryStarts(Timestamp),
     /// Requests for the prefix must wait.
     Pause,
     /// The pause has failed, and the prefix serves requests again.

@@ -116,6 +116,9 @@ impl KeyspaceRecord {
         let mut next = self.clone();
         let keyspace = &mut next.keyspace;
         match (self.next_step()?, event) {
+            (DriverStep::Pause, KeyspaceEvent::HistoryStarts(at)) if *at > keyspace.history_start => {
+                keyspace.history_start = *at
+            }
             (DriverStep::Pause, KeyspaceEvent::Pause) => keyspace.state = KeyspaceState::Paused,
             (DriverStep::Switch, KeyspaceEvent::Resume) => keyspace.state = KeyspaceState::Switching,
             (DriverStep::Switch, KeyspaceEvent::Switch { at, is_empty }) => {

@@ -5,6 +5,7 @@
 //! the catalog refuses an event for an earlier version of a keyspace, and a group refuses a step with an old map.
 
 mod copy;
+mod history;
 mod pacing;
 mod requests;
 mod steps;

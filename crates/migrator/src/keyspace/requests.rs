@@ -172,6 +172,19 @@ impl Requests<'_> {
         }
     }
 
+    /// Whether every owner of `interval` serves reads at `at`.
+    pub(super) async fn has_history(&self, interval: &Interval, at: Timestamp) -> Result<bool, Error> {
+        let mut query = ChangesQuery::new(interval.clone(), at, at).page(1, 0);
+        loop {
+            match self.page(&query, &ReadOp::Export).await {
+                Ok((_, None)) => return Ok(true),
+                Ok((_, next_route)) => query.cursor = next_route,
+                Err(error) if error.reason == Reason::SnapshotTooOld => return Ok(false),
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
     /// Waits until no transaction that started up to `started_by` has a lock in `interval`.
     pub(super) async fn drain(&self, interval: &Interval, started_by: Timestamp) -> Result<(), Error> {
         let (deadline, mut poll) = (Instant::now() + TIMEOUT, POLL);

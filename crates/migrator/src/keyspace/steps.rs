@@ -60,7 +60,7 @@ impl<'a> Steps<'a> {
             DriverStep::Pause => {
                 // An abandoned lock or an unavailable group would use up the pause.
                 self.requests.drain(&self.fallback()?, self.driver.fresh().await?).await?;
-                KeyspaceEvent::Pause
+                self.later_history_start().await?.map_or(KeyspaceEvent::Pause, KeyspaceEvent::HistoryStarts)
             }
             DriverStep::Switch => self.switch(now).await?,
             DriverStep::BoundRecords => self.bound_records().await?,

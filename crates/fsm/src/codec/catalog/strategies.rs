@@ -148,6 +148,7 @@ fn any_keyspace_command() -> impl Strategy<Value = KeyspaceCommand> {
             Event::Resume,
             Event::Switch { at, is_empty: on },
             Event::RecordsBounded(at),
+            Event::HistoryStarts(at),
             Event::Copied { from: on.then(|| ("a".into(), at)), to: Some((key.clone(), at)), rows: n },
             Event::Verifying,
             Event::Verified,
