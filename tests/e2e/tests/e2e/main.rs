@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod admission;
+mod adoption_crashes;
 mod auth;
 mod availability;
 mod backup;

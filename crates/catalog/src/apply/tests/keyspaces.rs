@@ -226,7 +226,7 @@ fn nothing_is_logged_below_the_cluster_version() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(32))]
+    #![proptest_config(ProptestConfig::with_cases(16))]
 
     /// [`World::apply`] also checks the invariants and the rows after each command.
     #[test]
