@@ -104,6 +104,9 @@ impl Job {
     /// Blocks until what is left of the group has been terminated.
     pub fn stop(self) {
         terminate(self.group, self.grace);
+        if !is_gone_within(self.group, KILL_TIMEOUT) {
+            notice(&format!("warning: process group {} still exists after SIGKILL", self.group));
+        }
         if let Some(tty) = self.tty.as_ref().filter(|_| !self.exited) {
             tty.restore_modes();
         }
@@ -133,9 +136,6 @@ pub fn terminate(group: Pid, grace: Duration) {
     send(group, Signal::CONT);
     if !is_gone_within(group, grace) {
         send(group, Signal::KILL);
-        if !is_gone_within(group, KILL_TIMEOUT) {
-            notice(&format!("warning: process group {group} still exists after SIGKILL"));
-        }
     }
 }
 
