@@ -1,5 +1,6 @@
 //! Watches, locks and elections through the Rust client and the command line.
 
+mod keyspaces;
 mod locks;
 mod readme;
 mod watches;
