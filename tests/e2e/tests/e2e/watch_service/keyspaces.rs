@@ -1,0 +1,38 @@
+//! A watch through an adoption that the cluster drives.
+
+use drover_client::{AdoptOptions, KeyspaceOptions, KeyspaceState};
+
+use super::*;
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn old_and_new_keys_get_every_write_of_an_adoption_until_they_are_refused_or_dropped() {
+    let (cluster, client) = start(builder(3)).await;
+    let open = async |node, keyspace_id| {
+        let create = v1::WatchCreate { previous: true, keyspace_id, ..prefix("") };
+        One::open(connect(&cluster, NodeId(node)), create).await.unwrap()
+    };
+    let mut old = open(2, 0).await;
+    let mut new =
+        open(3, client.create_keyspace("app", KeyspaceOptions::from_prefix("b/"), "test").await.unwrap().id).await;
+    let (mut expect, mut end) = (Vec::new(), Timestamp::ZERO);
+    for n in 0_u32.. {
+        if n == 20 {
+            client.adopt_keyspace("app", AdoptOptions::default().max_pause(TIMEOUT), "test").await.unwrap();
+        }
+        let is_complete = client.keyspace_status("app", false).await.unwrap().state() == KeyspaceState::Complete;
+        end = client.put(format!("b/{}", n % 20), n.to_string()).await.unwrap();
+        expect.push(format!("b/{}:{}>{n}", n % 20, n.checked_sub(20).map_or(String::new(), |last| last.to_string())));
+        if is_complete {
+            break;
+        }
+    }
+    assert_eq!(show(old.until(end).await.unwrap()), expect.join(" "));
+    assert_eq!(show(new.until(end).await.unwrap()), expect.join(" ").replace("b/", ""));
+
+    client.set_keyspace_legacy("app", true, "test").await.unwrap();
+    assert_eq!(old.error().await.reason, Reason::FailedPrecondition);
+    client.drop_keyspace("app", "test").await.unwrap();
+    assert_eq!(new.error().await.reason, Reason::FailedPrecondition);
+    assert_eq!([old.events.len(), new.events.len()], [expect.len(); 2]);
+}
