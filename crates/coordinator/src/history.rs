@@ -102,6 +102,7 @@ impl Reader<'_> {
     ) -> Result<ChangesPage, CallError> {
         let layout = Layout::new(self.routes, keyspace)?;
         layout.check_interval(&query.interval)?;
+        layout.check_history(rest, query.after)?;
         let mut page = ChangesPage::default();
         let Some(mut span) = layout.first_span(rest, false) else { return Ok(page) };
         if !span.location.is_refused() {

@@ -167,7 +167,10 @@ impl Coordinator {
 fn route_keys(layout: &Layout<'_>, key: &Bytes, read: PointRead) -> Result<(Bytes, Option<Bytes>), Error> {
     let location = layout.locate(key);
     match read {
-        PointRead::Get(Some(read_ts)) => location.check_snapshot(read_ts)?,
+        PointRead::Get(Some(read_ts)) => {
+            location.check_snapshot(read_ts)?;
+            layout.check_freed(read_ts, |freed| freed.contains(key))?;
+        }
         PointRead::Get(None) | PointRead::LatestCommitTs => location.check()?,
     }
     Ok((location.mapping.route_key(key), location.fallback().map(|fallback| fallback.route_key(key))))

@@ -153,6 +153,7 @@ impl Reader<'_> {
     ) -> Result<(ScanPage, Interval), CallError> {
         let layout = Layout::of(self.routes, scope)?;
         layout.check_interval(whole)?;
+        layout.check_history(&request.interval, request.read_ts)?;
         let span = match layout.first_span(&request.interval, request.reverse) {
             None => return Ok((ScanPage::default(), request.interval)),
             Some(span) if span.location.is_refused() => return Ok((ScanPage::default(), span.keys)),

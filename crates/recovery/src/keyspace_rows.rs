@@ -17,6 +17,7 @@ pub fn rebuild(old: &Catalog, plan: &Plan) -> Vec<CatalogRow> {
     let mut registry = Arc::unwrap_or_clone(registry.unwrap_or_default());
     (registry.version, registry.marker, registry.is_reserved) =
         (map.version(), map.marker().cloned(), map.is_reserved());
+    registry.freed = map.freed().to_vec();
     registry.last_id = map.iter().map(|keyspace| keyspace.id).fold(registry.last_id, u32::max);
     // The grants may be older than an adoption, and repeating the bootstrap copy is harmless.
     registry.bootstrap_pending |= map.prefixed().any(|keyspace| keyspace.state != KeyspaceState::Alias);

@@ -18,6 +18,12 @@ pub fn encode_keyspaces(keyspaces: &Keyspaces) -> Bytes {
         version: keyspaces.version().0,
         marker: keyspaces.marker().cloned(),
         is_reserved: keyspaces.is_reserved(),
+        freed: keyspaces
+            .freed()
+            .iter()
+            .cloned()
+            .map(|(at, prefix)| pb::FreedPrefix { oldest: at.raw(), prefix })
+            .collect(),
         keyspaces: keyspaces.iter().map(encode_keyspace_location).collect(),
     };
     message.encode_to_vec().into()
@@ -30,7 +36,8 @@ pub fn encode_keyspaces(keyspaces: &Keyspaces) -> Bytes {
 pub fn decode_keyspaces(bytes: &[u8]) -> Result<Keyspaces, WireError> {
     let map = pb::KeyspaceMap::decode(bytes).map_err(|_| WireError::Malformed("keyspaces"))?;
     let all: Vec<_> = map.keyspaces.into_iter().map(decode_keyspace_location).collect::<Result<_, _>>()?;
-    let keyspaces = Keyspaces::new(CatalogVersion(map.version), map.marker, map.is_reserved, all);
+    let freed = map.freed.into_iter().map(|freed| (Timestamp::from_raw(freed.oldest), freed.prefix)).collect();
+    let keyspaces = Keyspaces::new(CatalogVersion(map.version), map.marker, map.is_reserved, all).with_freed(freed);
     keyspaces.validate().map_err(|_| WireError::Malformed("keyspaces"))?;
     Ok(keyspaces)
 }
@@ -52,6 +59,7 @@ pub fn encode_keyspace_location(keyspace: &Keyspace) -> pb::KeyspaceLocation {
         state: state.into(),
         refuse: keyspace.refuse,
         refused_at: keyspace.refused_at.raw(),
+        forwarded_until: keyspace.forwarded_until.raw(),
         version: keyspace.version.0,
         history_start: keyspace.history_start.raw(),
         switch_ts: keyspace.switch_ts.map(Timestamp::raw),
@@ -76,6 +84,7 @@ pub fn decode_keyspace_location(message: pb::KeyspaceLocation) -> Result<Keyspac
     let mut keyspace = Keyspace::new(message.id, message.name, message.prefix, state);
     keyspace.refuse = message.refuse;
     keyspace.refused_at = Timestamp::from_raw(message.refused_at);
+    keyspace.forwarded_until = Timestamp::from_raw(message.forwarded_until);
     keyspace.version = CatalogVersion(message.version);
     keyspace.history_start = Timestamp::from_raw(message.history_start);
     keyspace.switch_ts = message.switch_ts.map(Timestamp::from_raw);

@@ -127,6 +127,7 @@ impl Evaluator<'_> {
         if record.keyspace.refuse != refuse {
             check_complete(&record, "change how its prefix is served")?;
             record.keyspace.refuse = refuse;
+            record.keyspace.forwarded_until = if refuse { Timestamp::MAX } else { Timestamp::ZERO };
             registry.legacy_changes += 1;
             if refuse {
                 record.keyspace.refused_at = Timestamp::new(self.now, u16::MAX);
@@ -220,6 +221,9 @@ impl Evaluator<'_> {
 
     fn remove_keyspace(&self, mut registry: Registry, mut record: KeyspaceRecord, note: Option<AuditNote>) -> Plan {
         (record.keyspace.version, registry.version) = (self.next_version(), self.next_version());
+        if let Keyspace { prefix: Some(prefix), switch_ts: Some(_), forwarded_until, .. } = &record.keyspace {
+            registry.free((Timestamp::new(self.now, u16::MAX).min(*forwarded_until), prefix.clone()));
+        }
         let key = RowKey::Keyspace(record.keyspace.id);
         let mut plan = self.keyspace_plan(registry, CatalogReply::Keyspace(Arc::new(record)), note);
         plan.rows.push(CatalogChange::Delete(key));

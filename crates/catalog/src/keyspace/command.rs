@@ -58,6 +58,8 @@ pub enum KeyspaceEvent {
     Verified,
     /// The fallback has no versions, and both sides refuse maps from before completion.
     Purged,
+    /// Both sides have refused maps that forward the prefix since before this timestamp.
+    ForwardingEnded(Timestamp),
     /// The primary has no versions, and both sides refuse maps from before the drop.
     Removed,
 }

@@ -60,6 +60,9 @@ pub struct Keyspace {
     pub refuse: bool,
     /// The end of the millisecond in which `refuse` was last set.
     pub refused_at: Timestamp,
+    /// With `refuse`, no node has forwarded a request since this timestamp. It is the maximum until the groups refuse
+    /// older maps.
+    pub forwarded_until: Timestamp,
     /// The map version of its last change.
     pub version: CatalogVersion,
     /// The oldest snapshot that the adoption copies.
@@ -80,6 +83,7 @@ impl Keyspace {
             state,
             refuse: false,
             refused_at: Timestamp::ZERO,
+            forwarded_until: Timestamp::ZERO,
             version: CatalogVersion(0),
             history_start: Timestamp::ZERO,
             switch_ts: None,
@@ -108,6 +112,9 @@ impl Keyspace {
     }
 }
 
+/// A prefix that a drop has returned to `default`, behind the oldest snapshot that can be read there.
+pub type FreedPrefix = (Timestamp, Bytes);
+
 /// The marker and the named keyspaces, at one version of the route map.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Keyspaces {
@@ -116,6 +123,7 @@ pub struct Keyspaces {
     is_reserved: bool,
     by_id: BTreeMap<u32, Keyspace>,
     by_prefix: BTreeMap<Bytes, u32>,
+    freed: Vec<FreedPrefix>,
 }
 
 impl Keyspaces {
@@ -128,7 +136,19 @@ impl Keyspaces {
     ) -> Self {
         let by_id: BTreeMap<_, _> = all.into_iter().map(|keyspace| (keyspace.id, keyspace)).collect();
         let by_prefix = by_id.values().filter_map(|keyspace| Some((keyspace.prefix.clone()?, keyspace.id))).collect();
-        Self { version, marker, is_reserved, by_id, by_prefix }
+        Self { version, marker, is_reserved, by_id, by_prefix, freed: Vec::new() }
+    }
+
+    /// Returns these keyspaces with the given freed prefixes.
+    #[must_use]
+    pub fn with_freed(self, mut freed: Vec<FreedPrefix>) -> Self {
+        freed.sort();
+        Self { freed, ..self }
+    }
+
+    /// The freed prefixes, oldest first.
+    pub fn freed(&self) -> &[FreedPrefix] {
+        &self.freed
     }
 
     /// The map version of the last change, or zero if there never was a keyspace.

@@ -27,7 +27,7 @@ use drover_hlc::Timestamp;
 use drover_keys::CatalogVersion;
 
 pub use self::command::{KeyspaceCommand, KeyspaceEvent, MAX_ERROR_BYTES, check_name};
-pub use self::map::{Keyspace, KeyspaceState, Keyspaces};
+pub use self::map::{FreedPrefix, Keyspace, KeyspaceState, Keyspaces};
 pub use self::record::{CopyCursor, DriverStep, KeyspaceRecord, Tries};
 use crate::{Catalog, CatalogRow, Version};
 
@@ -35,6 +35,7 @@ use crate::{Catalog, CatalogRow, Version};
 pub const KEYSPACES_SINCE: Version = Version::new(0, 3);
 /// Maximum number of named keyspaces.
 pub const MAX_KEYSPACES: usize = 1_024;
+const MAX_FREED: usize = 256;
 
 /// The state that all keyspaces share.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -56,6 +57,20 @@ pub struct Registry {
     pub bootstrap_pending: bool,
     /// The attempts at the bootstrap copy.
     pub bootstrap_tries: Tries,
+    /// The prefixes of dropped keyspaces, oldest first.
+    pub freed: Vec<FreedPrefix>,
+}
+
+impl Registry {
+    pub(crate) fn free(&mut self, freed: FreedPrefix) {
+        self.freed.push(freed);
+        self.freed.sort();
+        // The catalog cannot tell when every safe point has passed an entry, so the two oldest become one for all keys.
+        if self.freed.len() > MAX_FREED {
+            self.freed.remove(0);
+            self.freed[0].1 = Bytes::new();
+        }
+    }
 }
 
 /// The catalog's keyspace rows.
@@ -78,9 +93,9 @@ impl KeyspaceRows {
 
     /// The part that belongs in the route map.
     pub(crate) fn published(&self) -> Arc<Keyspaces> {
-        let Registry { version, marker, is_reserved, .. } = self.registry();
+        let Registry { version, marker, is_reserved, freed, .. } = self.registry();
         let all = self.records.values().map(|record| record.keyspace.clone());
-        Arc::new(Keyspaces::new(version, marker, is_reserved, all))
+        Arc::new(Keyspaces::new(version, marker, is_reserved, all).with_freed(freed))
     }
 
     /// The timestamps at which adoptions hold garbage collection.

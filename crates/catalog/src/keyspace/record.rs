@@ -72,6 +72,8 @@ pub enum DriverStep {
     Verify,
     /// Deletes the fallback's versions and releases the hold.
     Purge,
+    /// Stops nodes with old maps from forwarding a refused prefix.
+    EndForwarding,
     /// Deletes the primary's versions and the keyspace.
     Remove,
 }
@@ -99,6 +101,14 @@ impl KeyspaceRecord {
 
     /// The driver's next step.
     pub fn next_step(&self) -> Option<DriverStep> {
+        if self.keyspace.forwarded_until == Timestamp::MAX {
+            Some(DriverStep::EndForwarding)
+        } else {
+            self.lifecycle_step()
+        }
+    }
+
+    fn lifecycle_step(&self) -> Option<DriverStep> {
         Some(match self.keyspace.state {
             KeyspaceState::Switching => DriverStep::Pause,
             KeyspaceState::Paused => DriverStep::Switch,
@@ -115,7 +125,8 @@ impl KeyspaceRecord {
     pub(crate) fn after(&self, event: &KeyspaceEvent, now: PhysicalMs) -> Option<Self> {
         let mut next = self.clone();
         let keyspace = &mut next.keyspace;
-        match (self.next_step()?, event) {
+        let step = if let KeyspaceEvent::ForwardingEnded(_) = event { self.next_step() } else { self.lifecycle_step() };
+        match (step?, event) {
             (DriverStep::Pause, KeyspaceEvent::HistoryStarts(at)) if *at > keyspace.history_start => {
                 keyspace.history_start = *at
             }
@@ -134,6 +145,7 @@ impl KeyspaceRecord {
                 next.rows = self.rows.saturating_add(*rows);
             }
             (DriverStep::Verify, KeyspaceEvent::Verified) => keyspace.state = KeyspaceState::Complete,
+            (DriverStep::EndForwarding, KeyspaceEvent::ForwardingEnded(at)) => keyspace.forwarded_until = *at,
             (DriverStep::Purge, KeyspaceEvent::Purged) => next.holds_gc = false,
             (DriverStep::Verify, KeyspaceEvent::Verifying) | (DriverStep::Remove, KeyspaceEvent::Removed) => {}
             _ => return None,

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use drover_catalog::RouteMap;
 use drover_catalog::keyspace::{Keyspace, KeyspaceState, Keyspaces};
+use drover_hlc::Timestamp;
 use drover_keys::{End, Interval, KeyMapping, KeyspaceId, Marker};
 use drover_kv::{Error, Reason};
 
@@ -29,7 +30,7 @@ enum Kind<'a> {
     /// User keys are route keys.
     Plain,
     Default(&'a Keyspaces, Marker),
-    Named(&'a Keyspace, Marker),
+    Named(&'a Keyspace, Marker, &'a Keyspaces),
 }
 
 impl<'a> Layout<'a> {
@@ -50,7 +51,10 @@ impl<'a> Layout<'a> {
             );
             return Err(Error::definite(Reason::FailedPrecondition, message));
         };
-        marker.filter(|_| keyspaces.is_reserved()).map(|marker| Self(Kind::Named(keyspace, marker))).ok_or_else(paused)
+        marker
+            .filter(|_| keyspaces.is_reserved())
+            .map(|marker| Self(Kind::Named(keyspace, marker, keyspaces)))
+            .ok_or_else(paused)
     }
 
     pub(crate) fn of(routes: &'a RouteMap, scope: Scope) -> Result<Self, Error> {
@@ -90,6 +94,27 @@ impl<'a> Layout<'a> {
         }
     }
 
+    /// Refuses a snapshot in which `interval` had keys of a keyspace that was dropped since.
+    pub(crate) fn check_history(&self, interval: &Interval, at: Timestamp) -> Result<(), Error> {
+        self.check_freed(at, |freed| freed.overlaps(interval))
+    }
+
+    /// Like [`Layout::check_history`], for any keys. `touches` tells whether a range of default keys has one of them.
+    pub(crate) fn check_freed(&self, at: Timestamp, touches: impl Fn(&Interval) -> bool) -> Result<(), Error> {
+        let (Kind::Default(all, _) | Kind::Named(_, _, all)) = self.0 else { return Ok(()) };
+        let is_affected = |freed: Interval| match self.0 {
+            Kind::Named(keyspace, ..) => keyspace.fallback().is_some_and(|fallback| fallback.overlaps(&freed)),
+            Kind::Default(..) | Kind::Plain => touches(&freed),
+        };
+        let mut later = all.freed().iter().rev().take_while(|(oldest, _)| at < *oldest);
+        let Some((oldest, _)) = later.find(|(_, prefix)| is_affected(Interval::under(prefix))) else { return Ok(()) };
+        let message = format!(
+            "the snapshot at {at} had keys of a keyspace that was dropped (the oldest is {oldest}); nothing was \
+             changed; start again at a newer timestamp"
+        );
+        Err(Error::definite(Reason::SnapshotTooOld, message))
+    }
+
     /// Whether every user key is its own route key.
     pub(super) fn is_plain(&self) -> bool {
         matches!(self.0, Kind::Plain)
@@ -108,7 +133,7 @@ impl<'a> Layout<'a> {
     pub(crate) fn locate(&self, key: &[u8]) -> Location<'a> {
         match self.0 {
             Kind::Plain => Location::unnamed(KeyMapping::default(), false),
-            Kind::Named(keyspace, marker) => Location::named(keyspace, marker, false),
+            Kind::Named(keyspace, marker, _) => Location::named(keyspace, marker, false),
             Kind::Default(all, marker) if key.starts_with(marker.as_bytes()) => {
                 Location::unnamed(marker.escape(), !all.is_reserved())
             }

@@ -45,6 +45,11 @@ pub(crate) struct StoredCommit<'r> {
 
 impl<'r> StoredCommit<'r> {
     pub(crate) fn new(layout: &Layout<'_>, request: &'r CommitRequest, limits: &Limits) -> Result<Self, Error> {
+        let touches = |freed: &Interval| {
+            let mut keys = request.mutations.iter().map(|mutation| &mutation.key).chain(&request.reads.keys);
+            keys.any(|key| freed.contains(key)) || request.reads.intervals.iter().any(|read| read.overlaps(freed))
+        };
+        layout.check_freed(request.start_ts, touches).map_err(|error| Error { reason: Reason::TxnTooOld, ..error })?;
         if is_unchanged(layout, request) {
             return Ok(Self { request: Cow::Borrowed(request), is_pinned: false });
         }

@@ -31,6 +31,11 @@ impl Target {
             WriteKind::Settle { .. } => location.check_settle()?,
             WriteKind::Txn(step) => {
                 location.check_settle()?;
+                if let TxnWrite::Rollback(TxnRollback { start_ts, .. }) = **step {
+                    // Its outcome may be recorded in a keyspace that was dropped.
+                    let kept = layout.check_freed(start_ts, |freed| freed.contains(&target.key));
+                    kept.map_err(|error| Error { reason: Reason::TxnTooOld, ..error })?;
+                }
                 if let TxnWrite::Rollback(TxnRollback { start_ts, .. }) = **step
                     && let Some(former) = location.pinned_txn(start_ts)
                 {

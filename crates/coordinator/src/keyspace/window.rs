@@ -28,6 +28,7 @@ impl Layout<'_> {
     /// As [`Layout::spans`]; `ROUTE_FENCED` during a pause; `SNAPSHOT_TOO_OLD` if an adoption did not copy the
     /// history from `after` on.
     pub fn windows(&self, interval: &Interval, after: Timestamp, through: Timestamp) -> Result<Vec<Window>, Error> {
+        self.check_history(interval, after)?;
         let mut windows = Vec::new();
         for span in self.spans(interval)? {
             windows.extend(span.windows(after, through)?);

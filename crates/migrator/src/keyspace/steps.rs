@@ -67,6 +67,10 @@ impl<'a> Steps<'a> {
             DriverStep::Copy => return self.copy().await,
             DriverStep::Verify => self.verify().await?,
             DriverStep::Purge => self.purge(&self.fallback()?).await.map(|()| KeyspaceEvent::Purged)?,
+            DriverStep::EndForwarding => {
+                self.refuse_old_maps().await?;
+                KeyspaceEvent::ForwardingEnded(self.driver.fresh().await?)
+            }
             DriverStep::Remove => self.purge(&self.primary).await.map(|()| KeyspaceEvent::Removed)?,
         };
         self.record_event(event).await?;
@@ -113,12 +117,16 @@ impl<'a> Steps<'a> {
         Ok(KeyspaceEvent::Switch { at, is_empty })
     }
 
-    /// Deletes the versions of one side. Both sides must first refuse delayed dual reads, backfills and purges.
-    async fn purge(&self, side: &Interval) -> Result<(), Error> {
+    async fn refuse_old_maps(&self) -> Result<(), Error> {
         if let Some(fallback) = self.record.keyspace.fallback() {
             self.requests.log(&fallback, KeyspaceStep::RequireVersion).await?;
         }
-        self.requests.log(&self.primary, KeyspaceStep::RequireVersion).await?;
+        self.requests.log(&self.primary, KeyspaceStep::RequireVersion).await
+    }
+
+    /// Deletes the versions of one side. Both sides must first refuse delayed dual reads, backfills and purges.
+    async fn purge(&self, side: &Interval) -> Result<(), Error> {
+        self.refuse_old_maps().await?;
         self.requests.drain(side, Timestamp::MAX).await?;
         self.requests.log(side, KeyspaceStep::Purge).await.map_err(|error| match error.reason {
             Reason::RouteFenced => Error { message: "a move delays the removal of the old rows".to_owned(), ..error },

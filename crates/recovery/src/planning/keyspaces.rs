@@ -77,7 +77,8 @@ pub fn plan(evidence: &Evidence, ranges: &[Range], ceiling: Timestamp) -> Planne
         all.push(keyspace);
     }
     let is_reserved = known.is_reserved() || !stored.is_empty();
-    Planned { map: Keyspaces::new(evidence.next_version(), known.marker().cloned(), is_reserved, all), ..planned }
+    let map = Keyspaces::new(evidence.next_version(), known.marker().cloned(), is_reserved, all);
+    Planned { map: map.with_freed(known.freed().to_vec()), ..planned }
 }
 
 /// `is_certain` says that the state of `keyspace` is the latest.

@@ -122,6 +122,9 @@ impl Adoption {
         self.command(KeyspaceCommand::SetLegacy { name: "app".into(), refuse }).await;
         self.require_version(marker().interval()).await;
         self.clock.advance(std::time::Duration::ZERO);
+        if refuse {
+            self.advance(KeyspaceEvent::ForwardingEnded(self.clock.issue(1))).await;
+        }
     }
 
     pub async fn run(&self, keyspace: KeyspaceId, request: Request) -> Result<Answer, Error> {

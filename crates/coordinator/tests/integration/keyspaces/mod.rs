@@ -3,5 +3,6 @@
 mod adoption;
 mod differential;
 mod isolation;
+mod legacy;
 mod switch;
 mod watch;

@@ -63,6 +63,7 @@ fn encode_event(event: KeyspaceEvent) -> Event {
         KeyspaceEvent::Removed => Event::Removed(Plain {}),
         KeyspaceEvent::Switch { at, is_empty } => Event::Switch(Switch { at: at.raw(), is_empty }),
         KeyspaceEvent::HistoryStarts(at) => Event::HistoryStarts(at.raw()),
+        KeyspaceEvent::ForwardingEnded(at) => Event::ForwardingEnded(at.raw()),
         KeyspaceEvent::RecordsBounded(until) => Event::RecordsBounded(until.raw()),
         KeyspaceEvent::Copied { from, to, rows } => {
             Event::Copied(Copied { from: from.map(encode_cursor), to: to.map(encode_cursor), rows })
@@ -80,6 +81,7 @@ fn decode_event(event: Event) -> KeyspaceEvent {
         Event::Removed(_) => KeyspaceEvent::Removed,
         Event::Switch(Switch { at, is_empty }) => KeyspaceEvent::Switch { at: Timestamp::from_raw(at), is_empty },
         Event::HistoryStarts(at) => KeyspaceEvent::HistoryStarts(Timestamp::from_raw(at)),
+        Event::ForwardingEnded(at) => KeyspaceEvent::ForwardingEnded(Timestamp::from_raw(at)),
         Event::RecordsBounded(until) => KeyspaceEvent::RecordsBounded(Timestamp::from_raw(until)),
         Event::Copied(Copied { from, to, rows }) => {
             KeyspaceEvent::Copied { from: from.map(decode_cursor), to: to.map(decode_cursor), rows }
@@ -115,6 +117,12 @@ pub(super) fn encode_registry(registry: &Registry) -> pb::KeyspaceRegistry {
         is_reserved: registry.is_reserved,
         last_id: registry.last_id,
         adopt: registry.adopt,
+        freed: registry
+            .freed
+            .iter()
+            .cloned()
+            .map(|(at, prefix)| pb::FreedPrefix { oldest: at.raw(), prefix })
+            .collect(),
         legacy_changes: registry.legacy_changes,
         bootstrap_pending: registry.bootstrap_pending,
         bootstrap_tries: Some(encode_tries(&registry.bootstrap_tries)),
@@ -128,6 +136,7 @@ pub(super) fn decode_registry(message: pb::KeyspaceRegistry) -> Result<Arc<Regis
     registry.is_reserved = message.is_reserved;
     registry.last_id = message.last_id;
     registry.adopt = message.adopt;
+    registry.freed = message.freed.into_iter().map(|freed| (Timestamp::from_raw(freed.oldest), freed.prefix)).collect();
     registry.legacy_changes = message.legacy_changes;
     registry.bootstrap_pending = message.bootstrap_pending;
     registry.bootstrap_tries = decode_tries(message.bootstrap_tries)?;

@@ -150,6 +150,7 @@ fn any_keyspace_command() -> impl Strategy<Value = KeyspaceCommand> {
             Event::RecordsBounded(at),
             Event::HistoryStarts(at),
             Event::Copied { from: on.then(|| ("a".into(), at)), to: Some((key.clone(), at)), rows: n },
+            Event::ForwardingEnded(at),
             Event::Verifying,
             Event::Verified,
             Event::Purged,
@@ -183,6 +184,7 @@ fn any_keyspace_rows() -> impl Strategy<Value = Vec<CatalogRow>> {
         [record.rows, record.tries.attempts, registry.version.0, registry.legacy_changes] = n;
         [registry.is_reserved, registry.adopt, registry.bootstrap_pending] = flags;
         (registry.marker, registry.last_id, registry.bootstrap_tries) = (Some("m".into()), id, record.tries.clone());
+        registry.freed.push((Timestamp::from_raw(n[0]), "p".into()));
         vec![CatalogRow::Registry(Arc::new(registry)), CatalogRow::Keyspace(Arc::new(record))]
     })
 }

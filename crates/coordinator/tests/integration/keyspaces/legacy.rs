@@ -1,0 +1,80 @@
+//! Snapshots and transactions that outlast the forwarding of a prefix.
+
+use std::time::Duration;
+
+use drover_catalog::keyspace::{KeyspaceCommand, KeyspaceEvent};
+use drover_coordinator::keyspace::Layout;
+use drover_hlc::Timestamp;
+use drover_keys::{Interval, KeyspaceId};
+use drover_kv::{ChangesQuery, Reason};
+use drover_wire::{ReadOptions, Request, ScanPageRequest, decode_keyspaces, encode_keyspaces};
+
+use super::adoption::*;
+use crate::support::{request, set};
+
+async fn adopted() -> Adoption {
+    let fixture = Adoption::new("a/").await;
+    fixture.run(APP, put("k", "old")).await.unwrap();
+    fixture.pause_and_switch().await;
+    fixture.complete().await;
+    fixture
+}
+
+/// The commit of a transaction that has scanned the prefix and its neighbours.
+fn wide_commit(id: u8, start_ts: Timestamp) -> Request {
+    let mut commit = request(id, start_ts, vec![set("b", "v")], &[]);
+    commit.reads.intervals.push(Interval::prefix("a"));
+    Request::Commit(commit)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refused_prefix_is_validated_while_a_stale_node_could_have_read_it() {
+    let fixture = adopted().await;
+    fixture.command(KeyspaceCommand::SetLegacy { name: "app".into(), refuse: true }).await;
+    fixture.clock.advance(Duration::from_millis(5));
+    let early = fixture.now().await;
+    assert!(early > fixture.app().refused_at);
+    fixture.set_legacy(true).await;
+    let late = fixture.now().await;
+    fixture.run(APP, put("k", "new")).await.unwrap();
+    assert_eq!(fixture.run(DEFAULT, wide_commit(1, early)).await.unwrap_err().reason, Reason::TxnConflict);
+    fixture.run(DEFAULT, wide_commit(2, late)).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn snapshots_that_had_the_keys_of_a_dropped_keyspace_are_too_old() {
+    let fixture = adopted().await;
+    let forwarded = fixture.now().await;
+    fixture.set_legacy(true).await;
+    let refused = fixture.now().await;
+    let survives_encoding = || {
+        let routes = fixture.routes();
+        decode_keyspaces(&encode_keyspaces(routes.keyspaces())).unwrap() == **routes.keyspaces()
+    };
+    assert!(survives_encoding());
+    fixture.command(KeyspaceCommand::Drop { name: "app".into() }).await;
+    fixture.advance(KeyspaceEvent::Removed).await;
+    fixture.command(KeyspaceCommand::Create { name: "again".into(), prefix: Some("a".into()), adopt: None }).await;
+    assert!(survives_encoding());
+
+    for (at, expected) in [(forwarded, Some(Reason::SnapshotTooOld)), (refused, None)] {
+        let options = || ReadOptions { read_ts: Some(at), ..ReadOptions::default() };
+        for (keyspace, key) in [(DEFAULT, "a/k"), (KeyspaceId(3), "/k")] {
+            for read in [
+                Request::Get { key: key.into(), options: options() },
+                Request::BatchGet { keys: vec![key.into()], options: options() },
+                Request::Scan(ScanPageRequest { options: options(), ..scan(Interval::all()) }),
+                Request::Changes { query: ChangesQuery::new(Interval::prefix(key), at, refused), timeout_ms: None },
+            ] {
+                assert_eq!(fixture.run(keyspace, read).await.err().map(|error| error.reason), expected);
+            }
+            let watched = Layout::new(&fixture.routes(), keyspace).unwrap().windows(&Interval::all(), at, refused);
+            assert_eq!(watched.err().map(|error| error.reason), expected);
+        }
+        for (keyspace, key) in [(DEFAULT, "a/"), (OTHER, "a/k")] {
+            fixture.run(keyspace, Request::Get { key: key.into(), options: options() }).await.unwrap();
+        }
+        let committed = fixture.run(DEFAULT, wide_commit(1, at)).await;
+        assert_eq!(committed.err().map(|error| error.reason), expected.and(Some(Reason::TxnTooOld)));
+    }
+}
