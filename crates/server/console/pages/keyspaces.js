@@ -31,7 +31,7 @@ function list(value) {
     ["State", stateBadge],
     ["Prefix", ({ prefix }) => (prefix ? key(prefix) : "–")],
     ["Old clients", ({ legacy }) => capitalize(legacy ?? "–")],
-    ["Size", (keyspace) => bytes(keyspace.approximate_bytes), "figure"],
+    ["Flushed size", (keyspace) => bytes(keyspace.approximate_bytes), "figure"],
     ["Actions", (keyspace) => h("div.row", { key: keyspace.keyspace_id }, keyspaceButtons(keyspace))],
   ]);
 }
