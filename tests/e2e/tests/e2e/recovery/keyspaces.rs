@@ -1,5 +1,7 @@
 //! Recoveries during the copy of an adoption. Group 2 has the fallback, and group 3 the primary.
 
+use std::time::Duration;
+
 use drover_client::{AdoptOptions, Client, Interval, Keyspace, KeyspaceOptions, KeyspaceState, NodeId, ScanQuery};
 use drover_recovery::Condition::{self, Damaged, Intact};
 use drover_server::datadir::keyspaces;
@@ -13,7 +15,8 @@ use crate::registered::all_can_move;
 const ALL_ROWS: &str = "a=old b=old d=new";
 
 async fn adopt(client: &Client, name: &str, rate: u64, until: fn(&Keyspace) -> bool) {
-    client.adopt_keyspace(name, AdoptOptions::default().max_bytes_per_second(rate), "test").await.unwrap();
+    let limits = AdoptOptions::default().max_pause(Duration::from_secs(60)).max_bytes_per_second(rate);
+    client.adopt_keyspace(name, limits, "test").await.unwrap();
     let has_advanced = async || {
         let keyspace = client.keyspace_status(name, false).await.unwrap();
         until(&keyspace).then_some(()).ok_or(format!("{keyspace:?}"))
