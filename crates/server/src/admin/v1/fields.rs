@@ -1,19 +1,20 @@
 //! Values that several requests and responses have in common.
 
 use axum::extract::rejection::{JsonRejection, PathRejection, QueryRejection};
-use axum::extract::{Json, Path, Query};
+use axum::extract::{Path, Query};
 use bytes::Bytes;
 use drover_keys::{escape, unescape};
 use drover_wire::proto::v1;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::body::Body;
 use crate::admin::error::ApiError;
 
 // A handler applies `?` to these, which gives a rejection the shape of every other error.
 pub type InPath<T> = Result<Path<T>, PathRejection>;
 pub type InQuery<T> = Result<Query<T>, QueryRejection>;
-pub type InBody<T> = Result<Json<T>, JsonRejection>;
+pub type InBody<T> = Result<Body<T>, JsonRejection>;
 
 /// Bytes, written as on the command line: printable ASCII is literal, a backslash is `\\`, and other bytes are `\xNN`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]

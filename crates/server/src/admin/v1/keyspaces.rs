@@ -32,7 +32,7 @@ pub struct Keyspace {
     legacy: Option<Legacy>,
     /// The start of its route keys, once it has switched.
     route_prefix: Option<Key>,
-    /// The estimated size on disk. Only GET reports it.
+    /// The estimated size of what has been flushed to disk. Only GET reports it.
     approximate_bytes: Option<u64>,
     /// The timestamp from which writes go to the keyspace.
     switch_ts: Option<String>,
@@ -207,7 +207,7 @@ pub async fn set_keyspace_legacy(
     path: InPath<KeyspacePath>,
     body: InBody<SetLegacy>,
 ) -> Reply<Keyspace> {
-    let (name, refuse) = (path?.0.name, body?.legacy == Legacy::Refuse);
+    let (name, refuse) = (path?.0.name, body?.0.legacy == Legacy::Refuse);
     let (request_id, actor) = (call.request_id.clone(), call.actor.clone());
     let request = call.request(v1::SetKeyspaceLegacyRequest { name, refuse, request_id, actor, timeout_ms: 0 });
     Ok(Json(call.services.keyspaces.set_legacy(request).await?.into_inner().into()))
@@ -240,7 +240,7 @@ pub struct KeyspacePolicy {
     responses((status = OK, body = Keyspaces)),
 )]
 pub async fn set_keyspace_policy(Extension(call): Extension<Call>, body: InBody<KeyspacePolicy>) -> Reply<Keyspaces> {
-    let (adopt, request_id, actor) = (body?.adopt, call.request_id.clone(), call.actor.clone());
+    let (adopt, request_id, actor) = (body?.0.adopt, call.request_id.clone(), call.actor.clone());
     let request = call.request(v1::SetKeyspacePolicyRequest { adopt, request_id, actor, timeout_ms: 0 });
     Ok(Json(call.services.keyspaces.set_policy(request).await?.into_inner().into()))
 }

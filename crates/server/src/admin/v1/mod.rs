@@ -4,6 +4,7 @@
 //! no number exceeds the 53 bits of JavaScript. The catalog keeps ids below 2^48; unbounded values are strings.
 
 pub(super) mod balance;
+mod body;
 pub(super) mod cluster;
 pub(super) mod fields;
 pub(super) mod jobs;

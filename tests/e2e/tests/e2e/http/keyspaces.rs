@@ -16,6 +16,7 @@ async fn a_keyspace_is_created_adopted_and_dropped() {
         (r#" {"name":"b","prefix":"app"}"#, 409, "overlaps"),
         (r#"/app/adopt {"max_pause_ms":4294967297}"#, 400, "too large"),
         (r#"/app/legacy {"legacy":"refuse"}"#, 409, "must be complete"),
+        ("/app/adopt [null,null]", 400, "expected an object"),
         ("/default/drop", 400, "always exists"),
     ] {
         let (found, body) = http.send(&format!("POST /v1/keyspaces{rest}")).await;
