@@ -1,5 +1,6 @@
 //! Programs and data of release 0.2 keep working. The recorded files are in `tests/e2e/release-0.2/`.
 
+mod adoption;
 mod cli;
 mod client_api;
 mod protos;
