@@ -151,7 +151,7 @@ mod tests {
     #[test]
     fn events_are_written_as_jepsen_writes_them() {
         let recorder = Recorder::new();
-        let who = ClientInfo { process: 3, workload: "append", node: Some(2) };
+        let who = ClientInfo { process: 3, workload: "append", node: Some(2), in_keyspace: false };
         recorder.invoke(&who, "txn", json!([["r", "x", null], ["append", "y", 4]]));
         recorder.nemesis("start-kill", json!({"nodes": [1, 2], "why": "a \"leader\""}));
         let lost =
@@ -235,7 +235,7 @@ mod tests {
     #[test]
     fn adya_reads_the_edn_output() {
         let recorder = Recorder::new();
-        let who = ClientInfo { process: 0, workload: "append", node: None };
+        let who = ClientInfo { process: 0, workload: "append", node: None, in_keyspace: false };
         for n in 1..=2u64 {
             recorder.invoke(&who, "txn", json!([["append", "x", n], ["r", "x", null]]));
             recorder.nemesis("start-kill", json!(null));

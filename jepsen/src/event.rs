@@ -87,6 +87,9 @@ pub struct Event {
     /// The node that the client is pinned to, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<u64>,
+    /// Whether the client uses the adopting keyspace instead of its prefix.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub in_keyspace: bool,
     /// The commit timestamp of a write.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ts: Option<u64>,
@@ -148,6 +151,8 @@ pub struct ClientInfo {
     pub workload: &'static str,
     /// The node that the client is pinned to, if any.
     pub node: Option<u64>,
+    /// Whether the client uses the adopting keyspace instead of its prefix.
+    pub in_keyspace: bool,
 }
 
 impl Recorder {
@@ -159,7 +164,7 @@ impl Recorder {
     fn push(&self, mut event: Event) {
         let mut events = self.events.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         event.index = events.len() as u64;
-        event.time = u64::try_from(self.began.elapsed().as_nanos()).unwrap_or(u64::MAX);
+        event.time = self.now();
         events.push(event);
     }
 
@@ -193,6 +198,7 @@ impl Recorder {
             value: ended.value,
             workload: Some(who.workload.to_owned()),
             node: who.node,
+            in_keyspace: who.in_keyspace,
             ts: ended.ts,
             error: ended.error,
         });
@@ -209,6 +215,7 @@ impl Recorder {
             value,
             workload: None,
             node: None,
+            in_keyspace: false,
             ts: None,
             error: None,
         });
@@ -222,6 +229,11 @@ impl Recorder {
     /// Returns the number of successful operations.
     pub fn acknowledged(&self) -> u64 {
         self.acknowledged.load(Ordering::Relaxed)
+    }
+
+    /// Returns the nanoseconds since the run began.
+    pub fn now(&self) -> u64 {
+        u64::try_from(self.began.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
 
     /// Returns a copy of the history.
@@ -314,7 +326,7 @@ mod tests {
     #[test]
     fn histories_round_trip_with_jepsen_fields() {
         let recorder = Recorder::new();
-        let who = ClientInfo { process: 3, workload: "append", node: Some(2) };
+        let who = ClientInfo { process: 3, workload: "append", node: Some(2), in_keyspace: false };
         recorder.invoke(&who, "txn", json!([["r", "x", null]]));
         recorder.nemesis("start-kill", json!({"nodes": [1]}));
         recorder.end(&who, "txn", Completion::ok(json!([["r", "x", [1]]])).at(7));
@@ -336,7 +348,7 @@ mod tests {
     #[test]
     fn coordinators_are_tracked_while_transactions_are_in_flight() {
         let recorder = Recorder::new();
-        let who = |process, node| ClientInfo { process, workload: "bank", node };
+        let who = |process, node| ClientInfo { process, workload: "bank", node, in_keyspace: false };
         recorder.invoke(&who(0, Some(3)), "transfer", json!(1));
         recorder.invoke(&who(1, None), "transfer", json!(1));
         recorder.invoke(&who(2, Some(4)), "read", json!(1));
@@ -348,7 +360,7 @@ mod tests {
     #[test]
     fn operations_are_paired_by_their_process() {
         let recorder = Recorder::new();
-        let who = |process| ClientInfo { process, workload: "set", node: None };
+        let who = |process| ClientInfo { process, workload: "set", node: None, in_keyspace: false };
         recorder.invoke(&who(0), "add", json!(1));
         recorder.invoke(&who(1), "add", json!(2));
         recorder.end(&who(1), "add", Completion::ok(json!(2)));

@@ -120,6 +120,9 @@ struct RunArgs {
     /// Require a node crash in every move phase and a transaction in flight at every cutover.
     #[arg(long)]
     covers_moves: bool,
+    /// Watch the workloads' keys, and check the events against the stored data.
+    #[arg(long)]
+    watch: bool,
     /// Comma-separated targets for faults that accept one: one, minority, majority, all, leader, default-leader,
     /// coordinator, source, target. Defaults to any.
     #[arg(long, value_delimiter = ',')]
@@ -287,6 +290,7 @@ impl RunArgs {
             nemeses,
             at_once: self.at_once,
             covers_moves: self.covers_moves,
+            watch: self.watch,
             time_s: self.time,
             rate: self.rate,
             nodes: self.nodes,

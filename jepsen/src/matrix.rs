@@ -17,7 +17,7 @@ use crate::workload::Kind;
 /// A predefined set of runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Tier {
-    /// Four workloads with five fault sets each, the liveness faults, the planner and TLS; under 25 minutes.
+    /// Four workloads with five fault sets each, the liveness faults, the planner, TLS, adoption and watches.
     Ci,
     /// Every workload with every fault that the guarantees cover.
     Nightly,
@@ -57,7 +57,7 @@ pub fn cells(tier: Tier, seed: u64, time_s: Option<u64>) -> Vec<Test> {
         ..Test::default()
     };
     let covered = || Fault::ALL.iter().copied().filter(|fault| fault.is_covered());
-    use Fault::{Certificates, Kill, Move, Partition, Planner};
+    use Fault::{Adopt, Certificates, Kill, Merge, Move, Partition, Planner, Split};
     let mut cells: Vec<Test> = match tier {
         Tier::Ci => {
             let faults: [&[Fault]; 5] = [&[], &[Kill], &[Partition], &[Move], &[Move, Kill]];
@@ -83,7 +83,22 @@ pub fn cells(tier: Tier, seed: u64, time_s: Option<u64>) -> Vec<Test> {
                 net: Some("loopback".to_owned()),
                 ..cell(&[Kind::Append], &[Certificates, Move, Kill], 30)
             };
-            safety.chain(liveness).chain([planner, tls]).collect()
+            let light = |watch, kinds: &[Kind], faults: &[Fault]| Test {
+                watch,
+                rate: 20,
+                clients: 4,
+                nodes: 3,
+                net: Some("loopback".to_owned()),
+                // Spend the time on failovers, not on outages and the locks of killed coordinators.
+                targets: vec![if watch { "leader" } else { "default-leader" }.to_owned()],
+                settings: vec!["txn.lock_ttl_ms=2s".to_owned()],
+                ..cell(kinds, faults, 30)
+            };
+            use Kind::{Append, Bank, Clear, Counter, Delete, Expiry, Settle};
+            let adoption = light(false, &[Bank, Counter, Append, Delete, Settle], &[Adopt, Move, Kill]);
+            let watch = light(true, &[Bank, Expiry], &[Kill, Partition, Move]);
+            let both = light(true, &[Bank, Expiry, Clear], &[Adopt, Split, Merge, Kill]);
+            safety.chain(liveness).chain([planner, tls, adoption, watch, both]).collect()
         }
         Tier::Nightly => {
             let composed = [&[][..], &[Move, Move], &[Move, Kill, Partition]].map(<[Fault]>::to_vec);
@@ -95,7 +110,7 @@ pub fn cells(tier: Tier, seed: u64, time_s: Option<u64>) -> Vec<Test> {
         }
         Tier::Soak => {
             let faults: Vec<Fault> = covered()
-                .filter(|fault| !fault.checks_liveness() && ![Planner, Certificates].contains(fault))
+                .filter(|fault| !fault.checks_liveness() && ![Planner, Certificates, Adopt, Merge].contains(fault))
                 .collect();
             // A short outage should recover from the log and a long one from a snapshot. Copies use many chunks, which
             // can be reordered.
@@ -262,10 +277,10 @@ mod tests {
     #[test]
     fn tiers_have_the_documented_cells() {
         let ci = cells(Tier::Ci, 1, None);
-        assert_eq!(ci.len(), 25);
+        assert_eq!(ci.len(), 28);
         assert!(ci.iter().map(|test| test.time_s).sum::<u64>() <= 25 * 60 / 3 * 2);
         let nightly = cells(Tier::Nightly, 1, None);
-        assert_eq!(nightly.len(), 156);
+        assert_eq!(nightly.len(), 162);
         for kind in Kind::ALL {
             let with = |faults: &[Fault]| {
                 let expect = if NIGHTLY_WORKLOADS[2].contains(&kind) {
@@ -290,7 +305,7 @@ mod tests {
         let soak = cells(Tier::Soak, 1, Some(5));
         assert_eq!((soak.len(), soak[0].time_s, soak[0].workloads.len()), (1, 5, Kind::ALL.len()));
         assert_eq!([&ci, &nightly, &soak].map(|cells| requires_move_coverage(cells)), [false, true, false]);
-        assert_eq!(ci.iter().map(|test| test.seed).collect::<Vec<_>>(), (1..=25).collect::<Vec<_>>());
+        assert_eq!(ci.iter().map(|test| test.seed).collect::<Vec<_>>(), (1..=28).collect::<Vec<_>>());
         // Cell names become directory names.
         assert!(nightly.iter().chain(&soak).all(|test| test.name().len() <= 64));
     }
@@ -306,7 +321,7 @@ mod tests {
     async fn cells_that_did_not_run_count_as_failed() {
         let (paths, stop) = (Paths { drover: "".into(), store: "".into(), work: "".into() }, CancellationToken::new());
         stop.cancel();
-        assert_eq!(run_all(&cells(Tier::Ci, 1, None), &paths, &stop).await.unwrap(), 25);
+        assert_eq!(run_all(&cells(Tier::Ci, 1, None), &paths, &stop).await.unwrap(), 28);
     }
 
     /// Returns the results of an empty run.

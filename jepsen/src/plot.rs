@@ -210,7 +210,7 @@ mod tests {
         recorder.nemesis("start-kill", json!({"asked": true, "number": 0}));
         recorder.nemesis("start-kill", json!({"outcome": "installed", "number": 0}));
         recorder.nemesis("start-move", json!({"asked": true, "number": 1}));
-        let who = ClientInfo { process: 0, workload: "set", node: None };
+        let who = ClientInfo { process: 0, workload: "set", node: None, in_keyspace: false };
         recorder.invoke(&who, "add", json!(1));
         recorder.end(&who, "add", Completion::ok(json!(1)));
         recorder.nemesis("start-move", json!({"outcome": "skipped", "number": 1}));

@@ -217,14 +217,15 @@ impl WatchedMap {
 }
 
 /// Watches routes and polls ownership through every node until `stop`.
-pub async fn watch(gateways: Vec<Client>, maps: Arc<Maps>, stop: CancellationToken) {
+pub async fn watch(gateways: Vec<Client>, prefix: &'static str, maps: Arc<Maps>, stop: CancellationToken) {
     let mut watchers = JoinSet::new();
     for (node, gateway) in (1..).zip(gateways) {
         let (maps, stop) = (Arc::clone(&maps), stop.clone());
         maps.register(node);
         watchers.spawn(async move {
             let gateway = gateway.with_deadline(REQUEST_TIMEOUT);
-            let tasks = async { tokio::join!(follow(&gateway, node, &maps), poll_owners(&gateway, node, &maps)) };
+            let tasks =
+                async { tokio::join!(follow(&gateway, node, &maps), poll_owners(&gateway, prefix, node, &maps)) };
             stop.run_until_cancelled(tasks).await;
         });
     }
@@ -253,11 +254,11 @@ async fn follow(gateway: &Client, node: usize, maps: &Maps) {
 }
 
 /// Polls the owner of each key in turn through one node. Ignores failed requests.
-async fn poll_owners(gateway: &Client, node: usize, maps: &Maps) {
+async fn poll_owners(gateway: &Client, prefix: &str, node: usize, maps: &Maps) {
     for key in KEYS.into_iter().cycle().skip(node) {
         tokio::time::sleep(POLL_INTERVAL).await;
         let before = maps.owned_since(key);
-        if let Ok(answer) = gateway.route_ownership(key).await
+        if let Ok(answer) = gateway.route_ownership(format!("{prefix}{key}")).await
             && let Some((ownership, route)) = answer.ownership.zip(answer.route)
         {
             // A node with a stale map queries the old owner, which reports the range until it releases it.

@@ -180,7 +180,7 @@ mod tests {
     #[test]
     fn concurrent_operations_get_separate_columns_and_text_is_escaped() {
         let recorder = Recorder::new();
-        let who = |process| ClientInfo { process, workload: "set", node: None };
+        let who = |process| ClientInfo { process, workload: "set", node: None, in_keyspace: false };
         recorder.invoke(&who(0), "add", json!("<b>"));
         recorder.invoke(&who(1), "add", json!(2));
         recorder.end(&who(0), "add", Completion::ok(json!(1)));
@@ -195,7 +195,7 @@ mod tests {
     #[test]
     fn operations_around_findings_are_drawn() {
         let recorder = Recorder::new();
-        let who = ClientInfo { process: 0, workload: "set", node: None };
+        let who = ClientInfo { process: 0, workload: "set", node: None, in_keyspace: false };
         for n in 0..DRAWN + 1_000 {
             recorder.invoke(&who, "add", json!(n));
             recorder.end(&who, "add", Completion::ok(json!(n)));

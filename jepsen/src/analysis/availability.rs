@@ -123,7 +123,7 @@ mod tests {
     /// Builds a history of one-second operations by one client, followed by a final read from another process.
     fn history(workload: &'static str, ops: &[(&str, Value, Completion)]) -> Vec<Event> {
         let recorder = Recorder::new();
-        let who = |process| ClientInfo { process, workload, node: None };
+        let who = |process| ClientInfo { process, workload, node: None, in_keyspace: false };
         for (f, requested, ended) in ops {
             recorder.invoke(&who(0), f, requested.clone());
             recorder.end(&who(0), f, ended.clone());

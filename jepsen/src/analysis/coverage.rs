@@ -157,7 +157,7 @@ mod tests {
     #[test]
     fn transactions_in_flight_at_a_cutover_are_counted() {
         let recorder = Recorder::new();
-        let who = |process| ClientInfo { process, workload: "set", node: None };
+        let who = |process| ClientInfo { process, workload: "set", node: None, in_keyspace: false };
         let begin = |process, f: &str| recorder.invoke(&who(process), f, json!(process));
         let end = |process, f: &str, ts: u64| recorder.end(&who(process), f, Completion::ok(json!(process)).at(ts));
         begin(1, "txn");

@@ -1,6 +1,7 @@
 //! Analyzes a run and writes its reports. The only inputs are the test, the history and the recorded facts, so the
 //! analysis is repeatable.
 
+pub mod adoption;
 mod availability;
 mod coverage;
 mod fault_free;
@@ -127,9 +128,13 @@ pub fn analyze(test: &Test, facts: &Facts, history: &[Event]) -> Result<Results>
         let kind = Kind::by_name(name).with_context(|| format!("unknown workload {name}"))?;
         workloads.insert(name.clone(), check::workload(kind, history, check::BUDGET));
     }
+    if test.watch {
+        workloads.insert("watch".to_owned(), check::watch::check(&facts.watches, history, facts.healed_at));
+    }
     let timestamps = check::all_timestamps(history);
     let nemeses = actions(history);
     problems.extend(never_happened(test, &nemeses, history));
+    problems.extend(adoption::not_spanned(&test.nemeses, history));
     let client_ops = by_clients(history);
     problems.extend(never_served(&test.workloads, &client_ops));
     // A run that never reached healing ends with its history.
@@ -332,7 +337,7 @@ mod tests {
 
     fn recorder() -> Recorder {
         let recorder = Recorder::new();
-        let who = |process| ClientInfo { process, workload: "set", node: None };
+        let who = |process| ClientInfo { process, workload: "set", node: None, in_keyspace: false };
         recorder.invoke(&who(0), "add", json!([0, 1]));
         recorder.end(&who(0), "add", Completion::ok(json!([0, 1])).at(7));
         // The final read uses its own process.

@@ -12,6 +12,7 @@ mod registers;
 mod sets;
 mod settle;
 mod timestamps;
+pub mod watch;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -100,13 +101,7 @@ pub fn workload(kind: Kind, events: &[Event], budget: Duration) -> Verdict {
     if !ops.iter().any(|op| op.ok().is_some()) {
         outcome.unknown.get_or_insert("no operation succeeded".to_owned());
     }
-    let valid = match (outcome.findings.is_empty(), &outcome.unknown) {
-        (false, _) => Valid::False,
-        (true, Some(_)) => Valid::Unknown,
-        (true, None) => Valid::True,
-    };
-    shorten(&mut outcome.findings);
-    Verdict { valid, findings: outcome.findings, counts, unknown: outcome.unknown }
+    outcome.verdict(counts)
 }
 
 /// Checks timestamps across all workloads.
@@ -133,6 +128,18 @@ struct Outcome {
     unknown: Option<String>,
     /// The number of changes left unchecked because too many outcomes were unknown.
     omitted: u64,
+}
+
+impl Outcome {
+    fn verdict(mut self, counts: BTreeMap<String, u64>) -> Verdict {
+        let valid = match (self.findings.is_empty(), &self.unknown) {
+            (false, _) => Valid::False,
+            (true, Some(_)) => Valid::Unknown,
+            (true, None) => Valid::True,
+        };
+        shorten(&mut self.findings);
+        Verdict { valid, findings: self.findings, counts, unknown: self.unknown }
+    }
 }
 
 impl From<Vec<Finding>> for Outcome {
@@ -168,7 +175,7 @@ pub(crate) mod testing {
     pub fn history(workload: &'static str, lines: &[(u64, Type, &str, Value, u64)]) -> Vec<Event> {
         let recorder = Recorder::new();
         for (process, kind, f, value, ts) in lines {
-            let who = ClientInfo { process: *process, workload, node: None };
+            let who = ClientInfo { process: *process, workload, node: None, in_keyspace: false };
             match kind {
                 Type::Invoke => recorder.invoke(&who, f, value.clone()),
                 _ => {

@@ -26,7 +26,7 @@ impl Cluster {
             table([("id", int(group.0)), ("replicas", holders.into())])
         });
         put(&mut root, "bootstrap.groups", groups.collect::<Vec<_>>().into());
-        put(&mut root, "bootstrap.routes", routes(&self.plan.extra_splits).into());
+        put(&mut root, "bootstrap.routes", routes(self.plan.prefix, &self.plan.extra_splits).into());
         for (name, value) in &self.plan.settings {
             put(&mut root, name, value.clone());
         }
@@ -50,9 +50,9 @@ pub(super) fn replicas(nodes: u64, count: u64, group: u64) -> Vec<u64> {
     holders
 }
 
-fn routes(extra_splits: &[String]) -> Vec<Value> {
-    let cuts = || SPLITS.into_iter().chain(extra_splits.iter().map(String::as_str));
-    let starts = std::iter::once("").chain(cuts());
+fn routes(prefix: &str, extra_splits: &[String]) -> Vec<Value> {
+    let cuts = || SPLITS.into_iter().chain(extra_splits.iter().map(String::as_str)).map(|cut| format!("{prefix}{cut}"));
+    let starts = std::iter::once(String::new()).chain(cuts());
     let ends = cuts().map(Some).chain(std::iter::once(None));
     let groups = (0..).map(|n| 2 + n % DATA_GROUPS);
     let routes = starts.zip(ends).zip(groups);
@@ -98,7 +98,7 @@ mod tests {
 
     #[test]
     fn routes_tile_the_keys_and_the_prefixes_lie_in_different_groups() {
-        let routes = routes(&set_splits(4_000));
+        let routes = routes("", &set_splits(4_000));
         let ends: Vec<Option<&str>> = routes.iter().map(|route| route.get("end").and_then(Value::as_str)).collect();
         let starts: Vec<&str> = routes.iter().filter_map(|route| route["start"].as_str()).collect();
         assert_eq!(starts[0], "");

@@ -46,6 +46,8 @@ pub struct Plan {
     pub replicas: u64,
     /// Additional initial split keys, which sort after [`SPLITS`].
     pub extra_splits: Vec<String>,
+    /// Precedes every initial split key.
+    pub prefix: &'static str,
     /// The server binary.
     pub binary: PathBuf,
     /// The directory for data and logs.

@@ -114,6 +114,8 @@ impl Nemesis {
             | Fault::LateMove
             | Fault::Probe
             | Fault::Planner
+            | Fault::Merge
+            | Fault::Adopt
             | Fault::StaleRoutes => Ok(Attempt::skipped("this fault is dispatched elsewhere")),
             _ => self.partition(fault, owner, rng).await,
         }
@@ -167,11 +169,11 @@ impl Nemesis {
     }
 
     async fn split(&self, rng: &mut StdRng) -> Result<Attempt> {
-        let hot = (self.hot)();
+        let hot = self.route_keys(&(self.hot)());
         let Some(key) = hot.choose(rng) else { return Ok(Attempt::skipped("no keys are used")) };
         let map = self.client.routes().await.map_err(|error| anyhow!("{error}"))?;
         let inside = |start: &[u8], end: Option<&bytes::Bytes>| {
-            start < key.as_bytes() && end.is_none_or(|end| key.as_bytes() < end.as_ref())
+            start < &key[..] && end.is_none_or(|end| &key[..] < end.as_ref())
         };
         let Some(route) = map.routes.iter().find(|route| inside(&route.start, route.end.as_ref())) else {
             return Ok(Attempt::skipped("a route begins there already"));
@@ -179,7 +181,7 @@ impl Nemesis {
         let route_id = drover_client::RouteId(route.route_id);
         let split = self.client.split_route(map.version, route_id, key.clone(), ACTOR).await;
         split.map_err(|error| anyhow!("{error}"))?;
-        Ok(Attempt::installed(json!({"route": route.route_id, "key": key}), Undo::Nothing))
+        Ok(Attempt::installed(json!({"route": route.route_id, "key": drover_keys::escape(key)}), Undo::Nothing))
     }
 }
 

@@ -76,6 +76,10 @@ faults! {
     StaleRoutes: "stale-routes";
     /// Splits a route at a hot key.
     Split: "split";
+    /// Merges two adjacent routes.
+    Merge: "merge";
+    /// Adopts the workloads' prefix into a keyspace, which half of the clients use.
+    Adopt: "adopt";
     /// Offsets, strobes or speeds up wall clocks.
     Clock: "clock";
     /// Adds and removes replicas.

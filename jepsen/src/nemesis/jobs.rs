@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
+use bytes::Bytes;
 use drover_client::{Client, GroupId, JobAction, JobId, JobPhase, MoveRequest, MoveWhat, RouteId, SplitJob, has_ended};
 use drover_testkit::moves::{random_move, route_of};
 use rand::Rng;
@@ -20,6 +21,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const EXTEND_PAUSE_AFTER: Duration = Duration::from_secs(4);
 /// The extended write pause.
 pub(super) const EXTENDED_PAUSE: Duration = Duration::from_secs(1);
+/// A pause that suffices on any machine.
+pub(super) const LONG_PAUSE: Duration = Duration::from_secs(20);
 /// Keys at which a moved range may start, besides route boundaries.
 const SPLIT_KEYS: [&str; 10] = ["bank/2", "bank/6", "c/", "d", "k/", "p/", "set/f", "set/n", "t/g", "t/p"];
 /// History field for the outcome of a second move requested on a moving range.
@@ -109,7 +112,10 @@ impl Nemesis {
             *last = now;
             let phase = job.phase().as_str_name().trim_start_matches("PHASE_").to_lowercase();
             let (source, target) = (job.source_group, job.target_group);
-            let what = json!({"job": id.0, "phase": phase, "epoch": job.epoch, "source": source, "target": target});
+            let mut what = json!({"job": id.0, "phase": phase, "epoch": job.epoch, "source": source, "target": target});
+            if let [_, keyspace] = &self.prefixes[..] {
+                what["in_keyspace"] = (job.start >= keyspace).into();
+            }
             self.recorder.nemesis("move-phase", what);
         }
         Some(job)
@@ -152,8 +158,9 @@ impl Nemesis {
 
     /// Draws a move that changes ownership, or returns `None` after 20 attempts.
     pub(super) async fn find_move(&self, rng: &mut StdRng) -> Result<Option<MoveRequest>> {
+        let keys = self.route_keys(&SPLIT_KEYS);
         for _ in 0..20 {
-            if let Some(request) = self.draw_move(rng).await? {
+            if let Some(request) = self.draw_move(&keys, rng).await? {
                 return Ok(Some(request));
             }
         }
@@ -168,10 +175,12 @@ impl Nemesis {
         Ok(MoveRequest { expected: map.version, route, target: to, ..request })
     }
 
-    async fn draw_move(&self, rng: &mut StdRng) -> Result<Option<MoveRequest>> {
+    async fn draw_move(&self, keys: &[Bytes], rng: &mut StdRng) -> Result<Option<MoveRequest>> {
         let map = self.client.routes().await.map_err(|error| anyhow!("{error}"))?;
         let groups: Vec<GroupId> = (2..2 + DATA_GROUPS).map(GroupId).collect();
-        random_move(&map, &SPLIT_KEYS, &groups, rng)
+        // An adoption waits for moves.
+        let max_pause = self.faults.contains(&Fault::Adopt).then_some(LONG_PAUSE);
+        Ok(random_move(&map, keys, &groups, rng)?.map(|request| MoveRequest { max_pause, ..request }))
     }
 }
 

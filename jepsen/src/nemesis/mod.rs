@@ -2,6 +2,7 @@
 //! seed, but the affected nodes also depend on current leadership.
 
 mod act;
+mod adopt;
 mod certificates;
 mod crash;
 mod damage;
@@ -11,6 +12,7 @@ mod late;
 mod liveness;
 mod marker;
 mod members;
+mod merge;
 mod partition;
 mod planner;
 mod preload_faults;
@@ -21,11 +23,12 @@ mod target;
 mod undo;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use bytes::Bytes;
 use drover_client::{Client, GroupId};
 use drover_guards::CrashPoint;
 use drover_testkit::preload::Clock;
@@ -36,6 +39,7 @@ use serde_json::{Value, json};
 use tokio::sync::RwLock;
 use tokio_util::sync::CancellationToken;
 
+pub use adopt::{ADOPTED_PREFIX, KEYSPACE, prepare_adoption};
 pub use crash::{phase, points};
 pub use fault::Fault;
 pub use jobs::{BOTH, LONGER_PAUSE, SECOND, UNWATCHED, assist_job};
@@ -121,14 +125,18 @@ pub struct Pace {
     pub hold_ms: (u64, u64),
     /// Minimum and maximum time between faults.
     pub rest_ms: (u64, u64),
+    /// The number of operations that must succeed between two kills, partitions or splits.
+    pub operations: u64,
 }
 
 impl Pace {
     /// Returns the pace of a run with these faults. The planner needs longer rests: it starts no split or merge while a
-    /// node is silent, and each election restarts its timers or statistics.
-    pub fn of(faults: &[Fault]) -> Self {
+    /// node is silent, and each election restarts its timers or statistics. Adoptions and watches must make progress
+    /// amid the faults, however slowly the machine recovers from each.
+    pub fn of(faults: &[Fault], watch: bool) -> Self {
+        let operations = if watch || faults.contains(&Fault::Adopt) { 60 } else { 0 };
         let rest_ms = if faults.contains(&Fault::Planner) { (4_000, 10_000) } else { (1_000, 3_000) };
-        Self { hold_ms: (1_500, 4_000), rest_ms }
+        Self { hold_ms: (1_500, 4_000), rest_ms, operations }
     }
 }
 
@@ -152,12 +160,16 @@ pub struct Nemesis {
     pub probes: Vec<Probe>,
     /// Round-robin counter over the named targets, probes or liveness scenarios.
     pub turns: Arc<AtomicUsize>,
-    /// Whether this is the only nemesis. If so, a missing response can count as a violation.
-    pub is_alone: bool,
+    /// The faults of the run.
+    pub faults: Vec<Fault>,
     /// The duration and spacing of faults.
     pub pace: Pace,
     /// Returns keys in current use, as split points.
     pub hot: Arc<dyn Fn() -> Vec<String> + Send + Sync>,
+    /// The route-key prefixes of the workloads' keys: an empty one, or one for each side of an adoption.
+    pub prefixes: Vec<Bytes>,
+    /// Round-robin counter over the prefixes.
+    pub prefix_turns: Arc<AtomicUsize>,
     /// The crash points armed so far, and whether each was reached.
     pub tried: Arc<Mutex<BTreeMap<CrashPoint, bool>>>,
     /// Locking this for writing pauses the workloads.
@@ -171,12 +183,16 @@ impl Nemesis {
         if fault == Fault::Planner {
             return self.provoke_planner(number, &mut rng, &stop).await;
         }
+        if fault == Fault::Adopt {
+            return self.adopt(number, &stop).await;
+        }
         let owner = format!("{}-{number}", fault.name());
         let rest_ms = if fault.is_brief() { SHORT_REST_MS } else { self.pace.rest_ms };
         while self.rest(rest_ms, &mut rng, &stop).await {
             self.record("start", fault, number, json!({"asked": true}));
             let attempt = match fault {
                 Fault::Move | Fault::Abandon | Fault::JobPause => self.moves(fault, &mut rng, &stop).await,
+                Fault::Merge => self.merge(&mut rng, &stop).await,
                 Fault::CrashTxn | Fault::CrashMove => self.crash(fault, &mut rng, &stop).await,
                 Fault::StaleRoutes => self.keep_routes_stale(&mut rng, &stop).await,
                 Fault::LateRequest | Fault::LateTxn => self.stall_at_steps(fault, &mut rng, &stop).await,
@@ -197,7 +213,22 @@ impl Nemesis {
                 Err(error) => json!({"why": format!("{error:#}")}),
             };
             self.record("stop", fault, number, healed);
+            if matches!(fault, Fault::Kill | Fault::Partition | Fault::Split) && attempt.outcome == Outcome::Installed {
+                let wanted = self.recorder.acknowledged() + self.pace.operations;
+                while self.recorder.acknowledged() < wanted && self.rest(SHORT_REST_MS, &mut rng, &stop).await {}
+            }
         }
+    }
+
+    /// Returns the route keys of some workload keys. Calls alternate between the sides of an adoption.
+    fn route_keys(&self, keys: &[impl AsRef<[u8]>]) -> Vec<Bytes> {
+        let prefix = &self.prefixes[self.prefix_turns.fetch_add(1, Ordering::Relaxed) % self.prefixes.len()];
+        keys.iter().map(|key| [prefix, key.as_ref()].concat().into()).collect()
+    }
+
+    /// Whether this is the only nemesis. If so, a missing response can count as a violation.
+    fn is_alone(&self) -> bool {
+        self.faults.len() == 1
     }
 
     /// Filters `steps` by `--step`.

@@ -132,7 +132,7 @@ impl Nemesis {
                 && let Some(applied) = applied.or(self.log_index(*node, "applied", &group).await)
             {
                 // Other faults may keep the replica from learning of commits.
-                let committed = if self.is_alone { self.committed(&group).await } else { None };
+                let committed = if self.is_alone() { self.committed(&group).await } else { None };
                 (noticed, ended) = self.wait_until_noticed(*node, since, OPTIONAL_STOP_TIMEOUT).await;
                 let now = self.log_index(*node, "applied", &group).await;
                 is_needed = noticed.is_some() || ended || !was_idle(applied, now, committed);

@@ -14,7 +14,7 @@ pub struct Span {
     pub version: u64,
     /// The index of the entry that granted the range.
     pub from: u64,
-    /// The index of the entry that released it, or joined it with a neighbour.
+    /// The index of the entry that released it, joined it with a neighbour, or raised its version.
     pub until: Option<u64>,
 }
 
@@ -92,17 +92,20 @@ fn spans(changes: &[Change], problems: &mut Vec<String>) -> Vec<Span> {
                 let (start, end) = (start.clone(), end.clone());
                 spans.push(Span { group: *group, start, end, version: *version, from: *index, until: None });
             }
+            "require-version" => {
+                let (met, others): (Vec<Span>, Vec<Span>) = spans.into_iter().partition(is_met);
+                spans = others;
+                if met.is_empty() || met.iter().any(|span| span.version >= *version) {
+                    problems.push(format!("group {group} requires {version} of {} but owns {met:?}", range(change)));
+                }
+                spans.extend(met.iter().flat_map(|whole| cut(whole, change)));
+                let (start, end) = (start.clone(), end.clone());
+                spans.push(Span { group: *group, start, end, version: *version, from: *index, until: None });
+            }
             "release-range" => match spans.iter().position(is_met) {
                 Some(at) if spans[at].version == *version => {
                     let whole = spans.remove(at);
-                    let piece = |start: &str, end: &str| Span { start: start.into(), end: end.into(), ..whole.clone() };
-                    if whole.start < *start {
-                        spans.push(piece(&whole.start, start));
-                    }
-                    if !end.is_empty() && (whole.end.is_empty() || *end < whole.end) {
-                        spans.push(piece(end, &whole.end));
-                    }
-                    spans.push(Span { until: Some(*index), ..piece(start, end) });
+                    spans.extend(cut(&whole, change));
                 }
                 other => {
                     let owned = other.map(|at| &spans[at]);
@@ -113,6 +116,15 @@ fn spans(changes: &[Change], problems: &mut Vec<String>) -> Vec<Span> {
         }
     }
     spans
+}
+
+/// Ends the part of a span that `change` covers, and keeps the rest.
+fn cut(whole: &Span, Change { start, end, index, .. }: &Change) -> impl Iterator<Item = Span> {
+    let piece = |start: &str, end: &str| Span { start: start.into(), end: end.into(), ..whole.clone() };
+    let below = (whole.start < *start).then(|| piece(&whole.start, start));
+    let above = (!end.is_empty() && (whole.end.is_empty() || *end < whole.end)).then(|| piece(end, &whole.end));
+    let covered = piece(start.max(&whole.start), if above.is_some() { end } else { &whole.end });
+    below.into_iter().chain(above).chain([Span { until: Some(*index), ..covered }])
 }
 
 fn two_since_one_version(spans: &[Span], changes: &[Change], problems: &mut Vec<String>) {
@@ -246,6 +258,18 @@ pub(super) mod tests {
         };
         assert_eq!(joined(("", "f"), 5), Vec::<String>::new());
         assert!(joined(("", "f"), 1)[0].contains("joins") && joined(("", "g"), 5)[0].contains("joins"));
+    }
+
+    #[test]
+    fn a_required_version_must_rise_and_binds_the_next_owner() {
+        let required = |version| {
+            let mut all = moved();
+            all[3..7].iter_mut().for_each(|change| change.version = version);
+            all.push(change(2, 10, "require-version", ("c", "f"), version));
+            problems(all)
+        };
+        assert_eq!(required(8), [""; 0]);
+        assert!(required(1)[0].contains("requires 1") && required(10)[0].contains("the source had version 10"));
     }
 
     #[test]

@@ -19,13 +19,17 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::analysis::{self, Results};
+use crate::check::watch::Watched;
 use crate::cluster::{Cluster, Exit, Plan, READY_TIMEOUT};
 use crate::event::{Event, Recorder};
-use crate::nemesis::{Fault, HealMarker, Nemesis, Pace, Probe, Target, prepare_planner, stop_planner};
+use crate::nemesis::{
+    ADOPTED_PREFIX, Fault, HealMarker, KEYSPACE, Nemesis, Pace, Probe, Target, prepare_adoption, prepare_planner,
+    stop_planner,
+};
 use crate::net::Net;
 use crate::ownership::{self, Ownership};
 use crate::routes::{self, Maps, Row};
-use crate::workload::{Clients, Generator, Kind, bound_to, final_reads, set_splits, set_up};
+use crate::workload::{Clients, Generator, Kind, Watchers, bound_to, final_reads, set_splits, set_up};
 use crate::{diagnostic, edn, event};
 
 pub use after::{Comparisons, DIFFER, Interventions, LEFT};
@@ -52,6 +56,9 @@ pub struct Test {
     /// Whether to require a node crash in every move phase and a transaction across every cutover.
     #[serde(default)]
     pub covers_moves: bool,
+    /// Whether to watch the workloads' keys.
+    #[serde(default)]
+    pub watch: bool,
     /// The duration in seconds.
     pub time_s: u64,
     /// Total operations per second.
@@ -93,7 +100,17 @@ impl Test {
         };
         let workloads: Vec<&str> = self.workloads.iter().map(String::as_str).collect();
         let faults: Vec<&str> = self.nemeses.iter().map(|fault| fault.name()).collect();
-        format!("{}-{}", short(&workloads, "workloads"), short(&faults, "faults"))
+        let watch = if self.watch { "watch-" } else { "" };
+        format!("{watch}{}-{}", short(&workloads, "workloads"), short(&faults, "faults"))
+    }
+
+    fn adopts(&self) -> bool {
+        self.nemeses.contains(&Fault::Adopt)
+    }
+
+    /// Returns the prefix of the workloads' keys in `default`.
+    fn prefix(&self) -> &'static str {
+        if self.adopts() { ADOPTED_PREFIX } else { "" }
     }
 
     /// Whether the run needs the preload library.
@@ -106,7 +123,7 @@ impl Test {
         self.nemeses.iter().any(|fault| fault.checks_liveness())
     }
 
-    /// Rejects a liveness check that would have no healthy majority, and a run in which the planner cannot work.
+    /// Rejects a liveness check that would have no healthy majority, and faults that cannot run together.
     fn validate(&self) -> Result<()> {
         for fault in self.nemeses.iter().filter(|fault| fault.checks_liveness()) {
             let (name, least) = (fault.name(), if *fault == Fault::PartialPartition { 5 } else { 3 });
@@ -127,6 +144,14 @@ impl Test {
             ensure!(placing.count() == 1, "run planner once, and without membership, replace, damage and probe");
             ensure!(self.nodes >= 5, "planner needs 5 or more nodes");
             ensure!(self.at_once.is_none(), "planner lasts for the whole run; omit --at-once");
+        }
+        if self.adopts() {
+            // Probes and the planner's ballast use keys outside the prefix.
+            use Fault::{Adopt, Planner, Probe};
+            let conflicting = self.nemeses.iter().filter(|fault| [Adopt, Planner, Probe].contains(fault));
+            ensure!(conflicting.count() == 1, "run adopt once, and without planner and probe");
+            ensure!(self.clients >= 4, "adopt needs 4 or more clients");
+            ensure!(self.at_once.is_none(), "adopt lasts for the whole run; omit --at-once");
         }
         Ok(())
     }
@@ -195,6 +220,9 @@ pub struct Facts {
     /// The result of the ownership check; `None` in saved runs that predate it.
     #[serde(default)]
     pub ownership: Option<Ownership>,
+    /// What each watcher saw.
+    #[serde(default)]
+    pub watches: Vec<Watched>,
 }
 
 impl Facts {
@@ -245,6 +273,7 @@ pub async fn run(test: &Test, paths: &Paths, stop: &CancellationToken) -> Result
         nodes: test.nodes,
         replicas: if test.checks_liveness() { test.nodes } else { 3 },
         extra_splits: set_splits(of_sets),
+        prefix: test.prefix(),
         binary: paths.drover.clone(),
         settings: settings(test)?,
         environment: environment(test, &work)?,
@@ -288,8 +317,16 @@ async fn drive(
         gateways.push(cluster.client(Some(node), DEADLINE).await?);
         plain.push(cluster.plain_client(node, DEADLINE).await?);
     }
+    let default = Clients { own: client.clone(), gateways: gateways.clone(), plain, turn: 0, prefix: test.prefix() };
+    let (mut sides, mut prefixes) = (vec![default], vec![test.prefix().into()]);
+    if test.adopts() {
+        prefixes.push(prepare_adoption(&client).await?);
+        sides.push(sides[0].in_keyspace(KEYSPACE).await?);
+    }
+    // Watchers start before the first write, so that events alone make up their copies.
+    let watchers = if test.watch { Some(Watchers::start(&sides, recorder).await?) } else { None };
     for kind in kinds {
-        let filled = set_up(*kind, &client.with_deadline(READY_TIMEOUT)).await;
+        let filled = set_up(*kind, &sides[0]).await;
         filled.map_err(|error| anyhow!("{} could not be set up: {error}", kind.name()))?;
     }
     let has_planner = test.nemeses.contains(&Fault::Planner);
@@ -306,13 +343,15 @@ async fn drive(
         keys.push((*kind, Arc::clone(&shared)));
         for number in 0..test.clients {
             let node = bound_to(*kind, number, test.nodes);
-            let own = cluster.client(node, DEADLINE).await?;
+            // Alternate in pairs, so that each side has pinned and unpinned clients.
+            let side = &sides[usize::try_from(number / 2)? % sides.len()];
+            let own = cluster.client(node, DEADLINE).await?.keyspace(side.own.keyspace_name()).await?;
             let worker = Worker {
                 kind: *kind,
                 process: place as u64 * test.clients + number,
                 node,
                 generator: Generator::new(*kind, test.seed, number, test.clients),
-                clients: Clients { own, gateways: gateways.clone(), plain: plain.clone(), turn: number },
+                clients: Clients { own, turn: number, ..side.clone() },
                 recorder: Arc::clone(recorder),
                 processes: Arc::clone(&processes),
                 keys: Arc::clone(&shared),
@@ -323,7 +362,7 @@ async fn drive(
         }
     }
     let maps = Arc::new(Maps::default());
-    let watcher = tokio::spawn(routes::watch(gateways.clone(), Arc::clone(&maps), healed.clone()));
+    let watcher = tokio::spawn(routes::watch(gateways.clone(), test.prefix(), Arc::clone(&maps), healed.clone()));
     let stop_comparing = halt.child_token();
     if test.nemeses.contains(&Fault::StalledDisk) {
         // A comparison appends an entry, which would block a stalled leader and so cause the failover under test.
@@ -344,9 +383,11 @@ async fn drive(
             steps: test.steps.iter().filter_map(|name| name.parse().ok()).collect(),
             probes: test.probes.iter().filter_map(|name| Probe::by_name(name)).collect(),
             turns: Arc::default(),
-            is_alone: test.nemeses.len() == 1,
-            pace: Pace::of(&test.nemeses),
+            pace: Pace::of(&test.nemeses, test.watch),
             hot: Arc::clone(&hot),
+            prefixes: prefixes.clone(),
+            prefix_turns: Arc::default(),
+            faults: test.nemeses.clone(),
             tried: Arc::default(),
             traffic: Arc::clone(&traffic),
         };
@@ -384,11 +425,15 @@ async fn drive(
     facts.logged_before_rest = cluster.nodes().into_iter().map(|node| cluster.log_len(node)).collect();
     for (kind, keys) in &keys {
         let process = processes.fetch_add(1, Ordering::Relaxed);
-        let own = Clients { own: client.clone(), gateways: gateways.clone(), plain: plain.clone(), turn: 0 };
-        let read = final_reads(*kind, &own, recorder, keys.load(Ordering::Relaxed), process).await;
-        if let Err(why) = read {
-            facts.problems.push(format!("{UNREAD} {}: {why}", kind.name()));
+        for side in &sides {
+            let read = final_reads(*kind, side, recorder, keys.load(Ordering::Relaxed), process).await;
+            if let Err(why) = read {
+                facts.problems.push(format!("{UNREAD} {}: {why}", kind.name()));
+            }
         }
+    }
+    if let Some(watchers) = watchers {
+        facts.watches = watchers.finish().await?;
     }
     nothing_left(cluster, healed_at, facts).await;
     compare_replicas(&client, healed_at, facts).await;
@@ -467,6 +512,13 @@ mod tests {
         let is_valid =
             |other, nodes| Test { nemeses: vec![Fault::Planner, other], nodes, ..Test::default() }.validate().is_ok();
         assert!(is_valid(Fault::Kill, 5) && !is_valid(Fault::Kill, 3) && !is_valid(Fault::Replace, 5));
+    }
+
+    #[test]
+    fn an_adoption_happens_once_and_needs_clients_on_both_sides() {
+        let is_valid =
+            |other, clients| Test { nemeses: vec![Fault::Adopt, other], clients, ..Test::default() }.validate().is_ok();
+        assert!(is_valid(Fault::Kill, 4) && !is_valid(Fault::Kill, 2) && !is_valid(Fault::Adopt, 4));
     }
 
     #[test]

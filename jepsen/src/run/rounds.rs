@@ -21,6 +21,9 @@ const ROUND: Duration = Duration::from_secs(30);
 /// Interval between checks that every fault has happened.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
+/// How long a run may be extended for faults that take many steps or wait for the clients.
+const LONG_OVERTIME: Duration = Duration::from_secs(300);
+
 /// Time for a nemesis to undo its fault. One that takes longer is in the middle of an operation.
 const UNDO_TIME: Duration = Duration::from_secs(3);
 
@@ -76,7 +79,9 @@ pub(super) async fn run_nemeses(
         }
         stop.run_until_cancelled(tokio::time::sleep(time)).await;
         if test.at_once.is_none() {
-            stop.run_until_cancelled(wait_for_all(nemeses, time)).await;
+            let is_long = test.watch || test.nemeses.iter().any(|fault| matches!(fault, Fault::Adopt | Fault::Merge));
+            let overtime = if is_long { time.max(LONG_OVERTIME) } else { time };
+            stop.run_until_cancelled(wait_for_all(nemeses, overtime)).await;
         }
         breaking.cancel();
         loop {

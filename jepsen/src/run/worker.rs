@@ -31,7 +31,7 @@ pub(super) struct Worker {
 impl Worker {
     /// Runs operations until `halt`.
     pub async fn run(mut self, halt: CancellationToken) {
-        let mut next = Instant::now();
+        let (mut next, in_keyspace) = (Instant::now(), self.clients.is_in_keyspace());
         loop {
             // Exponential delays keep clients from synchronizing.
             next += self.pause.mul_f64(-(1.0 - self.generator.pause()).ln());
@@ -43,7 +43,7 @@ impl Worker {
             let _running = self.traffic.read().await;
             let request = self.generator.next(self.keys.load(Ordering::Relaxed));
             self.keys.fetch_max(self.generator.keys(), Ordering::Relaxed);
-            let who = ClientInfo { process: self.process, workload: self.kind.name(), node: self.node };
+            let who = ClientInfo { process: self.process, workload: self.kind.name(), node: self.node, in_keyspace };
             self.recorder.invoke(&who, request.f, request.value.clone());
             let ended = perform(self.kind, &self.clients, &request).await;
             self.clients.turn = self.clients.turn.wrapping_mul(5).wrapping_add(3);

@@ -4,9 +4,10 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drover_client::{End, Error, Idempotency, Interval, WriteAnswer, WriteKind, WriteOptions};
+use serde_json::Value;
 
+use super::Clients;
 use super::generate::Request;
-use super::perform::{Clients, rows};
 use crate::event::{Completion, Type};
 
 /// The key prefix of this workload.
@@ -19,19 +20,18 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// Puts a key, deletes a range, or reads all keys.
 pub(super) async fn clear(clients: &Clients, request: &Request) -> Result<Completion, Error> {
     let client = &clients.own;
+    let key = |name: &Value| clients.key(&format!("{CLEARED}{}", name.as_str().unwrap_or_default()));
     match request.f {
         "read" => {
-            let rows = rows(client, CLEARED).await?;
-            let name = |key: &Bytes| String::from_utf8_lossy(&key[CLEARED.len()..]).into_owned();
-            Ok(Completion::ok(rows.iter().map(|(key, _)| name(key)).collect()))
+            let rows = clients.rows(CLEARED).await?;
+            Ok(Completion::ok(rows.iter().map(|(key, _)| &key[CLEARED.len()..]).collect()))
         }
         "clear" => {
-            let bound = |name: &str| format!("{CLEARED}{}", request.value[name].as_str().unwrap_or_default());
-            let range = Interval::new(bound("from"), End::Key(bound("to").into()));
+            let range = Interval::new(key(&request.value["from"]), End::Key(key(&request.value["to"])));
             Ok(delete(clients, request, range.expect("the generator orders the bounds")).await)
         }
         _ => {
-            let ts = client.put(format!("{CLEARED}{}", request.value.as_str().unwrap_or_default()), "").await?;
+            let ts = client.put(key(&request.value), "").await?;
             Ok(Completion::ok(request.value.clone()).at(ts.raw()))
         }
     }

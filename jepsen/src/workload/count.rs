@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_client::{Client, CompareAndSet, Error, Expectation, Settled, Update, WriteAnswer, WriteKind, WriteOptions};
+use drover_client::{CompareAndSet, Error, Expectation, Settled, Update, WriteAnswer, WriteKind, WriteOptions};
 use drover_testkit::workload::parse_number;
 use serde_json::json;
 
+use super::Clients;
 use super::generate::Request;
-use super::perform::{Clients, rows};
 use crate::cluster::RANGES;
 use crate::event::{Completion, Type};
 
@@ -57,13 +57,13 @@ async fn send_repeatedly(clients: &Clients, kind: WriteKind) -> Result<Option<Wr
 
 /// Increments a counter, runs [`again`], or performs a final read.
 pub(super) async fn counter(clients: &Clients, request: &Request) -> Result<Completion, Error> {
-    let key: Bytes = request.value["key"].as_str().unwrap_or_default().to_owned().into();
+    let key = clients.key(request.value["key"].as_str().unwrap_or_default());
     let unclear =
         |why: &str| Completion { kind: Type::Info, value: request.value.clone(), ts: None, error: Some(why.into()) };
     match request.f {
         "again" => return again(clients, request, key).await,
-        "holds" => return counters(&clients.own).await,
-        "sent" => return sent_again(&clients.own).await,
+        "holds" => return counters(clients).await,
+        "sent" => return sent_again(clients).await,
         _ => {}
     }
     let before = clients.own.get(key.clone()).await?;
@@ -114,20 +114,20 @@ async fn again(clients: &Clients, request: &Request, key: Bytes) -> Result<Compl
 }
 
 /// Reads the keys written by [`again`].
-async fn sent_again(client: &Client) -> Result<Completion, Error> {
+async fn sent_again(clients: &Clients) -> Result<Completion, Error> {
     let mut held = BTreeMap::new();
     for range in RANGES {
-        for (key, value) in rows(client, &format!("{range}/again/")).await? {
-            held.insert(String::from_utf8_lossy(&key).into_owned(), parse_number(&value)?);
+        for (key, value) in clients.rows(&format!("{range}/again/")).await? {
+            held.insert(key, parse_number(&value)?);
         }
     }
     Ok(Completion::ok(json!(held)))
 }
 
 /// Reads all counters.
-async fn counters(client: &Client) -> Result<Completion, Error> {
+async fn counters(clients: &Clients) -> Result<Completion, Error> {
     let keys = RANGES.map(|range| format!("{range}/count/000000"));
-    let got = client.batch_get(keys.iter().map(|key| Bytes::from(key.clone())).collect(), None).await?;
+    let got = clients.own.batch_get(keys.iter().map(|key| clients.key(key)).collect(), None).await?;
     let mut held = BTreeMap::new();
     for (key, version) in keys.into_iter().zip(got.versions) {
         held.insert(key, version.map_or(Ok(0), |version| parse_number(&version.value))?);

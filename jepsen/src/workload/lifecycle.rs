@@ -2,14 +2,14 @@
 
 use std::time::{Duration, Instant};
 
-use drover_client::{Client, Error};
+use drover_client::Error;
 use drover_testkit::history::Action;
 use serde_json::{Value, json};
 
-use super::Kind;
 use super::generate::{ACCOUNTS, INITIAL_BALANCE, Request};
-use super::perform::{Clients, account, perform};
-use crate::cluster::RANGES;
+use super::perform::{account, perform};
+use super::{Clients, Kind};
+use crate::cluster::{RANGES, READY_TIMEOUT};
 use crate::event::{ClientInfo, Completion, Recorder, Type};
 
 /// How long to retry a final read.
@@ -19,15 +19,15 @@ const FINAL_READ_TIMEOUT: Duration = Duration::from_secs(60);
 ///
 /// # Errors
 /// If it cannot be written.
-pub async fn set_up(kind: Kind, client: &Client) -> Result<(), Error> {
+pub async fn set_up(kind: Kind, clients: &Clients) -> Result<(), Error> {
     if kind != Kind::Bank {
         return Ok(());
     }
     let fill = |txn: drover_client::Transaction| async move {
-        (0..ACCOUNTS).for_each(|n| txn.put(account(n), INITIAL_BALANCE.to_string()));
+        (0..ACCOUNTS).for_each(|n| txn.put(clients.key(&account(n)), INITIAL_BALANCE.to_string()));
         Ok::<_, Error>(())
     };
-    client.transaction(fill).await
+    clients.own.with_deadline(READY_TIMEOUT).transaction(fill).await
 }
 
 /// Reads and records all keys that the clients used.
@@ -41,7 +41,7 @@ pub async fn final_reads(
     keys: u64,
     process: u64,
 ) -> Result<(), String> {
-    let who = ClientInfo { process, workload: kind.name(), node: None };
+    let who = ClientInfo { process, workload: kind.name(), node: None, in_keyspace: clients.is_in_keyspace() };
     for request in final_requests(kind, keys) {
         let until = Instant::now() + FINAL_READ_TIMEOUT;
         loop {

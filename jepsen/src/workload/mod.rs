@@ -1,20 +1,24 @@
 //! Client workloads.
 
 mod clear;
+mod clients;
 mod count;
 mod generate;
 mod lifecycle;
 mod once;
 mod perform;
 mod settle;
+mod watch;
 
 use drover_client::Client;
 
 pub(crate) use clear::CLEARED;
+pub use clients::Clients;
 pub use generate::{ACCOUNTS, Generator, INITIAL_BALANCE, Request};
 pub use lifecycle::{final_reads, set_up};
+pub use perform::perform;
 pub(crate) use perform::set_prefix;
-pub use perform::{Clients, perform};
+pub use watch::Watchers;
 
 /// A workload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

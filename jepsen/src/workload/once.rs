@@ -1,11 +1,10 @@
 //! The `once` workload: puts to private keys. Only nodes retry; clients never do.
 
-use bytes::Bytes;
 use drover_client::{CompareAndSet, Error, Expectation, Update, WriteAnswer, WriteKind, WriteOptions};
 use serde_json::json;
 
+use super::Clients;
 use super::generate::Request;
-use super::perform::{Clients, rows};
 use crate::cluster::RANGES;
 use crate::event::Completion;
 
@@ -14,12 +13,12 @@ pub(super) async fn once(clients: &Clients, request: &Request) -> Result<Complet
     if request.f == "holds" {
         let mut there = Vec::new();
         for range in RANGES {
-            let rows = rows(&clients.own, &format!("{range}/once/")).await?;
-            there.extend(rows.into_iter().map(|(key, _)| String::from_utf8_lossy(&key).into_owned()));
+            let rows = clients.rows(&format!("{range}/once/")).await?;
+            there.extend(rows.into_iter().map(|(key, _)| key));
         }
         return Ok(Completion::ok(json!(there)));
     }
-    let key: Bytes = request.value["key"].as_str().unwrap_or_default().to_owned().into();
+    let key = clients.key(request.value["key"].as_str().unwrap_or_default());
     let kind = WriteKind::CompareAndSet {
         key,
         expect: Expectation::Absent,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_client::{Client, CompareAndSet, End, Error, Expectation, Interval, Timestamp, Update, Versioned};
+use drover_client::{CompareAndSet, Error, Expectation, Timestamp, Update, Versioned};
 use drover_testkit::history::{Action, Expect, Reply, Seen};
 use drover_testkit::workload::{parse_number, transfer, unexpected_value};
 use serde_json::{Map, Value, json};
@@ -13,35 +13,22 @@ use super::count::counter;
 use super::generate::{ACCOUNTS, Request, STAMPED, all_expiring};
 use super::once::once;
 use super::settle::settle;
-use super::{Gateways, Kind};
+use super::{Clients, Kind};
 use crate::cluster::RANGES;
 use crate::event::{Completion, Type};
-
-/// The connections of one workload client.
-#[derive(Debug, Clone)]
-pub struct Clients {
-    /// The default client.
-    pub own: Client,
-    /// One pinned client per node.
-    pub gateways: Gateways,
-    /// Pinned clients without automatic idempotency keys or retries.
-    pub plain: Gateways,
-    /// A deterministic counter that selects the next gateway.
-    pub turn: u64,
-}
 
 /// Runs one operation and returns its completion for the history.
 pub async fn perform(kind: Kind, clients: &Clients, request: &Request) -> Completion {
     let done = match kind {
-        Kind::Append | Kind::Wr => transaction(kind, &clients.own, &request.value).await,
-        Kind::Register | Kind::Delete | Kind::Stale => register(&clients.own, &request.value).await,
-        Kind::Bank => bank(&clients.own, request).await,
-        Kind::Set => set(&clients.own, request).await,
+        Kind::Append | Kind::Wr => transaction(kind, clients, &request.value).await,
+        Kind::Register | Kind::Delete | Kind::Stale => register(clients, &request.value).await,
+        Kind::Bank => bank(clients, request).await,
+        Kind::Set => set(clients, request).await,
         Kind::Counter => counter(clients, request).await,
-        Kind::Monotonic => monotonic(&clients.own, request).await,
-        Kind::LongFork => long_fork(&clients.own, request).await,
-        Kind::Predicate => predicate(&clients.own, request).await,
-        Kind::Expiry => expiry(&clients.own, request).await,
+        Kind::Monotonic => monotonic(clients, request).await,
+        Kind::LongFork => long_fork(clients, request).await,
+        Kind::Predicate => predicate(clients, request).await,
+        Kind::Expiry => expiry(clients, request).await,
         Kind::Settle => settle(clients, request).await,
         Kind::Clear => clear(clients, request).await,
         Kind::Once => once(clients, request).await,
@@ -54,23 +41,23 @@ fn failed(request: &Request, error: &Error) -> Completion {
     Completion { kind, value: request.value.clone(), ts: None, error: Some(error.to_string()) }
 }
 
-async fn transaction(kind: Kind, client: &Client, args: &Value) -> Result<Completion, Error> {
-    let txn = client.begin();
+async fn transaction(kind: Kind, clients: &Clients, args: &Value) -> Result<Completion, Error> {
+    let txn = clients.own.begin();
     let (mut seen, mut wrote) = (Vec::new(), false);
     for operation in args.as_array().into_iter().flatten() {
         let key = operation[1].as_str().unwrap_or_default().to_owned();
         match operation[0].as_str() {
             Some("r") => {
-                let value = txn.get(key.clone()).await?;
+                let value = txn.get(clients.key(&key)).await?;
                 seen.push(json!(["r", key, decode(kind, value.as_deref())?]));
                 continue;
             }
             Some("append") => {
-                let mut list = txn.get(key.clone()).await?.map(|list| list.to_vec()).unwrap_or_default();
+                let mut list = txn.get(clients.key(&key)).await?.map(|list| list.to_vec()).unwrap_or_default();
                 list.extend_from_slice(format!("{},", operation[2]).as_bytes());
-                txn.put(key, list);
+                txn.put(clients.key(&key), list);
             }
-            _ => txn.put(key, operation[2].to_string()),
+            _ => txn.put(clients.key(&key), operation[2].to_string()),
         }
         wrote = true;
         seen.push(operation.clone());
@@ -92,19 +79,21 @@ fn decode(kind: Kind, value: Option<&[u8]>) -> Result<Value, Error> {
     }
 }
 
-async fn register(client: &Client, args: &Value) -> Result<Completion, Error> {
+async fn register(clients: &Clients, args: &Value) -> Result<Completion, Error> {
     let key = args["key"].as_str().unwrap_or_default().to_owned();
     let action = serde_json::from_value(args["action"].clone()).unwrap_or(Action::Read);
     let answer = match action {
-        Action::Read => Reply::Read(client.get(key.clone()).await?.map(|version| seen(&version)).transpose()?),
-        Action::Write { value } => {
-            Reply::Written { commit_ts: client.put(key.clone(), value.to_string()).await?.raw() }
+        Action::Read => {
+            Reply::Read(clients.own.get(clients.key(&key)).await?.map(|version| seen(&version)).transpose()?)
         }
-        Action::Delete => Reply::Written { commit_ts: client.delete(key.clone()).await?.raw() },
+        Action::Write { value } => {
+            Reply::Written { commit_ts: clients.own.put(clients.key(&key), value.to_string()).await?.raw() }
+        }
+        Action::Delete => Reply::Written { commit_ts: clients.own.delete(clients.key(&key)).await?.raw() },
         Action::Cas { expect, update } => {
             let put = |value: u64| Update::Put { value: value.to_string().into(), ttl_ms: None };
             let update = update.map_or(Update::Delete, put);
-            match client.compare_and_set(key.clone(), expectation(expect), update).await? {
+            match clients.own.compare_and_set(clients.key(&key), expectation(expect), update).await? {
                 CompareAndSet::Written { commit_ts } => Reply::Written { commit_ts: commit_ts.raw() },
                 CompareAndSet::Failed { current } => Reply::CompareFailed(current.as_ref().map(seen).transpose()?),
             }
@@ -134,32 +123,14 @@ pub(super) fn account(n: u64) -> String {
     format!("bank/{n}")
 }
 
-/// Returns the interval of all keys with `prefix`.
-pub(super) fn below(prefix: &str) -> Interval {
-    let mut end = prefix.as_bytes().to_vec();
-    if let Some(last) = end.last_mut() {
-        *last += 1;
-    }
-    Interval::new(prefix.to_owned(), End::Key(end.into())).expect("a prefix comes before its successor")
-}
-
-/// Scans a prefix. Checks for duplicate or unordered keys here, because callers that collect the rows would hide them.
-pub(super) async fn rows(client: &Client, prefix: &str) -> Result<Vec<(Bytes, Bytes)>, Error> {
-    in_order(client.snapshot(None).scan(below(prefix), false, 0).await?)
-}
-
-fn in_order(rows: Vec<(Bytes, Bytes)>) -> Result<Vec<(Bytes, Bytes)>, Error> {
-    let wrong = rows.windows(2).find(|pair| pair[0].0 >= pair[1].0).map(|pair| unexpected_value(&pair[1].0));
-    wrong.map_or(Ok(rows), Err)
-}
-
-async fn bank(client: &Client, request: &Request) -> Result<Completion, Error> {
+async fn bank(clients: &Clients, request: &Request) -> Result<Completion, Error> {
     let amount = |value: Option<Bytes>| value.map_or(Ok(0), |value| parse_number(&value).map(|n| n as i64));
     match request.f {
         "transfer" => {
             let of = |name: &str| request.value[name].as_u64().unwrap_or(0);
-            let txn = client.begin();
-            if !transfer(&txn, account(of("from")), account(of("to")), of("amount")).await? {
+            let key = |name: &str| format!("{}{}", clients.prefix, account(of(name)));
+            let txn = clients.own.begin();
+            if !transfer(&txn, key("from"), key("to"), of("amount")).await? {
                 let value = request.value.clone();
                 return Ok(Completion {
                     kind: Type::Fail,
@@ -171,16 +142,16 @@ async fn bank(client: &Client, request: &Request) -> Result<Completion, Error> {
             Ok(Completion::ok(request.value.clone()).at(txn.commit().await?.raw()))
         }
         "scan" => {
-            let snapshot = client.snapshot(None);
-            let rows = in_order(snapshot.scan(below("bank/"), false, 0).await?)?;
+            let snapshot = clients.own.snapshot(None);
+            let rows = clients.named(snapshot.scan(clients.below("bank/"), false, 0).await?)?;
             let found = rows.into_iter().map(|(key, value)| {
-                let name = String::from_utf8_lossy(&key).trim_start_matches("bank/").to_owned();
+                let name = key.trim_start_matches("bank/").to_owned();
                 Ok((name, amount(Some(value))?.into()))
             });
             accounts(snapshot.read_ts().unwrap_or_default(), found)
         }
         _ => {
-            let got = client.batch_get((0..ACCOUNTS).map(|n| account(n).into()).collect(), None).await?;
+            let got = clients.own.batch_get((0..ACCOUNTS).map(|n| clients.key(&account(n))).collect(), None).await?;
             let found = got.versions.into_iter().enumerate().filter_map(|(n, version)| Some((n, version?)));
             accounts(got.read_ts, found.map(|(n, version)| Ok((n.to_string(), amount(Some(version.value))?.into()))))
         }
@@ -203,28 +174,28 @@ fn held(element: u64) -> Bytes {
 }
 
 /// Runs a set operation. Values are (set, argument) pairs, as in Jepsen's independent histories.
-async fn set(client: &Client, request: &Request) -> Result<Completion, Error> {
+async fn set(clients: &Clients, request: &Request) -> Result<Completion, Error> {
     let set = request.value[0].as_u64().unwrap_or(0);
     let prefix = set_prefix(set);
     if request.f == "read" {
-        let rows = rows(client, &prefix).await?;
+        let rows = clients.rows(&prefix).await?;
         let found = rows.iter().map(|(key, value)| {
-            let element = parse_number(key.get(prefix.len() + 1..).unwrap_or_default())?;
-            if *value == held(element) { Ok(element) } else { Err(unexpected_value(key)) }
+            let element = parse_number(key.as_bytes().get(prefix.len() + 1..).unwrap_or_default())?;
+            if *value == held(element) { Ok(element) } else { Err(unexpected_value(key.as_bytes())) }
         });
         return Ok(Completion::ok(json!([set, found.collect::<Result<Vec<u64>, Error>>()?])));
     }
     let value = request.value[1].as_u64().unwrap_or(0);
     let letter = char::from(b'a' + u8::try_from(value % 26).unwrap_or(0));
-    let ts = client.put(format!("{prefix}{letter}{value:012}"), held(value)).await?;
+    let ts = clients.own.put(clients.key(&format!("{prefix}{letter}{value:012}")), held(value)).await?;
     Ok(Completion::ok(request.value.clone()).at(ts.raw()))
 }
 
-async fn monotonic(client: &Client, request: &Request) -> Result<Completion, Error> {
+async fn monotonic(clients: &Clients, request: &Request) -> Result<Completion, Error> {
     if request.f == "versions" {
         let keys: Vec<String> =
             RANGES.iter().flat_map(|range| (0..STAMPED).map(move |n| format!("{range}/mono/{n:06}"))).collect();
-        let got = client.batch_get(keys.iter().map(|key| Bytes::from(key.clone())).collect(), None).await?;
+        let got = clients.own.batch_get(keys.iter().map(|key| clients.key(key)).collect(), None).await?;
         let found = keys.into_iter().zip(got.versions);
         let found = found.filter_map(|(key, version)| Some((key, version?.commit_ts.raw().into())));
         return Ok(Completion::ok(
@@ -232,12 +203,12 @@ async fn monotonic(client: &Client, request: &Request) -> Result<Completion, Err
         ));
     }
     if request.f == "stamp" {
-        let keys = RANGES.iter().map(|range| format!("{range}/mono/000000").into()).collect();
-        let got = client.batch_get(keys, None).await?;
+        let keys = RANGES.iter().map(|range| clients.key(&format!("{range}/mono/000000"))).collect();
+        let got = clients.own.batch_get(keys, None).await?;
         return Ok(Completion::ok(json!({"read_ts": got.read_ts.raw()})));
     }
     let key = request.value["key"].as_str().unwrap_or_default().to_owned();
-    let ts = client.put(key, request.value["value"].to_string()).await?;
+    let ts = clients.own.put(clients.key(&key), request.value["value"].to_string()).await?;
     Ok(Completion::ok(request.value.clone()).at(ts.raw()))
 }
 
@@ -248,26 +219,26 @@ fn pair(name: &str, value: &Value) -> [String; 2] {
     [one, other].map(|range| format!("{range}/{name}/{pair:06}/"))
 }
 
-async fn long_fork(client: &Client, request: &Request) -> Result<Completion, Error> {
-    let keys = pair("fork", &request.value);
+async fn long_fork(clients: &Clients, request: &Request) -> Result<Completion, Error> {
+    let keys = pair("fork", &request.value).map(|key| clients.key(&key));
     if request.f == "write" {
         let which = usize::from(request.value["which"] == json!(1));
-        let ts = client.put(keys[which].clone(), "1").await?;
+        let ts = clients.own.put(keys[which].clone(), "1").await?;
         return Ok(Completion::ok(request.value.clone()).at(ts.raw()));
     }
-    let got = client.batch_get(keys.map(Bytes::from).to_vec(), None).await?;
+    let got = clients.own.batch_get(keys.to_vec(), None).await?;
     let seen: Vec<bool> = got.versions.iter().map(Option::is_some).collect();
     Ok(Completion::ok(json!({"pair": request.value["pair"], "seen": seen})))
 }
 
-async fn expiry(client: &Client, request: &Request) -> Result<Completion, Error> {
+async fn expiry(clients: &Clients, request: &Request) -> Result<Completion, Error> {
     let args = &request.value;
-    let text = |name: &str| args[name].as_str().unwrap_or_default().to_owned();
+    let key = |name: &str| clients.key(args[name].as_str().unwrap_or_default());
     let ts = match request.f {
         "read" => {
             let (keys, at) = (all_expiring(args["set"].as_u64().unwrap_or(0)), args["at"].as_u64());
-            let wanted = keys.iter().map(|key| Bytes::from(key.clone())).collect();
-            let got = client.batch_get(wanted, at.map(Timestamp::from_raw)).await?;
+            let wanted = keys.iter().map(|key| clients.key(key)).collect();
+            let got = clients.own.batch_get(wanted, at.map(Timestamp::from_raw)).await?;
             let found = keys.iter().zip(got.versions).filter_map(|(key, version)| Some((key, version?)));
             let found = found.map(|(key, version)| {
                 Ok((key.clone(), json!([parse_number(&version.value)?, version.commit_ts.raw()])))
@@ -282,17 +253,17 @@ async fn expiry(client: &Client, request: &Request) -> Result<Completion, Error>
         "put" => {
             let value = args["value"].to_string();
             match args["ttl_ms"].as_u64() {
-                Some(ms) => client.put_ttl(text("key"), value, Duration::from_millis(ms)).await?,
-                None => client.put(text("key"), value).await?,
+                Some(ms) => clients.own.put_ttl(key("key"), value, Duration::from_millis(ms)).await?,
+                None => clients.own.put(key("key"), value).await?,
             }
         }
-        "delete" => client.delete(text("key")).await?,
+        "delete" => clients.own.delete(key("key")).await?,
         _ => {
-            let txn = client.begin();
-            let read = txn.get(text("from")).await?.map(|value| parse_number(&value)).transpose()?;
+            let txn = clients.own.begin();
+            let read = txn.get(key("from")).await?.map(|value| parse_number(&value)).transpose()?;
             match read {
-                Some(_) => txn.put(text("key"), args["value"].to_string()),
-                None => txn.delete(text("key")),
+                Some(_) => txn.put(key("key"), args["value"].to_string()),
+                None => txn.delete(key("key")),
             }
             let ts = txn.commit().await?;
             let mut done = args.clone();
@@ -303,12 +274,12 @@ async fn expiry(client: &Client, request: &Request) -> Result<Completion, Error>
     Ok(Completion::ok(args.clone()).at(ts.raw()))
 }
 
-async fn predicate(client: &Client, request: &Request) -> Result<Completion, Error> {
+async fn predicate(clients: &Clients, request: &Request) -> Result<Completion, Error> {
     let prefixes = pair("pred", &request.value);
-    let txn = client.begin();
+    let txn = clients.own.begin();
     let mut rows = Vec::new();
     for prefix in &prefixes {
-        rows.extend(txn.scan(below(prefix), false, 0).await?);
+        rows.extend(txn.scan(clients.below(prefix), false, 0).await?);
     }
     if request.f == "read" {
         let found = rows.iter().map(|(_, value)| parse_number(value)).collect::<Result<Vec<u64>, Error>>()?;
@@ -319,21 +290,6 @@ async fn predicate(client: &Client, request: &Request) -> Result<Completion, Err
         return Ok(Completion { kind: Type::Fail, value, ts: None, error });
     }
     let which = usize::from(request.value["which"] == json!(1));
-    txn.put(format!("{}{}", prefixes[which], request.value["row"]), request.value["row"].to_string());
+    txn.put(clients.key(&format!("{}{}", prefixes[which], request.value["row"])), request.value["row"].to_string());
     Ok(Completion::ok(request.value.clone()).at(txn.commit().await?.raw()))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn duplicate_or_unordered_scan_keys_are_errors() {
-        for (keys, is_right) in
-            [(vec!["a", "b"], true), (vec!["a", "a"], false), (vec!["b", "a"], false), (vec![], true)]
-        {
-            let rows = keys.iter().map(|key| (Bytes::from(*key), Bytes::new())).collect();
-            assert_eq!(in_order(rows).is_ok(), is_right, "{keys:?}");
-        }
-    }
 }

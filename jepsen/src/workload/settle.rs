@@ -3,14 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bytes::Bytes;
-use drover_client::{
-    Client, Error, Idempotency, Reason, ScanQuery, Settled, Timestamp, WriteAnswer, WriteKind, WriteOptions,
-};
+use drover_client::{Error, Idempotency, Reason, ScanQuery, Settled, Timestamp, WriteAnswer, WriteKind, WriteOptions};
 use serde_json::{Value, json};
 
+use super::Clients;
 use super::generate::Request;
-use super::perform::{Clients, below};
 use crate::cluster::RANGES;
 use crate::event::{Completion, Type};
 
@@ -22,9 +19,9 @@ const VALID_MS: u64 = 2_000;
 pub(super) async fn settle(clients: &Clients, request: &Request) -> Result<Completion, Error> {
     let own = &clients.own;
     if request.f == "held" {
-        return held(own).await;
+        return held(clients).await;
     }
-    let key = Bytes::from(request.value["key"].as_str().unwrap_or_default().to_owned());
+    let key = clients.key(request.value["key"].as_str().unwrap_or_default());
     let unclear = |error: &Error| {
         let (value, error) = (request.value.clone(), Some(error.to_string()));
         Completion { kind: Type::Info, value, ts: None, error }
@@ -72,15 +69,14 @@ fn written(answer: Result<WriteAnswer, Error>) -> Option<u64> {
 }
 
 /// Reads the commit timestamp of every key.
-async fn held(client: &Client) -> Result<Completion, Error> {
+async fn held(clients: &Clients) -> Result<Completion, Error> {
     let mut held: BTreeMap<String, Value> = BTreeMap::new();
     for range in RANGES {
-        let mut scan = client.scan(ScanQuery::new(below(&format!("{range}/settle/"))).keys_only());
+        let mut scan = clients.own.scan(ScanQuery::new(clients.below(&format!("{range}/settle/"))).keys_only());
         while let Some(page) = scan.next_page().await? {
-            let committed = |entry: drover_client::Entry| {
-                (String::from_utf8_lossy(&entry.key).into_owned(), entry.version.commit_ts.raw().into())
-            };
-            held.extend(page.entries.into_iter().map(committed));
+            for entry in page.entries {
+                held.insert(clients.name(&entry.key)?, entry.version.commit_ts.raw().into());
+            }
         }
     }
     Ok(Completion::ok(json!(held)))

@@ -151,7 +151,7 @@ impl Nemesis {
         // The workloads detect any damage to keys. After the cutover, this request is rejected.
         let _ = self.client.change_job(id, JobAction::Abandon, ACTOR).await;
         let what = format!("job {id} is stuck in {} after the injected bug `{bug}`", phase.as_str_name());
-        ensure!(self.is_alone, what);
+        ensure!(self.is_alone(), what);
         Ok(Some(what))
     }
 }

@@ -188,7 +188,7 @@ impl Nemesis {
         let (_, unlocks) = tokio::join!(txns.commit(request), meets_fence);
         match unlocks? {
             true => Ok(None),
-            false if self.is_alone => Ok(Some(format!("transaction {id} holds a lock while waiting for a fence"))),
+            false if self.is_alone() => Ok(Some(format!("transaction {id} holds a lock while waiting for a fence"))),
             false => bail!("transaction {id} keeps its lock, but other faults are active"),
         }
     }

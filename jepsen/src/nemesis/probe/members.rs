@@ -112,7 +112,7 @@ impl Nemesis {
         self.cluster.start_node(node)?;
         match was_refused {
             true => Ok(None),
-            false if self.is_alone => {
+            false if self.is_alone() => {
                 Ok(Some(format!("node {node} was accepted, but its election timeout is shorter than the lease")))
             }
             false => bail!("no node logged a rejection of node {node}"),

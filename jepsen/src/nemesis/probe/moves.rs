@@ -191,7 +191,7 @@ impl Nemesis {
             (Ok(WriteAnswer::Written { commit_ts }), WriteAnswer::Written { commit_ts: first }) => Ok((commit_ts
                 != first)
                 .then(|| format!("{} was put at {first}, and again at {commit_ts}", fixture.moves))),
-            (Err(error), _) if self.is_alone => {
+            (Err(error), _) if self.is_alone() => {
                 Ok(Some(format!("{} was put, and then refused: {error}", fixture.moves)))
             }
             (again, first) => bail!("{first:?}, then {again:?}"),
@@ -227,7 +227,7 @@ impl Nemesis {
         let fixture = self.dead_fixture(rng).await?;
         let id = self.begin_move(&fixture.move_request).await?;
         match self.wait_for_job(id, stop).await {
-            Err(why) if self.is_alone && !stop.is_cancelled() => Ok(Some(format!("{why:#}"))),
+            Err(why) if self.is_alone() && !stop.is_cancelled() => Ok(Some(format!("{why:#}"))),
             over => over.map(|()| None),
         }
     }
@@ -296,7 +296,7 @@ impl Nemesis {
         let left = required(self.client.job(id).await)?.progress.context("the job reports no progress")?.tracked_left;
         drop(fence);
         self.wait_for_job(id, stop).await?;
-        ensure!(left < WRITTEN || self.is_alone, "other faults may have made commits slower than the copy");
+        ensure!(left < WRITTEN || self.is_alone(), "other faults may have made commits slower than the copy");
         Ok((left >= WRITTEN).then(|| format!("job {id} fences writes with {left} large rows left to copy")))
     }
 

@@ -295,7 +295,7 @@ impl Nemesis {
         self.cluster.start_node(node)?;
         let ready = self.cluster.wait_ready(DETECT_TIMEOUT).await;
         let logged = self.cluster.log_since(node, since);
-        if self.is_alone && NO_LOG.iter().any(|words| logged.contains(words)) {
+        if self.is_alone() && NO_LOG.iter().any(|words| logged.contains(words)) {
             return Ok(false);
         }
         ready.map(|()| true)

@@ -21,8 +21,13 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 ///
 /// # Errors
 /// If a list is empty or the routes are malformed.
-pub fn random_move(map: &Routes, keys: &[&str], groups: &[GroupId], rng: &mut StdRng) -> Result<Option<MoveRequest>> {
-    let key = keys.choose(rng).context("no keys to choose from")?.as_bytes();
+pub fn random_move(
+    map: &Routes,
+    keys: &[impl AsRef<[u8]>],
+    groups: &[GroupId],
+    rng: &mut StdRng,
+) -> Result<Option<MoveRequest>> {
+    let key = keys.choose(rng).context("no keys to choose from")?.as_ref();
     let target = *groups.choose(rng).context("no groups to choose from")?;
     let route = route_of(map, key)?;
     let start = if rng.random_bool(0.5) { key.to_vec().into() } else { route.start.clone() };
