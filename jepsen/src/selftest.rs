@@ -659,6 +659,7 @@ mod tests {
     /// Guards that only their witness tests cover. The planner checks the same conditions before it proposes a command,
     /// or the harm needs an interleaving that no nemesis forces.
     const WITHOUT_MUTANT: &[Guard] = &[
+        // No mutant runs an adoption.
         Guard::KeyspaceVersionRequired,
         Guard::SwitchInItsPause,
         Guard::SwitchAfterDrain,

@@ -19,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::act::ACTOR;
 use super::jobs::LONG_PAUSE;
+use super::routes::ROUTE_UPDATE;
 use super::{Fault, Nemesis, Outcome};
 use crate::analysis::adoption::{OBSERVED, STATES, gaps};
 use crate::cluster::{DATA_GROUPS, READY_TIMEOUT};
@@ -38,6 +39,8 @@ const BALLAST: &str = "l/ballast";
 const BALLAST_ROWS: usize = 96;
 const BALLAST_ROW_BYTES: usize = 8 << 10;
 const MIN_STATE_TIME: Duration = Duration::from_secs(4);
+/// How long a stale node waits for the switch. It may have become the driver, which needs routes to resolve locks.
+const MAX_STALE_WAIT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Creates the keyspace as an alias, and spreads its future rows over the groups. Returns its route-key prefix.
@@ -95,7 +98,16 @@ impl Nemesis {
                 let limits = AdoptOptions::default().max_pause(pause).max_bytes_per_second(rate);
                 Ok(self.client.adopt_keyspace(KEYSPACE, limits, ACTOR).await?)
             };
+            let stale = if state == copying { Some(self.withhold_routes().await?) } else { None };
             self.until(READY_TIMEOUT, "the limits were not set", adopt).await?;
+            if let Some(node) = stale {
+                let until = Instant::now() + MAX_STALE_WAIT;
+                while Instant::now() < until && !self.observe().await.is_ok_and(|seen| seen == copying) {
+                    sleep(POLL_INTERVAL).await;
+                }
+                sleep(MIN_STATE_TIME).await;
+                self.cluster.resume_at(node, ROUTE_UPDATE)?;
+            }
             self.cover(state).await;
         }
         let has_ended = || async {
@@ -108,6 +120,15 @@ impl Nemesis {
             Ok(())
         };
         self.until(READY_TIMEOUT, "the purge and the bootstrap copy did not end", has_ended).await
+    }
+
+    /// Withholds route updates from a node that has pinned clients and does not drive the adoption, and returns it.
+    async fn withhold_routes(&self) -> Result<u64> {
+        let driver = self.cluster.leader(&self.client, GroupId::DEFAULT).await;
+        let node = self.cluster.nodes().into_iter().find(|node| Some(*node) != driver).unwrap_or(1);
+        self.cluster.hold_at(node, ROUTE_UPDATE)?;
+        self.recorder.nemesis("adoption-stale", json!({"node": node}));
+        Ok(node)
     }
 
     async fn write_ballast(&self) -> Result<()> {

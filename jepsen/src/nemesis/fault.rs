@@ -78,7 +78,7 @@ faults! {
     Split: "split";
     /// Merges two adjacent routes.
     Merge: "merge";
-    /// Adopts the workloads' prefix into a keyspace, which half of the clients use.
+    /// Adopts the workloads' prefix into a keyspace, which half of the clients use. Uses crash points.
     Adopt: "adopt";
     /// Offsets, strobes or speeds up wall clocks.
     Clock: "clock";

@@ -15,7 +15,7 @@ use super::{Attempt, Fault, Nemesis, Outcome, Undo};
 use crate::cluster::State;
 
 /// The point at which a node receives route updates.
-const ROUTE_UPDATE: &[CrashPoint] = &[CrashPoint::At(Place::RoutesHeard)];
+pub(super) const ROUTE_UPDATE: &[CrashPoint] = &[CrashPoint::At(Place::RoutesHeard)];
 /// Timeout for listing a node's routes.
 const ROUTES_TIMEOUT: Duration = Duration::from_secs(2);
 
