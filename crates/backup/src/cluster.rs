@@ -78,6 +78,8 @@ pub trait Cluster: Send + Sync {
     async fn release_hold(&self, name: &str) -> Result<(), Error>;
     /// Pages of rows, by ascending key and then descending timestamp.
     fn read(&self, read: Read) -> BoxStream<'static, Result<Vec<Row>, Error>>;
+    /// Fails if the caller cannot read `interval`.
+    async fn probe(&self, interval: &Interval) -> Result<(), Error>;
     /// The number of live keys.
     async fn count(&self, interval: &Interval) -> Result<u64, Error>;
     /// Writes ascending rows atomically, unless a key from the first to the last has changed since `snapshot`.
@@ -187,6 +189,11 @@ impl Cluster for Connection {
             Ok(page.map(|page| (page.entries.into_iter().map(live_row).collect(), scan)))
         });
         pages.boxed()
+    }
+
+    async fn probe(&self, interval: &Interval) -> Result<(), Error> {
+        let mut scan = self.client.scan(ScanQuery::new(interval.clone()).page(1, 0));
+        retry!(scan.next_page()).map(drop)
     }
 
     async fn count(&self, interval: &Interval) -> Result<u64, Error> {

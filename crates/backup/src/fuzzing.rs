@@ -52,7 +52,7 @@ pub fn catalog(bytes: &[u8]) -> bool {
         assert!(catalog.chain(&backup.job.id).iter().flatten().all(|link| needed.contains_key(&link.job.id)));
     }
     for restore in catalog.open_restores() {
-        let _ = Pieces::of(&catalog, &restore.job);
+        let _ = Pieces::of(&catalog, &restore.job, &Default::default());
     }
     Retention::Last(1).select(&catalog, None).is_ok()
 }

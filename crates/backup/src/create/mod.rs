@@ -99,13 +99,16 @@ impl Runner {
             return Err(Error::KeyspacesChanged(why));
         }
         if job.has_default() {
+            // A refused prefix or a missing grant must not leave an unfinished job and its hold.
+            self.cluster.probe(&job.range).await?;
             job.splits = plan::splits(&job.range, self.cluster.route_starts().await?);
             job.legacy_changes = found.legacy_changes;
         }
         for mut keyspace in keyspaces {
             if !job.stores_in_default(&keyspace) {
-                let starts = self.cluster.keyspace(&keyspace.name).await?.route_starts().await?;
-                keyspace.splits = plan::splits(&job.range, starts);
+                let cluster = self.cluster.keyspace(&keyspace.name).await?;
+                cluster.probe(&job.range).await?;
+                keyspace.splits = plan::splits(&job.range, cluster.route_starts().await?);
             }
             job.keyspaces.push(keyspace);
         }

@@ -31,10 +31,10 @@ pub struct Pieces {
 
 impl Pieces {
     /// The first backup that reaches the job's time decides which keyspaces there are.
-    pub fn of(catalog: &Catalog, job: &RestoreJob) -> Result<Self> {
+    pub fn of(catalog: &Catalog, job: &RestoreJob, found: &Keyspaces) -> Result<Self> {
         let chain = catalog.chain_to(&job.backup, job.at)?;
         let (last, earlier) = chain.split_last().expect("a chain is not empty");
-        let mut pieces = if job.all_keyspaces { Self::of_all(&last.job) } else { Self::of_one(&last.job, job)? };
+        let mut pieces = if job.all_keyspaces { Self::of_all(&last.job) } else { Self::of_one(&last.job, job, found)? };
         if let Some(parent) = earlier.last().map(|parent| &parent.job).filter(|_| job.at < last.job.at) {
             let wanted =
                 parent.keyspaces.iter().filter(|one| job.all_keyspaces || job.keyspace.as_ref() == Some(&one.name));
@@ -55,7 +55,7 @@ impl Pieces {
         Self { keyspaces: backup.keyspaces.clone(), pieces: default.chain(named).collect(), ..Self::default() }
     }
 
-    fn of_one(backup: &BackupJob, job: &RestoreJob) -> Result<Self> {
+    fn of_one(backup: &BackupJob, job: &RestoreJob, found: &Keyspaces) -> Result<Self> {
         let source = backup.keyspaces.iter().find(|one| Some(&one.name) == job.keyspace.as_ref());
         if let (Some(name), None) = (&job.keyspace, source) {
             refuse!("backup {} has no keyspace {name}; nothing was changed", backup.id);
@@ -67,7 +67,11 @@ impl Pieces {
         });
         let (to_keyspace, target) = (job.to_keyspace.clone(), job.target.clone());
         let piece = Piece { to_keyspace, target, ..piece(backup, source, job.range.clone()) };
-        Ok(Self { keyspaces: Vec::from_iter(created), pieces: vec![piece], ..Self::default() })
+        let differing = source.filter(|_| job.to_keyspace == job.keyspace).and_then(|new| {
+            let old = found.get(&new.name).filter(|old| old.prefix != new.prefix)?;
+            Some(format!("{}, which stays as it is", difference(new, old)))
+        });
+        Ok(Self { keyspaces: Vec::from_iter(created), pieces: vec![piece], warnings: Vec::from_iter(differing) })
     }
 
     /// Checks that the cluster's keyspaces allow those of the restore.
@@ -79,12 +83,8 @@ impl Pieces {
                 false => overlap(&old.prefix, &new.prefix) || overlap(&new.prefix, &old.prefix),
             };
             if let Some(old) = found.named.iter().find(conflicts) {
-                let [new, old] =
-                    [new, old].map(|one| format!("{} with the prefix \"{}\"", one.name, escape(&one.prefix)));
-                refuse!(
-                    "the backup has keyspace {new}, but the cluster has {old}; nothing was changed; drop that \
-                     keyspace, or use --keyspace with --to-keyspace"
-                );
+                let why = difference(new, old);
+                refuse!("{why}; nothing was changed; drop that keyspace, or use --keyspace with --to-keyspace");
             }
         }
         Ok(())
@@ -97,6 +97,14 @@ impl Pieces {
         let new = self.keyspaces.iter().filter(|one| found.get(&one.name).is_none() && !one.prefix.is_empty());
         existing.chain(new.map(|one| (None, Interval::under(&one.prefix)))).collect()
     }
+}
+
+fn difference(new: &Keyspace, old: &Keyspace) -> String {
+    let [new, old] = [new, old].map(|Keyspace { name, prefix, .. }| match prefix.is_empty() {
+        true => format!("{name} without a prefix"),
+        false => format!("{name} with the prefix \"{}\"", escape(prefix)),
+    });
+    format!("the backup has keyspace {new}, but the cluster has {old}")
 }
 
 /// Restores `keys` to where they came from.

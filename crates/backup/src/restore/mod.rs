@@ -117,7 +117,7 @@ impl Runner {
                 job.at
             );
         }
-        let pieces = Pieces::of(&catalog, &job)?;
+        let pieces = Pieces::of(&catalog, &job, &found)?;
         pieces.check(&found)?;
         if !options.resume {
             for (keyspace, target) in pieces.targets(&found) {

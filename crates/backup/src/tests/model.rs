@@ -180,6 +180,10 @@ impl Cluster for Model {
         pages.boxed()
     }
 
+    async fn probe(&self, _: &Interval) -> Result<(), Error> {
+        Ok(())
+    }
+
     async fn count(&self, interval: &Interval) -> Result<u64, Error> {
         self.steps.step().await;
         Ok(self.rows().iter().filter(|row| interval.contains(&row.key)).count() as u64)

@@ -61,6 +61,9 @@ async fn a_refused_prefix_ends_the_chain_and_a_dropped_keyspace_is_restored() {
     assert_eq!(site.json("backup create REPO").await["parts"], 4, "the spans follow the keyspace's routes");
     site.run(&["keyspace legacy app refuse"]).await;
     site.expect("backup create REPO --incremental", 4, "take a full backup").await;
+    site.expect("backup create REPO --prefix app/a", 4, "FAILED_PRECONDITION").await;
+    assert!(!site.expect("backup list REPO", 0, "").await.contains("unfinished"));
+    assert_eq!(site.client.holds().await.unwrap().holds.len(), 2);
     site.expect("backup create REPO --keyspace typo", 4, "there is no keyspace typo").await;
     assert_eq!(site.json("backup create REPO").await["rows"], 3);
     assert_eq!(site.json("backup create REPO --keyspace app --incremental").await["rows"], 1);
@@ -73,4 +76,9 @@ async fn a_refused_prefix_ends_the_chain_and_a_dropped_keyspace_is_restored() {
     assert_eq!(site.keyspaces().await, before);
     site.expect("restore REPO --to-keyspace copy", 2, "needs --keyspace").await;
     assert_eq!(site.json("restore REPO --keyspace app --to-keyspace copy --prefix z").await["rows"], 1);
+
+    site.run(&["keyspace drop app --yes", "keyspace drop copy --yes"]).await;
+    wait_until("the drops", TIMEOUT, is_gone).await.unwrap();
+    site.run(&["keyspace create app"]).await;
+    site.expect("restore REPO --keyspace app", 0, "but the cluster has app without a prefix").await;
 }
