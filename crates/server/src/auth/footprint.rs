@@ -33,10 +33,9 @@ pub enum Footprint<'a> {
 impl Footprint<'_> {
     /// The error completes "the user may not", and names only keys that the request contains.
     pub(super) fn check(self, permissions: &Permissions) -> Result<(), String> {
-        let keyspace = self.keyspace();
-        let rights = permissions.keys.of(keyspace);
+        let rights = permissions.keys.of(self.keyspace());
         let (read, write) = (Right("read", &rights.read), Right("write", &rights.write));
-        let checked = match self {
+        match self {
             Footprint::Nothing => Ok(()),
             Footprint::Method(method) => check_method(method, permissions),
             Footprint::Request(request) => check_request(request.inner(), &read, &write),
@@ -44,14 +43,10 @@ impl Footprint<'_> {
             Footprint::Transaction(_, primary) => write.key(primary),
             Footprint::Reservation(_, ranges) if ranges.iter().any(|range| rights.write.covers(range)) => Ok(()),
             Footprint::Reservation(..) => Err("write any of the ranges to reserve".to_owned()),
-        };
-        checked.map_err(|what| match keyspace {
-            KeyspaceId::DEFAULT => what,
-            _ => format!("{what} in the keyspace with id {keyspace}"),
-        })
+        }
     }
 
-    fn keyspace(self) -> KeyspaceId {
+    pub(super) fn keyspace(self) -> KeyspaceId {
         match self {
             Footprint::Nothing | Footprint::Method(_) => KeyspaceId::DEFAULT,
             Footprint::Request(request) => request.keyspace(),

@@ -114,7 +114,14 @@ pub(super) fn decide<'a>(
     };
     footprint.check(permissions).map(|()| permissions).map_err(|what| {
         let advice = "nothing was changed; `drover user whoami` shows the user's roles and grants";
-        Error::permission_denied(format!("user {} may not {what}; {advice}", principal.name()))
+        let place = match (footprint.keyspace().0, policy) {
+            (0, _) | (_, None) => String::new(),
+            (id, Some(policy)) => match policy.keyspaces.get(id) {
+                Some(keyspace) => format!(" in keyspace {}", keyspace.name),
+                None => format!(" in keyspace {id}, which does not exist"),
+            },
+        };
+        Error::permission_denied(format!("user {} may not {what}{place}; {advice}", principal.name()))
     })
 }
 

@@ -46,6 +46,7 @@ fn format_grants(notation: Notation, grants: &[Grant]) -> String {
     let with_keyspace = |grant: &Grant| match grant.keyspace() {
         Some(Grant::ALL_KEYSPACES) => format!("{} in all keyspaces", format(grant)),
         Some(keyspace) => format!("{} in {keyspace}", format(grant)),
+        None if grant.prefix().is_some() => format!("{} in default", format(grant)),
         None => format(grant),
     };
     format_list(&grants.iter().map(with_keyspace).collect::<Vec<_>>())

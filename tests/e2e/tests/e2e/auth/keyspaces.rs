@@ -41,6 +41,10 @@ async fn grants_follow_an_adoption_and_open_no_other_keyspace() {
         assert_eq!(outcome(app.transaction_status(TxnId([1; 16]), "k").await), expected);
     }
 
+    let denial = wide.keyspace("app").await.unwrap().get("k").await.unwrap_err();
+    assert!(denial.message.contains("in keyspace app;"), "{denial}");
+    assert!(run("role list").await.contains("read all keys in default"));
+
     let exported = root.export_access().await.unwrap();
     run("keyspace drop other --yes").await;
     assert_eq!(root.import_access(&exported).await.unwrap().missing_keyspaces, ["other"]);
