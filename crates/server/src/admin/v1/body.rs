@@ -3,17 +3,22 @@
 use std::fmt;
 use std::marker::PhantomData;
 
+use axum::body::HttpBody;
 use axum::extract::rejection::JsonRejection;
 use axum::extract::{FromRequest, Json, Request};
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{Deserialize, DeserializeOwned, Deserializer, MapAccess, Visitor};
 
+/// An absent body is an empty object.
 pub struct Body<T>(pub T);
 
 impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Body<T> {
     type Rejection = JsonRejection;
 
     async fn from_request(request: Request, state: &S) -> Result<Self, JsonRejection> {
+        if request.body().is_end_stream() {
+            return Ok(Json::<Self>::from_bytes(b"{}")?.0);
+        }
         Ok(Json::<Self>::from_request(request, state).await?.0)
     }
 }

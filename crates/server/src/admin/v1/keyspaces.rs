@@ -123,8 +123,22 @@ pub async fn list_keyspaces(Extension(call): Extension<Call>) -> Reply<Keyspaces
 pub async fn get_keyspace(call: Extension<Call>, path: InPath<KeyspacePath>) -> Reply<Keyspace> {
     let name = path?.0.name;
     let found = list_keyspaces(call).await?.0.keyspaces.into_iter().find(|keyspace| keyspace.name == name);
-    let unknown = || ApiError::refused(StatusCode::NOT_FOUND, "NOT_FOUND", &format!("there is no keyspace {name:?}"));
-    found.map(Json).ok_or_else(unknown)
+    found.map(Json).ok_or_else(|| unknown(&name))
+}
+
+fn unknown(name: &str) -> ApiError {
+    ApiError::refused(StatusCode::NOT_FOUND, "NOT_FOUND", &format!("there is no keyspace {name:?}"))
+}
+
+/// Responds to a change. The service reports an unknown name like any other failed precondition.
+async fn changed(call: &Call, name: String, result: tonic::Result<tonic::Response<v1::Keyspace>>) -> Reply<Keyspace> {
+    if result.as_ref().is_err_and(|status| status.code() == tonic::Code::FailedPrecondition) {
+        let all = call.services.keyspaces.status(call.request(Default::default())).await?.into_inner();
+        if all.keyspaces.iter().all(|keyspace| keyspace.name != name) {
+            return Err(unknown(&name));
+        }
+    }
+    Ok(Json(result?.into_inner().into()))
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -165,7 +179,7 @@ pub struct AdoptKeyspace {
     post,
     path = "/v1/keyspaces/{name}/adopt",
     params(KeyspacePath),
-    request_body = AdoptKeyspace,
+    request_body = Option<AdoptKeyspace>,
     responses((status = OK, body = Keyspace)),
 )]
 pub async fn adopt_keyspace(
@@ -185,7 +199,7 @@ pub async fn adopt_keyspace(
         actor: call.actor.clone(),
         timeout_ms: 0,
     });
-    Ok(Json(call.services.keyspaces.adopt(request).await?.into_inner().into()))
+    changed(&call, request.get_ref().name.clone(), call.services.keyspaces.adopt(request).await).await
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -210,7 +224,7 @@ pub async fn set_keyspace_legacy(
     let (name, refuse) = (path?.0.name, body?.0.legacy == Legacy::Refuse);
     let (request_id, actor) = (call.request_id.clone(), call.actor.clone());
     let request = call.request(v1::SetKeyspaceLegacyRequest { name, refuse, request_id, actor, timeout_ms: 0 });
-    Ok(Json(call.services.keyspaces.set_legacy(request).await?.into_inner().into()))
+    changed(&call, request.get_ref().name.clone(), call.services.keyspaces.set_legacy(request).await).await
 }
 
 /// Delete a keyspace with its keys, or the name of an alias; needs the role `admin`
@@ -223,7 +237,7 @@ pub async fn set_keyspace_legacy(
 pub async fn drop_keyspace(Extension(call): Extension<Call>, path: InPath<KeyspacePath>) -> Reply<Keyspace> {
     let (name, request_id, actor) = (path?.0.name, call.request_id.clone(), call.actor.clone());
     let request = call.request(v1::DropKeyspaceRequest { name, request_id, actor, timeout_ms: 0 });
-    Ok(Json(call.services.keyspaces.drop(request).await?.into_inner().into()))
+    changed(&call, request.get_ref().name.clone(), call.services.keyspaces.drop(request).await).await
 }
 
 #[derive(Deserialize, ToSchema)]

@@ -53,9 +53,9 @@ const RULES: &[(&str, Level, u16)] = &[
     ("GET /v1/keyspaces", Monitor, 200),
     ("GET /v1/keyspaces/{name}", Monitor, 404),
     ("POST /v1/keyspaces", Operator, 400),
-    ("POST /v1/keyspaces/{name}/adopt", Operator, 400),
+    ("POST /v1/keyspaces/{name}/adopt", Operator, 404),
     ("POST /v1/keyspaces/{name}/legacy", Admin, 400),
-    ("POST /v1/keyspaces/{name}/drop", Admin, 409),
+    ("POST /v1/keyspaces/{name}/drop", Admin, 404),
     ("POST /v1/keyspace-policy", Operator, 400),
 ];
 
