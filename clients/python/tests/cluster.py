@@ -83,8 +83,8 @@ class Cluster:
     def _has_version_0_3(self, endpoint):
         try:
             with drover.connect(endpoint, timeout=TIMEOUT, certs_dir=self.certs) as db, db.begin() as txn:
-                txn.put("a", "", expire_at=1)
-                txn.put("z", "", expire_at=1)
+                txn.put("a", "", expire_at=db.timestamp())
+                txn.put("z", "", expire_at=db.timestamp())
         except drover.DefiniteError:
             return False
         return True

@@ -50,6 +50,7 @@ def test_bad_credentials_are_reported_with_their_cause(secure, tmp_path):
         ({"certs_dir": None}, DefiniteError, "requires TLS"),
         ({"ca_file": other / "ca.crt"}, DefiniteError, "^FAILED_PRECONDITION: TLS with"),
         ({"certs_dir": other, "ca_file": certs / "ca.crt"}, DefiniteError, "^FAILED_PRECONDITION: TLS with"),
+        ({"expect_cluster": "prod"}, ValueError, "expect_cluster='prod'"),
         ({"token": ""}, ValueError, "one word"),
         ({"token": "t", "user": "shop"}, ValueError, "only one of"),
         ({"user": "nobody"}, FileNotFoundError, "client.nobody.crt"),

@@ -43,7 +43,7 @@ def check_transfers_during(cluster, fault):
 
     with cluster.connect(first=leader) as db, db.lock("lock", ttl=3000) as lock, ThreadPoolExecutor() as threads:
         db.delete("a")
-        watch = db.watch()
+        watch = db.watch(prefix="")
         workers = [threads.submit(work) for _ in range(3)]
         try:
             wait_for_transfers()

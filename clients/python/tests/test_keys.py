@@ -1,3 +1,4 @@
+import asyncio
 from datetime import timedelta
 
 import pytest
@@ -105,16 +106,21 @@ def test_increment_refuses_other_values_and_overflow(db, value):
         (lambda db: db.put("k" * 5000, "v"), DefiniteError, "KEY_TOO_LARGE"),
         (lambda db: db.get("k", at=0), ValueError, "not a timestamp"),
         (lambda db: db.get("k", at=1795178560529.0), ValueError, "not a timestamp"),
-        (lambda db: db.get("k", at=2**61), DefiniteError, "TIMESTAMP_IN_FUTURE"),
+        (lambda db: db.get("k", at=2**59), DefiniteError, "TIMESTAMP_IN_FUTURE"),
         (lambda db: db.get_many("key"), TypeError, "list of keys"),
         (lambda db: db.scan("a", end="b"), ValueError, "either a prefix"),
         (lambda db: db.scan(limit=-1), ValueError, "negative"),
         (lambda db: db.delete_range(), ValueError, "pass a range"),
         (lambda db: db.delete_range(end=""), DefiniteError, "RANGE_REVERSED"),
-        (lambda db: db.update("k", lambda _: None), TypeError, "not NoneType"),
+        (lambda db: db.update("k", lambda _: None), TypeError, "Edit.DELETE.*Edit.KEEP"),
+        (lambda db: db.update("k", asyncio.sleep), TypeError, "plain function"),
+        (lambda db: db.transaction(asyncio.sleep), TypeError, "plain function"),
+        (lambda db: db.transaction(lambda txn: (yield txn.delete("k"))), TypeError, "plain function"),
+        (lambda db: db.delete_range(start="", end=None), ValueError, "pass a range"),
+        (lambda db: db.watch(None), ValueError, 'prefix=""'),
         (lambda db: db.increment("k", 1.5), ValueError, "64-bit integer"),
         (lambda db: db.watch("k", prefix="k"), ValueError, "either a key"),
-        (lambda db: db.watch(after=2**61), DefiniteError, "TIMESTAMP_IN_FUTURE"),
+        (lambda db: db.watch("k", after=2**59), DefiniteError, "TIMESTAMP_IN_FUTURE"),
         (lambda db: db.lock("l", ttl=0.5), ValueError, "ttl must be from 1"),
         (lambda db: db.lock("k"), DefiniteError, "is not a lock"),
         (lambda db: db.keyspace("missing"), DefiniteError, "FAILED_PRECONDITION.*missing"),
@@ -126,3 +132,16 @@ def test_bad_input_is_refused_and_changes_nothing(db, call, kind, text):
     with pytest.raises(kind, match=text):
         call(db)
     assert list(db.scan()) == [Entry(b"k", b"1", at)]
+
+
+@pytest.mark.parametrize("wrong", [42, "1800000000000.0", *(1_800_000_000 * 1000**unit for unit in range(4))])
+def test_other_units_of_time_are_not_timestamps(db, wrong):
+    with pytest.raises(ValueError, match=r"^expire_at=.*ttl="):
+        db.transaction(lambda txn: txn.put("k", "v", expire_at=wrong))
+    with pytest.raises(ValueError, match=r"^after=.*<< 16"):
+        db.watch("k", after=wrong)
+
+
+def test_a_stored_expiry_is_kept_however_late_it_is(db):
+    db.transaction(lambda txn: txn._put_until(b"k", b"1", 2**61))
+    assert (db.increment("k"), db.get_entry("k").expire_at) == (2, 2**61)

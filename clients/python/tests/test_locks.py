@@ -1,11 +1,12 @@
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from itertools import islice
 
 import pytest
 
 from cluster import TIMEOUT, wait_for
-from drover import ConflictError, Holder, LockBusyError, LockLostError, _lock
-from proxy import lose_response, refuse
+from drover import ConflictError, DefiniteError, Holder, LockBusyError, LockLostError, _lock
+from proxy import deliver, lose_request, lose_response, refuse
 
 TTL = 3000
 RECORD = b"drover-lock/1 000000000000000000000000000000ab 65537 db1:80"
@@ -67,7 +68,7 @@ def test_a_replaced_holder_can_neither_commit_nor_release(db, skip):
         db.transaction(lock.check)
     skip(TTL / 3)
     assert lock.wait_lost(TIMEOUT)
-    with pytest.raises(LockLostError):
+    with pytest.raises(LockLostError, match="deleted or replaced"):
         lock.release()
     assert db.get_many(["l", "z"]) == [RECORD, None]
 
@@ -107,3 +108,30 @@ def test_contending_holders_lose_no_update(db):
 
     with ThreadPoolExecutor(8) as threads:
         assert [count for _, count in sorted(threads.map(add_one, range(40)))] == list(range(40))
+
+
+def test_closing_a_client_releases_its_locks(db, proxied):
+    lock = proxied.with_timeout(TIMEOUT).lock("l", ttl=TTL)
+    proxied.close()
+    assert (lock.held, db.holder("l")) == (False, None)
+    with pytest.raises(LockLostError, match="client was closed"):
+        lock.release()
+
+
+def test_a_lost_lock_reports_why_its_renewal_failed(proxied, proxy, skip, caplog):
+    lock = proxied.lock("l", ttl=TTL)
+    proxy.faults["CompareAndSet"] = [refuse("UNAUTHENTICATED")]
+    skip(TTL / 3)
+    wait_for(lambda: "cannot renew" in caplog.text)
+    skip(TTL / 3)
+    with pytest.raises(LockLostError, match="UNAUTHENTICATED"):
+        lock.release()
+
+
+def test_an_interrupted_waiter_warns_and_raises_if_it_cannot_read_the_lock(proxied, proxy, caplog):
+    proxied.put("l", RECORD)
+    proxy.faults["WatchOne"] = [lambda forward, _: islice(forward(), 1), *[lose_request] * 1000]
+    proxy.faults["BatchGet"] = [deliver, refuse("INTERNAL")]
+    with pytest.raises(DefiniteError, match="INTERNAL"):
+        proxied.lock("l")
+    assert "b'l' is interrupted" in caplog.text

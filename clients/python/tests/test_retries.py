@@ -16,7 +16,8 @@ EXPIRED = Failure("IDEMPOTENCY_EXPIRED", "", unknown=True)
     ("is_write", "first", "last", "kind", "reason"),
     [
         (False, LOST, LOST, DefiniteError, "TIMEOUT"),
-        (True, BUSY, BUSY, DefiniteError, "TIMEOUT"),
+        (True, BUSY, BUSY, DefiniteError, "OVERLOADED"),
+        (False, Failure("UNAVAILABLE", ""), Failure("TIMEOUT", ""), DefiniteError, "UNAVAILABLE"),
         (True, LOST, BUSY, UnknownOutcomeError, "TIMEOUT_INDEFINITE"),
         (True, LOST, Failure("DISK_FULL", ""), UnknownOutcomeError, "DISK_FULL"),
         (True, LOST, Failure("TXN_TOO_OLD", ""), UnknownOutcomeError, "TXN_TOO_OLD"),
@@ -90,5 +91,5 @@ def test_a_write_that_reaches_no_node_fails_definitely(proxied, proxy):
     proxied.put("k", "v")
     proxy.close()
     for call in (lambda db: db.get("k"), lambda db: db.put("k", "w")):
-        with pytest.raises(DefiniteError, match="TIMEOUT"):
+        with pytest.raises(DefiniteError, match="ran out of time"):
             call(proxied.with_timeout(0.2))

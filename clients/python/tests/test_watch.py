@@ -7,7 +7,7 @@ import pytest
 from cluster import TIMEOUT, wait_for
 from drover import DefiniteError, Entry, Event, SnapshotTooOldError
 from drover.v1.watch_pb2 import WatchEvent, WatchResponse
-from proxy import lose_request, refuse
+from proxy import deliver, lose_request, refuse
 
 
 def write_pair(db):
@@ -28,10 +28,10 @@ def test_a_watch_reports_later_writes_to_its_key(db):
 
 
 def test_resuming_inside_a_transaction_returns_all_of_it(db):
-    with db.watch() as watch:
+    with db.watch(prefix="") as watch:
         events = write_pair(db)
         assert next(watch) == events[0]
-    with db.watch(after=watch.resolved_ts) as resumed:
+    with db.watch(prefix="", after=watch.resolved_ts) as resumed:
         assert resumed.poll(TIMEOUT) == events
         assert resumed.resolved_ts >= events[0].commit_ts
 
@@ -46,7 +46,7 @@ def test_a_disconnect_between_fragments_repeats_nothing(proxied, proxy):
         lose_request(forward, context)
 
     proxy.faults["WatchOne"] = [send_half, refuse("OVERLOADED")]
-    with proxied.watch(after=start) as watch:
+    with proxied.watch(prefix="", after=start) as watch:
         assert watch.poll(TIMEOUT) == events
 
 
@@ -59,31 +59,33 @@ def test_a_watch_leaves_a_node_that_makes_no_progress(proxied, proxy, monkeypatc
 
     monkeypatch.setattr("drover._watch._STALL_TIMEOUT", 0.2)
     proxy.faults["WatchOne"] = [repeat_first]
-    with proxied.watch() as watch:
+    with proxied.watch(prefix="") as watch:
         assert write_pair(proxied) == watch.poll(TIMEOUT)
 
 
 def test_a_watch_behind_the_safe_point_fails_for_good(proxied, proxy):
     proxy.faults["WatchOne"] = [lambda forward, _: islice(forward(), 1), refuse("SNAPSHOT_TOO_OLD")]
-    with proxied.watch() as watch:
+    with proxied.watch(prefix="") as watch:
         for _ in range(2):
             with pytest.raises(SnapshotTooOldError):
                 watch.poll(TIMEOUT)
 
 
 def test_another_thread_can_close_a_watch_or_its_client(db):
-    first, second = db.watch(), db.watch()
+    first, second = db.watch(prefix=""), db.watch(prefix="")
     with ThreadPoolExecutor() as threads:
         ended, failed = threads.submit(list, first), threads.submit(list, second)
         first.close()
         assert ended.result() == []
+        with pytest.raises(RuntimeError, match="watch is closed"):
+            first.poll()
         db.close()
         with pytest.raises(DefiniteError, match="client is closed"):
             failed.result()
 
 
 def test_an_abandoned_watch_ends_its_thread(db):
-    watch = db.watch()
+    watch = db.watch(prefix="")
     readers = [thread for thread in threading.enumerate() if thread.name == "drover-watch"]
     assert readers
     del watch
@@ -92,6 +94,17 @@ def test_an_abandoned_watch_ends_its_thread(db):
 
 @pytest.mark.deep
 def test_a_large_transaction_arrives_whole(db):
-    with db.watch() as watch:
+    with db.watch(prefix="") as watch:
         db.transaction(lambda txn: [txn.put(key, bytes(1 << 20)) for key in "abcxyz"])
         assert b"".join(event.key for event in watch.poll(TIMEOUT)) == b"abcxyz"
+
+
+def test_a_watch_reports_an_interruption_until_it_resumes(proxied, proxy, caplog):
+    proxy.faults["WatchOne"] = [lambda forward, _: islice(forward(), 1), *[lose_request] * 1000]
+    with proxied.watch(prefix="") as watch:
+        wait_for(lambda: watch.poll(0.05) or len(proxy.requests["WatchOne"]) > 3)
+        assert watch.interruption
+        assert caplog.text.count("is interrupted") == 1
+        proxy.faults["WatchOne"] = [deliver] * 1000
+        assert write_pair(proxied) == watch.poll(TIMEOUT)
+        assert watch.interruption is None

@@ -1,6 +1,7 @@
 """The public interface. It checks the arguments and delegates."""
 
 import math
+import time
 import uuid
 from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import AbstractContextManager
@@ -78,7 +79,13 @@ def connect(
     if token is not None:
         headers["authorization"] = _dial.authorization(token)
     if expect_cluster is not None:
-        headers["drover-cluster"] = uuid.UUID(expect_cluster).hex
+        try:
+            headers["drover-cluster"] = uuid.UUID(str(expect_cluster)).hex
+        except ValueError:
+            raise ValueError(
+                f"expect_cluster={expect_cluster!r} is not a cluster id; nothing was sent; "
+                "pass the 32 hexadecimal digits of the nodes' cluster.id"
+            ) from None
     tls = _dial.credentials(ca_file, certificate)
     pool = Pool(_dial.addresses(endpoints, tls=tls is not None, token=token is not None), tls, headers)
     try:
@@ -113,8 +120,13 @@ class Client:
         return Client(replace(self._session, timeout=to_seconds("timeout", timeout, 0.001, DAY)))
 
     def close(self) -> None:
-        """Closes the connections, for all clients that share them. Watches fail, and locks expire."""
-        self._session.pool.close()
+        """Releases the locks and closes the connections, for all clients that share them. Watches fail."""
+        deadline = time.monotonic() + self._session.timeout
+        try:
+            for release in self._session.pool.on_close.copy():
+                release(deadline - time.monotonic())
+        finally:
+            self._session.pool.close()
 
     def __enter__(self) -> "Client":
         return self
@@ -133,11 +145,11 @@ class Client:
 
     def get_entry(self, key: Data, *, at: int | None = None) -> Entry | None:
         """Like `get`, with the timestamps."""
-        return self._session.get(to_bytes(key), to_timestamp(at))
+        return self._session.get(to_bytes(key), to_timestamp("at", at))
 
     def get_many(self, keys: Iterable[Data], *, at: int | None = None) -> list[bytes | None]:
         """Returns the values from one snapshot, in the order of `keys`."""
-        entries, _ = self._session.get_many(to_keys(keys), to_timestamp(at))
+        entries, _ = self._session.get_many(to_keys(keys), to_timestamp("at", at))
         return [entry.value if entry else None for entry in entries]
 
     def scan(
@@ -154,13 +166,13 @@ class Client:
         """Iterates over one snapshot of a range in key order, and fetches each page when it is needed."""
         check_limit(limit)
         span = Span.of(prefix, start, end)
-        return self._session.scan(span, to_timestamp(at), limit, reverse=reverse, keys_only=keys_only)
+        return self._session.scan(span, to_timestamp("at", at), limit, reverse=reverse, keys_only=keys_only)
 
     def count(
         self, prefix: Data | None = None, *, start: Data | None = None, end: Data | None = None, at: int | None = None
     ) -> int:
         """Counts the keys in one snapshot of a range."""
-        return self._session.count(Span.of(prefix, start, end), to_timestamp(at))
+        return self._session.count(Span.of(prefix, start, end), to_timestamp("at", at))
 
     def put(self, key: Data, value: Data, *, ttl: Duration | None = None) -> int:
         """Writes a key, and returns the commit timestamp."""
@@ -173,9 +185,7 @@ class Client:
 
     def delete_range(self, prefix: Data | None = None, *, start: Data | None = None, end: Data | None = None) -> int:
         """Deletes a range, and returns the number of keys. Each batch is atomic, and an error concerns the last."""
-        if prefix is None and start is None and end is None:
-            raise ValueError('pass a range; prefix="" deletes all keys')
-        request, deleted = kv.DeleteRangeRequest(range=Span.of(prefix, start, end).encode()), 0
+        request, deleted = kv.DeleteRangeRequest(range=Span.explicit(prefix, start, end).encode()), 0
         while True:
             try:
                 batch = self._session.write("Kv/DeleteRange", request, kv.DeleteRangeResponse)
@@ -249,9 +259,9 @@ class Client:
         previous: bool = False,
     ) -> Watch:
         """Watches a key or a range for all writes after this call returns, or after the timestamp `after`."""
-        request = WatchCreate(after_ts=to_timestamp(after), previous=previous)
+        request = WatchCreate(after_ts=to_timestamp("after", after), previous=previous)
         if key is None:
-            request.range.CopyFrom(Span.of(prefix, start, end).encode())
+            request.range.CopyFrom(Span.explicit(prefix, start, end).encode())
         elif prefix is None and start is None and end is None:
             request.key = to_bytes(key)
         else:

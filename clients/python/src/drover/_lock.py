@@ -20,6 +20,9 @@ from .v1.watch_pb2 import WatchCreate
 
 _log = logging.getLogger("drover")
 
+_KEY_CHANGED = "its key expired, or was deleted or replaced"
+_CLIENT_CLOSED = "its client was closed"
+
 
 class Lock:
     """An acquired lock, which a thread renews until it is released or lost.
@@ -38,12 +41,16 @@ class Lock:
         self._sent_at = _now()
         self._ended = threading.Event()
         self._released = False
+        self._end_cause: str | None = None
+        self._renewal_error: DroverError | None = None
 
     @property
     def held(self) -> bool:
         """False once the lock is released or lost. It never becomes true again."""
         if self._lease_left() <= 0:
-            self._ended.set()
+            self._end("no renewal succeeded for two thirds of its TTL")
+        elif self._session.pool.closed:
+            self._end(_CLIENT_CLOSED)
         return not self._ended.is_set()
 
     def wait_lost(self, timeout: Duration | None = None) -> bool:
@@ -54,10 +61,13 @@ class Lock:
         """Lets `txn` commit only while the cluster records this holder. Raises `LockLostError` if it does not."""
         entry = txn.get_entry(self._name)
         if not (entry and _holder.is_owned_by(entry, self._owner)):
-            raise self._lost()
+            raise self._lost() from self._renewal_error
 
     def release(self) -> None:
-        """Raises `LockLostError` if the lock was lost before. After any other error, the lock expires with its TTL."""
+        """Stops the renewals and deletes the key. A second call does nothing.
+
+        Raises `LockLostError` if the lock was lost before. After any other error, the lock expires with its TTL.
+        """
         if self._released:
             return
         was_held, self._released = self.held, True
@@ -67,9 +77,9 @@ class Lock:
         except DroverError as error:
             if was_held:
                 raise
-            raise self._lost() from error
+            raise self._lost() from self._renewal_error or error
         if not (was_held and deleted):
-            raise self._lost()
+            raise self._lost() from self._renewal_error
 
     def __enter__(self) -> "Lock":
         return self
@@ -82,9 +92,28 @@ class Lock:
                 raise
             _log.warning("cannot release the lock %r: %s", self._name, error)
 
+    def _end(self, cause: str) -> None:
+        if not self._ended.is_set():
+            self._end_cause = cause
+            self._ended.set()
+
+    def _release_on_close(self, timeout: float) -> None:
+        """Counts as a loss, because another thread may still be in the lock's block."""
+        self._end(_CLIENT_CLOSED)
+        try:
+            self._replace(None, timeout)
+        except DroverError as error:
+            _log.warning("cannot release the lock %r, so it expires with its TTL: %s", self._name, error)
+
     def _lost(self) -> LockLostError:
-        message = f"the lock {self._name!r} with token {self.token} was lost; another client may have taken it"
-        return LockLostError("FAILED_PRECONDITION", message)
+        cause = self._end_cause or _KEY_CHANGED
+        if self._renewal_error:
+            cause += f" (a renewal failed with {self._renewal_error})"
+        return LockLostError(
+            "FAILED_PRECONDITION",
+            f"the lock {self._name!r} with token {self.token} was lost because {cause}; "
+            "another client may have taken it; acquire it again before continuing",
+        )
 
     def _lease_left(self) -> float:
         return self._sent_at + self._ttl * 2 / 3 - _now()
@@ -119,6 +148,7 @@ class Lock:
             self._sent_at = _now()
             if not self._replace(self._record(), deadline - _now()):
                 return False
+        self._session.pool.on_close.add(self._release_on_close)
         threading.Thread(target=self._renew, name="drover-lock", daemon=True).start()
         return True
 
@@ -127,13 +157,17 @@ class Lock:
             sent_at = _now()
             try:
                 if self._replace(self._record(), min(self._lease_left(), self._session.timeout)) and self.held:
-                    self._sent_at = sent_at
+                    self._sent_at, self._renewal_error = sent_at, None
                 else:
-                    self._ended.set()
+                    self._end(_KEY_CHANGED)
             except DroverError as error:
+                # The end of the lease cuts the last renewal short, which must not hide why the others failed.
+                if not (self._renewal_error and error.reason.startswith("TIMEOUT")):
+                    self._renewal_error = error
                 if self.held:
                     _log.warning("cannot renew the lock %r: %s", self._name, error)
                 self.wait_lost(self._ttl / 15)
+        self._session.pool.on_close.discard(self._release_on_close)
 
     def _replace(self, put: kv.PutUpdate | None, timeout: float) -> bool:
         """Rewrites or deletes the key. Returns false if it is no longer this holder's."""
@@ -166,7 +200,11 @@ def _wait_until_vacant(session: Session, name: bytes, deadline: float) -> None:
             raise LockBusyError("LOCKED", f"the lock {name!r} is held with token {holder.token}; nothing was changed")
         expires_in = (entry.expire_at - read_ts) / TICKS_PER_SECOND if entry.expire_at else math.inf
         with Watch(session, WatchCreate(key=name, after_ts=read_ts)) as watch:
-            watch.poll(max(min(expires_in, deadline - _now()), 0.01))
+            until = min(_now() + expires_in, deadline)
+            while not watch.poll(max(min(until - _now(), 1), 0.01)):
+                # A watch reconnects forever, whereas the next read raises if the cluster stays unavailable.
+                if watch.interruption or _now() >= until:
+                    break
 
 
 def _now() -> float:

@@ -48,6 +48,8 @@ class Pool:
     def __init__(self, addresses: list[str], tls: grpc.ChannelCredentials | None, headers: dict[str, str]) -> None:
         self.nodes = [Node(address, _channel(address, tls)) for address in addresses]
         self.closed = False
+        # `Client.close` calls each with a timeout, while the channels are still open.
+        self.on_close: set[Callable[[float], None]] = set()
         self._headers = headers
         self._current = self.nodes[0]
 

@@ -53,6 +53,8 @@ class Retry:
     timeouts: int = 0
     bad_endpoints: int = 0
     unknown: bool = False
+    refusal: Failure | None = None
+    """The last definite failure other than a timeout. It explains more than an attempt that the deadline cut short."""
 
     def attempt_timeout(self, remaining: float) -> float:
         """Leaves time for another endpoint, in case this one is cut off. Doubles, in case the request is just slow."""
@@ -74,8 +76,13 @@ class Retry:
             raise self._error(failure.reason, failure.message)
 
         pause = max(failure.retry_after, min(0.005 * 2.0 ** min(self.attempts - 1, 20), 0.5) * (1 + jitter) / 2)
+        if not failure.unknown and failure.reason not in _TIMEOUTS:
+            self.refusal = failure
         if pause + _SHORTEST_ATTEMPT >= remaining:
-            message = f"ran out of time after {self.attempts} attempt(s), last with {failure.reason}: {failure.message}"
+            summary = f"ran out of time after {self.attempts} attempt(s)"
+            if self.refusal and not self.unknown:
+                raise definite(self.refusal.reason, f"{self.refusal.message}; {summary}, of which none applied")
+            message = f"{summary}, last with {failure.reason}: {failure.message}"
             raise self._error("TIMEOUT_INDEFINITE" if self.unknown else "TIMEOUT", message)
         return pause
 

@@ -10,7 +10,7 @@ from typing import TypeVar
 
 from ._errors import ConflictError, DefiniteError, SnapshotTooOldError
 from ._session import Session
-from ._types import Data, Duration, Entry, Span, check_limit, to_bytes, to_keys, to_timestamp, to_ttl_ms
+from ._types import Data, Duration, Entry, Span, check_limit, completed, to_bytes, to_keys, to_timestamp, to_ttl_ms
 from .v1 import kv_pb2 as kv
 from .v1.txn_pb2 import Reservation, ReserveRequest, ReserveResponse
 
@@ -77,20 +77,21 @@ class Transaction:
         return rows
 
     def put(self, key: Data, value: Data, *, ttl: Duration | None = None, expire_at: int | None = None) -> None:
-        """Buffers a write, which expires `ttl` after the commit or at the timestamp `expire_at`."""
+        """Buffers a write, which expires `ttl` after the commit or at the cluster timestamp `expire_at`."""
         key, value = to_bytes(key), to_bytes(value)
         if expire_at is None:
             self._write(kv.Mutation(key=key, put=kv.PutUpdate(value=value, ttl_ms=to_ttl_ms(ttl))))
         elif ttl is None:
-            self._write(
-                kv.Mutation(key=key, put_until=kv.PutUntilUpdate(value=value, expire_at=to_timestamp(expire_at)))
-            )
+            self._put_until(key, value, to_timestamp("expire_at", expire_at))
         else:
             raise ValueError("pass either ttl or expire_at")
 
     def delete(self, key: Data) -> None:
         """Buffers a delete."""
         self._write(kv.Mutation(key=to_bytes(key), delete=kv.DeleteUpdate()))
+
+    def _put_until(self, key: bytes, value: bytes, expire_at: int) -> None:
+        self._write(kv.Mutation(key=key, put_until=kv.PutUntilUpdate(value=value, expire_at=expire_at)))
 
     def _check_open(self) -> None:
         if self._ended:
@@ -163,7 +164,7 @@ def run(session: Session, work: Callable[[Transaction], T]) -> T:
         txn, began = Transaction(session), time.monotonic()
         try:
             with _reserved(txn, spans, lease) if spans else nullcontext(), committing(txn):
-                return work(txn)
+                return completed(work(txn))
         except DefiniteError as error:
             if error is not txn._conflict:
                 raise

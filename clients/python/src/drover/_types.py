@@ -1,19 +1,24 @@
 """Value types, and the checks that convert arguments to their wire form."""
 
+import inspect
 import math
 from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import timedelta
 from enum import Enum, auto
+from typing import TypeVar
 
 from .v1 import kv_pb2 as kv
 
+T = TypeVar("T")
 Data = bytes | bytearray | memoryview | str
 Duration = float | timedelta
 
 DAY = 86_400.0
 TICKS_PER_SECOND = 1000 << 16
 """A timestamp is Unix milliseconds followed by a 16-bit counter."""
+# The years 2000 to 2453. Unix time in microseconds or coarser units is below this range, and in nanoseconds above it.
+_PLAUSIBLE_TIMESTAMPS = range(946_684_800 * TICKS_PER_SECOND, 10**18)
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,6 +62,14 @@ class Span:
         stem = to_bytes(prefix).rstrip(b"\xff")
         return Span(to_bytes(prefix), stem[:-1] + bytes([stem[-1] + 1]) if stem else None)
 
+    @staticmethod
+    def explicit(prefix: Data | None, start: Data | None, end: Data | None) -> "Span":
+        """Like `of`, but an argument that is accidentally `None` cannot select all keys."""
+        span = Span.of(prefix, start, end)
+        if prefix is None and span == Span(b"", None):
+            raise ValueError('no key or bound was given; nothing was sent; pass a range, or prefix="" for all keys')
+        return span
+
     def __contains__(self, key: bytes) -> bool:
         return self.start <= key and (self.end is None or key < self.end)
 
@@ -93,13 +106,29 @@ def to_ttl_ms(ttl: Duration | None) -> int:
     return 0 if ttl is None else round(to_seconds("ttl", ttl, 0.001, 1e10) * 1000)
 
 
-def to_timestamp(timestamp: int | None) -> int:
-    """Refuses zero, which on the wire means "now"."""
+def to_timestamp(name: str, timestamp: int | None) -> int:
+    """Refuses other units of time, because an expiry in the past deletes the key. On the wire, zero means "now"."""
     if timestamp is None:
         return 0
-    if type(timestamp) is not int or not 0 < timestamp < 2**64:
-        raise ValueError(f"{timestamp!r} is not a timestamp; take one from the cluster, or pass None for now")
+    if type(timestamp) is not int or timestamp not in _PLAUSIBLE_TIMESTAMPS:
+        advice = "ttl= in seconds, or an entry's expire_at" if name == "expire_at" else "db.timestamp() or a commit_ts"
+        raise ValueError(
+            f"{name}={timestamp!r} is not a timestamp of the cluster, which is neither Unix time nor a revision; "
+            f"nothing was sent; pass {advice}, or convert the CLI's ms.logical with ms << 16 | logical"
+        )
     return timestamp
+
+
+def completed(result: T) -> T:
+    """Returns a callback's result, unless that is code which has yet to run. This also detects wrapped functions."""
+    if inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
+        if inspect.iscoroutine(result):
+            result.close()
+        raise TypeError(
+            f"the callback returned an unfinished {type(result).__name__}; nothing was written; "
+            "pass a plain function without async or yield, and return a list instead of a generator"
+        )
+    return result
 
 
 def check_limit(limit: int | None) -> None:

@@ -5,7 +5,7 @@ from collections.abc import Callable
 
 from ._errors import DefiniteError
 from ._transaction import Transaction
-from ._types import Data, Duration, Edit, Entry, Put, to_bytes
+from ._types import Data, Duration, Edit, Entry, Put, completed, to_bytes
 
 Editor = Callable[[Entry | None], Data | Put | Edit]
 
@@ -15,7 +15,7 @@ _INT64 = range(-(2**63), 2**63)
 
 def update(txn: Transaction, key: Data, edit: Editor) -> bytes | None:
     entry = txn.get_entry(key)
-    match edit(entry):
+    match completed(edit(entry)):
         case Edit.KEEP:
             return entry.value if entry else None
         case Edit.DELETE:
@@ -25,7 +25,12 @@ def update(txn: Transaction, key: Data, edit: Editor) -> bytes | None:
         case Put(value, ttl):
             txn.put(key, value, ttl=ttl)
         case value:
-            txn.put(key, value, expire_at=entry.expire_at if entry else None)
+            if not isinstance(value, Data):
+                raise TypeError(
+                    f"the update callback returned {type(value).__name__}; nothing was written; "
+                    "return bytes, str or Put to write the key, Edit.DELETE to delete it, or Edit.KEEP to leave it"
+                )
+            _put_keeping_expiry(txn, key, value, entry)
     return to_bytes(value)
 
 
@@ -42,5 +47,13 @@ def increment(txn: Transaction, key: Data, by: int, ttl: Duration | None) -> int
         raise DefiniteError("FAILED_PRECONDITION", message)
     if count + by not in _INT64:
         raise DefiniteError("FAILED_PRECONDITION", f"adding {by} to {entry.key!r} would overflow; nothing was changed")
-    txn.put(key, str(count + by), expire_at=entry.expire_at)
+    _put_keeping_expiry(txn, key, str(count + by), entry)
     return count + by
+
+
+def _put_keeping_expiry(txn: Transaction, key: Data, value: Data, entry: Entry | None) -> None:
+    if entry and entry.expire_at:
+        # Another client may have stored a later expiry than `put` accepts.
+        txn._put_until(entry.key, to_bytes(value), entry.expire_at)
+    else:
+        txn.put(key, value)

@@ -12,6 +12,7 @@ import time
 from collections import deque
 from dataclasses import dataclass
 
+from ._errors import DefiniteError, definite
 from ._pool import Node
 from ._retry import Failure, Retry
 from ._session import Session
@@ -40,6 +41,9 @@ class Event:
 class Watch:
     """Iterates over events in order of commit timestamp, then key. Read it from one thread; any thread may close it."""
 
+    interruption: DefiniteError | None = None
+    """Why the watch is reconnecting, or `None` once it makes progress again. Only reading the watch updates it."""
+
     def __init__(self, session: Session, request: WatchCreate) -> None:
         request.keyspace_id, request.progress_ms = session.keyspace_id, _PROGRESS_MS
         self._pool = session.pool
@@ -58,10 +62,10 @@ class Watch:
         return self._ready[0].commit_ts - 1 if self._ready else self._request.after_ts
 
     def poll(self, timeout: Duration | None = None) -> list[Event]:
-        """Returns the events of one or more whole transactions, or none after the timeout or `close`."""
+        """Returns the events of one or more whole transactions, or none after the timeout. Raises once it is closed."""
         self._fill(math.inf if timeout is None else time.monotonic() + to_seconds("timeout", timeout))
         if self._closed.is_set():
-            return []
+            raise RuntimeError(f"the watch is closed; to resume, start another with after={self.resolved_ts}")
         events, self._ready = list(self._ready), deque()
         return events
 
@@ -116,6 +120,9 @@ class Watch:
     def _accept(self, response: WatchResponse) -> None:
         if response.events or response.resolved_ts > self._request.after_ts:
             self._reset_timers()
+            if self.interruption:
+                self.interruption = None
+                _log.info("the watch of %s has resumed", _describe(self._request))
         self._held.extend(map(_decode, response.events))
         while self._held and self._held[0].commit_ts <= response.resolved_ts:
             self._ready.append(self._held.popleft())
@@ -131,6 +138,11 @@ class Watch:
         self._stream.close()
         _log.debug("the watch on %s failed: %s", self._stream.node.address, failure)
         pause = self._retry.backoff(failure, math.inf, random.random())
+        if not self._pool.closed:
+            error = definite(failure.reason, failure.message)
+            if not self.interruption:
+                _log.warning("the watch of %s is interrupted; reconnecting: %s", _describe(self._request), error)
+            self.interruption = error
         self._closed.wait(min(pause, deadline - time.monotonic()))
         self._held.clear()
         self._stream = Stream(self._pool, self._pool.leave(self._stream.node), self._request)
@@ -138,6 +150,10 @@ class Watch:
         # A concurrent `close` may have seen only the old stream.
         if self._closed.is_set():
             self._stream.close()
+
+
+def _describe(request: WatchCreate) -> str:
+    return repr(request.key) if request.key else f"the range from {request.range.start!r}"
 
 
 def _decode(event: WatchEvent) -> Event:
