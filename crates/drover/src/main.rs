@@ -2,6 +2,7 @@
 
 mod cli;
 mod dev;
+mod http;
 mod server_cmd;
 
 use std::process::ExitCode;

@@ -5,9 +5,8 @@ use std::time::Duration;
 use anyhow::bail;
 use drover_keys::NodeId;
 use drover_server::config::Address;
-use http_body_util::{BodyExt, Empty};
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::TokioExecutor;
+
+use crate::http::get;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -46,18 +45,10 @@ pub fn ensure_ports_free(node: NodeId, addresses: [&Address; 2]) -> anyhow::Resu
 
 /// Polls a node once. If it is not ready, returns its response or the failure.
 async fn poll_ready(admin: &Address) -> Result<(), String> {
-    match tokio::time::timeout(RESPONSE_TIMEOUT, get(admin)).await {
+    match tokio::time::timeout(RESPONSE_TIMEOUT, get(&format!("http://{admin}/readyz"))).await {
         Ok(Ok((200, _))) => Ok(()),
         Ok(Ok((status, body))) => Err(format!("{status} {body}")),
         Ok(Err(error)) => Err(format!("{error:#}")),
         Err(_) => Err("timed out".to_owned()),
     }
-}
-
-async fn get(admin: &Address) -> anyhow::Result<(u16, String)> {
-    let client: Client<_, Empty<bytes::Bytes>> = Client::builder(TokioExecutor::new()).build_http();
-    let response = client.get(format!("http://{admin}/readyz").parse()?).await?;
-    let status = response.status().as_u16();
-    let body = response.into_body().collect().await?.to_bytes();
-    Ok((status, String::from_utf8_lossy(&body).into_owned()))
 }

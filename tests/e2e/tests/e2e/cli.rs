@@ -388,6 +388,19 @@ async fn transaction_benchmarks_run_and_audit_the_bank() {
             assert!((0.0..1.0).contains(&report["abort_share"].as_f64().unwrap()), "{report}");
         }
     }
+    let metrics = cluster.nodes()[0].admin_address();
+    let run = async |line: String| {
+        let result = cli.run(&format!("bench {line} --metrics {metrics} --json")).await;
+        assert_eq!(result.code, 0, "{line}: {}", result.err);
+        let report: Value = serde_json::from_str(&result.out).unwrap();
+        assert!(report["node_cpu_us"].is_f64(), "{report}");
+        report
+    };
+    for (client, mix, request) in [("unary", "rmw", "rmw"), ("unary", "ycsb-e", "scan"), ("native", "ycsb-d", "get")] {
+        let report = run(format!("--client {client} --mix {mix} {options} --no-prefill")).await;
+        assert!(report["missed"] == 0 && report["by_request"][request].is_object(), "{report}");
+    }
+    assert_eq!(run("watch --watchers 3 --rate 20 --seconds 1".to_owned()).await["events"], 20);
     // The first half of the keys is in a single group.
     let result = cli.run("bench --mix txn-two-groups --keys 100 --seconds 1 --no-prefill").await;
     assert!(result.code == 5 && result.err.contains("all keys lie in one group"), "{} {}", result.code, result.err);

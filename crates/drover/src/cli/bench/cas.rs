@@ -8,9 +8,10 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use tokio::time::Instant;
 
+use super::PREFILL_PARALLEL;
+use super::keys::key;
 use super::target::{Hit, Target};
 use super::txn::Execution;
-use super::{PREFILL_PARALLEL, key};
 
 /// Marks a version that must be read before the next write.
 const UNKNOWN: u64 = u64::MAX;
@@ -62,5 +63,17 @@ impl Versions {
             }
         };
         (started, hit.map(|hit| Execution { hit, runs: 1 }))
+    }
+}
+
+/// Reads a key, then writes it if its version is unchanged. Starts over if the comparison fails.
+pub async fn read_modify_write(target: &Target, client: usize, key: Bytes, value: Bytes) -> anyhow::Result<Execution> {
+    let mut runs = 0;
+    loop {
+        runs += 1;
+        let version = target.version(client, key.clone()).await?;
+        if target.compare_and_set(client, key.clone(), version, value.clone()).await?.is_some() {
+            return Ok(Execution { hit: Hit::when(version > 0), runs });
+        }
     }
 }

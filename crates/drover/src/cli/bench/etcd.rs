@@ -1,14 +1,17 @@
-//! The subset of etcd's gRPC API that the benchmark needs: `Put`, `Range` and `Txn` of `etcdserverpb.KV`. The messages
+//! The subset of etcd's gRPC API that the benchmark needs: `Put`, `Range`, `Txn` and `Watch`. The messages
 //! follow `rpc.proto` and `kv.proto` of etcd 3.5 and omit unused fields.
 
-use std::time::Duration;
-
-use anyhow::{Context, anyhow};
+use anyhow::{Context, anyhow, ensure};
 use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 use tonic_prost::ProstCodec;
+
+use super::channels::Channels;
+use super::keys::END;
+use super::watch::Values;
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct PutRequest {
@@ -21,13 +24,15 @@ struct PutRequest {
 #[derive(Clone, PartialEq, prost::Message)]
 struct PutResponse {}
 
-/// The read is linearizable if `serializable` is false, which is the default.
+/// Reads are linearizable by default.
 #[derive(Clone, PartialEq, prost::Message)]
 struct RangeRequest {
     #[prost(bytes = "bytes", tag = "1")]
     key: Bytes,
-    #[prost(bool, tag = "7")]
-    serializable: bool,
+    #[prost(bytes = "bytes", tag = "2")]
+    range_end: Bytes,
+    #[prost(uint64, tag = "3")]
+    limit: u64,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -90,6 +95,32 @@ struct ResponseHeader {
     revision: i64,
 }
 
+#[derive(Clone, PartialEq, prost::Message)]
+struct WatchRequest {
+    #[prost(message, optional, tag = "1")]
+    create: Option<WatchCreateRequest>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct WatchCreateRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    key: Bytes,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct WatchResponse {
+    #[prost(bool, tag = "3")]
+    created: bool,
+    #[prost(message, repeated, tag = "11")]
+    events: Vec<Event>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct Event {
+    #[prost(message, optional, tag = "2")]
+    kv: Option<KeyValue>,
+}
+
 impl TxnRequest {
     /// Puts if the key was last modified at `mod_revision`. Zero requires the key to be absent.
     fn put_if(key: Bytes, mod_revision: i64, value: Bytes) -> TxnRequest {
@@ -101,27 +132,15 @@ impl TxnRequest {
     }
 }
 
-/// Connections to an etcd cluster, one to each endpoint. Clients are spread evenly over them.
+/// An etcd cluster.
 #[derive(Clone)]
-pub struct Etcd {
-    channels: Vec<Channel>,
-    timeout: Duration,
-}
+pub struct Etcd(pub Channels);
 
 impl Etcd {
-    pub async fn connect(endpoints: &[String], timeout: Duration) -> anyhow::Result<Etcd> {
-        let mut channels = Vec::with_capacity(endpoints.len());
-        for endpoint in endpoints {
-            let address = format!("http://{}", endpoint.trim_start_matches("http://"));
-            let channel = Endpoint::from_shared(address)?
-                .connect_timeout(timeout)
-                .tcp_nodelay(true)
-                .connect()
-                .await
-                .with_context(|| format!("cannot connect to {endpoint}"))?;
-            channels.push(channel);
-        }
-        Ok(Etcd { channels, timeout })
+    async fn stub(&self, client: usize) -> anyhow::Result<Grpc<Channel>> {
+        let mut grpc = Grpc::new(self.0.of(client)).max_decoding_message_size(usize::MAX);
+        grpc.ready().await.map_err(|error| anyhow!("etcd cannot be reached: {error}"))?;
+        Ok(grpc)
     }
 
     async fn call<Q, A>(&self, client: usize, path: &'static str, request: Q) -> anyhow::Result<A>
@@ -129,12 +148,8 @@ impl Etcd {
         Q: prost::Message + Send + Sync + 'static,
         A: prost::Message + Default + Send + Sync + 'static,
     {
-        let mut grpc = Grpc::new(self.channels[client % self.channels.len()].clone());
-        grpc.ready().await.map_err(|error| anyhow!("etcd cannot be reached: {error}"))?;
-        let path = PathAndQuery::from_static(path);
-        let call = grpc.unary(tonic::Request::new(request), path, ProstCodec::<Q, A>::default());
-        let response = tokio::time::timeout(self.timeout, call).await.context("the request to etcd timed out")??;
-        Ok(response.into_inner())
+        let (mut grpc, path) = (self.stub(client).await?, PathAndQuery::from_static(path));
+        self.0.wait(grpc.unary(tonic::Request::new(request), path, ProstCodec::<Q, A>::default())).await
     }
 
     pub async fn put(&self, client: usize, key: Bytes, value: Bytes) -> anyhow::Result<()> {
@@ -142,16 +157,31 @@ impl Etcd {
         Ok(())
     }
 
-    /// Whether the key has a value.
-    pub async fn get(&self, client: usize, key: Bytes) -> anyhow::Result<bool> {
-        let request = RangeRequest { key, serializable: false };
+    /// Reads up to `limit` rows from `key` and returns their number.
+    pub async fn scan(&self, client: usize, key: Bytes, limit: u64) -> anyhow::Result<u64> {
+        let request = RangeRequest { key, range_end: END, limit };
         let response: RangeResponse = self.call(client, "/etcdserverpb.KV/Range", request).await?;
-        Ok(!response.kvs.is_empty())
+        Ok(response.kvs.len() as u64)
+    }
+
+    /// Watches each key on one stream. Returns the written values, once etcd has confirmed every watch.
+    pub async fn watch(&self, client: usize, keys: Vec<Bytes>) -> anyhow::Result<Values> {
+        let count = keys.len();
+        let requests = keys.into_iter().map(|key| WatchRequest { create: Some(WatchCreateRequest { key }) });
+        let requests = tonic::Request::new(stream::iter(requests.collect::<Vec<_>>()).chain(stream::pending()));
+        let (mut grpc, path) = (self.stub(client).await?, PathAndQuery::from_static("/etcdserverpb.Watch/Watch"));
+        let codec = ProstCodec::<WatchRequest, WatchResponse>::default();
+        let mut responses = self.0.wait(grpc.streaming(requests, path, codec)).await?;
+        for _ in 0..count {
+            ensure!(responses.message().await?.is_some_and(|response| response.created), "etcd refused a watch");
+        }
+        let values = |response: WatchResponse| response.events.into_iter().filter_map(|e| Some(e.kv?.value)).collect();
+        Ok(responses.map_ok(values).err_into().boxed())
     }
 
     /// Reads a key's modification revision linearizably. Returns zero if the key is absent.
     pub async fn revision(&self, client: usize, key: Bytes) -> anyhow::Result<i64> {
-        let request = RangeRequest { key, serializable: false };
+        let request = RangeRequest { key, ..RangeRequest::default() };
         let response: RangeResponse = self.call(client, "/etcdserverpb.KV/Range", request).await?;
         Ok(response.kvs.first().map_or(0, |pair| pair.mod_revision))
     }
@@ -181,7 +211,7 @@ mod tests {
     fn messages_match_golden_bytes() {
         let put = PutRequest { key: "k".into(), value: "v".into() };
         assert_eq!(put.encode_to_vec(), b"\x0a\x01k\x12\x01v");
-        let range = RangeRequest { key: "k".into(), serializable: false };
+        let range = RangeRequest { key: "k".into(), ..RangeRequest::default() };
         assert_eq!(range.encode_to_vec(), b"\x0a\x01k");
         let txn = TxnRequest::put_if("k".into(), 0, "v".into());
         assert_eq!(txn.encode_to_vec(), b"\x0a\x07\x10\x02\x1a\x01k\x30\x00\x12\x08\x12\x06\x0a\x01k\x12\x01v");

@@ -1,21 +1,27 @@
 //! `drover bench`: a closed-loop benchmark for Drover or etcd. `drover bench move` measures clients of a moving range.
 //!
-//! Each client picks keys uniformly and sends its next request when the previous one returns. Both systems get the same
+//! Each client picks a key and sends its next request when the previous one returns. Both systems get the same
 //! setup: one connection per endpoint, the same prefilled keys, the same loop and linearizable reads. Latency is
 //! measured around each call. Because the loop is closed, the latencies apply only to the throughput that the run
 //! reached.
 
 mod cas;
+mod channels;
 mod etcd;
+mod keys;
+mod mix;
 mod move_report;
 mod moves;
 mod report;
 mod target;
 mod txn;
+mod unary;
+mod usage;
+mod watch;
+mod workload;
 
 use std::time::Duration;
 
-use anyhow::Context;
 use bytes::Bytes;
 use clap::ValueEnum;
 use indicatif::ProgressBar;
@@ -28,10 +34,12 @@ use super::exit::{Exit, UsageError};
 use super::notation::parse_duration;
 use super::output::Output;
 use super::{Global, notice};
-use cas::Versions;
-use report::{Kind, Report, Sample};
+use keys::{Distribution, key};
+use mix::Mix;
+use report::{Report, Sample};
 use target::Target;
-use txn::{Execution, Transactions};
+use usage::Usage;
+use workload::Workload;
 
 /// Concurrent requests during the prefill.
 const PREFILL_PARALLEL: u64 = 256;
@@ -43,30 +51,13 @@ pub enum System {
     Etcd,
 }
 
-/// The workload.
+/// How requests reach Drover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Mix {
-    Put,
-    Get,
-    /// Half puts, half gets.
-    #[value(name = "50-50")]
-    Half,
-    /// Compare-and-set against a cached version; on etcd, a Txn that compares the revision and puts.
-    Cas,
-    /// Transactions that read and write one key; on etcd a get and a Txn that compares and puts.
-    Rmw,
-    /// Transactions that read and write two keys of one group.
-    TxnOneGroup,
-    /// Transactions that read and write two keys of two groups.
-    TxnTwoGroups,
-    /// Transfers between two of --accounts accounts; the total is checked in one snapshot at the end.
-    Bank,
-}
-
-impl Mix {
-    fn is_transactional(self) -> bool {
-        matches!(self, Mix::Rmw | Mix::TxnOneGroup | Mix::TxnTwoGroups | Mix::Bank)
-    }
+pub enum ClientKind {
+    /// The Rust client, which multiplexes its calls and sends them to the leader.
+    Native,
+    /// A generated gRPC stub: one call per request, spread over the endpoints, without idempotency keys.
+    Unary,
 }
 
 /// Whether Drover's writes carry idempotency keys.
@@ -81,6 +72,8 @@ pub enum Keyed {
 enum Benchmark {
     /// Measure client latencies while a range moves back and forth
     Move(moves::Args),
+    /// Measure the time from a put to its watch event
+    Watch(watch::Args),
 }
 
 #[derive(Debug, Clone, clap::Args)]
@@ -91,9 +84,12 @@ pub struct Args {
     /// Number of clients, each with one request in flight
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..))]
     clients: u32,
-    /// Number of keys, picked uniformly
+    /// Number of keys
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1..))]
     keys: u64,
+    /// How keys are picked [default: zipfian for the YCSB mixes, latest for ycsb-d, otherwise uniform]
+    #[arg(long, value_enum)]
+    distribution: Option<Distribution>,
     /// Number of accounts for --mix bank, spread evenly over the keys
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(2..))]
     accounts: u64,
@@ -112,7 +108,13 @@ pub struct Args {
     /// The system behind --endpoints
     #[arg(long, value_enum, default_value_t = System::Drover)]
     target: System,
-    /// Whether writes to Drover carry idempotency keys; if off, a write with an unknown outcome is not retried
+    /// How requests reach Drover; etcd always gets unary calls
+    #[arg(long, value_enum, default_value_t = ClientKind::Native)]
+    client: ClientKind,
+    /// Also report CPU time per request, from the plaintext /metrics of these nodes
+    #[arg(long, value_delimiter = ',', value_name = "HOST:PORT")]
+    metrics: Vec<String>,
+    /// Whether native writes carry idempotency keys; if off, a write with an unknown outcome is not retried
     #[arg(long, value_enum, default_value_t = Keyed::On)]
     idempotency_keys: Keyed,
     /// Skip the prefill because the keys already exist
@@ -124,31 +126,31 @@ pub struct Args {
 }
 
 pub async fn run(global: &Global, mut args: Args, output: &mut Output) -> anyhow::Result<Exit> {
-    if let Some(Benchmark::Move(args)) = args.what.take() {
-        return moves::run(global, args, output).await;
+    match args.what.take() {
+        Some(Benchmark::Move(args)) => return moves::run(global, args, output).await,
+        Some(Benchmark::Watch(args)) => return watch::run(global, args, output).await,
+        None => {}
     }
-    if args.target == System::Etcd && !matches!(args.mix, Mix::Put | Mix::Get | Mix::Half | Mix::Cas | Mix::Rmw) {
-        return Err(UsageError("--target etcd supports only --mix put, get, 50-50, cas and rmw".to_owned()).into());
+    let is_native = args.target == System::Drover && args.client == ClientKind::Native;
+    if args.mix.has_two_keys() && !(is_native && matches!(args.distribution, None | Some(Distribution::Uniform))) {
+        let message = "this mix needs --target drover, --client native and uniform keys; nothing was sent";
+        return Err(UsageError(message.to_owned()).into());
     }
-    let target = Target::connect(global, args.target, args.idempotency_keys == Keyed::On).await?;
+    // Report a wrong address before the prefill.
+    Usage::read(&args.metrics).await?;
+    let target = Target::connect(global, args.target, args.client, args.idempotency_keys == Keyed::On).await?;
     if !args.no_prefill {
         prefill(&target, &args).await?;
     }
     let work = Workload::prepare(target, &args).await?;
     let report = measure(&work, &args).await?;
-    if args.mix == Mix::Bank {
-        work.transactions()?.audit().await?;
-    }
+    work.audit().await?;
     report.print(global.json, &args, output)?;
     if let Some(first) = &report.first_failure {
         notice(&format!("{} requests failed; the first: {first}", report.failed));
         return Ok(Exit::No);
     }
     Ok(Exit::Done)
-}
-
-fn key(number: u64) -> Bytes {
-    Bytes::from(format!("bench/{number:012}"))
 }
 
 fn random_value(random: &mut StdRng, bytes: usize) -> Bytes {
@@ -186,6 +188,13 @@ async fn measure(work: &Workload, args: &Args) -> anyhow::Result<Report> {
     for number in 0..args.clients {
         clients.spawn(run_client(work.clone(), args.clone(), number, from, to));
     }
+    let [before, after] = [from, to].map(|at| {
+        let addresses = args.metrics.clone();
+        tokio::spawn(async move {
+            tokio::time::sleep_until(at).await;
+            Usage::read(&addresses).await
+        })
+    });
     let mut report = Report::new(Duration::from_secs(args.seconds))?;
     let whole = args.warm_up + Duration::from_secs(args.seconds);
     let bar = ProgressBar::new(whole.as_secs()).with_message("measuring");
@@ -200,6 +209,7 @@ async fn measure(work: &Workload, args: &Args) -> anyhow::Result<Report> {
         }
     }
     bar.finish_and_clear();
+    report.usage = before.await??.zip(after.await??);
     Ok(report)
 }
 
@@ -211,112 +221,13 @@ async fn run_client(work: Workload, args: Args, number: u32, from: Instant, to: 
     // Generate values outside the measurement. A few are enough, as neither system compresses across values.
     let values: Vec<Bytes> = (0..4).map(|_| random_value(&mut random, args.value_bytes)).collect();
     while Instant::now() < to {
-        let kind = kind_of(args.mix, &mut random);
+        let kind = args.mix.draw(&mut random);
         let value = values[random.random_range(0..values.len())].clone();
-        let (started, result) = if kind.is_transaction() {
-            work.transaction(number as usize, kind, value, &mut random).await?
-        } else {
-            work.request(number as usize, kind, random.random_range(0..args.keys), value).await
-        };
+        let (started, result) = work.run(number as usize, kind, value, &mut random).await?;
         let ended = Instant::now();
         if (from..to).contains(&ended) {
             sample.record(kind, ended - started, result);
         }
     }
     Ok(sample)
-}
-
-fn kind_of(mix: Mix, random: &mut StdRng) -> Kind {
-    match mix {
-        Mix::Put => Kind::Put,
-        Mix::Get => Kind::Get,
-        Mix::Half if random.random_bool(0.5) => Kind::Put,
-        Mix::Half => Kind::Get,
-        Mix::Cas => Kind::Cas,
-        Mix::Rmw => Kind::Rmw,
-        Mix::TxnOneGroup => Kind::TxnOne,
-        Mix::TxnTwoGroups => Kind::TxnTwo,
-        Mix::Bank => Kind::Bank,
-    }
-}
-
-/// The state that all clients share.
-#[derive(Clone)]
-struct Workload {
-    target: Target,
-    /// Set for transactional workloads on Drover.
-    transactions: Option<Transactions>,
-    /// Set for the `cas` workload.
-    versions: Option<Versions>,
-    keys: u64,
-}
-
-impl Workload {
-    async fn prepare(target: Target, args: &Args) -> anyhow::Result<Workload> {
-        let transactions = match &target {
-            Target::Drover(client) if args.mix.is_transactional() => {
-                Some(Transactions::on(client.clone(), args.keys, args.accounts).await?)
-            }
-            Target::Drover(_) | Target::Etcd(_) => None,
-        };
-        let versions = match args.mix {
-            Mix::Cas => Some(Versions::read(&target, args.keys).await?),
-            _ => None,
-        };
-        let work = Workload { target, transactions, versions, keys: args.keys };
-        if args.mix == Mix::Bank {
-            work.transactions()?.open_accounts().await?;
-        }
-        Ok(work)
-    }
-
-    fn transactions(&self) -> anyhow::Result<&Transactions> {
-        self.transactions.as_ref().context("this workload requires --target drover")
-    }
-
-    /// Picks keys and retries a transaction until it commits. Returns the start time and the result.
-    ///
-    /// # Errors
-    /// If no suitable keys exist. The inner result reports a failure of the transaction itself.
-    async fn transaction(
-        &self,
-        client: usize,
-        kind: Kind,
-        value: Bytes,
-        random: &mut StdRng,
-    ) -> anyhow::Result<(Instant, anyhow::Result<Execution>)> {
-        if let Target::Etcd(etcd) = &self.target {
-            let key = key(random.random_range(0..self.keys));
-            let started = Instant::now();
-            return Ok((started, txn::read_modify_write_etcd(etcd, client, key, value).await));
-        }
-        let transactions = self.transactions()?;
-        let numbers = transactions.draw(kind, random)?;
-        let amount = txn::draw_amount(random);
-        let started = Instant::now();
-        let ran = match (kind, &numbers[..]) {
-            (Kind::Bank, [from, to]) => transactions.transfer(*from, *to, amount).await,
-            _ => transactions.read_modify_write(&numbers, &value).await,
-        };
-        Ok((started, ran))
-    }
-
-    /// Sends a single request. Returns the send time and the result.
-    async fn request(
-        &self,
-        client: usize,
-        kind: Kind,
-        number: u64,
-        value: Bytes,
-    ) -> (Instant, anyhow::Result<Execution>) {
-        if let Some(versions) = &self.versions {
-            return versions.compare_and_set(&self.target, client, number, value).await;
-        }
-        let started = Instant::now();
-        let result = match kind {
-            Kind::Get => self.target.get(client, key(number)).await,
-            _ => self.target.put(client, key(number), value).await,
-        };
-        (started, result.map(|hit| Execution { hit, runs: 1 }))
-    }
 }

@@ -5,6 +5,7 @@ use serde_json::{Map, Value, json};
 
 use super::target::Hit;
 use super::txn::Execution;
+use super::usage::Usage;
 use super::{Args, Output, System};
 
 /// Upper bound of the latency histograms, in microseconds.
@@ -26,12 +27,15 @@ pub enum Kind {
     TxnTwo,
     /// A transfer between two accounts.
     Bank,
+    /// A put of a new key.
+    Insert,
+    Scan,
 }
 
 impl Kind {
-    const COUNT: usize = 7;
+    const COUNT: usize = 9;
     const ALL: [Kind; Kind::COUNT] =
-        [Kind::Put, Kind::Get, Kind::Cas, Kind::Rmw, Kind::TxnOne, Kind::TxnTwo, Kind::Bank];
+        [Kind::Put, Kind::Get, Kind::Cas, Kind::Rmw, Kind::TxnOne, Kind::TxnTwo, Kind::Bank, Kind::Insert, Kind::Scan];
 
     /// Whether the request is a transaction, which may take several attempts.
     pub fn is_transaction(self) -> bool {
@@ -47,6 +51,8 @@ impl Kind {
             Kind::TxnOne => "txn-one-group",
             Kind::TxnTwo => "txn-two-groups",
             Kind::Bank => "bank",
+            Kind::Insert => "insert",
+            Kind::Scan => "scan",
         }
     }
 }
@@ -92,13 +98,15 @@ impl Sample {
 pub struct Report {
     total: Sample,
     measured: Duration,
+    /// The usage of the nodes at the start and the end of the measurement.
+    pub usage: Option<(Usage, Usage)>,
     pub failed: u64,
     pub first_failure: Option<String>,
 }
 
 impl Report {
     pub fn new(measured: Duration) -> anyhow::Result<Self> {
-        Ok(Self { total: Sample::new()?, measured, failed: 0, first_failure: None })
+        Ok(Self { total: Sample::new()?, measured, usage: None, failed: 0, first_failure: None })
     }
 
     pub fn add(&mut self, sample: &Sample) -> anyhow::Result<()> {
@@ -124,6 +132,16 @@ impl Report {
         (self.total.runs > 0).then(|| 1.0 - completed as f64 / self.total.runs as f64)
     }
 
+    fn completed(&self) -> u64 {
+        self.total.latencies_us.iter().map(Histogram::len).sum()
+    }
+
+    /// The CPU time of all nodes per completed request.
+    fn node_cpu_us(&self) -> Option<f64> {
+        let (from, to) = self.usage.filter(|_| self.completed() > 0)?;
+        Some((to.cpu_seconds - from.cpu_seconds) * 1e6 / self.completed() as f64)
+    }
+
     fn per_second(&self, requests: u64) -> f64 {
         requests as f64 / self.measured.as_secs_f64()
     }
@@ -146,6 +164,9 @@ impl Report {
         });
         output.table(&["request", "count", "per second", "p50 ms", "p99 ms", "p99.9 ms", "max ms"], rows.collect())?;
         output.line(&format!("{} failed, {} with a negative result", self.failed, self.total.missed))?;
+        if let Some(cpu_us) = self.node_cpu_us() {
+            output.line(&format!("the nodes used {cpu_us:.1} µs of CPU per request"))?;
+        }
         match self.abort_share() {
             Some(share) => output.line(&format!("{:.2} % of transaction attempts conflicted", share * 100.0)),
             None => Ok(()),
@@ -153,7 +174,7 @@ impl Report {
     }
 
     fn json(&self, args: &Args) -> Value {
-        let completed: u64 = self.total.latencies_us.iter().map(Histogram::len).sum();
+        let completed = self.completed();
         let kinds: Map<String, Value> = self
             .kinds()
             .map(|(kind, latencies)| {
@@ -181,6 +202,8 @@ impl Report {
             "failed": self.failed,
             "missed": self.total.missed,
             "abort_share": self.abort_share(),
+            "node_cpu_us": self.node_cpu_us(),
+            "node_bytes": self.usage.map(|(_, end)| end.resident_bytes),
             "by_request": kinds,
         })
     }

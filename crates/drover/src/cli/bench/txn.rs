@@ -10,8 +10,7 @@ use drover_client::{Client, Error, GroupId, Transaction};
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use super::etcd::Etcd;
-use super::key;
+use super::keys::{Keys, key};
 use super::report::Kind;
 use super::target::Hit;
 
@@ -120,7 +119,7 @@ impl Transactions {
     }
 
     /// Draws a transaction's key numbers, or its account numbers for the bank workload.
-    pub fn draw(&self, kind: Kind, random: &mut StdRng) -> anyhow::Result<Vec<u64>> {
+    pub fn draw(&self, kind: Kind, keys: &Keys, random: &mut StdRng) -> anyhow::Result<Vec<u64>> {
         match kind {
             Kind::TxnOne => Ok(self.placement.within_a_group(random)?.to_vec()),
             Kind::TxnTwo => Ok(self.placement.across_groups(random)?.to_vec()),
@@ -128,7 +127,7 @@ impl Transactions {
                 let from = random.random_range(0..self.accounts);
                 Ok(vec![from, (from + random.random_range(1..self.accounts)) % self.accounts])
             }
-            Kind::Rmw | Kind::Put | Kind::Get | Kind::Cas => Ok(vec![random.random_range(0..self.keys)]),
+            _ => Ok(vec![keys.draw(random)]),
         }
     }
 
@@ -145,7 +144,7 @@ impl Transactions {
             Ok::<_, Error>(found.iter().all(Option::is_some))
         };
         let all_found = self.client.transaction(work).await?;
-        Ok(Execution { hit: if all_found { Hit::Yes } else { Hit::No }, runs: runs.into_inner() })
+        Ok(Execution { hit: Hit::when(all_found), runs: runs.into_inner() })
     }
 
     /// Transfers money between two accounts. Reports [`Hit::No`] if the funds are insufficient.
@@ -220,18 +219,6 @@ pub fn draw_amount(random: &mut StdRng) -> u64 {
 
 fn balance(value: &Option<Bytes>) -> Option<u64> {
     value.as_deref()?.try_into().ok().map(u64::from_be_bytes)
-}
-
-/// Runs the usual etcd read-modify-write: a linearizable read, then a transaction that puts the value if the revision
-/// is unchanged. Starts over if the comparison fails.
-pub async fn read_modify_write_etcd(etcd: &Etcd, client: usize, key: Bytes, value: Bytes) -> anyhow::Result<Execution> {
-    for runs in 1.. {
-        let revision = etcd.revision(client, key.clone()).await?;
-        if etcd.put_if_revision(client, key.clone(), revision, value.clone()).await?.is_some() {
-            return Ok(Execution { hit: if revision > 0 { Hit::Yes } else { Hit::No }, runs });
-        }
-    }
-    unreachable!("the retry loop is unbounded")
 }
 
 #[cfg(test)]
