@@ -146,9 +146,10 @@ impl Shuttle {
     /// # Errors
     /// If `timeout` expires.
     pub async fn ended_or_failed(&self, job: JobId, timeout: Duration) -> Result<JobPhase, WaitError> {
-        wait_until(&format!("job {job} to end or to fail"), timeout, async || match self.phase(job).await? {
-            phase if phase == JobPhase::Failed || has_ended(phase) => Ok(phase),
-            phase => Err(format!("it is {phase:?}")),
+        wait_until(&format!("job {job} to end or to fail"), timeout, async || {
+            let status = self.client.job(job).await.map_err(|error| error.to_string())?;
+            let phase = status.job.as_ref().map(|job| job.phase());
+            phase.filter(|phase| *phase == JobPhase::Failed || has_ended(*phase)).ok_or_else(|| format!("{status:?}"))
         })
         .await
     }
