@@ -271,7 +271,9 @@ fn check_complete(KeyspaceRecord { keyspace, .. }: &KeyspaceRecord, action: &str
     let (name, state) = (&keyspace.name, keyspace.state.name());
     match keyspace.state {
         KeyspaceState::Complete => Ok(()),
-        _ => refuse(format!("the state of keyspace {name:?} is {state}, and it must be complete to {action}")),
+        _ => refuse(format!(
+            "the state of keyspace {name:?} is {state}, and it must be complete to {action} (see `drover keyspace adopt`)"
+        )),
     }
 }
 

@@ -82,7 +82,7 @@ impl KeyspaceCommand {
             Self::Create { prefix: None, adopt: Some(_), .. } => Err("the adopt option needs a prefix".to_owned()),
             Self::Create { name, prefix, .. } => check_name(name).and(prefix.as_deref().map_or(Ok(()), check_prefix)),
             Self::Adopt { max_pause_ms: Some(ms), .. } if !(1..=MAX_PAUSE_MS).contains(ms) => {
-                Err(format!("the maximum pause is {ms} ms; it must be from 1 to {MAX_PAUSE_MS}"))
+                Err(format!("the maximum pause must be from 1 to {MAX_PAUSE_MS} ms"))
             }
             Self::Adopt { name, .. } | Self::SetLegacy { name, .. } | Self::Drop { name } => check_name(name),
             Self::DrawMarker { marker } | Self::MarkerReserved { marker } => {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context;
-use drover_client::{Error, Reason, Scan, ScanQuery, Timestamp};
+use drover_client::{Client, Error, Interval, Reason, Scan, ScanQuery, Timestamp};
 use drover_records::spreadsheet::is_formula;
 use indicatif::ProgressBar;
 
@@ -92,6 +92,7 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
     }
     let query = ScanQuery { at: args.at, ..ScanQuery::new(args.range.interval(global.notation())?) };
     let (client, actor) = (global.connect().await?, global.actor());
+    warn_of_refused_prefixes(global, &client, &query.interval).await;
     let name = format!("dump/{:016x}", rand::random::<u64>());
     let hold = match client.set_hold(&name, args.at, LEASE, &actor).await {
         Ok(hold) => hold,
@@ -112,6 +113,21 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
         notice(&format!("warning: the hold {name} may remain for {}: {error}", humantime::format_duration(LEASE)));
     }
     exported
+}
+
+/// A dump of `default` skips refused prefixes, so a regular export would otherwise shrink unnoticed. Old clusters have no
+/// keyspaces, and some users may not list them.
+async fn warn_of_refused_prefixes(global: &Global, client: &Client, keys: &Interval) {
+    if client.keyspace_id() == 0
+        && let Ok(status) = client.keyspaces(false).await
+    {
+        for keyspace in status.keyspaces.iter().filter(|keyspace| keyspace.refuse) {
+            if keys.overlaps(&Interval::prefix(keyspace.prefix.clone())) {
+                let (prefix, name) = (global.notation().format(&keyspace.prefix), &keyspace.name);
+                notice(&format!("warning: the dump omits the keys under {prefix}; dump them with --keyspace {name}"));
+            }
+        }
+    }
 }
 
 async fn export(

@@ -120,6 +120,11 @@ pub fn parse_period(text: &str) -> Result<std::time::Duration, String> {
     parse_duration(text)
 }
 
+/// Parses bytes per second, such as `50MiB` or `50 MiB/s`.
+pub fn parse_rate(text: &str) -> Result<bytesize::ByteSize, String> {
+    text.strip_suffix("/s").unwrap_or(text).parse().map_err(|_| "expected bytes per second, such as 50MiB".to_owned())
+}
+
 /// Parses the argument of `--at`: a timestamp, or an RFC 3339 time, which stands for the start of its millisecond.
 pub fn parse_time(text: &str) -> Result<Timestamp, String> {
     let Ok(time) = chrono::DateTime::parse_from_rfc3339(text) else {

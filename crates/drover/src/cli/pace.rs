@@ -12,7 +12,7 @@ pub struct Pace {
     #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
     pub max_pause: Option<Duration>,
     /// Maximum bytes copied per second; 0 for no limit [default: the node's setting, normally 50MiB]
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, value_name = "BYTES", value_parser = crate::cli::notation::parse_rate)]
     max_rate: Option<ByteSize>,
 }
 

@@ -266,6 +266,10 @@ async fn run_move(
     let mut last = None;
     for _ in 0..SPLIT_ATTEMPTS {
         let routes = client.routes().await?;
+        if client.keyspace_id() != 0 && routes.routes.iter().all(|route| route.route_id != params.route.0) {
+            let advice = format!("nothing was changed; run `drover route list --keyspace {}`", client.keyspace_name());
+            return Err(UsageError(format!("route {} holds no keys of the keyspace; {advice}", params.route)).into());
+        }
         let request = MoveRequest {
             expected: params.expect_version.unwrap_or(routes.version),
             route: params.route,

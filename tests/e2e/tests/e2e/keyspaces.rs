@@ -43,6 +43,7 @@ async fn refuse_bad_input(client: &Client, cli: &Cli) {
         ("keyspace create app", 4, "already exists"),
         ("keyspace create new --from-prefix ap", 4, "overlaps keyspace \"app\""),
         ("keyspace create new --from-prefix=", 4, "the prefix is empty"),
+        ("keyspace create app --from-prefix app/ --adopt yes", 0, "drover keyspace adopt app"),
         ("keyspace adopt new", 4, "no keyspace \"new\""),
         ("keyspace drop app", 2, "--yes"),
         ("put k v --keyspace new", 4, "no keyspace \"new\""),
@@ -60,10 +61,11 @@ async fn adopt(cluster: &Cluster, old: &Client, cli: &Cli) {
     let app = old.keyspace("app").await.unwrap();
     let (kept, window) = (app.get("kept").await.unwrap(), app.get("window").await.unwrap().unwrap());
     node.arm(None, Some(hold)).unwrap();
-    run(cli, "keyspace adopt app --max-pause 60s").await;
+    run(cli, "keyspace adopt app --max-pause 60s --max-rate 9MiB/s").await;
     node.wait_held(hold, 1, TIMEOUT).await.unwrap();
     let status = cli.json("keyspace status").await;
     assert_eq!([&status["keyspaces"][1]["state"], &status["bootstrap"]["state"]], ["copying", "pending"]);
+    assert_eq!(status["keyspaces"][1]["max_bytes_per_second"], 9 << 20);
 
     for key in ["count", "window"] {
         let racing = (0..3).flat_map(|_| [old.increment(format!("app/{key}"), 1), app.increment(key.to_owned(), 1)]);
@@ -89,6 +91,7 @@ async fn adopt(cluster: &Cluster, old: &Client, cli: &Cli) {
 
 /// Route commands take the keyspace's keys.
 async fn place(cli: &Cli) {
+    assert!(cli.run("route move 1 --to-group 3 --keyspace app").await.err.contains("holds no keys of the keyspace"));
     let right = cli.json("route split 2 m --keyspace app").await["routes"][1].clone();
     assert_eq!(right["start_in"], json!({ "keyspace": "app", "key": "m" }));
     let plan = cli.run(&format!("route move {} --to-group 2 --keyspace app --dry-run", right["route"])).await.out;
@@ -107,6 +110,7 @@ async fn isolate_and_drop(cluster: &Cluster, old: &Client, cli: &Cli) {
 
     cli.refused("keyspace drop app --yes", "FAILED_PRECONDITION").await;
     run(cli, "keyspace legacy app refuse").await;
+    assert!(cli.run("dump").await.err.contains("omits the keys under app/"));
     assert!(old.get("app/count").await.unwrap_err().message.contains("keyspace"));
     assert_eq!(old.delete_range(Interval::all(), |_| {}).await.unwrap().deleted, 2);
     assert_eq!(app.count(Interval::all(), None).await.unwrap(), 4);

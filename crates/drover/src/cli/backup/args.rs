@@ -42,7 +42,7 @@ pub struct SpeedArgs {
     #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..))]
     pub parallel: Option<u16>,
     /// Maximum uncompressed bytes per second, such as 20MiB; 0 for no limit
-    #[arg(long, value_name = "BYTES", default_value = "0")]
+    #[arg(long, value_name = "BYTES", default_value = "0", value_parser = crate::cli::notation::parse_rate)]
     pub max_rate: ByteSize,
 }
 

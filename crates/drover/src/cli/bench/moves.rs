@@ -55,7 +55,7 @@ pub struct Args {
     #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
     max_pause: Option<Duration>,
     /// Maximum bytes copied per second; 0 for no limit [default: as for `drover route move`]
-    #[arg(long, value_name = "SIZE")]
+    #[arg(long, value_name = "SIZE", value_parser = crate::cli::notation::parse_rate)]
     max_rate: Option<ByteSize>,
     /// Keep the rows after the benchmark
     #[arg(long)]

@@ -57,7 +57,7 @@ pub struct AdjustArgs {
     #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
     max_pause: Option<Duration>,
     /// Maximum bytes copied per second; 0 for no limit
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, value_name = "BYTES", value_parser = crate::cli::notation::parse_rate)]
     max_rate: Option<ByteSize>,
 }
 

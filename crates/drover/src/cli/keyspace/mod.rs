@@ -38,13 +38,14 @@ pub enum Command {
     ///
     /// An adoption cannot be undone. Run the command again to change its limits.
     Adopt {
+        /// The keyspace
         #[arg(value_parser = parse_name)]
         name: String,
-        /// Maximum pause of requests for each attempt to switch [initially: 1s]
+        /// Maximum pause of requests for each attempt to switch, up to 60s [initially: 1s]
         #[arg(long, value_parser = parse_period, value_name = "DURATION")]
         max_pause: Option<Duration>,
         /// Maximum bytes copied per second; 0 for no limit [initially: 50MiB]
-        #[arg(long, value_name = "BYTES")]
+        #[arg(long, value_name = "BYTES", value_parser = crate::cli::notation::parse_rate)]
         max_rate: Option<ByteSize>,
         /// Print the progress until the adoption has finished; Ctrl-C ends only the wait
         #[arg(long)]
@@ -58,6 +59,7 @@ pub enum Command {
     },
     /// Forward or refuse requests for an adopted prefix in `default`
     Legacy {
+        /// The keyspace
         #[arg(value_parser = parse_name)]
         name: String,
         mode: Legacy,
@@ -66,11 +68,13 @@ pub enum Command {
     List,
     /// Show the policy and the progress of adoptions, or one keyspace
     Status {
+        /// The keyspace
         #[arg(value_parser = parse_name)]
         name: Option<String>,
     },
     /// Delete a keyspace and its keys; of an alias, only the name
     Drop {
+        /// The keyspace
         #[arg(value_parser = parse_name)]
         name: String,
         /// Confirm the deletion
@@ -101,6 +105,13 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
             options.adopt = adopt.map(|choice| choice == Choice::Yes);
             let created = change(Settle::Again, connect.await?.create_keyspace(&name, options, actor)).await?;
             report::one(global, output, &created)?;
+            match (adopt, created.state() == KeyspaceState::Alias) {
+                (Some(Choice::Yes), true) => {
+                    notice(&format!("warning: {name} already exists as an alias; run `drover keyspace adopt {name}`"))
+                }
+                (Some(Choice::No), false) => notice(&format!("warning: {name} has already adopted its prefix")),
+                _ => {}
+            }
         }
         Command::Adopt { name, max_pause, max_rate, wait } => {
             let (client, mut options) = (connect.await?, AdoptOptions::default());
@@ -126,15 +137,18 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
             report::one(global, output, &connect.await?.keyspace_status(&name, true).await?)?
         }
         Command::Drop { name, yes: false } => {
-            return Err(
-                UsageError(format!("dropping {name} cannot be undone; nothing was sent; confirm with --yes")).into()
-            );
+            let effect = "deletes its keys for good, unless it is an alias";
+            return Err(UsageError(format!("dropping {name} {effect}; nothing was sent; confirm with --yes")).into());
         }
         Command::Drop { name, yes: true } => {
             let client = connect.await?;
             let dropping = change(check, client.drop_keyspace(&name, actor)).await?;
             let is_gone = tokio::time::timeout(global.timeout, gone(&client, dropping.id)).await.is_ok();
             report::dropped(global, output, &name, is_gone)?;
+            if !dropping.prefix.is_empty() {
+                let fate = if dropping.switch_ts == 0 { "keeps its keys" } else { "becomes empty and writable again" };
+                notice(&format!("the prefix {} of default {fate}", global.notation().format(&dropping.prefix)));
+            }
         }
     }
     Ok(Exit::Done)

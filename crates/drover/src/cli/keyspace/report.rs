@@ -75,8 +75,11 @@ fn summary(notation: Notation, keyspace: &Keyspace) -> String {
     parts.extend(keyspace.approximate_bytes.map(|bytes| format!("{} flushed", ByteSize(bytes))));
     parts.extend((keyspace.rows > 0).then(|| format!("versions copied: {}", keyspace.rows)));
     match keyspace.state() {
-        KeyspaceState::Copying if !keyspace.cursor.is_empty() => {
-            parts.push(format!("at {}", notation.format(&keyspace.cursor)))
+        KeyspaceState::Switching => parts.push(format!("pausing for up to {} ms", keyspace.max_pause_ms)),
+        KeyspaceState::Copying => {
+            let (cursor, rate) = (&keyspace.cursor, keyspace.max_bytes_per_second);
+            parts.extend((!cursor.is_empty()).then(|| format!("at the key {}", notation.format(cursor))));
+            parts.extend((rate > 0).then(|| format!("limited to {}/s", ByteSize(rate))));
         }
         KeyspaceState::Complete if keyspace.holds_gc => parts.push("emptying the prefix".to_owned()),
         _ => {}
@@ -124,6 +127,8 @@ fn to_json(notation: Notation, keyspace: &Keyspace) -> Value {
         "switch_ts": (keyspace.switch_ts != 0).then(|| Timestamp::from_raw(keyspace.switch_ts).to_string()),
         "rows": keyspace.rows,
         "tries": keyspace.tries.as_ref().map(tries_json),
+        "max_pause_ms": keyspace.max_pause_ms,
+        "max_bytes_per_second": keyspace.max_bytes_per_second,
         "holds_gc": keyspace.holds_gc,
         "stalled": keyspace.stalled,
         "approximate_bytes": keyspace.approximate_bytes,

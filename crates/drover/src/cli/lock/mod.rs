@@ -29,7 +29,8 @@ use super::{Global, notice};
 
 const NOTES: &str = "\
 COMMAND gets the fencing token in DROVER_FENCING_TOKEN. If the lock is lost, its process group gets SIGTERM, and SIGKILL \
-after a sixth of the TTL. The exit code is that of COMMAND, 1 if --wait runs out, or 7 if the lock is lost.";
+after a sixth of the TTL. The exit code is that of COMMAND, 1 if --wait runs out, or 7 if the lock is lost. \
+Options such as --keyspace apply only to the lock; COMMAND inherits variables such as DROVER_KEYSPACE.";
 
 /// A terminal is told about a longer wait.
 const QUIET_WAIT: Duration = Duration::from_secs(1);

@@ -46,6 +46,8 @@ pub fn progress(record: &KeyspaceRecord, map: &Keyspaces, now: PhysicalMs) -> v1
     v1::Keyspace {
         cursor: record.cursor.as_ref().map(|(key, _)| key.clone()).unwrap_or_default(),
         rows: record.rows,
+        max_pause_ms: record.options.max_pause_ms,
+        max_bytes_per_second: record.options.max_bytes_per_second,
         tries: Some(tries(&record.tries)),
         stalled: is_stalled(record, now),
         holds_gc: record.holds_gc,
