@@ -69,7 +69,7 @@ impl Client {
     pub async fn watch(&self, query: impl Into<WatchQuery>) -> Result<Watch, Error> {
         let query = query.into();
         if query.after == Some(Timestamp::ZERO) {
-            let message = "there is no history at timestamp zero; nothing was changed; watch with an initial scan";
+            let message = "there is no history at timestamp zero; nothing was changed; omit the timestamp";
             return Err(Error::definite(Reason::SnapshotTooOld, message));
         }
         let mut watch = Watch::new(self.clone(), query);

@@ -9,7 +9,6 @@ mod tty;
 pub mod watchdog;
 
 use std::ffi::OsString;
-use std::io::IsTerminal;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -54,7 +53,7 @@ pub enum Command {
         #[arg(required_unless_present = "observe")]
         value: Option<OsString>,
         /// Print the leader's token and value, and each change
-        #[arg(long, alias = "listen", conflicts_with_all = ["value", "ttl", "wait", "command"])]
+        #[arg(long, short = 'l', alias = "listen", conflicts_with_all = ["value", "ttl", "wait", "command"])]
         observe: bool,
         #[command(flatten)]
         hold: HoldArgs,
@@ -66,7 +65,7 @@ pub struct HoldArgs {
     /// How long the lock outlives a holder that has died
     #[arg(long, default_value = "15s", value_parser = parse_ttl, value_name = "DURATION")]
     ttl: Duration,
-    /// Give up after this long; 0s tries once [default: no limit]
+    /// Stop waiting for another holder after this long; 0s tries once [default: no limit]
     #[arg(long, value_parser = parse_wait, value_name = "DURATION")]
     wait: Option<Duration>,
     /// The program and its arguments [default: print the token and wait for a signal]
@@ -108,7 +107,7 @@ async fn campaign(
     let mut acquiring = pin!(client.lock_with(name, options));
     let acquired = tokio::select! {
         acquired = &mut acquiring => acquired,
-        () = tokio::time::sleep(QUIET_WAIT), if std::io::stderr().is_terminal() => {
+        () = tokio::time::sleep(QUIET_WAIT) => {
             notice(&format!("waiting for {shown}"));
             acquiring.await
         }

@@ -21,6 +21,8 @@ pub fn cases() -> Vec<Case> {
         approximate_bytes: Some(4),
         stalled: true,
         holds_gc: true,
+        max_pause_ms: 5,
+        max_bytes_per_second: 6,
     };
     let keyspaces = || (2..=5).map(|state| Keyspace { state, ..Default::default() }).collect();
     let bootstrap = Some(KeyspaceBootstrap { state: 1, tries: tries() });
