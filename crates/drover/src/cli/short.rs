@@ -63,7 +63,14 @@ pub enum Command {
         keys: Keys,
         #[command(flatten)]
         options: watch::Options,
+        /// Refused, because etcdctl's command would otherwise become the end of a range
+        #[arg(last = true, hide = true, value_parser = refuse_command)]
+        command: Vec<String>,
     },
+}
+
+fn refuse_command(_: &str) -> Result<String, &'static str> {
+    Err("watch runs no command; pipe it into `while read`. For a key that starts with -, use `drover kv watch`")
 }
 
 /// How keys and values are written in the arguments.
@@ -219,7 +226,7 @@ impl Command {
             Command::Increment { key, args } => kv::Command::Increment { key: quoting.text(key), args },
             Command::Touch { key, args } => kv::Command::Touch { key: quoting.text(key), args },
             Command::Scan { bounds, options } => kv::Command::Scan { range: bounds.range(quoting)?, options },
-            Command::Watch { keys, options } => kv::Command::Watch(match keys.select(quoting) {
+            Command::Watch { keys, options, command: _ } => kv::Command::Watch(match keys.select(quoting) {
                 Selection::Key(key) => watch::Args { key: Some(key), range: RangeArgs::default(), options },
                 Selection::Range(range) => watch::Args { key: None, range, options },
             }),

@@ -36,10 +36,10 @@ pub struct Args {
 #[derive(Debug, clap::Args)]
 pub struct Options {
     /// Start after this timestamp or RFC 3339 time [default: now]
-    #[arg(long, value_name = "TIMESTAMP", value_parser = parse_time)]
+    #[arg(long, value_name = "TIMESTAMP", value_parser = parse_bound)]
     after: Option<Timestamp>,
     /// Exit after the changes up to and including this timestamp or time
-    #[arg(long, value_name = "TIMESTAMP", value_parser = parse_time)]
+    #[arg(long, value_name = "TIMESTAMP", value_parser = parse_bound)]
     until: Option<Timestamp>,
     /// First print the rows that exist at the start
     #[arg(long)]
@@ -53,6 +53,13 @@ pub struct Options {
     /// Also print resolved timestamps, which --after can resume from
     #[arg(long, alias = "progress-notify")]
     progress: bool,
+}
+
+/// Refuses etcd revisions and Unix times, which would be raw timestamps from before 2001.
+fn parse_bound(text: &str) -> Result<Timestamp, String> {
+    const YEAR_2001_MS: u64 = 1_000_000_000_000;
+    let at = Some(parse_time(text)?).filter(|at| text.contains(['.', ':']) || at.physical().unix_ms() >= YEAR_2001_MS);
+    at.ok_or_else(|| "expected a timestamp such as 1798459200000.0, or an RFC 3339 time".to_owned())
 }
 
 impl Options {

@@ -71,6 +71,8 @@ fn usage_errors_and_server_refusals_have_different_codes() {
         &["kv", "get", "k", "--endpoints", "nonsense"],
         &["kv", "put", "k", "v", "--endpoints", "https://127.0.0.1:1"],
         &["bench", "--endpoints", "nonsense"],
+        &["watch", "a", "--", "reload"],
+        &["watch", "a", "--after", "1798463740328"],
     ];
     for args in usage {
         let refused = run(server, args);
