@@ -59,7 +59,7 @@ fn values_round_trip_and_an_absent_key_exits_with_1() {
 #[test]
 fn usage_errors_and_server_refusals_have_different_codes() {
     let server = Memory::start();
-    let usage: [&[&str]; 11] = [
+    let usage: [&[&str]; 13] = [
         &["kv", "get", ""],
         &["kv", "put", "", "v"],
         &["kv", "delete", ""],
