@@ -199,6 +199,15 @@ impl Cluster {
         node.start()?;
         node.wait_ready(TIMEOUT).await?;
         self.nodes.push(node);
+        // A ready node may not have registered yet, and until it has, the catalog refuses to change replicas.
+        let client = self.client().await?;
+        wait_until("the running nodes to register", TIMEOUT, async || {
+            let mut late = client.nodes().await.map_err(|error| error.to_string())?;
+            let is_running = |id| self.nodes.iter().any(|node| node.id().0 == id && node.state() == NodeState::Running);
+            late.retain(|node| node.capabilities.is_empty() && is_running(node.node_id));
+            if late.is_empty() { Ok(()) } else { Err(format!("{late:?}")) }
+        })
+        .await?;
         Ok(id)
     }
 
