@@ -5,11 +5,9 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use drover_catalog::RouteMap;
-use drover_guards::Place;
 use drover_hlc::Timestamp;
 use drover_keys::{GroupId, KeyspaceId};
 use drover_kv::{Error, Limits, ReadOp, ReadReply, Versioned};
-use drover_raftgroup::reached;
 use drover_wire::{GroupOp, GroupReply};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -19,7 +17,7 @@ use crate::coordinator::{Coordinator, unexpected_response};
 use crate::dispatch::{Attempts, CallError};
 use crate::keyspace::{Layout, StoredSize, merge};
 use crate::retry::Repeat;
-use crate::routing::{Backoff, Reader};
+use crate::routing::{Backoff, Reader, request_routed};
 
 /// A read of one key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,7 +65,7 @@ impl Coordinator {
             let routes = self.routes().current();
             let is_latest = read == PointRead::Get(None);
             if !is_latest {
-                reached(Place::RequestRouted).await;
+                request_routed().await;
             }
             let mut reader = self.reader(&routes, &mut attempts, deadline);
             let reply = match Layout::new(&routes, keyspace).and_then(|layout| route_keys(&layout, key, read)) {

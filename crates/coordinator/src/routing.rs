@@ -3,8 +3,10 @@
 use std::time::{Duration, Instant};
 
 use drover_catalog::RouteMap;
+use drover_guards::Place;
 use drover_keys::CatalogVersion;
 use drover_kv::{Error, LockInfo, ReadOp, ReadReply, Reason, TxnRef};
+use drover_raftgroup::reached;
 use drover_wire::{GroupOp, GroupReply};
 use futures::FutureExt;
 use rand::Rng;
@@ -190,6 +192,11 @@ impl Coordinator {
         self.routes().newer_than(version, until).await;
         if Instant::now() >= deadline { Err(attempts.at_deadline()) } else { Ok(()) }
     }
+}
+
+/// Lets a test delay a read or write between choosing its route and sending it.
+pub(crate) async fn request_routed() {
+    reached(Place::RequestRouted).await;
 }
 
 /// Retry hint when the parking queue is full. A fence typically lasts tens of milliseconds.

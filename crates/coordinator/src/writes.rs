@@ -4,11 +4,10 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use drover_catalog::RouteMap;
-use drover_guards::{InjectedBug, Place, is_injected};
+use drover_guards::{InjectedBug, is_injected};
 use drover_hlc::Timestamp;
 use drover_keys::{End, Interval, KeyspaceId};
 use drover_kv::{Error, Idempotency, Outcome, ReadReply, Reason, Update, Versioned, WriteKind, WriteOp};
-use drover_raftgroup::reached;
 use drover_wire::{GroupOp, GroupReply};
 
 use crate::answer::Answer;
@@ -19,7 +18,7 @@ use crate::keyspace::{Layout, Scope, Target};
 use crate::parking::{Interest, ParkState, WakeReason, is_fenced};
 use crate::reads::PointRead;
 use crate::retry::Repeat;
-use crate::routing::Backoff;
+use crate::routing::{Backoff, request_routed};
 use crate::scan::remaining;
 
 impl Coordinator {
@@ -108,7 +107,7 @@ impl Coordinator {
                 woken = self.park(interest(), bytes, &mut park_state, &attempts, deadline).await?;
                 continue;
             }
-            reached(Place::RequestRouted).await;
+            request_routed().await;
             let op = GroupOp::Write(WriteOp {
                 kind: target.stored(&routes, &kind, &key),
                 observed_version: Some(version).filter(|_| !is_injected(InjectedBug::NoVersion)),
