@@ -117,7 +117,10 @@ async fn isolate_and_drop(cluster: &Cluster, old: &Client, cli: &Cli) {
     let sized = async || old.keyspace_status("app", true).await.unwrap().approximate_bytes.ok_or("a group is slow");
     wait_until("a size", TIMEOUT, sized).await.unwrap();
 
-    assert_eq!(run(cli, "keyspace drop app --yes").await, "app: dropped\n");
+    assert_eq!(
+        run(cli, "keyspace drop app --yes").await,
+        "app: dropped\nthe prefix app/ of default becomes empty and writable again\n"
+    );
     run(cli, "keyspace create app").await;
     assert_eq!(app.get("count").await.unwrap_err().reason, Reason::FailedPrecondition);
     assert_eq!(run(cli, "scan --keyspace app").await, "");

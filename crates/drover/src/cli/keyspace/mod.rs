@@ -145,9 +145,9 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
             let dropping = change(check, client.drop_keyspace(&name, actor)).await?;
             let is_gone = tokio::time::timeout(global.timeout, gone(&client, dropping.id)).await.is_ok();
             report::dropped(global, output, &name, is_gone)?;
-            if !dropping.prefix.is_empty() {
+            if !dropping.prefix.is_empty() && !global.json {
                 let fate = if dropping.switch_ts == 0 { "keeps its keys" } else { "becomes empty and writable again" };
-                notice(&format!("the prefix {} of default {fate}", global.notation().format(&dropping.prefix)));
+                output.line(&format!("the prefix {} of default {fate}", global.notation().format(&dropping.prefix)))?;
             }
         }
     }
