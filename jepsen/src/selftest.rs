@@ -688,7 +688,7 @@ mod tests {
         Guard::ResumeDropsFragment,
         Guard::WriteCancelsExpiry,
         Guard::LockOwnerChecked,
-        // No workload takes holds or reads changes.
+        // No workload races a hold with garbage collection or reads changes.
         Guard::FloorBehindHolds,
         Guard::HoldAboveFloor,
         Guard::FirstFloorIsRecent,

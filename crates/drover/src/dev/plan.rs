@@ -28,7 +28,7 @@ pub struct PlanArgs {
     /// Number of groups that own keys, in addition to group 1 [default: 3].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(DATA_GROUPS))]
     data_groups: Option<u64>,
-    /// Node N listens on this port plus 2N - 2 (gRPC) and 2N - 1 (health and metrics) [default: 7400].
+    /// Node N listens on this port plus 2N - 2 (gRPC) and 2N - 1 (HTTP) [default: 7400].
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     base_port: Option<u16>,
     /// Split keys between the data groups: ascending, one fewer than the groups, with \xNN for unprintable bytes. The

@@ -350,11 +350,15 @@ fn distance(a: &str, b: &str) -> usize {
 
 /// Formats a number with the unit of its kind.
 pub(super) fn unit(n: u64, kind: Kind) -> String {
+    const DAY_MS: u64 = 86_400_000;
     match kind {
+        Kind::Size if n == 1 => "1 byte".to_owned(),
         Kind::Size => [(30, "GiB"), (20, "MiB"), (10, "KiB")]
             .into_iter()
             .find(|&(shift, _)| n >= 1 << shift && n.trailing_zeros() >= shift)
             .map_or_else(|| format!("{n} bytes"), |(shift, unit)| format!("{}{unit}", n >> shift)),
+        // humantime would print months and years, which are not whole days.
+        Kind::Duration if n > 30 * DAY_MS && n.is_multiple_of(DAY_MS) => format!("{}days", n / DAY_MS),
         Kind::Duration => humantime::format_duration(std::time::Duration::from_millis(n)).to_string(),
         _ => n.to_string(),
     }

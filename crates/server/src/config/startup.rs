@@ -36,7 +36,7 @@ pub static SHORT_FLAGS: &[ShortFlag] = &[
         name: "listen",
         path: LISTEN,
         value_name: "IP:PORT",
-        help: "Listen address for clients and peers; health and metrics use the next port \
+        help: "Listen address for clients and peers; HTTP uses the next port \
                [default: that of the last start, or 127.0.0.1:7400]",
     },
     ShortFlag {
@@ -159,7 +159,7 @@ fn default_admin_advertise(config: &mut Config, reader: &mut Reader<'_>) {
 fn next_port(path: &'static str, port: u16, reader: &mut Reader<'_>) -> Option<u16> {
     let next = port.checked_add(1);
     if next.is_none() {
-        reader.refuse(path, format!("health and metrics use the port after {port}; use a lower port"));
+        reader.refuse(path, format!("HTTP uses the port after {port}; use a lower port"));
     }
     next
 }

@@ -176,7 +176,7 @@ fn values_of_the_wrong_form_or_out_of_range_are_refused_with_line_and_field() {
         ("# heartbeat_ms = \"100ms\"", "heartbeat_ms = -5", "raft.heartbeat_ms: \"-5\" is not a duration"),
         ("# enabled = true", "enabled = \"no\"", "statistics.enabled: expected true or false without quotes"),
         ("# window_ms = \"10s\"", "window_ms = 0", "statistics.window_ms: 0s is out of range"),
-        ("# key_bytes = \"4KiB\"", "key_bytes = \"1MiB\"", "limits.key_bytes: 1MiB is out of range: 1 bytes to 64KiB"),
+        ("# key_bytes = \"4KiB\"", "key_bytes = \"1MiB\"", "limits.key_bytes: 1MiB is out of range: 1 byte to 64KiB"),
         ("# key_bytes = \"4KiB\"", "key_bytes = \"long\"", "limits.key_bytes: \"long\" is not a size"),
         (
             "# background_threads = 2",

@@ -46,7 +46,7 @@ pub struct Grants {
     /// Apply --read and --write to every present and future keyspace, instead of --keyspace
     #[arg(long)]
     all_keyspaces: bool,
-    /// Use holds, and read the users, the roles and the balance policy
+    /// Use holds, and read the users, the roles, the keyspaces and the policies
     #[arg(long)]
     backup: bool,
 }

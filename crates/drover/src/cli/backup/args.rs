@@ -131,7 +131,7 @@ pub struct RestoreArgs {
     /// Restore the keys of --keyspace into this keyspace, which is created if necessary
     #[arg(long, value_name = "NAME", value_parser = scope::parse_name)]
     pub to_keyspace: Option<String>,
-    /// Also restore users, roles and the balance policy
+    /// Also restore users, roles, and the balance and keyspace policies
     #[arg(long)]
     pub with_settings: bool,
     /// Finish an interrupted restore
