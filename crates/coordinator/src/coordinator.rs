@@ -203,6 +203,7 @@ impl Coordinator {
                 let confirmed = Box::pin(self.current_routes(deadline)).await;
                 confirmed.map_err(|error| Attempts::after(is_resent).failed_before_sending(error))?;
             }
+            // A future is as large as its largest branch, and every request copies it. Large branches are boxed.
             match request {
                 Request::InKeyspace { .. } => unreachable!("`into_parts` removes the keyspace"),
                 Request::Get { key, options } => {
@@ -215,20 +216,20 @@ impl Coordinator {
                 }
                 Request::BatchGet { keys, options } => {
                     let read_ts = self.snapshot(options.read_ts, deadline).await?;
-                    let versions = self.batch_get(keyspace, keys, read_ts, deadline, hold).await?;
+                    let versions = Box::pin(self.batch_get(keyspace, keys, read_ts, deadline, hold)).await?;
                     Ok(Answer::BatchGet { versions, read_ts })
                 }
                 Request::Write { kind, options } => {
                     let idempotency = self.idempotency(options.idempotency)?;
                     self.write(keyspace, kind, idempotency, deadline).await.map(Answer::Written)
                 }
-                Request::Scan(scan) => self.scan(keyspace, scan, deadline, hold).await,
+                Request::Scan(scan) => Box::pin(self.scan(keyspace, scan, deadline, hold)).await,
                 Request::Changes { query, .. } => {
                     Box::pin(self.changes(keyspace, query, deadline)).await.map(Answer::Changes)
                 }
                 Request::DeleteRange { interval, cursor, options } => {
                     let idempotency = self.idempotency(options.idempotency)?;
-                    self.delete_range(keyspace, &interval, cursor, idempotency, deadline).await
+                    Box::pin(self.delete_range(keyspace, &interval, cursor, idempotency, deadline)).await
                 }
                 Request::LatestCommitTs { key, options: _ } => {
                     self.options.limits.check_key(&key)?;
@@ -245,7 +246,6 @@ impl Coordinator {
                     let (scope, settle) = (Scope::Keyspace(keyspace), WriteKind::Settle { key });
                     self.routed_write(scope, settle, idempotency, deadline).await.map(Answer::Settled)
                 }
-                // Boxed because the commit future is far larger than the others and would inflate every request.
                 Request::Commit(commit) => {
                     Box::pin(self.commit_in(keyspace, commit, deadline)).await.map(Answer::Committed)
                 }

@@ -123,45 +123,52 @@ impl GroupDirectory {
                 GroupOp::Read { op, observed_version } => {
                     group.read(op, observed_version, deadline).await.map(GroupReply::Read)
                 }
+                // The rare operations are boxed, so that they do not enlarge the future of every read and write.
                 GroupOp::Digest { index } => {
-                    let (index, digest, rows) = group.digest(index, deadline).await?;
+                    let (index, digest, rows) = Box::pin(group.digest(index, deadline)).await?;
                     Ok(GroupReply::Digest(GroupDigest { index, digest, rows }))
                 }
                 GroupOp::Describe { intervals } => {
-                    group.describe(&intervals, deadline).await.map(GroupReply::Described)
+                    Box::pin(group.describe(&intervals, deadline)).await.map(GroupReply::Described)
                 }
                 GroupOp::ReadCatalog { part, limit } => {
-                    group.read_catalog(part, limit, deadline).await.map(GroupReply::CatalogRows)
+                    Box::pin(group.read_catalog(part, limit, deadline)).await.map(GroupReply::CatalogRows)
                 }
-                GroupOp::Catalog { command } => group.catalog(command, deadline).await.map(GroupReply::Catalog),
+                GroupOp::Catalog { command } => {
+                    Box::pin(group.catalog(command, deadline)).await.map(GroupReply::Catalog)
+                }
                 GroupOp::MoveStep { command } => {
                     let command = decode_move_command(command)?;
                     if let MoveStep::ImportChunk(_) = command.step {
                         let message = "move chunks must be sent with ImportRangeVersions; nothing was changed";
                         return Err(Error::definite(Reason::InvalidArgument, message));
                     }
-                    group.move_step(command, deadline).await.map(GroupReply::Moved)
+                    Box::pin(group.move_step(command, deadline)).await.map(GroupReply::Moved)
                 }
                 GroupOp::ObserveMove { job } => {
-                    let facts = group.observe_move(job, deadline).await?;
+                    let facts = Box::pin(group.observe_move(job, deadline)).await?;
                     Ok(GroupReply::MoveFacts(encode_move_facts(&facts)))
                 }
                 GroupOp::JoinIntervals { interval } => {
-                    group.join_intervals(interval, deadline).await.map(GroupReply::Moved)
+                    Box::pin(group.join_intervals(interval, deadline)).await.map(GroupReply::Moved)
                 }
                 GroupOp::Keyspace { step, observed_version } => {
-                    group.keyspace_step(step, observed_version, deadline).await.map(|()| GroupReply::Moved(true))
+                    Box::pin(group.keyspace_step(step, observed_version, deadline))
+                        .await
+                        .map(|()| GroupReply::Moved(true))
                 }
-                GroupOp::ForgetJobs { below } => group.forget_jobs(below, deadline).await.map(GroupReply::Moved),
+                GroupOp::ForgetJobs { below } => {
+                    Box::pin(group.forget_jobs(below, deadline)).await.map(GroupReply::Moved)
+                }
                 GroupOp::SlowWriters { job, epoch, bytes_per_second, duration_ms } => {
                     let duration = Duration::from_millis(duration_ms.into());
                     group.slow_writers(job, epoch, bytes_per_second, duration).map(GroupReply::Moved)
                 }
                 GroupOp::SumRange { job, armed_at } => {
-                    group.checksum_range(job, armed_at).await.map(GroupReply::RangeSum)
+                    Box::pin(group.checksum_range(job, armed_at)).await.map(GroupReply::RangeSum)
                 }
                 GroupOp::JudgeCatalog { command } => {
-                    let (reply, changes) = group.dry_run_catalog(command, deadline).await?;
+                    let (reply, changes) = Box::pin(group.dry_run_catalog(command, deadline)).await?;
                     Ok(GroupReply::Judged { reply, changes })
                 }
                 GroupOp::JobProgress { jobs } => {

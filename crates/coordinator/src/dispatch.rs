@@ -291,7 +291,7 @@ impl Dispatcher {
         if target == self.node {
             return self.directory.serve(call, deadline).await.map_err(Failure::Answered);
         }
-        self.call_node(target, &call, deadline).await
+        Box::pin(self.call_node(target, &call, deadline)).await
     }
 
     /// Makes every replica of a group compute a digest, and returns the leader's.

@@ -111,7 +111,7 @@ impl Coordinator {
         attempts: &Attempts,
         deadline: Instant,
     ) -> Result<WakeReason, Error> {
-        let waited = self.parking().wait(self.routes(), interest, bytes, park_state, deadline).await;
+        let waited = Box::pin(self.parking().wait(self.routes(), interest, bytes, park_state, deadline)).await;
         waited.map_err(|cause| match cause {
             ParkError::Late => attempts.at_deadline(),
             ParkError::Full => {

@@ -40,7 +40,7 @@ impl Coordinator {
         match (compared, outcome) {
             // Either the value is empty, or this is a retry served from an idempotency record, which stores no values.
             (Some(key), Outcome::CompareFailed { current: Some(seen) }) if is_recorded && seen.value.is_empty() => {
-                let current = Some(self.compared_version(keyspace, key, seen.commit_ts, deadline).await?);
+                let current = Some(Box::pin(self.compared_version(keyspace, key, seen.commit_ts, deadline)).await?);
                 Ok(Outcome::CompareFailed { current })
             }
             (_, outcome) => Ok(outcome),

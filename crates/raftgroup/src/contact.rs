@@ -21,6 +21,7 @@ use openraft::type_config::alias::WatchReceiverOf;
 use openraft::{RaftMetrics, ServerState};
 use parking_lot::Mutex;
 
+use crate::commit_delay::CommitDelay;
 use crate::group::{Group, GroupRaft};
 
 /// How often waiting work checks whether the replica has withdrawn or returned.
@@ -34,6 +35,7 @@ pub(crate) struct Contact {
     probing: AtomicBool,
     withdrawn: AtomicBool,
     metrics: OnceLock<WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>>,
+    pub commit_delay: CommitDelay,
 }
 
 impl Contact {

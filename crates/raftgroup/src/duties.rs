@@ -19,6 +19,7 @@ use futures::future::BoxFuture;
 use openraft::RaftMetrics;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::Fatal;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::group::Group;
@@ -72,6 +73,17 @@ impl Sweeps {
     }
 }
 
+/// Waits until index `due` is applied. While that is far off, it does not wake up for every entry.
+async fn wait_for_index(applied: &mut watch::Receiver<Option<LogId>>, due: u64) -> Result<(), watch::error::RecvError> {
+    const FAR_ENTRIES: u64 = 1_000;
+    const REST: Duration = Duration::from_millis(50);
+    while index(*applied.borrow_and_update()) + FAR_ENTRIES < due {
+        applied.changed().await?;
+        tokio::time::sleep(REST).await;
+    }
+    applied.wait_for(|applied| index(*applied) >= due).await.map(drop)
+}
+
 impl Group {
     /// Runs the background tasks until `stop` is cancelled. `grants` supplies the group's initial intervals, which are
     /// proposed once in the group's lifetime. Garbage collection ignores holds.
@@ -110,7 +122,7 @@ impl Group {
             tokio::select! {
                 _ = timer.tick() => {}
                 () = self.wait_for_log_growth(durable) => {}
-                many = applied.wait_for(|applied| index(*applied) >= due) => {
+                many = wait_for_index(&mut applied, due) => {
                     if many.is_err() {
                         return;
                     }

@@ -120,6 +120,10 @@ impl Group {
             .await
             .map_err(|error| OpenError::Raft(error.to_string()))?;
         contact.attach(&raft);
+        // Followers of the default group must learn of a cutover at once, because writes wait for the new routes.
+        if parts.group != GroupId::DEFAULT {
+            contact.commit_delay.enable(log.clone());
+        }
         let options = Arc::new(parts.options);
         let leadership: LeadershipCell = Arc::default();
         let stats = Arc::new(GroupStats::default());
@@ -301,17 +305,20 @@ impl Group {
         }
         let option = LinearizerOption::new(Some(self.options.lease(trusts_lease)), true);
         let proof = leadership
-            .wait(deadline, async {
-                let linearizer = self.raft.get_read_linearizer(option).await.map_err(|error| self.unproven(&error))?;
-                let term = *linearizer.read_log_id().committed_leader_id();
-                if term != proposer::committed(leadership.leader_id) && guards::on(Guard::ProofOfThisTerm) {
-                    return Err(self.not_leader());
-                }
-                linearizer
-                    .await_ready(&self.raft)
-                    .await
-                    .map_err(|error| Error::definite(Reason::ReplicaStopped, format!("the replica stopped: {error}")))
-            })
+            .wait(
+                deadline,
+                Box::pin(async {
+                    let linearizer =
+                        self.raft.get_read_linearizer(option).await.map_err(|error| self.unproven(&error))?;
+                    let term = *linearizer.read_log_id().committed_leader_id();
+                    if term != proposer::committed(leadership.leader_id) && guards::on(Guard::ProofOfThisTerm) {
+                        return Err(self.not_leader());
+                    }
+                    linearizer.await_ready(&self.raft).await.map_err(|error| {
+                        Error::definite(Reason::ReplicaStopped, format!("the replica stopped: {error}"))
+                    })
+                }),
+            )
             .await?;
         proof.map(|_| ())
     }
@@ -331,8 +338,8 @@ impl Group {
                 return self.write_now(op, deadline).await;
             }
             let touched = arrival::written(&op.kind);
-            self.after_activation(&touched, op.observed_version, deadline, || self.write_now(op.clone(), deadline))
-                .await
+            let attempt = || self.write_now(op.clone(), deadline);
+            Box::pin(self.after_activation(&touched, op.observed_version, deadline, attempt)).await
         }
         .boxed()
     }
@@ -344,7 +351,7 @@ impl Group {
         let _in_flight = self.pass_reservations(&leadership, &op, deadline).await?;
         if matches!(op.kind, WriteKind::DeleteRange { .. }) {
             // The batch boundary is computed from applied state, which must be current.
-            self.prove_leadership(&leadership, deadline).await?;
+            Box::pin(self.prove_leadership(&leadership, deadline)).await?;
         }
         let turn = self.validation_turn(scans_before_proposal(&op.kind), deadline).await?;
         self.fail_fast(&op)?;

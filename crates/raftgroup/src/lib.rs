@@ -27,6 +27,7 @@
 mod arrival;
 mod catalog;
 mod chunk_order;
+mod commit_delay;
 mod compared;
 mod contact;
 mod duties;

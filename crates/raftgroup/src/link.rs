@@ -99,12 +99,16 @@ impl RaftNetworkV2<TypeConfig> for AnyLink {
             return stream_append_sequential(self, input, option);
         }
         // Entries renew the follower's lease as heartbeats do, so hold them back too.
-        let input = stream::unfold((input, Arc::clone(&self.contact)), |(mut input, contact)| async move {
+        let input = stream::unfold((input, Arc::clone(&self.contact), None), |(mut input, contact, sent)| async move {
+            if let Some(sent) = sent {
+                contact.commit_delay.after(sent).await;
+            }
             let request = input.next().await?;
+            let sent = request.entries.last().map(|entry| entry.log_id.index);
             while contact.is_withdrawn() {
                 tokio::time::sleep(WITHDRAWAL_POLL).await;
             }
-            Some((request, (input, contact)))
+            Some((request, (input, contact, sent)))
         });
         let (target, contact, left_behind) = (self.target, Arc::clone(&self.contact), Arc::clone(&self.left_behind));
         let responses = self.link.stream_append(Box::pin(input.fuse()), option);

@@ -74,7 +74,8 @@ impl Group {
                 return self.read_now(op, observed, deadline).await;
             }
             let touched = arrival::read(&op);
-            self.after_activation(&touched, observed, deadline, || self.read_now(op.clone(), observed, deadline)).await
+            let attempt = || self.read_now(op.clone(), observed, deadline);
+            Box::pin(self.after_activation(&touched, observed, deadline, attempt)).await
         }
         .boxed()
     }

@@ -94,6 +94,7 @@ impl RaftLogStorage<TypeConfig> for GroupLog {
             state.append(self.reader.cell.id, entries, write)?;
             Ok(Some(Work::Append { records, last, write, flushed, permit }))
         })?;
+        self.reader.cell.appended.notify_waiters();
         Ok(())
     }
 

@@ -121,4 +121,6 @@ pub struct GroupCell {
     pub state: Mutex<GroupState>,
     /// Notified when the group's old entries keep the engine from reclaiming files.
     pub blocks_reclaim: Notify,
+    /// Notified after each append.
+    pub appended: Notify,
 }

@@ -202,7 +202,7 @@ impl Drop for NodeLog {
 
 fn new_cell(id: GroupId, recovered: &Recovered, options: &LogOptions) -> Arc<GroupCell> {
     let state = GroupState::new(recovered, options.cache_bytes_per_group);
-    Arc::new(GroupCell { id, state: Mutex::new(state), blocks_reclaim: Notify::new() })
+    Arc::new(GroupCell { id, state: Mutex::new(state), blocks_reclaim: Notify::new(), appended: Notify::new() })
 }
 
 fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> Result<JoinHandle<()>, LogError> {

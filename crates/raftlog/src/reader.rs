@@ -50,6 +50,17 @@ impl GroupLogReader {
         self.cell.state.lock().sizes.held()
     }
 
+    /// Waits until the log has an entry after `index`. The entry may not be durable yet.
+    pub async fn wait_for_entry_after(&self, index: u64) {
+        loop {
+            let appended = self.cell.appended.notified();
+            if self.cell.state.lock().last.is_some_and(|last| last.index > index) {
+                return;
+            }
+            appended.await;
+        }
+    }
+
     // Name in release 0.2.
     #[doc(hidden)]
     pub async fn in_the_way(&self) -> u64 {

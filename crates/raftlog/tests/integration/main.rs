@@ -8,3 +8,4 @@ mod model;
 mod openraft_suite;
 mod support;
 mod syncs;
+mod waits;

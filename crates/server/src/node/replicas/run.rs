@@ -136,15 +136,17 @@ impl Replicas {
 
     /// Stops this replica, and no other, if Raft exits after a log or apply failure or a read finds corruption.
     async fn watch(&self, group: &Arc<Group>, stop: &CancellationToken) {
-        let mut metrics = group.raft().metrics();
+        // The full metrics change with every entry. The server metrics rarely do, and close when Raft exits.
+        let (metrics, mut server) = (group.raft().metrics(), group.raft().server_metrics());
         let mut store = group.fsm().failure();
         loop {
             let running = metrics.borrow_watched().running_state.clone();
             let why = match running {
                 Ok(()) => tokio::select! {
                     () = stop.cancelled() => return,
-                    changed = metrics.changed() => match changed {
+                    changed = server.changed() => match changed {
                         Ok(()) => continue,
+                        Err(_) if metrics.borrow_watched().running_state.is_err() => continue,
                         Err(_) => "its Raft task exited".to_owned(),
                     },
                     failed = store.wait_for(Option::is_some) => match failed.as_deref() {
