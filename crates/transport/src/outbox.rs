@@ -105,6 +105,8 @@ pub(crate) struct Frames {
     capacity: Arc<Semaphore>,
     /// A dequeued message that did not fit into the previous frame.
     carried: Option<Queued>,
+    /// Whether the next frame has already waited for more messages.
+    yielded: bool,
     frame_bytes: usize,
     admit: Admit,
     stats: Arc<PeerStats>,
@@ -116,7 +118,7 @@ pub(crate) fn outbox(tuning: &Tuning, stats: Arc<PeerStats>, admit: Admit) -> (O
     let capacity_bytes = tuning.queue_bytes.clamp(1, (u32::MAX as usize).min(Semaphore::MAX_PERMITS));
     let capacity = Arc::new(Semaphore::new(capacity_bytes));
     let outbox = Outbox { queue: sender, capacity: Arc::clone(&capacity), capacity_bytes };
-    (outbox, Frames { queue, capacity, carried: None, frame_bytes: tuning.frame_bytes, admit, stats })
+    (outbox, Frames { queue, capacity, carried: None, yielded: false, frame_bytes: tuning.frame_bytes, admit, stats })
 }
 
 impl Frames {
@@ -138,6 +140,13 @@ impl Stream for Frames {
     type Item = v1::LinkFrame;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        // Let the other ready tasks add their messages first. `yield_now` wakes this task after they have run.
+        let starts_frame = self.carried.is_none() && !self.queue.is_empty();
+        if starts_frame && !self.yielded && std::pin::pin!(tokio::task::yield_now()).poll(cx).is_pending() {
+            self.yielded = true;
+            return Poll::Pending;
+        }
+        self.yielded = false;
         let mut messages = Vec::new();
         let mut bytes = 0;
         while bytes < self.frame_bytes || messages.is_empty() {
@@ -194,12 +203,13 @@ mod tests {
         fn frames_hold_every_message_once_in_order_and_are_as_full_as_their_size_allows(
             sizes in prop::collection::vec(0usize..400, 1..60), frame_bytes in 1usize..1_000,
         ) {
-            let (outbox, mut frames) = pair(frame_bytes, 1 << 20, Box::new(|_| true));
+            let (outbox, frames) = pair(frame_bytes, 1 << 20, Box::new(|_| true));
             for (id, size) in sizes.iter().enumerate() {
                 outbox.send(message(id as u64, *size)).now_or_never().unwrap().unwrap();
             }
             drop(outbox);
-            let packed: Vec<v1::LinkFrame> = std::iter::from_fn(|| frames.next().now_or_never().unwrap()).collect();
+            let packed: Vec<v1::LinkFrame> =
+                tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(frames.collect());
             let ids: Vec<u64> = packed.iter().flat_map(|f| f.messages.iter().map(|m| m.id)).collect();
             prop_assert_eq!(ids, (0..sizes.len() as u64).collect::<Vec<_>>());
             let size = |frame: &v1::LinkFrame| frame.messages.iter().map(Message::encoded_len).sum::<usize>();
@@ -244,6 +254,14 @@ mod tests {
         drop(frames);
         assert_eq!(waiting.await.unwrap(), Err(Closed));
         assert_eq!(outbox.send(message(3, 1)).await, Err(Closed));
+    }
+
+    #[tokio::test]
+    async fn ready_tasks_share_a_frame() {
+        let (outbox, mut frames) = pair(1_000, 1_000, Box::new(|_| true));
+        outbox.send(message(1, 1)).await.unwrap();
+        tokio::spawn(async move { outbox.send(message(2, 1)).await });
+        assert_eq!(frames.next().await.unwrap().messages.len(), 2);
     }
 
     #[tokio::test]

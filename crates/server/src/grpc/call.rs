@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use drover_kv::{Error, Reason};
 use drover_wire::error_to_status;
+use drover_wire::proto::v1::{GetRequest, PutRequest};
 use futures::TryStreamExt;
 use hyper::body::Incoming;
 use hyper::{Request, Response};
@@ -14,12 +15,13 @@ use tonic::metadata::MetadataMap;
 use tower::ServiceExt;
 
 use super::connection::Connection;
+use super::direct::DirectCall;
 use super::inbound::Messages;
 use super::outbound::{self, Outbound};
 use super::peer::{is_from_peer, is_internal};
 use crate::auth::Caller;
 use crate::connections::Slot;
-use crate::services::{CallMemory, check_cluster_header, grpc_timeout, session, unread};
+use crate::services::{CallMemory, check_cluster_header, grpc_timeout, kv, session, unread};
 
 /// Cap on the part of a gRPC timeout that is left for the response to reach the client. A long timeout
 /// leaves a sixteenth instead, since the call may have waited behind uploads before its headers arrived.
@@ -48,7 +50,7 @@ async fn within_deadline(
         timeout - margin / 2
     });
     *request.headers_mut() = head.into_parts().0.into_headers();
-    let routed = route(connection, request, slot);
+    let routed = std::pin::pin!(route(connection, request, slot));
     match backstop {
         Some(backstop) => tokio::time::timeout(backstop, routed).await.map_err(|_| deadline_passed())?,
         None => routed.await,
@@ -86,6 +88,15 @@ async fn route(
         return Box::pin(watch_one(connection, admitted.caller, messages, timeout)).await;
     }
     let memory = CallMemory::new(Arc::clone(&server.budget), Arc::clone(&connection.responses));
+    // tonic's router and codec cost about a tenth of these calls. It still tells a compressing client to stop.
+    if head.headers.get("grpc-encoding").is_none_or(|encoding| encoding == "identity") {
+        let call = |headers| DirectCall { connection, caller: &admitted.caller, headers, memory: &memory };
+        match head.uri.path() {
+            "/drover.v1.Kv/Get" => return Box::pin(call(head.headers).run::<GetRequest, _>(messages, kv::get)).await,
+            "/drover.v1.Kv/Put" => return Box::pin(call(head.headers).run::<PutRequest, _>(messages, kv::put)).await,
+            _ => {}
+        }
+    }
     head.extensions.insert(Arc::clone(&memory));
     head.extensions.insert(admitted.caller.clone());
     let request = Request::from_parts(head, messages.into_body(Arc::clone(&memory)));

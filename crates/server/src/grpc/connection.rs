@@ -19,6 +19,7 @@ use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
+use super::cork::Cork;
 use super::outbound::{Outbound, Progress};
 use super::peer::{PingTimer, is_from_peer};
 use super::{GrpcServer, call};
@@ -107,14 +108,15 @@ async fn run(connection: &Arc<Connection>, socket: Socket, slot: Arc<Slot>, stop
     let (mut http2, pings, connection) = (server.http2.clone(), PingTimer::default(), Arc::clone(connection));
     http2.timer(pings.clone());
     let service = Calls { connection, slot, pings, info };
-    let mut serving = pin!(http2.serve_connection(TokioIo::new(stream), service));
+    let cork = Cork::new(stream);
+    let mut serving = pin!(http2.serve_connection(TokioIo::new(cork.clone()), service));
     tokio::select! {
         biased;
-        ended = &mut serving => return ended.map_err(io::Error::other),
+        ended = cork.drive(serving.as_mut()) => return ended?.map_err(io::Error::other),
         () = stop.cancelled() => {}
     }
     serving.as_mut().graceful_shutdown();
-    serving.await.map_err(io::Error::other)
+    cork.drive(serving).await?.map_err(io::Error::other)
 }
 
 /// Turns an accepted socket into the stream that HTTP/2 runs on, once the client has begun to speak. Runs in the

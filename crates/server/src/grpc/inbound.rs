@@ -52,6 +52,18 @@ impl Messages {
         })))
     }
 
+    /// The request of a unary call. Like tonic, it reads to the end of the stream and discards further messages.
+    pub(super) async fn into_unary<M: Message + Default>(mut self, memory: &CallMemory) -> Result<M, Status> {
+        let decode = |message: Bytes| M::decode(message.slice(HEADER_BYTES..)).map_err(unread::malformed);
+        let (message, charge) = self.next().await?.ok_or_else(|| unread::malformed("it is missing"))?;
+        memory.set_request(charge);
+        let request = decode(message)?;
+        while let Some((further, _charge)) = self.next().await? {
+            decode(further)?;
+        }
+        Ok(request)
+    }
+
     /// The decoded messages of a session.
     pub(super) fn into_session(self) -> session::Requests {
         stream::try_unfold(self, |mut messages| async move {

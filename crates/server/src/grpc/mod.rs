@@ -6,6 +6,8 @@
 
 mod call;
 mod connection;
+mod cork;
+mod direct;
 mod inbound;
 mod outbound;
 mod peer;

@@ -8,7 +8,7 @@ use futures::stream::{self, BoxStream, StreamExt};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
-use hyper::header::CONTENT_TYPE;
+use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::{HeaderMap, Response};
 use prost::Message;
 use tonic::Status;
@@ -109,7 +109,20 @@ pub(super) fn streamed<M: Message + 'static>(
             status.add_header(&mut trailers).map(|()| Frame::trailers(trailers))
         }
     });
-    let mut response = Response::new(StreamBody::new(frames).boxed_unsync());
+    response(StreamBody::new(frames).boxed_unsync())
+}
+
+/// Encodes the response of a successful unary call. `reserved` covers it, if the service has charged it.
+pub(super) fn unary(connection: &Connection, message: &impl Message, reserved: Option<Charge>) -> Response<Outbound> {
+    let bytes = encode(message);
+    let charge = reserved.unwrap_or_else(|| connection.responses.force(bytes.len()));
+    let trailers = HeaderMap::from_iter([(Status::GRPC_STATUS, HeaderValue::from_static("0"))]);
+    let frames = [Frame::data(Chunk::new(connection, bytes, vec![charge])), Frame::trailers(trailers)];
+    response(StreamBody::new(stream::iter(frames.map(Ok))).boxed_unsync())
+}
+
+fn response(body: Outbound) -> Response<Outbound> {
+    let mut response = Response::new(body);
     response.headers_mut().insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
     response
 }

@@ -132,7 +132,7 @@ impl Front {
 
     /// Like [`Front::run`], and returns the charge of a response that can be large. Requests have no `memory` if
     /// another server than the node's received them.
-    pub(super) async fn run_within(
+    pub(crate) async fn run_within(
         &self,
         caller: &Caller,
         request: Result<Request, WireError>,

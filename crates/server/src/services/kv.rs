@@ -41,7 +41,7 @@ pub(super) fn unexpected_reply(answer: &Answer) -> Error {
     Error::unknown(Reason::Internal, format!("unexpected response: {answer:?}; the request may have been applied"))
 }
 
-pub(super) fn get(answer: Answer) -> Result<v1::GetResponse, Error> {
+pub(crate) fn get(answer: Answer) -> Result<v1::GetResponse, Error> {
     match answer {
         Answer::Get { version, read_ts } => Ok(drover_wire::get_response(version, read_ts)),
         other => Err(unexpected_reply(&other)),
@@ -55,7 +55,7 @@ pub(super) fn batch_get(answer: Answer) -> Result<v1::BatchGetResponse, Error> {
     }
 }
 
-pub(super) fn put(answer: Answer) -> Result<v1::PutResponse, Error> {
+pub(crate) fn put(answer: Answer) -> Result<v1::PutResponse, Error> {
     match answer {
         Answer::Written(outcome) => drover_wire::put_response(&outcome),
         other => Err(unexpected_reply(&other)),

@@ -13,7 +13,7 @@ pub(crate) mod history;
 mod job_list;
 mod jobs;
 pub(crate) mod keyspaces;
-mod kv;
+pub(crate) mod kv;
 mod leaders;
 mod membership;
 mod memory;

@@ -100,7 +100,7 @@ impl Outbox {
         let since = Instant::now();
         for call in calls {
             let permit = Arc::clone(&self.unanswered).acquire_owned().await.expect("the semaphore is never closed");
-            let (running, answers) = (run(call, since.elapsed()), self.answers.clone());
+            let (running, answers) = (Box::pin(run(call, since.elapsed())), self.answers.clone());
             tokio::spawn(running.map(move |(answer, charge)| {
                 // The client may have disconnected. The request has run regardless.
                 let _ = answers.send(Queued { answer, charge, _unanswered: permit });
