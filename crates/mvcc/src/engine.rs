@@ -27,7 +27,7 @@ const STAMP_BYTES: usize = 8;
 const MEMTABLE_BYTES: usize = 32 << 20;
 /// Allocation unit of a memtable.
 const ARENA_BLOCK_BYTES: usize = 256 << 10;
-/// Size of a data memtable's Bloom filter, as a fraction of the memtable. It is allocated up front, so idle groups pay
+/// Size of a memtable's Bloom filter, as a fraction of the memtable. It is allocated up front, so idle groups pay
 /// for it too.
 const MEMTABLE_FILTER_RATIO: f64 = 0.01;
 const MEMTABLES_PER_FAMILY: i32 = 4;
@@ -215,13 +215,16 @@ fn descriptor(family: Family, env: &EnvResources, gc: Option<&Arc<GcState>>) -> 
     options.set_compression_type(DBCompressionType::Lz4);
     options.set_bottommost_compression_type(DBCompressionType::Zstd);
     options.set_bottommost_compression_options(WINDOW_BITS, ZSTD_LEVEL, 0, 0, true);
+    // A write's idempotency record is looked up first, and is normally absent.
+    if matches!(family, Family::Data | Family::Records) {
+        options.set_memtable_prefix_bloom_ratio(MEMTABLE_FILTER_RATIO);
+        options.set_memtable_whole_key_filtering(true);
+    }
     if family == Family::Data {
         // Bloom filters cover row prefixes, because a point read seeks any version of its key. They also cover whole
         // keys, because a version that is imported or written to a moving range is looked up first and is normally
         // absent.
         options.set_prefix_extractor(SliceTransform::create("drover.row", strip_stamp, Some(has_stamp)));
-        options.set_memtable_prefix_bloom_ratio(MEMTABLE_FILTER_RATIO);
-        options.set_memtable_whole_key_filtering(true);
         if let Some(gc) = gc {
             options.set_compaction_filter_factory(GcFilterFactory::new(gc.clone()));
             options.add_compact_on_deletion_collector_factory(0, 0, DELETION_RATIO);
