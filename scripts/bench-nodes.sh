@@ -5,6 +5,8 @@
 # The endpoints of the nodes that `start_drover` starts.
 # shellcheck disable=SC2034  # Used by the scripts that source this file.
 DROVER_NODES=127.0.0.1:12491,127.0.0.1:12492,127.0.0.1:12493
+# shellcheck disable=SC2034
+DROVER_METRICS=127.0.0.1:12501,127.0.0.1:12502,127.0.0.1:12503
 
 stop_nodes() {
     local pid
@@ -58,6 +60,20 @@ start_drover() {
         } >"$config"
         "$binary" server "${found[@]}" --config "$config" >"$WORK/$name-$n.log" 2>&1 &
         PIDS+=("$!")
+    done
+}
+
+# Prints the keys of `drover bench` with random values, as CSV.
+#   random_rows KEYS VALUE_BYTES
+random_rows() {
+    paste -d , <(seq -f 'bench/%012.0f' 0 $(($1 - 1))) <(base64 -w "$2" /dev/urandom 2>/dev/null | head -n "$1")
+}
+
+# Prints the peak memory of each node, after a space.
+peak_mib() {
+    local pid
+    for pid in "${PIDS[@]}"; do
+        awk '/^VmHWM/ { printf " %.0f", $2 / 1024 }' "/proc/$pid/status"
     done
 }
 
