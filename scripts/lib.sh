@@ -12,7 +12,7 @@ source "$ROOT/scripts/rocksdb.sh"
 
 # Prints progress to standard error, leaving standard output for results.
 say() {
-    printf '\033[1m== %s\033[0m\n' "$*" >&2
+    if [[ -t 2 ]]; then printf '\033[1m== %s\033[0m\n' "$*"; else printf '== %s\n' "$*"; fi >&2
 }
 
 die() {

@@ -399,6 +399,7 @@ async fn transaction_benchmarks_run_and_audit_the_bank() {
     for (client, mix, request) in [("unary", "rmw", "rmw"), ("unary", "ycsb-e", "scan"), ("native", "ycsb-d", "get")] {
         let report = run(format!("--client {client} --mix {mix} {options} --no-prefill")).await;
         assert!(report["missed"] == 0 && report["by_request"][request].is_object(), "{report}");
+        assert!(report["client"] == client && report["mix"] == mix, "{report}");
     }
     assert_eq!(run("watch --watchers 3 --rate 20 --seconds 1".to_owned()).await["events"], 20);
     // The first half of the keys is in a single group.

@@ -56,7 +56,7 @@ pub enum System {
 pub enum ClientKind {
     /// The Rust client, which multiplexes its calls and sends them to the leader.
     Native,
-    /// A generated gRPC stub: one call per request, spread over the endpoints, without idempotency keys.
+    /// A generated gRPC stub: one call per request, spread over the endpoints, without idempotency keys or TLS.
     Unary,
 }
 
@@ -112,7 +112,7 @@ pub struct Args {
     #[arg(long, value_enum, default_value_t = ClientKind::Native)]
     client: ClientKind,
     /// Also report CPU time per request, from the plaintext /metrics of these nodes
-    #[arg(long, value_delimiter = ',', value_name = "HOST:PORT")]
+    #[arg(long, value_delimiter = ',', value_name = "HOST:PORT,...")]
     metrics: Vec<String>,
     /// Whether native writes carry idempotency keys; if off, a write with an unknown outcome is not retried
     #[arg(long, value_enum, default_value_t = Keyed::On)]

@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 use super::target::Hit;
 use super::txn::Execution;
 use super::usage::Usage;
-use super::{Args, Output, System};
+use super::{Args, ClientKind, Output, System};
 
 /// Upper bound of the latency histograms, in microseconds.
 const LONGEST_US: u64 = 120_000_000;
@@ -193,6 +193,9 @@ impl Report {
             .collect();
         json!({
             "target": if args.target == System::Drover { "drover" } else { "etcd" },
+            "client": name(&if args.target == System::Drover { args.client } else { ClientKind::Unary }),
+            "mix": name(&args.mix),
+            "distribution": name(&args.distribution.unwrap_or(args.mix.default_distribution())),
             "clients": args.clients,
             "keys": args.keys,
             "value_bytes": args.value_bytes,
@@ -203,10 +206,15 @@ impl Report {
             "missed": self.total.missed,
             "abort_share": self.abort_share(),
             "node_cpu_us": self.node_cpu_us(),
-            "node_bytes": self.usage.map(|(_, end)| end.resident_bytes),
+            "node_bytes": self.usage.map(|(_, end)| end.resident_bytes as u64),
             "by_request": kinds,
         })
     }
+}
+
+/// A value as it is written on the command line.
+fn name(value: &impl clap::ValueEnum) -> Option<String> {
+    value.to_possible_value().map(|value| value.get_name().to_owned())
 }
 
 #[cfg(test)]

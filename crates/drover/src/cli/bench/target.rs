@@ -43,7 +43,13 @@ impl Target {
                 let client = global.connect_with(global.builder().idempotency_keys(keys)).await?;
                 Ok(match kind {
                     ClientKind::Native => Target::Drover(client),
-                    ClientKind::Unary => Target::Unary(Unary::new(channels().await?, client.keyspace_id())),
+                    ClientKind::Unary => {
+                        let channels = channels().await.map_err(|error| {
+                            let message = format!("{error:#}; nothing was sent, --client unary needs every endpoint");
+                            drover_client::Error::definite(drover_client::Reason::Unavailable, message)
+                        })?;
+                        Target::Unary(Unary::new(channels, client.keyspace_id()))
+                    }
                 })
             }
             System::Etcd if global.credentials.certs_dir.is_some() => {

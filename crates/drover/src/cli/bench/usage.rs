@@ -1,5 +1,6 @@
 //! The nodes' CPU time and memory, from the standard process metrics that both Drover and etcd export.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
@@ -19,8 +20,11 @@ pub struct Usage {
 impl Usage {
     /// Reads `/metrics` at each address. Returns `None` if there are no addresses.
     pub async fn read(addresses: &[String]) -> anyhow::Result<Option<Usage>> {
-        let nodes = try_join_all(addresses.iter().map(|address| async move {
-            Self::of_node(address).await.with_context(|| format!("cannot read the metrics at {address}"))
+        let distinct: BTreeSet<&String> = addresses.iter().collect();
+        let nodes = try_join_all(distinct.into_iter().map(|address| async move {
+            Self::of_node(address)
+                .await
+                .with_context(|| format!("cannot read the metrics at {address}, which must be a plaintext HTTP port"))
         }));
         Ok(nodes.await?.into_iter().reduce(|sum, node| Usage {
             cpu_seconds: sum.cpu_seconds + node.cpu_seconds,

@@ -38,7 +38,7 @@ pub struct Args {
     #[arg(long, value_enum, default_value_t = System::Drover)]
     target: System,
     /// Also report CPU time and memory, from the plaintext /metrics of these nodes
-    #[arg(long, value_delimiter = ',', value_name = "HOST:PORT")]
+    #[arg(long, value_delimiter = ',', value_name = "HOST:PORT,...")]
     metrics: Vec<String>,
 }
 
@@ -78,7 +78,9 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
     output.table(&["events", "per second", "p50 ms", "p99 ms", "max ms"], vec![row])?;
     if let Some((cpu_us, bytes)) = cpu_us.zip(added_bytes) {
         let mib = bytes / f64::from(1 << 20);
-        output.line(&format!("the nodes used {cpu_us:.0} µs of CPU per put, and grew by {mib:.0} MiB in all"))?;
+        output.line(&format!(
+            "the nodes used {cpu_us:.0} µs of CPU per put, and their memory changed by {mib:+.0} MiB"
+        ))?;
     }
     Ok(Exit::Done)
 }
