@@ -90,6 +90,13 @@ fn select_guards(names: &[String]) -> Result<Vec<Guard>> {
 fn build(cargo_args: &[String]) -> Result<BTreeMap<String, Binary>> {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| OsString::from("cargo"));
     let mut command = Command::new(cargo);
+    // `cargo run` describes this package in the environment. The build script of `ring` watches these variables, so
+    // passing them on would recompile it and every crate that depends on it.
+    for (name, _) in std::env::vars_os() {
+        if name.to_str().is_some_and(|name| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")) {
+            command.env_remove(name);
+        }
+    }
     command.args(["test", "--no-run", "--message-format=json-render-diagnostics"]).args(cargo_args);
     let output = command.stderr(Stdio::inherit()).output().context("failed to start cargo")?;
     ensure!(output.status.success(), "failed to build the test binaries");
