@@ -58,8 +58,7 @@ pub fn encode_keyspace_location(keyspace: &Keyspace) -> pb::KeyspaceLocation {
         prefix: keyspace.prefix.clone(),
         state: state.into(),
         refuse: keyspace.refuse,
-        refused_at: keyspace.refused_at.raw(),
-        forwarded_until: keyspace.forwarded_until.raw(),
+        legacy_since: keyspace.legacy_since.raw(),
         version: keyspace.version.0,
         history_start: keyspace.history_start.raw(),
         switch_ts: keyspace.switch_ts.map(Timestamp::raw),
@@ -83,8 +82,7 @@ pub fn decode_keyspace_location(message: pb::KeyspaceLocation) -> Result<Keyspac
     };
     let mut keyspace = Keyspace::new(message.id, message.name, message.prefix, state);
     keyspace.refuse = message.refuse;
-    keyspace.refused_at = Timestamp::from_raw(message.refused_at);
-    keyspace.forwarded_until = Timestamp::from_raw(message.forwarded_until);
+    keyspace.legacy_since = Timestamp::from_raw(message.legacy_since);
     keyspace.version = CatalogVersion(message.version);
     keyspace.history_start = Timestamp::from_raw(message.history_start);
     keyspace.switch_ts = message.switch_ts.map(Timestamp::from_raw);

@@ -127,11 +127,8 @@ impl Evaluator<'_> {
         if record.keyspace.refuse != refuse {
             check_complete(&record, "change how its prefix is served")?;
             record.keyspace.refuse = refuse;
-            record.keyspace.forwarded_until = if refuse { Timestamp::MAX } else { Timestamp::ZERO };
+            record.keyspace.legacy_since = Timestamp::MAX;
             registry.legacy_changes += 1;
-            if refuse {
-                record.keyspace.refused_at = Timestamp::new(self.now, u16::MAX);
-            }
         }
         let note = note("keyspace-legacy", &record, if refuse { "refuse" } else { "forward" });
         Ok(self.put_keyspace(registry, record, note))
@@ -221,8 +218,8 @@ impl Evaluator<'_> {
 
     fn remove_keyspace(&self, mut registry: Registry, mut record: KeyspaceRecord, note: Option<AuditNote>) -> Plan {
         (record.keyspace.version, registry.version) = (self.next_version(), self.next_version());
-        if let Keyspace { prefix: Some(prefix), switch_ts: Some(_), forwarded_until, .. } = &record.keyspace {
-            registry.free((Timestamp::new(self.now, u16::MAX).min(*forwarded_until), prefix.clone()));
+        if let Keyspace { prefix: Some(prefix), switch_ts: Some(_), legacy_since, .. } = &record.keyspace {
+            registry.free((Timestamp::new(self.now, u16::MAX).min(*legacy_since), prefix.clone()));
         }
         let key = RowKey::Keyspace(record.keyspace.id);
         let mut plan = self.keyspace_plan(registry, CatalogReply::Keyspace(Arc::new(record)), note);

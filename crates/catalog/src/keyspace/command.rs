@@ -58,8 +58,8 @@ pub enum KeyspaceEvent {
     Verified,
     /// The fallback has no versions, and both sides refuse maps from before completion.
     Purged,
-    /// Both sides have refused maps that forward the prefix since before this timestamp.
-    ForwardingEnded(Timestamp),
+    /// Both sides have refused maps from before the last [`KeyspaceCommand::SetLegacy`] since this timestamp.
+    LegacyEnforced(Timestamp),
     /// The primary has no versions, and both sides refuse maps from before the drop.
     Removed,
 }

@@ -58,11 +58,9 @@ pub struct Keyspace {
     pub state: KeyspaceState,
     /// Whether requests for the prefix are refused instead of forwarded.
     pub refuse: bool,
-    /// The end of the millisecond in which `refuse` was last set.
-    pub refused_at: Timestamp,
-    /// With `refuse`, no node has forwarded a request since this timestamp. It is the maximum until the groups refuse
+    /// Every node has followed `refuse` since this timestamp. After a change, it is the maximum until the groups refuse
     /// older maps.
-    pub forwarded_until: Timestamp,
+    pub legacy_since: Timestamp,
     /// The map version of its last change.
     pub version: CatalogVersion,
     /// The oldest snapshot that the adoption copies.
@@ -82,8 +80,7 @@ impl Keyspace {
             prefix,
             state,
             refuse: false,
-            refused_at: Timestamp::ZERO,
-            forwarded_until: Timestamp::ZERO,
+            legacy_since: Timestamp::ZERO,
             version: CatalogVersion(0),
             history_start: Timestamp::ZERO,
             switch_ts: None,
@@ -94,6 +91,11 @@ impl Keyspace {
     /// The route keys under the prefix.
     pub fn fallback(&self) -> Option<Interval> {
         self.prefix.as_deref().map(Interval::under)
+    }
+
+    /// Whether a node may still follow the previous value of `refuse`.
+    pub fn is_legacy_pending(&self) -> bool {
+        self.legacy_since == Timestamp::MAX
     }
 
     fn validate(&self) -> Result<(), String> {

@@ -72,8 +72,8 @@ pub enum DriverStep {
     Verify,
     /// Deletes the fallback's versions and releases the hold.
     Purge,
-    /// Stops nodes with old maps from forwarding a refused prefix.
-    EndForwarding,
+    /// Makes the groups refuse maps from before the prefix was refused or forwarded again.
+    EnforceLegacy,
     /// Deletes the primary's versions and the keyspace.
     Remove,
 }
@@ -101,11 +101,7 @@ impl KeyspaceRecord {
 
     /// The driver's next step.
     pub fn next_step(&self) -> Option<DriverStep> {
-        if self.keyspace.forwarded_until == Timestamp::MAX {
-            Some(DriverStep::EndForwarding)
-        } else {
-            self.lifecycle_step()
-        }
+        if self.keyspace.is_legacy_pending() { Some(DriverStep::EnforceLegacy) } else { self.lifecycle_step() }
     }
 
     fn lifecycle_step(&self) -> Option<DriverStep> {
@@ -125,7 +121,7 @@ impl KeyspaceRecord {
     pub(crate) fn after(&self, event: &KeyspaceEvent, now: PhysicalMs) -> Option<Self> {
         let mut next = self.clone();
         let keyspace = &mut next.keyspace;
-        let step = if let KeyspaceEvent::ForwardingEnded(_) = event { self.next_step() } else { self.lifecycle_step() };
+        let step = if let KeyspaceEvent::LegacyEnforced(_) = event { self.next_step() } else { self.lifecycle_step() };
         match (step?, event) {
             (DriverStep::Pause, KeyspaceEvent::HistoryStarts(at)) if *at > keyspace.history_start => {
                 keyspace.history_start = *at
@@ -145,7 +141,7 @@ impl KeyspaceRecord {
                 next.rows = self.rows.saturating_add(*rows);
             }
             (DriverStep::Verify, KeyspaceEvent::Verified) => keyspace.state = KeyspaceState::Complete,
-            (DriverStep::EndForwarding, KeyspaceEvent::ForwardingEnded(at)) => keyspace.forwarded_until = *at,
+            (DriverStep::EnforceLegacy, KeyspaceEvent::LegacyEnforced(at)) => keyspace.legacy_since = *at,
             (DriverStep::Purge, KeyspaceEvent::Purged) => next.holds_gc = false,
             (DriverStep::Verify, KeyspaceEvent::Verifying) | (DriverStep::Remove, KeyspaceEvent::Removed) => {}
             _ => return None,

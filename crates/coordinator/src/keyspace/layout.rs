@@ -83,6 +83,11 @@ impl<'a> Layout<'a> {
         self.adopted(interval).filter(|(keyspace, _)| is_refused(keyspace)).map(|(_, keys)| keys).collect()
     }
 
+    /// The timestamp since which every node has skipped the same parts of `interval`.
+    pub(crate) fn legacy_since(&self, interval: &Interval) -> Timestamp {
+        self.adopted(interval).map(|(keyspace, _)| keyspace.legacy_since).fold(Timestamp::ZERO, Timestamp::max)
+    }
+
     /// Refuses an interval that lies within a refused prefix. Wider ones skip the prefix.
     pub(crate) fn check_interval(&self, interval: &Interval) -> Result<(), Error> {
         let covers = |prefix: &Bytes| Interval::prefix(prefix.clone()).covers(interval);

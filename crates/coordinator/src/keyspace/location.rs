@@ -89,7 +89,7 @@ impl<'a> Location<'a> {
 
     /// Whether a range read skipped the keys if its transaction began at `start_ts`.
     pub(super) fn was_refused_at(&self, start_ts: Timestamp) -> bool {
-        self.refused_by().is_some_and(|keyspace| keyspace.forwarded_until < start_ts)
+        self.refused_by().is_some_and(|keyspace| keyspace.legacy_since < start_ts)
     }
 
     /// Checks that the key may be read or written now.

@@ -17,7 +17,6 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::hub::Hub;
 use super::page::{Page, PageSize};
-use super::refused::Refused;
 use super::round::Round;
 
 /// What to watch. Watchers with equal specifications share their reads.
@@ -53,7 +52,6 @@ pub(super) type SharedRound = Shared<RoundResult>;
 
 pub(super) struct Feed {
     pub spec: WatchSpec,
-    pub refused: Refused,
     pub topic: Topic,
     /// An issued timestamp that the watchers should reach.
     pub target: watch::Sender<Timestamp>,
@@ -68,8 +66,8 @@ struct Rounds {
 }
 
 impl Feed {
-    pub(super) fn new(spec: WatchSpec, refused: Refused) -> Self {
-        Self { topic: spec.topic(), spec, refused, target: watch::Sender::default(), rounds: Mutex::default() }
+    pub(super) fn new(spec: WatchSpec) -> Self {
+        Self { topic: spec.topic(), spec, target: watch::Sender::default(), rounds: Mutex::default() }
     }
 
     pub(super) fn raise(&self, to: Timestamp) {

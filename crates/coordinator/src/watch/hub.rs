@@ -20,7 +20,7 @@ use super::feed::{Feed, WatchSpec};
 use super::link::Link;
 use super::page::PageSize;
 use super::previous::CONCURRENT_LOOKUPS;
-use super::refused::Refused;
+use super::refused::checked_routes;
 use super::watcher::Watcher;
 use crate::Coordinator;
 
@@ -117,11 +117,12 @@ impl Hub {
         deadline: Instant,
     ) -> BoxFuture<'_, Result<Watcher, Error>> {
         async move {
-            let refused = Refused::at_start(&self.coordinator, &spec, after, deadline).await?;
+            let routes = self.coordinator.routes_with(spec.keyspace, deadline).await?;
             let mut now = self.coordinator.fresh(deadline).await?;
             self.coordinator.admit(after, deadline).await?;
+            checked_routes(&self.coordinator, routes, &spec, after.unwrap_or(now), deadline).await?;
             let is_one_key = spec.interval == Interval::point(spec.interval.start().clone());
-            let feed = self.feed(spec, refused);
+            let feed = self.feed(spec);
             if after.is_none() && !is_one_key {
                 // Start after the leaders have begun to index the range. If they are late, the watch costs a walk.
                 let subscribed = feed.round(self, &Position::after(now), now, PageSize::default());
@@ -139,15 +140,15 @@ impl Hub {
         HubStats { links: self.registry.lock().links.len(), buffer_bytes, reads: self.reads.load(Relaxed) }
     }
 
-    fn feed(self: &Arc<Self>, spec: WatchSpec, refused: Refused) -> Arc<Feed> {
+    fn feed(self: &Arc<Self>, spec: WatchSpec) -> Arc<Feed> {
         let mut registry = self.registry.lock();
         if registry.feeds.is_empty() {
             tokio::spawn(Arc::clone(self).run_timer());
         }
         let feeds = registry.feeds.entry(spec.topic()).or_default();
-        let equal = feeds.iter().filter_map(Weak::upgrade).find(|feed| feed.spec == spec && feed.refused == refused);
+        let equal = feeds.iter().filter_map(Weak::upgrade).find(|feed| feed.spec == spec);
         equal.unwrap_or_else(|| {
-            let feed = Arc::new(Feed::new(spec, refused));
+            let feed = Arc::new(Feed::new(spec));
             feeds.push(Arc::downgrade(&feed));
             feed
         })

@@ -16,6 +16,7 @@ use super::link::READ_TIMEOUT;
 use super::page::{Page, PageSize, merge};
 use super::parts::{Part, parts};
 use super::previous;
+use super::refused::checked_routes;
 use crate::dispatch::Attempts;
 use crate::keyspace::Layout;
 use crate::retry::is_misrouted;
@@ -65,9 +66,8 @@ impl Round {
     async fn attempt(&self, cached: Arc<RouteMap>, is_probe: bool) -> Result<Page, Error> {
         let Self { hub, feed, from, through, size } = self;
         let (spec, deadline) = (&feed.spec, || Instant::now() + READ_TIMEOUT);
-        let routes = feed.refused.confirm(&hub.coordinator, cached, deadline()).await?;
+        let routes = checked_routes(&hub.coordinator, cached, spec, from.resolved(), deadline()).await?;
         let layout = Layout::new(&routes, spec.keyspace)?;
-        feed.refused.check(&layout, &spec.interval)?;
         let parts = parts(&routes, &layout.windows(&spec.interval, from.resolved(), *through)?, from);
         let max_bytes =
             |part: &Part| if is_probe { 0 } else { size.part_bytes(parts.len(), part.stored.contains(&part.from.key)) };

@@ -67,9 +67,9 @@ impl<'a> Steps<'a> {
             DriverStep::Copy => return self.copy().await,
             DriverStep::Verify => self.verify().await?,
             DriverStep::Purge => self.purge(&self.fallback()?).await.map(|()| KeyspaceEvent::Purged)?,
-            DriverStep::EndForwarding => {
+            DriverStep::EnforceLegacy => {
                 self.refuse_old_maps().await?;
-                KeyspaceEvent::ForwardingEnded(self.driver.fresh().await?)
+                KeyspaceEvent::LegacyEnforced(self.driver.fresh().await?)
             }
             DriverStep::Remove => self.purge(&self.primary).await.map(|()| KeyspaceEvent::Removed)?,
         };

@@ -138,7 +138,7 @@ async fn two_drivers_resume_a_copy_while_both_sides_move_and_late_steps_change_n
 
     let before_drop = fixture.map().version();
     fixture.keyspace(KeyspaceCommand::SetLegacy { name: "a".to_owned(), refuse: true }).await;
-    fixture.record(|record| record.keyspace.forwarded_until < Timestamp::MAX).await;
+    fixture.record(|record| !record.keyspace.is_legacy_pending()).await;
     let forwarded = put([fixture.primary().start(), &b"0"[..]].concat(), None);
     assert_eq!(fixture.write(forwarded, before_drop).await.unwrap_err().reason, Reason::StaleRoute);
     fixture.keyspace(KeyspaceCommand::Drop { name: "a".to_owned() }).await;

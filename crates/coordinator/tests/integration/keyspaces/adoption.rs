@@ -122,9 +122,15 @@ impl Adoption {
         self.command(KeyspaceCommand::SetLegacy { name: "app".into(), refuse }).await;
         self.require_version(marker().interval()).await;
         self.clock.advance(std::time::Duration::ZERO);
-        if refuse {
-            self.advance(KeyspaceEvent::ForwardingEnded(self.clock.issue(1))).await;
-        }
+        self.advance(KeyspaceEvent::LegacyEnforced(self.clock.issue(1))).await;
+    }
+
+    pub async fn drop_app(&self) {
+        self.command(KeyspaceCommand::Drop { name: "app".into() }).await;
+        self.require_version(Interval::under(&self.prefix)).await;
+        self.require_version(marker().interval()).await;
+        self.step(marker().as_bytes(), KeyspaceStep::Purge(Interval::prefix(marker().prefix_of(APP)))).await;
+        self.advance(KeyspaceEvent::Removed).await;
     }
 
     pub async fn run(&self, keyspace: KeyspaceId, request: Request) -> Result<Answer, Error> {

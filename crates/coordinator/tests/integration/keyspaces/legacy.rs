@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use drover_catalog::keyspace::{KeyspaceCommand, KeyspaceEvent};
+use drover_catalog::keyspace::KeyspaceCommand;
 use drover_coordinator::keyspace::Layout;
 use drover_hlc::Timestamp;
 use drover_keys::{Interval, KeyspaceId};
@@ -33,7 +33,6 @@ async fn a_refused_prefix_is_validated_while_a_stale_node_could_have_read_it() {
     fixture.command(KeyspaceCommand::SetLegacy { name: "app".into(), refuse: true }).await;
     fixture.clock.advance(Duration::from_millis(5));
     let early = fixture.now().await;
-    assert!(early > fixture.app().refused_at);
     fixture.set_legacy(true).await;
     let late = fixture.now().await;
     fixture.run(APP, put("k", "new")).await.unwrap();
@@ -52,8 +51,7 @@ async fn snapshots_that_had_the_keys_of_a_dropped_keyspace_are_too_old() {
         decode_keyspaces(&encode_keyspaces(routes.keyspaces())).unwrap() == **routes.keyspaces()
     };
     assert!(survives_encoding());
-    fixture.command(KeyspaceCommand::Drop { name: "app".into() }).await;
-    fixture.advance(KeyspaceEvent::Removed).await;
+    fixture.drop_app().await;
     fixture.command(KeyspaceCommand::Create { name: "again".into(), prefix: Some("a".into()), adopt: None }).await;
     assert!(survives_encoding());
 

@@ -138,10 +138,44 @@ async fn a_watch_sees_only_its_keyspace_and_ends_when_keys_leave_without_a_write
     let (skipping, refusing) = (watch(&stale(), DEFAULT, "b", None).await, stale());
     adoption.set_legacy(false).await;
     assert_ends(&adoption, skipping, "returned to it").await;
-    assert_eq!(show(&until(&mut watch(&refusing, DEFAULT, "b/", Some(before)).await.unwrap(), now).await), "b/k:>1");
+    let mut forwarded = watch(&refusing, DEFAULT, "b/", None).await.unwrap();
+    adoption.run(APP, put("k", "4")).await.unwrap();
+    assert_eq!(show(&until(&mut forwarded, adoption.now().await).await), "b/k:1>4");
 
     adoption.command(KeyspaceCommand::Drop { name: "other".into() }).await;
     for ended in [Ok(other), watch(node, OTHER, "", None).await] {
         assert_ends(&adoption, ended, "no keyspace").await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_watch_does_not_resume_from_a_time_when_it_skipped_a_prefix_that_has_returned() {
+    let adoption = Adoption::new("b/").await;
+    adoption.pause_and_switch().await;
+    adoption.complete().await;
+    let forwarding = adoption.routes();
+    adoption.set_legacy(true).await;
+    adoption.run(APP, put("skipped", "1")).await.unwrap();
+    let (refusing, resolved) = (adoption.routes(), Some(adoption.now().await));
+    adoption.set_legacy(false).await;
+    for map in [&adoption.first_map, &forwarding, &refusing, &adoption.routes()] {
+        assert_ends(&adoption, watch(&adoption.stale_node(map), DEFAULT, "", resolved).await, "returned to it").await;
+    }
+    for (keyspace, prefix) in [(DEFAULT, "c"), (APP, "")] {
+        let mut unaffected = watch(&adoption.coordinator, keyspace, prefix, resolved).await.unwrap();
+        assert_eq!(until(&mut unaffected, adoption.now().await).await, []);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_watch_that_skips_a_prefix_sees_its_new_keys_after_a_drop() {
+    let adoption = Adoption::new("b/").await;
+    adoption.run(APP, put("k", "old")).await.unwrap();
+    adoption.pause_and_switch().await;
+    adoption.complete().await;
+    adoption.set_legacy(true).await;
+    let mut watcher = watch(&adoption.stale_node(&adoption.routes()), DEFAULT, "b", None).await.unwrap();
+    adoption.drop_app().await;
+    adoption.run(DEFAULT, put("b/k", "new")).await.unwrap();
+    assert_eq!(show(&until(&mut watcher, adoption.now().await).await), "b/k:>new");
 }

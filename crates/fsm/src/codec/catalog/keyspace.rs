@@ -63,7 +63,7 @@ fn encode_event(event: KeyspaceEvent) -> Event {
         KeyspaceEvent::Removed => Event::Removed(Plain {}),
         KeyspaceEvent::Switch { at, is_empty } => Event::Switch(Switch { at: at.raw(), is_empty }),
         KeyspaceEvent::HistoryStarts(at) => Event::HistoryStarts(at.raw()),
-        KeyspaceEvent::ForwardingEnded(at) => Event::ForwardingEnded(at.raw()),
+        KeyspaceEvent::LegacyEnforced(at) => Event::LegacyEnforced(at.raw()),
         KeyspaceEvent::RecordsBounded(until) => Event::RecordsBounded(until.raw()),
         KeyspaceEvent::Copied { from, to, rows } => {
             Event::Copied(Copied { from: from.map(encode_cursor), to: to.map(encode_cursor), rows })
@@ -81,7 +81,7 @@ fn decode_event(event: Event) -> KeyspaceEvent {
         Event::Removed(_) => KeyspaceEvent::Removed,
         Event::Switch(Switch { at, is_empty }) => KeyspaceEvent::Switch { at: Timestamp::from_raw(at), is_empty },
         Event::HistoryStarts(at) => KeyspaceEvent::HistoryStarts(Timestamp::from_raw(at)),
-        Event::ForwardingEnded(at) => KeyspaceEvent::ForwardingEnded(Timestamp::from_raw(at)),
+        Event::LegacyEnforced(at) => KeyspaceEvent::LegacyEnforced(Timestamp::from_raw(at)),
         Event::RecordsBounded(until) => KeyspaceEvent::RecordsBounded(Timestamp::from_raw(until)),
         Event::Copied(Copied { from, to, rows }) => {
             KeyspaceEvent::Copied { from: from.map(decode_cursor), to: to.map(decode_cursor), rows }

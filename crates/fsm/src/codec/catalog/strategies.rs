@@ -150,7 +150,7 @@ fn any_keyspace_command() -> impl Strategy<Value = KeyspaceCommand> {
             Event::RecordsBounded(at),
             Event::HistoryStarts(at),
             Event::Copied { from: on.then(|| ("a".into(), at)), to: Some((key.clone(), at)), rows: n },
-            Event::ForwardingEnded(at),
+            Event::LegacyEnforced(at),
             Event::Verifying,
             Event::Verified,
             Event::Purged,

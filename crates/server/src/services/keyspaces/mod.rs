@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use change::Change;
-use drover_catalog::keyspace::{KeyspaceRecord, Keyspaces as Map, check_name};
+use drover_catalog::keyspace::{KeyspaceCommand, KeyspaceRecord, Keyspaces as Map, check_name};
 use drover_catalog::{CatalogCommandKind, CatalogReply, RouteMap};
 use drover_kv::{Error, Reason};
 use drover_wire::error_to_status;
@@ -35,11 +35,12 @@ impl KeyspacesService {
     }
 
     async fn change(&self, change: Change, deadline: Instant) -> Result<v1::Keyspace, Error> {
+        let sets_legacy = matches!(change.command, KeyspaceCommand::SetLegacy { .. });
         let record = match self.propose(change, deadline).await? {
             CatalogReply::Keyspace(record) => record,
             other => return Err(unexpected_reply(&other)),
         };
-        let map = self.map_with(&record, deadline).await.map_err(after_change)?;
+        let map = self.map_with(&record, sets_legacy, deadline).await.map_err(after_change)?;
         let now = self.0.coordinator().fresh(deadline).await.map_err(after_change)?;
         Ok(status::progress(&record, map.keyspaces(), now.physical()))
     }
@@ -50,9 +51,17 @@ impl KeyspacesService {
     }
 
     /// Waits until this node routes by `record` or a later state. A cluster's first keyspace also needs the marker.
-    async fn map_with(&self, record: &KeyspaceRecord, deadline: Instant) -> Result<Arc<RouteMap>, Error> {
+    /// With `awaits_legacy`, also waits until all nodes agree on whether the prefix is forwarded.
+    async fn map_with(
+        &self,
+        record: &KeyspaceRecord,
+        awaits_legacy: bool,
+        deadline: Instant,
+    ) -> Result<Arc<RouteMap>, Error> {
         let (cache, keyspace) = (self.0.coordinator().routes(), &record.keyspace);
-        let is_ready = |map: &Map| map.is_reserved() || map.get(keyspace.id).is_none();
+        let is_ready = |map: &Map| {
+            map.get(keyspace.id).is_none_or(|found| map.is_reserved() && !(awaits_legacy && found.is_legacy_pending()))
+        };
         loop {
             let map = cache.current();
             if map.version() >= keyspace.version && is_ready(map.keyspaces()) {
@@ -78,7 +87,7 @@ impl KeyspacesService {
         let mut found = status::default_keyspace();
         if request.name != found.name {
             let record = self.record(&request.name, deadline).await?;
-            let map = self.map_with(&record, deadline).await?;
+            let map = self.map_with(&record, false, deadline).await?;
             found = match permissions.sees_all_keys() {
                 true => status::progress(&record, map.keyspaces(), coordinator.fresh(deadline).await?.physical()),
                 false => status::location(&record.keyspace, map.keyspaces()),

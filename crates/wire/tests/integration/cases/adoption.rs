@@ -33,7 +33,7 @@ pub fn cases() -> Vec<Case> {
 
     let mut keyspace = Keyspace::new(1, "a".to_owned(), Some("p".into()), KeyspaceState::Complete);
     (keyspace.refuse, keyspace.version, keyspace.switch_ts) = (true, CatalogVersion(6), Some(ts(3)));
-    [keyspace.history_start, keyspace.records_until, keyspace.refused_at] = [2, 4, 5].map(ts);
+    [keyspace.history_start, keyspace.records_until, keyspace.legacy_since] = [2, 4, 5].map(ts);
     let map = Keyspaces::new(CatalogVersion(7), Some(vec![255; 17].into()), true, [keyspace]);
     let keyspaces = encode_keyspaces(&map);
     assert_eq!(decode_keyspaces(&keyspaces).unwrap(), map);
