@@ -138,8 +138,8 @@ impl Coordinator {
         idempotency: Option<&Idempotency>,
         deadline: Instant,
     ) -> Result<Target, CallError> {
-        let (mut target, location) = Target::new(&Layout::of(routes, scope)?, kind)?;
-        if location.fallback().is_some() || idempotency.is_some_and(|key| location.pinned_write(key).is_some()) {
+        let (mut target, location) = Target::new(&Layout::of(routes, scope)?, kind, idempotency)?;
+        if location.fallback().is_some() || !target.earlier.is_empty() {
             let mut attempts = Attempts::default();
             let mut reader = self.reader(routes, &mut attempts, deadline);
             match Box::pin(reader.prepare_write(&location, &mut target, kind, idempotency)).await {

@@ -1,9 +1,9 @@
 //! Converts the keyspaces of a route map, and a group's keyspace steps, to and from storage messages.
 
 use bytes::Bytes;
-use drover_catalog::keyspace::{Keyspace, KeyspaceState, Keyspaces};
+use drover_catalog::keyspace::{FreedPrefix, Keyspace, KeyspaceState, Keyspaces};
 use drover_hlc::Timestamp;
-use drover_keys::CatalogVersion;
+use drover_keys::{CatalogVersion, KeyspaceId};
 use drover_kv::{Change, KeyspaceStep};
 use prost::Message;
 
@@ -18,12 +18,7 @@ pub fn encode_keyspaces(keyspaces: &Keyspaces) -> Bytes {
         version: keyspaces.version().0,
         marker: keyspaces.marker().cloned(),
         is_reserved: keyspaces.is_reserved(),
-        freed: keyspaces
-            .freed()
-            .iter()
-            .cloned()
-            .map(|(at, prefix)| pb::FreedPrefix { oldest: at.raw(), prefix })
-            .collect(),
+        freed: keyspaces.freed().iter().map(encode_freed_prefix).collect(),
         keyspaces: keyspaces.iter().map(encode_keyspace_location).collect(),
     };
     message.encode_to_vec().into()
@@ -36,10 +31,26 @@ pub fn encode_keyspaces(keyspaces: &Keyspaces) -> Bytes {
 pub fn decode_keyspaces(bytes: &[u8]) -> Result<Keyspaces, WireError> {
     let map = pb::KeyspaceMap::decode(bytes).map_err(|_| WireError::Malformed("keyspaces"))?;
     let all: Vec<_> = map.keyspaces.into_iter().map(decode_keyspace_location).collect::<Result<_, _>>()?;
-    let freed = map.freed.into_iter().map(|freed| (Timestamp::from_raw(freed.oldest), freed.prefix)).collect();
+    let freed = map.freed.into_iter().map(decode_freed_prefix).collect();
     let keyspaces = Keyspaces::new(CatalogVersion(map.version), map.marker, map.is_reserved, all).with_freed(freed);
     keyspaces.validate().map_err(|_| WireError::Malformed("keyspaces"))?;
     Ok(keyspaces)
+}
+
+/// Encodes what a map keeps of a dropped keyspace.
+pub fn encode_freed_prefix(freed: &FreedPrefix) -> pb::FreedPrefix {
+    pb::FreedPrefix {
+        oldest: freed.oldest.raw(),
+        prefix: freed.prefix.clone(),
+        keyspace_id: freed.keyspace.map(|id| id.0),
+        records_until: freed.records_until.raw(),
+    }
+}
+
+/// Decodes what a map keeps of a dropped keyspace.
+pub fn decode_freed_prefix(message: pb::FreedPrefix) -> FreedPrefix {
+    let [oldest, records_until] = [message.oldest, message.records_until].map(Timestamp::from_raw);
+    FreedPrefix::new(oldest, message.prefix, message.keyspace_id.map(KeyspaceId), records_until)
 }
 
 /// Encodes one keyspace of a map.

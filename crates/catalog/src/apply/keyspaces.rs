@@ -5,12 +5,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
 use drover_hlc::Timestamp;
-use drover_keys::CatalogVersion;
+use drover_keys::{CatalogVersion, KeyspaceId};
 
 use super::{AuditNote, Decision, Evaluator, PendingReply, Plan, format_key};
 use crate::job::JobAdjustment;
 use crate::keyspace::{
-    Keyspace, KeyspaceCommand, KeyspaceEvent, KeyspaceRecord, KeyspaceState, MAX_KEYSPACES, Registry, Tries,
+    FreedPrefix, Keyspace, KeyspaceCommand, KeyspaceEvent, KeyspaceRecord, KeyspaceState, MAX_KEYSPACES, Registry,
+    Tries,
 };
 use crate::{CatalogChange, CatalogRefusal, CatalogReply, CatalogRow, RowKey};
 
@@ -157,7 +158,7 @@ impl Evaluator<'_> {
 
     fn advance_keyspace(
         &self,
-        registry: Registry,
+        mut registry: Registry,
         id: u32,
         version: CatalogVersion,
         event: &KeyspaceEvent,
@@ -170,7 +171,7 @@ impl Evaluator<'_> {
         let note = match event {
             KeyspaceEvent::Switch { at, .. } => note("keyspace", &next, &format!("switched at {at}")),
             KeyspaceEvent::Verified => note("keyspace", &next, &format!("{} versions copied", next.rows)),
-            KeyspaceEvent::Removed => note("keyspace", &next, "removed"),
+            KeyspaceEvent::Removed(_) => note("keyspace", &next, "removed"),
             _ => None,
         };
         // The prefix is about to return to `default`. Its owners must first require a version that no purge carries.
@@ -178,7 +179,13 @@ impl Evaluator<'_> {
             next.keyspace.version = self.next_version();
         }
         Ok(match event {
-            KeyspaceEvent::Removed => self.remove_keyspace(registry, next, note),
+            KeyspaceEvent::Removed(records_until) => {
+                if let Some(prefix) = next.keyspace.prefix.clone() {
+                    let oldest = Timestamp::new(self.now, u16::MAX).min(next.keyspace.legacy_since);
+                    registry.free(FreedPrefix::new(oldest, prefix, Some(KeyspaceId(id)), *records_until));
+                }
+                self.remove_keyspace(registry, next, note)
+            }
             _ => self.put_keyspace(registry, next, note),
         })
     }
@@ -218,9 +225,6 @@ impl Evaluator<'_> {
 
     fn remove_keyspace(&self, mut registry: Registry, mut record: KeyspaceRecord, note: Option<AuditNote>) -> Plan {
         (record.keyspace.version, registry.version) = (self.next_version(), self.next_version());
-        if let Keyspace { prefix: Some(prefix), switch_ts: Some(_), legacy_since, .. } = &record.keyspace {
-            registry.free((Timestamp::new(self.now, u16::MAX).min(*legacy_since), prefix.clone()));
-        }
         let key = RowKey::Keyspace(record.keyspace.id);
         let mut plan = self.keyspace_plan(registry, CatalogReply::Keyspace(Arc::new(record)), note);
         plan.rows.push(CatalogChange::Delete(key));

@@ -60,8 +60,9 @@ pub enum KeyspaceEvent {
     Purged,
     /// Both sides have refused maps from before the last [`KeyspaceCommand::SetLegacy`] since this timestamp.
     LegacyEnforced(Timestamp),
-    /// The primary has no versions, and both sides refuse maps from before the drop.
-    Removed,
+    /// The primary has no versions, and both sides refuse maps from before the drop. Holds the value for
+    /// [`super::FreedPrefix::records_until`].
+    Removed(Timestamp),
 }
 
 impl KeyspaceCommand {

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_keys::{CatalogVersion, Interval, KeyspaceId, Marker};
 
+use super::FreedPrefix;
 use super::command::{check_name, check_prefix};
 
 /// Where the keys of a keyspace are served.
@@ -113,9 +114,6 @@ impl Keyspace {
         }
     }
 }
-
-/// A prefix that a drop has returned to `default`, behind the oldest snapshot that can be read there.
-pub type FreedPrefix = (Timestamp, Bytes);
 
 /// The marker and the named keyspaces, at one version of the route map.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

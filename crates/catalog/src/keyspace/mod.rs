@@ -15,6 +15,7 @@
 //! - The garbage collection floor stays at an adoption's `history_start` until its fallback is purged.
 
 mod command;
+mod freed;
 mod map;
 mod record;
 
@@ -27,7 +28,8 @@ use drover_hlc::Timestamp;
 use drover_keys::CatalogVersion;
 
 pub use self::command::{KeyspaceCommand, KeyspaceEvent, MAX_ERROR_BYTES, check_name};
-pub use self::map::{FreedPrefix, Keyspace, KeyspaceState, Keyspaces};
+pub use self::freed::FreedPrefix;
+pub use self::map::{Keyspace, KeyspaceState, Keyspaces};
 pub use self::record::{CopyCursor, DriverStep, KeyspaceRecord, Tries};
 use crate::{Catalog, CatalogRow, Version};
 
@@ -68,7 +70,7 @@ impl Registry {
         // The catalog cannot tell when every safe point has passed an entry, so the two oldest become one for all keys.
         if self.freed.len() > MAX_FREED {
             self.freed.remove(0);
-            self.freed[0].1 = Bytes::new();
+            self.freed[0] = FreedPrefix::new(self.freed[0].oldest, Bytes::new(), None, Timestamp::ZERO);
         }
     }
 }

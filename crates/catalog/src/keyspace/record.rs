@@ -143,7 +143,7 @@ impl KeyspaceRecord {
             (DriverStep::Verify, KeyspaceEvent::Verified) => keyspace.state = KeyspaceState::Complete,
             (DriverStep::EnforceLegacy, KeyspaceEvent::LegacyEnforced(at)) => keyspace.legacy_since = *at,
             (DriverStep::Purge, KeyspaceEvent::Purged) => next.holds_gc = false,
-            (DriverStep::Verify, KeyspaceEvent::Verifying) | (DriverStep::Remove, KeyspaceEvent::Removed) => {}
+            (DriverStep::Verify, KeyspaceEvent::Verifying) | (DriverStep::Remove, KeyspaceEvent::Removed(_)) => {}
             _ => return None,
         }
         if !matches!(event, KeyspaceEvent::Pause | KeyspaceEvent::Resume) {

@@ -76,8 +76,8 @@ impl Reader<'_> {
         Ok(merge::scans(newer, older, request.read_ts, request.reverse))
     }
 
-    /// Prepares a write to a key that has switched. Redirects a retry to its record in the fallback. Otherwise copies
-    /// the values on which the write depends, and shortens a range delete to them.
+    /// Prepares a write to a key that has switched. Redirects a retry to its record in the fallback or in a dropped
+    /// keyspace. Otherwise copies the values on which the write depends, and shortens a range delete to them.
     pub(crate) async fn prepare_write(
         &mut self,
         location: &Location<'_>,
@@ -85,12 +85,13 @@ impl Reader<'_> {
         kind: &WriteKind,
         idempotency: Option<&Idempotency>,
     ) -> Result<(), CallError> {
-        if let Some(idempotency) = idempotency
-            && let Some(former) = location.pinned_write(idempotency)
-            && self.has_outcome(&former.route_key(&target.key), idempotency).await?
-        {
-            target.mapping = former;
-            return Ok(());
+        if let Some(idempotency) = idempotency {
+            for earlier in &target.earlier {
+                if self.has_outcome(&earlier.route_key(&target.key), idempotency).await? {
+                    target.mapping = earlier.clone();
+                    return Ok(());
+                }
+            }
         }
         let Some((fallback, switch_ts)) = location.fallback().zip(location.switch_ts()) else { return Ok(()) };
         match kind {

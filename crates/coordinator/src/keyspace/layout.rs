@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use drover_catalog::RouteMap;
-use drover_catalog::keyspace::{Keyspace, KeyspaceState, Keyspaces};
+use drover_catalog::keyspace::{FreedPrefix, Keyspace, KeyspaceState, Keyspaces};
 use drover_hlc::Timestamp;
 use drover_keys::{End, Interval, KeyMapping, KeyspaceId, Marker};
 use drover_kv::{Error, Reason};
@@ -111,13 +111,27 @@ impl<'a> Layout<'a> {
             Kind::Named(keyspace, ..) => keyspace.fallback().is_some_and(|fallback| fallback.overlaps(&freed)),
             Kind::Default(..) | Kind::Plain => touches(&freed),
         };
-        let mut later = all.freed().iter().rev().take_while(|(oldest, _)| at < *oldest);
-        let Some((oldest, _)) = later.find(|(_, prefix)| is_affected(Interval::under(prefix))) else { return Ok(()) };
+        let mut later = all.freed().iter().rev().take_while(|freed| at < freed.oldest);
+        let Some(FreedPrefix { oldest, .. }) = later.find(|freed| is_affected(Interval::under(&freed.prefix))) else {
+            return Ok(());
+        };
         let message = format!(
             "the snapshot at {at} had keys of a keyspace that was dropped (the oldest is {oldest}); nothing was \
              changed; start again at a newer timestamp"
         );
         Err(Error::definite(Reason::SnapshotTooOld, message))
+    }
+
+    /// The mappings by which `key` was forwarded to keyspaces that are now dropped. Omits those that have recorded no
+    /// write with this `not_after`.
+    pub(crate) fn dropped(&self, key: &[u8], not_after: Timestamp) -> Vec<KeyMapping> {
+        let Kind::Default(all, marker) = self.0 else { return Vec::new() };
+        all.freed()
+            .iter()
+            .filter(|freed| not_after <= freed.records_until)
+            .filter(|freed| key.len() > freed.prefix.len() && key.starts_with(&freed.prefix))
+            .filter_map(|freed| Some(KeyMapping::new(freed.prefix.clone(), marker.prefix_of(freed.keyspace?))))
+            .collect()
     }
 
     /// Whether every user key is its own route key.

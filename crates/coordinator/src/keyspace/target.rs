@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use drover_catalog::RouteMap;
 use drover_keys::{End, Interval, KeyMapping};
-use drover_kv::{Error, Outcome, Reason, TxnRollback, TxnWrite, WriteKind};
+use drover_kv::{Error, Idempotency, Outcome, Reason, TxnRollback, TxnWrite, WriteKind};
 
 use super::{Layout, Location, within_one_route};
 
@@ -14,13 +14,23 @@ pub(crate) struct Target {
     pub key: Bytes,
     /// The user key at which a range delete must stop.
     pub end: End,
+    /// Other mappings under which an earlier attempt may have been recorded.
+    pub earlier: Vec<KeyMapping>,
 }
 
 impl Target {
-    pub(crate) fn new<'a>(layout: &Layout<'a>, kind: &WriteKind) -> Result<(Self, Location<'a>), Error> {
+    pub(crate) fn new<'a>(
+        layout: &Layout<'a>,
+        kind: &WriteKind,
+        idempotency: Option<&Idempotency>,
+    ) -> Result<(Self, Location<'a>), Error> {
         let key = layout.lower_bound(kind.record_key()).clone();
         let location = layout.locate(&key);
-        let mut target = Self { mapping: location.mapping.clone(), key, end: End::Unbounded };
+        let mut target = Self { mapping: location.mapping.clone(), key, end: End::Unbounded, earlier: Vec::new() };
+        if let Some(idempotency) = idempotency {
+            target.earlier = layout.dropped(&target.key, idempotency.not_after);
+            target.earlier.extend(location.pinned_write(idempotency));
+        }
         match kind {
             WriteKind::Put { .. } | WriteKind::Delete { .. } | WriteKind::CompareAndSet { .. } => location.check()?,
             WriteKind::DeleteRange { interval, .. } => {

@@ -141,15 +141,19 @@ impl Coordinator {
 }
 
 impl Reader<'_> {
-    /// An adoption does not copy records, so the outcome of an earlier transaction is under the former route key.
+    /// Adoptions and drops leave records in place, so the outcome of an earlier transaction is under a former route key.
     async fn find_txn(&mut self, scope: Scope, id: TxnId, primary: &Bytes) -> Result<(TxnStatus, Bytes), CallError> {
-        let location = Layout::of(self.routes, scope)?.locate(primary);
+        let layout = Layout::of(self.routes, scope)?;
+        let location = layout.locate(primary);
         location.check_settle()?;
-        let current = self.txn_status(id, location.mapping.route_key(primary)).await?;
-        match (location.former(), &current.0) {
-            (Some(former), TxnStatus::Nothing) => self.txn_status(id, former.route_key(primary)).await,
-            _ => Ok(current),
+        let mut found = self.txn_status(id, location.mapping.route_key(primary)).await?;
+        for earlier in layout.dropped(primary, Timestamp::ZERO).into_iter().chain(location.former()) {
+            if found.0 != TxnStatus::Nothing {
+                break;
+            }
+            found = self.txn_status(id, earlier.route_key(primary)).await?;
         }
+        Ok(found)
     }
 
     async fn txn_status(&mut self, id: TxnId, primary: Bytes) -> Result<(TxnStatus, Bytes), CallError> {

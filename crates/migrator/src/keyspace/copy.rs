@@ -30,9 +30,9 @@ impl Steps<'_> {
         KeyMapping::new("", self.record.keyspace.prefix.clone().unwrap_or_default())
     }
 
-    pub(super) async fn bound_records(&self) -> Result<KeyspaceEvent, Error> {
-        let until = self.summarize(self.fallback()?, Summary::RecordBound, u64::max).await?;
-        Ok(KeyspaceEvent::RecordsBounded(Timestamp::from_raw(until)))
+    /// A timestamp at or above the `not_after` of every write that was recorded in `side`.
+    pub(super) async fn bound_records(&self, side: Interval) -> Result<Timestamp, Error> {
+        self.summarize(side, Summary::RecordBound, u64::max).await.map(Timestamp::from_raw)
     }
 
     pub(super) async fn copy(&self) -> Result<(), Error> {

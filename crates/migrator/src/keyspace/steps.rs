@@ -63,7 +63,7 @@ impl<'a> Steps<'a> {
                 self.later_history_start().await?.map_or(KeyspaceEvent::Pause, KeyspaceEvent::HistoryStarts)
             }
             DriverStep::Switch => self.switch(now).await?,
-            DriverStep::BoundRecords => self.bound_records().await?,
+            DriverStep::BoundRecords => KeyspaceEvent::RecordsBounded(self.bound_records(self.fallback()?).await?),
             DriverStep::Copy => return self.copy().await,
             DriverStep::Verify => self.verify().await?,
             DriverStep::Purge => self.purge(&self.fallback()?).await.map(|()| KeyspaceEvent::Purged)?,
@@ -71,7 +71,13 @@ impl<'a> Steps<'a> {
                 self.refuse_old_maps().await?;
                 KeyspaceEvent::LegacyEnforced(self.driver.fresh().await?)
             }
-            DriverStep::Remove => self.purge(&self.primary).await.map(|()| KeyspaceEvent::Removed)?,
+            DriverStep::Remove => {
+                self.purge(&self.primary).await?;
+                KeyspaceEvent::Removed(match self.record.keyspace.prefix {
+                    Some(_) => self.bound_records(self.primary.clone()).await?,
+                    None => Timestamp::ZERO,
+                })
+            }
         };
         self.record_event(event).await?;
         tracing::info!(keyspace = self.record.keyspace.name, ?step, "keyspace step done");

@@ -140,9 +140,11 @@ async fn two_drivers_resume_a_copy_while_both_sides_move_and_late_steps_change_n
     fixture.keyspace(KeyspaceCommand::SetLegacy { name: "a".to_owned(), refuse: true }).await;
     fixture.record(|record| !record.keyspace.is_legacy_pending()).await;
     let forwarded = put([fixture.primary().start(), &b"0"[..]].concat(), None);
-    assert_eq!(fixture.write(forwarded, before_drop).await.unwrap_err().reason, Reason::StaleRoute);
+    assert_eq!(fixture.write(forwarded.clone(), before_drop).await.unwrap_err().reason, Reason::StaleRoute);
+    fixture.write(forwarded, fixture.map().version()).await.unwrap();
     fixture.keyspace(KeyspaceCommand::Drop { name: "a".to_owned() }).await;
     fixture.until(|catalog| catalog.keyspace(1).is_none()).await;
+    assert_eq!(fixture.map().keyspaces().freed()[0].records_until, not_after());
     fixture.write(put("a/0", None), fixture.map().version()).await.unwrap();
     fixture.replay_steps(before_drop).await;
     assert_eq!(fixture.versions(fixture.primary()).await, []);

@@ -204,7 +204,7 @@ fn a_drop_frees_the_name_and_the_prefix_but_not_the_id() {
     let purged_by = world.version();
     world.drive_keyspace(2, &[Event::Purged]);
     assert!(world.version() > purged_by, "the next step must shut out a late purge of the prefix");
-    world.drive_keyspace(2, &[Event::Removed]);
+    world.drive_keyspace(2, &[Event::Removed(Timestamp::ZERO)]);
     world.keyspace(create("a", "a/", None)).unwrap();
     let owner = |key: &str| world.catalog.routes().unwrap().keyspaces().of_legacy_key(key.as_bytes()).map(|it| it.id);
     assert_eq!(["a", "a/", "a/\0", "a0"].map(owner), [None, None, Some(3), None]);
@@ -242,7 +242,7 @@ proptest! {
                 3 => remove(&name),
                 4 => Command::CompleteBootstrap,
                 5 => world.keyspace_event(id, &Event::Resume),
-                6 => world.keyspace_event(id, &Event::Removed),
+                6 => world.keyspace_event(id, &Event::Removed(Timestamp::ZERO)),
                 _ => world.keyspace_event(id, &ADOPTION[action - 7]),
             };
             let before = world.catalog.routes().unwrap().clone();

@@ -130,7 +130,7 @@ impl Adoption {
         self.require_version(Interval::under(&self.prefix)).await;
         self.require_version(marker().interval()).await;
         self.step(marker().as_bytes(), KeyspaceStep::Purge(Interval::prefix(marker().prefix_of(APP)))).await;
-        self.advance(KeyspaceEvent::Removed).await;
+        self.advance(KeyspaceEvent::Removed(Timestamp::MAX)).await;
     }
 
     pub async fn run(&self, keyspace: KeyspaceId, request: Request) -> Result<Answer, Error> {

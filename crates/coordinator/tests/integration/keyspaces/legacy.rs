@@ -1,16 +1,16 @@
-//! Snapshots and transactions that outlast the forwarding of a prefix.
+//! Snapshots, transactions and retries that outlast the forwarding of a prefix.
 
 use std::time::Duration;
 
 use drover_catalog::keyspace::KeyspaceCommand;
 use drover_coordinator::keyspace::Layout;
 use drover_hlc::Timestamp;
-use drover_keys::{Interval, KeyspaceId};
-use drover_kv::{ChangesQuery, Reason};
+use drover_keys::{End, Interval, KeyspaceId};
+use drover_kv::{ChangesQuery, Expectation, Reason, TxnStatus};
 use drover_wire::{ReadOptions, Request, ScanPageRequest, decode_keyspaces, encode_keyspaces};
 
 use super::adoption::*;
-use crate::support::{request, set};
+use crate::support::{request, set, soon};
 
 async fn adopted() -> Adoption {
     let fixture = Adoption::new("a/").await;
@@ -75,4 +75,29 @@ async fn snapshots_that_had_the_keys_of_a_dropped_keyspace_are_too_old() {
         let committed = fixture.run(DEFAULT, wide_commit(1, at)).await;
         assert_eq!(committed.err().map(|error| error.reason), expected.and(Some(Reason::TxnTooOld)));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_forwarded_write_keeps_its_outcome_after_a_drop() {
+    let fixture = adopted().await;
+    let delete =
+        Request::DeleteRange { interval: Interval::new("a/x", End::Unbounded).unwrap(), cursor: None, options: once() };
+    let mut writes = Vec::new();
+    for write in [swap("a/j", Expectation::Absent, "1"), delete] {
+        writes.push((write.clone(), fixture.run(DEFAULT, write).await.unwrap()));
+    }
+    let commit = request(1, fixture.now().await, vec![set("a/t", "1")], &[]);
+    let (at, forwarding) = (fixture.commit(commit.clone()).await.unwrap(), fixture.routes());
+    fixture.set_legacy(true).await;
+    fixture.drop_app().await;
+    fixture.run(DEFAULT, swap("a/y", Expectation::Absent, "new")).await.unwrap();
+
+    for map in [&fixture.first_map, &forwarding, &fixture.routes()] {
+        for (write, answer) in &writes {
+            assert_eq!(run(&fixture.stale_node(map), DEFAULT, write.clone()).await.as_ref(), Ok(answer));
+        }
+        let status = fixture.stale_node(map).txn_status(commit.id, &"a/t".into(), soon()).await.unwrap();
+        assert!(matches!(status, TxnStatus::Committed { commit_ts, .. } if commit_ts == at), "{status:?}");
+    }
+    assert_eq!([fixture.value(DEFAULT, "a/j").await, fixture.value(DEFAULT, "a/y").await], [None, Some("new".into())]);
 }

@@ -7,8 +7,8 @@ use drover_catalog::keyspace::{CopyCursor, KeyspaceCommand, KeyspaceEvent, Keysp
 use drover_hlc::Timestamp;
 use drover_keys::CatalogVersion;
 use drover_wire::proto::storage::v1 as pb;
-use drover_wire::{decode_keyspace_location, encode_keyspace_location};
-use pb::advance_keyspace::{Copied, Event, Plain, Switch};
+use drover_wire::{decode_freed_prefix, decode_keyspace_location, encode_freed_prefix, encode_keyspace_location};
+use pb::advance_keyspace::{Copied, Event, Plain, Removed, Switch};
 use pb::keyspace_command::{Adopt, Command, CompleteBootstrap, Create, SetLegacy, Tried};
 
 use super::parts::{missing, time};
@@ -60,7 +60,7 @@ fn encode_event(event: KeyspaceEvent) -> Event {
         KeyspaceEvent::Verifying => Event::Verifying(Plain {}),
         KeyspaceEvent::Verified => Event::Verified(Plain {}),
         KeyspaceEvent::Purged => Event::Purged(Plain {}),
-        KeyspaceEvent::Removed => Event::Removed(Plain {}),
+        KeyspaceEvent::Removed(until) => Event::Removed(Removed { records_until: until.raw() }),
         KeyspaceEvent::Switch { at, is_empty } => Event::Switch(Switch { at: at.raw(), is_empty }),
         KeyspaceEvent::HistoryStarts(at) => Event::HistoryStarts(at.raw()),
         KeyspaceEvent::LegacyEnforced(at) => Event::LegacyEnforced(at.raw()),
@@ -78,7 +78,7 @@ fn decode_event(event: Event) -> KeyspaceEvent {
         Event::Verifying(_) => KeyspaceEvent::Verifying,
         Event::Verified(_) => KeyspaceEvent::Verified,
         Event::Purged(_) => KeyspaceEvent::Purged,
-        Event::Removed(_) => KeyspaceEvent::Removed,
+        Event::Removed(Removed { records_until }) => KeyspaceEvent::Removed(Timestamp::from_raw(records_until)),
         Event::Switch(Switch { at, is_empty }) => KeyspaceEvent::Switch { at: Timestamp::from_raw(at), is_empty },
         Event::HistoryStarts(at) => KeyspaceEvent::HistoryStarts(Timestamp::from_raw(at)),
         Event::LegacyEnforced(at) => KeyspaceEvent::LegacyEnforced(Timestamp::from_raw(at)),
@@ -117,12 +117,7 @@ pub(super) fn encode_registry(registry: &Registry) -> pb::KeyspaceRegistry {
         is_reserved: registry.is_reserved,
         last_id: registry.last_id,
         adopt: registry.adopt,
-        freed: registry
-            .freed
-            .iter()
-            .cloned()
-            .map(|(at, prefix)| pb::FreedPrefix { oldest: at.raw(), prefix })
-            .collect(),
+        freed: registry.freed.iter().map(encode_freed_prefix).collect(),
         legacy_changes: registry.legacy_changes,
         bootstrap_pending: registry.bootstrap_pending,
         bootstrap_tries: Some(encode_tries(&registry.bootstrap_tries)),
@@ -136,7 +131,7 @@ pub(super) fn decode_registry(message: pb::KeyspaceRegistry) -> Result<Arc<Regis
     registry.is_reserved = message.is_reserved;
     registry.last_id = message.last_id;
     registry.adopt = message.adopt;
-    registry.freed = message.freed.into_iter().map(|freed| (Timestamp::from_raw(freed.oldest), freed.prefix)).collect();
+    registry.freed = message.freed.into_iter().map(decode_freed_prefix).collect();
     registry.legacy_changes = message.legacy_changes;
     registry.bootstrap_pending = message.bootstrap_pending;
     registry.bootstrap_tries = decode_tries(message.bootstrap_tries)?;

@@ -8,11 +8,13 @@ use drover_catalog::job::{
     BaseChecksum, ClosedSince, CopyTime, Failure, Handover, HandoverTerms, JobAdjustment, JobEvent, JobOptions,
     JobPause, JobPhase, SplitJob,
 };
-use drover_catalog::keyspace::{Keyspace, KeyspaceCommand, KeyspaceEvent, KeyspaceRecord, KeyspaceState, Registry};
+use drover_catalog::keyspace::{
+    FreedPrefix, Keyspace, KeyspaceCommand, KeyspaceEvent, KeyspaceRecord, KeyspaceState, Registry,
+};
 use drover_catalog::*;
 use drover_hlc::{PhysicalMs, Timestamp};
 use drover_keys::{
-    CatalogVersion, End, GroupId, Interval, JobEpoch, JobId, NodeId, ReplicaId, RouteId, ShardId, StoreId,
+    CatalogVersion, End, GroupId, Interval, JobEpoch, JobId, KeyspaceId, NodeId, ReplicaId, RouteId, ShardId, StoreId,
 };
 use proptest::collection::{btree_map, btree_set, vec};
 use proptest::option;
@@ -154,7 +156,7 @@ fn any_keyspace_command() -> impl Strategy<Value = KeyspaceCommand> {
             Event::Verifying,
             Event::Verified,
             Event::Purged,
-            Event::Removed,
+            Event::Removed(at),
         ];
         let mut all = vec![
             Command::Create { name: name.clone(), prefix: on.then(|| key.clone()), adopt: Some(on) },
@@ -184,7 +186,8 @@ fn any_keyspace_rows() -> impl Strategy<Value = Vec<CatalogRow>> {
         [record.rows, record.tries.attempts, registry.version.0, registry.legacy_changes] = n;
         [registry.is_reserved, registry.adopt, registry.bootstrap_pending] = flags;
         (registry.marker, registry.last_id, registry.bootstrap_tries) = (Some("m".into()), id, record.tries.clone());
-        registry.freed.push((Timestamp::from_raw(n[0]), "p".into()));
+        let [oldest, until, ..] = n.map(Timestamp::from_raw);
+        registry.freed.push(FreedPrefix::new(oldest, "p".into(), flags[0].then_some(KeyspaceId(id)), until));
         vec![CatalogRow::Registry(Arc::new(registry)), CatalogRow::Keyspace(Arc::new(record))]
     })
 }
