@@ -82,9 +82,13 @@ impl Driver<'_> {
         Arc::clone(&self.catalog.borrow())
     }
 
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: times each attempt")]
     async fn run(&self, task: Task) -> Task {
         let mut failures = 0;
-        while let Err(error) = self.attempt(task, &mut failures).await {
+        loop {
+            let began = Instant::now();
+            let Err(error) = self.attempt(task, &mut failures).await else { return task };
+            let took = began.elapsed();
             tracing::debug!(?task, %error, "keyspace step failed; retrying");
             // A mismatch means only that an operator or another driver came first.
             if error.reason != Reason::VersionMismatch
@@ -93,12 +97,11 @@ impl Driver<'_> {
                 tracing::debug!(?task, %error, "the failure of a keyspace step was not recorded");
             }
             match task {
-                Task::Keyspace(id) => self.wait(id, |record| pacing::backoff(failures, Some(record))).await,
-                Task::Marker | Task::Bootstrap => tokio::time::sleep(pacing::backoff(failures, None)).await,
+                Task::Keyspace(id) => self.wait(id, |record| pacing::backoff(failures, took, Some(record))).await,
+                Task::Marker | Task::Bootstrap => tokio::time::sleep(pacing::backoff(failures, took, None)).await,
             }
             failures = failures.saturating_add(1);
         }
-        task
     }
 
     /// Takes steps until the task is done or a step fails. Progress resets `failures`.

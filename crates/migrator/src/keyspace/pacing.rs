@@ -14,14 +14,16 @@ const MAX_CHUNK_BYTES: usize = 256 << 10;
 /// A move cannot throttle a backfill, so the copy rests this many times as long as it works while its primary moves.
 const REST_WHILE_MOVING: u32 = 9;
 
-/// The delay after a failure that follows `failures` others.
-pub(super) fn backoff(failures: u32, record: Option<&KeyspaceRecord>) -> Duration {
+/// The delay after an attempt that `took` some time to fail, and follows `failures` others.
+pub(super) fn backoff(failures: u32, took: Duration, record: Option<&KeyspaceRecord>) -> Duration {
     let backoff = MIN_BACKOFF.saturating_mul(2u32.saturating_pow(failures)).min(MAX_BACKOFF);
     match record.map(|record| (record.keyspace.state, record.options.max_pause_ms)) {
         // Clients are waiting.
         Some((KeyspaceState::Paused, _)) => MIN_BACKOFF,
-        // Clients get more time between two pauses than a pause takes.
-        Some((KeyspaceState::Switching, max_pause_ms)) => backoff + Duration::from_millis(max_pause_ms.into()),
+        // Clients get more time between two pauses than the last one took. The limit may have been raised since.
+        Some((KeyspaceState::Switching, max_pause_ms)) => {
+            backoff + took.min(Duration::from_millis(max_pause_ms.into()))
+        }
         _ => backoff,
     }
 }
@@ -71,9 +73,17 @@ mod tests {
     #[test]
     fn the_backoff_is_short_within_a_pause_and_long_between_two() {
         let ms = |failures, state| {
-            backoff(failures, Some(&KeyspaceRecord::new(Keyspace::new(1, "a".to_owned(), None, state)))).as_millis()
+            backoff(failures, Duration::MAX, Some(&KeyspaceRecord::new(Keyspace::new(1, "a".to_owned(), None, state))))
+                .as_millis()
         };
         assert_eq!([0, 2, u32::MAX].map(|failures| ms(failures, KeyspaceState::Copying)), [100, 400, 5_000]);
         assert_eq!([ms(9, KeyspaceState::Paused), ms(0, KeyspaceState::Switching)], [100, 1_100]);
+    }
+
+    #[test]
+    fn raising_the_maximum_pause_does_not_delay_the_next_attempt() {
+        let mut record = KeyspaceRecord::new(Keyspace::new(1, "a".to_owned(), None, KeyspaceState::Switching));
+        record.options.max_pause_ms = 60_000;
+        assert_eq!(backoff(0, Duration::from_millis(20), Some(&record)).as_millis(), 120);
     }
 }
