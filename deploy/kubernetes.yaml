@@ -1,5 +1,5 @@
 # Three nodes, in any namespace. Build the image (see Containerfile), and replace both `image` lines with its name in
-# your registry. Create the Secrets drover-node and drover-root first; see install.md in the manual.
+# your registry. Create the Secrets drover-node and drover-root first; see operating/install.md in the manual.
 
 # Gives each pod its name. Nodes become ready only after they have found each other.
 apiVersion: v1

@@ -131,7 +131,8 @@ struct RunArgs {
     /// `results.json`. Defaults to any.
     #[arg(long, value_delimiter = ',')]
     step: Vec<String>,
-    /// Comma-separated probes for the `probe` nemesis (see docs/jepsen-faults.md). Defaults to the quick probes.
+    /// Comma-separated probes for the `probe` nemesis (see docs/internals/jepsen-faults.md). Defaults to the quick
+    /// probes.
     #[arg(long, value_delimiter = ',')]
     probe: Vec<String>,
     /// Duration in seconds.

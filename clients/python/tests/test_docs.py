@@ -12,7 +12,7 @@ from cluster import TIMEOUT
 ROOT = Path(__file__).parents[3]
 
 
-@pytest.mark.parametrize("page", ["README.md", "docs/python.md"])
+@pytest.mark.parametrize("page", ["README.md", "docs/using/python.md"])
 def test_the_examples_print_what_their_comments_show(db, cluster, page):
     program = "".join(re.findall(r"^```python\n(.*?)^```", (ROOT / page).read_text(), re.DOTALL | re.MULTILINE))
     program, connects = re.subn(r'connect\("[^"]*"', f"connect({cluster.endpoints}, timeout={TIMEOUT}", program)

@@ -16,7 +16,8 @@
 //! Rows have the keys that clients use. A backup of every keyspace reads forwarded keys through `default`, so creating
 //! or adopting a keyspace does not change where a chain stores them.
 //!
-//! `catalog`, `format` and `plan` do no I/O. The other modules drive them. `docs/design/0017-backup.md` has the protocol.
+//! `catalog`, `format` and `plan` do no I/O. The other modules drive them. `docs/internals/design/0017-backup.md` has
+//! the protocol.
 //!
 //! # Invariants
 //!

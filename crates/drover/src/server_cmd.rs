@@ -60,7 +60,7 @@ impl Args for ServerArgs {
             .value_name("FILE")
             .env("DROVER_CONFIG")
             .value_parser(value_parser!(PathBuf))
-            .help("Configuration file (docs/drover.example.toml)");
+            .help("Configuration file (docs/reference/drover.example.toml)");
         let found = Arg::new(FOUND)
             .long(FOUND)
             .action(ArgAction::SetTrue)
@@ -84,7 +84,8 @@ impl Args for ServerArgs {
             .hide(true);
         command
             .after_help(
-                "Settings can also come from the configuration file or the environment; see docs/configuration.md.",
+                "Settings can also come from the configuration file or the environment; see \
+                 docs/reference/configuration.md.",
             )
             .args(SHORT_FLAGS.iter().map(short_arg))
             .args([insecure, file, found, parent, shift])

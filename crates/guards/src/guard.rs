@@ -11,8 +11,8 @@ pub struct Witness {
 
 macro_rules! guards {
     ($($(#[doc = $doc:literal])+ $name:ident: $($binary:literal $test:literal),+;)+) => {
-        /// The safety guards. Each variant's comment gives the hazard's label in `docs/hazards.md`, describes what goes
-        /// wrong without the guard, and lists the tests that then fail.
+        /// The safety guards. Each variant's comment gives the hazard's label in `docs/internals/hazards.md`, describes
+        /// what goes wrong without the guard, and lists the tests that then fail.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
         pub enum Guard {
             $(

@@ -6,7 +6,8 @@
 //!
 //! Workspace test builds have the `fault-injection` feature, which disables the guards listed in `DROVER_GUARDS_OFF`.
 //! Each [`Guard`] names tests that must then fail, and `scripts/cargo run -p xtask -- guards` verifies that they do.
-//! `docs/hazards.md` maps hazards to guards. Release builds never include the switch, regardless of their features.
+//! `docs/internals/hazards.md` maps hazards to guards. Release builds never include the switch, regardless of their
+//! features.
 //!
 //! This crate knows nothing about its callers.
 

@@ -1,4 +1,5 @@
-//! The recovery procedures that errors in several layers recommend. They match docs/membership.md and docs/failures.md.
+//! The recovery procedures that errors in several layers recommend. They match docs/operating/membership.md and
+//! docs/operating/failures.md.
 
 /// How to replace a node whose data directory is lost or unusable.
 pub const REPLACE_NODE: &str = "To replace the node, start it on an empty directory with `drover server --data DIR \

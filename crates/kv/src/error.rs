@@ -11,7 +11,8 @@ pub enum Certainty {
 
 macro_rules! reasons {
     ($($(#[$doc:meta])* $variant:ident = $text:literal,)*) => {
-        /// The stable name of an error, as it appears in `google.rpc.ErrorInfo.reason` and in `docs/errors.md`.
+        /// The stable name of an error, as it appears in `google.rpc.ErrorInfo.reason` and in
+        /// `docs/reference/errors.md`.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
         pub enum Reason {
             $($(#[$doc])* $variant,)*

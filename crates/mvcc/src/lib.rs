@@ -18,7 +18,7 @@
 //! tracker  shard | job | number                                   key of a row written during a move
 //! ```
 //!
-//! A `FORMAT` file in the same directory holds the format version. See `docs/design/0001-storage-format.md`.
+//! A `FORMAT` file in the same directory holds the format version. See `docs/internals/design/0001-storage-format.md`.
 //!
 //! # Invariants
 //!

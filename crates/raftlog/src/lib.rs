@@ -28,9 +28,9 @@
 //!
 //! # Engines
 //!
-//! [`EngineKind`] selects TiKV's raft-engine or RocksDB. Both pass the same tests, and `docs/design/0002-log-store.md`
-//! explains which one Drover uses and why. Simulations use an in-memory engine with an async task as the writer: see
-//! [`NodeLog::in_memory`].
+//! [`EngineKind`] selects TiKV's raft-engine or RocksDB. Both pass the same tests, and
+//! `docs/internals/design/0002-log-store.md` explains which one Drover uses and why. Simulations use an in-memory
+//! engine with an async task as the writer: see [`NodeLog::in_memory`].
 //!
 //! # Invariants
 //!

@@ -1,4 +1,4 @@
-//! Offline recovery after quorum loss. See `docs/recovery.md` and `docs/design/0018-recovery.md`.
+//! Offline recovery after quorum loss. See `docs/operating/recovery.md` and `docs/internals/design/0018-recovery.md`.
 //!
 //! # Model
 //!

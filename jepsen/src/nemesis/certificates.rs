@@ -1,4 +1,4 @@
-//! Rotates the CA and every certificate, as docs/tls.md describes.
+//! Rotates the CA and every certificate, as docs/operating/tls.md describes.
 
 use std::time::Duration;
 

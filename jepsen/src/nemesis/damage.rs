@@ -22,7 +22,7 @@ const DETECT_TIMEOUT: Duration = Duration::from_secs(20);
 const OPTIONAL_DETECT_TIMEOUT: Duration = Duration::from_secs(4);
 /// Interval between polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// The sizes of a Raft log file's header and of each batch header (docs/design/0002-log-store.md).
+/// The sizes of a Raft log file's header and of each batch header (docs/internals/design/0002-log-store.md).
 const LOG_HEAD: usize = 69;
 const BATCH_HEAD: usize = 16;
 

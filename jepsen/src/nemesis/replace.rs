@@ -1,4 +1,4 @@
-//! Replaces a node that lost its disk with an empty node that has a new ID, following docs/membership.md.
+//! Replaces a node that lost its disk with an empty node that has a new ID, following docs/operating/membership.md.
 
 use std::future::Future;
 use std::time::{Duration, Instant};

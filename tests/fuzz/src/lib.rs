@@ -1,7 +1,7 @@
 //! Fuzz targets for decoders of untrusted bytes, one per entry of [`decoders::ALL`](drover_e2e::decoders::ALL).
 //!
-//! `scripts/fuzz` builds and runs the targets; see `docs/fuzzing.md`. `scripts/test` runs the same decoders on their
-//! seeds and on mutated seeds, and checks that the targets compile.
+//! `scripts/fuzz` builds and runs the targets; see `docs/internals/fuzzing.md`. `scripts/test` runs the same decoders
+//! on their seeds and on mutated seeds, and checks that the targets compile.
 //!
 //! Each target selects its decoder in a constant so that the linker drops the others. This matters for speed, because
 //! libFuzzer scans all of the binary's coverage counters after each input.

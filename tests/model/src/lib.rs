@@ -18,7 +18,7 @@
 //! - A state is a value. States are equal if they differ only in data that affects no decision.
 //! - The modelled cluster cannot see the ghost state that the checks use ([`ghost`]).
 //!
-//! `docs/model.md` describes the coverage, the limits and how to run the model.
+//! `docs/internals/model.md` describes the coverage, the limits and how to run the model.
 
 pub mod adoption;
 pub mod catalog;

@@ -8,8 +8,8 @@
 //! stalled disks and clock jumps. Meanwhile, a client moves ranges. A liveness [`scenario`] holds one fault instead.
 //! All [`properties`] are checked after each tick.
 //!
-//! The same seed produces the same [`trace`]. `docs/design/0011-simulation.md` explains how, and what the simulation
-//! does not cover.
+//! The same seed produces the same [`trace`]. `docs/internals/design/0011-simulation.md` explains how, and what the
+//! simulation does not cover.
 //!
 //! # Invariants
 //!

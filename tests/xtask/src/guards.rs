@@ -285,14 +285,14 @@ mod tests {
 
     #[test]
     fn model_doc_lists_the_guards_that_the_model_witnesses() {
-        let document = std::fs::read_to_string(crate::root().join("docs/model.md")).unwrap();
+        let document = std::fs::read_to_string(crate::root().join("docs/internals/model.md")).unwrap();
         let table = document.split_once("| without | scenario |").unwrap().1.split("\n\n").next().unwrap();
         for guard in Guard::ALL {
             let found =
                 guard.witnesses().iter().filter(|witness| witness.binary == "drover-model::integration").count();
             let row = table.lines().find(|line| line.starts_with(&format!("| `{}` |", guard.name())));
             let named = row.map_or(0, |row| row.split(" | ").nth(1).unwrap().split(", ").count());
-            assert_eq!(named, found, "docs/model.md: {}", guard.name());
+            assert_eq!(named, found, "docs/internals/model.md: {}", guard.name());
         }
     }
 }

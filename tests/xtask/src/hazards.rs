@@ -1,4 +1,4 @@
-//! Checks that `docs/hazards.md`, the guard list and the tests in the sources agree.
+//! Checks that `docs/internals/hazards.md`, the guard list and the tests in the sources agree.
 
 use std::collections::BTreeSet;
 
@@ -27,7 +27,7 @@ fn parse_row(line: &str) -> Option<(u32, Vec<Guard>)> {
 }
 
 fn rows() -> Vec<(u32, Vec<Guard>)> {
-    read("docs/hazards.md").lines().filter_map(parse_row).collect()
+    read("docs/internals/hazards.md").lines().filter_map(parse_row).collect()
 }
 
 /// Returns a guard's witness tests, without their module paths.
@@ -84,10 +84,10 @@ fn every_guard_is_in_the_row_of_its_label() {
 /// Covers the prose too, by treating every CamelCase code span as a guard name.
 #[test]
 fn the_page_names_no_unknown_guard() {
-    let page = read("docs/hazards.md");
+    let page = read("docs/internals/hazards.md");
     let is_camel_case = |span: &&str| span.starts_with(char::is_uppercase) && span.chars().all(char::is_alphanumeric);
     for name in code_spans(&page).filter(is_camel_case) {
-        assert!(Guard::by_name(name).is_some(), "docs/hazards.md names unknown guard {name}");
+        assert!(Guard::by_name(name).is_some(), "docs/internals/hazards.md names unknown guard {name}");
     }
 }
 

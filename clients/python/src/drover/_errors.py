@@ -5,7 +5,7 @@ from .v1.txn_pb2 import TxnAbortRequest
 
 
 class DroverError(Exception):
-    """A request failed. `reason` is one of the stable names in docs/errors.md."""
+    """A request failed. `reason` is one of the stable names in docs/reference/errors.md."""
 
     def __init__(self, reason: str, message: str) -> None:
         super().__init__(reason, message)

@@ -1,4 +1,4 @@
-"""Locks and elections, with the protocol of docs/locks.md: a key with a TTL, written only by compare-and-set."""
+"""Locks and elections, with the protocol of docs/using/locks.md: a key with a TTL, written only by compare-and-set."""
 
 import logging
 import math

@@ -1,4 +1,4 @@
-//! The registry of keyspaces, and the progress of their adoptions (`docs/design/0020-adoption.md`).
+//! The registry of keyspaces, and the progress of their adoptions (`docs/internals/design/0020-adoption.md`).
 //!
 //! A [`Keyspace`] says where keys are. It is part of the route map, so changing it raises the map's version. Its
 //! [`KeyspaceRecord`] adds what only the driver and operators need.

@@ -1,4 +1,4 @@
-//! Locks and elections. `docs/locks.md` defines the protocol, which other clients share.
+//! Locks and elections. `docs/using/locks.md` defines the protocol, which other clients share.
 //!
 //! A lock is an ordinary key with a TTL, and an election is a lock with a value. The commit timestamp of the write that
 //! creates the key is the *fencing token*. Nodes know nothing of either.

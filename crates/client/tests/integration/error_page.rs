@@ -1,10 +1,10 @@
-//! Checks that `docs/errors.md` matches the code.
+//! Checks that `docs/reference/errors.md` matches the code.
 
 use drover_client::Reason;
 
 /// The columns of the table rows whose first column is a reason.
 fn rows() -> Vec<(String, Vec<String>)> {
-    let page = include_str!("../../../../docs/errors.md");
+    let page = include_str!("../../../../docs/reference/errors.md");
     let rows = page.lines().filter_map(|line| {
         let columns: Vec<&str> = line.strip_prefix('|')?.strip_suffix('|')?.split('|').map(str::trim).collect();
         let name = columns.first()?.strip_prefix('`')?.strip_suffix('`')?;
@@ -32,7 +32,7 @@ fn every_reason_has_a_meaning_an_effect_and_an_action() {
 
 #[test]
 fn the_transient_section_lists_exactly_the_transient_reasons() {
-    let page = include_str!("../../../../docs/errors.md");
+    let page = include_str!("../../../../docs/reference/errors.md");
     let section = page.split("\n## ").find(|section| section.starts_with("Transient errors")).unwrap();
     for reason in Reason::ALL {
         let transient = drover_client::Error::definite(*reason, "").is_transient();

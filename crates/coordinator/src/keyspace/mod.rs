@@ -1,4 +1,4 @@
-//! Translates between the user keys of a keyspace and route keys. See `docs/design/0019-keyspaces.md`.
+//! Translates between the user keys of a keyspace and route keys. See `docs/internals/design/0019-keyspaces.md`.
 //!
 //! # Model
 //!

@@ -1,4 +1,4 @@
-//! Watches, on the node that the client is connected to (`docs/design/0021-watch.md`).
+//! Watches, on the node that the client is connected to (`docs/internals/design/0021-watch.md`).
 //!
 //! # Model
 //!

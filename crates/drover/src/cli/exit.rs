@@ -7,7 +7,7 @@ use clap::error::{ContextKind, ContextValue};
 use drover_keys::{escape_controls, is_control};
 use drover_kv::Error;
 
-/// Shown at the end of `drover --help`. A test checks that docs/cli.md matches.
+/// Shown at the end of `drover --help`. A test checks that docs/reference/cli.md matches.
 pub const EXIT_CODES: &str = "\
 Exit codes:
   0  success
@@ -155,7 +155,7 @@ mod tests {
 
     #[test]
     fn help_and_docs_agree_on_exit_codes() {
-        let page = include_str!("../../../../docs/cli.md");
+        let page = include_str!("../../../../docs/reference/cli.md");
         let help = EXIT_CODES.split_whitespace().collect::<Vec<_>>().join(" ");
         for code in Exit::ALL.map(|end| end.code().to_string()).into_iter().chain(["130, 143".to_owned()]) {
             let listed = page.lines().find_map(|line| line.strip_prefix(&format!("| {code} | "))).unwrap();

@@ -79,7 +79,7 @@ fn settle_of(error: &anyhow::Error) -> Option<&Settle> {
     error.chain().find_map(|cause| cause.downcast_ref::<Unsettled>()).map(|unsettled| &unsettled.settle)
 }
 
-/// Builds the failure object that docs/cli.md describes.
+/// Builds the failure object that docs/reference/cli.md describes.
 fn failure_json(syntax: Syntax<'_>, error: &anyhow::Error, end: Exit) -> Value {
     let mut object = Map::new();
     let mut insert = |name: &str, value: Value| drop(object.insert(name.to_owned(), value));

@@ -1,4 +1,4 @@
-//! The in-memory index of watched spans (`docs/design/0021-watch.md`).
+//! The in-memory index of watched spans (`docs/internals/design/0021-watch.md`).
 //!
 //! # Model
 //!

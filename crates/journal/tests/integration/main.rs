@@ -21,6 +21,6 @@ async fn the_example_prints_what_the_manual_shows_and_adds_up() {
         String::from_utf8(out).unwrap()
     };
     let first = run().await;
-    assert!(include_str!("../../../../docs/journal.md").contains(&format!("-- state\n{first}```")), "{first}");
+    assert!(include_str!("../../../../docs/using/journal.md").contains(&format!("-- state\n{first}```")), "{first}");
     assert!(run().await.contains("4 jobs finished"));
 }

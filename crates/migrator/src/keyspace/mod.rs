@@ -1,5 +1,5 @@
 //! Reserves the marker, adopts prefixes, runs the bootstrap copy and removes dropped keyspaces
-//! (`docs/design/0020-adoption.md`).
+//! (`docs/internals/design/0020-adoption.md`).
 //!
 //! Each task reads the catalog, takes one idempotent step and reads the catalog again. It needs no proof of leadership:
 //! the catalog refuses an event for an earlier version of a keyspace, and a group refuses a step with an old map.

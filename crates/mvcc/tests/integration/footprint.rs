@@ -3,7 +3,8 @@
 use crate::support::*;
 
 const GROUPS: usize = 8;
-/// Well above the measured usage (see `docs/design/0001-storage-format.md`) and well below the node's 150 MiB budget.
+/// Well above the measured usage (see `docs/internals/design/0001-storage-format.md`) and well below the node's 150 MiB
+/// budget.
 const LIMIT_BYTES: u64 = 64 << 20;
 
 /// Resident memory of this process.

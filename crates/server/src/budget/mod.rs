@@ -1,4 +1,4 @@
-//! The node's memory budget for requests and responses (`docs/design/0012-admission.md`).
+//! The node's memory budget for requests and responses (`docs/internals/design/0012-admission.md`).
 //!
 //! # Model
 //!

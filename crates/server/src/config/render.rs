@@ -10,7 +10,7 @@ use super::value::Kind;
 const EXAMPLE_HEAD: &str = "\
 # Configuration of one node: drover server --config drover.toml
 #
-# Commented settings show their defaults. See docs/configuration.md for allowed values, variables and flags.
+# Commented settings show their defaults. See docs/reference/configuration.md for allowed values, variables and flags.
 # Generated from crates/server/src/config/table.rs.
 ";
 
@@ -21,7 +21,7 @@ const PAGE_HEAD: &str = "\
 
 `drover server` takes each setting from the first source below that has it, or uses the default.
 [drover.example.toml](drover.example.toml) is a complete file. Only `node.data_dir` is required; the common settings
-also have [short flags](operations.md#flags).
+also have [short flags](../operating/operations.md#flags).
 
 | source | example for `raft.heartbeat_ms` |
 |---|---|

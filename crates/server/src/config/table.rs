@@ -188,7 +188,7 @@ settings! {
         "join" => join: Addresses;
     }
 
-    /// TLS on both ports and between nodes; see `tls.md`.
+    /// TLS on both ports and between nodes; see `docs/operating/tls.md`.
     tls: Tls {
         /// Directory with `ca.crt`, `node.crt` and `node.key`, which reload when they change.
         "certs_dir" => certs_dir: Option<PathBuf>;

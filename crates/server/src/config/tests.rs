@@ -40,14 +40,17 @@ fn the_example_is_accepted_and_its_commented_values_are_the_defaults() {
 
 #[test]
 fn the_documents_are_up_to_date() {
-    let docs = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../docs");
+    let docs = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference");
     for (name, text) in [("drover.example.toml", render::example()), ("configuration.md", render::reference())] {
         let path = docs.join(name);
         if std::env::var_os("DROVER_UPDATE_DOCS").is_some() {
             std::fs::write(&path, &text).unwrap();
         }
         let found = std::fs::read_to_string(&path).unwrap_or_default();
-        assert!(found == text, "docs/{name} is out of date: DROVER_UPDATE_DOCS=1 scripts/cargo test -p drover-server");
+        assert!(
+            found == text,
+            "docs/reference/{name} is out of date: DROVER_UPDATE_DOCS=1 scripts/cargo test -p drover-server"
+        );
     }
 }
 

@@ -75,7 +75,8 @@ mod tests {
             }
             let row = format!("| `{}` | `{}` |", setting.name(), format(setting, default));
             assert!(
-                setting == PolicySetting::Mode || include_str!("../../../../docs/balancing.md").contains(&row),
+                setting == PolicySetting::Mode
+                    || include_str!("../../../../docs/operating/balancing.md").contains(&row),
                 "{row}"
             );
         }

@@ -57,7 +57,7 @@ async fn default_settings_serve_and_fail_over_at_a_round_trip_of_200_ms() {
     assert_serves(&cluster, &[2, 3]).await;
 }
 
-/// The settings are those of `docs/failures.md`.
+/// The settings are those of `docs/operating/failures.md`.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn longer_timeouts_serve_at_a_round_trip_of_500_ms() {

@@ -59,11 +59,15 @@ fn every_decoder_has_a_fuzz_target_and_every_target_a_decoder() {
 
 #[test]
 fn every_decoder_is_documented() {
-    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/fuzzing.md");
+    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/internals/fuzzing.md");
     let text = std::fs::read_to_string(docs).unwrap();
     let covered = text.split("\n## ").find(|section| section.starts_with("What is covered\n")).unwrap();
     for decoder in ALL {
-        assert!(covered.contains(&format!("`{}`", decoder.name)), "{} is not in docs/fuzzing.md", decoder.name);
+        assert!(
+            covered.contains(&format!("`{}`", decoder.name)),
+            "{} is not in docs/internals/fuzzing.md",
+            decoder.name
+        );
     }
 }
 

@@ -1,5 +1,5 @@
-//! Invalid, stale and impossible moves are refused as `docs/errors.md` describes, before anything changes. A dry run
-//! reports the same refusal.
+//! Invalid, stale and impossible moves are refused as `docs/reference/errors.md` describes, before anything changes. A
+//! dry run reports the same refusal.
 
 use drover_client::{CompatAction, GroupId, NodeId};
 use drover_kv::{Certainty, Reason};

@@ -1,4 +1,4 @@
-//! Commits that are invalid, late or reuse another transaction's id behave as `docs/errors.md` describes.
+//! Commits that are invalid, late or reuse another transaction's id behave as `docs/reference/errors.md` describes.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 

@@ -1,5 +1,5 @@
-//! A specification of adoption (`docs/design/0020-adoption.md`) for one key. Unlike the move model, it shares no code
-//! with the product.
+//! A specification of adoption (`docs/internals/design/0020-adoption.md`) for one key. Unlike the move model, it shares
+//! no code with the product.
 //!
 //! A client may use any map that ever existed, which covers stale nodes and delayed requests. A deposed driver may
 //! finish its step at any later time. Reads change nothing, so every possible read is checked in every state.

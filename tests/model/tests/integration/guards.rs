@@ -1,12 +1,12 @@
-//! Checks the second guard table in `docs/model.md`: disabling each guard must produce a counterexample in its
-//! scenario.
+//! Checks the second guard table in `docs/internals/model.md`: disabling each guard must produce a counterexample in
+//! its scenario.
 
 use drover_guards::{self as guards, VARIABLE};
 use drover_model::MoveModel;
 use drover_model::scenario::SMALL;
 use stateright::{Checker, HasDiscoveries, Model};
 
-const PAGE: &str = include_str!("../../../../docs/model.md");
+const PAGE: &str = include_str!("../../../../docs/internals/model.md");
 
 /// A process reads the set of disabled guards only once, so this test reruns itself in a subprocess for each guard.
 #[test]

@@ -70,7 +70,7 @@ impl ClusterBuilder {
         self
     }
 
-    /// Overrides a setting on every node. `path` is `section.name`, as in `docs/drover.example.toml`.
+    /// Overrides a setting on every node. `path` is `section.name`, as in `docs/reference/drover.example.toml`.
     #[must_use]
     pub fn set(mut self, path: &str, value: impl Into<toml::Value>) -> Self {
         self.settings.insert(path.to_owned(), value.into());

@@ -22,7 +22,7 @@ const EARLIEST_MS: u64 = 946_684_800_000;
 
 /// The steps of a recovery.
 #[derive(Debug, Subcommand)]
-#[command(after_help = "Stop all nodes first, and follow docs/recovery.md.")]
+#[command(after_help = "Stop all nodes first, and follow docs/operating/recovery.md.")]
 pub enum Command {
     /// Summarize a stopped node without changing its data
     Inspect {

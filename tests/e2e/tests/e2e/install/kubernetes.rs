@@ -25,7 +25,7 @@ fn spec(kind: &str, name: &str) -> Value {
 
 /// Runs the manual's commands, with a `kubectl` that stores each Secret as a directory.
 fn create_secrets(sandbox: &Sandbox) {
-    let page = read(in_checkout("docs/install.md"));
+    let page = read(in_checkout("docs/operating/install.md"));
     let commands = page.split("```").find_map(|block| block.strip_prefix("sh\nns=default")).unwrap();
     let tools = r#"drover() { "$0" "$@"; }
         kubectl() { mkdir $4; for file in "${@:5}"; do IFS== read -r _ key path <<<$file; cp $path $4/$key; done; }"#;

@@ -79,7 +79,7 @@ fn promtool_accepts_all_queries_and_every_alert_passes_its_test() {
     promtool("check", in_checkout("deploy/monitoring/alerts.yaml"));
     promtool("test", in_checkout("deploy/monitoring/alerts.test.yaml"));
     let tests = read(in_checkout("deploy/monitoring/alerts.test.yaml"));
-    let manual = read(in_checkout("docs/monitoring.md"));
+    let manual = read(in_checkout("docs/operating/monitoring.md"));
     for rule in alerts() {
         let name = text(&rule["alert"]);
         assert!(tests.contains(name) && manual.contains(name), "{name} needs a test and a line in the manual");

@@ -1,4 +1,4 @@
-//! Runs the commands of docs/recovery.md after two of three data directories are destroyed.
+//! Runs the commands of docs/operating/recovery.md after two of three data directories are destroyed.
 
 use std::process::{Child, Command};
 use std::time::Duration;
@@ -51,7 +51,7 @@ async fn rows(client: &Client) -> Vec<drover_client::Entry> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_runbook_brings_back_the_data_and_three_equal_replicas() {
-    let page = std::fs::read_to_string("../../docs/recovery.md").unwrap();
+    let page = std::fs::read_to_string("../../docs/operating/recovery.md").unwrap();
     let section = page.split("\n## ").find(|section| section.starts_with("Runbook")).unwrap();
     let blocks = section.split("```").filter_map(|block| block.strip_prefix("sh\n"));
     let lines: Vec<&str> = blocks.flat_map(|block| block.trim().lines()).collect();

@@ -1,4 +1,4 @@
-//! Runs the commands of docs/tls.md.
+//! Runs the commands of docs/operating/tls.md.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -9,7 +9,7 @@ use drover_testkit::Cluster;
 use drover_testkit::cluster::drover_binary;
 
 fn example(heading: &str) -> String {
-    let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/tls.md")).unwrap();
+    let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/operating/tls.md")).unwrap();
     let section = page.split_once(&format!("## {heading}\n")).unwrap().1;
     section.split_once("```sh\n").unwrap().1.split_once("```").unwrap().0.to_owned()
 }
