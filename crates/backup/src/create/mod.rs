@@ -1,4 +1,13 @@
 //! Takes a backup: hold the history, record the job, copy the spans, write the manifest, record the end.
+//!
+//! The job fixes the snapshot and divides the keys into *spans* at route boundaries. Spans are copied in parallel, each
+//! into a sequence of parts. The stored parts are the only record of progress, so a new backup and a resumed one run
+//! the same code.
+//!
+//! # Invariants
+//!
+//! - The hold exists before the job is recorded, and the manifest before the job is recorded as complete.
+//! - A stored part stays. If another runner stores it first, the copy continues from the end of that part.
 
 mod span;
 

@@ -1,4 +1,10 @@
-//! The decisions. They do no I/O, and take the time as an argument.
+//! The decisions of backup, restore, prune and schedule.
+//!
+//! A driver reads the repository's catalog and the cluster's holds and keyspaces. From these, this module chooses a
+//! backup's parent and spans, the source and targets of a restore, the backups to retire, and what is due next. During
+//! a restore, `merge` reduces a chain to the rows at one time, and `batch` divides them into transactions.
+//!
+//! Nothing here does I/O or reads a clock: the time is an argument.
 
 pub mod batch;
 pub mod create;

@@ -2,6 +2,15 @@
 //!
 //! The record holds only the catalog's progress. The source and target record theirs in their own logs, which the job's
 //! driver observes before each step ([`next_step`]).
+//!
+//! A move goes through the phases of [`JobPhase`]: planned, backfill, fence, delta copy, cutover, cleanup and done. A
+//! [`JobEvent`] in the default group's log advances it.
+//!
+//! # Invariants
+//!
+//! - Lifting the fence, restarting, failing, retrying and abandoning each start a new *epoch*. The catalog refuses a
+//!   driver's event from another epoch.
+//! - Every step is idempotent, so a driver may crash at any point, and two drivers may overlap.
 
 mod lifecycle;
 mod options;

@@ -1,4 +1,15 @@
 //! Apply: a pure function from a state and log entries to the next state and replies.
+//!
+//! [`apply_batch`] runs the entries in log order against a copy of the state and one store batch, so each sees the
+//! effects of those before it. The result is [`Prepared`], and nothing reaches the store until it is committed. Each
+//! family of commands has its own file.
+//!
+//! # Invariants
+//!
+//! - A refusal is a reply, the same on every replica. An error is fatal: nothing is written, and the replica stops.
+//! - A command has no effect unless it was logged in the term that admitted it.
+//! - Batch boundaries change neither effects nor replies.
+//! - The effects, the state and the applied log id are written atomically.
 
 mod catalog;
 mod control;

@@ -1,4 +1,14 @@
 //! The read path, which is the only way to read user data. Each read checks gates, locks and rows in a single view.
+//!
+//! A *view* is a store snapshot together with the group state that governs it. A read passes the gates ([`admit`]),
+//! checks for locks, and fetches its rows. The caller has already proved leadership and waited for pending writes.
+//! `maintenance` and `moving` serve leaders and moves, not clients, and have their own rules.
+//!
+//! # Invariants
+//!
+//! - A read never waits for a lock. It is refused if the lock could commit a version that the read should see.
+//! - A read at a timestamp checks ownership and the safe point again when it has its rows ([`recheck_snapshot`]),
+//!   because compaction filters ignore RocksDB snapshots.
 
 mod changes;
 mod keyspace;

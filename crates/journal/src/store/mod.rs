@@ -1,4 +1,10 @@
 //! All I/O. `namespace` makes the requests, and `directory` adds what a file system lacks.
+//!
+//! A [`Store`] is an object store or a directory, and a namespace is one journal's objects in it. Either kind must
+//! offer conditional writes, and strongly consistent reads and listings.
+//!
+//! The rollup is replaced only if it is still the one that the caller read, so a slow compactor cannot overwrite a
+//! newer one. An object store checks this with a conditional PUT, and a directory with a lock and the generation.
 
 mod directory;
 mod namespace;

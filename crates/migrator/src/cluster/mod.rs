@@ -1,4 +1,10 @@
 //! The migrator's client for the groups and the catalog: move steps, exports and imports.
+//!
+//! Observations and steps go through the coordinator to a group's leader. An export may come from any replica of the
+//! source, and is hedged to the next replica if its first chunk is slow. An import goes to the target's leader.
+//!
+//! Steps are idempotent and may be resent. An import with an unknown outcome is not: the caller observes how far the
+//! copy has come, and continues from there.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

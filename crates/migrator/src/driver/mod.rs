@@ -1,4 +1,13 @@
 //! Drives one job: the loop that observes the job ([`observe`]), chooses the next step, and runs it ([`step`]).
+//!
+//! The catalog's pure `next_step` makes the choice. The driver adds what depends on measurements: when to defer a
+//! fence, throttle the writers or fail a stalled job. It runs until the job ends, and is dropped with the leadership.
+//!
+//! # Invariants
+//!
+//! - Each iteration proves leadership of the default group before it reads the job.
+//! - After a failed step, the driver backs off and observes again. It assumes nothing about the step's outcome.
+//! - Its memory holds no progress of the job, so the next leader's driver starts from an empty state.
 
 mod copy;
 mod fence;

@@ -1,4 +1,14 @@
-//! The rules. Earlier ones get the budgets first.
+//! The rules that turn one view of the cluster into a plan.
+//!
+//! Each rule adds actions to a shared `Round`, or reports what blocks them. The round accounts for the changes that are
+//! running or already planned, so earlier rules get the budgets first. Work in flight is finished in every mode. Mode
+//! `repair` adds the replacement of replicas, and `full` adds placement, splits, balancing and merges.
+//!
+//! # Invariants
+//!
+//! - Balancing, splits and merges wait while a node with replicas is silent but not yet dead.
+//! - Actions that may end the planner's own term come last in a plan.
+//! - Merges follow moves, because a merge changes the version of the routes that the moves assume.
 
 mod assignment;
 mod finish;

@@ -1,4 +1,15 @@
 //! The log store's engine interface, with two on-disk implementations and an in-memory one for simulations.
+//!
+//! A [`LogEngine`] stores the entries, the vote and the window of each group. It is synchronous: one thread writes, and
+//! any thread reads. [`open`] wraps either on-disk engine with the durability mark (`mark`), and `conformance` tests
+//! every engine.
+//!
+//! # Invariants
+//!
+//! - A write is atomic across groups, and durable when it returns. After a failed write, the caller must not write
+//!   again.
+//! - A read returns consecutive entries or an error.
+//! - Opening may drop a torn last batch, but fails if the log ends before the mark.
 
 mod file_system;
 mod files;

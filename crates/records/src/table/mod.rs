@@ -1,4 +1,10 @@
 //! Rows of TSV and CSV.
+//!
+//! `delimiter` and `header` detect the layout from a bounded number of first rows. `split` then yields one record at a
+//! time, and two of its cells become the key and the value.
+//!
+//! Blank records are skipped. A record with a defect is reported as malformed, and reading continues. Reading stops if
+//! a record suggests that the whole file has another format than the one given (`doubt`).
 
 mod delimiter;
 mod doubt;

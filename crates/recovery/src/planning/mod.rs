@@ -1,4 +1,14 @@
 //! Derives the plan from the inspections: the groups, the ranges, the keyspaces, the transactions. No I/O or clock.
+//!
+//! `evidence` selects the best surviving replica of each group. Their claims decide who owns each range, and the ranges
+//! decide the keyspaces and the transactions.
+//!
+//! # Invariants
+//!
+//! - Each group gets one voter, and each key one owner.
+//! - A range that no survivor holds is an error, unless the operator accepts it as empty.
+//! - Time resumes above the survivors' stored timestamps and clocks.
+//! - The new cluster's id derives from the plan, so the same input gives the same cluster.
 
 mod evidence;
 mod groups;

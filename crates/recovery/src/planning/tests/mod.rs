@@ -1,3 +1,5 @@
+//! Tests of planning, on inspections that are built in memory.
+
 mod histories;
 mod keyspaces;
 
