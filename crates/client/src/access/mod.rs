@@ -1,4 +1,9 @@
 //! Users, roles and tokens. Changes need role `admin` and cluster version 0.3.
+//!
+//! A user has roles, a custom role has [`Grant`]s, and a token stands for one user. These calls read and edit those
+//! records in the catalog. The nodes enforce them; the client checks no rights.
+//!
+//! Errors of reads are definite. A change whose response was lost has an unknown outcome.
 
 mod types;
 

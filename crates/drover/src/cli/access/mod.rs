@@ -1,4 +1,7 @@
 //! `drover user`, `drover role` and `drover token`.
+//!
+//! Each noun has its own file, and this one has the output that they share. The nodes authorize every change. If its
+//! outcome is unknown, the command names the listing that shows whether it applied.
 
 pub mod role;
 pub mod token;

@@ -1,4 +1,12 @@
 //! `drover backup` and `drover restore`. The work is in [`drover_backup`]; these are its arguments and its output.
+//!
+//! The data passes through this process, which reads the repository's credentials from its own environment.
+//!
+//! # Invariants
+//!
+//! - `list`, `show` and `verify` need only the repository.
+//! - No repository is created unless the cluster responds.
+//! - A backup or restore that stops and can be resumed says how.
 
 mod args;
 mod job;

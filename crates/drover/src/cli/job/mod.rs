@@ -1,4 +1,7 @@
 //! `drover job`: inspects and controls the jobs that move ranges between groups.
+//!
+//! A job is a record in the catalog, and the default group's leader drives it. These commands read the record or ask
+//! for a change, which the catalog refuses if the job's phase does not allow it. Ending a watch never affects the job.
 
 mod watch;
 

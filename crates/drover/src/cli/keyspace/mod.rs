@@ -1,4 +1,8 @@
 //! `drover keyspace`: named sets of keys, and the adoption of a prefix into one.
+//!
+//! A command records its change in the catalog, and the cluster then copies or deletes the keys in the background.
+//! Waiting only polls, so interrupting it stops no work. `create` and `adopt` are safe to repeat, and `drop` sends
+//! nothing without `--yes`.
 
 mod report;
 

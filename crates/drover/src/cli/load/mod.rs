@@ -1,4 +1,12 @@
 //! `drover load`: imports rows from a file, checks the file, or verifies it against the cluster.
+//!
+//! All three modes read rows from `source`, which parses them with [`drover_records`]. A dry run contacts no node.
+//!
+//! # Invariants
+//!
+//! - The last row of a key wins, although batches are written concurrently.
+//! - A load is not atomic. If it stops, it reports how far it got.
+//! - A malformed row is skipped and counted, and the exit code is then not zero.
 
 mod args;
 mod batch;

@@ -1,4 +1,7 @@
 //! The formats of `load` and `dump`, and their writer. The reader is [`drover_records`].
+//!
+//! The format comes from `--format` or the file's extension; an unknown extension is an error. Whatever [`Writer`]
+//! writes must read back as the same keys and values, whichever bytes they contain.
 
 mod writer;
 

@@ -1,4 +1,12 @@
 //! `drover recover`: rebuilds a cluster from the data directories of stopped nodes. It contacts no node.
+//!
+//! `inspect` writes a file for each survivor, `plan` combines these files, and `apply` rewrites each survivor by the
+//! plan. The work is in [`drover_recovery`].
+//!
+//! # Invariants
+//!
+//! - Only `apply` changes a node's data.
+//! - An output replaces only an empty file or one of its own kind, so a mistyped path destroys nothing.
 
 mod report;
 

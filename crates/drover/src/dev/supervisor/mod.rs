@@ -1,4 +1,12 @@
 //! Starts, monitors and stops the nodes.
+//!
+//! One loop handles stop signals, exits of children, due restarts and readiness. Without [`Options::restart`], it fails
+//! if a node exits before the cluster is ready, or when no node is left.
+//!
+//! # Invariants
+//!
+//! - The addresses are first announced when every node is ready.
+//! - [`supervise`] stops every node before it returns: with SIGTERM, and SIGKILL at the deadline or on a second signal.
 
 use std::time::Duration;
 
