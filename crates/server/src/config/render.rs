@@ -10,6 +10,11 @@ use super::value::Kind;
 const EXAMPLE_HEAD: &str = "\
 # Configuration of one node: drover server --config drover.toml
 #
+# This file founds a fixed layout, so its first start needs --found, and the cluster starts with repair and balancing
+# OFF. Turn them on with: drover balance set mode full
+# For a cluster that starts with them on, remove both ids and the bootstrap tables, and set the addresses and
+# `cluster.join`; see docs/operating/operations.md.
+#
 # Commented settings show their defaults. See docs/reference/configuration.md for allowed values, variables and flags.
 # Generated from crates/server/src/config/table.rs.
 ";
