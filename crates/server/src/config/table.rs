@@ -249,18 +249,18 @@ group = 3
 ";
     }
 
-    /// Replication. A follower starts an election after the leader lease (`election_max_ms`) plus a random election
+    /// Replication. A follower starts an election after `election_max_ms` plus a random election
     /// timeout have passed. With the defaults, that is 900-1,200 ms after the last heartbeat.
     raft: Raft {
         /// Interval between leader heartbeats.
         "heartbeat_ms" => heartbeat: Duration, default "100ms", range 10..=MINUTE;
-        /// Minimum election timeout, counted from the end of the leader lease. At least two heartbeats.
+        /// Minimum election timeout, counted from `election_max_ms` after a heartbeat. At least two heartbeats.
         "election_min_ms" => election_min: Duration, default "300ms", range 20..=10 * MINUTE;
-        /// Maximum election timeout, and the length of the leader lease. A follower refuses votes for this long after a
-        /// heartbeat.
+        /// Maximum election timeout. A follower also refuses votes for this long after a heartbeat, which protects
+        /// the leader's lease.
         "election_max_ms" => election_max: Duration, default "600ms", range 30..=10 * MINUTE;
-        /// Allowance for clock drift. A leader stops using its lease this much early, and a restarted node waits this
-        /// much longer than the lease before it votes.
+        /// Allowance for clock drift. The leader's lease is `election_max_ms` minus this, 500 ms by default. A
+        /// restarted node waits `election_max_ms` plus this before it votes.
         "lease_margin_ms" => lease_margin: Duration, default "100ms", range 5..=10 * MINUTE;
         /// How a leader on this node proves its leadership for reads and timestamps. `read_index` adds a round trip to a
         /// quorum but needs no clock; use it on hosts whose monotonic clock can stop, such as paused virtual machines.
