@@ -1,5 +1,5 @@
-//! Measures get and put latency before and during a cluster change, for `scripts/bench-splits`,
-//! `scripts/bench-replicas` and `scripts/bench-restart`.
+//! Measures get and put latency before and during a cluster change, for `scripts/bench splits`,
+//! `scripts/bench replicas` and `scripts/bench restart`.
 
 #![allow(clippy::print_stdout, reason = "the program prints a table")]
 

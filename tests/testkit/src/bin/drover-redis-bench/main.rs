@@ -1,4 +1,4 @@
-//! Runs the `drover bench move` workload on a Redis Cluster, for `scripts/bench-move`. Rows and traffic are the same,
+//! Runs the `drover bench move` workload on a Redis Cluster, for `scripts/bench move`. Rows and traffic are the same,
 //! and `redis-cli --cluster reshard` moves their slots back and forth between two servers.
 
 #![allow(clippy::print_stdout, reason = "the program prints its results")]
