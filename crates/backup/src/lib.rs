@@ -32,6 +32,7 @@ mod cluster;
 mod create;
 mod error;
 mod format;
+#[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
 mod location;

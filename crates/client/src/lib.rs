@@ -55,6 +55,7 @@ mod client;
 mod cluster;
 mod credentials;
 mod drive;
+#[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
 mod holds;

@@ -47,6 +47,7 @@ mod crash;
 mod digest;
 mod error;
 mod fingerprint;
+#[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
 pub mod gate;

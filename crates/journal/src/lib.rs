@@ -39,6 +39,7 @@ mod collections;
 mod compaction;
 mod error;
 mod format;
+#[cfg(any(test, feature = "fuzzing"))]
 #[doc(hidden)]
 pub mod fuzzing;
 mod journal;

@@ -44,6 +44,7 @@ mod env;
 mod error;
 mod export;
 mod format;
+#[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
 mod gc;

@@ -19,6 +19,7 @@
 //! - Messages never contain control characters from the file.
 
 mod encoding;
+#[cfg(any(test, feature = "fuzzing"))]
 #[doc(hidden)]
 pub mod fuzzing;
 mod input;

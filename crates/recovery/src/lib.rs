@@ -15,6 +15,7 @@
 mod catalog;
 mod disk;
 mod error;
+#[cfg(any(test, feature = "fuzzing"))]
 #[doc(hidden)]
 pub mod fuzzing;
 mod inspection;

@@ -28,6 +28,7 @@ mod connections;
 pub mod datadir;
 pub mod disk;
 pub mod durable;
+#[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
 mod grpc;

@@ -44,6 +44,7 @@ mod backoff;
 mod codec;
 mod connection;
 mod error;
+#[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
 mod handshake;

@@ -12,6 +12,7 @@ mod call;
 mod compat;
 mod console;
 mod error;
+#[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing;
 mod gate;
 mod openapi;

@@ -8,6 +8,7 @@ mod copy_time;
 mod distribution;
 pub(crate) mod failed_attempt;
 mod front;
+#[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing;
 pub(crate) mod history;
 mod job_list;

@@ -22,6 +22,7 @@ pub(crate) use send::{TransferLocks, send};
 ///
 /// # Panics
 /// If the list does not round-trip.
+#[cfg(feature = "fuzzing")]
 pub(crate) fn round_trips(files: Vec<drover_wire::proto::v1::SnapshotFile>) -> bool {
     let Ok(files) = manifest::decode(files) else { return false };
     assert_eq!(manifest::decode(manifest::encode(&files)), Ok(files));
@@ -32,6 +33,7 @@ pub(crate) fn round_trips(files: Vec<drover_wire::proto::v1::SnapshotFile>) -> b
 ///
 /// # Panics
 /// If an accepted chunk extends past the end of its file.
+#[cfg(feature = "fuzzing")]
 pub(crate) fn accepts_chunk(
     files: Vec<drover_wire::proto::v1::SnapshotFile>,
     chunk: &drover_wire::proto::v1::SnapshotChunk,
@@ -43,6 +45,7 @@ pub(crate) fn accepts_chunk(
 }
 
 /// For fuzzing: whether `request` may install a snapshot with this metadata.
+#[cfg(feature = "fuzzing")]
 pub(crate) fn installs(
     meta: &drover_wire::proto::storage::v1::SnapshotMeta,
     request: &drover_wire::proto::v1::InstallSnapshotRequest,
