@@ -72,46 +72,16 @@ set_up() {
     export RUSTC_WORKSPACE_WRAPPER="$ROOT/scripts/rustc-wrapper"
 }
 
-# Makes a release build and starts `drover dev` for a benchmark, with its data in $WORK. On exit, stops every process in
-# BENCH_PIDS and removes $WORK. Sets BIN, WORK and DROVER_ENDPOINTS.
-#   bench_cluster NAME PORT [options of drover dev]
-BENCH_PIDS=()
-bench_cluster() {
-    local name="$1" port="$2" deadline=$((SECONDS + 60))
-    shift 2
-    set_up
-    build_for_release --bin drover-change-bench
-    BIN="$(target_dir)/release"
-    WORK="$(mktemp -d "${BENCH_DIR:-${TMPDIR:-/tmp}}/drover-$name-XXXXXX")"
-    trap end_bench EXIT
-    "$BIN/drover" dev --data "$WORK/cluster" --base-port "$port" "$@" >"$WORK/dev.log" 2>&1 &
-    BENCH_PIDS+=($!)
-    export DROVER_ENDPOINTS="127.0.0.1:$port,127.0.0.1:$((port + 2)),127.0.0.1:$((port + 4))"
-    until [[ -e "$WORK/cluster/cluster.json" ]] && "$BIN/drover" --timeout 2s kv put ready yes >/dev/null 2>&1; do
-        ((SECONDS < deadline)) || die "the cluster did not come up: $(tail -n 5 "$WORK/dev.log")"
-        sleep 0.2
-    done
-}
-
-end_bench() {
-    local pid
-    for pid in "${BENCH_PIDS[@]}"; do
-        kill -INT "$pid" 2>/dev/null || true
-        wait "$pid" 2>/dev/null || true
-    done
-    rm -rf "$WORK"
-}
-
-# Unpacks a Debian package into a directory, which starts no service and needs no root. If the download fails, tries to
-# update the package lists and retries.
+# Unpacks a Debian package into a directory, which starts no service and needs no root. If the system's package lists are
+# missing or stale, downloads private ones.
 unpack_package() {
-    local package="$1" directory="$2"
-    mkdir -p "$directory"
+    local package="$1" directory="$2" apt=(apt-get -qq -o "Dir::State::Lists=$CACHE/apt" -o "Dir::Cache=$CACHE/apt")
+    mkdir -p "$directory" "$CACHE/apt/partial"
     (
         cd "$directory"
-        apt-get download -qq "$package" >&2 || { apt-get update -qq >&2 && apt-get download -qq "$package" >&2; }
+        apt-get download -qq "$package" || { "${apt[@]}" update && "${apt[@]}" download "$package"; }
         dpkg-deb -x "$package"_*.deb . && rm -f "$package"_*.deb
-    )
+    ) >&2
 }
 
 # Installs a conda-forge package into its own prefix, once. Fails if there is no conda client or no such package.
@@ -127,9 +97,32 @@ conda_install() {
         touch "$prefix/.complete"
 }
 
-# Builds the production binary. scripts/build and scripts/demo select the same packages, so that
-# cargo resolves the same features and compiles the dependencies once.
-#   build_for_release [more options of cargo build]
-build_for_release() {
-    step "build" cargo build --release --locked --package drover --package drover-testkit --bin drover "$@"
+# Runs `cargo build` with the `release` profile, but keeps the intermediate files with those of the tests, so that both
+# use one build of the dependencies. Cargo chooses that directory by the profile's name, hence the name `test`. The
+# programs go to DIRECTORY/debug, apart from those of the tests.
+#   cargo_release DIRECTORY [options of cargo build]
+cargo_release() {
+    CARGO_BUILD_BUILD_DIR="$(target_dir)" \
+        cargo build --locked --profile test --config 'profile.test.inherits="release"' --target-dir "$@"
+}
+
+# Builds programs without fault injection, and sets BIN to their directory. Every call selects the same packages, so that
+# cargo resolves the same features.
+#   build_programs release|dist PROGRAM...
+build_programs() {
+    local profile="$1" target program options=(--package drover --package drover-testkit)
+    shift
+    target="$(target_dir)"
+    BIN="$target/$profile"
+    options+=("${@/#/--bin=}")
+    [[ "$*" != *redis* ]] || options+=(--features drover-testkit/redis)
+    if [[ "$profile" == dist ]]; then
+        step "build" cargo build --locked --profile dist "${options[@]}"
+        return
+    fi
+    step "build" cargo_release "$target/quick" "${options[@]}"
+    mkdir -p "$BIN"
+    for program; do
+        ln -f "$target/quick/debug/$program" "$BIN"
+    done
 }

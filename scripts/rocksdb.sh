@@ -20,6 +20,8 @@ choose_rocksdb() {
         export ROCKSDB_LIB_DIR="$prefix/lib"
         export RUSTFLAGS="${RUSTFLAGS:+$RUSTFLAGS }-Clink-arg=-Wl,-rpath,$ROCKSDB_LIB_DIR"
         export RUSTDOCFLAGS="${RUSTDOCFLAGS:+$RUSTDOCFLAGS }-Clink-arg=-Wl,-rpath,$ROCKSDB_LIB_DIR"
+        # Link the zstd that RocksDB loads anyway.
+        export ZSTD_SYS_USE_PKG_CONFIG=1 PKG_CONFIG_PATH="$ROCKSDB_LIB_DIR/pkgconfig"
         return
     else
         reason="a prebuilt RocksDB $version needs micromamba, mamba or conda, and access to conda-forge"
