@@ -22,6 +22,8 @@ fn assert_complete(prefix: &Path, zsh_directory: &str) {
         &format!("zsh/{zsh_directory}/_drover"),
         "drover/alerts.yaml",
         "doc/drover/LICENSE",
+        "doc/drover/docs/concepts.svg",
+        "doc/drover/proto/drover/v1/kv.proto",
     ] {
         assert!(prefix.join("share").join(file).metadata().is_ok_and(|file| file.len() > 0), "{file}");
     }
