@@ -28,6 +28,7 @@ fn matches(shown: &[&str], out: &str) -> bool {
 
 /// Runs the session as an ordinary user, with the `drover` that is on the sandbox's PATH.
 pub async fn run_first_session(sandbox: &Sandbox) {
+    sandbox.add_tools(&["cat", "sleep"]);
     let mut host = sandbox.host("laptop", 1000, Some(HOME));
     let readme = read(in_checkout("README.md"));
     let mut timestamps: Vec<(&str, String)> = Vec::new();
@@ -40,6 +41,10 @@ pub async fn run_first_session(sandbox: &Sandbox) {
             host.wait_ready(listen.map_or(7400, |address| address.split_once(':').unwrap().1.parse().unwrap())).await;
             continue;
         }
+        if let Some((name, value)) = line.strip_prefix("export ").and_then(|rest| rest.split_once('=')) {
+            host.env.push((name.to_owned(), value.to_owned()));
+            continue;
+        }
         let mut command = host.command(&["bash", "-ec", &format!("cd {HOME}; {line}")]);
         // These two depend on how far the new nodes have copied the data.
         if line.starts_with("drover status") || line.starts_with("drover health") {
@@ -48,6 +53,10 @@ pub async fn run_first_session(sandbox: &Sandbox) {
         }
         let out = run(&mut command);
         assert!(matches(&shown, &out), "`{line}` printed {out:?} instead of {shown:?}");
+        // A node serves while it drains, and the next commands must work without it.
+        if line.starts_with("kill ") {
+            host.wait_first_exit();
+        }
         let words = shown.into_iter().zip(out.split_whitespace().map(str::to_owned));
         timestamps.extend(words.filter(|(shown, _)| is_timestamp(shown)));
     }

@@ -160,6 +160,11 @@ impl Host<'_> {
         self.servers.push(spawn(command).unwrap());
     }
 
+    /// Waits for a clean exit of the server that started first.
+    pub fn wait_first_exit(&mut self) {
+        assert_eq!(self.servers[0].wait().unwrap().code(), Some(0));
+    }
+
     /// Sends SIGTERM, expects clean exits, and takes the host off the network.
     pub fn stop(self) {
         self.sandbox.script("kill $(ip netns pids $1)", &[&self.id]);
