@@ -1,7 +1,7 @@
 //! The retry loop for one call: pick a node, send an attempt, update the topology, and decide whether to retry.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use arc_swap::ArcSwap;
@@ -9,6 +9,7 @@ use bytes::Bytes;
 use drover_hlc::{PhysicalMs, Timestamp};
 use drover_keys::NodeId;
 use drover_kv::{Certainty, Error, Idempotency, Reason};
+use drover_txn::CommitAttempts;
 use drover_wire::proto::v1::SessionAnswer;
 use drover_wire::proto::v1::session_answer::Answer;
 use drover_wire::proto::v1::session_call::Call;
@@ -85,31 +86,6 @@ pub(crate) struct PendingCall {
     pub(crate) sent: Option<Arc<CommitAttempts>>,
 }
 
-/// A transaction's commit attempts across all its commit calls. The calls run one at a time.
-#[derive(Debug, Default)]
-pub(crate) struct CommitAttempts {
-    attempts: AtomicU32,
-    /// Whether any attempt may have committed.
-    unknown: AtomicBool,
-}
-
-impl CommitAttempts {
-    fn record(&self, attempt: u32) {
-        self.attempts.store(attempt, Ordering::Relaxed);
-        self.unknown.store(true, Ordering::Relaxed);
-    }
-
-    /// Whether any attempt may have committed. If so, only the cluster knows the transaction's outcome.
-    pub(crate) fn may_be_committed(&self) -> bool {
-        self.unknown.load(Ordering::Relaxed)
-    }
-
-    /// Records that no attempt so far has applied or ever will.
-    pub(crate) fn mark_failed(&self) {
-        self.unknown.store(false, Ordering::Relaxed);
-    }
-}
-
 impl PendingCall {
     pub(crate) fn read(call: Call, key: Bytes) -> Self {
         Self { call, key, class: Class::Read, foreign_key: false, sent: None }
@@ -170,7 +146,7 @@ impl Inner {
     pub(crate) fn drive(&self, pending: PendingCall, deadline: Instant) -> BoxFuture<'_, Result<Answer, Error>> {
         async move {
             let PendingCall { mut call, key, class, foreign_key, sent } = pending;
-            let earlier = sent.as_ref().map_or(0, |sent| sent.attempts.load(Ordering::Relaxed));
+            let earlier = sent.as_ref().map_or(0, |sent| sent.count());
             let unknown = sent.as_ref().is_some_and(|sent| sent.may_be_committed());
             let bytes = call.encoded_len();
             if bytes > MAX_CALL_BYTES {

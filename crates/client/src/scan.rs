@@ -122,6 +122,17 @@ impl Scan {
         if self.finished {
             return Ok(None);
         }
+        self.fetch().await.map(Some)
+    }
+
+    /// Fetches the page at `cursor`, or the first one. Also returns the cursor of the next page, if there is one.
+    pub(crate) async fn page_at(mut self, cursor: Option<Bytes>) -> Result<(Page, Option<Bytes>), Error> {
+        self.cursor = cursor.unwrap_or_default();
+        let page = self.fetch().await?;
+        Ok((page, (!self.finished).then_some(self.cursor)))
+    }
+
+    async fn fetch(&mut self) -> Result<Page, Error> {
         // Cursors are opaque, so route by the bound where the scan starts. A wrong guess costs a hop.
         let key = match self.query.interval.end().as_key() {
             Some(end) if self.query.reverse => end.clone(),
@@ -132,7 +143,7 @@ impl Scan {
         };
         let page = decode_page(response.entries, response.count, response.read_ts)?;
         self.advance(&page, response.cursor);
-        Ok(Some(page))
+        Ok(page)
     }
 
     pub(crate) fn is_finished(&self) -> bool {

@@ -262,13 +262,25 @@ impl TryFrom<v1::SettleRequest> for Request {
     }
 }
 
+/// Converts a transaction's put to a node's form. `expire_at` takes the place of `ttl_ms`.
+///
+/// # Errors
+/// If the expiry cannot be represented.
+pub fn checked_put(value: Bytes, ttl_ms: Option<u64>, expire_at: Option<Timestamp>) -> Result<Update, WireError> {
+    match expire_at {
+        None => Some(Update::Put { value, ttl_ms })
+            .filter(|update| update.as_until().is_none())
+            .ok_or(WireError::Contradiction("the time to live is above the limit")),
+        Some(at) => {
+            Update::until(value, at).ok_or(WireError::Contradiction("expire_at must be above zero and below 2^62"))
+        }
+    }
+}
+
 fn mutation(mutation: v1::Mutation) -> Result<Mutation, WireError> {
     let update = match mutation.update.ok_or(WireError::Missing("update"))? {
-        v1::mutation::Update::Put(put) => Some(Update::Put { value: put.value, ttl_ms: ttl(put.ttl_ms) })
-            .filter(|update| update.as_until().is_none())
-            .ok_or(WireError::Contradiction("the time to live is above the limit"))?,
-        v1::mutation::Update::PutUntil(put) => Update::until(put.value, Timestamp::from_raw(put.expire_at))
-            .ok_or(WireError::Contradiction("expire_at must be above zero and below 2^62"))?,
+        v1::mutation::Update::Put(put) => checked_put(put.value, ttl(put.ttl_ms), None)?,
+        v1::mutation::Update::PutUntil(put) => checked_put(put.value, None, Some(Timestamp::from_raw(put.expire_at)))?,
         v1::mutation::Update::Delete(_) => Update::Delete,
     };
     Ok(Mutation { key: mutation.key, update })

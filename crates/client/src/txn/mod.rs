@@ -1,23 +1,67 @@
-//! Transactions. A transaction reads from one snapshot, buffers its writes, and sends them all in the commit request.
+//! Transactions. `drover-txn` buffers their writes and reruns them after conflicts, with a [`Client`] as its backend.
 //!
-//! ```text
-//! Client::transaction (run) ── Transaction ── commit
-//!                                 │    └ merge    snapshot rows overlaid with buffered writes
-//!                                 └ buffer        the read set and the buffered writes
-//! ```
+//! This file has the entry points, `backend` sends the calls, and `status` finds the outcome of a commit whose response
+//! was lost. The servers hold no state for a transaction until it commits or takes a reservation.
 
-mod buffer;
-mod commit;
-mod conflicts;
-mod merge;
-mod options;
-mod run;
-mod snapshot;
+mod backend;
 mod status;
-mod transaction;
 
-pub(crate) use commit::is_conflict;
-pub use options::TransactionOptions;
-pub use snapshot::Snapshot;
+use std::sync::Arc;
+
+use drover_hlc::Timestamp;
+use drover_kv::Error;
+pub use drover_txn::{Snapshot, Transaction, TransactionContents, TransactionOptions};
 pub use status::{PreparedPage, PreparedTransaction, TransactionStatus};
-pub use transaction::{Transaction, TransactionContents};
+
+use crate::Client;
+
+impl Client {
+    /// Runs `work` in a transaction and commits it. On a conflict, runs `work` again with a newer snapshot, within the
+    /// limits of [`TransactionOptions::default`] and the client's deadline. `work` may run several times, so it must
+    /// have no side effects outside the transaction.
+    ///
+    /// After three conflicts, each run first reserves the keys of the previous run, which holds off other writers for
+    /// up to three seconds.
+    ///
+    /// # Errors
+    /// An error from `work`, in which case nothing is committed; `TXN_CONFLICT` if the runs or the deadline are
+    /// exhausted; or any write error. If the outcome is unknown, the message gives the transaction id and primary key
+    /// for [`Client::transaction_status`].
+    pub async fn transaction<T, E, W, F>(&self, work: W) -> Result<T, E>
+    where
+        W: Fn(Transaction) -> F,
+        F: Future<Output = Result<T, E>>,
+        E: From<Error>,
+    {
+        self.transaction_with(TransactionOptions::default(), work).await
+    }
+
+    /// Like [`Client::transaction`], with custom retry limits.
+    ///
+    /// # Errors
+    /// See [`Client::transaction`].
+    pub async fn transaction_with<T, E, W, F>(&self, options: TransactionOptions, work: W) -> Result<T, E>
+    where
+        W: Fn(Transaction) -> F,
+        F: Future<Output = Result<T, E>>,
+        E: From<Error>,
+    {
+        drover_txn::run(Arc::new(self.clone()), options, work).await
+    }
+
+    /// Begins a transaction that the caller commits. The servers hold no state for it until the commit.
+    pub fn begin(&self) -> Transaction {
+        drover_txn::begin(Arc::new(self.clone()), None)
+    }
+
+    /// Like [`Client::begin`], with a past snapshot. Any write after `at` to a key that the transaction reads is a
+    /// conflict. The first read or the commit fails if `at` is in the future or too old.
+    pub fn begin_at(&self, at: Timestamp) -> Transaction {
+        drover_txn::begin(Arc::new(self.clone()), Some(at))
+    }
+
+    /// Returns a read-only view at `at`, or at the timestamp of its first read. It keeps no read set.
+    pub fn snapshot(&self, at: Option<Timestamp>) -> Snapshot {
+        drover_txn::snapshot(Arc::new(self.clone()), at)
+    }
+}

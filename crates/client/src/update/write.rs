@@ -5,10 +5,10 @@ use std::fmt;
 use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_kv::{Error, Expectation, Idempotency, TxnId, Update, Versioned, WriteKind};
+use drover_txn::is_conflict;
 
 use super::Edit;
 use crate::drive::malformed;
-use crate::txn::is_conflict;
 use crate::{Class, Client, CompareAndSet, Settled, Transaction, TransactionStatus, WriteAnswer, WriteOptions};
 
 /// Identifies a write of [`Client::update_with`], together with its key.

@@ -1,13 +1,22 @@
+use std::sync::Arc;
+
 use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_keys::Interval;
 use drover_kv::Error;
 
-use super::Transaction;
+use crate::{Backend, Transaction, begin};
 
 /// A read-only view at one timestamp.
 #[derive(Debug, Clone)]
-pub struct Snapshot(pub(super) Transaction);
+pub struct Snapshot(Transaction);
+
+/// Returns a read-only view at `at`, or at the timestamp of its first read. It keeps no read set.
+pub fn snapshot(backend: Arc<dyn Backend>, at: Option<Timestamp>) -> Snapshot {
+    let transaction = begin(backend, at);
+    transaction.inner.lock().read_only = true;
+    Snapshot(transaction)
+}
 
 impl Snapshot {
     /// The snapshot timestamp, once chosen.

@@ -5,15 +5,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_keys::Interval;
-use drover_kv::{Error, Expectation, Reason, TxnId, Update, Versioned};
+use drover_kv::{Error, Expectation, Reason, ScanLimits, TxnId, Update, Versioned};
+use drover_wire::{ReadOptions, ScanPageRequest};
 use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 
-use super::buffer::Buffer;
-use super::merge::{Merge, page_rows};
-use crate::drive::CommitAttempts;
-use crate::{Client, ScanQuery};
+use crate::buffer::Buffer;
+use crate::merge::{Merge, page_rows};
+use crate::{Backend, CommitAttempts};
 
 /// An open transaction. Clones refer to the same transaction.
 ///
@@ -21,17 +21,17 @@ use crate::{Client, ScanQuery};
 /// commit, the commit fails and the transaction must run again.
 #[derive(Debug, Clone)]
 pub struct Transaction {
-    pub(super) client: Client,
-    /// Deadline for the whole transaction. If `None`, the client's deadline applies to each call.
-    pub(super) due: Option<Instant>,
-    pub(super) id: TxnId,
-    pub(super) inner: Arc<Mutex<Buffer>>,
+    pub(crate) backend: Arc<dyn Backend>,
+    /// Deadline for the whole transaction. If `None`, the backend's timeout applies to each call.
+    pub(crate) due: Option<Instant>,
+    pub(crate) id: TxnId,
+    pub(crate) inner: Arc<Mutex<Buffer>>,
     /// Held by the read that takes the snapshot.
-    pub(super) first_read: Arc<tokio::sync::Mutex<()>>,
+    pub(crate) first_read: Arc<tokio::sync::Mutex<()>>,
     /// Serializes commits. Clones may commit concurrently, or again after an unknown outcome.
-    pub(super) committing: Arc<tokio::sync::Mutex<()>>,
+    pub(crate) committing: Arc<tokio::sync::Mutex<()>>,
     /// The commit attempts of all clones.
-    pub(super) sent: Arc<CommitAttempts>,
+    pub(crate) sent: Arc<CommitAttempts>,
 }
 
 /// A transaction's reads and writes so far, for inspection.
@@ -48,32 +48,28 @@ pub struct TransactionContents {
     pub read_intervals: Vec<Interval>,
 }
 
-impl Transaction {
-    pub(super) fn new(client: Client, start_ts: Option<Timestamp>) -> Self {
-        let buffer = Buffer { start_ts, ..Buffer::default() };
-        let (id, inner) = (TxnId(rand::random()), Arc::new(Mutex::new(buffer)));
-        Self {
-            client,
-            due: None,
-            id,
-            inner,
-            first_read: Arc::default(),
-            committing: Arc::default(),
-            sent: Arc::default(),
-        }
+/// Begins a transaction that the caller commits. It reads at `start_ts`, or at the timestamp of its first read.
+pub fn begin(backend: Arc<dyn Backend>, start_ts: Option<Timestamp>) -> Transaction {
+    Transaction {
+        backend,
+        due: None,
+        id: TxnId(rand::random()),
+        inner: Arc::new(Mutex::new(Buffer { start_ts, ..Buffer::default() })),
+        first_read: Arc::default(),
+        committing: Arc::default(),
+        sent: Arc::default(),
     }
+}
 
-    /// Returns a client whose deadline is the time remaining for a call.
-    pub(super) fn client(&self) -> Client {
-        match self.due {
-            Some(due) => self.client.with_deadline(due.saturating_duration_since(Instant::now())),
-            None => self.client.clone(),
-        }
+impl Transaction {
+    /// The time allowed for a call that starts now.
+    pub(crate) fn timeout(&self) -> Duration {
+        self.due.map_or_else(|| self.backend.timeout(), |due| due.saturating_duration_since(Instant::now()))
     }
 
     /// Returns the snapshot timestamp. If there is none yet, one caller gets the lock and takes the snapshot with its
     /// read while the others wait.
-    pub(super) async fn read_at(&self) -> (Option<Timestamp>, Option<OwnedMutexGuard<()>>) {
+    pub(crate) async fn read_at(&self) -> (Option<Timestamp>, Option<OwnedMutexGuard<()>>) {
         if let Some(start_ts) = self.start_ts() {
             return (Some(start_ts), None);
         }
@@ -86,7 +82,7 @@ impl Transaction {
 }
 
 impl Transaction {
-    /// The transaction id, for [`Client::transaction_status`] after a commit with an unknown outcome.
+    /// The transaction id, for `Client::transaction_status` after a commit with an unknown outcome.
     pub fn id(&self) -> TxnId {
         self.id
     }
@@ -136,12 +132,8 @@ impl Transaction {
         }
         let unbuffered: Vec<Bytes> = keys.iter().filter(|key| !found.contains_key(*key)).cloned().collect();
         if !unbuffered.is_empty() {
-            let (start_ts, _snapshot_lock) = self.read_at().await;
-            let got = self.record_failure(self.client().batch_get(unbuffered.clone(), start_ts).await)?;
-            let mut inner = self.inner.lock();
-            inner.start_ts.get_or_insert(got.read_ts);
-            for (key, version) in unbuffered.into_iter().zip(got.versions) {
-                inner.read_key(&key);
+            let versions = self.read_snapshot(&unbuffered).await?;
+            for (key, version) in unbuffered.into_iter().zip(versions) {
                 found.insert(key, version.map(|version| version.value));
             }
         }
@@ -165,27 +157,30 @@ impl Transaction {
             }
             own
         };
-        let mut query = ScanQuery { at: start_ts, reverse, ..ScanQuery::new(interval.clone()) };
-        if limit > 0 {
-            // Fetch extra rows, because each buffered write may delete one.
-            query = query.page(page_rows(limit, own.len()), 0);
-        }
-        let mut scan = self.client().scan(query);
+        // Fetch extra rows, because each buffered write may delete one.
+        let rows = if limit > 0 { page_rows(limit, own.len()) } else { 0 };
+        let mut request = ScanPageRequest {
+            interval: interval.clone(),
+            reverse,
+            keys_only: false,
+            count_only: false,
+            limits: ScanLimits { rows, bytes: 0 },
+            cursor: None,
+            options: ReadOptions { read_ts: start_ts, timeout_ms: None },
+        };
+        let page_timeout = self.timeout();
         let mut merge = Merge { own: own.into(), rows: Vec::new(), reverse, limit };
-        let mut finished = false;
-        while !merge.is_full() && !finished {
-            match self.record_failure(scan.next_page().await)? {
-                Some(page) => {
-                    self.inner.lock().start_ts.get_or_insert(page.read_ts);
-                    for entry in page.entries {
-                        merge.row(entry.key, entry.version.value);
-                    }
-                }
-                None => finished = true,
+        while !merge.is_full() {
+            let page = self.record_failure(self.backend.read_page(request.clone(), page_timeout).await)?;
+            self.inner.lock().start_ts.get_or_insert(page.read_ts);
+            for entry in page.entries {
+                merge.row(entry.key, entry.version.value);
             }
-        }
-        if finished {
-            merge.finish();
+            request.cursor = page.cursor;
+            if request.cursor.is_none() {
+                merge.finish();
+                break;
+            }
         }
         let seen = merge.seen(&interval);
         self.inner.lock().read_interval(seen);
@@ -193,13 +188,14 @@ impl Transaction {
     }
 
     /// Adds `interval` to the read set without reading it, so that a change there since the snapshot is a conflict. Use
-    /// it with [`Client::begin_at`] for rows that [`Client::scan`] read at the same timestamp.
+    /// it with `Client::begin_at` for rows that `Client::scan` read at the same timestamp.
     pub fn add_read_range(&self, interval: Interval) {
         self.inner.lock().read_interval(interval);
     }
 
     /// Like [`Transaction::add_read_range`], for one key.
-    pub(crate) fn add_read_key(&self, key: &Bytes) {
+    #[doc(hidden)]
+    pub fn add_read_key(&self, key: &Bytes) {
         self.inner.lock().read_key(key);
     }
 
@@ -272,13 +268,21 @@ impl Transaction {
         }
     }
 
-    pub(crate) async fn version(&self, key: &Bytes) -> Result<Option<Versioned>, Error> {
+    /// Reads a key's version in the snapshot, ignoring the transaction's own writes.
+    #[doc(hidden)]
+    pub async fn version(&self, key: &Bytes) -> Result<Option<Versioned>, Error> {
+        Ok(self.read_snapshot(std::slice::from_ref(key)).await?.pop().flatten())
+    }
+
+    /// Reads `keys` from the snapshot and adds them to the read set.
+    async fn read_snapshot(&self, keys: &[Bytes]) -> Result<Vec<Option<Versioned>>, Error> {
         let (start_ts, _snapshot_lock) = self.read_at().await;
-        let mut got = self.record_failure(self.client().batch_get(vec![key.clone()], start_ts).await)?;
+        let read = self.backend.read_keys(keys.to_vec(), start_ts, self.timeout());
+        let (versions, read_ts) = self.record_failure(read.await)?;
         let mut inner = self.inner.lock();
-        inner.start_ts.get_or_insert(got.read_ts);
-        inner.read_key(key);
-        Ok(got.versions.pop().flatten())
+        inner.start_ts.get_or_insert(read_ts);
+        keys.iter().for_each(|key| inner.read_key(key));
+        Ok(versions)
     }
 
     /// Records the failures that the retry loop acts on. It cannot inspect the caller's own error type.

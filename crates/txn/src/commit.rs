@@ -6,18 +6,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use drover_hlc::Timestamp;
 use drover_kv::{Error, Mutation, ReadSet, Reason};
-use drover_wire::proto::v1::session_answer::Answer;
-use drover_wire::proto::v1::session_call::Call;
-use drover_wire::proto::v1::{self, TxnBeginRequest};
-use drover_wire::{encode_key_range, encode_txn_id};
 
-use super::Transaction;
-use crate::drive::{PendingCall, malformed};
-use crate::request::encode_mutation;
-use crate::{Class, Client};
+use crate::{Commit, Transaction};
 
 /// The outcome of one run of a transaction.
-pub(super) enum RunOutcome {
+pub(crate) enum RunOutcome {
     Committed(Timestamp),
     /// A rerun with a newer snapshot may succeed.
     Conflict(Error),
@@ -30,7 +23,7 @@ impl Transaction {
     ///
     /// # Errors
     /// `TXN_CONFLICT` if data that the transaction read has changed, or any write error. If the outcome is unknown, the
-    /// message gives the transaction id and primary key for [`Client::transaction_status`]. Committing a clone again
+    /// message gives the transaction id and primary key for `Client::transaction_status`. Committing a clone again
     /// also returns the outcome.
     pub async fn commit(self) -> Result<Timestamp, Error> {
         match self.commit_run().await {
@@ -39,12 +32,12 @@ impl Transaction {
         }
     }
 
-    pub(super) async fn commit_run(&self) -> RunOutcome {
+    pub(crate) async fn commit_run(&self) -> RunOutcome {
         let first = self.inner.lock().order.first().cloned();
         let Some(primary) = first else { return self.read_only_outcome() };
         // Wait for concurrent commits by clones, and for the read that takes the snapshot.
         let locks = async { (self.committing.lock().await, self.read_at().await) };
-        let Ok((_commit_lock, (begun, _first_read))) = tokio::time::timeout_at(self.client().due(), locks).await else {
+        let Ok((_commit_lock, (begun, _first_read))) = tokio::time::timeout(self.timeout(), locks).await else {
             let message = "the deadline passed while a clone of the transaction was committing it or reading; \
                            it may have been committed, or may still be: commit it again to get the outcome";
             return self.unknown_outcome(&primary, Error::unknown(Reason::TimeoutIndefinite, message));
@@ -57,13 +50,13 @@ impl Transaction {
             if let Some(stale) = self.inner.lock().stale.take() {
                 return RunOutcome::Conflict(stale);
             }
-            if let Err(error) = self.client.check(|limits| limits.check_txn(&mutations, &reads)) {
+            if let Some(Err(error)) = self.backend.limits().map(|limits| limits.check_txn(&mutations, &reads)) {
                 return RunOutcome::Failed(error);
             }
         }
         let start_ts = match begun {
             Some(start_ts) => start_ts,
-            None => match self.client().begin_timestamp().await {
+            None => match self.backend.fresh_timestamp(self.timeout()).await {
                 // Store the timestamp so that a repeated commit sends the same transaction.
                 Ok(begun) => *self.inner.lock().start_ts.get_or_insert(begun),
                 Err(error) => return RunOutcome::Failed(error),
@@ -74,25 +67,13 @@ impl Transaction {
                            run it again with a newer snapshot";
             return RunOutcome::Conflict(Error::definite(Reason::TxnTooOld, message));
         }
-        let call = Call::Commit(v1::TxnCommitRequest {
-            txn_id: encode_txn_id(self.id),
-            attempt: 1,
-            start_ts: start_ts.raw(),
-            mutations: mutations.iter().map(|one| encode_mutation(one, expiries.get(&one.key))).collect(),
-            read_keys: reads.keys,
-            read_ranges: reads.intervals.iter().map(encode_key_range).collect(),
-            timeout_ms: 0,
-            keyspace_id: self.client.keyspace_id(),
-        });
-        let sent = Some(Arc::clone(&self.sent));
-        let pending = PendingCall { call, key: primary.clone(), class: Class::NamedWrite, foreign_key: false, sent };
-        let response = self.client.inner.drive(self.client.in_keyspace(pending), self.client().due()).await;
+        let commit = Commit { id: self.id, start_ts, mutations, expiries, reads, attempts: Arc::clone(&self.sent) };
+        let response = self.backend.commit(commit, self.timeout()).await;
         if response.as_ref().is_err_and(|error| !error.is_unknown()) {
             self.sent.mark_failed();
         }
         match response {
-            Ok(Answer::Commit(response)) => RunOutcome::Committed(Timestamp::from_raw(response.commit_ts)),
-            Ok(_) => RunOutcome::Failed(malformed(Class::NamedWrite, "an unexpected response to a commit")),
+            Ok(commit_ts) => RunOutcome::Committed(commit_ts),
             Err(error) if error.is_unknown() => self.unknown_outcome(&primary, error),
             Err(error) if is_conflict(error.reason) => RunOutcome::Conflict(error),
             Err(error) => RunOutcome::Failed(error),
@@ -126,19 +107,6 @@ impl Transaction {
 }
 
 /// Whether a rerun with a newer snapshot may succeed.
-pub(crate) fn is_conflict(reason: Reason) -> bool {
+pub fn is_conflict(reason: Reason) -> bool {
     matches!(reason, Reason::TxnConflict | Reason::TxnAborted | Reason::TxnTooOld)
-}
-
-impl Client {
-    /// Fetches a new timestamp from the cluster.
-    pub(crate) async fn begin_timestamp(&self) -> Result<Timestamp, Error> {
-        let call = self.read_any_node(|node, timeout_ms| {
-            let mut txn = node.txn();
-            async move { txn.begin(TxnBeginRequest { timeout_ms }).await }
-        });
-        let begun = Timestamp::from_raw(call.await?.start_ts);
-        self.inner.set_cluster_time(begun);
-        Ok(begun)
-    }
 }

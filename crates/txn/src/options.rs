@@ -19,7 +19,8 @@ impl Default for TransactionOptions {
 
 impl TransactionOptions {
     /// The backoff after run number `run`, counted from 1. `random` is in `0.0..1.0`.
-    pub(crate) fn backoff(&self, run: u32, random: f64) -> Duration {
+    #[doc(hidden)]
+    pub fn backoff(&self, run: u32, random: f64) -> Duration {
         let doublings = run.saturating_sub(1).min(20);
         self.first_backoff.saturating_mul(1 << doublings).min(self.max_backoff).mul_f64(random)
     }

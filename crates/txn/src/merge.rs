@@ -5,7 +5,7 @@ use drover_keys::Interval;
 
 /// Merges snapshot rows with the transaction's buffered writes, in scan order.
 #[derive(Debug)]
-pub(super) struct Merge {
+pub(crate) struct Merge {
     /// The buffered writes in the interval, in scan order. `None` is a delete.
     pub own: VecDeque<(Bytes, Option<Bytes>)>,
     pub rows: Vec<(Bytes, Bytes)>,
@@ -57,7 +57,7 @@ impl Merge {
 }
 
 /// The number of snapshot rows needed for `limit` results, given that each of `own` buffered writes may hide one.
-pub(super) fn page_rows(limit: usize, own: usize) -> u64 {
+pub(crate) fn page_rows(limit: usize, own: usize) -> u64 {
     u64::try_from(limit.saturating_add(own)).unwrap_or(u64::MAX)
 }
 

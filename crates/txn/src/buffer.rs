@@ -7,7 +7,7 @@ use drover_kv::{Error, Update};
 
 /// A transaction's read set and buffered writes.
 #[derive(Debug, Default)]
-pub(super) struct Buffer {
+pub(crate) struct Buffer {
     pub start_ts: Option<Timestamp>,
     pub writes: BTreeMap<Bytes, Update>,
     /// The absolute expiry of the puts that have one.

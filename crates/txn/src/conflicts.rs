@@ -9,7 +9,7 @@ const LEASE_STEP: Duration = Duration::from_millis(100);
 
 /// The runs of one transaction that ended in a conflict.
 #[derive(Debug, Default)]
-pub(super) struct Conflicts {
+pub(crate) struct Conflicts {
     pub runs: u32,
     /// The duration of the fastest run.
     shortest: Duration,

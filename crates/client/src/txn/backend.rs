@@ -1,0 +1,103 @@
+//! Sends a transaction's calls to the cluster.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use drover_hlc::Timestamp;
+use drover_kv::{Error, Limits, Reservation, Versioned};
+use drover_txn::{Backend, Commit, Reply, ScanPage};
+use drover_wire::proto::v1::session_answer::Answer;
+use drover_wire::proto::v1::session_call::Call;
+use drover_wire::proto::v1::{ReserveRequest, TxnBeginRequest, TxnCommitRequest};
+use drover_wire::{ScanPageRequest, encode_key_range, encode_reservation, encode_txn_id};
+
+use crate::drive::{PendingCall, malformed};
+use crate::request::encode_mutation;
+use crate::{Class, Client, Scan, ScanQuery};
+
+impl Backend for Client {
+    fn timeout(&self) -> Duration {
+        self.deadline()
+    }
+
+    fn limits(&self) -> Option<&Limits> {
+        self.inner.settings.limits.as_ref()
+    }
+
+    fn read_keys(
+        &self,
+        keys: Vec<Bytes>,
+        at: Option<Timestamp>,
+        timeout: Duration,
+    ) -> Reply<'_, (Vec<Option<Versioned>>, Timestamp)> {
+        Box::pin(async move {
+            let got = self.with_deadline(timeout).batch_get(keys, at).await?;
+            Ok((got.versions, got.read_ts))
+        })
+    }
+
+    fn read_page(&self, request: ScanPageRequest, timeout: Duration) -> Reply<'_, ScanPage> {
+        let ScanPageRequest { interval, reverse, keys_only, count_only, limits, cursor, options } = request;
+        let query = ScanQuery { interval, at: options.read_ts, reverse, keys_only, count_only, limit: 0, page: limits };
+        Box::pin(async move {
+            let (page, cursor) = Scan::new(self.with_deadline(timeout), query).page_at(cursor).await?;
+            Ok(ScanPage::new(page.entries, cursor, page.read_ts))
+        })
+    }
+
+    fn fresh_timestamp(&self, timeout: Duration) -> Reply<'_, Timestamp> {
+        Box::pin(async move { self.with_deadline(timeout).begin_timestamp().await })
+    }
+
+    fn commit(&self, commit: Commit, timeout: Duration) -> Reply<'_, Timestamp> {
+        let Commit { id, start_ts, mutations, expiries, reads, attempts, .. } = commit;
+        let call = Call::Commit(TxnCommitRequest {
+            txn_id: encode_txn_id(id),
+            attempt: 1,
+            start_ts: start_ts.raw(),
+            mutations: mutations.iter().map(|one| encode_mutation(one, expiries.get(&one.key))).collect(),
+            read_keys: reads.keys,
+            read_ranges: reads.intervals.iter().map(encode_key_range).collect(),
+            timeout_ms: 0,
+            keyspace_id: self.keyspace_id(),
+        });
+        let key = mutations[0].key.clone();
+        let pending = PendingCall { call, key, class: Class::NamedWrite, foreign_key: false, sent: Some(attempts) };
+        let response = self.inner.drive(self.in_keyspace(pending), self.with_deadline(timeout).due());
+        Box::pin(async move {
+            match response.await? {
+                Answer::Commit(response) => Ok(Timestamp::from_raw(response.commit_ts)),
+                _ => Err(malformed(Class::NamedWrite, "an unexpected response to a commit")),
+            }
+        })
+    }
+
+    fn reserve(&self, reservation: Reservation, timeout: Duration) -> Reply<'_, ()> {
+        Box::pin(async move {
+            let client = self.with_deadline(timeout);
+            let call = client.read_any_node(|node, timeout_ms| {
+                let request = ReserveRequest {
+                    reservation: Some(encode_reservation(&reservation)),
+                    timeout_ms,
+                    keyspace_id: self.keyspace_id(),
+                };
+                let mut reservations = node.reservations();
+                async move { reservations.reserve(request).await }
+            });
+            call.await.map(drop)
+        })
+    }
+}
+
+impl Client {
+    /// Fetches a new timestamp from the cluster.
+    pub(crate) async fn begin_timestamp(&self) -> Result<Timestamp, Error> {
+        let call = self.read_any_node(|node, timeout_ms| {
+            let mut txn = node.txn();
+            async move { txn.begin(TxnBeginRequest { timeout_ms }).await }
+        });
+        let begun = Timestamp::from_raw(call.await?.start_ts);
+        self.inner.set_cluster_time(begun);
+        Ok(begun)
+    }
+}
