@@ -139,8 +139,9 @@ mod tests {
     use crate::group_dir::GroupDir;
     use crate::state::tests::{owned, state};
 
+    /// Hazard H37.
     #[test]
-    fn h37_a_reader_visible_batch_blocks_new_views() {
+    fn a_reader_visible_batch_blocks_new_views() {
         let dir = tempfile::tempdir().unwrap();
         let env = StoreEnv::new(StoreEnvOptions::default()).unwrap();
         let (_dir, home) = GroupDir::open(env, dir.path()).unwrap();

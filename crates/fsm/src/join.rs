@@ -131,8 +131,9 @@ mod tests {
         assert!(matches!(run(&mut state, "c", "k"), Err(JoinRefusal::Pinned { job: JobId(7), .. })));
     }
 
+    /// Hazard H56.
     #[test]
-    fn h56_a_join_includes_every_piece_of_a_cut_interval() {
+    fn a_join_includes_every_piece_of_a_cut_interval() {
         let bounds = [("", "a", 9), ("a", "c", 1), ("c", "f", 1), ("f", "k", 1), ("k", "m", 2), ("m", "p", 2)];
         let mut state = state(bounds.map(|(start, end, version)| owned(start, end, version)).into());
         state.moves.sources.push(source(7));

@@ -54,34 +54,34 @@ guards! {
     /// H2: a group would serve and change keys that it does not own.
     OwnerGate:
         "drover-fsm::integration" "apply::the_first_failing_gate_determines_the_result",
-        "drover-fsm::integration" "reads::h2_every_read_checks_owner_and_route_version_on_all_its_keys",
+        "drover-fsm::integration" "reads::every_read_checks_owner_and_route_version_on_all_its_keys",
         "drover-model::integration" "move_model::a_move_with_writes_reads_and_a_transaction_is_safe",
         "drover-model::integration" "move_model::scans_and_writes_across_the_range_boundary_are_safe";
     /// H6: a group would accept a request routed with an older map, in which another group owned the key.
     ComposedGate:
         "drover-fsm::integration" "apply::a_write_routed_below_the_acquired_version_is_stale",
-        "drover-fsm::integration" "moving::h27_late_steps_have_no_effect_after_a_range_moves_back",
+        "drover-fsm::integration" "moving::late_steps_have_no_effect_after_a_range_moves_back",
         "drover-fsm::integration" "reads::a_read_routed_below_the_acquired_version_is_stale",
         "drover-model::integration" "move_model::a_move_away_and_back_is_safe";
     /// H6: a group would accept a request that has no route map version.
     AbsentVersion:
         "drover-fsm::integration" "apply::the_first_failing_gate_determines_the_result",
-        "drover-fsm::integration" "reads::h2_every_read_checks_owner_and_route_version_on_all_its_keys",
-        "drover-raftgroup::integration" "reads_and_writes::h6_a_request_without_a_catalog_version_is_refused",
+        "drover-fsm::integration" "reads::every_read_checks_owner_and_route_version_on_all_its_keys",
+        "drover-raftgroup::integration" "reads_and_writes::a_request_without_a_catalog_version_is_refused",
         "drover-model::integration" "move_model::a_move_with_writes_reads_and_a_transaction_is_safe";
     /// H21: gates would only check a range delete's start key, so it could reach into a moving range.
     WholeFootprint:
-        "drover-fsm::integration" "moving::h21_a_range_delete_is_checked_against_every_range_it_overlaps";
+        "drover-fsm::integration" "moving::a_range_delete_is_checked_against_every_range_it_overlaps";
     /// H44: a retried write would be applied twice.
     IdempotencyGate:
         "drover-fsm::integration" "apply::a_retry_returns_the_recorded_outcome_and_changes_nothing",
-        "drover-raftgroup::integration" "reads_and_writes::h44_a_retry_gets_the_first_result_after_a_restart_and_a_settled_key_never_applies";
+        "drover-raftgroup::integration" "reads_and_writes::a_retry_gets_the_first_result_after_a_restart_and_a_settled_key_never_applies";
     /// H20: a retry would be rejected for its route even though this group has the first attempt's outcome.
     AnswersBeforeRouting:
         "drover-fsm::integration" "apply::the_first_failing_gate_determines_the_result";
     /// H3: a write could commit at or below a timestamp that the range's previous owner served.
     FloorOfOwnership:
-        "drover-fsm::integration" "apply::h3_a_write_at_or_below_the_ownership_floor_is_refused",
+        "drover-fsm::integration" "apply::a_write_at_or_below_the_ownership_floor_is_refused",
         "drover-model::integration" "move_model::a_move_with_writes_reads_and_a_transaction_is_safe";
     /// H38: a write could commit below the safe point, where snapshots are rejected and versions are collected.
     FloorOfSafePoint:
@@ -92,17 +92,17 @@ guards! {
         "drover-fsm::integration" "apply::a_range_delete_is_checked_on_its_whole_interval";
     /// H8: a write could commit below a newer version of its key and never be seen.
     FloorOfNewestVersion:
-        "drover-fsm::integration" "apply::h8_a_blind_write_ignores_newer_versions_of_other_keys";
+        "drover-fsm::integration" "apply::a_blind_write_ignores_newer_versions_of_other_keys";
     /// H8: apply would skip looking up a key's newest version even when it could be newer than the write.
     MaxCommitTs:
-        "drover-fsm::integration" "apply::h8_a_blind_write_ignores_newer_versions_of_other_keys";
+        "drover-fsm::integration" "apply::a_blind_write_ignores_newer_versions_of_other_keys";
     /// H48: a committed lock would not become a version if the group had served a newer timestamp since the prepare.
     SettlingIsExempt:
-        "drover-fsm::integration" "txn::h48_a_lock_becomes_a_version_below_every_floor";
+        "drover-fsm::integration" "txn::a_lock_becomes_a_version_below_every_floor";
     /// H40: writes and reads would ignore the lock of a transaction that may have committed.
     LockGate:
         "drover-fsm::integration" "apply::a_lock_blocks_every_write_to_its_key_and_range_deletes_over_it",
-        "drover-fsm" "read::tests::h40_a_lock_blocks_every_read_that_could_see_its_commit",
+        "drover-fsm" "read::tests::a_lock_blocks_every_read_that_could_see_its_commit",
         "drover-coordinator::integration" "locks::a_refresh_waits_for_the_lock_of_a_later_transaction_and_sees_what_it_commits",
         "drover-model::integration" "move_model::a_move_with_writes_reads_and_a_transaction_is_safe";
     /// H39: a compare-and-set would write regardless of the current value.
@@ -114,7 +114,7 @@ guards! {
     /// H44: a write that was settled as never applied would be applied when its late proposal arrives.
     SettlePoisons:
         "drover-fsm::integration" "apply::a_late_proposal_after_a_settle_never_applies",
-        "drover-raftgroup::integration" "reads_and_writes::h44_a_retry_gets_the_first_result_after_a_restart_and_a_settled_key_never_applies";
+        "drover-raftgroup::integration" "reads_and_writes::a_retry_gets_the_first_result_after_a_restart_and_a_settled_key_never_applies";
     /// H44: a write would be applied after the retention deadline of its outcome.
     NotAfter:
         "drover-fsm::integration" "apply::a_gate_refusal_is_not_recorded_as_an_outcome";
@@ -131,7 +131,7 @@ guards! {
     /// H28: a leader's in-memory checks would be trusted in a later term.
     AdmittedTerm:
         "drover-fsm::integration" "apply::an_entry_admitted_in_another_term_has_no_effect",
-        "drover-fsm::integration" "txn::h28_a_step_that_was_admitted_in_another_term_does_nothing";
+        "drover-fsm::integration" "txn::a_step_that_was_admitted_in_another_term_does_nothing";
     /// H35: a late bootstrap grant would restore ranges that the group has released.
     GrantOnce:
         "drover-fsm" "apply::control::tests::a_grant_applies_once_even_after_all_ranges_are_released";
@@ -144,10 +144,10 @@ guards! {
         "drover-fsm::integration" "apply::records_are_removed_only_at_the_horizon_and_later_retries_are_refused";
     /// H30: entries would be applied twice, or never, after a restart.
     AppliedIdInBatch:
-        "drover-fsm::integration" "driver::h30_a_restart_reverts_data_and_applied_id_to_the_last_flush";
+        "drover-fsm::integration" "driver::a_restart_reverts_data_and_applied_id_to_the_last_flush";
     /// H24: a replica's digest would depend on how it split the log into batches.
     DigestEndsBatch:
-        "drover-fsm::integration" "driver::h24_a_digest_shows_the_state_at_its_entry_and_nothing_later";
+        "drover-fsm::integration" "driver::a_digest_shows_the_state_at_its_entry_and_nothing_later";
     /// H30: an older snapshot would roll back a replica's state.
     SnapshotNotBack:
         "drover-fsm::integration" "driver::an_invalid_snapshot_changes_nothing",
@@ -161,20 +161,20 @@ guards! {
         "drover-fsm::integration" "driver::the_snapshot_builder_reports_the_flushed_log_id";
     /// H37: a read would check its gates against one state and read data from another.
     OneView:
-        "drover-fsm" "cell::tests::h37_a_reader_visible_batch_blocks_new_views";
+        "drover-fsm" "cell::tests::a_reader_visible_batch_blocks_new_views";
     /// H36: a snapshot read would miss history that was not copied when the range moved here.
     HistoryStart:
-        "drover-fsm" "read::tests::h36_a_snapshot_from_before_the_history_of_the_range_is_refused",
+        "drover-fsm" "read::tests::a_snapshot_from_before_the_history_of_the_range_is_refused",
         "drover-model::integration" "move_model::a_move_during_garbage_collection_is_safe";
     /// H38: a snapshot read would miss versions that are collected while it runs.
     SafePointAfterRead:
-        "drover-fsm" "read::tests::h38_a_read_that_races_with_garbage_collection_is_refused";
+        "drover-fsm" "read::tests::a_read_that_races_with_garbage_collection_is_refused";
     /// H19: a slow snapshot read would miss versions that were collected before the range was released.
     OwnerAfterRead:
-        "drover-fsm" "read::tests::h19_a_snapshot_read_that_races_with_a_release_is_redirected";
+        "drover-fsm" "read::tests::a_snapshot_read_that_races_with_a_release_is_redirected";
     /// H19: cleanup would delete rows from under a running read.
     SnapshotsHeld:
-        "drover-mvcc::integration" "moving::h19_open_snapshot_still_sees_a_deleted_range";
+        "drover-mvcc::integration" "moving::open_snapshot_still_sees_a_deleted_range";
     /// H38: garbage collection would use a safe point that a crash can lose, and replay would miss the collected
     /// versions.
     CollectBehindFlush:
@@ -184,66 +184,66 @@ guards! {
         "drover-mvcc" "gc::tests::rules_apply_after_the_next_flush_and_pins_apply_immediately";
     /// H9: a tombstone would be collected before the versions it hides, resurrecting an old value.
     TombstonesStay:
-        "drover-mvcc::integration" "collection::h9_tombstone_is_removed_together_with_the_versions_it_hides",
+        "drover-mvcc::integration" "collection::tombstone_is_removed_together_with_the_versions_it_hides",
         "drover-mvcc::integration" "collection::gc_does_not_affect_reads_digests_or_exports";
 
     // The leader: pending writes, order, leases.
 
     /// H28: a write could get a lower timestamp than a read that was served before the write's key was registered.
     RegisterFirst:
-        "drover-raftgroup::integration" "reads_and_writes::h28_a_snapshot_read_waits_while_a_pending_write_may_come_below_it",
-        "drover-raftgroup::integration" "reads_and_writes::h40_a_latest_read_waits_for_the_write_that_was_pending_when_it_arrived",
-        "drover-raftgroup::integration" "transactions::h28_a_refresh_waits_for_a_write_that_may_come_below_the_commit_timestamp",
-        "drover-raftgroup::integration" "transactions::h40_a_latest_read_waits_for_the_transaction_that_was_pending_when_it_arrived";
+        "drover-raftgroup::integration" "reads_and_writes::a_snapshot_read_waits_while_a_pending_write_may_come_below_it",
+        "drover-raftgroup::integration" "reads_and_writes::a_latest_read_waits_for_the_write_that_was_pending_when_it_arrived",
+        "drover-raftgroup::integration" "transactions::a_refresh_waits_for_a_write_that_may_come_below_the_commit_timestamp",
+        "drover-raftgroup::integration" "transactions::a_latest_read_waits_for_the_transaction_that_was_pending_when_it_arrived";
     /// H40: a read would overtake a pending write that a later snapshot orders before it.
     ReadsWait:
-        "drover-raftgroup::integration" "reads_and_writes::h28_a_snapshot_read_waits_while_a_pending_write_may_come_below_it",
-        "drover-raftgroup::integration" "reads_and_writes::h40_a_latest_read_waits_for_the_write_that_was_pending_when_it_arrived",
+        "drover-raftgroup::integration" "reads_and_writes::a_snapshot_read_waits_while_a_pending_write_may_come_below_it",
+        "drover-raftgroup::integration" "reads_and_writes::a_latest_read_waits_for_the_write_that_was_pending_when_it_arrived",
         "drover-raftgroup::integration" "reads_and_writes::a_scan_waits_for_pending_writes_of_its_interval_only",
-        "drover-raftgroup::integration" "transactions::h28_a_refresh_waits_for_a_write_that_may_come_below_the_commit_timestamp",
-        "drover-raftgroup::integration" "transactions::h40_a_latest_read_waits_for_the_transaction_that_was_pending_when_it_arrived";
+        "drover-raftgroup::integration" "transactions::a_refresh_waits_for_a_write_that_may_come_below_the_commit_timestamp",
+        "drover-raftgroup::integration" "transactions::a_latest_read_waits_for_the_transaction_that_was_pending_when_it_arrived";
     /// H50: a latest read that waited would see a newer write without reporting a matching read timestamp.
     FreshAfterWait:
-        "drover-raftgroup::integration" "reads_and_writes::h50_a_latest_read_that_waited_is_made_at_a_fresh_timestamp";
+        "drover-raftgroup::integration" "reads_and_writes::a_latest_read_that_waited_is_made_at_a_fresh_timestamp";
     /// H52: readers would wait forever for a write that was never proposed.
     UnproposedIsRemoved:
-        "drover-raftgroup::integration" "reads_and_writes::h52_a_write_that_times_out_unproposed_never_applies_or_blocks_reads";
+        "drover-raftgroup::integration" "reads_and_writes::a_write_that_times_out_unproposed_never_applies_or_blocks_reads";
     /// H28: readers would ignore a write that may still be applied.
     PendingWhileUnknown:
-        "drover-raftgroup::integration" "leases::h52_the_keys_of_a_write_whose_outcome_is_unknown_stay_pending";
+        "drover-raftgroup::integration" "leases::the_keys_of_a_write_whose_outcome_is_unknown_stay_pending";
     /// H39: an entry would be appended after one with a higher timestamp.
     LogInTimestampOrder:
-        "drover-raftgroup::integration" "reads_and_writes::h39_entries_are_logged_in_timestamp_order",
-        "drover-raftgroup::integration" "transactions::h39_a_transaction_and_writes_to_its_read_set_commit_in_log_order";
+        "drover-raftgroup::integration" "reads_and_writes::entries_are_logged_in_timestamp_order",
+        "drover-raftgroup::integration" "transactions::a_transaction_and_writes_to_its_read_set_commit_in_log_order";
     /// H28: an entry would be appended in a different term than the one in which its keys were registered.
     BoundToLeadership:
-        "drover-raftgroup::integration" "reads_and_writes::h28_a_proposal_of_another_leadership_is_not_appended";
+        "drover-raftgroup::integration" "reads_and_writes::a_proposal_of_another_leadership_is_not_appended";
     /// H2: a read would check the pending writes of one term but accept a leadership proof from a later term.
     ProofOfThisTerm:
-        "drover-raftgroup::integration" "reads_and_writes::h28_a_proof_of_another_leadership_does_not_count";
+        "drover-raftgroup::integration" "reads_and_writes::a_proof_of_another_leadership_does_not_count";
     /// H2: a late response would renew the lease of a leader that has since been replaced.
     LateAnswersAreOld:
-        "drover-transport::integration" "raft::h2_late_responses_do_not_renew_a_partitioned_leaders_lease";
+        "drover-transport::integration" "raft::late_responses_do_not_renew_a_partitioned_leaders_lease";
     /// H43: a leader would trust its lease for the full duration, although its voters' clocks may run faster.
     LeaseMargin:
         "drover-raftgroup" "options::tests::the_lease_is_shorter_than_the_promise_and_zero_after_a_suspension",
-        "drover-raftgroup::integration" "leases::h43_an_isolated_leader_stops_serving_before_its_voters_are_free";
+        "drover-raftgroup::integration" "leases::an_isolated_leader_stops_serving_before_its_voters_are_free";
     /// H43: a leader would trust its lease for longer than a voter with different settings honours it.
     LeaseTermsFit:
         "drover-transport" "handshake::tests::each_nodes_lease_must_be_shorter_than_the_others_promise";
     /// H43: a leader whose machine was suspended would trust a lease that has expired on its voters.
     SuspendWatch:
         "drover-raftgroup" "options::tests::the_lease_is_shorter_than_the_promise_and_zero_after_a_suspension",
-        "drover-raftgroup::integration" "leases::h43_a_read_after_a_suspension_contacts_a_quorum";
+        "drover-raftgroup::integration" "leases::a_read_after_a_suspension_contacts_a_quorum";
     /// H43: a restarted voter would vote during a lease that it granted before the restart.
     SilentAfterRestart:
-        "drover-raftgroup::integration" "leases::h43_a_voter_that_restarts_does_not_break_the_lease_it_gave";
+        "drover-raftgroup::integration" "leases::a_voter_that_restarts_does_not_break_the_lease_it_gave";
     /// H43: a restarted leader would resume its term without that term's pending writes.
     NoLeaderResume:
-        "drover-raftgroup::integration" "leases::h43_a_leader_that_restarts_wins_a_new_term_before_it_leads";
+        "drover-raftgroup::integration" "leases::a_leader_that_restarts_wins_a_new_term_before_it_leads";
     /// H43: a restarted leader would treat its stored vote as current leadership.
     StoredVoteLeadsNothing:
-        "drover-raftgroup::integration" "leases::h43_a_leader_that_restarts_wins_a_new_term_before_it_leads";
+        "drover-raftgroup::integration" "leases::a_leader_that_restarts_wins_a_new_term_before_it_leads";
     /// H43: a replica that lost its votes would vote a second time in a term.
     VotesNotLost:
         "drover-raftgroup::integration" "reads_and_writes::a_replica_that_lost_its_log_and_votes_does_not_open";
@@ -255,17 +255,17 @@ guards! {
 
     /// H1: a route map could have overlapping routes or unowned keys.
     RoutesTile:
-        "drover-catalog" "routes::map::tests::h1_routes_must_tile_the_key_space";
+        "drover-catalog" "routes::map::tests::routes_must_tile_the_key_space";
     /// H1: a delta that does not fit the route map would create overlaps or gaps.
     DeltaFits:
         "drover-catalog" "routes::map::tests::an_invalid_delta_leaves_the_map_unchanged";
     /// H25: a leader with a stale catalog would restore removed replicas and remove newly added ones.
     MembersByTheCatalog:
-        "drover-raftgroup::integration" "members::h25_a_leader_with_a_stale_cache_follows_the_current_catalog";
+        "drover-raftgroup::integration" "members::a_leader_with_a_stale_cache_follows_the_current_catalog";
     /// H25: a leader that is unaware it was deposed would trigger the destruction of a replica that has since become a
     /// voter.
     MembersProven:
-        "drover-raftgroup::integration" "members::h25_a_deposed_leader_does_not_report_a_voter_as_removed";
+        "drover-raftgroup::integration" "members::a_deposed_leader_does_not_report_a_voter_as_removed";
     /// H43: replicas that are far behind would become voters and could form a majority.
     CaughtUpBeforeVote:
         "drover-catalog" "membership::tests::every_difference_has_a_step";
@@ -283,7 +283,7 @@ guards! {
     /// H25: a membership change would leave a group permanently without a quorum.
     QuorumStays:
         "drover-catalog" "apply::tests::groups::a_group_is_not_left_without_a_live_majority",
-        "drover-raftgroup::integration" "members::h25_a_voter_set_without_a_live_quorum_is_refused";
+        "drover-raftgroup::integration" "members::a_voter_set_without_a_live_quorum_is_refused";
     /// H25: a group would be removed while it serves a range, or while one is moving to it.
     RemoveOnlyUnusedGroup:
         "drover-catalog" "apply::tests::placement::a_group_is_removed_only_when_no_route_or_job_names_it";
@@ -299,8 +299,8 @@ guards! {
         "drover-catalog" "apply::tests::compat::a_long_silent_node_stops_blocking_the_upgrade_and_is_then_refused";
     /// H23: a group would log a command that one of its replicas' builds does not support.
     AllAreCapable:
-        "drover-catalog" "apply::tests::groups::h46_replica_changes_require_all_live_or_hosting_nodes_to_be_capable",
-        "drover-catalog" "apply::tests::groups::h23_an_unregistered_node_has_no_capabilities",
+        "drover-catalog" "apply::tests::groups::replica_changes_require_all_live_or_hosting_nodes_to_be_capable",
+        "drover-catalog" "apply::tests::groups::an_unregistered_node_has_no_capabilities",
         "drover-catalog" "apply::tests::groups::a_replica_added_during_a_move_must_support_moves";
     /// H23: a frozen cluster would log a command while it can still be rolled back to builds that do not support it.
     ClusterVersionReached:
@@ -315,7 +315,7 @@ guards! {
         "drover-oracle" "core::tests::timestamps_rise_over_leaders_and_clock_jumps_and_stay_below_a_committed_ceiling";
     /// H29: the oracle would use a ceiling before it is applied in the oracle's own term.
     CeilingCommitted:
-        "drover-oracle::integration" "leadership::h29_a_ceiling_counts_once_it_is_committed";
+        "drover-oracle::integration" "leadership::a_ceiling_counts_once_it_is_committed";
     /// H29: a new oracle would issue timestamps that its predecessor may have issued.
     AboveFormerOracle:
         "drover-oracle" "core::tests::a_new_leader_starts_above_the_ceiling_it_found_even_if_its_clock_is_behind",
@@ -326,7 +326,7 @@ guards! {
         "drover-oracle" "core::tests::timestamps_rise_over_leaders_and_clock_jumps_and_stay_below_a_committed_ceiling";
     /// H29: a deposed oracle would keep issuing timestamps.
     OracleProvesLeadership:
-        "drover-oracle::integration" "leadership::h29_a_deposed_oracle_issues_nothing";
+        "drover-oracle::integration" "leadership::a_deposed_oracle_issues_nothing";
     /// H28: a node would hand out cached timestamps that are older than reads served in the meantime.
     TimestampsNotKept:
         "drover-oracle" "client::tests::a_timestamp_is_above_all_issued_before_its_request",
@@ -366,7 +366,7 @@ guards! {
     /// H44: a coordinator would report a definite failure although an earlier attempt may have been applied.
     UnknownSticks:
         "drover-coordinator" "retry::tests::retries_depend_on_the_failure_and_the_operation_kind",
-        "drover-coordinator::integration" "parking::h44_a_full_queue_rejects_writes_and_keeps_unknown_outcomes";
+        "drover-coordinator::integration" "parking::a_full_queue_rejects_writes_and_keeps_unknown_outcomes";
     /// H44: a coordinator would retry a write that has no idempotency key after an attempt that may have been applied.
     BlindWriteOnce:
         "drover-coordinator" "retry::tests::retries_depend_on_the_failure_and_the_operation_kind";
@@ -386,20 +386,20 @@ guards! {
     TxnAttempts:
         "drover-fsm" "gate::txn::tests::a_recorded_outcome_applies_to_every_attempt_it_covers",
         "drover-fsm" "gate::txn::tests::a_lock_blocks_other_transactions_and_lower_attempts",
-        "drover-fsm::integration" "txn::h41_a_higher_attempt_permanently_supersedes_a_lower_one";
+        "drover-fsm::integration" "txn::a_higher_attempt_permanently_supersedes_a_lower_one";
     /// H51: a transaction would be validated against versions that may have been collected.
     TxnSnapshotKept:
         "drover-fsm" "gate::txn::tests::a_transaction_must_be_above_the_horizon_and_its_snapshot_kept";
     /// H42: a prepare or a commit whose record was removed would apply a second time.
     TxnHorizon:
         "drover-fsm" "gate::txn::tests::a_transaction_must_be_above_the_horizon_and_its_snapshot_kept",
-        "drover-fsm::integration" "txn::h42_records_stay_until_the_horizon_has_passed_and_all_is_resolved";
+        "drover-fsm::integration" "txn::records_stay_until_the_horizon_has_passed_and_all_is_resolved";
     /// H49: a group would validate a transaction's reads against a range that another group now owns and writes to.
     ReadsInFootprint:
-        "drover-fsm::integration" "moving::h49_a_read_fenced_range_cannot_validate_reads";
+        "drover-fsm::integration" "moving::a_read_fenced_range_cannot_validate_reads";
     /// H47: a transaction would commit on a value that has expired since it was read.
     TxnExpiryCounts:
-        "drover-fsm" "gate::txn::tests::h47_a_newer_version_or_an_expiry_counts_as_a_change",
+        "drover-fsm" "gate::txn::tests::a_newer_version_or_an_expiry_counts_as_a_change",
         "drover-coordinator::integration" "txn::expiry_of_a_read_value_conflicts_in_one_group_and_in_several";
     /// H39: a transaction would commit although its read set has changed.
     TxnReadsValidated:
@@ -419,10 +419,10 @@ guards! {
         "drover-fsm::integration" "txn::a_prepare_that_comes_after_the_resolution_locks_nothing";
     /// H42: a transaction's outcome would be removed while unresolved locks still depend on it.
     TxnRecordsKept:
-        "drover-fsm::integration" "txn::h42_records_stay_until_the_horizon_has_passed_and_all_is_resolved";
+        "drover-fsm::integration" "txn::records_stay_until_the_horizon_has_passed_and_all_is_resolved";
     /// H51: a prepared transaction would lose the snapshot that it is validated against.
     SafePointBehindLocks:
-        "drover-fsm::integration" "txn::h51_the_safe_point_stays_behind_the_snapshots_of_transactions_with_locks",
+        "drover-fsm::integration" "txn::the_safe_point_stays_behind_the_snapshots_of_transactions_with_locks",
         "drover-model::integration" "move_model::a_move_during_garbage_collection_is_safe";
     /// H28: a transaction's read set could change before its commit timestamp without being detected.
     TxnRefresh:
@@ -444,43 +444,43 @@ guards! {
 
     /// H13: writes made while a range is being copied would be missing from the copy.
     TrackWrites:
-        "drover-fsm::integration" "moving::random::h13_every_write_during_a_copy_reaches_the_target",
-        "drover-fsm::integration" "moving_job::h26_steps_of_a_deposed_driver_have_no_effect_in_a_new_epoch",
+        "drover-fsm::integration" "moving::random::every_write_during_a_copy_reaches_the_target",
+        "drover-fsm::integration" "moving_job::steps_of_a_deposed_driver_have_no_effect_in_a_new_epoch",
         "drover-model::integration" "move_model::a_move_with_writes_reads_and_a_transaction_is_safe";
     /// H16: rows would be collected or removed before they are copied.
     MovingIsPinned:
-        "drover-fsm::integration" "moving::h16_nothing_is_collected_or_removed_while_a_range_is_copied",
+        "drover-fsm::integration" "moving::nothing_is_collected_or_removed_while_a_range_is_copied",
         "drover-model::integration" "move_model::a_move_during_garbage_collection_is_safe";
     /// H9: a tombstone would not be copied, resurrecting the older value on the target.
     TombstonesTravel:
-        "drover-mvcc::integration" "moving::h9_tombstones_and_expiries_are_copied_to_the_target";
+        "drover-mvcc::integration" "moving::tombstones_and_expiries_are_copied_to_the_target";
     /// H5: if a key had more versions than fit in one chunk, the copy would skip the rest.
     CursorNamesVersion:
-        "drover-mvcc::integration" "moving::h5_versions_of_one_key_can_span_chunks";
+        "drover-mvcc::integration" "moving::versions_of_one_key_can_span_chunks";
     /// H15: one chunk would scan a whole interval that has few rows to copy.
     ScanBudget:
-        "drover-mvcc::integration" "moving::h15_empty_chunk_still_makes_progress";
+        "drover-mvcc::integration" "moving::empty_chunk_still_makes_progress";
     /// H15: the migrator would request the same empty chunk forever.
     ProgressWithoutRows:
-        "drover-mvcc::integration" "moving::h15_empty_chunk_still_makes_progress";
+        "drover-mvcc::integration" "moving::empty_chunk_still_makes_progress";
     /// H27: a range that moves back would be mixed with existing rows.
     FreshShard:
         "drover-fsm::integration" "moving::invalid_move_intervals_and_shards_are_refused",
-        "drover-fsm::integration" "moving::h27_late_steps_have_no_effect_after_a_range_moves_back";
+        "drover-fsm::integration" "moving::late_steps_have_no_effect_after_a_range_moves_back";
     /// H12: a prepared transaction would write to the source after the copy is complete.
     SealAfterDrain:
         "drover-fsm" "moving::source::tests::fence_steps_are_ordered_and_idempotent",
-        "drover-fsm::integration" "moving::h12_a_range_is_sealed_when_the_last_prepared_transaction_is_resolved",
+        "drover-fsm::integration" "moving::a_range_is_sealed_when_the_last_prepared_transaction_is_resolved",
         "drover-model::integration" "move_model::a_copy_from_a_lagging_replica_is_safe";
     /// H11: writes made after the fence would be missing from the copy.
     WriteFenceGate:
         "drover-fsm" "gate::fence::tests::a_fence_blocks_new_writes_and_a_seal_blocks_all",
-        "drover-fsm::integration" "moving::h11_a_write_fence_refuses_new_writes",
+        "drover-fsm::integration" "moving::a_write_fence_refuses_new_writes",
         "drover-model::integration" "move_model::a_move_with_writes_reads_and_a_transaction_is_safe";
     /// H2: the previous owner would serve stale values of keys that the new owner has changed.
     ReadFence:
         "drover-fsm" "gate::owner::tests::ranges_in_cutover_are_refused_and_released_ranges_have_a_hint",
-        "drover-fsm::integration" "moving_job::h17_abandoning_a_job_in_any_phase_loses_nothing",
+        "drover-fsm::integration" "moving_job::abandoning_a_job_in_any_phase_loses_nothing",
         "drover-model::integration" "move_model::a_move_with_writes_reads_and_a_transaction_is_safe";
     /// H26: a deposed migrator or a late message would lift a fence that the current epoch relies on, or set one again.
     MoveEpochs:
@@ -490,11 +490,11 @@ guards! {
         "drover-model::integration" "move_model::two_concurrent_migrators_are_safe";
     /// H35: a late step of a finished job would fence, pin or grant again.
     RetiredJobs:
-        "drover-fsm::integration" "moving::h35_a_retired_job_refuses_every_step",
+        "drover-fsm::integration" "moving::a_retired_job_refuses_every_step",
         "drover-model::integration" "move_model::abandoning_and_restarting_a_move_is_safe";
     /// H14: a duplicate or out-of-order chunk would leave a gap.
     ChunkContinues:
-        "drover-fsm" "moving::import::tests::h14_a_chunk_is_accepted_only_if_it_continues_its_stream",
+        "drover-fsm" "moving::import::tests::a_chunk_is_accepted_only_if_it_continues_its_stream",
         "drover-model::integration" "move_model::a_copy_with_duplicate_messages_is_safe";
     /// H14: a late chunk would modify a copy that was already verified.
     ImportClosed:
@@ -502,7 +502,7 @@ guards! {
         "drover-model::integration" "move_model::a_chunk_with_a_stray_row_is_safe";
     /// H33: the target would serve a copy that differs from the source.
     CopyIsEqual:
-        "drover-fsm::integration" "moving::h33_a_copy_that_differs_is_never_activated",
+        "drover-fsm::integration" "moving::a_copy_that_differs_is_never_activated",
         "drover-model::integration" "move_model::a_copy_that_loses_rows_is_safe";
     /// H35: the target would take ownership of an incomplete copy.
     ActivateClosed:
@@ -519,73 +519,73 @@ guards! {
     /// H18: a job would be abandoned after cutover, and both groups or neither would serve the range.
     ForwardAfterHandover:
         "drover-catalog" "job::lifecycle::tests::all_transitions_match_the_table",
-        "drover-catalog" "job::lifecycle::tests::h18_a_job_cannot_roll_back_after_handover",
-        "drover-fsm::integration" "moving_job::h17_abandoning_a_job_in_any_phase_loses_nothing",
+        "drover-catalog" "job::lifecycle::tests::a_job_cannot_roll_back_after_handover",
+        "drover-fsm::integration" "moving_job::abandoning_a_job_in_any_phase_loses_nothing",
         "drover-model::integration" "move_model::epoch_changes_with_late_messages_are_safe";
     /// H17: an abandoned job would leave fences, pins or a copy behind.
     AbandonedClearsUp:
-        "drover-fsm::integration" "moving_job::h17_abandoning_a_job_in_any_phase_loses_nothing",
+        "drover-fsm::integration" "moving_job::abandoning_a_job_in_any_phase_loses_nothing",
         "drover-model::integration" "move_model::epoch_changes_with_late_messages_are_safe";
     /// H31: the number of running jobs would be unbounded.
     LiveJobsBounded:
-        "drover-catalog" "apply::tests::jobs::h31_live_and_ended_jobs_are_bounded";
+        "drover-catalog" "apply::tests::jobs::live_and_ended_jobs_are_bounded";
     /// H31: the job history would grow without bound.
     JobHistoryBounded:
-        "drover-catalog" "apply::tests::jobs::h31_live_and_ended_jobs_are_bounded";
+        "drover-catalog" "apply::tests::jobs::live_and_ended_jobs_are_bounded";
     /// H26: two jobs would move the same range.
     JobsDisjoint:
         "drover-catalog" "apply::tests::jobs::invalid_moves_are_refused",
         "drover-model::integration" "move_model::concurrent_job_requests_are_safe";
     /// H20: a key whose record was removed before the move would be settled as if it had never been used.
     RecordHorizonMoves:
-        "drover-fsm::integration" "moving::h20_the_target_does_not_settle_records_the_source_may_have_removed",
+        "drover-fsm::integration" "moving::the_target_does_not_settle_records_the_source_may_have_removed",
         "drover-model::integration" "move_model::a_move_during_garbage_collection_is_safe";
     /// H26: a lagging replica would count as sealed based on an older epoch's seal, losing the writes made since.
     SealOfThisEpoch:
-        "drover-fsm::integration" "moving::h26_a_replica_with_an_older_seal_refuses_the_final_export",
+        "drover-fsm::integration" "moving::a_replica_with_an_older_seal_refuses_the_final_export",
         "drover-model::integration" "move_model::a_copy_from_a_lagging_replica_is_safe";
     /// H45: two transactions that hold locks would deadlock with two fences that wait for those locks.
     HolderNeverParks:
-        "drover-coordinator::integration" "txn::h45_a_lock_holder_never_waits_for_a_fence",
-        "drover-coordinator::integration" "parking::h45_a_fenced_two_group_transaction_commits_after_the_move";
+        "drover-coordinator::integration" "txn::a_lock_holder_never_waits_for_a_fence",
+        "drover-coordinator::integration" "parking::a_fenced_two_group_transaction_commits_after_the_move";
     /// H34: a copy would never catch up with writers that outpace it.
     WritersTakeTurns:
         "drover-raftgroup" "throttle::tests::only_new_writes_and_prepares_in_the_range_are_throttled",
         "drover-raftgroup::integration" "slow_writers::only_writes_to_the_range_are_throttled_and_none_is_refused",
-        "drover-migrator::integration" "moves::h34_an_outrun_copy_throttles_the_writers_and_catches_up";
+        "drover-migrator::integration" "moves::an_outrun_copy_throttles_the_writers_and_catches_up";
 
     // Recovery after quorum loss.
 
     /// H64: a stale replica would take a range back from its newer owner.
     RecoveryNewestOwner:
-        "drover-recovery" "planning::tests::histories::h64_every_loss_is_reported_and_the_newest_rows_win";
+        "drover-recovery" "planning::tests::histories::every_loss_is_reported_and_the_newest_rows_win";
     /// H64: writes would be missing from a range or a transaction that the report does not question.
     RecoveryReportsDoubt:
-        "drover-recovery" "planning::tests::histories::h64_every_loss_is_reported_and_the_newest_rows_win";
+        "drover-recovery" "planning::tests::histories::every_loss_is_reported_and_the_newest_rows_win";
     /// H65: after a recovery on slow clocks, the oracle would issue timestamps below stored ones.
     RecoveryTimeRises:
-        "drover-recovery" "disk::tests::h65_the_ceiling_and_horizons_exceed_all_stored_times";
+        "drover-recovery" "disk::tests::the_ceiling_and_horizons_exceed_all_stored_times";
     /// H66: members of the old cluster would be accepted as peers of the recovered one.
     RecoveryNewCluster:
-        "drover-recovery" "disk::tests::h66_apply_resumes_after_each_step_and_no_old_member_starts";
+        "drover-recovery" "disk::tests::apply_resumes_after_each_step_and_no_old_member_starts";
     /// H66: a node would rejoin the old cluster in the middle of its recovery.
     RecoveryBlocksStart:
-        "drover-recovery" "disk::tests::h66_apply_resumes_after_each_step_and_no_old_member_starts";
+        "drover-recovery" "disk::tests::apply_resumes_after_each_step_and_no_old_member_starts";
 
     // Keyspaces.
 
     /// H69: a node with an old map would keep using a prefix after its switch.
     KeyspaceVersionRequired:
-        "drover-fsm::integration" "moving::keyspace::h69_a_required_version_survives_every_phase_of_a_move";
+        "drover-fsm::integration" "moving::keyspace::a_required_version_survives_every_phase_of_a_move";
     /// H69: a delayed switch would apply in a later pause, which has not drained.
     SwitchInItsPause:
-        "drover-catalog" "apply::tests::keyspaces::h69_a_switch_applies_only_in_its_own_pause";
+        "drover-catalog" "apply::tests::keyspaces::a_switch_applies_only_in_its_own_pause";
     /// H69: a transaction would commit in the fallback after the switch, where the fast path loses it.
     SwitchAfterDrain:
-        "drover-migrator::integration" "keyspaces::h69_a_lock_in_an_empty_prefix_delays_the_switch_and_is_copied";
+        "drover-migrator::integration" "keyspaces::a_lock_in_an_empty_prefix_delays_the_switch_and_is_copied";
     /// H70: garbage collection would remove a tombstone from the primary while the fallback has the value.
     AdoptionHoldsFloor:
-        "drover-catalog" "apply::tests::keyspaces::h70_the_floor_waits_until_the_fallback_is_purged";
+        "drover-catalog" "apply::tests::keyspaces::the_floor_waits_until_the_fallback_is_purged";
     /// H70: an adoption would complete, and purge its fallback, although the copy lacks a version.
     AdoptionVerified:
         "drover-migrator::integration" "keyspaces::a_copy_that_lost_rows_is_repeated_before_it_completes";
@@ -594,7 +594,7 @@ guards! {
 
     /// H53: dropping a copy would also delete the rows of the neighbour that shares its shard.
     DropByInterval:
-        "drover-fsm::integration" "moving::merge::h53_dropping_a_copy_in_any_phase_keeps_the_neighbours_rows";
+        "drover-fsm::integration" "moving::merge::dropping_a_copy_in_any_phase_keeps_the_neighbours_rows";
     /// H53: a joined interval would look for the rows of one side in the shard of the other.
     JoinOneShard:
         "drover-fsm" "join::tests::gaps_other_shards_and_pins_refuse_a_join";
@@ -604,100 +604,100 @@ guards! {
     /// H54: a joined interval would accept stale maps and timestamps that one of its sides refused.
     JoinTakesMaximum:
         "drover-fsm" "join::tests::a_join_takes_each_bound_from_the_higher_side_and_is_idempotent",
-        "drover-fsm::integration" "moving::merge::h54_a_write_delayed_past_a_move_and_a_merge_is_refused";
+        "drover-fsm::integration" "moving::merge::a_write_delayed_past_a_move_and_a_merge_is_refused";
     /// H55: a join would raise a safe point above the snapshot of a transaction that holds a lock.
     JoinBehindLocks:
-        "drover-fsm::integration" "moving::merge::h55_a_join_waits_for_an_old_lock_on_either_side";
+        "drover-fsm::integration" "moving::merge::a_join_waits_for_an_old_lock_on_either_side";
     /// H55: a join would change the bounds and the safe point of a range that is being copied.
     JoinUnpinned:
         "drover-fsm" "join::tests::gaps_other_shards_and_pins_refuse_a_join";
     /// H56: the pieces left by an abandoned move would never coalesce, so their route could not move again.
     JoinAllPieces:
-        "drover-fsm" "join::tests::h56_a_join_includes_every_piece_of_a_cut_interval";
+        "drover-fsm" "join::tests::a_join_includes_every_piece_of_a_cut_interval";
     /// H56: the neighbour could leave while a job moves a route into its shard.
     NeighbourHeld:
         "drover-catalog" "apply::tests::merge::a_merging_job_holds_its_neighbour_until_it_ends_or_starts_over";
     /// H27: a replica that applies a range's release and its return in one batch would read the released rows.
     BatchSeesDeletes:
-        "drover-fsm::integration" "moving::merge::h27_a_release_and_a_merge_back_replay_in_one_batch";
+        "drover-fsm::integration" "moving::merge::a_release_and_a_merge_back_replay_in_one_batch";
 
     // Holds and changes.
 
     /// H57: the garbage collection floor would pass a hold.
     FloorBehindHolds:
-        "drover-catalog" "apply::tests::holds::h57_the_floor_stops_at_the_oldest_hold_until_it_ends";
+        "drover-catalog" "apply::tests::holds::the_floor_stops_at_the_oldest_hold_until_it_ends";
     /// H57: a hold would be granted on versions that a group is already allowed to collect.
     HoldAboveFloor:
-        "drover-catalog" "apply::tests::holds::h57_no_hold_is_granted_on_what_may_be_collected";
+        "drover-catalog" "apply::tests::holds::no_hold_is_granted_on_what_may_be_collected";
     /// H57: a hold would be granted on versions that groups collected without asking, before cluster version 0.3.
     FirstFloorIsRecent:
-        "drover-catalog" "apply::tests::holds::h57_no_hold_is_granted_on_what_may_be_collected";
+        "drover-catalog" "apply::tests::holds::no_hold_is_granted_on_what_may_be_collected";
     /// H57: a group would collect by its retention alone.
     SafePointBehindFloor:
-        "drover-raftgroup::integration" "duties::h57_the_safe_point_stays_at_the_floor";
+        "drover-raftgroup::integration" "duties::the_safe_point_stays_at_the_floor";
     /// H58: a page of changes would omit a collected deletion, and a restore would bring the key back.
     ChangesKeptFromStart:
-        "drover-fsm" "read::tests::h58_changes_that_garbage_collection_overtakes_are_refused";
+        "drover-fsm" "read::tests::changes_that_garbage_collection_overtakes_are_refused";
 
     // Watch.
 
     /// H67: a watch would resolve a timestamp at which a transaction has committed in only some of its groups.
     WatchWaitsForLocks:
-        "drover-coordinator::integration" "watch::h67_a_transaction_whose_coordinator_stopped_arrives_whole";
+        "drover-coordinator::integration" "watch::a_transaction_whose_coordinator_stopped_arrives_whole";
     /// H67: a watch would skip the events that did not fit into one group's page.
     WatchWaitsForAllParts:
-        "drover-coordinator::integration" "watch::h67_events_of_any_size_arrive_once_and_in_order";
+        "drover-coordinator::integration" "watch::events_of_any_size_arrive_once_and_in_order";
     /// H68: a watch would miss the versions from before its span was indexed, and evicted ones.
     WatchIndexComplete:
-        "drover-fsm::integration" "watch::h68_the_index_agrees_with_the_store_through_arming_and_eviction";
+        "drover-fsm::integration" "watch::the_index_agrees_with_the_store_through_arming_and_eviction";
 
     // Structural guards. Disabling one introduces the bug that a type, a format or an order of steps normally rules
     // out.
 
     /// H4: milliseconds would be used as a raw timestamp at the only place where the types allow the conversion.
     MillisecondsConverted:
-        "drover-hlc" "timestamp::tests::h4_milliseconds_and_timestamps_are_distinct_types";
+        "drover-hlc" "timestamp::tests::milliseconds_and_timestamps_are_distinct_types";
     /// H7: the backlog of writes made during a copy, which grows with the range's size, would be copied while writers
     /// wait.
     CaughtUpBeforeFence:
-        "drover-migrator" "projection::tests::h7_catch_up_rounds_continue_while_they_shorten_the_pause";
+        "drover-migrator" "projection::tests::catch_up_rounds_continue_while_they_shorten_the_pause";
     /// H10: records would sort by kind, outside their key's interval, and be left behind when it moves.
     RouteKeyFirst:
-        "drover-mvcc::integration" "moving::h10_interval_contains_exactly_the_rows_of_its_route_keys";
+        "drover-mvcc::integration" "moving::interval_contains_exactly_the_rows_of_its_route_keys";
     /// H22: user writes would share a keyspace with the control state and could overwrite it.
     ControlStateApart:
-        "drover-fsm::integration" "apply::h22_user_keys_of_any_bytes_reach_no_control_state";
+        "drover-fsm::integration" "apply::user_keys_of_any_bytes_reach_no_control_state";
     /// H32: an unbounded end would be treated as the smallest key, leaving the last range empty.
     UnboundedIsAbove:
-        "drover-keys" "interval::tests::h32_an_empty_end_key_is_not_an_unbounded_end";
+        "drover-keys" "interval::tests::an_empty_end_key_is_not_an_unbounded_end";
 
     // Watches and locks in the client.
 
     /// H71: a resumed watch would keep the first part of a transaction, which the next node sends again.
     ResumeDropsFragment:
-        "drover-client::integration" "calls::watches::h71_a_watch_that_is_cut_between_fragments_returns_the_transaction_whole_and_once";
+        "drover-client::integration" "calls::watches::a_watch_that_is_cut_between_fragments_returns_the_transaction_whole_and_once";
     /// H72: a watch would report the expiry of a value that was replaced in time.
     WriteCancelsExpiry:
-        "drover-client::integration" "calls::watches::h72_a_renewal_that_arrives_late_causes_no_expiry";
+        "drover-client::integration" "calls::watches::a_renewal_that_arrives_late_causes_no_expiry";
     /// H73: a former holder would commit under the next holder's lock, and release it.
     LockOwnerChecked:
-        "drover-client::integration" "calls::locks::h73_a_holder_that_missed_its_expiry_can_neither_commit_nor_release";
+        "drover-client::integration" "calls::locks::a_holder_that_missed_its_expiry_can_neither_commit_nor_release";
 
     // Backup and restore.
 
     /// H59: an incremental backup would extend the chain of an earlier cluster with the same id.
     BackupParentHeld:
-        "drover-backup" "tests::create::h59_a_cluster_that_was_rebuilt_under_its_id_needs_a_full_backup";
+        "drover-backup" "tests::create::a_cluster_that_was_rebuilt_under_its_id_needs_a_full_backup";
     /// H60: restored rows would get timestamps below those that applications have already seen.
     RestoreAfterItsTime:
-        "drover-backup" "tests::restore::h60_a_restore_is_refused_until_the_target_has_passed_its_time";
+        "drover-backup" "tests::restore::a_restore_is_refused_until_the_target_has_passed_its_time";
     /// H61: a suspended restore would wake after its job has ended, and bring deleted keys back.
     RestoreFenced:
-        "drover-backup" "tests::restore::h61_a_restore_resumes_from_every_step_and_its_first_runner_writes_nothing_after_the_end";
+        "drover-backup" "tests::restore::a_restore_resumes_from_every_step_and_its_first_runner_writes_nothing_after_the_end";
     /// H62: a prune would see another prune's retirement, miss an earlier restore, and delete its files.
     PruneReadsTwice:
-        "drover-backup" "tests::prune::h62_a_restore_between_two_prunes_succeeds_or_is_refused_before_it_writes";
+        "drover-backup" "tests::prune::a_restore_between_two_prunes_succeeds_or_is_refused_before_it_writes";
     /// H63: a damaged backup would pass verification and restore wrong values.
     BackupChecksums:
-        "drover-backup" "tests::damage::h63_verify_and_restore_name_a_flipped_truncated_swapped_or_missing_file";
+        "drover-backup" "tests::damage::verify_and_restore_name_a_flipped_truncated_swapped_or_missing_file";
 }

@@ -185,8 +185,9 @@ mod tests {
         }
     }
 
+    /// Hazard H4.
     #[test]
-    fn h4_milliseconds_and_timestamps_are_distinct_types() {
+    fn milliseconds_and_timestamps_are_distinct_types() {
         let (ms, timestamp) = (Has::<PhysicalMs>(Default::default()), Has::<Timestamp>(Default::default()));
         let raw = Has::<u64>(Default::default());
         assert!(timestamp.becomes_a_timestamp() && timestamp.is_compared_with_a_timestamp());

@@ -178,8 +178,9 @@ mod tests {
         }
     }
 
+    /// Hazard H7.
     #[test]
-    fn h7_catch_up_rounds_continue_while_they_shorten_the_pause() {
+    fn catch_up_rounds_continue_while_they_shorten_the_pause() {
         // Backlog in bytes, backlog before the last round, whether another round runs. A commit takes 2 ms, and the
         // copy rate is 100 bytes per millisecond.
         let table = [

@@ -35,13 +35,20 @@ fn witness_names(guard: &Guard) -> impl Iterator<Item = &'static str> {
     guard.witnesses().iter().filter_map(|witness| witness.test.rsplit("::").next())
 }
 
-/// Returns the hazard number in a test name such as `h12_...`.
-fn hazard_prefix(test: &str) -> Option<u32> {
-    test.strip_prefix('h')?.split_once('_')?.0.parse().ok()
+/// Returns the name of each function in `source`, and the number in its `Hazard H12.` comment if it has one.
+fn parse_functions(source: &str) -> impl Iterator<Item = (String, Option<u32>)> {
+    let mut hazard = None;
+    source.lines().filter_map(move |line| {
+        if let Some(label) = line.trim_start().strip_prefix("/// Hazard H") {
+            hazard = Some(label.trim_end_matches('.').parse().unwrap_or_else(|_| panic!("malformed label: {line}")));
+        }
+        let (name, _) = line.split_once("fn ")?.1.split_once('(')?;
+        Some((name.to_owned(), hazard.take()))
+    })
 }
 
-/// Returns the names of all functions in the sources.
-fn functions() -> BTreeSet<String> {
+/// Returns all functions in the sources, with their hazards.
+fn functions() -> BTreeSet<(String, Option<u32>)> {
     let (mut dirs, mut found) = (vec![root().join("crates"), root().join("tests")], BTreeSet::new());
     while let Some(dir) = dirs.pop() {
         for entry in std::fs::read_dir(dir).unwrap() {
@@ -50,8 +57,7 @@ fn functions() -> BTreeSet<String> {
                 dirs.push(path);
             } else if path.extension().is_some_and(|extension| extension == "rs") {
                 let text = std::fs::read_to_string(path).unwrap();
-                let names = text.split("fn ").skip(1).filter_map(|rest| rest.split_once('('));
-                found.extend(names.map(|(name, _)| name.to_owned()));
+                found.extend(parse_functions(&text));
             }
         }
     }
@@ -59,12 +65,12 @@ fn functions() -> BTreeSet<String> {
 }
 
 #[test]
-fn every_hazard_has_a_row_and_a_witness_named_after_it() {
-    let rows = rows();
+fn every_hazard_has_a_row_and_a_witness_with_its_label() {
+    let (rows, functions) = (rows(), functions());
     assert_eq!(rows.iter().map(|(hazard, _)| *hazard).collect::<Vec<_>>(), (1..=HAZARDS).collect::<Vec<_>>());
     for (hazard, guards) in rows {
-        let named = guards.iter().flat_map(witness_names).any(|test| hazard_prefix(test) == Some(hazard));
-        assert!(named, "no witness of {guards:?} starts with h{hazard}_");
+        let labelled = guards.iter().flat_map(witness_names).any(|test| functions.contains(&(test.to_owned(), Some(hazard))));
+        assert!(labelled, "no witness of {guards:?} has the comment `Hazard H{hazard}.`");
     }
 }
 
@@ -93,25 +99,26 @@ fn the_page_names_no_unknown_guard() {
 
 #[test]
 fn every_witness_exists() {
-    let functions = functions();
+    let functions: BTreeSet<_> = functions().into_iter().map(|(name, _)| name).collect();
     let missing: Vec<_> = Guard::ALL.iter().flat_map(witness_names).filter(|test| !functions.contains(*test)).collect();
     assert!(missing.is_empty(), "guard.rs lists tests that do not exist: {missing:?}");
 }
 
 #[test]
-fn every_test_prefix_is_a_known_hazard() {
-    for name in functions() {
-        let known = hazard_prefix(&name).is_none_or(|hazard| (1..=HAZARDS).contains(&hazard));
-        assert!(known, "{name} is named after an unknown hazard");
+fn every_test_label_is_a_known_hazard() {
+    for (name, hazard) in functions() {
+        let known = hazard.is_none_or(|hazard| (1..=HAZARDS).contains(&hazard));
+        assert!(known, "{name} is labelled with an unknown hazard");
     }
 }
 
 #[test]
-fn rows_and_test_prefixes_are_parsed() {
+fn rows_and_test_labels_are_parsed() {
     let row = parse_row("| H1 | A `route` is missing | `RoutesTile`, `DeltaFits` |");
     assert_eq!(row, Some((1, vec![Guard::RoutesTile, Guard::DeltaFits])));
     for line in ["# Hazards", "| hazard | what goes wrong | guards |", "| Hot keys | H5 |"] {
         assert_eq!(parse_row(line), None, "{line}");
     }
-    assert_eq!(["h12_x", "h_x", "hx", "x_h1"].map(hazard_prefix), [Some(12), None, None, None]);
+    let found: Vec<_> = parse_functions("/// Hazard H12.\n#[test]\nfn a() {}\nfn b() {}").collect();
+    assert_eq!(found, [("a".to_owned(), Some(12)), ("b".to_owned(), None)]);
 }

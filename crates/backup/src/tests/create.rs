@@ -24,8 +24,9 @@ async fn a_backup_resumes_from_every_step_and_its_first_runner_may_wake_afterwar
     }
 }
 
+/// Hazard H59.
 #[tokio::test]
-async fn h59_a_cluster_that_was_rebuilt_under_its_id_needs_a_full_backup() {
+async fn a_cluster_that_was_rebuilt_under_its_id_needs_a_full_backup() {
     let (world, _) = World::changed().await;
     let rebuilt = world.runner(&Model::starting_at(LATER_MS)).await;
     assert_fails(rebuilt.create(&incremental()).await, "has no hold for backup");

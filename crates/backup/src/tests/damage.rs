@@ -3,8 +3,9 @@ use object_store::ObjectStoreExt;
 use super::*;
 use crate::format::part;
 
+/// Hazard H63.
 #[tokio::test]
-async fn h63_verify_and_restore_name_a_flipped_truncated_swapped_or_missing_file() {
+async fn verify_and_restore_name_a_flipped_truncated_swapped_or_missing_file() {
     let (base, first) = World::changed().await;
     let (second, repository) = (base.backup(incremental()).await, base.repository().await);
     assert_eq!(repository.verify(None, &Progress::default()).await.unwrap().damage, []);

@@ -62,8 +62,10 @@ async fn a_backup_that_is_abandoned_at_any_step_fails_and_leaves_nothing() {
 }
 
 /// A prune that retires nothing itself stops, a restore starts and stops, and a second prune retires its backup.
+///
+/// Hazard H62.
 #[tokio::test]
-async fn h62_a_restore_between_two_prunes_succeeds_or_is_refused_before_it_writes() {
+async fn a_restore_between_two_prunes_succeeds_or_is_refused_before_it_writes() {
     let (base, _) = World::changed().await;
     let backup = base.backup(incremental()).await;
     let newest = base.backup(full()).await;

@@ -30,8 +30,9 @@ async fn every_moment_of_a_chain_restores_to_a_scan_whatever_the_memory_budget()
     }
 }
 
+/// Hazard H61.
 #[tokio::test]
-async fn h61_a_restore_resumes_from_every_step_and_its_first_runner_writes_nothing_after_the_end() {
+async fn a_restore_resumes_from_every_step_and_its_first_runner_writes_nothing_after_the_end() {
     for step in 0.. {
         let ((world, first), target) = (World::changed().await, Model::starting_at(LATER_MS));
         let mut stopped = world.until(step, &target, async |runner| runner.restore(&of(&first)).await).await;
@@ -76,8 +77,9 @@ async fn a_restore_notices_other_writers_and_never_overwrites_them() {
     }
 }
 
+/// Hazard H60.
 #[tokio::test]
-async fn h60_a_restore_is_refused_until_the_target_has_passed_its_time() {
+async fn a_restore_is_refused_until_the_target_has_passed_its_time() {
     let ((world, _), target) = (World::changed().await, Model::default());
     let (backup, runner) = (world.backup(full()).await, world.runner(&target).await);
     assert_fails(runner.restore(&of(&backup)).await, "has not passed");

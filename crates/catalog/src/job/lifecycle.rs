@@ -410,8 +410,9 @@ pub(crate) mod tests {
         }
     }
 
+    /// Hazard H18.
     #[test]
-    fn h18_a_job_cannot_roll_back_after_handover() {
+    fn a_job_cannot_roll_back_after_handover() {
         let before = job(JobPhase::Cutover);
         let send = |job: &SplitJob, event: &JobEvent| apply(job, Some(job.epoch), event, &context());
         let handed_over = send(&before, &JobEvent::HandOver(terms())).unwrap().unwrap();

@@ -188,8 +188,9 @@ mod tests {
         RouteMap::new(CatalogVersion::FIRST, routes)
     }
 
+    /// Hazard H1.
     #[test]
-    fn h1_routes_must_tile_the_key_space() {
+    fn routes_must_tile_the_key_space() {
         type Check = fn(&RouteMapError) -> bool;
         let foreign = Route { group: GroupId(3), shard: ShardId(1), ..route(2, "m", None) };
         let bad: [(Vec<Route>, Check); 7] = [

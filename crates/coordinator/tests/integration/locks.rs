@@ -303,8 +303,10 @@ async fn manual_resolution_works_while_a_group_is_unavailable() {
 
 /// The response to the first decision is lost, and the primary's range moves before the retry. The newer map then
 /// yields a different set of remote keys than the first decision recorded.
+///
+/// Hazard H42.
 #[tokio::test(flavor = "multi_thread")]
-async fn h42_a_decision_retried_after_a_move_leaves_no_locks() {
+async fn a_decision_retried_after_a_move_leaves_no_locks() {
     let fixture = Fixture::new().await;
     let start_ts = fixture.now().await;
     let mutations = vec![set("y", "1"), set("n", "1"), set("a", "1")];

@@ -131,8 +131,9 @@ async fn a_write_follows_its_range_and_applies_once_despite_retries() {
     assert_eq!(fixture.coordinator_value("x", now).await.unwrap(), "blind");
 }
 
+/// Hazard H20.
 #[tokio::test(flavor = "multi_thread")]
-async fn h20_a_commit_retried_after_a_move_gets_its_original_response() {
+async fn a_commit_retried_after_a_move_gets_its_original_response() {
     let fixture = Fixture::new().await;
     let keys = [
         ("two groups, one now", ["a", "z1"]),
@@ -241,8 +242,9 @@ async fn reads_wait_out_the_cutover_and_see_what_was_acknowledged_before_it() {
     }
 }
 
+/// Hazard H45.
 #[tokio::test(flavor = "multi_thread")]
-async fn h45_a_fenced_two_group_transaction_commits_after_the_move() {
+async fn a_fenced_two_group_transaction_commits_after_the_move() {
     for primary in ["a", "z"] {
         let fixture = Fixture::new().await;
         fixture.begin_move().await;
@@ -299,8 +301,9 @@ async fn fenced(parking: ParkingLimits) -> Fixture {
     fixture
 }
 
+/// Hazard H44.
 #[tokio::test(flavor = "multi_thread")]
-async fn h44_a_full_queue_rejects_writes_and_keeps_unknown_outcomes() {
+async fn a_full_queue_rejects_writes_and_keeps_unknown_outcomes() {
     let fixture = fenced(ParkingLimits { requests: 0, bytes: 1_000 }).await;
     let error = send(&fixture, put_request("z", "1"), soon()).await.unwrap().unwrap_err();
     assert_eq!((error.reason, error.is_unknown()), (Reason::Unavailable, false), "{error}");

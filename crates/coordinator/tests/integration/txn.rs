@@ -227,8 +227,9 @@ async fn a_reused_transaction_id_is_rejected_on_any_shared_key() {
     assert_eq!(fixture.commit(request(1, start_ts, vec![set("a", "1"), set("z", "1")], &[])).await, Ok(commit_ts));
 }
 
+/// Hazard H45.
 #[tokio::test(flavor = "multi_thread")]
-async fn h45_a_lock_holder_never_waits_for_a_fence() {
+async fn a_lock_holder_never_waits_for_a_fence() {
     let fixture = Fixture::new().await;
     let right = fixture.group("z");
     let interval = Interval::new("x", End::Unbounded).unwrap();

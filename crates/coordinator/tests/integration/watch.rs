@@ -59,8 +59,9 @@ async fn eventually(holds: impl Fn() -> bool) {
     }
 }
 
+/// Hazard H67.
 #[tokio::test(flavor = "multi_thread")]
-async fn h67_events_of_any_size_arrive_once_and_in_order() {
+async fn events_of_any_size_arrive_once_and_in_order() {
     let fixture = Fixture::new().await;
     let (hub, mut expect) = (hub(&fixture), Vec::new());
     let mut live = watch(&hub, Interval::all(), None).await;
@@ -83,8 +84,9 @@ async fn h67_events_of_any_size_arrive_once_and_in_order() {
     assert_eq!(walks() - before, 2, "one walk per group serves all pages");
 }
 
+/// Hazard H67.
 #[tokio::test(flavor = "multi_thread")]
-async fn h67_a_transaction_whose_coordinator_stopped_arrives_whole() {
+async fn a_transaction_whose_coordinator_stopped_arrives_whole() {
     let fixture = Fixture::new().await;
     let hub = hub(&fixture);
     let (mut all, mut other) =

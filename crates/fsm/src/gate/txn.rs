@@ -290,8 +290,9 @@ mod tests {
         assert_eq!(lock(&key, Some(&lower), other), Err(Refusal::TxnReused), "the same id with different mutations");
     }
 
+    /// Hazard H47.
     #[test]
-    fn h47_a_newer_version_or_an_expiry_counts_as_a_change() {
+    fn a_newer_version_or_an_expiry_counts_as_a_change() {
         let put = |at, expire_at: Option<u64>| {
             Some((ts(at), Stored::Put { value: "v".into(), expire_at: expire_at.map(ts) }))
         };

@@ -242,8 +242,9 @@ pub(crate) mod tests {
         Chunk { armed_at: 10, rows: ChunkRows::Tracked { from, to, rows: Vec::new() }, close: None }
     }
 
+    /// Hazard H14.
     #[test]
-    fn h14_a_chunk_is_accepted_only_if_it_continues_its_stream() {
+    fn a_chunk_is_accepted_only_if_it_continues_its_stream() {
         use RowKind::{Record, Version};
         let closing = |chunk: Chunk| Chunk { close: Some(RowChecksum::default()), ..chunk };
         let other = |chunk: Chunk| Chunk { armed_at: 11, ..chunk };

@@ -271,8 +271,9 @@ mod tests {
         }
     }
 
+    /// Hazard H38.
     #[test]
-    fn h38_a_read_that_races_with_garbage_collection_is_refused() {
+    fn a_read_that_races_with_garbage_collection_is_refused() {
         let mut race = RacingRead::new();
         race.collect(4);
         for refused in race.read() {
@@ -281,8 +282,9 @@ mod tests {
         }
     }
 
+    /// Hazard H58.
     #[test]
-    fn h58_changes_that_garbage_collection_overtakes_are_refused() {
+    fn changes_that_garbage_collection_overtakes_are_refused() {
         let mut race = RacingRead::new();
         let query = |after| drover_kv::ChangesQuery::new(interval("a", ""), ts(after), ts(40));
         assert_eq!(race.handle.changes(&query(5), RacingRead::OBSERVED).unwrap().changes.len(), 2);
@@ -297,8 +299,10 @@ mod tests {
     }
 
     /// After a release, the state no longer records the range's safe point.
+    ///
+    /// Hazard H19.
     #[test]
-    fn h19_a_snapshot_read_that_races_with_a_release_is_redirected() {
+    fn a_snapshot_read_that_races_with_a_release_is_redirected() {
         let mut race = RacingRead::new();
         race.collect(4);
         let steps = [
@@ -354,8 +358,9 @@ mod tests {
         ]
     }
 
+    /// Hazard H36.
     #[test]
-    fn h36_a_snapshot_from_before_the_history_of_the_range_is_refused() {
+    fn a_snapshot_from_before_the_history_of_the_range_is_refused() {
         let owned = OwnedInterval { history_start: ts(20), ..owned("a", "", 1) };
         let (_dir, handle) = published(state(vec![owned]));
         for refused in every_read(&handle, 19) {
@@ -365,8 +370,9 @@ mod tests {
         assert_eq!(every_read(&handle, 20), [Ok(()), Ok(()), Ok(())]);
     }
 
+    /// Hazard H40.
     #[test]
-    fn h40_a_lock_blocks_every_read_that_could_see_its_commit() {
+    fn a_lock_blocks_every_read_that_could_see_its_commit() {
         let (_dir, handle) = published(GroupState { locks: 1, ..state(vec![owned("a", "", 1)]) });
         let observed = Some(CatalogVersion(1));
         let latest = handle.get(&"k".into(), At::Latest, observed).map(|_| ());

@@ -110,8 +110,9 @@ fn a_compare_raises_the_read_floor_of_the_whole_group_even_if_it_fails() {
     assert_eq!(replica.state.read_floor, ts(10), "a blind write validates nothing");
 }
 
+/// Hazard H8.
 #[test]
-fn h8_a_blind_write_ignores_newer_versions_of_other_keys() {
+fn a_blind_write_ignores_newer_versions_of_other_keys() {
     let (_dir, mut replica) = replica();
     replica.writes(vec![at(10, put("k", "1")), at(30, put("other", "1"))]);
     assert_eq!(replica.write(at(10, put("k", "2"))), too_low(10));
@@ -272,8 +273,9 @@ fn a_write_routed_below_the_acquired_version_is_stale() {
     assert_eq!(replica.write(routed_by(5, 11)), written(11));
 }
 
+/// Hazard H3.
 #[test]
-fn h3_a_write_at_or_below_the_ownership_floor_is_refused() {
+fn a_write_at_or_below_the_ownership_floor_is_refused() {
     let (_dir, mut replica) = replica();
     let mut state = (*replica.state).clone();
     state.owned[0].floor_ts = ts(50);
@@ -360,8 +362,9 @@ fn a_damaged_record_stops_the_replica_and_nothing_of_the_batch_is_written() {
     assert_eq!(replica.write(at(10, put("l", "1"))), written(10));
 }
 
+/// Hazard H22.
 #[test]
-fn h22_user_keys_of_any_bytes_reach_no_control_state() {
+fn user_keys_of_any_bytes_reach_no_control_state() {
     let dir = tempfile::tempdir().unwrap();
     let mut replica = Replica::open(&env(), &dir.path().join("store"));
     let mut all = grant("", "", 1);

@@ -125,8 +125,9 @@ async fn changes_match_a_model_for_any_window_page_size_and_cursor() {
     }
 }
 
+/// Hazard H40.
 #[tokio::test(flavor = "multi_thread")]
-async fn h40_a_lock_blocks_changes_that_could_include_its_commit() {
+async fn a_lock_blocks_changes_that_could_include_its_commit() {
     let dir = tempfile::tempdir().unwrap();
     let mut machine = Machine::bootstrapped(&env(), dir.path()).await;
     machine.txn_step(11, prepare(txn(1, 1), 10, "z", puts(&[("z", "1")]))).await;
@@ -143,8 +144,9 @@ fn an_absolute_expiry_is_part_of_the_fingerprint() {
     }
 }
 
+/// Hazard H23.
 #[test]
-fn h23_the_decoder_of_release_0_2_refuses_a_stored_absolute_expiry() {
+fn the_decoder_of_release_0_2_refuses_a_stored_absolute_expiry() {
     let update = until("k", 9).remove(0).update;
     let (put_value, ttl_ms, put_until) = encode_txn_update(&update);
     assert!(decode_update(put_value.clone(), ttl_ms).is_err());

@@ -39,8 +39,9 @@ async fn digest(machine: &mut Machine) -> drover_mvcc::Digest {
 /// The contents of `ACTIVE` before the first store exists.
 const NOTHING_YET: &str = "1 0 4a083f0a36828e44\n";
 
+/// Hazard H30.
 #[tokio::test]
-async fn h30_a_restart_reverts_data_and_applied_id_to_the_last_flush() {
+async fn a_restart_reverts_data_and_applied_id_to_the_last_flush() {
     let dir = tempfile::tempdir().unwrap();
     let env = env();
     let mut machine = Machine::bootstrapped(&env, dir.path()).await;
@@ -90,8 +91,9 @@ async fn replicas_with_the_same_log_have_the_same_digest_and_others_do_not() {
     assert_eq!(digests[0].rows, digests[2].rows);
 }
 
+/// Hazard H24.
 #[tokio::test]
-async fn h24_a_digest_shows_the_state_at_its_entry_and_nothing_later() {
+async fn a_digest_shows_the_state_at_its_entry_and_nothing_later() {
     let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let env = env();
     let write = |commit_ts| Command::Write(vec![at(commit_ts, put("k", "v"))]);

@@ -64,8 +64,9 @@ async fn an_export_has_the_history_from_its_hold_on_whatever_the_page_size() {
     assert_ne!(checksum("a"), checksum("za"), "a deletion is not an empty value");
 }
 
+/// Hazard H70.
 #[tokio::test]
-async fn h70_dead_versions_decide_a_dual_read_and_late_requests_cannot_revive_them() {
+async fn dead_versions_decide_a_dual_read_and_late_requests_cannot_revive_them() {
     let dir = tempfile::tempdir().unwrap();
     let mut machine = Machine::bootstrapped(&env(), dir.path()).await;
     let copy = backfill(&[version("a", 10, Some("old"), None), version("b", 10, Some("old"), Some(25))]);

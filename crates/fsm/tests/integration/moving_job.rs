@@ -251,8 +251,9 @@ fn a_job_without_faults_moves_its_range() {
     assert!(matches!(stored, Some((_, Stored::Put { .. }))));
 }
 
+/// Hazard H17.
 #[test]
-fn h17_abandoning_a_job_in_any_phase_loses_nothing() {
+fn abandoning_a_job_in_any_phase_loses_nothing() {
     for steps in 0..40 {
         let mut world = World::new();
         world.write("d", false);
@@ -268,8 +269,9 @@ fn h17_abandoning_a_job_in_any_phase_loses_nothing() {
     }
 }
 
+/// Hazard H26.
 #[test]
-fn h26_steps_of_a_deposed_driver_have_no_effect_in_a_new_epoch() {
+fn steps_of_a_deposed_driver_have_no_effect_in_a_new_epoch() {
     let mut world = World::new();
     world.write("d", false);
     while world.drive.job.phase != JobPhase::DeltaCopy {

@@ -90,8 +90,9 @@ async fn a_latest_read_of_an_expiring_value_needs_a_timestamp() {
     assert_eq!(machine.handle.get(&key("k"), At::Ts(ts(0xffff)), V1), found(None));
 }
 
+/// Hazard H2.
 #[tokio::test]
-async fn h2_every_read_checks_owner_and_route_version_on_all_its_keys() {
+async fn every_read_checks_owner_and_route_version_on_all_its_keys() {
     let (_dir, machine) = filled(vec![at(10, put("k", "1"))]).await;
     let handle = &machine.handle;
     let moved = ReadError::Refused(Refusal::RouteMoved { hint: None });

@@ -200,8 +200,9 @@ fn a_transaction_of_two_groups_is_prepared_decided_and_resolved() {
     assert_eq!((locks(&here), locks(&there)), (0, 0));
 }
 
+/// Hazard H48.
 #[test]
-fn h48_a_lock_becomes_a_version_below_every_floor() {
+fn a_lock_becomes_a_version_below_every_floor() {
     let (_dir, mut replica) = replica();
     replica.run(10, prepare(txn(1, 1), 9, "b", puts(&[("b", "primary")]))).unwrap();
     // This lock belongs to a transaction whose primary is elsewhere.
@@ -323,8 +324,9 @@ fn a_participant_refuses_reuse_of_a_committed_transaction_id() {
     assert_eq!((locks(&replica), newest(&replica, "b")), (0, Some((key("1"), 10))));
 }
 
+/// Hazard H28.
 #[test]
-fn h28_a_step_that_was_admitted_in_another_term_does_nothing() {
+fn a_step_that_was_admitted_in_another_term_does_nothing() {
     let (_dir, mut replica) = replica();
     let this = txn(1, 1);
     let steps = [
@@ -377,8 +379,9 @@ fn records_under_one_key_are_removed_in_bounded_batches() {
     assert_eq!((left.names, left.resume), (vec![], None));
 }
 
+/// Hazard H41.
 #[test]
-fn h41_a_higher_attempt_permanently_supersedes_a_lower_one() {
+fn a_higher_attempt_permanently_supersedes_a_lower_one() {
     let (_dir, mut here) = replica();
     let (_dir, mut there) = replica();
     let (first, second) = (txn(1, 1), txn(1, 2));
@@ -429,8 +432,9 @@ fn a_one_phase_retry_removes_the_locks_of_the_previous_attempt() {
     assert_eq!(newest(&replica, "k"), Some((key("1"), 11)));
 }
 
+/// Hazard H42.
 #[test]
-fn h42_records_stay_until_the_horizon_has_passed_and_all_is_resolved() {
+fn records_stay_until_the_horizon_has_passed_and_all_is_resolved() {
     let (_dir, mut replica) = replica();
     let (one, two, gone) = (txn(1, 1), txn(2, 1), txn(3, 1));
     replica.run(20, commit(one, 9, puts(&[("b", "1")]), reads(&[], &[]))).unwrap();
@@ -498,8 +502,9 @@ fn only_the_attempt_that_was_committed_declares_its_locks_resolved() {
     assert_eq!(forget(&mut replica), ControlReply::Done);
 }
 
+/// Hazard H51.
 #[test]
-fn h51_the_safe_point_stays_behind_the_snapshots_of_transactions_with_locks() {
+fn the_safe_point_stays_behind_the_snapshots_of_transactions_with_locks() {
     let (_dir, mut replica) = replica();
     let safe_points = |replica: &Replica| replica.state.owned.iter().map(|o| o.safe_point.raw()).collect::<Vec<_>>();
     replica.run(20, prepare(txn(1, 1), 15, "k", puts(&[("k", "1")]))).unwrap();

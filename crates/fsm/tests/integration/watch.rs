@@ -67,8 +67,9 @@ fn is_too_old<T>(result: Result<T, ReadError>) -> bool {
     matches!(result, Err(ReadError::Failed(error)) if error.reason == Reason::SnapshotTooOld)
 }
 
+/// Hazard H68.
 #[tokio::test]
-async fn h68_the_index_agrees_with_the_store_through_arming_and_eviction() {
+async fn the_index_agrees_with_the_store_through_arming_and_eviction() {
     let dir = tempfile::tempdir().unwrap();
     let mut machine = Machine::bootstrapped(&env(), dir.path()).await;
     let fsm = machine.handle.clone();
@@ -84,8 +85,9 @@ async fn h68_the_index_agrees_with_the_store_through_arming_and_eviction() {
     assert_eq!(check(&fsm, span("l7", "l7\0", 0, 701)), 0, "one key needs no long walk");
 }
 
+/// Hazard H68.
 #[tokio::test]
-async fn h68_a_span_that_is_armed_amid_a_batch_misses_nothing() {
+async fn a_span_that_is_armed_amid_a_batch_misses_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let mut machine = Machine::bootstrapped(&env(), dir.path()).await;
     let fsm = machine.handle.clone();
@@ -106,8 +108,9 @@ async fn h68_a_span_that_is_armed_amid_a_batch_misses_nothing() {
     writer.join().unwrap();
 }
 
+/// Hazard H68.
 #[tokio::test]
-async fn h68_versions_that_arrive_in_a_snapshot_are_found() {
+async fn versions_that_arrive_in_a_snapshot_are_found() {
     let (env, dirs) = (env(), [(); 2].map(|()| tempfile::tempdir().unwrap()));
     let mut ahead = Machine::bootstrapped(&env, dirs[0].path()).await;
     let mut behind = Machine::bootstrapped(&env, dirs[1].path()).await;
@@ -118,8 +121,9 @@ async fn h68_versions_that_arrive_in_a_snapshot_are_found() {
     check(&behind.handle, span("a", "", 0, 10));
 }
 
+/// Hazard H58.
 #[tokio::test]
-async fn h58_garbage_collection_ends_a_watch_only_if_it_may_hide_an_event() {
+async fn garbage_collection_ends_a_watch_only_if_it_may_hide_an_event() {
     let dir = tempfile::tempdir().unwrap();
     let mut machine = Machine::bootstrapped(&env(), dir.path()).await;
     let fsm = machine.handle.clone();

@@ -151,8 +151,9 @@ async fn two_drivers_resume_a_copy_while_both_sides_move_and_late_steps_change_n
     assert_eq!(fixture.versions(Interval::prefix("a/")).await.len(), 1, "the prefix belongs to `default` again");
 }
 
+/// Hazard H69.
 #[tokio::test(flavor = "multi_thread")]
-async fn h69_a_lock_in_an_empty_prefix_delays_the_switch_and_is_copied() {
+async fn a_lock_in_an_empty_prefix_delays_the_switch_and_is_copied() {
     let fixture = Fixture::with_alias(0).await;
     let marker = Bytes::from(vec![u8::MAX; 17]);
     fixture.keyspace(KeyspaceCommand::DrawMarker { marker: marker.clone() }).await;

@@ -64,8 +64,9 @@ async fn the_catalog_measures_the_pause_of_an_inherited_fence() {
     assert_eq!((done.phase, pause.fence, pause.by_catalog), (JobPhase::Done, 1, true));
 }
 
+/// Hazard H35.
 #[tokio::test(flavor = "multi_thread")]
-async fn h35_groups_drop_markers_of_finished_jobs_and_still_reject_their_late_steps() {
+async fn groups_drop_markers_of_finished_jobs_and_still_reject_their_late_steps() {
     let fixture = Fixture::new(Duration::ZERO).await;
     let _driven = fixture.drive(MigratorOptions::default());
     let first = fixture.start(range("x", "y"), LEFT, generous_budget()).await;
@@ -228,8 +229,9 @@ async fn outrun(fixture: &Fixture, options: MigratorOptions) -> (SplitJob, bool)
 /// The target's extra latency per row.
 const SLOW: Duration = Duration::from_millis(10);
 
+/// Hazard H34.
 #[tokio::test(flavor = "multi_thread")]
-async fn h34_an_outrun_copy_fails_if_throttling_is_disabled() {
+async fn an_outrun_copy_fails_if_throttling_is_disabled() {
     let fixture = Fixture::new(SLOW).await;
     let options =
         MigratorOptions { slowest_writers: 0, catch_up: Duration::from_secs(3), ..MigratorOptions::default() };
@@ -239,8 +241,9 @@ async fn h34_an_outrun_copy_fails_if_throttling_is_disabled() {
     assert_eq!(fixture.groups[&RIGHT].stats().snapshot().slowed_writes, 0);
 }
 
+/// Hazard H34.
 #[tokio::test(flavor = "multi_thread")]
-async fn h34_an_outrun_copy_throttles_the_writers_and_catches_up() {
+async fn an_outrun_copy_throttles_the_writers_and_catches_up() {
     let fixture = Fixture::new(SLOW).await;
     // If throttling is broken, this makes the job fail before the test times out.
     let options = MigratorOptions { catch_up: Duration::from_secs(30), ..MigratorOptions::default() };
@@ -351,8 +354,9 @@ async fn a_new_driver_lifts_the_fence_in_time_when_the_target_is_down() {
     fixture.put("x", "another").await.unwrap();
 }
 
+/// Hazard H17.
 #[tokio::test(flavor = "multi_thread")]
-async fn h17_an_abandoned_range_can_move_elsewhere_while_its_target_is_down() {
+async fn an_abandoned_range_can_move_elsewhere_while_its_target_is_down() {
     let fixture = Fixture::new(Duration::ZERO).await;
     fixture.put("x", "value").await.unwrap();
     fixture.here.held.send_replace(Held::All);

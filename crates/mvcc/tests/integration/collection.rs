@@ -75,8 +75,9 @@ fn compaction_keeps_the_newest_version_at_or_below_the_safe_point_and_all_above_
     assert_eq!(observable_state(&fixture.store, 10), before);
 }
 
+/// Hazard H9.
 #[test]
-fn h9_tombstone_is_removed_together_with_the_versions_it_hides() {
+fn tombstone_is_removed_together_with_the_versions_it_hides() {
     let fixture = Fixture::new();
     put(&fixture.store, &[("k", 2, value("2"))]);
     fixture.store.flush().unwrap();

@@ -215,8 +215,9 @@ proptest! {
     }
 }
 
+/// Hazard H5.
 #[test]
-fn h5_versions_of_one_key_can_span_chunks() {
+fn versions_of_one_key_can_span_chunks() {
     let (source, target) = (Fixture::new(), Fixture::new());
     let mut batch = source.store.batch();
     for at in 1..=10_000 {
@@ -246,8 +247,9 @@ fn h5_versions_of_one_key_can_span_chunks() {
     assert_eq!(checksum, source.store.snapshot().checksum(SHARD, &Interval::all(), ts(5_000)).unwrap());
 }
 
+/// Hazard H15.
 #[test]
-fn h15_empty_chunk_still_makes_progress() {
+fn empty_chunk_still_makes_progress() {
     let fixture = Fixture::new();
     put(&fixture.store, &[("a", 3, Stored::Tombstone), ("a", 2, value("x")), ("b", 1, value("y"))]);
     let small = ExportBudget { bytes: 1_000, scanned_bytes: 1 };
@@ -264,8 +266,9 @@ fn h15_empty_chunk_still_makes_progress() {
     assert_eq!((rows.len(), export(&cursor).done), (1, true), "no version of the deleted key is exported");
 }
 
+/// Hazard H9.
 #[test]
-fn h9_tombstones_and_expiries_are_copied_to_the_target() {
+fn tombstones_and_expiries_are_copied_to_the_target() {
     let (source, target) = (Fixture::new(), Fixture::new());
     let expiring = Stored::Put { value: "x".into(), expire_at: Some(ts(8)) };
     put(&source.store, &[("deleted", 3, value("x")), ("expires", 4, expiring), ("stays", 5, value("y"))]);
@@ -283,8 +286,9 @@ fn h9_tombstones_and_expiries_are_copied_to_the_target() {
     assert_eq!(seen(&target, TARGET, 9)[0], Some((ts(6), Stored::Tombstone)));
 }
 
+/// Hazard H19.
 #[test]
-fn h19_open_snapshot_still_sees_a_deleted_range() {
+fn open_snapshot_still_sees_a_deleted_range() {
     let fixture = Fixture::new();
     put(&fixture.store, &[("a", 1, value("x")), ("b", 1, value("y")), ("b", 2, value("z"))]);
     let mut batch = fixture.store.batch();
@@ -315,8 +319,10 @@ proptest! {
 
     /// Rows of every kind sort by route key first, so copying or deleting an interval covers all rows of its route
     /// keys.
+    ///
+    /// Hazard H10.
     #[test]
-    fn h10_interval_contains_exactly_the_rows_of_its_route_keys(
+    fn interval_contains_exactly_the_rows_of_its_route_keys(
         mut names in proptest::collection::btree_set(proptest::collection::vec(any::<u8>(), 0..4), 1..6),
         (start, end) in (proptest::collection::vec(any::<u8>(), 0..3), proptest::collection::vec(any::<u8>(), 1..3)),
         family in 1u8..,

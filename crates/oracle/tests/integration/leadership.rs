@@ -29,8 +29,9 @@ async fn oracle(cluster: &Cluster, leader: u64) -> (Arc<Oracle>, Arc<ManualClock
     (oracle, clock, stop)
 }
 
+/// Hazard H29.
 #[tokio::test(flavor = "multi_thread")]
-async fn h29_a_deposed_oracle_issues_nothing() {
+async fn a_deposed_oracle_issues_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = Cluster::found(dir.path(), 3, long_timeouts()).await;
     let [leader, a, b] = cluster.roles();
@@ -59,8 +60,9 @@ async fn time_advances_while_the_clock_is_behind() {
     stop.cancel();
 }
 
+/// Hazard H29.
 #[tokio::test(flavor = "multi_thread")]
-async fn h29_a_ceiling_counts_once_it_is_committed() {
+async fn a_ceiling_counts_once_it_is_committed() {
     let dir = tempfile::tempdir().unwrap();
     let options = GroupOptions { election_max_ms: 4_000, ..long_timeouts() };
     let cluster = Cluster::found(dir.path(), 3, options).await;

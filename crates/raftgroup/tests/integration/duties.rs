@@ -217,8 +217,9 @@ async fn an_idle_replica_purges_entries_that_block_file_reclamation() {
     fixture.close().await;
 }
 
+/// Hazard H57.
 #[tokio::test(flavor = "multi_thread")]
-async fn h57_the_safe_point_stays_at_the_floor() {
+async fn the_safe_point_stays_at_the_floor() {
     let dir = tempfile::tempdir().unwrap();
     let fixture = busy(dir.path(), Duration::from_secs(1)).await;
     let held = Timestamp::from_raw(7);

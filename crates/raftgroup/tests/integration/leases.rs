@@ -19,8 +19,10 @@ fn ms(ms: u64) -> Duration {
 
 /// The leader's lease depends on one voter, because the other's promise has expired. That voter restarts before the
 /// lease ends, and the leader is partitioned. If the voter voted now, two leaders would serve reads.
+///
+/// Hazard H43.
 #[tokio::test(flavor = "multi_thread")]
-async fn h43_a_voter_that_restarts_does_not_break_the_lease_it_gave() {
+async fn a_voter_that_restarts_does_not_break_the_lease_it_gave() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::found(dir.path(), 3, long_timeouts()).await;
     let [old, voter, other] = cluster.roles();
@@ -42,8 +44,9 @@ async fn h43_a_voter_that_restarts_does_not_break_the_lease_it_gave() {
     cluster.close().await;
 }
 
+/// Hazard H43.
 #[tokio::test(flavor = "multi_thread")]
-async fn h43_an_isolated_leader_stops_serving_before_its_voters_are_free() {
+async fn an_isolated_leader_stops_serving_before_its_voters_are_free() {
     let dir = tempfile::tempdir().unwrap();
     let options = GroupOptions { election_max_ms: 3_000, lease_margin_ms: 2_000, ..long_timeouts() };
     let cluster = Cluster::found(dir.path(), 3, options).await;
@@ -76,8 +79,9 @@ async fn first_term(group: &Group, before: u64) -> u64 {
     }
 }
 
+/// Hazard H43.
 #[tokio::test(flavor = "multi_thread")]
-async fn h43_a_leader_that_restarts_wins_a_new_term_before_it_leads() {
+async fn a_leader_that_restarts_wins_a_new_term_before_it_leads() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::found(dir.path(), 1, GroupOptions::default()).await;
     let before = cluster.group(1).leadership().unwrap().term;
@@ -90,8 +94,10 @@ async fn h43_a_leader_that_restarts_wins_a_new_term_before_it_leads() {
 
 /// The keys are never released in the leadership that registered them. A new leader starts with an empty registry, so
 /// they block no reads there.
+///
+/// Hazard H52.
 #[tokio::test(flavor = "multi_thread")]
-async fn h52_the_keys_of_a_write_whose_outcome_is_unknown_stay_pending() {
+async fn the_keys_of_a_write_whose_outcome_is_unknown_stay_pending() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = Arc::new(Cluster::found(dir.path(), 3, long_timeouts()).await);
     let [leader, a, b] = cluster.roles();
@@ -149,8 +155,10 @@ async fn read_index_does_not_trust_a_valid_lease() {
 }
 
 /// The lease is valid by the suspended clock, but the voters' promises may have expired long ago.
+///
+/// Hazard H43.
 #[tokio::test(flavor = "multi_thread")]
-async fn h43_a_read_after_a_suspension_contacts_a_quorum() {
+async fn a_read_after_a_suspension_contacts_a_quorum() {
     let dir = tempfile::tempdir().unwrap();
     let (heartbeat_ms, election_min_ms, election_max_ms) = (20_000, 60_000, 61_000);
     let options =

@@ -159,8 +159,9 @@ async fn membership_follows_the_catalog_and_a_removed_leader_transfers_first() {
     cluster.close().await;
 }
 
+/// Hazard H25.
 #[tokio::test(flavor = "multi_thread")]
-async fn h25_a_leader_with_a_stale_cache_follows_the_current_catalog() {
+async fn a_leader_with_a_stale_cache_follows_the_current_catalog() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = Cluster::found(dir.path(), 3, long_timeouts()).await;
     let [leader, ..] = cluster.roles();
@@ -178,8 +179,10 @@ async fn h25_a_leader_with_a_stale_cache_follows_the_current_catalog() {
 }
 
 /// The deposed leader can still reach the catalog, but does not know the replica that was added during the partition.
+///
+/// Hazard H25.
 #[tokio::test(flavor = "multi_thread")]
-async fn h25_a_deposed_leader_does_not_report_a_voter_as_removed() {
+async fn a_deposed_leader_does_not_report_a_voter_as_removed() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::found(dir.path(), 3, long_timeouts()).await;
     cluster.start(4).await;
@@ -246,8 +249,9 @@ async fn an_unreachable_learner_is_not_promoted_and_can_be_removed() {
     cluster.close().await;
 }
 
+/// Hazard H25.
 #[tokio::test(flavor = "multi_thread")]
-async fn h25_a_voter_set_without_a_live_quorum_is_refused() {
+async fn a_voter_set_without_a_live_quorum_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = Cluster::found(dir.path(), 3, long_timeouts()).await;
     let [leader, away, leaves] = cluster.roles();

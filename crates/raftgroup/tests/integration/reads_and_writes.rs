@@ -26,8 +26,9 @@ async fn a_key_without_pending_writes_is_read_without_a_timestamp() {
     fixture.close().await;
 }
 
+/// Hazard H40.
 #[tokio::test(flavor = "multi_thread")]
-async fn h40_a_latest_read_waits_for_the_write_that_was_pending_when_it_arrived() {
+async fn a_latest_read_waits_for_the_write_that_was_pending_when_it_arrived() {
     let dir = tempfile::tempdir().unwrap();
     let fixture = Fixture::open(dir.path()).await;
     fixture.put("a", "old").await.unwrap();
@@ -48,8 +49,10 @@ async fn h40_a_latest_read_waits_for_the_write_that_was_pending_when_it_arrived(
 
 /// Newer writes may arrive while the read waits. With its own timestamp, the read sees every write below that
 /// timestamp.
+///
+/// Hazard H50.
 #[tokio::test(flavor = "multi_thread")]
-async fn h50_a_latest_read_that_waited_is_made_at_a_fresh_timestamp() {
+async fn a_latest_read_that_waited_is_made_at_a_fresh_timestamp() {
     let dir = tempfile::tempdir().unwrap();
     let fixture = Fixture::open(dir.path()).await;
     fixture.put("a", "old").await.unwrap();
@@ -69,8 +72,9 @@ async fn h50_a_latest_read_that_waited_is_made_at_a_fresh_timestamp() {
     fixture.close().await;
 }
 
+/// Hazard H28.
 #[tokio::test(flavor = "multi_thread")]
-async fn h28_a_snapshot_read_waits_while_a_pending_write_may_come_below_it() {
+async fn a_snapshot_read_waits_while_a_pending_write_may_come_below_it() {
     let dir = tempfile::tempdir().unwrap();
     let fixture = Fixture::open(dir.path()).await;
     let first = fixture.put("a", "old").await.unwrap();
@@ -122,8 +126,9 @@ async fn a_scan_waits_for_pending_writes_of_its_interval_only() {
     fixture.close().await;
 }
 
+/// Hazard H39.
 #[tokio::test(flavor = "multi_thread")]
-async fn h39_entries_are_logged_in_timestamp_order() {
+async fn entries_are_logged_in_timestamp_order() {
     let dir = tempfile::tempdir().unwrap();
     let fixture = Fixture::open(dir.path()).await;
     // The second entry gets a timestamp below that of the first and must request another.
@@ -141,8 +146,9 @@ fn another_leadership(fixture: &Fixture) -> std::sync::Arc<Leadership> {
     Leadership::begin(LeaderId { term: term + 1, voted_for: 1 })
 }
 
+/// Hazard H28.
 #[tokio::test(flavor = "multi_thread")]
-async fn h28_a_proposal_of_another_leadership_is_not_appended() {
+async fn a_proposal_of_another_leadership_is_not_appended() {
     let dir = tempfile::tempdir().unwrap();
     let fixture = Fixture::open(dir.path()).await;
     let other = another_leadership(&fixture);
@@ -152,8 +158,9 @@ async fn h28_a_proposal_of_another_leadership_is_not_appended() {
     fixture.close().await;
 }
 
+/// Hazard H28.
 #[tokio::test(flavor = "multi_thread")]
-async fn h28_a_proof_of_another_leadership_does_not_count() {
+async fn a_proof_of_another_leadership_does_not_count() {
     let dir = tempfile::tempdir().unwrap();
     let fixture = Fixture::open(dir.path()).await;
     let error = fixture.group.prove_leadership(&another_leadership(&fixture), soon()).await.unwrap_err();
@@ -161,8 +168,9 @@ async fn h28_a_proof_of_another_leadership_does_not_count() {
     fixture.close().await;
 }
 
+/// Hazard H52.
 #[tokio::test(flavor = "multi_thread")]
-async fn h52_a_write_that_times_out_unproposed_never_applies_or_blocks_reads() {
+async fn a_write_that_times_out_unproposed_never_applies_or_blocks_reads() {
     let dir = tempfile::tempdir().unwrap();
     let fixture = Fixture::open(dir.path()).await;
     fixture.put("a", "old").await.unwrap();
@@ -176,8 +184,9 @@ async fn h52_a_write_that_times_out_unproposed_never_applies_or_blocks_reads() {
     fixture.close().await;
 }
 
+/// Hazard H52.
 #[tokio::test(flavor = "multi_thread")]
-async fn h52_a_caller_that_goes_away_leaves_its_key_pending_until_the_write_is_applied() {
+async fn a_caller_that_goes_away_leaves_its_key_pending_until_the_write_is_applied() {
     let dir = tempfile::tempdir().unwrap();
     let fixture = Fixture::open(dir.path()).await;
     fixture.script.hold();
@@ -236,8 +245,9 @@ async fn a_version_with_an_expiry_is_read_at_a_fresh_timestamp() {
     fixture.close().await;
 }
 
+/// Hazard H44.
 #[tokio::test(flavor = "multi_thread")]
-async fn h44_a_retry_gets_the_first_result_after_a_restart_and_a_settled_key_never_applies() {
+async fn a_retry_gets_the_first_result_after_a_restart_and_a_settled_key_never_applies() {
     let dir = tempfile::tempdir().unwrap();
     let fixture = Fixture::open(dir.path()).await;
     let cas = || WriteKind::CompareAndSet {
@@ -262,8 +272,9 @@ async fn h44_a_retry_gets_the_first_result_after_a_restart_and_a_settled_key_nev
     fixture.close().await;
 }
 
+/// Hazard H6.
 #[tokio::test(flavor = "multi_thread")]
-async fn h6_a_request_without_a_catalog_version_is_refused() {
+async fn a_request_without_a_catalog_version_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let fixture = Fixture::open(dir.path()).await;
     let op = WriteOp { kind: put("a", "1"), observed_version: None, idempotency: None };

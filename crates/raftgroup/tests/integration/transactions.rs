@@ -39,8 +39,9 @@ async fn committed(fixture: &Fixture, kind: WriteKind) -> Result<Timestamp, Erro
     })
 }
 
+/// Hazard H28.
 #[tokio::test(flavor = "multi_thread")]
-async fn h28_a_refresh_waits_for_a_write_that_may_come_below_the_commit_timestamp() {
+async fn a_refresh_waits_for_a_write_that_may_come_below_the_commit_timestamp() {
     let dir = tempfile::tempdir().unwrap();
     let fixture = Fixture::open(dir.path()).await;
     let start_ts = fixture.put("a", "read").await.unwrap();
@@ -61,8 +62,9 @@ async fn h28_a_refresh_waits_for_a_write_that_may_come_below_the_commit_timestam
     fixture.close().await;
 }
 
+/// Hazard H40.
 #[tokio::test(flavor = "multi_thread")]
-async fn h40_a_latest_read_waits_for_the_transaction_that_was_pending_when_it_arrived() {
+async fn a_latest_read_waits_for_the_transaction_that_was_pending_when_it_arrived() {
     let dir = tempfile::tempdir().unwrap();
     let fixture = Fixture::open(dir.path()).await;
     let start_ts = fixture.put("a", "old").await.unwrap();
@@ -85,8 +87,9 @@ async fn h40_a_latest_read_waits_for_the_transaction_that_was_pending_when_it_ar
     fixture.close().await;
 }
 
+/// Hazard H39.
 #[tokio::test(flavor = "multi_thread")]
-async fn h39_a_transaction_and_writes_to_its_read_set_commit_in_log_order() {
+async fn a_transaction_and_writes_to_its_read_set_commit_in_log_order() {
     let dir = tempfile::tempdir().unwrap();
     let fixture = Fixture::open(dir.path()).await;
     let start_ts = fixture.put("a", "read").await.unwrap();

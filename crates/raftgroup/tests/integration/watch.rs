@@ -22,8 +22,9 @@ async fn events(group: &Group, after: Timestamp, deadline: Instant) -> Result<Ve
     Ok(pages.remove(0)?.events.iter().map(|event| event.position.ts).collect())
 }
 
+/// Hazard H67.
 #[tokio::test(flavor = "multi_thread")]
-async fn h67_a_watch_waits_for_a_pending_write() {
+async fn a_watch_waits_for_a_pending_write() {
     let dir = tempfile::tempdir().unwrap();
     let fixture = Fixture::open(dir.path()).await;
     let after = fixture.put("a", "old").await.unwrap();
@@ -40,9 +41,10 @@ async fn h67_a_watch_waits_for_a_pending_write() {
     fixture.close().await;
 }
 
+/// Hazard H67.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
-async fn h67_a_leader_that_is_cut_off_resolves_nothing() {
+async fn a_leader_that_is_cut_off_resolves_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = Cluster::found(dir.path(), 3, GroupOptions { read_index: true, ..long_timeouts() }).await;
     let [old, a, b] = cluster.roles();

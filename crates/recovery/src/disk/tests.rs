@@ -115,16 +115,18 @@ fn the_uncommitted_tail_survives_with_its_locks_resolved_and_no_log_to_replay() 
     assert_eq!(block_on(log.group(GROUP).get_log_state()).unwrap().last_purged_log_id, replica.applied.log_id);
 }
 
+/// Hazard H65.
 #[test]
-fn h65_the_ceiling_and_horizons_exceed_all_stored_times() {
+fn the_ceiling_and_horizons_exceed_all_stored_times() {
     let (dir, _) = recovered_node();
     assert_eq!(open(dir.path(), GroupId::DEFAULT).state.oracle_ceiling.physical, at(93_000).physical());
     let owned = open(dir.path(), GROUP).state.owned[0].clone();
     assert_eq!([owned.floor_ts, owned.txn_horizon, owned.safe_point, owned.history_start], [at(93_000); 4]);
 }
 
+/// Hazard H66.
 #[test]
-fn h66_apply_resumes_after_each_step_and_no_old_member_starts() {
+fn apply_resumes_after_each_step_and_no_old_member_starts() {
     let dir = stopped_node();
     let (original, plan, images) = (files::fingerprint(dir.path()), plan_for(dir.path()), RefCell::new(Vec::new()));
     apply::apply_in_steps(&plan, dir.path(), &|| images.borrow_mut().push(copy(dir.path()))).unwrap();

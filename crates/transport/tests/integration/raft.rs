@@ -170,8 +170,10 @@ async fn a_node_that_is_cut_off_keeps_its_term_and_catches_up_when_it_is_back() 
 /// Both followers' responses to the last entry arrive long after a new leader took over. The first response commits the
 /// entry. The old leader then sends the commit index to the other follower, in a request that ends at the same log id
 /// as that follower's delayed response.
+///
+/// Hazard H2.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn h2_late_responses_do_not_renew_a_partitioned_leaders_lease() {
+async fn late_responses_do_not_renew_a_partitioned_leaders_lease() {
     let replicas = group().await;
     let old = leader_of(&replicas);
     let others: Vec<&Replica> = replicas.iter().filter(|replica| replica.node.id != old.node.id).collect();

@@ -10,8 +10,10 @@ use futures::{StreamExt, TryStreamExt};
 /// The nodes differ in clocks (by hours), limits, retention, sizes and flush intervals. Their route caches differ too,
 /// because one node has no replica of the default group. Every kind of user command runs with each of the first three
 /// nodes as leader.
+///
+/// Hazard H24.
 #[tokio::test(flavor = "multi_thread")]
-async fn h24_replicas_agree_despite_different_settings_clocks_and_route_caches() {
+async fn replicas_agree_despite_different_settings_clocks_and_route_caches() {
     const HOUR_MS: i64 = 3_600_000;
     let (one, two, three) = (NodeId(1), NodeId(2), NodeId(3));
     let mut cluster = Cluster::builder()

@@ -80,8 +80,9 @@ pub async fn assert_unavailable(client: &Client, cause: &str) {
     assert_eq!(client.get("until").await.unwrap(), None);
 }
 
+/// Hazard H57.
 #[tokio::test(flavor = "multi_thread")]
-async fn h57_a_hold_keeps_changes_through_a_move_and_a_merge_until_its_lease_ends() {
+async fn a_hold_keeps_changes_through_a_move_and_a_merge_until_its_lease_ends() {
     let cluster = forgetful().start().await.unwrap();
     let (client, cli) = connect(&cluster, OWN_VERSION).await;
     client.put("gone", "old").await.unwrap();
@@ -120,8 +121,9 @@ async fn h57_a_hold_keeps_changes_through_a_move_and_a_merge_until_its_lease_end
     assert_eq!(client.set_hold("h", Some(held), HOUR, ACTOR).await.unwrap_err().reason, Reason::SnapshotTooOld);
 }
 
+/// Hazard H57.
 #[tokio::test(flavor = "multi_thread")]
-async fn h57_a_dump_outlives_retention_while_its_reader_waits() {
+async fn a_dump_outlives_retention_while_its_reader_waits() {
     let cluster = forgetful().start().await.unwrap();
     let (client, cli) = connect(&cluster, OWN_VERSION).await;
     // The first page fills the pipe, and "z" is on the second.
@@ -185,9 +187,10 @@ async fn holds_are_managed_from_the_command_line_and_bad_input_is_refused() {
     assert_eq!(client.get("k").await.unwrap().unwrap().expire_at, None);
 }
 
+/// Hazard H23.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
-async fn h23_a_frozen_cluster_collects_without_holds_and_grants_none_on_that_time_later() {
+async fn a_frozen_cluster_collects_without_holds_and_grants_none_on_that_time_later() {
     let (cluster, builds) = (forgetful().nodes(1).prepare().unwrap(), tempfile::tempdir().unwrap());
     cluster.node(NodeId(1)).set_binary(Some(build_with_version("0.2", builds.path()).unwrap()));
     cluster.start_all(TIMEOUT).await.unwrap();
@@ -208,9 +211,10 @@ async fn h23_a_frozen_cluster_collects_without_holds_and_grants_none_on_that_tim
     client.set_hold("h", None, HOUR, ACTOR).await.unwrap();
 }
 
+/// Hazard H57.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
-async fn h57_a_hold_binds_a_node_that_missed_it_and_survives_a_crash() {
+async fn a_hold_binds_a_node_that_missed_it_and_survives_a_crash() {
     let cluster = forgetful().start().await.unwrap();
     connect(&cluster, OWN_VERSION).await;
     cluster.node(NodeId(3)).stop().unwrap();

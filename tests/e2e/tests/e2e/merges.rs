@@ -88,8 +88,9 @@ async fn routes_merge_move_and_split_again_under_transactions() {
     cluster.assert_replicas_equal().await.unwrap();
 }
 
+/// Hazard H53.
 #[tokio::test(flavor = "multi_thread")]
-async fn h53_an_abandoned_merge_keeps_every_row_and_an_interrupted_one_resumes() {
+async fn an_abandoned_merge_keeps_every_row_and_an_interrupted_one_resumes() {
     let (cluster, client, cli) = connect(Cluster::builder().nodes(1).start().await.unwrap(), OWN_VERSION).await;
     // At the lowest rate, either route takes over a minute to copy.
     for key in (0..32).flat_map(|n| [format!("a{n}"), format!("m{n}")]) {

@@ -115,8 +115,9 @@ fn a_group_is_not_left_without_a_live_majority() {
     assert_eq!(world.run(drop_replica(2, 2)).map(|_| group(&world).replicas.len()), Ok(2));
 }
 
+/// Hazard H46.
 #[test]
-fn h46_replica_changes_require_all_live_or_hosting_nodes_to_be_capable() {
+fn replica_changes_require_all_live_or_hosting_nodes_to_be_capable() {
     let mut world = World::settled();
     let RegisterNode { node, store, address, admin_address, version, .. } = node(2, V1);
     let old = RegisterNode { node, store, address, admin_address, version, capabilities: BTreeSet::new() };
@@ -144,8 +145,9 @@ fn h46_replica_changes_require_all_live_or_hosting_nodes_to_be_capable() {
     world.run(promote(4, 4)).unwrap();
 }
 
+/// Hazard H23.
 #[test]
-fn h23_an_unregistered_node_has_no_capabilities() {
+fn an_unregistered_node_has_no_capabilities() {
     let mut world = World::new();
     for n in [1, 2, 4] {
         world.run(register(n, V1)).unwrap();

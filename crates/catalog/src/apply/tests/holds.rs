@@ -48,8 +48,9 @@ impl World {
     }
 }
 
+/// Hazard H57.
 #[test]
-fn h57_the_floor_stops_at_the_oldest_hold_until_it_ends() {
+fn the_floor_stops_at_the_oldest_hold_until_it_ends() {
     let mut world = World::settled();
     let floor = |at| Ok(CatalogReply::GcFloor(second(at)));
     world.hold(20, set("a", 20, 100)).unwrap();
@@ -64,8 +65,9 @@ fn h57_the_floor_stops_at_the_oldest_hold_until_it_ends() {
     assert!(!world.rows.keys().any(|key| matches!(key, RowKey::Hold(_))));
 }
 
+/// Hazard H57.
 #[test]
-fn h57_no_hold_is_granted_on_what_may_be_collected() {
+fn no_hold_is_granted_on_what_may_be_collected() {
     let mut world = World::settled();
     let too_old = |at, floor| Err(CatalogRefusal::HoldTooOld { at: second(at), floor: second(floor) });
     // A leader with a retention of one second may still act on the previous cluster version.
@@ -137,8 +139,9 @@ fn names_leases_and_the_number_of_holds_are_limited() {
     world.hold(25, set("a", 20, 5)).unwrap();
 }
 
+/// Hazard H23.
 #[test]
-fn h23_a_cluster_frozen_at_0_2_logs_no_hold_command() {
+fn a_cluster_frozen_at_0_2_logs_no_hold_command() {
     let mut world = World::new();
     (1..=3).for_each(|n| drop(world.run(register(n, MOVES_SINCE)).unwrap()));
     world.run(Kind::Freeze).unwrap();

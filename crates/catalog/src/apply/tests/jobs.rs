@@ -251,8 +251,9 @@ fn a_move_requires_a_cluster_version_with_moves() {
     assert!(world.run(begin()).is_ok());
 }
 
+/// Hazard H31.
 #[test]
-fn h31_live_and_ended_jobs_are_bounded() {
+fn live_and_ended_jobs_are_bounded() {
     let mut world = World::settled();
     let key = |n: usize| format!("k{n:05}");
     for n in 0..MAX_LIVE_JOBS {

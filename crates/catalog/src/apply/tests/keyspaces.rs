@@ -140,8 +140,9 @@ fn invalid_commands_are_refused_with_their_cause() {
     }
 }
 
+/// Hazard H69.
 #[test]
-fn h69_a_switch_applies_only_in_its_own_pause() {
+fn a_switch_applies_only_in_its_own_pause() {
     let mut world = reserved([create("a", "a/", Some(true))]);
     world.drive_keyspace(1, &[Event::Pause]);
     let late = [SWITCH, Event::Resume].map(|event| world.keyspace_event(1, &event));
@@ -152,8 +153,9 @@ fn h69_a_switch_applies_only_in_its_own_pause() {
     assert!(world.keyspace(world.keyspace_event(1, &Event::Resume)).is_err(), "the switch is final");
 }
 
+/// Hazard H70.
 #[test]
-fn h70_the_floor_waits_until_the_fallback_is_purged() {
+fn the_floor_waits_until_the_fallback_is_purged() {
     let mut world = reserved([create("a", "a/", Some(true))]);
     let (held, to) = (world.keyspace_record(1).keyspace.history_start, Timestamp::from_raw(1 << 60));
     for event in ADOPTION.chunks(1) {

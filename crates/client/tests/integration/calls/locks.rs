@@ -69,8 +69,9 @@ async fn writes(key: &Mutex<Key>, count: u64) {
     }
 }
 
+/// Hazard H73.
 #[tokio::test]
-async fn h73_a_holder_that_missed_its_expiry_can_neither_commit_nor_release() {
+async fn a_holder_that_missed_its_expiry_can_neither_commit_nor_release() {
     let (_server, client, key) = start().await;
     let old = client.lock("l").await.unwrap();
     key.lock().version = None;

@@ -108,8 +108,9 @@ async fn next(watch: &mut Watch) -> String {
     events.chain([format!("resolved {}", batch.resolved_ts.raw())]).collect::<Vec<_>>().join(", ")
 }
 
+/// Hazard H71.
 #[tokio::test]
-async fn h71_a_watch_that_is_cut_between_fragments_returns_the_transaction_whole_and_once() {
+async fn a_watch_that_is_cut_between_fragments_returns_the_transaction_whole_and_once() {
     let (mut server, _, stream, mut watch) = start(all()).await;
     stream.send(1, [put("z", 11), put("a", 15)], 14);
     assert_eq!(next(&mut watch).await, "Put z 11, resolved 14");
@@ -135,8 +136,9 @@ async fn h71_a_watch_that_is_cut_between_fragments_returns_the_transaction_whole
     assert_eq!(batch, "Put a 15, Put b 15, Put c 15, resolved 16");
 }
 
+/// Hazard H72.
 #[tokio::test]
-async fn h72_a_renewal_that_arrives_late_causes_no_expiry() {
+async fn a_renewal_that_arrives_late_causes_no_expiry() {
     let (_server, _, mut stream, mut watch) = start(all().initial().expiries()).await;
     assert_eq!(next(&mut watch).await, "Initial a 5, resolved 0");
     assert_eq!(next(&mut watch).await, "Initial b 5, resolved 10");

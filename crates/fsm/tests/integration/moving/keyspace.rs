@@ -25,8 +25,9 @@ fn is_fenced(reply: ControlReply) -> bool {
     matches!(reply, ControlReply::Gated(refusal) if matches!(*refusal, Refusal::RouteFenced { .. }))
 }
 
+/// Hazard H69.
 #[test]
-fn h69_a_required_version_survives_every_phase_of_a_move() {
+fn a_required_version_survives_every_phase_of_a_move() {
     let phases: [fn(&mut Move); 2] = [Move::begin, Move::finish_copy];
     for (done, abandons) in [(0, false), (1, false), (2, false), (1, true), (2, true)] {
         let mut this = Move::new();

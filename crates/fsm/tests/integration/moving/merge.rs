@@ -60,8 +60,9 @@ fn a_merge_needs_an_adjacent_interval_of_its_shard_and_a_range_that_is_not_owned
     assert!(this.target.state.moves.imports.is_empty());
 }
 
+/// Hazard H53.
 #[test]
-fn h53_dropping_a_copy_in_any_phase_keeps_the_neighbours_rows() {
+fn dropping_a_copy_in_any_phase_keeps_the_neighbours_rows() {
     let phases: [fn(&mut Move); 3] = [|_| (), |this| assert!(this.copy_chunk()), Move::finish_copy];
     let start_over = MoveStep::PrepareImport { interval: moving(), shard: ShardId(91), source: GroupId(4) };
     for (reach, end) in phases.into_iter().flat_map(|reach| [(reach, MoveStep::Retire), (reach, start_over.clone())]) {
@@ -94,8 +95,9 @@ fn the_neighbours_safe_point_and_the_old_range_deletion_leave_the_copy_whole() {
     assert_eq!(rows(&this.target, HOME, &moving()), copied);
 }
 
+/// Hazard H54.
 #[test]
-fn h54_a_write_delayed_past_a_move_and_a_merge_is_refused() {
+fn a_write_delayed_past_a_move_and_a_merge_is_refused() {
     let mut this = merged_back();
     let group = &mut this.target;
     assert_eq!((join(group), join(group)), (ControlReply::Done, ControlReply::AlreadyDone));
@@ -109,8 +111,9 @@ fn h54_a_write_delayed_past_a_move_and_a_merge_is_refused() {
     assert_eq!(this.at_target(whole), ControlReply::Done);
 }
 
+/// Hazard H55.
 #[test]
-fn h55_a_join_waits_for_an_old_lock_on_either_side() {
+fn a_join_waits_for_an_old_lock_on_either_side() {
     for name in ["b", "c"] {
         let mut this = merged_back();
         let group = &mut this.target;
@@ -126,8 +129,9 @@ fn h55_a_join_waits_for_an_old_lock_on_either_side() {
     }
 }
 
+/// Hazard H27.
 #[test]
-fn h27_a_release_and_a_merge_back_replay_in_one_batch() {
+fn a_release_and_a_merge_back_replay_in_one_batch() {
     let mut this = merged_back();
     let group = &mut this.target;
     let compared = group.write(routed(9, at(31, cas("d", drover_kv::Expectation::Present, "resurrected"))));

@@ -127,8 +127,9 @@ fn invalid_move_intervals_and_shards_are_refused() {
     assert_eq!(this.source.control(arm(6, "m", "")), ControlReply::Done, "the whole of an owned interval");
 }
 
+/// Hazard H11.
 #[test]
-fn h11_a_write_fence_refuses_new_writes() {
+fn a_write_fence_refuses_new_writes() {
     let mut this = Move::begun();
     this.source.write(at(10, put("d", "x"))).unwrap();
     assert_eq!(this.at_source(MoveStep::ApplyWriteFence), ControlReply::Done);
@@ -175,8 +176,9 @@ impl MovedRows for Touched {
     fn set_tracking(&mut self, _: Vec<Tracking>) {}
 }
 
+/// Hazard H7.
 #[test]
-fn h7_cutover_work_is_independent_of_the_row_count() {
+fn cutover_work_is_independent_of_the_row_count() {
     let cut_over = |rows: u64| {
         let mut this = Move::new();
         for n in 0..rows {
@@ -214,8 +216,9 @@ fn h7_cutover_work_is_independent_of_the_row_count() {
     assert_eq!(one, cut_over(1_000));
 }
 
+/// Hazard H21.
 #[test]
-fn h21_a_range_delete_is_checked_against_every_range_it_overlaps() {
+fn a_range_delete_is_checked_against_every_range_it_overlaps() {
     let mut this = Move::begun();
     this.source.write(at(10, put("d", "x"))).unwrap();
     let mut now = 20;
@@ -234,8 +237,9 @@ fn h21_a_range_delete_is_checked_against_every_range_it_overlaps() {
     assert!(matches!(delete_from_the_left(&mut this), Err(Refusal::RouteMoved { .. })));
 }
 
+/// Hazard H49.
 #[test]
-fn h49_a_read_fenced_range_cannot_validate_reads() {
+fn a_read_fenced_range_cannot_validate_reads() {
     let mut this = Move::begun();
     this.source.write(at(10, put("d", "x"))).unwrap();
     this.finish_copy();
@@ -260,8 +264,9 @@ fn h49_a_read_fenced_range_cannot_validate_reads() {
     }
 }
 
+/// Hazard H12.
 #[test]
-fn h12_a_range_is_sealed_when_the_last_prepared_transaction_is_resolved() {
+fn a_range_is_sealed_when_the_last_prepared_transaction_is_resolved() {
     let mut this = Move::begun();
     this.source.write(step(10, prepare(txn(1, 1), 9, "d", puts(&[("d", "1")])))).unwrap();
     this.source.write(step(11, prepare(txn(2, 1), 9, "a", puts(&[("e", "2")])))).unwrap();
@@ -287,8 +292,9 @@ fn h12_a_range_is_sealed_when_the_last_prepared_transaction_is_resolved() {
     assert_eq!(newest(&this.target, COPY, "e").unwrap().0, ts(16));
 }
 
+/// Hazard H16.
 #[test]
-fn h16_nothing_is_collected_or_removed_while_a_range_is_copied() {
+fn nothing_is_collected_or_removed_while_a_range_is_copied() {
     let mut this = Move::new();
     for (name, ts) in [("b", 10), ("d", 11)] {
         this.source.write(once(ts, put(name, "1"), name, 20)).unwrap();
@@ -315,8 +321,9 @@ fn h16_nothing_is_collected_or_removed_while_a_range_is_copied() {
     assert_eq!((owned.history_start, owned.safe_point), (ts(0), ts(0)), "the history moved with the range");
 }
 
+/// Hazard H20.
 #[test]
-fn h20_the_target_does_not_settle_records_the_source_may_have_removed() {
+fn the_target_does_not_settle_records_the_source_may_have_removed() {
     let mut this = Move::new();
     this.source.write(once(10, put("d", "1"), "op", 20)).unwrap();
     assert_eq!(this.source.control(Command::AdvanceRecordHorizon(ts(50))), ControlReply::Done);
@@ -341,8 +348,9 @@ fn a_group_refuses_imports_before_its_initial_grant() {
     drop(this);
 }
 
+/// Hazard H26.
 #[tokio::test]
-async fn h26_a_replica_with_an_older_seal_refuses_the_final_export() {
+async fn a_replica_with_an_older_seal_refuses_the_final_export() {
     let dir = tempfile::tempdir().unwrap();
     let mut machine = Machine::bootstrapped(&env(), &dir.path().join("group")).await;
     let command = |epoch, step| Command::Move(Box::new(MoveCommand { job: JOB, epoch: JobEpoch(epoch), step }));
@@ -361,8 +369,9 @@ async fn h26_a_replica_with_an_older_seal_refuses_the_final_export() {
     assert!(delta(&lagging).is_err(), "the lagging view would miss a write");
 }
 
+/// Hazard H33.
 #[test]
-fn h33_a_copy_that_differs_is_never_activated() {
+fn a_copy_that_differs_is_never_activated() {
     let mut this = Move::begun();
     this.source.write(at(10, put("d", "x"))).unwrap();
     while this.copy_chunk() {}
@@ -429,8 +438,9 @@ fn a_step_that_is_refused_changes_nothing_not_even_the_epoch() {
     }
 }
 
+/// Hazard H26.
 #[test]
-fn h26_a_new_epoch_lifts_old_fences_but_a_late_step_does_not() {
+fn a_new_epoch_lifts_old_fences_but_a_late_step_does_not() {
     let mut this = Move::begun();
     this.finish_copy();
     assert_eq!(this.at_source(MoveStep::Clear), ControlReply::AlreadyDone, "an epoch cannot clear its own fence");
@@ -448,8 +458,9 @@ fn h26_a_new_epoch_lifts_old_fences_but_a_late_step_does_not() {
     assert_eq!(newest(&this.target, COPY, "d").unwrap().0, ts(20));
 }
 
+/// Hazard H35.
 #[test]
-fn h35_a_retired_job_refuses_every_step() {
+fn a_retired_job_refuses_every_step() {
     let mut this = Move::begun();
     this.source.write(at(10, put("d", "x"))).unwrap();
     this.copy_chunk();
@@ -481,8 +492,9 @@ fn h35_a_retired_job_refuses_every_step() {
     assert!(matches!(this.at_source(this.arm()), ControlReply::Refused(why) if why.contains("has ended")));
 }
 
+/// Hazard H27.
 #[test]
-fn h27_late_steps_have_no_effect_after_a_range_moves_back() {
+fn late_steps_have_no_effect_after_a_range_moves_back() {
     let mut there = Move::begun();
     there.source.write(at(10, put("d", "1"))).unwrap();
     there.finish_copy();

@@ -94,8 +94,10 @@ proptest! {
 
     /// The closed copy equals the source and contains every acknowledged write, for any concurrent client operations,
     /// even if the move lifts its fence and retries.
+    ///
+    /// Hazard H13.
     #[test]
-    fn h13_every_write_during_a_copy_reaches_the_target(
+    fn every_write_during_a_copy_reaches_the_target(
         before in proptest::collection::vec(any_op(), 0..20),
         meanwhile in proptest::collection::vec((any_op(), 0u8..4), 0..40),
         scan_at in 0usize..40,

@@ -149,8 +149,9 @@ impl History {
     }
 }
 
+/// Hazard H64.
 #[test]
-fn h64_every_loss_is_reported_and_the_newest_rows_win() {
+fn every_loss_is_reported_and_the_newest_rows_win() {
     let mut seen = BTreeSet::new();
     for seed in 0..20 {
         let History { past, mut rng, .. } = History::new(seed);

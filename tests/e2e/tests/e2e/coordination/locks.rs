@@ -72,9 +72,10 @@ async fn a_command_runs_only_while_it_holds_the_lock() {
     cli.refused(&lock, "FAILED_PRECONDITION").await;
 }
 
+/// Hazard H73.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
-async fn h73_a_holder_that_was_stopped_past_its_ttl_kills_its_command_and_leaves_the_new_lock() {
+async fn a_holder_that_was_stopped_past_its_ttl_kills_its_command_and_leaves_the_new_lock() {
     let (_cluster, client, cli) = start(Cluster::builder().nodes(1)).await;
     let (mut observer, mut writes) =
         (client.observe("l").await.unwrap(), client.watch(Interval::point("l")).await.unwrap());

@@ -133,9 +133,10 @@ fn move_points() -> [CrashPoint; 7] {
     ]
 }
 
+/// Hazard H64.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
-async fn h64_every_loss_is_reported_in_each_phase_of_a_commit() {
+async fn every_loss_is_reported_in_each_phase_of_a_commit() {
     use TxnEntry::*;
     let points =
         [PrepareSecondary, Decide, ResolveCommitted, Finish].map(|entry| CrashPoint::Txn(entry, Moment::Unsent));
@@ -147,9 +148,10 @@ async fn h64_every_loss_is_reported_in_each_phase_of_a_commit() {
     run.recover_each_image().await;
 }
 
+/// Hazard H64.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
-async fn h64_every_loss_is_reported_in_each_phase_of_a_move() {
+async fn every_loss_is_reported_in_each_phase_of_a_move() {
     let mut run = Run::start().await;
     run.hold(Some(move_points()[0]));
     run.shuttle().begin(Pace { max_pause: Some(TIMEOUT), ..Pace::RELAXED }).await.unwrap();
@@ -157,9 +159,10 @@ async fn h64_every_loss_is_reported_in_each_phase_of_a_move() {
     run.recover_each_image().await;
 }
 
+/// Hazard H64.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
-async fn h64_every_loss_is_reported_in_each_phase_of_a_merge() {
+async fn every_loss_is_reported_in_each_phase_of_a_merge() {
     let mut run = Run::start().await;
     run.shuttle().ended(run.shuttle().begin(Pace::RELAXED).await.unwrap(), TIMEOUT).await.unwrap();
     let routes = run.client.routes().await.unwrap().routes;

@@ -14,9 +14,10 @@ use crate::cli::Cli;
 use crate::compat::released_binary;
 use crate::registered::all_can_move;
 
+/// Hazard H65.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
-async fn h65_commits_rise_after_the_default_group_is_lost_and_the_clocks_go_back() {
+async fn commits_rise_after_the_default_group_is_lost_and_the_clocks_go_back() {
     let mut cluster = layout([&[1], &[1, 2, 3], &[1, 3]]).prepare().unwrap();
     cluster.nodes().iter().for_each(|node| node.shift_clock(3_600_000));
     cluster.start_all(TIMEOUT).await.unwrap();
@@ -52,9 +53,10 @@ async fn h65_commits_rise_after_the_default_group_is_lost_and_the_clocks_go_back
     cluster.assert_replicas_equal().await.unwrap();
 }
 
+/// Hazard H66.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
-async fn h66_old_members_and_clients_are_refused_during_and_after_apply() {
+async fn old_members_and_clients_are_refused_during_and_after_apply() {
     let cluster = layout([&[1, 2, 3]; 3]).start().await.unwrap();
     let survivor = cluster.node(NodeId(1));
     let running = cluster.client_of(survivor.id()).await.unwrap();

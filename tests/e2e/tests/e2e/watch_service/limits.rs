@@ -74,9 +74,10 @@ async fn a_consumer_that_pauses_keeps_only_its_cursor_and_then_gets_the_largest_
     assert!(events.len() == 4 && events.windows(2).all(|pair| pair[0].version == pair[1].previous));
 }
 
+/// Hazard H58.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
-async fn h58_a_watch_behind_the_safe_point_fails_and_an_idle_one_survives() {
+async fn a_watch_behind_the_safe_point_fails_and_an_idle_one_survives() {
     let forgetful = builder(1).set("storage.gc_retention_ms", "1s").set("limits.default_deadline_ms", "1s");
     let (cluster, client) = start(forgetful).await;
     let open = async |create: v1::WatchCreate| {
